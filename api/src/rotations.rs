@@ -14,6 +14,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::readers::Holder;
 use crate::{Hidden, SecretData, lenient};
 
 /// Stands in a request path in place of an id, for the newest rotation of a secret.
@@ -459,6 +460,9 @@ pub struct Usage {
     /// The subjects that read it in the last ten minutes, the latest first.
     #[serde(deserialize_with = "lenient")]
     pub readers: Vec<Reader>,
+    /// The subjects whose clients have reported a cached copy of it, the latest first.
+    #[serde(deserialize_with = "lenient")]
+    pub holders: Vec<Holder>,
     /// Open connections of the old database account.
     #[serde(deserialize_with = "lenient")]
     pub connections: u64,
@@ -470,7 +474,7 @@ pub struct Usage {
 impl Usage {
     /// Whether the old version is known to be unused.
     pub fn is_unused(&self) -> bool {
-        self.readers.is_empty() && self.connections == 0 && self.incomplete.is_empty()
+        self.readers.is_empty() && self.holders.is_empty() && self.connections == 0 && self.incomplete.is_empty()
     }
 }
 

@@ -428,6 +428,37 @@ tests:
               summary: callers of keyward keep asking for mounts that the tenant may not use
               runbook: docs/operate/monitor.md#unusual-access
 
+  # Five stale serves a minute are below 1 % of the reads. The burst after an outage is not.
+  - interval: 1m
+    input_series:
+      - {series: 'keyward_secret_reads_total{job="keyward", instance="node1", classification="2", outcome="success"}', values: 0+1000x40}
+      - {series: 'keyward_stale_secret_serves_total{job="keyward", instance="node2"}', values: 0+5x20 5000x19}
+    alert_rule_test:
+      - {alertname: KeywardStaleServes, eval_time: 20m, exp_alerts: []}
+      - alertname: KeywardStaleServes
+        eval_time: 28m
+        exp_alerts:
+          - exp_labels: {job: keyward, severity: warning}
+            exp_annotations:
+              summary: clients of keyward serve expired values from their caches
+              runbook: docs/operate/monitor.md#stale-clients
+      - {alertname: KeywardStaleServes, eval_time: 34m, exp_alerts: []}
+
+  # One burst of failed refreshes is no alert; failures that continue are.
+  - interval: 1m
+    input_series:
+      - {series: 'keyward_sdk_refresh_failures_total{job="keyward", instance="node1"}', values: 0x4 900x15 904+4x19}
+    alert_rule_test:
+      - {alertname: KeywardClientRefreshFailing, eval_time: 8m, exp_alerts: []}
+      - {alertname: KeywardClientRefreshFailing, eval_time: 16m, exp_alerts: []}
+      - alertname: KeywardClientRefreshFailing
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: {job: keyward, severity: warning}
+            exp_annotations:
+              summary: clients of keyward keep failing to refresh their secrets
+              runbook: docs/operate/monitor.md#stale-clients
+
   # A search that skips such a mount is not denied.
   - interval: 1m
     input_series:

@@ -312,6 +312,24 @@ groups:
           summary: "over 5 % of the requests to {{ $labels.instance }} fail with a server error"
           runbook: docs/operate/incidents/README.md
 
+      - alert: KeywardStaleServes
+        # Clients report an outage in one burst after it, so the window is longer than `for`.
+        expr: sum by (job) (rate(keyward_stale_secret_serves_total[10m])) > 0.01 * sum by (job) (rate(keyward_secret_reads_total{outcome="success"}[10m]))
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "clients of {{ $labels.job }} serve expired values from their caches"
+          runbook: docs/operate/monitor.md#stale-clients
+
+      - alert: KeywardClientRefreshFailing
+        # One burst, as after an election, leaves the window before `for` is over.
+        expr: sum by (job) (increase(keyward_sdk_refresh_failures_total[5m])) > 5
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "clients of {{ $labels.job }} keep failing to refresh their secrets"
+          runbook: docs/operate/monitor.md#stale-clients
+
       - alert: KeywardDenySpike
         # Yesterday's hour counts once it is half full: the first rates of a series are too low.
         expr: job:keyward_denies:rate5m > 1 unless job:keyward_denies:rate5m <= 5 * ((avg_over_time(job:keyward_denies:rate5m[1h] offset 23h30m) and count_over_time(job:keyward_denies:rate5m[1h] offset 1d)) or avg_over_time(job:keyward_denies:rate5m[1h] offset 30m))

@@ -22,4 +22,6 @@ pub mod rotations;
 
 pub mod schedules;
 
+pub mod sdk;
+
 pub mod search;

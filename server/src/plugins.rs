@@ -8,7 +8,7 @@ use keyward_cluster::{audit_heads, key_files};
 use keyward_core::pipeline::registry::Registry;
 use keyward_secrets::engines::{cubbyhole, external, folder, kv1, kv2};
 
-use crate::api::{bulk, events, grants, leases, native, policies, rest, rotations};
+use crate::api::{bulk, events, grants, leases, native, policies, rest, rotations, sdk};
 use crate::sys;
 
 /// All plugins available to the request pipeline.
@@ -50,6 +50,7 @@ pub static REGISTRY: Registry = Registry {
         &events::API,
         &rotations::API,
         &keyward_execute::API,
+        &sdk::API,
     ],
     login_mfa: Some(keyward_auth::mfa::finish),
     routers: &[&rest::ROUTER],
@@ -85,6 +86,7 @@ pub static REGISTRY: Registry = Registry {
         keyward_usage::READS,
         keyward_usage::DENIALS,
         keyward_usage::decisions::DECISIONS,
+        keyward_usage::holders::HOLDERS,
         keyward_execute::relay::CANCEL,
         keyward_reports::PAGE,
         keyward_audit_search::SEARCH,

@@ -110,7 +110,7 @@ pub(crate) fn request_with(
     let head = Head::read(&Method::from_bytes(method.as_bytes()).unwrap(), &uri).unwrap();
     let field = |(name, value): &(&'static str, &str)| (HeaderName::from_static(name), value.parse().unwrap());
     let mut headers: HeaderMap = fields.iter().map(field).collect();
-    if ["secrets", "grants", "policies", "bulk", "leases", "rotations", "break-glass"]
+    if ["secrets", "grants", "policies", "bulk", "leases", "rotations", "break-glass", "sdk"]
         .iter()
         .any(|noun| path.starts_with(noun))
     {

@@ -106,7 +106,7 @@ pub fn is_native(target: &str) -> bool {
     let (first, below) = path.split_once('/').map_or((path, None), |(first, below)| (first, Some(below)));
     match first {
         "secrets" => below.is_none_or(|below| !KV2_SEGMENTS.contains(&below.split('/').next().unwrap_or_default())),
-        "grants" | "leases" | "policies" | "rotations" | "events" | "execute" | "break-glass" => true,
+        "grants" | "leases" | "policies" | "rotations" | "events" | "execute" | "break-glass" | "sdk" => true,
         "bulk" => below.is_none(),
         _ => false,
     }

@@ -74,8 +74,13 @@ pub async fn event(
         }
         Step::Promote => Event::Promote { is_strict: scope.worker.app.config.enforcement.strict },
         Step::Complete => {
-            let is_unused = usage::of(scope, rotation).await?.is_some_and(|usage| usage.is_unused());
-            Event::Complete { is_unused, force }
+            let usage = usage::of(scope, rotation).await?;
+            let held = usage.as_ref().filter(|_| !force && rotation.state == State::OverlapDone);
+            if let Some(refusal) = held.and_then(usage::refusal_for_holders).filter(|_| scope.may(Right::ReadMetadata))
+            {
+                return Err(refusal);
+            }
+            Event::Complete { is_unused: usage.is_some_and(|usage| usage.is_unused()), force }
         }
         Step::Rollback => Event::Rollback { force },
         Step::Abort => Event::Abort { force },

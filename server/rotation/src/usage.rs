@@ -1,8 +1,11 @@
 //! The remaining users of a rotation's old version.
 
+use keyward_api::readers::Holder;
 use keyward_api::rotations::{Reader, Usage};
-use keyward_core::error::Refusal;
+use keyward_core::error::{Problem, Refusal};
 use keyward_core::runtime::pause;
+use keyward_model::Timestamp;
+use keyward_usage::holders;
 
 use crate::calls::describe;
 use crate::rotation::{Rotation, State};
@@ -11,6 +14,8 @@ use crate::view::time;
 
 /// A subject uses a version for this many seconds after it has read it.
 const QUIET_S: i64 = 600;
+/// Most holders that a refusal names.
+const HOLDERS_NAMED_MAX: usize = 3;
 
 /// Asks all nodes and the target. `None` unless the rotation is between promotion and completion.
 ///
@@ -24,8 +29,11 @@ pub async fn of(scope: &Scope<'_>, rotation: &Rotation) -> Result<Option<Usage>,
         pause::ensure_resumed(scope.worker)?;
         scope.target().connections(scope, rotation).await
     };
-    let (counts, connections) =
-        tokio::join!(keyward_usage::watch(scope.worker, rotation.usage_key, rotation.from), connections);
+    let (counts, claims, connections) = tokio::join!(
+        keyward_usage::watch(scope.worker, rotation.usage_key, rotation.from),
+        Box::pin(holders::claims(scope.worker, rotation.mount, &rotation.path, Some(rotation.from))),
+        connections
+    );
     let (counts, now) = (counts?, scope.worker.app.barrier.now());
     let since = now.plus_seconds(-QUIET_S);
     let readers = counts.since(rotation.from, since).map(|reader| Reader {
@@ -34,10 +42,37 @@ pub async fn of(scope: &Scope<'_>, rotation: &Rotation) -> Result<Option<Usage>,
         last_read: time(reader.last_read),
         seconds_ago: u64::try_from(now.seconds() - reader.last_read.seconds()).unwrap_or(0),
     });
-    let mut usage = Usage { readers: readers.collect(), connections: 0, incomplete: counts.gaps_since(since) };
+    let held = claims?.holders(&counts, now);
+    let mut usage = Usage {
+        readers: readers.collect(),
+        incomplete: held.with_gaps(counts.gaps_since(since)),
+        holders: held.holders.into_iter().map(|holder| show_holder(holder, now)).collect(),
+        connections: 0,
+    };
     match connections {
         Ok(connections) => usage.connections = connections,
         Err(refusal) => usage.incomplete.push(format!("the open connections are unknown: {}", describe(&refusal))),
     }
     Ok(Some(usage))
+}
+
+/// A holder as the API shows it.
+pub fn show_holder(holder: holders::Holder, now: Timestamp) -> Holder {
+    let holders::Holder { version, subject, instances, clients, last_report } = holder;
+    let seconds_ago = u64::try_from(now.seconds() - last_report.seconds()).unwrap_or(0);
+    Holder { version, subject, instances, clients, last_report: time(last_report), seconds_ago }
+}
+
+/// The refusal of a completion that names the holders of the old version, if there are any.
+pub(crate) fn refusal_for_holders(usage: &Usage) -> Option<Refusal> {
+    let version = usage.holders.first()?.version;
+    let name = |holder: &Holder| {
+        format!("{} ({} instance{})", holder.subject, holder.instances, if holder.instances == 1 { "" } else { "s" })
+    };
+    let mut names = usage.holders.iter().take(HOLDERS_NAMED_MAX).map(name).collect::<Vec<_>>().join(", ");
+    if usage.holders.len() > HOLDERS_NAMED_MAX {
+        names = format!("{names} and {} more", usage.holders.len() - HOLDERS_NAMED_MAX);
+    }
+    let text = format!("version {version} is still cached by {names}: wait, or use `force` with a reason");
+    Some(Refusal::Described(Problem::ROTATION_STATE_CONFLICT, text.into()))
 }

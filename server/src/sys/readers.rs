@@ -18,8 +18,10 @@ use keyward_core::tables::mounts::Mount;
 use keyward_model::event::EventKind;
 use keyward_model::{Id, Timestamp};
 use keyward_policy::{Operation, Parameters};
+use keyward_rotation::usage::show_holder;
 use keyward_secrets::store::{SecretStore, canonical};
 use keyward_usage::Readers;
+use keyward_usage::holders::Holders;
 use keyward_wire::fields::Params;
 use keyward_wire::response::ApiResponse;
 use serde_json::Value;
@@ -83,8 +85,8 @@ fn parse(
 }
 
 async fn read(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    let readers = SecretStore::readers(&context.authorization::<ReadMetadata>()?).await?;
-    let body = serde_json::to_vec(&render(readers, context.worker.app.barrier.now()));
+    let (readers, held) = SecretStore::readers(&context.authorization::<ReadMetadata>()?).await?;
+    let body = serde_json::to_vec(&render(readers, held, context.worker.app.barrier.now()));
     Ok(ApiResponse::json(body.map_err(|error| Refusal::internal(error.to_string()))?))
 }
 
@@ -97,8 +99,8 @@ async fn read_erasure(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     erasure::read(context).await
 }
 
-fn render(found: Readers, now: Timestamp) -> SecretReaders {
-    let gaps = found.gaps_since(Timestamp(0));
+fn render(found: Readers, held: Holders, now: Timestamp) -> SecretReaders {
+    let gaps = held.with_gaps(found.gaps_since(Timestamp(0)));
     let readers = found.readers.into_iter().map(|reader| VersionReader {
         version: reader.version.number,
         subject: reader.subject,
@@ -108,6 +110,7 @@ fn render(found: Readers, now: Timestamp) -> SecretReaders {
     });
     SecretReaders {
         readers: readers.collect(),
+        holders: held.holders.into_iter().map(|holder| show_holder(holder, now)).collect(),
         incomplete: !gaps.is_empty(),
         gaps,
         missing_nodes: found.missing.into_iter().map(|node| node.name).collect(),

@@ -13,6 +13,7 @@
 //! | `members` | the calls to other members |
 //! | `cluster`, `readers` | the readers of one secret |
 //! | `query`, `scan`, `gather` | the counts of all secrets: their types, the part of one node, the sum of all |
+//! | [`holders`] | the cached versions that clients report |
 //! | [`decisions`] | the distinct inputs of the requests that rules decided, for replay |
 
 mod cluster;
@@ -25,6 +26,7 @@ mod eviction;
 mod file;
 mod gather;
 mod history;
+pub mod holders;
 mod key;
 mod members;
 mod node;

@@ -14,6 +14,8 @@ use crate::readers::Cause;
 
 /// Releases that support this data format count reads.
 pub(crate) const FORMAT: u32 = 7;
+/// Releases from 0.14 on accept the reports of clients.
+const CLIENT_REPORTS_MINOR: u32 = 14;
 /// Smaller differences between clocks cannot be told from the time that a message takes.
 pub(crate) const CLOCK_TOLERANCE_NS: i64 = 1_000_000_000;
 
@@ -56,15 +58,25 @@ async fn ask_one(
     if call.path == crate::decisions::DECISIONS.path && row.supported_format() < formats::APPROVALS {
         return Err(Cause::NoDecisions);
     }
+    if call.path == crate::holders::HOLDERS.path && is_before_client_reports(row) {
+        return Err(Cause::NoClientReports);
+    }
     let response = node_call::call_member(worker, member, call, body, limits).await.ok_or(Cause::NoAnswer)?;
     match response.status {
         200 => Ok(response.body),
         SEALED => Err(Cause::Sealed),
         DISABLED => Err(Cause::Disabled),
         node_call::NOT_LEADER if call.path == crate::READERS.path => Err(Cause::OlderRelease),
+        node_call::NOT_LEADER if call.path == crate::holders::HOLDERS.path => Err(Cause::NoClientReports),
         node_call::NOT_LEADER => Err(Cause::NoReports),
         _ => Err(Cause::NoAnswer),
     }
+}
+
+/// Client reports came without a data format, so only the release tells.
+fn is_before_client_reports(row: &NodeRow) -> bool {
+    let minor = row.version.as_deref().and_then(|version| version.strip_prefix("0.")?.split_once('.'));
+    minor.and_then(|(minor, _)| minor.parse::<u32>().ok()).is_some_and(|minor| minor < CLIENT_REPORTS_MINOR)
 }
 
 /// The response with an encoded answer; `None` if it could not be encoded.

@@ -21,6 +21,7 @@ use crate::counter::{Counter, lock};
 use crate::decisions::{self, Log};
 use crate::events;
 use crate::file::CountsFile;
+use crate::holders;
 use crate::members::FORMAT;
 use crate::readers::Cause;
 
@@ -31,8 +32,9 @@ const SAVE_INTERVAL_MAX: Duration = Duration::from_secs(300);
 /// A larger file is written less often: this many bytes per second.
 const SAVED_BYTES_PER_SECOND: usize = 256 * 1024;
 
-/// The job that saves the counts.
-pub const JOBS: &[Job] = &[Job { name: "read counts", run: |worker, stop| Box::pin(save_regularly(worker, stop)) }];
+/// The jobs that save the counts, and expire the reports of clients.
+pub const JOBS: &[Job] =
+    &[Job { name: "read counts", run: |worker, stop| Box::pin(save_regularly(worker, stop)) }, holders::JOB];
 
 struct Usage {
     counter: Counter,
@@ -83,7 +85,7 @@ pub fn start(app: &App) -> io::Result<()> {
     if !was_stopped && !is_new {
         usage.counter.add_gap(app.started);
     }
-    Ok(())
+    holders::start(app)
 }
 
 /// Saves the counts. Must be called after the last request, and before the keys are dropped.
@@ -91,6 +93,7 @@ pub fn stop(app: &App) {
     if !app.config.usage.enabled {
         return;
     }
+    holders::stop(app);
     let usage = app.state::<Usage>();
     let closed = usage.save(app, true).and_then(|_| {
         let file = lock(&usage.file);

@@ -52,6 +52,8 @@ pub enum Cause {
     NoReports,
     /// Its release keeps no inputs of decisions.
     NoDecisions,
+    /// Its release does not accept the reports of clients.
+    NoClientReports,
 }
 
 impl Cause {
@@ -64,6 +66,7 @@ impl Cause {
             Self::OlderRelease => "runs a release that does not count reads",
             Self::NoReports => "runs a release without reports",
             Self::NoDecisions => "runs a release that keeps no inputs of decisions",
+            Self::NoClientReports => "runs a release that accepts no client reports",
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use keyward_api::readers::SecretReaders;
+use keyward_api::readers::{Holder, SecretReaders};
 use keyward_model::text::printable;
 use keyward_sdk::kv::SecretPath;
 use keyward_sdk::{Client, Error};
@@ -11,7 +11,7 @@ use crate::command::Session;
 use crate::error::CliError;
 use crate::output::ago;
 
-/// Prints the readers of each version, if the server counts them. The metadata is already shown, so a failure here is
+/// Prints the readers and holders of each version, if the server counts them. The metadata is already shown, so a failure here is
 /// only a note.
 pub(super) fn print(session: &mut Session, client: &Client, location: &SecretPath) -> Result<(), CliError> {
     let response = match client.get(&format!("sys/readers/{}", location.name()), &[]) {
@@ -24,7 +24,7 @@ pub(super) fn print(session: &mut Session, client: &Client, location: &SecretPat
             return Ok(());
         }
     };
-    let Some(SecretReaders { mut readers, gaps, .. }) = response.data() else { return Ok(()) };
+    let Some(SecretReaders { mut readers, mut holders, gaps, .. }) = response.data() else { return Ok(()) };
     readers.sort_by_key(|reader| Reverse(reader.version));
     let rows: Vec<_> = readers
         .iter()
@@ -33,6 +33,16 @@ pub(super) fn print(session: &mut Session, client: &Client, location: &SecretPat
     if !rows.is_empty() {
         session.output.print_status("")?;
         session.output.rows(&response.body, &["Version", "Read by", "Reads", "Last read"], &rows)?;
+    }
+    holders.sort_by_key(|holder| Reverse(holder.version));
+    let row = |of: &Holder| {
+        let (subject, clients) = (printable(&of.subject), printable(&of.clients.join(", ")));
+        vec![of.version.to_string(), subject, of.instances.to_string(), clients, ago(of.seconds_ago)]
+    };
+    let rows: Vec<_> = holders.iter().map(row).collect();
+    if !rows.is_empty() {
+        session.output.print_status("")?;
+        session.output.rows(&response.body, &["Version", "Cached by", "Instances", "Client", "Last report"], &rows)?;
     }
     for gap in gaps {
         session.output.hint(&format!("note: readers may be missing: {}", printable(&gap)));

@@ -124,13 +124,21 @@ fn users(rotation: &Rotation) -> Vec<String> {
     let readers = usage.readers.iter().map(|reader| {
         format!("still on version {from}: {} (last read {})", printable(&reader.subject), ago(reader.seconds_ago))
     });
+    let holders = usage.holders.iter().map(|holder| {
+        let (subject, clients) = (printable(&holder.subject), printable(&holder.clients.join(", ")));
+        let instances = format!("{} instance{}", holder.instances, if holder.instances == 1 { "" } else { "s" });
+        format!(
+            "version {from} is cached by {subject} ({instances}; {clients}; last report {})",
+            ago(holder.seconds_ago)
+        )
+    });
     let connections = match usage.connections {
         0 => None,
         1 => Some(format!("still on version {from}: 1 database connection")),
         number => Some(format!("still on version {from}: {number} database connections")),
     };
     let gaps = usage.incomplete.iter().map(|gap| format!("incomplete: {}", printable(gap)));
-    readers.chain(connections).chain(gaps).collect()
+    readers.chain(holders).chain(connections).chain(gaps).collect()
 }
 
 fn overlap(rotation: &Rotation) -> Option<String> {
@@ -173,6 +181,7 @@ fn steps(rotation: &Rotation) -> String {
 
 #[cfg(test)]
 mod tests {
+    use keyward_api::readers::Holder;
     use keyward_api::rotations::State::*;
     use keyward_api::rotations::{Reader, Transition, Usage};
 
@@ -210,6 +219,12 @@ mod tests {
         assert!(lines(None).starts_with("the users of version 7 are shown"));
         let incomplete = vec!["node `b` did not answer".to_owned()];
         assert_eq!(lines(Some(Usage { incomplete, ..Usage::default() })), "incomplete: node `b` did not answer");
+        let (subject, clients) = ("approle role web".into(), vec!["go/0.14.0".into(), "python/0.14.0".into()]);
+        let holders = vec![Holder { subject, instances: 3, clients, seconds_ago: 12, ..Holder::default() }];
+        assert_eq!(
+            lines(Some(Usage { holders, ..Usage::default() })),
+            "version 7 is cached by approle role web (3 instances; go/0.14.0, python/0.14.0; last report 12 s ago)"
+        );
         let readers = vec![Reader { subject: "approle role web".into(), seconds_ago: 40, ..Reader::default() }];
         assert_eq!(
             lines(Some(Usage { readers, connections: 2, ..Usage::default() })),

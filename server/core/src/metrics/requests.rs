@@ -27,7 +27,7 @@ label! {
         Database = "database.other", Login = "login", Token = "token", Auth = "auth", Identity = "identity",
         Grants = "grants", Leases = "leases", Policies = "policies", Rotations = "rotations", Execute = "execute",
         BreakGlass = "break_glass", Transit = "transit",
-        Bulk = "bulk", Events = "events", Audit = "audit", Reports = "reports", Health = "sys.health",
+        Bulk = "bulk", Events = "events", Sdk = "sdk", Audit = "audit", Reports = "reports", Health = "sys.health",
         Metrics = "sys.metrics", Backup = "sys.backup", Sys = "sys.other", Api = "api", Console = "console",
         Unknown = "unknown",
     }
@@ -73,6 +73,7 @@ impl RouteFamily {
             ("transit", _) => Self::Transit,
             ("bulk", _) => Self::Bulk,
             ("events", _) => Self::Events,
+            ("sdk", _) => Self::Sdk,
             ("audit", _) => Self::Audit,
             ("reports", _) => Self::Reports,
             ("sys", _) => Self::of_system(rest),

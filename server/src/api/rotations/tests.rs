@@ -1,3 +1,4 @@
+mod holders;
 mod hooks;
 
 use std::rc::Rc;

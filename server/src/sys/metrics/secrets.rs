@@ -34,6 +34,9 @@ impl Collector {
         self.counters("secret_reads", "Reads of the values of secrets", counts);
         let help = "Secrets of classification 3 or 4 that are read far more often than usual";
         self.gauge("sensitive_read_surges", help, keyward_usage::surges(app));
+        let reported = keyward_usage::holders::counters(app);
+        self.counter("stale_secret_serves", "Expired values that clients report to have served", reported.stale_serves);
+        self.counter("sdk_refresh_failures", "Failed refreshes that clients report", reported.refresh_failures);
     }
 
     pub(super) fn providers(&mut self, worker: &Worker, totals: &Totals) {

@@ -71,10 +71,18 @@ pub(super) fn completion_waits_for_a_connection(root: &mut Client, database: &Da
     let session = database.login("held_a", "known").unwrap();
     let rotation = start(root, "held", json!({ "auto_promote": true, "auto_complete": false, "overlap_seconds": 0 }));
     assert_eq!(wait_for_state(root, &rotation, "overlap_done")["usage"]["connections"], 1);
-    let mut complete = || root.post(&format!("{rotation}/complete"), &json!({})).status;
-    assert_eq!(complete(), 409);
+    let complete = |root: &mut Client| root.post(&format!("{rotation}/complete"), &json!({}));
+    assert_eq!(complete(root).status, 409);
+    let report = |root: &mut Client, version: u64| {
+        let holds = json!([{ "uri": "keyward+db://db/held", "version": version }]);
+        let report = json!({ "instance": "0".repeat(32), "sequence": version, "client": "go/1", "holds": holds });
+        root.post("sdk/report", &report).expect(204);
+    };
+    report(root, 1);
     drop(session);
-    suite::wait_for("the completion", WAIT_MAX, || (complete() < 300).then_some(()));
+    assert_says(complete(root), 409, "version 1 is still cached by root");
+    report(root, 2);
+    suite::wait_for("the completion", WAIT_MAX, || (complete(root).status < 300).then_some(()));
     wait_for_state(root, &rotation, "completed");
     assert!(database.login("held_a", "known").is_err() && Account::read(root, "held").works(database));
     root.delete("db/static-roles/held").expect(204);

@@ -67,6 +67,22 @@ fn promotion_and_rollback_are_writes_whose_outcome_is_found_out() {
 }
 
 #[test]
+fn a_cached_copy_of_a_version_in_the_store_is_shown() {
+    with_external_store(async |worker, store| {
+        store.post("secret/data/a", r#"{"data":{"key":"old"}}"#);
+        let holds = [1, 9].map(|version| json!({ "uri": "openbao+kv2://legacy/a", "version": version }));
+        let report = json!({ "instance": "0".repeat(32), "sequence": 1, "client": "go/1", "holds": holds });
+        assert_eq!(post(worker, "sdk/report", &report).await.0, 204);
+        start(worker, "new").await;
+        assert_eq!(step(worker, "promote").await["state"], "promoted");
+        let status = send_request(worker, "root", "GET", "rotations/latest?path=legacy/a", "").await.1;
+        assert_eq!(status["usage"]["holders"][0]["subject"], "root", "{status}");
+        let readers = send_request(worker, "root", "GET", "sys/readers/legacy/a", "").await.1;
+        assert_eq!(readers["data"]["holders"], status["usage"]["holders"]);
+    });
+}
+
+#[test]
 fn a_rotation_stays_in_its_engine_and_warns_of_an_old_version_that_it_leaves() {
     with_external_store(async |worker, store| {
         store.mount("other", r#"{"type":"kv","options":{"version":"2"}}"#);

@@ -1,0 +1,80 @@
+//! `POST /v1/sdk/report`: a client says which versions it has cached, and how often it could not refresh them.
+
+mod input;
+
+use keyward_api::sdk::REPORT_PATH;
+use keyward_core::authorization::lease::holder_of;
+use keyward_core::authorization::secret::{Authorizer, Read, Reason, VersionSelector};
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::endpoint::{AuditSpec, Endpoint, Engine, Guard, Handler};
+use keyward_core::tables::engine::MountPoint;
+use keyward_model::SecretUri;
+use keyward_model::event::EventKind;
+use keyward_policy::Operation;
+use keyward_usage::Subject;
+use keyward_usage::holders::{self, ClientReport, Hold};
+use keyward_wire::response::ApiResponse;
+
+use self::input::Input;
+use crate::api::input::{Query, invalid};
+
+/// The API for client libraries, as registered with the enforcement point.
+pub static API: Engine =
+    Engine { kind: "sdk", mount_point: MountPoint::Fixed("sdk/"), endpoints: &[ENDPOINTS], ..Engine::SECRETS };
+
+const ENDPOINTS: &[Endpoint] = &[Endpoint {
+    name: "sdk.report",
+    pattern: "report",
+    verbs: &[Operation::Update],
+    guard: Guard::Custom,
+    audit: AuditSpec::new(EventKind::SysRead, "report", "sdk"),
+    // Libraries report in the background, which must not use up the application's token.
+    skips_token_use: Some(|_, _, _| true),
+    handler: Handler::Async(|context, _| Box::pin(report(context))),
+    ..Endpoint::READ
+}];
+
+async fn report(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    let caller = context.authorizer()?;
+    if caller.rights()?.is_denied(Operation::Update, REPORT_PATH) {
+        return Err(Refusal::Denied);
+    }
+    Query::read(&context.request.query, &[])?;
+    if context.request.wrap_ttl.is_some() {
+        return Err(invalid("a report cannot be wrapped"));
+    }
+    let Input { instance, sequence, client, versions, counts } = input::parse(context.params.body())?;
+    let mut holds = Vec::with_capacity(versions.len());
+    for (uri, version) in &versions {
+        holds.extend(hold(caller, uri, *version)?);
+        // Rules may be evaluated for each version.
+        tokio::task::coop::consume_budget().await;
+    }
+    let subject = Subject::of(context.worker, caller.session()).clone();
+    let owner = holder_of(caller.session()).group().into();
+    // A report can let a rotation complete, so it has no effect without its record.
+    context.audit_before_effect().await?;
+    holders::accept(&context.worker.app, ClientReport { subject, owner, instance, sequence, client, holds }, counts);
+    Ok(ApiResponse::empty(204))
+}
+
+/// `None` if the caller cannot have read the version.
+fn hold(caller: Authorizer<'_>, uri: &SecretUri, version: u32) -> Result<Option<Hold>, Refusal> {
+    let (tables, path) = (caller.worker().tables()?, uri.stored_path());
+    let mount = tables.mounts.get(&format!("{}/", uri.mount()));
+    let Some(mount) = mount.filter(|mount| mount.accepts_scheme(&uri.scheme())) else { return Ok(None) };
+    for selector in [VersionSelector::Current, VersionSelector::Number(version.into())] {
+        if caller.try_authorize(mount, &path, Read::new(selector, Reason::Disclose))?.is_some() {
+            return Ok(Some(Hold::new(mount.id, &path, version, true)));
+        }
+    }
+    // A read may have had a purpose, a key or an alias, which a report lacks. The read counts decide about these.
+    let rights = caller.rights()?;
+    let is_conditional = rights.rule_evaluator().is_some()
+        || rights.reads_parameters(Operation::Read, &format!("{}data/{path}", mount.path));
+    Ok(is_conditional.then(|| Hold::new(mount.id, &path, version, false)))
+}
+
+#[cfg(test)]
+mod tests;

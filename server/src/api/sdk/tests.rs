@@ -1,0 +1,210 @@
+use std::rc::Rc;
+
+use keyward_api::sdk::{HOLDS_MAX, Report};
+use keyward_core::runtime::worker::Worker;
+use keyward_model::{Entropy as _, SeededEntropy};
+use keyward_usage::holders::Counters;
+use keyward_wire::json::{Limits, Object};
+use serde_json::{Value, json};
+
+use super::*;
+use crate::testing::people::{as_root, policy};
+use crate::testing::{on_a_node, on_a_node_with, records, send_request};
+
+const URI: &str = "keyward+kv2://secret/app";
+const READ: &str = r#"path "secret/data/app" { capabilities = ["read"] }"#;
+
+fn body(sequence: u64, holds: &[(&str, u64)]) -> Value {
+    let holds: Vec<_> = holds.iter().map(|(uri, version)| json!({ "uri": uri, "version": version })).collect();
+    json!({ "instance": "0123456789abcdef0123456789ABCDEF", "sequence": sequence, "client": "go/1.2", "holds": holds })
+}
+
+fn with(mut body: Value, name: &str, value: Value) -> Value {
+    body[name] = value;
+    body
+}
+
+async fn post(worker: &Rc<Worker>, token: &str, path: &str, body: &Value) -> (u16, Value) {
+    Box::pin(send_request(worker, token, "POST", path, &body.to_string())).await
+}
+
+async fn accepted(worker: &Rc<Worker>, token: &str, body: &Value) {
+    assert_eq!(post(worker, token, "sdk/report", body).await, (204, Value::Null));
+}
+
+async fn root(worker: &Rc<Worker>, method: &str, path: &str, body: Value) -> Value {
+    Box::pin(as_root(worker, method, path, body)).await
+}
+
+/// Creates the token `name`, whose subject is `token-<name>`, with one policy.
+async fn token(worker: &Rc<Worker>, name: &str, acl: &str) {
+    Box::pin(policy(worker, name, acl)).await;
+    let wanted = json!({ "id": name, "display_name": name, "policies": [name], "no_default_policy": true });
+    root(worker, "POST", "auth/token/create", wanted).await;
+}
+
+async fn write(worker: &Rc<Worker>) {
+    root(worker, "POST", "secret/data/app", json!({ "data": { "key": "value" } })).await;
+}
+
+/// The subjects and versions that `sys/readers` shows as cached, sorted.
+async fn held(worker: &Rc<Worker>) -> Vec<String> {
+    let found = root(worker, "GET", "sys/readers/secret/app", Value::Null).await;
+    let name = |holder: &Value| format!("{} {}", holder["subject"].as_str().unwrap(), holder["version"]);
+    let mut names: Vec<_> = found["data"]["holders"].as_array().unwrap().iter().map(name).collect();
+    names.sort();
+    names
+}
+
+#[test]
+fn any_token_may_report_but_only_readable_versions_that_exist_count() {
+    on_a_node(async |worker, _| {
+        write(worker).await;
+        token(worker, "web", READ).await;
+        token(worker, "other", r#"path "secret/metadata/*" { capabilities = ["read"] }"#).await;
+        token(worker, "muted", &format!("{READ}\npath \"sdk/report\" {{ capabilities = [\"deny\"] }}")).await;
+        let unknown = ["keyward+kv2://secret/absent", "keyward+kv2://nowhere/app", "keyward+db://secret/app"];
+        let report = body(1, &[(URI, 1), (URI, 1), (URI, 2), (URI, 0), (unknown[0], 1), (unknown[1], 1)]);
+        accepted(worker, "web", &report).await;
+        accepted(worker, "other", &report).await;
+        accepted(worker, "root", &body(1, &[(unknown[2], 1), ("openbao+kv2://secret/app", 1)])).await;
+        for (token, status) in [("muted", 403), ("", 401), ("wrong", 401)] {
+            assert_eq!(post(worker, token, "sdk/report", &report).await.0, status, "{token}");
+        }
+        assert_eq!(held(worker).await, ["token-web 1"]);
+
+        accepted(worker, "other", &body(2, &[])).await;
+        assert_eq!(held(worker).await, ["token-web 1"], "the instance belongs to its subject");
+        accepted(worker, "web", &body(2, &[])).await;
+        accepted(worker, "web", &report).await;
+        assert_eq!(held(worker).await, [""; 0], "a late report changes nothing");
+    });
+}
+
+#[test]
+fn a_client_that_needs_a_purpose_counts_once_it_has_read_the_version() {
+    on_a_node(async |worker, clock| {
+        write(worker).await;
+        token(worker, "pay", READ).await;
+        token(worker, "other", READ).await;
+        let text = r#"@id("charges") forbid (principal, action == Keyward::Action::"read", resource)
+            unless { context has purpose && context.purpose == "charge" };"#;
+        let changes = json!({ "changes": [{ "name": "pay.cedar", "text": text }] });
+        let draft = root(worker, "POST", "policies/drafts", changes).await;
+        let activate = format!("policies/drafts/{}/activate", draft["id"].as_str().unwrap());
+        root(worker, "POST", &activate, json!({ "force": true })).await;
+
+        assert_eq!(post(worker, "pay", "secrets/read", &json!({ "uri": URI })).await.0, 403);
+        assert_eq!(post(worker, "pay", "secrets/read", &json!({ "uri": URI, "purpose": "charge" })).await.0, 200);
+        accepted(worker, "pay", &body(1, &[(URI, 1)])).await;
+        accepted(worker, "other", &body(1, &[(URI, 1)])).await;
+        assert_eq!(held(worker).await, ["token-pay 1"]);
+        clock.advance(2 * 3600 + 1);
+        accepted(worker, "pay", &body(2, &[(URI, 1)])).await;
+        assert_eq!(held(worker).await, [""; 0]);
+    });
+}
+
+#[test]
+fn a_report_is_audited_and_writes_nothing_not_even_a_use_of_its_token() {
+    on_a_node(async |worker, _| {
+        root(worker, "POST", "auth/token/create", json!({ "id": "once", "num_uses": 1 })).await;
+        accepted(worker, "once", &body(1, &[(URI, 1)])).await;
+        accepted(worker, "once", &body(2, &[(URI, 1)])).await;
+        let all = records(worker);
+        let own: Vec<_> = all.iter().filter(|record| record["engine"] == "sdk").collect();
+        let summary = |record: &&Value| json!([record["event"], record["action"], record["outcome"]]);
+        assert_eq!(own.iter().map(summary).collect::<Vec<_>>(), vec![json!(["SYS_READ", "report", "success"]); 2]);
+        assert!(!json!(own).to_string().contains("secret/app"));
+        assert_eq!(send_request(worker, "once", "GET", "auth/token/lookup-self", "").await.0, 200);
+        assert_eq!(post(worker, "once", "sdk/report", &body(3, &[])).await.0, 401);
+    });
+}
+
+#[test]
+fn counts_are_clamped_and_reach_the_metrics_even_without_read_counts() {
+    on_a_node_with(
+        |config| config.usage.enabled = false,
+        async |worker, _| {
+            write(worker).await;
+            for (sequence, stale, failed) in [(1, 3, 2), (2, u64::MAX, u64::MAX)] {
+                let report = with(body(sequence, &[(URI, 1)]), "stale_serves", json!(stale));
+                accepted(worker, "root", &with(report, "refresh_failures", json!(failed))).await;
+            }
+            let metrics = root(worker, "GET", "sys/metrics", Value::Null).await;
+            let count = |name: &str| {
+                metrics["Counters"].as_array().unwrap().iter().find(|it| it["Name"] == name).unwrap()["Count"].as_f64()
+            };
+            assert_eq!(count("keyward_stale_secret_serves"), Some(1_000_003.0));
+            assert_eq!(count("keyward_sdk_refresh_failures"), Some(100_002.0));
+            assert_eq!(held(worker).await, [""; 0]);
+        },
+    );
+}
+
+#[test]
+fn a_malformed_report_is_refused_and_counts_nothing() {
+    on_a_node(async |worker, _| {
+        write(worker).await;
+        let valid = with(body(1, &[(URI, 1)]), "stale_serves", json!(1));
+        let holds = |holds: &[(&str, u64)]| body(1, holds)["holds"].take();
+        for (name, value, code) in [
+            ("instance", json!("abc"), "INVALID_FIELD"),
+            ("instance", json!(format!("+{}", "1".repeat(31))), "INVALID_FIELD"),
+            ("sequence", json!(-1), "INVALID_FIELD"),
+            ("sequence", Value::Null, "INVALID_FIELD"),
+            ("client", json!(""), "INVALID_FIELD"),
+            ("client", json!("a".repeat(65)), "INVALID_FIELD"),
+            ("client", json!("go\u{1b}[2J"), "INVALID_FIELD"),
+            ("refresh_failures", json!(1.5), "INVALID_FIELD"),
+            ("holds", json!({}), "INVALID_FIELD"),
+            ("holds", json!([URI]), "INVALID_FIELD"),
+            ("holds", json!([{ "uri": URI }]), "INVALID_FIELD"),
+            ("holds", holds(&[(URI, 1 << 32)]), "INVALID_FIELD"),
+            ("holds", holds(&[("keyward+kv2://secret/app#key", 1)]), "INVALID_FIELD"),
+            ("holds", holds(&[("keyward+kv2://secret/app?version=1", 1)]), "INVALID_FIELD"),
+            ("holds", holds(&vec![(URI, 1); HOLDS_MAX + 1]), "INVALID_FIELD"),
+            ("holds", json!([{ "uri": URI, "version": 1, "key": "a" }]), "UNKNOWN_FIELD"),
+            ("value", json!("a"), "UNKNOWN_FIELD"),
+        ] {
+            let (status, problem) = post(worker, "root", "sdk/report", &with(valid.clone(), name, value)).await;
+            assert_eq!((status, &problem["code"]), (400, &json!(code)), "{name}: {problem}");
+        }
+        assert_eq!(post(worker, "root", "sdk/report", &body(1, &[("secret/app", 1)])).await.0, 400);
+        assert_eq!(post(worker, "root", "sdk/report", &json!({})).await.0, 400);
+        assert_eq!(post(worker, "root", "sdk/report?a=1", &valid).await.0, 400);
+        assert_eq!(send_request(worker, "root", "GET", "sdk/report", "").await.0, 405);
+        assert_eq!((held(worker).await.len(), holders::counters(&worker.app)), (0, Counters::default()));
+
+        accepted(worker, "root", &body(1, &vec![(URI, 1); HOLDS_MAX])).await;
+        assert_eq!(held(worker).await, ["root 1"]);
+    });
+}
+
+#[test]
+fn the_parser_accepts_only_what_the_message_type_means() {
+    const BYTES: &[u8] = br#"0123456789af-+.e"{}[],: \/#?%"#;
+    let valid = with(body(12, &[(URI, 1), ("keyward+db://database/app", 30)]), "stale_serves", json!(45)).to_string();
+    let (entropy, mut agreed) = (SeededEntropy::new(1), 0);
+    for _ in 0..5000 {
+        let (mut text, mut random) = (valid.clone().into_bytes(), [0; 3]);
+        entropy.fill(&mut random);
+        let (at, byte) = (usize::from(random[0]) % text.len(), BYTES[usize::from(random[1]) % BYTES.len()]);
+        match random[2] % 3 {
+            0 => text[at] = byte,
+            1 => text.insert(at, byte),
+            _ => text.drain(at..=at).for_each(drop),
+        }
+        let Ok(object) = Object::parse(&text, &Limits::DEFAULT) else { continue };
+        // Text after the object is refused before the handler runs.
+        let (Ok(parsed), Some(object)) = (input::parse(object.as_ref()), &object) else { continue };
+        let report: Report = serde_json::from_str(object.raw().text()).unwrap();
+        assert_eq!(format!("{:032x}", parsed.instance), report.instance.to_lowercase());
+        assert_eq!((parsed.sequence, &*parsed.client), (report.sequence, report.client.as_str()));
+        assert_eq!(parsed.counts.stale_serves, report.stale_serves);
+        let versions = parsed.versions.iter().map(|(_, version)| u64::from(*version));
+        assert!(versions.eq(report.holds.iter().map(|held| held.version)));
+        agreed += 1;
+    }
+    assert!(agreed > 100, "{agreed}");
+}

@@ -1,0 +1,242 @@
+//! Asks every member for the reports about one secret, and keeps the latest of each client.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::join;
+use keyward_core::error::Refusal;
+use keyward_core::runtime::node_call::{NodeCall, NodeResponse};
+use keyward_core::runtime::worker::Worker;
+use keyward_model::{Id, Timestamp};
+use serde::{Deserialize, Serialize};
+use tokio::task::spawn_blocking;
+
+use super::table::{Claim, Query, REPORTS_BYTES_MAX};
+use super::{Holder, Holders, node};
+use crate::members::{self, Answers};
+use crate::readers::{Cause, Readers};
+use crate::table::HashMap;
+use crate::{SecretKey, Subject};
+
+/// Time for a member to answer on a fast network, including the time to connect.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+/// Most subjects that fit into a call.
+const SUBJECTS_MAX: usize = 256;
+/// Most libraries that are shown for one holder.
+const CLIENTS_SHOWN_MAX: usize = 8;
+/// A version that the caller could not show a right to counts for this many seconds after its subject has read it.
+const READ_PROVES_S: i64 = 2 * 3600;
+
+/// The call by which a member asks another for the reports about one secret.
+pub const HOLDERS: NodeCall =
+    NodeCall { path: "/node/holders", handler: |worker, _, body| Box::pin(respond(worker, body)) };
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+struct Answer {
+    claims: Vec<Claim>,
+    /// The subjects with dropped reports, and whether there are further ones.
+    dropped: (Vec<u64>, bool),
+    has_loss: bool,
+    is_in_use: bool,
+}
+
+/// The statements of clients about one secret, before they are compared with its readers.
+#[derive(Debug, Default)]
+pub struct Claims {
+    /// By subject and instance.
+    latest: HashMap<(u64, u128), Claim>,
+    /// The subjects with dropped reports.
+    dropped: BTreeSet<u64>,
+    gaps: BTreeSet<String>,
+    /// The gaps that matter only if some client reports.
+    older_members: BTreeSet<String>,
+    is_in_use: bool,
+}
+
+/// The reports about one version, or all versions, of the secret or role at `path`. The caller must have checked the
+/// right to read its metadata. Takes two to four seconds if a member does not answer.
+///
+/// # Errors
+/// The members cannot be read from the state.
+pub async fn claims(worker: &Worker, mount: Id, path: &str, version: Option<u64>) -> Result<Claims, Refusal> {
+    let query = Query { secret: SecretKey::of_path(mount, path).0, version, subjects: Some(Vec::new()) };
+    let (answers, mut claims) = (ask(worker, &query).await?, Claims::default());
+    let answered = answers.iter().filter(|(_, answer)| answer.is_ok()).count();
+    claims.add(answers);
+    // A client that has moved to another member may have released the version there.
+    let subjects: BTreeSet<u64> = claims.latest.keys().map(|(subject, _)| *subject).collect();
+    if answered > 1 && !subjects.is_empty() {
+        let subjects = (subjects.len() <= SUBJECTS_MAX).then(|| subjects.into_iter().collect());
+        claims.add(ask(worker, &Query { subjects, ..query }).await?);
+    }
+    Ok(claims)
+}
+
+async fn ask(worker: &Worker, query: &Query) -> Result<Answers<Answer>, Refusal> {
+    let body = postcard::to_stdvec(query).map_err(|error| Refusal::internal(error.to_string()))?;
+    let decode = |body: Bytes| postcard::from_bytes::<Answer>(&body).map_err(|_| Cause::NoAnswer);
+    let asked = members::ask(worker, &HOLDERS, body.into(), (ANSWER_TIMEOUT, REPORTS_BYTES_MAX), decode);
+    let (own, others) = join(answer(worker, query.clone()), asked).await;
+    let mut answers = others?;
+    answers.push((worker.app.cluster.name().to_owned(), own));
+    Ok(answers)
+}
+
+async fn answer(worker: &Worker, query: Query) -> Result<Answer, Cause> {
+    let app = Arc::clone(&worker.app);
+    let scan = move || -> Result<Answer, Cause> {
+        let (reports, now) = (node::reports(&app)?, app.barrier.now());
+        Ok(Answer {
+            claims: reports.table.claims(&query, now),
+            dropped: reports.table.dropped(now),
+            has_loss: reports.has_loss(now),
+            is_in_use: reports.is_in_use(now),
+        })
+    };
+    spawn_blocking(scan).await.map_err(|_| Cause::NoAnswer)?
+}
+
+async fn respond(worker: &Worker, body: Bytes) -> NodeResponse {
+    let Ok(query) = postcard::from_bytes(&body) else { return NodeResponse::status(400) };
+    members::response(answer(worker, query).await.map(|answer| postcard::to_stdvec(&answer).ok()))
+}
+
+impl Claims {
+    /// The clients whose claims count. `readers` are those of the same secret and versions.
+    pub fn holders(mut self, readers: &Readers, now: Timestamp) -> Holders {
+        let recent = readers.readers.iter().filter(|reader| reader.last_read >= now.plus_seconds(-READ_PROVES_S));
+        let recent: BTreeSet<_> = recent.map(|reader| (reader.version.number, reader.subject.as_str())).collect();
+        let mut merged = BTreeMap::<(u64, &str), (u64, BTreeSet<&str>, i64)>::new();
+        for claim in self.latest.values() {
+            let Some(held) = &claim.held else { continue };
+            for (version, is_permitted) in &held.versions {
+                let key = (u64::from(*version), held.subject.as_str());
+                if *is_permitted || recent.contains(&key) {
+                    let sum = merged.entry(key).or_insert_with(|| (0, BTreeSet::new(), i64::MAX));
+                    (sum.0, sum.2) = (sum.0 + 1, sum.2.min(claim.seconds_ago));
+                    sum.1.insert(&held.client);
+                }
+            }
+        }
+        let holders = merged.into_iter().map(|((version, subject), (instances, clients, seconds_ago))| Holder {
+            version,
+            subject: subject.to_owned(),
+            instances,
+            clients: clients.into_iter().take(CLIENTS_SHOWN_MAX).map(str::to_owned).collect(),
+            last_report: now.plus_seconds(-seconds_ago),
+        });
+        let mut holders: Vec<_> = holders.collect();
+        holders.sort_by_key(|holder| Reverse(holder.last_report));
+        // Only readers can have a copy. Otherwise any token could delay all rotations by exceeding its limit.
+        let subjects = readers.readers.iter().map(|reader| &reader.subject);
+        for subject in subjects.filter(|subject| self.dropped.contains(&Subject::named(subject).id())) {
+            self.gaps.insert(format!("some client reports of {subject} were dropped at a limit"));
+        }
+        if self.is_in_use {
+            self.gaps.append(&mut self.older_members);
+        }
+        Holders { holders, gaps: self.gaps.into_iter().collect() }
+    }
+
+    fn add(&mut self, answers: Answers<Answer>) {
+        for (name, answer) in answers {
+            let answer = match answer {
+                Ok(answer) => answer,
+                Err(cause) => {
+                    let gaps = if cause == Cause::NoClientReports { &mut self.older_members } else { &mut self.gaps };
+                    gaps.insert(format!("node `{name}` {}", cause.phrase()));
+                    continue;
+                }
+            };
+            self.is_in_use |= answer.is_in_use;
+            self.dropped.extend(answer.dropped.0);
+            if answer.dropped.1 {
+                self.gaps.insert(format!("node `{name}` has dropped client reports at its limit"));
+            }
+            if answer.has_loss {
+                self.gaps.insert(format!("node `{name}` lost its client reports in a recent restart or seal"));
+            }
+            for claim in answer.claims {
+                if self.latest.get(&claim.key).is_none_or(|known| known.sequence < claim.sequence) {
+                    self.latest.insert(claim.key, claim);
+                }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use keyward_core::runtime::node_call::BYTES_MAX;
+
+    use super::*;
+    use crate::Reader;
+    use crate::holders::table::Held;
+
+    const NOW: Timestamp = Timestamp(0).plus_seconds(100_000);
+
+    fn claim(instance: u128, sequence: u64, versions: &[(u32, bool)]) -> Claim {
+        let held = Held { subject: "web".into(), client: format!("go/{instance}"), versions: versions.to_vec() };
+        let (key, held) = ((Subject::named("web").id(), instance), (!versions.is_empty()).then_some(held));
+        Claim { key, sequence, seconds_ago: 60 - sequence as i64, held }
+    }
+
+    fn of(claims: &[Claim]) -> Result<Answer, Cause> {
+        Ok(Answer { claims: claims.to_vec(), is_in_use: true, ..Answer::default() })
+    }
+
+    fn read(subject: &str, seconds_ago: i64) -> Readers {
+        let last_read = NOW.plus_seconds(-seconds_ago);
+        let reader = Reader { version: 7.into(), subject: subject.into(), reads: 1, last_read };
+        Readers { readers: vec![reader], ..Readers::default() }
+    }
+
+    fn merge<const N: usize>(answers: [Result<Answer, Cause>; N], readers: &Readers) -> Holders {
+        let mut claims = Claims::default();
+        claims.add(["a", "b", "c"].map(str::to_owned).into_iter().zip(answers).collect());
+        claims.holders(readers, NOW)
+    }
+
+    #[test]
+    fn the_latest_report_of_a_client_counts_on_whichever_member_it_is() {
+        let held = [(7, true)];
+        let first = of(&[claim(1, 1, &held), claim(2, 5, &held), claim(3, 9, &held)]);
+        let second = of(&[claim(1, 2, &[]), claim(2, 4, &[]), claim(3, 10, &held)]);
+        let (clients, last_report) = (vec!["go/2".into(), "go/3".into()], NOW.plus_seconds(-50));
+        let holder = Holder { version: 7, subject: "web".into(), instances: 2, clients, last_report };
+        assert_eq!(merge([first, second], &Readers::default()), Holders { holders: vec![holder], gaps: Vec::new() });
+    }
+
+    #[test]
+    fn a_version_without_a_right_counts_only_after_a_recent_read_of_it() {
+        let held = |readers| merge([of(&[claim(1, 1, &[(7, false), (8, false)])])], &readers).holders.len();
+        assert_eq!([read("web", READ_PROVES_S), read("web", READ_PROVES_S + 1), read("ci", 0)].map(held), [1, 0, 0]);
+    }
+
+    #[test]
+    fn dropped_reports_are_a_gap_for_the_secrets_that_their_subject_has_read() {
+        let answer = || Ok(Answer { dropped: (vec![Subject::named("web").id()], false), ..Answer::default() });
+        assert_eq!(
+            merge([answer()], &read("web", 90_000)).gaps,
+            ["some client reports of web were dropped at a limit"]
+        );
+        assert_eq!(merge([answer()], &read("ci", 0)), Holders::default());
+    }
+
+    #[test]
+    fn an_older_member_is_a_gap_only_where_clients_report() {
+        let gaps = |own, other| merge([own, Err(other)], &Readers::default()).gaps;
+        assert_eq!(gaps(Ok(Answer::default()), Cause::NoClientReports), [""; 0]);
+        assert_eq!(gaps(of(&[]), Cause::NoClientReports), ["node `b` runs a release that accepts no client reports"]);
+        assert_eq!(gaps(Ok(Answer::default()), Cause::NoAnswer), ["node `b` did not answer"]);
+    }
+
+    #[test]
+    fn the_longest_query_fits_into_a_call() {
+        let query = Query { secret: [255; 16], version: Some(u64::MAX), subjects: Some(vec![u64::MAX; SUBJECTS_MAX]) };
+        assert!(postcard::to_stdvec(&query).unwrap().len() < BYTES_MAX);
+    }
+}

@@ -1,0 +1,170 @@
+//! The reports of this node through its start, seal and stop.
+//!
+//! Reports are not saved. An empty file says that there were some, so that a restart is a gap only where clients report.
+
+use std::path::PathBuf;
+use std::rc::Rc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+use std::{fs, io};
+
+use keyward_core::runtime::app::App;
+use keyward_core::runtime::job::{Job, Stop};
+use keyward_core::runtime::state::NodeState;
+use keyward_core::runtime::worker::Worker;
+use keyward_model::{Clock, Timestamp};
+use keyward_node::files;
+use tokio::task::spawn_blocking;
+
+use super::table::Table;
+use super::{ClientReport, is_valid};
+use crate::counter::lock;
+use crate::readers::Cause;
+
+/// Time between two updates of the file. A crash before the update is a gap in the read counts anyway.
+const MARK_INTERVAL: Duration = Duration::from_secs(5);
+/// Most stale serves that one report adds to the metric.
+const STALE_SERVES_MAX: u64 = 1_000_000;
+/// Most failed refreshes that one report adds to the metric.
+const REFRESH_FAILURES_MAX: u64 = 100_000;
+
+/// The job that frees expired reports and updates the file.
+pub(crate) const JOB: Job = Job { name: "client reports", run: |worker, stop| Box::pin(mark_regularly(worker, stop)) };
+
+/// The counts in the reports of clients.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Counters {
+    /// Expired values that clients served.
+    pub stale_serves: u64,
+    /// Refreshes that failed.
+    pub refresh_failures: u64,
+}
+
+struct Clients {
+    reports: Mutex<Reports>,
+    stale_serves: AtomicU64,
+    refresh_failures: AtomicU64,
+    /// Locked during every use of the file.
+    marker: Mutex<PathBuf>,
+    clock: Arc<dyn Clock>,
+}
+
+#[derive(Default)]
+pub(super) struct Reports {
+    pub(super) table: Table,
+    /// Whether reports were lost, and the node has not been unsealed since.
+    is_lost: bool,
+    /// The first time after the last loss at which clients could report again.
+    resumed: Option<Timestamp>,
+}
+
+/// Keeps a report and adds its counts to the metrics.
+pub fn accept(app: &App, report: ClientReport, counts: Counters) {
+    let clients = app.state::<Clients>();
+    clients.stale_serves.fetch_add(counts.stale_serves.min(STALE_SERVES_MAX), Ordering::Relaxed);
+    clients.refresh_failures.fetch_add(counts.refresh_failures.min(REFRESH_FAILURES_MAX), Ordering::Relaxed);
+    if let Ok(mut reports) = reports(app) {
+        reports.table.add(report, app.barrier.now());
+    }
+}
+
+/// The sums of the reports that this process has accepted.
+pub fn counters(app: &App) -> Counters {
+    let clients = app.state::<Clients>();
+    Counters {
+        stale_serves: clients.stale_serves.load(Ordering::Relaxed),
+        refresh_failures: clients.refresh_failures.load(Ordering::Relaxed),
+    }
+}
+
+/// Notes whether the last run had reports.
+pub(crate) fn start(app: &App) -> io::Result<()> {
+    let clients = app.state::<Clients>();
+    let had_reports = lock(&clients.marker).try_exists()?;
+    lock(&clients.reports).is_lost = had_reports;
+    Ok(())
+}
+
+/// Tells the next run whether this one had reports.
+pub(crate) fn stop(app: &App) {
+    if let Err(error) = mark(app) {
+        tracing::warn!(error = %error, "cannot note that clients have reported; the next start may miss their copies");
+    }
+}
+
+/// The reports of an unsealed node that keeps them.
+pub(super) fn reports(app: &App) -> Result<MutexGuard<'_, Reports>, Cause> {
+    if !app.config.usage.enabled {
+        return Err(Cause::Disabled);
+    }
+    // Locked first, so that a seal either is seen here or clears the table afterwards.
+    let mut reports = lock(&app.state::<Clients>().reports);
+    if app.barrier.is_sealed() {
+        return Err(Cause::Sealed);
+    }
+    if std::mem::take(&mut reports.is_lost) {
+        reports.resumed = Some(app.barrier.now());
+    }
+    Ok(reports)
+}
+
+async fn mark_regularly(worker: Rc<Worker>, mut stop: Stop) {
+    let mut is_failing = false;
+    while tokio::time::timeout(MARK_INTERVAL, stop.wait_for(|stop| *stop)).await.is_err() {
+        let app = Arc::clone(&worker.app);
+        let marked = spawn_blocking(move || mark(&app)).await.unwrap_or_else(|error| Err(error.into()));
+        if let (Err(error), false) = (&marked, is_failing) {
+            tracing::warn!(error = %error, "cannot note that clients have reported");
+        }
+        is_failing = marked.is_err();
+    }
+}
+
+fn mark(app: &App) -> io::Result<()> {
+    let (clients, now) = (app.state::<Clients>(), app.barrier.now());
+    let marker = lock(&clients.marker);
+    if let Ok(mut reports) = reports(app) {
+        reports.table.sweep(now);
+    }
+    let is_in_use = lock(&clients.reports).is_in_use(now);
+    match (is_in_use, marker.try_exists()?) {
+        (true, false) => {
+            marker.parent().map_or(Ok(()), files::create_private_dir)?;
+            files::write_private(&marker, b"")
+        }
+        (false, true) => fs::remove_file(&*marker),
+        _ => Ok(()),
+    }
+}
+
+impl Reports {
+    /// Whether a lost report may still be valid.
+    pub(super) fn has_loss(&self, now: Timestamp) -> bool {
+        self.is_lost || self.resumed.is_some_and(|at| is_valid(at, now))
+    }
+
+    /// Whether clients report to this node.
+    pub(super) fn is_in_use(&self, now: Timestamp) -> bool {
+        self.has_loss(now) || self.table.is_in_use(now)
+    }
+}
+
+impl NodeState for Clients {
+    fn new(app: &App) -> Self {
+        Self {
+            reports: Mutex::default(),
+            stale_serves: AtomicU64::new(0),
+            refresh_failures: AtomicU64::new(0),
+            marker: Mutex::new(app.config.data.join("usage").join("clients")),
+            clock: Arc::clone(app.barrier.clock()),
+        }
+    }
+
+    /// The names of subjects were decrypted, so the reports are dropped.
+    fn on_seal(&self) {
+        let mut reports = lock(&self.reports);
+        let is_lost = reports.is_in_use(self.clock.now());
+        *reports = Reports { is_lost, ..Reports::default() };
+    }
+}
