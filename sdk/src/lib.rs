@@ -39,8 +39,8 @@ mod response;
 
 pub use self::auth::Login;
 pub use self::client::{
-    Client, DpopSigner, GRANT_HEADER, Relay, RelayBody, StepUp, StepUpOutcome, encode_path, header_value, is_loopback,
-    parse_address,
+    Client, DpopSigner, GRANT_HEADER, Relay, RelayBody, StepUp, StepUpOutcome, diagnose, encode_path, header_value,
+    is_loopback, parse_address,
 };
 pub use self::config::{Interceptor, Options, Setting, Target};
 pub use self::error::{Authority, Error, ErrorDetails, Fault, Refusal, TokenSent, Unreachable, describe_io};

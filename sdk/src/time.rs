@@ -9,9 +9,13 @@ use rustix::time::{ClockId, clock_gettime};
 /// Any delay has reached its maximum after this many failures.
 const DOUBLINGS_MAX: u32 = 64;
 
-/// Returns the time since boot. Unlike `Instant`, it advances during suspend, as token TTLs do.
+/// Returns the time since boot. Unlike `Instant`, it advances during suspend on Linux, as token TTLs do.
 pub fn now() -> Duration {
-    Duration::try_from(clock_gettime(ClockId::Boottime)).unwrap_or_default()
+    #[cfg(target_os = "linux")]
+    let clock = ClockId::Boottime;
+    #[cfg(not(target_os = "linux"))]
+    let clock = ClockId::Monotonic;
+    Duration::try_from(clock_gettime(clock)).unwrap_or_default()
 }
 
 /// Blocks the thread between two attempts.

@@ -13,7 +13,7 @@ pub(super) fn is_https_required(body: &[u8]) -> bool {
 }
 
 /// Classifies `error`. `scheme` is the scheme of the request.
-pub(super) fn diagnose(error: &reqwest::Error, scheme: &str) -> Fault {
+pub fn diagnose(error: &reqwest::Error, scheme: &str) -> Fault {
     if error.is_timeout() {
         return Fault::Timeout;
     }

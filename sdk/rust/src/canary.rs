@@ -1,0 +1,75 @@
+//! Trials of the version that a rotation is about to promote.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde::de::IgnoredAny;
+use serde_json::json;
+
+use crate::reads::read_request;
+use crate::reference::Reference;
+use crate::runtime::block_on;
+use crate::transport::Request;
+use crate::{Client, ErrorKind, Result, Secret};
+
+/// The result of [`Client::canary`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Canary {
+    /// The probe succeeded, and the server has counted that.
+    Passed,
+    /// The probe failed, and the server has counted that.
+    Failed,
+    /// No canary is running.
+    None,
+}
+
+impl Client {
+    /// Reads the alias `next` of `reference` without the cache, calls `probe` with it, and reports to the rotation
+    /// whether that returned true.
+    ///
+    /// # Errors
+    /// The read or the report is refused, or the server is unavailable.
+    pub fn canary(&self, reference: &str, probe: impl FnOnce(Secret) -> bool) -> Result<Canary> {
+        // The probe runs outside of `block_on`, since it may block on the client itself.
+        let Some(secret) = block_on(self.read_next(reference))? else { return Ok(Canary::None) };
+        let reference = Arc::clone(secret.reference());
+        let has_passed = probe(secret);
+        block_on(self.report_probe(&reference, has_passed))
+    }
+
+    /// Like [`Client::canary`], with a probe that is asynchronous too.
+    ///
+    /// # Errors
+    /// As [`Client::canary`].
+    pub async fn canary_async<F: Future<Output = bool>>(
+        &self,
+        reference: &str,
+        probe: impl FnOnce(Secret) -> F,
+    ) -> Result<Canary> {
+        let Some(secret) = self.read_next(reference).await? else { return Ok(Canary::None) };
+        let reference = Arc::clone(secret.reference());
+        let has_passed = probe(secret).await;
+        self.report_probe(&reference, has_passed).await
+    }
+
+    async fn read_next(&self, reference: &str) -> Result<Option<Secret>> {
+        let reference = Arc::new(Reference::parse(reference)?.at_next()?);
+        match self.send(read_request(&reference, self.shared().settings.purpose.as_deref())?).await {
+            Ok(read) => Ok(Some(Secret::new(reference, read))),
+            Err(error) if error.kind() == ErrorKind::NotFound && !error.has_code("SECRET_KEY_NOT_FOUND") => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn report_probe(&self, reference: &Reference, has_passed: bool) -> Result<Canary> {
+        let body = json!({ "uri": &*reference.secret, "ok": u8::from(has_passed), "errors": u8::from(!has_passed) });
+        let request = Request::post("rotations/latest/report", &body)?.with_key();
+        match self.write::<BTreeMap<String, IgnoredAny>>(None, request).await {
+            Err(error) if matches!(error.code(), Some("ROTATION_NOT_FOUND" | "ROTATION_STATE_CONFLICT")) => {
+                Ok(Canary::None)
+            }
+            Err(error) if !error.has_code("ALREADY_DONE") => Err(error),
+            _ => Ok(if has_passed { Canary::Passed } else { Canary::Failed }),
+        }
+    }
+}

@@ -1,0 +1,303 @@
+//! Database accounts that the client renews and replaces.
+
+use std::fmt;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use keyward_model::{OsEntropy, Timestamp};
+use serde::Deserialize;
+use serde_json::{Map, json};
+use tokio::task::JoinSet;
+
+use crate::calls::BACKGROUND_BACKOFF;
+use crate::clock::{Deadline, Moment};
+use crate::reference::Reference;
+use crate::runtime::{block_on, lock};
+use crate::session::Token;
+use crate::shared::{OneAtATime, Shared, TICK};
+use crate::transport::{Reply, Request};
+use crate::{Client, Credentials, Error, ErrorKind, Result};
+
+/// An account of a database role, which is renewed, and replaced before it ends.
+///
+/// Keep it for as long as the pool exists: dropping the last clone revokes the account in the background.
+#[derive(Clone)]
+#[must_use = "dropping a `Lease` revokes its account"]
+pub struct Lease(Arc<Owner>);
+
+struct Owner {
+    client: Client,
+    managed: Arc<Managed>,
+}
+
+/// The managed leases of a client.
+#[derive(Default)]
+pub(crate) struct Leases(Mutex<Vec<Arc<Managed>>>);
+
+struct Managed {
+    uri: String,
+    state: Mutex<State>,
+    /// Held while an account is issued or revoked.
+    turn: OneAtATime,
+}
+
+struct State {
+    account: Option<Account>,
+    /// The time of the next renewal or replacement.
+    due: Deadline,
+    is_closed: bool,
+}
+
+#[derive(Clone)]
+struct Account {
+    id: String,
+    credentials: Credentials,
+    /// The lease ends with the token that it was issued to.
+    holder: Arc<Token>,
+    end: Deadline,
+    can_be_extended: bool,
+}
+
+/// The response to the issue or the renewal of a lease.
+#[derive(Deserialize)]
+struct Terms<D> {
+    lease_id: String,
+    ttl_seconds: u64,
+    renewable: bool,
+    expires_at: Option<String>,
+    max_expires_at: Option<String>,
+    data: D,
+}
+
+#[derive(Deserialize)]
+struct Revoked {
+    #[serde(rename = "state")]
+    _state: String,
+}
+
+impl<D> Terms<D> {
+    fn ttl(&self) -> Duration {
+        Duration::from_secs(self.ttl_seconds)
+    }
+
+    fn due(&self, sent: Moment) -> Deadline {
+        sent.after(self.ttl().max(Duration::from_secs(1)) / 3 * 2)
+    }
+
+    fn can_be_extended(&self) -> bool {
+        let time = |text: Option<&str>| text.and_then(Timestamp::parse_expiry);
+        let ends = time(self.expires_at.as_deref()).zip(time(self.max_expires_at.as_deref()));
+        self.renewable && ends.is_none_or(|(end, latest)| end.plus_seconds(1) < latest)
+    }
+}
+
+impl Client {
+    /// Gets an account of the database role `mount/role`, and keeps one available.
+    ///
+    /// # Errors
+    /// The server refuses the request or is unavailable.
+    pub fn lease(&self, role: &str) -> Result<Lease> {
+        block_on(self.lease_async(role))
+    }
+
+    /// Like [`Client::lease`].
+    ///
+    /// # Errors
+    /// As [`Client::lease`].
+    pub async fn lease_async(&self, role: &str) -> Result<Lease> {
+        let (uri, shared) = (Reference::parse_role(role)?.uri, Arc::clone(self.shared()));
+        let state = Mutex::new(State { account: None, due: shared.now().at_once(), is_closed: false });
+        let managed = Arc::new(Managed { uri, state, turn: OneAtATime::default() });
+        lock(&shared.leases.0).push(Arc::clone(&managed));
+        // If this future is dropped, so is `lease`, which revokes an account that arrives later.
+        let lease = Lease(Arc::new(Owner { client: self.clone(), managed: Arc::clone(&managed) }));
+        let first = async move {
+            shared.subscribe().await;
+            shared.issue_account(&managed, None).await?;
+            shared.runtime.spawn(Arc::clone(&shared).keep_lease(managed));
+            Ok(())
+        };
+        self.shared().runtime.change(first).await?;
+        Ok(lease)
+    }
+}
+
+impl Lease {
+    /// Returns the current account. Ask for each new connection. Waits only if the account has ended.
+    ///
+    /// # Errors
+    /// The account has ended and no other can be had, or the lease is closed.
+    pub fn credentials(&self) -> Result<Credentials> {
+        block_on(self.credentials_async())
+    }
+
+    /// Like [`Lease::credentials`].
+    ///
+    /// # Errors
+    /// As [`Lease::credentials`].
+    pub async fn credentials_async(&self) -> Result<Credentials> {
+        let Owner { client, managed } = &*self.0;
+        if let Some(account) = client.shared().valid_account(managed)? {
+            return Ok(account.credentials);
+        }
+        let (shared, managed) = (Arc::clone(client.shared()), Arc::clone(managed));
+        client.shared().runtime.run(async move { shared.issue_account(&managed, None).await }).await
+    }
+
+    /// Stops the renewals and revokes the current account. Applies to all clones.
+    ///
+    /// # Errors
+    /// The revocation failed. Call this again, or let the account expire.
+    pub fn close(&self) -> Result<()> {
+        block_on(self.close_async())
+    }
+
+    /// Like [`Lease::close`].
+    ///
+    /// # Errors
+    /// As [`Lease::close`].
+    pub async fn close_async(&self) -> Result<()> {
+        let runtime = &self.0.client.shared().runtime;
+        let revocation = self.0.close();
+        if lock(&self.0.managed.state).account.is_none() && runtime.is_closed() {
+            return Ok(());
+        }
+        runtime.run(revocation).await
+    }
+}
+
+impl Owner {
+    /// Ends the use of the lease at once, and returns the task that revokes it.
+    fn close(&self) -> impl Future<Output = Result<()>> + Send + use<> {
+        lock(&self.managed.state).is_closed = true;
+        Arc::clone(self.client.shared()).revoke_account(Arc::clone(&self.managed))
+    }
+}
+
+impl Drop for Owner {
+    fn drop(&mut self) {
+        let (revocation, shared, managed) = (self.close(), Arc::clone(self.client.shared()), Arc::clone(&self.managed));
+        self.client.shared().runtime.spawn(async move {
+            revocation.await.ok();
+            lock(&shared.leases.0).retain(|other| !Arc::ptr_eq(other, &managed));
+        });
+    }
+}
+
+impl fmt::Debug for Lease {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Lease").field("uri", &self.0.managed.uri).finish_non_exhaustive()
+    }
+}
+
+impl Leases {
+    pub(crate) fn revoked(&self, id: &str, now: Moment) {
+        self.drop_accounts(|account| account.id == id, now);
+    }
+
+    pub(crate) fn token_ended(&self, token: &Arc<Token>, now: Moment) {
+        self.drop_accounts(|account| Arc::ptr_eq(&account.holder, token), now);
+    }
+
+    /// Renews or replaces all accounts now, because a revocation may have been missed.
+    pub(crate) fn check_all(&self, now: Moment) {
+        for managed in lock(&self.0).iter() {
+            lock(&managed.state).due = now.at_once();
+        }
+    }
+
+    fn drop_accounts(&self, has_ended: impl Fn(&Account) -> bool, now: Moment) {
+        for managed in lock(&self.0).iter() {
+            let mut state = lock(&managed.state);
+            if state.account.take_if(|account| has_ended(account)).is_some() {
+                state.due = now.at_once();
+            }
+        }
+    }
+}
+
+impl Shared {
+    fn valid_account(&self, managed: &Managed) -> Result<Option<Account>> {
+        let (now, state) = (self.now(), lock(&managed.state));
+        if state.is_closed || self.runtime.is_closed() {
+            return Err(Error::configuration("the lease is closed"));
+        }
+        Ok(state.account.clone().filter(|account| !account.end.has_passed(now) && !account.holder.has_expired(now)))
+    }
+
+    /// Gets a new account, unless there is a valid one whose id is not `replaced`.
+    async fn issue_account(&self, managed: &Managed, replaced: Option<&str>) -> Result<Credentials> {
+        let issue = async {
+            if let Some(account) = self.valid_account(managed)?.filter(|account| Some(account.id.as_str()) != replaced)
+            {
+                return Ok(account.credentials);
+            }
+            let request = Request::post("leases", &json!({ "uri": managed.uri }))?;
+            let (Reply { body: terms, sent }, holder) = Box::pin(self.issue::<Terms<Credentials>>(request)).await?;
+            let (end, can_be_extended) = (sent.moment.after(terms.ttl()), terms.can_be_extended());
+            let mut state = lock(&managed.state);
+            state.due = terms.due(sent.moment);
+            let account = Account { id: terms.lease_id, credentials: terms.data, holder, end, can_be_extended };
+            Ok(state.account.insert(account).credentials.clone())
+        };
+        managed.turn.run(issue).await
+    }
+
+    async fn keep_lease(self: Arc<Self>, managed: Arc<Managed>) {
+        let mut backoff = BACKGROUND_BACKOFF;
+        while let Ok(account) = self.valid_account(&managed) {
+            // The client logs in again well before the old token ends, and the lease with it.
+            let has_old_holder = account.as_ref().is_some_and(|account| !self.session.is_latest(&account.holder));
+            let is_due = lock(&managed.state).due.has_passed(self.now());
+            if is_due || (has_old_holder && backoff.failures == 0) {
+                let result = match &account {
+                    Some(account) if account.can_be_extended && !has_old_holder => {
+                        self.renew_account(&managed, &account.id).await
+                    }
+                    old => self.issue_account(&managed, old.as_ref().map(|old| old.id.as_str())).await.map(drop),
+                };
+                match result {
+                    Ok(()) => backoff.reset(),
+                    Err(_) => lock(&managed.state).due = self.now().after(backoff.fail(&OsEntropy)),
+                }
+            }
+            tokio::time::sleep(TICK).await;
+        }
+    }
+
+    async fn renew_account(&self, managed: &Managed, id: &str) -> Result<()> {
+        let request = Request::post(format!("leases/{id}/renew"), &Map::new())?;
+        let result = self.call_until::<Terms<Option<Credentials>>>(&request, Instant::now()).await;
+        let mut state = lock(&managed.state);
+        let Some(account) = state.account.as_mut().filter(|account| account.id == id) else { return Ok(()) };
+        match result {
+            Ok((Reply { body: terms, sent }, _)) => {
+                (account.end, account.can_be_extended) = (sent.moment.after(terms.ttl()), terms.can_be_extended());
+                state.due = terms.due(sent.moment);
+            }
+            Err(error) if error.is_transient() => return Err(error),
+            // The lease stays due in both cases, so it is replaced next.
+            Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::Denied) => state.account = None,
+            Err(_) => account.can_be_extended = false,
+        }
+        Ok(())
+    }
+
+    async fn revoke_account(self: Arc<Self>, managed: Arc<Managed>) -> Result<()> {
+        let _turn = managed.turn.wait().await;
+        let id = lock(&managed.state).account.as_ref().map(|account| account.id.clone());
+        let Some(id) = id else { return Ok(()) };
+        match self.call::<Revoked>(&Request::post(format!("leases/{id}/revoke"), &Map::new())?).await {
+            Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
+            _ => lock(&managed.state).account = None,
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn revoke_leases(self: &Arc<Self>) {
+        let leases = std::mem::take(&mut *lock(&self.leases.0));
+        let revocations: JoinSet<_> =
+            leases.into_iter().map(|managed| Arc::clone(self).revoke_account(managed)).collect();
+        revocations.join_all().await;
+    }
+}

@@ -1,0 +1,104 @@
+//! References: URIs of secrets and their short form.
+
+use std::sync::Arc;
+
+use keyward_model::SecretUri;
+use keyward_model::secret_uri::{Form, URI_BYTES_MAX};
+
+use crate::{Error, Result};
+
+/// The characters that a URI has as percent escapes.
+const ESCAPED: &str = " !$&'();[]{}";
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Selector {
+    Version,
+    Alias(String),
+}
+
+/// A secret, optionally with a key and a version or alias.
+#[derive(Debug)]
+pub(crate) struct Reference {
+    pub(crate) uri: String,
+    /// The URI without key and selector, as events and reports have it.
+    pub(crate) secret: Arc<str>,
+    pub(crate) selector: Selector,
+}
+
+impl Reference {
+    pub(crate) fn parse(text: &str) -> Result<Self> {
+        Self::with_scheme("keyward+kv2", text)
+    }
+
+    /// Parses `mount/role`, or the URI of a database role.
+    pub(crate) fn parse_role(text: &str) -> Result<Self> {
+        Self::with_scheme("keyward+db", text)
+    }
+
+    fn with_scheme(scheme: &str, text: &str) -> Result<Self> {
+        if text.len() > URI_BYTES_MAX {
+            return Err(Error::configuration(format!("a reference has at most {URI_BYTES_MAX} bytes")));
+        }
+        let uri = if text.contains("://") { text.to_owned() } else { expand(scheme, text)? };
+        // Events have the canonical spelling. The server judges a URI that this version cannot parse.
+        let uri = SecretUri::parse(&uri, Form::Secret).map_or(uri, |parsed| parsed.to_string());
+        let secret = uri.split(['#', '?']).next().unwrap_or_default().into();
+        let selector = match uri.split_once('?').map(|(_, query)| query.strip_prefix("alias=")) {
+            None => Selector::Alias("current".to_owned()),
+            Some(Some(alias)) => Selector::Alias(alias.to_owned()),
+            Some(None) => Selector::Version,
+        };
+        Ok(Self { uri, secret, selector })
+    }
+
+    /// Whether a move of `alias`, or of an unknown one, can change the version that this names.
+    pub(crate) fn follows(&self, alias: Option<&str>) -> bool {
+        match &self.selector {
+            Selector::Version => false,
+            Selector::Alias(own) => alias.is_none_or(|moved| moved == own || (moved == "current" && own == "previous")),
+        }
+    }
+
+    /// The same secret and key at the alias `next`.
+    pub(crate) fn at_next(&self) -> Result<Self> {
+        if self.uri.contains('?') {
+            return Err(Error::configuration("the reference of a canary names no version or alias"));
+        }
+        Self::parse(&format!("{}?alias=next", self.uri))
+    }
+
+    /// The path of the whole secret on Vault's API. `section` is `data` or `aliases`.
+    pub(crate) fn vault_path(&self, section: &str) -> Result<String> {
+        if *self.uri != *self.secret {
+            return Err(Error::configuration("this operation takes a reference without key, version and alias"));
+        }
+        let uri = SecretUri::parse(&self.uri, Form::Secret).map_err(Error::configuration)?;
+        if uri.engine() != Some("kv2") {
+            return Err(Error::configuration("this operation takes a secret of a KV version 2 mount"));
+        }
+        Ok(format!("{}/{section}/{}", uri.mount(), uri.stored_path()))
+    }
+}
+
+fn expand(scheme: &str, text: &str) -> Result<String> {
+    // The text is not quoted, in case a value was passed by mistake.
+    let invalid = || Error::configuration("a reference is a URI, or `mount/path[#key][?version=N|?alias=NAME]`");
+    let part = |mark: char| text.split_once(mark).and_then(|(_, rest)| rest.split(['#', '?']).next());
+    let (name, key, selector) = (text.split(['#', '?']).next().unwrap_or_default(), part('#'), part('?'));
+    let is_selector =
+        |query: &str| matches!(query.split_once('='), Some(("version" | "alias", value)) if !value.is_empty());
+    let is_valid = name.split_once('/').is_some_and(|(mount, path)| !mount.is_empty() && !path.is_empty())
+        && ['#', '?'].iter().all(|mark| text.matches(*mark).count() <= 1)
+        && key != Some("")
+        && selector.is_none_or(is_selector);
+    if !is_valid {
+        return Err(invalid());
+    }
+    let key = key.map(|key| format!("#{}", escape(key))).unwrap_or_default();
+    let selector = selector.map(|selector| format!("?{selector}")).unwrap_or_default();
+    Ok(format!("{scheme}://{}{key}{selector}", escape(name)))
+}
+
+fn escape(text: &str) -> String {
+    text.chars().map(|c| if ESCAPED.contains(c) { format!("%{:02X}", u32::from(c)) } else { c.to_string() }).collect()
+}

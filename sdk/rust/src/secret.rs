@@ -1,0 +1,135 @@
+//! The value of a secret.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+
+use keyward_api::Hidden;
+use keyward_api::sdk::CacheGuidance;
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer};
+use serde_json::value::RawValue;
+
+use crate::reference::Reference;
+use crate::{Error, Result};
+
+/// One version of a secret, or one key of it.
+///
+/// Clones share their memory, which is zeroed when the last one is dropped. `Debug` shows no value, and there is no
+/// `Display` or `Serialize`: the only way to a value is [`Secret::reveal`].
+#[derive(Clone)]
+pub struct Secret {
+    content: Arc<Content>,
+    is_stale: bool,
+}
+
+struct Content {
+    reference: Arc<Reference>,
+    version: Option<u64>,
+    fields: BTreeMap<String, Hidden>,
+}
+
+/// The response to a read.
+#[derive(Deserialize)]
+pub(crate) struct Read {
+    version: Option<u64>,
+    data: BTreeMap<String, Field>,
+    pub(crate) cache: Option<CacheGuidance>,
+}
+
+/// A string, or else the JSON text of the value.
+struct Field(Hidden);
+
+impl<'de> Deserialize<'de> for Field {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let json = Hidden::new(Box::<str>::from(Box::<RawValue>::deserialize(deserializer)?));
+        if !json.expose().starts_with('"') {
+            return Ok(Self(json));
+        }
+        serde_json::from_str(json.expose()).map(Self).map_err(|_| D::Error::custom("invalid string"))
+    }
+}
+
+impl Secret {
+    pub(crate) fn new(reference: Arc<Reference>, read: Read) -> Self {
+        let fields = read.data.into_iter().map(|(key, Field(text))| (key, text)).collect();
+        Self { content: Arc::new(Content { reference, version: read.version, fields }), is_stale: false }
+    }
+
+    /// The URI that was read, with its key and selector.
+    pub fn uri(&self) -> &str {
+        &self.content.reference.uri
+    }
+
+    /// The number of the version, if the secret's mount has versions.
+    pub fn version(&self) -> Option<u64> {
+        self.content.version
+    }
+
+    /// Whether the value had expired and could not be refreshed in time.
+    pub fn is_stale(&self) -> bool {
+        self.is_stale
+    }
+
+    /// The names of the keys, sorted.
+    pub fn keys(&self) -> impl Iterator<Item = &str> {
+        self.content.fields.keys().map(String::as_str)
+    }
+
+    /// One key of this version.
+    ///
+    /// # Errors
+    /// [`Configuration`](crate::ErrorKind::Configuration) if there is no such key.
+    pub fn field(&self, key: &str) -> Result<Self> {
+        let Content { reference, version, fields } = &*self.content;
+        let missing = || Error::configuration(format!("{} has no key `{key}`; {}", self.uri(), self.describe_keys()));
+        let fields = BTreeMap::from([(key.to_owned(), fields.get(key).ok_or_else(missing)?.clone())]);
+        let content = Content { reference: Arc::clone(reference), version: *version, fields };
+        Ok(Self { content: Arc::new(content), is_stale: self.is_stale })
+    }
+
+    /// The value of the only key: a string as it is, anything else as JSON with all its digits.
+    ///
+    /// # Errors
+    /// [`Configuration`](crate::ErrorKind::Configuration) unless there is exactly one key.
+    pub fn reveal(&self) -> Result<&str> {
+        let mut values = self.content.fields.values();
+        match (values.next(), values.next()) {
+            (Some(only), None) => Ok(only.expose()),
+            _ => Err(Error::configuration(format!(
+                "choose a key of {} with `#key` or `field`; {}",
+                self.uri(),
+                self.describe_keys()
+            ))),
+        }
+    }
+
+    fn describe_keys(&self) -> String {
+        format!("its keys are [{}]", self.keys().collect::<Vec<_>>().join(", "))
+    }
+
+    pub(crate) fn reference(&self) -> &Arc<Reference> {
+        &self.content.reference
+    }
+
+    pub(crate) fn marked(&self, is_stale: bool) -> Self {
+        Self { content: Arc::clone(&self.content), is_stale }
+    }
+
+    /// Whether this is the same version as `other`, which may have fewer keys. Values count too: some mounts have no
+    /// versions, and a secret that is created again starts at version 1.
+    pub(crate) fn includes(&self, other: &Self) -> bool {
+        let has = |(key, value): (&String, &Hidden)| self.content.fields.get(key) == Some(value);
+        self.version() == other.version() && other.content.fields.iter().all(has)
+    }
+}
+
+impl fmt::Debug for Secret {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Secret")
+            .field("uri", &self.uri())
+            .field("version", &self.version())
+            .field("is_stale", &self.is_stale)
+            .finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,138 @@
+//! Settings from environment variables.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::time::Duration;
+
+use keyward_api::Hidden;
+use keyward_model::text::pasted;
+use keyward_sdk::{Identity, Trust};
+
+use crate::{Credential, Error, Login, Result};
+
+/// In the order of precedence.
+const PREFIXES: [&str; 3] = ["KEYWARD_", "BAO_", "VAULT_"];
+/// The variables that select each login.
+const LOGINS: [&[&str]; 4] = [
+    &["ROLE_ID", "SECRET_ID", "SECRET_ID_FILE"],
+    &["KUBERNETES_ROLE"],
+    &["JWT", "JWT_FILE", "JWT_ROLE"],
+    &["TOKEN", "TOKEN_FILE"],
+];
+const TOKEN_FILES: [&str; 2] = [".keyward-token", ".vault-token"];
+
+pub(super) struct Environment(BTreeMap<String, Hidden>);
+
+/// A variable that is set and not empty.
+pub(super) struct Variable<'a> {
+    pub(super) name: &'a str,
+    pub(super) value: &'a str,
+}
+
+impl Environment {
+    pub(super) fn new(variables: impl IntoIterator<Item = (impl Into<String>, impl Into<String>)>) -> Self {
+        Self(variables.into_iter().map(|(name, value)| (name.into(), Hidden::new(value))).collect())
+    }
+
+    pub(super) fn of_process() -> Result<Self> {
+        let mut variables = BTreeMap::new();
+        for (name, value) in std::env::vars_os() {
+            let name = name.to_string_lossy();
+            if name == "HOME" || PREFIXES.iter().any(|prefix| name.starts_with(prefix)) {
+                let value = value.into_string().map_err(|_| Error::configuration(format!("{name} is not UTF-8")))?;
+                variables.insert(name.into_owned(), Hidden::new(value));
+            }
+        }
+        Ok(Self(variables))
+    }
+
+    /// The variable with this name after any prefix.
+    pub(super) fn get(&self, name: &str) -> Option<Variable<'_>> {
+        self.first(&[name])
+    }
+
+    /// The first of these alternatives with the prefix that has the highest precedence.
+    fn first(&self, names: &[&str]) -> Option<Variable<'_>> {
+        PREFIXES.iter().find_map(|prefix| names.iter().find_map(|name| self.exactly(&format!("{prefix}{name}"))))
+    }
+
+    fn exactly(&self, name: &str) -> Option<Variable<'_>> {
+        let (name, value) = self.0.get_key_value(name)?;
+        Some(Variable { name, value: pasted(value.expose()) }).filter(|variable| !variable.value.is_empty())
+    }
+
+    pub(super) fn trust(&self) -> Trust {
+        match self.first(&["CACERT", "CACERT_BYTES"]) {
+            Some(Variable { name, value }) if name.ends_with("_BYTES") => Trust::Text(value.to_owned()),
+            Some(Variable { value, .. }) => Trust::File(value.to_owned()),
+            None => Trust::System,
+        }
+    }
+
+    pub(super) fn identity(&self) -> Result<Option<Identity>> {
+        match (self.get("CLIENT_CERT"), self.get("CLIENT_KEY")) {
+            (Some(certificate), Some(key)) => {
+                Ok(Some(Identity { certificate: certificate.value.to_owned(), key: key.value.to_owned() }))
+            }
+            (Some(only), None) => Err(incomplete(&only, "KEYWARD_CLIENT_KEY")),
+            (None, Some(only)) => Err(incomplete(&only, "KEYWARD_CLIENT_CERT")),
+            (None, None) => Ok(None),
+        }
+    }
+
+    pub(super) fn timeout(&self) -> Result<Option<Duration>> {
+        let Some(Variable { name, value }) = self.get("CLIENT_TIMEOUT") else { return Ok(None) };
+        let nanoseconds = keyward_model::duration::parse(value).ok().and_then(|time| u64::try_from(time).ok());
+        let timeout = nanoseconds.map(Duration::from_nanos);
+        let timeout = timeout.or_else(|| Duration::try_from_secs_f64(value.parse().ok()?).ok());
+        timeout.map(Some).ok_or_else(|| Error::configuration(format!("{name} is not a time like 90, 90s or 5m")))
+    }
+
+    pub(super) fn login(&self) -> Result<Login> {
+        let mut selected = LOGINS.iter().filter_map(|names| self.first(names));
+        let Some(first) = selected.next() else { return self.token_in_home() };
+        if let Some(second) = selected.next() {
+            let (first, second) = (first.name, second.name);
+            return Err(Error::configuration(format!("{first} and {second} belong to different logins: unset one")));
+        }
+        let value = |name| self.get(name).map(|variable| variable.value);
+        let login = if let Some(role_id) = value("ROLE_ID") {
+            Login::approle(role_id, self.credential("SECRET_ID"))
+        } else if let Some(role) = value("KUBERNETES_ROLE") {
+            Login::service_account(role.to_owned(), value("SERVICE_ACCOUNT_DIR"))
+        } else if let Some(jwt) = self.credential("JWT") {
+            Login::jwt(jwt, value("JWT_ROLE").map(str::to_owned))
+        } else if let Some(token) = self.credential("TOKEN") {
+            Login::token(token)
+        } else if first.name.ends_with("JWT_ROLE") {
+            return Err(incomplete(&first, "KEYWARD_JWT or KEYWARD_JWT_FILE"));
+        } else {
+            return Err(incomplete(&first, "KEYWARD_ROLE_ID"));
+        };
+        Ok(match value("AUTH_MOUNT") {
+            Some(mount) => login.at(mount),
+            None => login,
+        })
+    }
+
+    /// The variable `name`, or the file that `name_FILE` names.
+    fn credential(&self, name: &str) -> Option<Credential> {
+        let Variable { name, value } = self.first(&[name, &format!("{name}_FILE")])?;
+        Some(if name.ends_with("_FILE") { Credential::file(value) } else { Credential::text(value) })
+    }
+
+    fn token_in_home(&self) -> Result<Login> {
+        let files = self.exactly("HOME").map(|home| TOKEN_FILES.map(|name| Path::new(home.value).join(name)));
+        let file = files.into_iter().flatten().find(|file| file.is_file());
+        file.map(|file| Login::token(Credential::file(file))).ok_or_else(|| {
+            Error::configuration(
+                "there is no login: set KEYWARD_TOKEN, KEYWARD_ROLE_ID, KEYWARD_KUBERNETES_ROLE or KEYWARD_JWT, \
+                 or run `keyward login`",
+            )
+        })
+    }
+}
+
+fn incomplete(variable: &Variable<'_>, missing: &str) -> Error {
+    Error::configuration(format!("{} also needs {missing}", variable.name))
+}

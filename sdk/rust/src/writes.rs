@@ -1,0 +1,140 @@
+//! Writes of versions and aliases.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde::de::{DeserializeOwned, IgnoredAny};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use crate::cache::Change;
+use crate::calls::Data;
+use crate::reference::Reference;
+use crate::runtime::block_on;
+use crate::shared::Shared;
+use crate::transport::Request;
+use crate::{Client, Error, Result};
+
+#[derive(Serialize)]
+struct Write<'a, T: ?Sized> {
+    data: &'a T,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    options: Option<WriteOptions>,
+}
+
+#[derive(Serialize)]
+struct WriteOptions {
+    cas: u64,
+}
+
+#[derive(Deserialize)]
+struct Written {
+    version: u64,
+}
+
+#[derive(Deserialize)]
+struct Aliases {
+    aliases: BTreeMap<String, Option<u64>>,
+}
+
+impl Client {
+    /// Writes `data`, a map or a struct, as the current version, and returns its number.
+    ///
+    /// With `cas`, the write succeeds only if that version is current; 0 means that there is none.
+    ///
+    /// # Errors
+    /// [`Conflict`](crate::ErrorKind::Conflict) with `CAS_MISMATCH` if another version is current. See
+    /// [`Error::outcome_unknown`] before you repeat a failed write.
+    pub fn put(&self, reference: &str, data: &(impl Serialize + ?Sized), cas: Option<u64>) -> Result<u64> {
+        block_on(self.put_async(reference, data, cas))
+    }
+
+    /// Like [`Client::put`].
+    ///
+    /// # Errors
+    /// As [`Client::put`].
+    pub async fn put_async(&self, reference: &str, data: &(impl Serialize + ?Sized), cas: Option<u64>) -> Result<u64> {
+        let reference = Reference::parse(reference)?;
+        let write = Write { data, options: cas.map(|cas| WriteOptions { cas }) };
+        let request = Request::post(reference.vault_path("data")?, &write)?.with_key();
+        if !request.body.as_ref().is_some_and(|body| body.starts_with(br#"{"data":{"#)) {
+            return Err(Error::configuration("the data of a secret is a map or a struct"));
+        }
+        Ok(self.write::<Data<Written>>(Some(reference), request).await?.data.version)
+    }
+
+    /// Points `alias` to `version` if it points to `expected` now. `None` expects that the alias does not exist.
+    ///
+    /// # Errors
+    /// [`Conflict`](crate::ErrorKind::Conflict) with `ALIAS_CAS_MISMATCH` if the alias points elsewhere.
+    pub fn set_alias(&self, reference: &str, alias: &str, version: u64, expected: Option<u64>) -> Result<()> {
+        block_on(self.set_alias_async(reference, alias, version, expected))
+    }
+
+    /// Like [`Client::set_alias`].
+    ///
+    /// # Errors
+    /// As [`Client::set_alias`].
+    pub async fn set_alias_async(
+        &self,
+        reference: &str,
+        alias: &str,
+        version: u64,
+        expected: Option<u64>,
+    ) -> Result<()> {
+        let reference = Reference::parse(reference)?;
+        let body = json!({ "alias": alias, "version": version, "expected_previous_version": expected });
+        let request = Request::post(reference.vault_path("aliases")?, &body)?.with_key();
+        self.write::<Data<IgnoredAny>>(Some(reference), request).await.map(drop)
+    }
+
+    /// Returns the version that each alias of a secret points to. Never cached.
+    ///
+    /// # Errors
+    /// The server refuses the request or is unavailable.
+    pub fn aliases(&self, reference: &str) -> Result<BTreeMap<String, u64>> {
+        block_on(self.aliases_async(reference))
+    }
+
+    /// Like [`Client::aliases`].
+    ///
+    /// # Errors
+    /// As [`Client::aliases`].
+    pub async fn aliases_async(&self, reference: &str) -> Result<BTreeMap<String, u64>> {
+        let request = Request::get(Reference::parse(reference)?.vault_path("aliases")?);
+        let Data { data: Aliases { aliases } } = self.send(request).await?;
+        Ok(aliases.into_iter().filter_map(|(alias, version)| Some((alias, version?))).collect())
+    }
+
+    /// Makes a call that is safe to repeat.
+    pub(crate) async fn send<T: DeserializeOwned + Send + 'static>(&self, request: Request) -> Result<T> {
+        let shared = Arc::clone(self.shared());
+        self.shared().runtime.run(async move { shared.call(&request).await }).await
+    }
+
+    /// Makes a call that has an effect, and purges the entries of the secret that it writes, if there is one.
+    pub(crate) async fn write<T: DeserializeOwned + Send + 'static>(
+        &self,
+        written: Option<Reference>,
+        request: Request,
+    ) -> Result<T> {
+        let shared = Arc::clone(self.shared());
+        let write = async move {
+            let result = shared.call(&request).await;
+            if let Some(reference) = &written {
+                shared.after_write(reference, result.as_ref().err());
+            }
+            result
+        };
+        self.shared().runtime.change(write).await
+    }
+}
+
+impl Shared {
+    fn after_write(&self, reference: &Reference, error: Option<&Error>) {
+        if error.is_none_or(Error::outcome_unknown) {
+            self.cache().apply(&reference.secret, Change::Withdrawn(None), self.now());
+            self.refresh.notify_one();
+        }
+    }
+}
