@@ -68,9 +68,9 @@ fn a_silent_client_is_awaited_as_long_as_it_may_serve_its_cache() {
     with_secret(async |root, clock| {
         root.rotate_with_holder(clock).await;
         root.wait(clock, REPORT_VALID_S - 5).await;
-        assert_eq!(root.status().await["state"], "overlap_done");
-        root.wait(clock, 1).await;
-        assert_eq!(root.status().await["state"], "completed");
+        assert_eq!(root.step("complete", json!({})).await["code"], "ROTATION_STATE_CONFLICT");
+        clock.advance(1);
+        assert_eq!(root.step("complete", json!({})).await["state"], "completed");
     });
 }
 
@@ -97,9 +97,9 @@ fn reports_that_a_seal_dropped_are_a_gap_until_they_would_have_expired() {
         let usage = root.status().await["usage"].take();
         assert!(usage["holders"] == json!([]) && usage["incomplete"].to_string().contains("lost its client reports"));
         root.wait(clock, REPORT_VALID_S).await;
-        assert_eq!(root.status().await["state"], "overlap_done");
-        root.wait(clock, 1).await;
-        assert_eq!(root.status().await["state"], "completed");
+        assert_eq!(root.step("complete", json!({})).await["code"], "ROTATION_STATE_CONFLICT");
+        clock.advance(1);
+        assert_eq!(root.step("complete", json!({})).await["state"], "completed");
         keyward_usage::stop(app);
         assert!(!app.config.data.join("usage/clients").exists(), "the next start is no gap");
     });

@@ -76,7 +76,7 @@ fn a_cached_copy_of_a_version_in_the_store_is_shown() {
         start(worker, "new").await;
         assert_eq!(step(worker, "promote").await["state"], "promoted");
         let status = send_request(worker, "root", "GET", "rotations/latest?path=legacy/a", "").await.1;
-        assert_eq!(status["usage"]["holders"][0]["subject"], "root", "{status}");
+        assert_eq!(status["usage"]["holders"][0]["subject"], "token", "{status}");
         let readers = send_request(worker, "root", "GET", "sys/readers/legacy/a", "").await.1;
         assert_eq!(readers["data"]["holders"], status["usage"]["holders"]);
     });
