@@ -1,0 +1,129 @@
+import { X509Certificate } from "node:crypto";
+import { isIP } from "node:net";
+import tls from "node:tls";
+
+import { type Environment, headerValue, readText, variable } from "./environment.js";
+import { ConfigurationError, systemCode } from "./errors.js";
+import { asCount } from "./json.js";
+import { type TokenSource, tokenSource } from "./login.js";
+import type { ClientOptions } from "./options.js";
+import { Timing } from "./time.js";
+
+/** Checked settings. Durations are in milliseconds. */
+export interface Settings {
+  /** URLs without a final slash. */
+  readonly addresses: readonly string[];
+  readonly tls: tls.ConnectionOptions;
+  readonly namespace: string | undefined;
+  readonly timeout: number;
+  readonly retry: number;
+  readonly cacheTtl: number;
+  /** 0 if expired values are not served. */
+  readonly maxStale: number;
+  readonly purpose: string | undefined;
+  readonly source: TokenSource;
+  readonly timing: Timing;
+}
+
+export function resolveSettings(options: ClientOptions): Settings {
+  const env = options.env ?? process.env;
+  // The types do not bind callers in JavaScript, where the string "false" would count as true.
+  const { failOpenOnRefreshError = true, failOpenOnExplicitRevocation = false }: Record<string, unknown> = {
+    ...options,
+  };
+  if (failOpenOnExplicitRevocation !== false) {
+    throw new ConfigurationError("failOpenOnExplicitRevocation must be false: a revoked value is never served");
+  }
+  if (typeof failOpenOnRefreshError !== "boolean")
+    throw new ConfigurationError("failOpenOnRefreshError must be a boolean");
+  const timeout = milliseconds(options.timeoutSeconds ?? timeoutFrom(env) ?? 5, "timeoutSeconds");
+  if (timeout === 0) throw new ConfigurationError("the timeout must be more than 0");
+  const maxStale = milliseconds(options.maxStaleSeconds ?? 900, "maxStaleSeconds");
+  const namespace = options.namespace ?? variable(env, "NAMESPACE")?.value;
+  if (options.purpose !== undefined && !/^[a-z][a-z0-9-]{1,63}$/.test(options.purpose)) {
+    throw new ConfigurationError("a purpose is 2 to 64 of a-z, 0-9 and -, beginning with a letter");
+  }
+  return {
+    addresses: addresses(options.addresses ?? (variable(env, "ADDR")?.value ?? "https://127.0.0.1:8200").split(",")),
+    tls: tlsOptions(options, env),
+    namespace: namespace ? headerValue(namespace, "the namespace") : undefined,
+    timeout,
+    retry: milliseconds(options.retrySeconds ?? 30, "retrySeconds"),
+    cacheTtl: milliseconds(options.cacheTtlSeconds ?? 60, "cacheTtlSeconds"),
+    maxStale: failOpenOnRefreshError ? maxStale : 0,
+    purpose: options.purpose,
+    source: tokenSource(options.login, env),
+    timing: new Timing(options.clock, options.random),
+  };
+}
+
+function milliseconds(seconds: number, name: string): number {
+  if (asCount(seconds) === undefined) throw new ConfigurationError(`${name} must be a finite number, and not negative`);
+  return seconds * 1000;
+}
+
+function timeoutFrom(env: Environment): number | undefined {
+  const found = variable(env, "CLIENT_TIMEOUT");
+  if (!found) return undefined;
+  const [, number, unit = "s"] = /^(\d+(?:\.\d+)?)(ms|s|m|h)?$/.exec(found.value) ?? [];
+  const seconds = { ms: 0.001, s: 1, m: 60, h: 3600 }[unit];
+  if (!number || !seconds) throw new ConfigurationError(`${found.name} must be a duration such as 90, 90s or 5m`);
+  return Number(number) * seconds;
+}
+
+function addresses(texts: readonly string[]): string[] {
+  const given = Array.from(texts, (text) => text.trim()).filter(Boolean);
+  if (given.length === 0) throw new ConfigurationError("there must be at least one address");
+  return given.map((text) => {
+    const url = URL.canParse(text) ? new URL(text) : undefined;
+    if (!url || !/^https?:$/.test(url.protocol) || url.username || url.password || url.search || url.hash) {
+      throw new ConfigurationError(
+        "an address is a URL such as https://keyward.example.com:8200, without user or query",
+      );
+    }
+    if (url.protocol === "http:" && !/^(localhost|127(\.\d+){3}|\[::1\])$/.test(url.hostname)) {
+      throw new ConfigurationError(`${url.origin} would send secrets unencrypted to another machine; use https://`);
+    }
+    return url.origin + url.pathname.replace(/\/+$/, "");
+  });
+}
+
+function tlsOptions(options: ClientOptions, env: Environment): tls.ConnectionOptions {
+  const certFile = options.clientCertFile ?? variable(env, "CLIENT_CERT")?.value;
+  const keyFile = options.clientKeyFile ?? variable(env, "CLIENT_KEY")?.value;
+  if (!certFile !== !keyFile) throw new ConfigurationError("a client certificate and its key must be set together");
+  const cert = certFile && readText(certFile, "the client certificate");
+  const key = keyFile && readText(keyFile, "the client key");
+  const ca = authorities(options, env);
+  let secureContext;
+  try {
+    // Node ignores authorities that it cannot parse.
+    if (ca !== undefined) new X509Certificate(ca);
+    secureContext = tls.createSecureContext({ ca: ca ?? systemAuthorities(), cert, key, minVersion: "TLSv1.2" });
+  } catch (error) {
+    throw new ConfigurationError(
+      `the authorities, the client certificate or its key are not valid: ${systemCode(error)}`,
+    );
+  }
+  // Stated, so that NODE_TLS_REJECT_UNAUTHORIZED has no effect.
+  const result: tls.ConnectionOptions = { secureContext, rejectUnauthorized: true };
+  const name = options.tlsServerName ?? variable(env, "TLS_SERVER_NAME")?.value;
+  if (name) {
+    result.checkServerIdentity = (_, certificate) => tls.checkServerIdentity(name, certificate);
+    if (!isIP(name)) result.servername = name;
+  }
+  return result;
+}
+
+function authorities(options: ClientOptions, env: Environment): string | undefined {
+  if (options.caFile !== undefined) return readText(options.caFile, "the authorities");
+  if (options.caPem !== undefined) return options.caPem;
+  const found = variable(env, "CACERT", "CACERT_BYTES");
+  return found?.name.endsWith("_CACERT") ? readText(found.value, "the authorities") : found?.value;
+}
+
+/** Node's own authorities and the system's. Before version 22.15, Node cannot list the latter, and uses its own. */
+function systemAuthorities(): string[] | undefined {
+  const { getCACertificates } = tls as { getCACertificates?: (store: string) => string[] };
+  return getCACertificates && [...new Set([...getCACertificates("default"), ...getCACertificates("system")])];
+}

@@ -1,0 +1,126 @@
+import { isUtf8 } from "node:buffer";
+import http from "node:http";
+import https from "node:https";
+import type { Socket } from "node:net";
+import { TLSSocket, type ConnectionOptions } from "node:tls";
+
+import { systemCode } from "./errors.js";
+import { type Signals, ignore, onAbort, timer } from "./wait.js";
+
+const BODY_BYTES_MAX = 16 * 1024 * 1024;
+/** Well below the server's 30 seconds, so that no request meets a connection that the server is closing. */
+const IDLE_MAX = 10_000;
+
+export interface HttpRequest {
+  method: string;
+  url: string;
+  headers: Record<string, string>;
+  body: string | undefined;
+  /** For the whole exchange; for an event stream, until its headers. */
+  timeout: number;
+  signals: Signals;
+}
+
+export interface HttpResponse {
+  status: number;
+  headers: http.IncomingHttpHeaders;
+  text: string;
+  /** The open body, if an event stream was requested and granted. */
+  stream?: http.IncomingMessage;
+}
+
+/** The absence of a complete response. It holds no bytes of the exchange. */
+export interface NoResponse {
+  cause: string;
+  /** The server may have received the request. */
+  sent: boolean;
+  untrusted: boolean;
+}
+
+/** Single HTTP exchanges. Its own agents keep it apart from any proxy that the application has set up. */
+export class Transport {
+  readonly #http: http.Agent;
+  readonly #https: https.Agent;
+
+  constructor(tls: ConnectionOptions) {
+    const pool = { keepAlive: true, timeout: IDLE_MAX, maxFreeSockets: 8 };
+    this.#http = new http.Agent(pool);
+    // A resumed TLS session would skip the check of the server's name.
+    this.#https = new https.Agent({ ...pool, ...tls, maxCachedSessions: 0 });
+  }
+
+  /** Rejects only if a signal had aborted before. */
+  exchange({ method, url, headers, body, timeout, signals }: HttpRequest): Promise<HttpResponse | NoResponse> {
+    return new Promise((resolve) => {
+      let socket: Socket | undefined;
+      let sent = false;
+      let finished = false;
+      const finish = (result: HttpResponse | NoResponse) => {
+        finished = true;
+        clearTimeout(deadline);
+        forget();
+        resolve(result);
+      };
+      const fail = (cause: string) => {
+        if (finished) return;
+        finish({ cause, sent, untrusted: socket instanceof TLSSocket && Boolean(socket.authorizationError) });
+        request.destroy();
+      };
+      const forget = onAbort(signals, () => {
+        fail("the call was stopped");
+      });
+      const isTls = url.startsWith("https:");
+      const request = (isTls ? https : http).request(url, { method, headers, agent: isTls ? this.#https : this.#http });
+      const deadline = timer(timeout, () => {
+        fail("timed out");
+      });
+
+      request.on("error", (error) => {
+        fail(systemCode(error));
+      });
+      request.on("socket", (assigned) => {
+        socket = assigned.unref();
+        sent = request.reusedSocket;
+        if (sent) return;
+        assigned.once(isTls ? "secureConnect" : "connect", () => {
+          sent = true;
+          // The socket has a new handle if the host's first IP address failed.
+          assigned.unref();
+        });
+      });
+      request.on("response", (response) => {
+        const head = { status: response.statusCode ?? 0, headers: response.headers };
+        response.on("error", ignore);
+        if (head.status === 200 && isEventStream(headers.accept) && isEventStream(head.headers["content-type"])) {
+          finish({ ...head, text: "", stream: response });
+          return;
+        }
+        const chunks: Buffer[] = [];
+        let size = 0;
+        response.on("data", (chunk: Buffer) => {
+          chunks.push(chunk);
+          size += chunk.length;
+          if (size > BODY_BYTES_MAX) fail("the response is over 16 MiB");
+        });
+        response.on("end", () => {
+          const bytes = Buffer.concat(chunks);
+          if (isUtf8(bytes)) finish({ ...head, text: bytes.toString() });
+          else fail("the response is not UTF-8");
+        });
+        response.on("close", () => {
+          fail("the response was cut off");
+        });
+      });
+      request.end(body);
+    });
+  }
+
+  close(): void {
+    this.#http.destroy();
+    this.#https.destroy();
+  }
+}
+
+function isEventStream(type: string | undefined): boolean {
+  return type?.startsWith("text/event-stream") ?? false;
+}

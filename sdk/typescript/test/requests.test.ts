@@ -1,0 +1,169 @@
+import assert from "node:assert/strict";
+import { execFile } from "node:child_process";
+import { type JsonWebKey, createPublicKey, verify } from "node:crypto";
+import { test } from "node:test";
+import { promisify } from "node:util";
+
+import { type ExecuteRequest, UnavailableError } from "../src/index.js";
+import { retryAfter } from "../src/failure.js";
+import { parseObject } from "../src/json.js";
+import { Retries } from "../src/retries.js";
+import { Timing } from "../src/time.js";
+import { APPROLE, REFERENCE, type Route, Server, TOKEN, failure, printed, setUp } from "./support.js";
+
+const CALL: ExecuteRequest = {
+  connector: "http",
+  slots: { key: REFERENCE },
+  request: { method: "GET", url: "https://a.invalid" },
+};
+
+const malformed: Record<string, Route> = {
+  "text that is not JSON": (exchange) => {
+    exchange.send(200, '{"data": hunter2');
+  },
+  "JSON of another shape": (exchange) => {
+    exchange.send(200, { data: "hunter2" });
+  },
+  "the page of a proxy": (exchange) => {
+    exchange.send(403, "<p>hunter2</p>");
+  },
+  "a redirect": (exchange) => {
+    exchange.send(307, "hunter2", { location: "/v1/hunter2" });
+  },
+  "bytes that are not HTTP": ({ response }) => response.socket?.end("hunter2\r\n\r\n"),
+  "bytes that are not UTF-8": ({ response }) => response.end(Buffer.from('{"uri":"u","data":{"a":"\xff"}}', "latin1")),
+  "a body that is cut off": ({ response }) =>
+    response.socket?.end("HTTP/1.1 200 OK\r\ncontent-length: 99\r\n\r\nhunter2"),
+  "a body over the limit": (exchange) => {
+    exchange.value(1, { more: "x".repeat(16 * 1024 * 1024) });
+  },
+  "an error that repeats the token": (exchange) => {
+    exchange.send(500, { errors: [`bad ${TOKEN}`] });
+  },
+};
+
+for (const [name, route] of Object.entries(malformed)) {
+  test(`unavailable, with nothing quoted: ${name}`, async (t) => {
+    const { server, client } = await setUp(t);
+    server.routes.set("secrets/read", route);
+    const error = await failure(client.get(REFERENCE));
+    assert.equal(error.kind, "unavailable");
+    assert.doesNotMatch(printed(error), /hunter2|given-token/);
+  });
+}
+
+test("the timeout covers a body that trickles", async (t) => {
+  const { server, client } = await setUp(t, { timeoutSeconds: 0.2 });
+  server.routes.set("secrets/read", ({ response }) => {
+    const trickle = setInterval(() => response.write(" "), 10);
+    response.on("close", () => {
+      clearInterval(trickle);
+    });
+  });
+  assert.match((await failure(client.get(REFERENCE))).message, /timed out/);
+});
+
+test("waits double up to five seconds, and follow Retry-After", () => {
+  const error = new UnavailableError("");
+  const retries = new Retries(600_000, new Timing(undefined, () => 0));
+  assert.deepEqual(
+    Array.from({ length: 8 }, () => retries.next(error)),
+    [100, 200, 400, 800, 1600, 3200, 5000, 5000],
+  );
+  retryAfter.set(error, 9000);
+  assert.equal(retries.next(error), 9000);
+  assert.equal(retries.next(error, 8000), undefined);
+});
+
+test("a client moves to the next address, and stays there", async (t) => {
+  const sealed = await new Server().start();
+  t.after(() => {
+    sealed.stop();
+  });
+  sealed.fail("secrets/read", 503, "SEALED");
+  const { server, client } = await setUp(t, { addresses: [sealed.address] });
+  await client.get("secret/a");
+  await server.request("events", 1);
+  await client.get("secret/b");
+  assert.equal(sealed.seen("secrets/read").length, 1);
+});
+
+test("a write is repeated with its key, and purges the cache", async (t) => {
+  const { server, client } = await setUp(t, { retrySeconds: 30 });
+  await client.get(REFERENCE);
+  server.routes.set("secret/data/prod/db", (exchange, count) => {
+    if (count === 1) exchange.drop();
+    else exchange.send(200, { data: { version: (server.version = 2) } });
+  });
+  assert.equal(await client.put("secret/prod/db", { password: "new" }, { cas: 1 }), 2);
+  const [first, second] = server.seen("secret/data/prod/db").map(({ headers }) => headers["idempotency-key"]);
+  assert.ok(first && first === second);
+  assert.equal((await client.get(REFERENCE)).version, 2);
+});
+
+test("a refusal after a lost response does not prove the outcome, and a new token does not repeat the write", async (t) => {
+  for (const text of ["permission denied", "invalid token"]) {
+    const { server, client } = await setUp(t, { retrySeconds: 30, login: APPROLE });
+    server.routes.set("secret/data/a", (exchange, count) => {
+      if (count === 1) exchange.drop();
+      else exchange.send(403, { errors: [text] });
+    });
+    const { kind, outcomeUnknown } = await failure(client.put("secret/a", { a: "b" }));
+    assert.deepEqual([kind, outcomeUnknown, server.seen("secret/data/a").length], ["unavailable", true, 2]);
+  }
+});
+
+test("execute is repeated only if the server did not start it", async (t) => {
+  const { server, client } = await setUp(t, { retrySeconds: 30 });
+  server.routes.set("execute", (exchange, count) => {
+    if (count === 1) exchange.problem(503, "SEALED");
+    else if (count === 2) exchange.drop();
+    else if (count === 3) exchange.problem(502, "EGRESS_CONNECT_FAILED", { retryable: false });
+    else
+      exchange.send(200, '{"execution_id":"ex_1","status":200,"body_encoding":"json","body":[12345678901234567890]}');
+  });
+  assert.equal((await failure(client.execute(CALL))).outcomeUnknown, true);
+  assert.equal((await failure(client.execute(CALL))).outcomeUnknown, false);
+  assert.equal((await client.execute(CALL)).text, "[12345678901234567890]");
+  assert.equal(server.seen("execute").length, 4);
+});
+
+test("a grant is requested with a valid proof, and once more if its response was lost", async (t) => {
+  const { server, client } = await setUp(t, { retrySeconds: 30 });
+  server.routes.set("grants", (exchange, count) => {
+    if (count === 1) exchange.send(401, { code: "USE_DPOP_NONCE" }, { "dpop-nonce": "n1" });
+    else if (count === 2) exchange.drop();
+    else if (count === 3) exchange.problem(409, "ALREADY_DONE");
+    else exchange.send(201, { grant_id: "gr_1", handle: "kgr1_hunter2" });
+  });
+  assert.doesNotMatch(printed(await client.grant(REFERENCE)), /hunter2|given-token/);
+  assert.equal(new Set(server.seen("grants").map(({ headers }) => headers["idempotency-key"])).size, 2);
+  const [header = "", claims = "", signature = ""] = String(server.seen("grants")[3]?.headers.dpop).split(".");
+  const decode = (part: string) => parseObject(Buffer.from(part, "base64url").toString()) ?? {};
+  assert.deepEqual([decode(claims).nonce, decode(claims).htu], ["n1", `${server.address}/v1/grants`]);
+  const key = createPublicKey({ key: decode(header).jwk as JsonWebKey, format: "jwk" });
+  assert.ok(
+    verify(
+      "sha256",
+      Buffer.from(`${header}.${claims}`),
+      { key, dsaEncoding: "ieee-p1363" },
+      Buffer.from(signature, "base64url"),
+    ),
+  );
+});
+
+test("a process lives during a call's backoff, and ends with an open client", async (t) => {
+  const { server } = await setUp(t);
+  server.routes.set("secrets/read", (exchange, count) => {
+    if (count === 1) exchange.problem(503, "SEALED");
+    else exchange.value(7);
+  });
+  server.routes.delete("auth/token/lookup-self");
+  const program = `
+    const { Client } = require(process.argv[1]);
+    new Client({ timeoutSeconds: 600 }).get("secret/a").then((secret) => console.log(secret.version));`;
+  const library = new URL("../src/index.js", import.meta.url).pathname;
+  const options = { env: { KEYWARD_ADDR: server.address, KEYWARD_TOKEN: TOKEN }, timeout: 30_000 };
+  const { stdout } = await promisify(execFile)(process.execPath, ["-e", program, library], options);
+  assert.equal(stdout, "7\n");
+});
