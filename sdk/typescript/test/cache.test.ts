@@ -60,7 +60,7 @@ test("callers of an expired value do not wait for a silent server's timeout", as
 });
 
 test("a response that was requested before a purge reaches nobody", async (t) => {
-  const { server, client } = await setUp(t);
+  const { server, client } = await setUp(t, { running: true });
   server.routes.delete(READ);
   const early = client.get(REFERENCE);
   const outdated = await server.request(READ, 1);
@@ -213,7 +213,7 @@ test("the cache keeps 1,000 entries, and refreshes eight at a time", async (t) =
 });
 
 test("a silent stream is resumed, and a new one expires the cache", async (t) => {
-  const { server, client, advance } = await setUp(t);
+  const { server, client, advance } = await setUp(t, { running: true });
   await client.get(REFERENCE);
   advance(45);
   const resumed = await server.request("events", 2);
@@ -226,20 +226,26 @@ test("a silent stream is resumed, and a new one expires the cache", async (t) =>
 
 test("reports have the cached and the returned version, and keep counts until one succeeds", async (t) => {
   const { server, client, advance } = await setUp(t);
+  const report = (matches: (text: string) => boolean) =>
+    until(() => {
+      advance(0.1);
+      return server.seen("sdk/report").find(({ text }) => matches(text));
+    });
   await client.get(REFERENCE);
   server.fail("sdk/report", 503, "SEALED");
   server.fail(READ, 503, "SEALED");
   advance(61);
   await client.get(REFERENCE);
-  assert.equal((await server.request("sdk/report", 1)).body.stale_serves, 1);
+  advance(60);
+  await report((text) => text.includes('"stale_serves":1'));
   server.routes.set("sdk/report", (exchange) => {
-    exchange.send(204);
+    const status = exchange.text.includes('"version":2') ? 204 : 503;
+    exchange.send(status);
   });
   server.routes.set(READ, (exchange) => {
     exchange.value(2);
   });
-  advance(15);
-  const { body } = await server.request("sdk/report", 2);
+  const { body } = await report((text) => text.includes('"version":2'));
   assert.deepEqual(
     [body.holds, body.stale_serves],
     [

@@ -13,7 +13,7 @@ test("a renewal is due at two thirds of the TTL, less up to a quarter", () => {
 });
 
 test("a failed renewal is retried, and one that is cut short leads to a login", async (t) => {
-  const { server, client, advance } = await setUp(t, { login: APPROLE, cacheTtlSeconds: 9000 });
+  const { server, client, advance } = await setUp(t, { running: true, login: APPROLE, cacheTtlSeconds: 9000 });
   await client.get(REFERENCE);
   server.routes.set(RENEW, (exchange, count) => {
     if (count === 1) exchange.problem(503, "SEALED");
@@ -26,7 +26,7 @@ test("a failed renewal is retried, and one that is cut short leads to a login", 
 });
 
 test("a given token is looked up and renewed", async (t) => {
-  const { server, client } = await setUp(t);
+  const { server, client } = await setUp(t, { running: true });
   server.routes.set("auth/token/lookup-self", (exchange) => {
     exchange.send(200, { data: { ttl: 0.1, renewable: true } });
   });
@@ -57,7 +57,7 @@ test("a rejected token purges the cache, and its request is repeated once", asyn
 });
 
 test("many calls make one refused login", async (t) => {
-  const { server, client } = await setUp(t, { login: APPROLE, clock: { monotonic: () => 0, wall: () => 0 } });
+  const { server, client } = await setUp(t, { login: APPROLE });
   server.routes.set(LOGIN, (exchange) => {
     exchange.send(400, { errors: [`invalid ${APPROLE.secretId}`] });
   });
@@ -100,9 +100,11 @@ test("a lease is renewed, replaced before its maximum, and revoked with the clie
   assert.doesNotMatch(printed(lease) + printed(await lease.credentials()), /hunter2/);
   advance(200);
   (await server.request("leases/ls_1/renew", 1)).send(200, term(200, 200));
-  advance(140);
-  await server.request("leases", 2);
-  await until(async () => (await user()) === "user-2");
+  advance(130);
+  await until(async () => {
+    advance(0.05);
+    return (await user()) === "user-2";
+  });
   await client.close();
   assert.deepEqual([server.seen("leases/ls_1/revoke").length, server.seen("leases/ls_2/revoke").length], [0, 1]);
   assert.equal((await failure(lease.credentials())).kind, "configuration");

@@ -129,14 +129,15 @@ export function auth(number: number, seconds: number, renewable = true): JsonObj
   return { auth: { client_token: `s.token-${number}`, lease_duration: seconds, renewable } };
 }
 
-/** A client without jitter, whose clock runs with offsets. */
-export async function setUp(context: TestContext, options: ClientOptions = {}) {
+/** A client without jitter. Its clock moves only by `advance`, unless it is `running`. */
+export async function setUp(context: TestContext, { running, ...options }: ClientOptions & { running?: boolean } = {}) {
   const server = await new Server().start();
   const offsets = { monotonic: 0, wall: 0 };
+  const real = () => (running ? performance.now() : 0);
   const client = new Client({
     env: {},
     login: { method: "token", token: TOKEN },
-    clock: { monotonic: () => performance.now() + offsets.monotonic, wall: () => Date.now() + offsets.wall },
+    clock: { monotonic: () => real() + offsets.monotonic, wall: () => real() + offsets.wall },
     random: () => 0,
     retrySeconds: 0,
     ...options,
