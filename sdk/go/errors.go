@@ -1,0 +1,185 @@
+package keyward
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"strconv"
+	"strings"
+	"time"
+	"unicode"
+)
+
+// A Kind is the class of an [Error]. Test for it with errors.Is(err, keyward.ErrDenied).
+type Kind string
+
+// The kinds of error. Only ErrUnavailable is transient.
+const (
+	ErrConfiguration   Kind = "configuration"   // an invalid setting, argument or reference, or a closed client
+	ErrUnavailable     Kind = "unavailable"     // no usable response, or the caller's context ended
+	ErrUnauthenticated Kind = "unauthenticated" // the token, login or grant was rejected
+	ErrDenied          Kind = "denied"          // a policy does not permit the request
+	ErrNotFound        Kind = "not_found"       // the secret, version or key is missing, disabled or deleted
+	ErrConflict        Kind = "conflict"        // the state is not the expected one
+	ErrInvalid         Kind = "invalid"         // the server rejected the request for another reason
+)
+
+// Error returns the name of the kind.
+func (k Kind) Error() string { return string(k) }
+
+// An Error says why a call failed. Neither it nor its cause contains a value or a token.
+// Concurrent callers may receive the same Error, so do not change it.
+type Error struct {
+	Kind       Kind
+	Status     int    // the HTTP status, or 0 without a response
+	Code       string // the server's stable name of the error, such as ACCESS_DENIED
+	Hint       string // the server's advice
+	RequestID  string // the request in the audit log
+	DecisionID string // the argument for `keyward authz explain`
+
+	// OutcomeUnknown says that the request may have taken effect.
+	OutcomeUnknown bool
+
+	message       string
+	cause         error
+	retryAfter    time.Duration
+	mayHaveActed  bool // the server may have carried out this attempt
+	notRetryable  bool // the server said so
+	tokenRejected bool
+	untrusted     bool // the server's certificate failed verification
+}
+
+// Error returns the kind, the server's explanation and its hint.
+func (e *Error) Error() string {
+	text := "keyward: " + string(e.Kind) + ": " + e.message
+	if e.Code != "" {
+		text += " (" + e.Code + ")"
+	}
+	if e.Hint != "" {
+		text += "; hint: " + e.Hint
+	}
+	if e.OutcomeUnknown {
+		text += "; the request may have taken effect"
+	}
+	return text
+}
+
+// Is reports whether target is the error's [Kind].
+func (e *Error) Is(target error) bool { return target == error(e.Kind) }
+
+// Unwrap returns the error of the context, the file, the network or the certificate check, if there is one.
+func (e *Error) Unwrap() error { return e.cause }
+
+func (e *Error) transient() bool { return e.Kind == ErrUnavailable }
+
+// orNil keeps a nil pointer from becoming an error that is not nil.
+func (e *Error) orNil() error {
+	if e == nil {
+		return nil
+	}
+	return e
+}
+
+func (e *Error) withUnknownOutcome() *Error {
+	unknown := *e
+	unknown.Kind, unknown.OutcomeUnknown = ErrUnavailable, true
+	return &unknown
+}
+
+func configError(format string, args ...any) *Error {
+	return &Error{Kind: ErrConfiguration, message: fmt.Sprintf(format, args...)}
+}
+
+func errClosed() *Error { return configError("the client is closed") }
+
+// malformed is the error for a response that Keyward does not send. Its text is left out: it could hold a value.
+func malformed(status int, problem string) *Error {
+	message := fmt.Sprintf("the response with status %d %s", status, problem)
+	return &Error{Kind: ErrUnavailable, Status: status, message: message, mayHaveActed: true}
+}
+
+const (
+	errorTextMax  = 1024
+	retryAfterMax = 5 * time.Minute
+)
+
+// refusal reads a problem document of the native API, or an error of Vault's paths.
+func refusal(status int, header http.Header, body []byte) *Error {
+	var doc struct {
+		Code, Title, Detail, Hint string
+		RequestID                 string `json:"request_id"`
+		DecisionID                string `json:"decision_id"`
+		Retryable                 *bool
+		Errors                    []any
+	}
+	if json.Unmarshal(body, &doc) != nil || doc.Code == "" && doc.Errors == nil {
+		e := malformed(status, "is not an error document of Keyward")
+		e.retryAfter = retryAfter(header)
+		return e
+	}
+	var parts []string
+	for _, part := range append([]any{doc.Title, doc.Detail}, doc.Errors...) {
+		if text, _ := part.(string); text != "" {
+			parts = append(parts, text)
+		}
+	}
+	if parts == nil {
+		parts = []string{"the server responded with status " + strconv.Itoa(status)}
+	}
+	e := &Error{
+		Kind:         kindOf(status),
+		Status:       status,
+		Code:         oneLine(cmp.Or(doc.Code, header.Get("Keyward-Code"))),
+		Hint:         oneLine(cmp.Or(doc.Hint, header.Get("Keyward-Hint"))),
+		DecisionID:   oneLine(cmp.Or(doc.DecisionID, header.Get("Keyward-Decision"))),
+		RequestID:    oneLine(doc.RequestID),
+		message:      oneLine(strings.Join(parts, ": ")),
+		retryAfter:   retryAfter(header),
+		notRetryable: doc.Retryable != nil && !*doc.Retryable,
+	}
+	isVault := doc.Code == ""
+	// Other codes with status 401 are about a grant or a proof, and say nothing against the token.
+	if e.Code == "INVALID_TOKEN" || isVault && (status == 401 || status == 403 && strings.Contains(e.message, "invalid token")) {
+		e.Kind, e.tokenRejected = ErrUnauthenticated, true
+	}
+	if isVault && status == 503 && strings.Contains(e.message, "Vault is sealed") {
+		e.Code = "SEALED"
+	}
+	switch e.Code {
+	case "SEALED", "REPLAY_STORE_FULL", "EGRESS_CONNECT_FAILED", "EGRESS_TLS_FAILED":
+	default:
+		e.mayHaveActed = status >= 500 && e.transient()
+	}
+	return e
+}
+
+func kindOf(status int) Kind {
+	switch {
+	case status == 408, status == 429, status >= 500 && status != 501:
+		return ErrUnavailable
+	case status == 401:
+		return ErrUnauthenticated
+	case status == 403:
+		return ErrDenied
+	case status == 404, status == 410:
+		return ErrNotFound
+	case status == 409:
+		return ErrConflict
+	}
+	return ErrInvalid
+}
+
+func retryAfter(header http.Header) time.Duration {
+	n, err := strconv.ParseUint(header.Get("Retry-After"), 10, 32)
+	if err != nil {
+		return 0
+	}
+	return min(seconds(float64(n)), retryAfterMax)
+}
+
+// oneLine makes the server's text safe for a log.
+func oneLine(text string) string {
+	text = strings.ToValidUTF8(text[:min(len(text), errorTextMax)], "")
+	return strings.Join(strings.FieldsFunc(text, func(r rune) bool { return r == ' ' || !unicode.IsPrint(r) }), " ")
+}

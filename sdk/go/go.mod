@@ -1,0 +1,3 @@
+module keyward.example/keyward
+
+go 1.25

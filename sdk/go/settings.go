@@ -1,0 +1,188 @@
+package keyward
+
+import (
+	"cmp"
+	"io"
+	"log/slog"
+	"math/rand/v2"
+	"net/http"
+	"net/netip"
+	"net/url"
+	"os"
+	"strings"
+	"time"
+	"unicode"
+)
+
+const fileBytesMax = 1 << 20
+
+type settings struct {
+	addresses                 []string
+	login                     Login
+	caFile, caPEM, serverName string
+	certFile, keyFile         string
+	namespace, purpose        string
+	timeout, retryTime        time.Duration
+	hasTimeout                bool
+	cacheTTL, maxStale        time.Duration
+	failOpen                  bool
+	failOpenOnRevocation      bool
+	logger                    *slog.Logger
+	clock                     Clock
+
+	// Tests replace these.
+	env          environment
+	random       func() float64
+	roundTripper http.RoundTripper
+}
+
+func newSettings(options []Option) (*settings, *Error) {
+	s := &settings{
+		timeout:   5 * time.Second,
+		retryTime: 30 * time.Second,
+		cacheTTL:  time.Minute,
+		maxStale:  15 * time.Minute,
+		failOpen:  true,
+		env:       os.Getenv,
+		random:    rand.Float64,
+	}
+	for _, option := range options {
+		if option != nil {
+			option(s)
+		}
+	}
+	if s.clock == nil {
+		s.clock = systemClock()
+	}
+	if s.logger == nil {
+		s.logger = slog.New(slog.DiscardHandler)
+	}
+	if err := s.readEnvironment(); err != nil {
+		return nil, err
+	}
+	return s, s.check()
+}
+
+func (s *settings) readEnvironment() (err *Error) {
+	if len(s.addresses) == 0 {
+		list := cmp.Or(s.env.get("ADDR"), "https://127.0.0.1:8200")
+		for address := range strings.SplitSeq(list, ",") {
+			if trim(address) != "" {
+				s.addresses = append(s.addresses, address)
+			}
+		}
+	}
+	if s.caFile == "" && s.caPEM == "" {
+		if name, value := s.env.find("CACERT", "CACERT_BYTES"); strings.HasSuffix(name, "_BYTES") {
+			s.caPEM = value
+		} else {
+			s.caFile = value
+		}
+	}
+	if s.certFile == "" && s.keyFile == "" {
+		s.certFile, s.keyFile = s.env.get("CLIENT_CERT"), s.env.get("CLIENT_KEY")
+	}
+	s.serverName = cmp.Or(s.serverName, s.env.get("TLS_SERVER_NAME"))
+	s.namespace = cmp.Or(s.namespace, s.env.get("NAMESPACE"))
+	if name, value := s.env.find("CLIENT_TIMEOUT"); name != "" && !s.hasTimeout {
+		if strings.Trim(value, "0123456789.") == "" {
+			value += "s"
+		}
+		timeout, err := time.ParseDuration(value)
+		if err != nil {
+			return configError("%s must be a duration such as 90, 90s or 5m", name)
+		}
+		s.timeout = timeout
+	}
+	if s.login.method == "" {
+		s.login, err = loginFromEnvironment(s.env)
+	}
+	return err
+}
+
+func (s *settings) check() (err *Error) {
+	switch {
+	case s.failOpenOnRevocation:
+		return configError("failOpenOnExplicitRevocation cannot be true: a revoked value is never served")
+	case s.timeout <= 0:
+		return configError("the timeout must be positive")
+	case min(s.retryTime, s.cacheTTL, s.maxStale) < 0:
+		return configError("the retry time, the cache's TTL and the stale time cannot be negative")
+	case len(s.addresses) == 0:
+		return configError("the list of addresses is empty")
+	case !isVisibleASCII(s.namespace):
+		return configError("the namespace must consist of visible ASCII characters")
+	case (s.certFile == "") != (s.keyFile == ""):
+		return configError("a client certificate needs both CLIENT_CERT and CLIENT_KEY")
+	}
+	for _, d := range []*time.Duration{&s.timeout, &s.retryTime, &s.cacheTTL, &s.maxStale} {
+		*d = min(*d, forever)
+	}
+	for i, address := range s.addresses {
+		if s.addresses[i], err = parseAddress(address); err != nil {
+			return err
+		}
+	}
+	return s.login.check()
+}
+
+// parseAddress does not quote an invalid address, which could include a password.
+func parseAddress(address string) (string, *Error) {
+	address = trim(address)
+	u, err := url.Parse(address)
+	if err != nil || u.Scheme != "https" && u.Scheme != "http" || u.Hostname() == "" || u.User != nil ||
+		strings.ContainsAny(address, "?#") {
+		return "", configError("an address must have the form https://host:port, without user or query")
+	}
+	if ip, _ := netip.ParseAddr(u.Hostname()); u.Scheme == "http" && !ip.IsLoopback() &&
+		!strings.EqualFold(u.Hostname(), "localhost") {
+		return "", configError("http:// would send secrets to %s unencrypted; use https://", u.Host)
+	}
+	return strings.TrimRight(u.String(), "/"), nil
+}
+
+type environment func(name string) string
+
+// find returns the full name and the value of the first variable that is set. The prefix counts before the order.
+func (env environment) find(names ...string) (name, value string) {
+	for _, prefix := range []string{"KEYWARD_", "BAO_", "VAULT_"} {
+		for _, name := range names {
+			if value := trim(env(prefix + name)); value != "" {
+				return prefix + name, value
+			}
+		}
+	}
+	return "", ""
+}
+
+func (env environment) get(name string) string {
+	_, value := env.find(name)
+	return value
+}
+
+func trim(text string) string {
+	return strings.TrimFunc(text, func(r rune) bool { return unicode.IsSpace(r) || r == '\ufeff' })
+}
+
+func isVisibleASCII(text string) bool {
+	return !strings.ContainsFunc(text, func(r rune) bool { return r <= ' ' || r > '~' })
+}
+
+func readFile(path string) (string, *Error) {
+	var content []byte
+	file, err := os.Open(path)
+	if err == nil {
+		defer file.Close()
+		content, err = io.ReadAll(io.LimitReader(file, fileBytesMax+1))
+	}
+	text := trim(string(content))
+	switch {
+	case err != nil:
+		return "", &Error{Kind: ErrConfiguration, message: err.Error(), cause: err}
+	case len(content) > fileBytesMax:
+		return "", configError("the file %s is larger than 1 MiB", path)
+	case text == "":
+		return "", configError("the file %s is empty", path)
+	}
+	return text, nil
+}

@@ -1,0 +1,138 @@
+package keyward
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"net/http"
+	"reflect"
+	"strings"
+	"unicode/utf8"
+)
+
+const dataDepthMax = 32
+
+// Put writes a version that has exactly the keys of data, and returns its number.
+// Values are encoded by encoding/json; use json.Number for long numbers.
+func (c *Client) Put(ctx context.Context, reference string, data map[string]any) (int, error) {
+	return c.put(ctx, reference, data, object{})
+}
+
+// CompareAndPut is like [Client.Put], but writes only if expected is the current version; 0 means a new secret.
+// Otherwise it fails with [ErrConflict] and the code CAS_MISMATCH.
+func (c *Client) CompareAndPut(ctx context.Context, reference string, data map[string]any, expected int) (int, error) {
+	if expected < 0 {
+		return 0, configError("the expected version cannot be negative")
+	}
+	return c.put(ctx, reference, data, object{"options": object{"cas": expected}})
+}
+
+type writeResponse struct{ Data struct{ Version int } }
+
+func (r *writeResponse) complete() bool { return r.Data.Version > 0 }
+
+func (c *Client) put(ctx context.Context, reference string, data map[string]any, body object) (int, error) {
+	ref, path, err := parseVaultPath(reference, "data")
+	if err != nil {
+		return 0, err
+	}
+	if data == nil {
+		return 0, configError("the data of a secret cannot be nil")
+	}
+	if err := checkEncodable(reflect.ValueOf(data), 0); err != nil {
+		return 0, err
+	}
+	body["data"] = data
+	var response writeResponse
+	if err := c.change(ctx, ref, request{path: path, body: body, result: &response}, "CAS_MISMATCH"); err != nil {
+		return 0, err
+	}
+	return response.Data.Version, nil
+}
+
+// checkEncodable refuses data that encoding/json would change without an error, because the value would be lost.
+func checkEncodable(v reflect.Value, depth int) (err *Error) {
+	if depth > dataDepthMax {
+		return configError("the data is nested more than %d levels deep", dataDepthMax)
+	}
+	switch v.Kind() {
+	case reflect.String:
+		if !utf8.ValidString(v.String()) {
+			return configError("the data has a string that is not UTF-8; encode binary values, for example as Base64")
+		}
+	case reflect.Interface:
+		return checkEncodable(v.Elem(), depth)
+	case reflect.Pointer:
+		return checkEncodable(v.Elem(), depth+1)
+	case reflect.Map:
+		for members := v.MapRange(); err == nil && members.Next(); {
+			err = cmp.Or(checkEncodable(members.Key(), depth+1), checkEncodable(members.Value(), depth+1))
+		}
+	case reflect.Slice, reflect.Array:
+		for i := 0; err == nil && i < v.Len(); i++ {
+			err = checkEncodable(v.Index(i), depth+1)
+		}
+	case reflect.Struct:
+		if v.Type() == reflect.TypeFor[Secret]() {
+			return configError("the data contains a Secret, which encodes without its value; use the result of Reveal")
+		}
+		for i := 0; err == nil && i < v.NumField(); i++ {
+			if field := v.Type().Field(i); field.IsExported() || field.Anonymous {
+				err = checkEncodable(v.Field(i), depth+1)
+			}
+		}
+	}
+	return err
+}
+
+// SetAlias points an alias to a version, if it now points to expected; 0 means that it does not exist yet.
+// Otherwise it fails with [ErrConflict] and the code ALIAS_CAS_MISMATCH.
+func (c *Client) SetAlias(ctx context.Context, reference, alias string, version, expected int) error {
+	ref, path, err := parseVaultPath(reference, "aliases")
+	if err != nil {
+		return err
+	}
+	if alias == "" || version <= 0 || expected < 0 {
+		return configError("SetAlias needs an alias, a version from 1 and an expected version from 0")
+	}
+	body := object{"alias": alias, "version": version, "expected_previous_version": nil}
+	if expected > 0 {
+		body["expected_previous_version"] = expected
+	}
+	return c.change(ctx, ref, request{path: path, body: body}, "ALIAS_CAS_MISMATCH").orNil()
+}
+
+// change sends a write to one of Vault's paths, where a failed comparison is a 400 without a code.
+func (c *Client) change(ctx context.Context, ref reference, r request, mismatchCode string) *Error {
+	r.repetition = repeatWithKey
+	_, err := c.call(ctx, r)
+	if err == nil || err.OutcomeUnknown {
+		c.cache.purge(entriesOf(ref.base))
+		return err
+	}
+	if err.Status == 400 && err.Kind == ErrInvalid && strings.Contains(err.message, "did not match") {
+		err.Kind, err.Code = ErrConflict, mismatchCode
+		c.cache.expire(entriesOf(ref.base)) // the caller reads again before its next attempt
+	}
+	return err
+}
+
+type aliasesResponse struct {
+	Data struct{ Aliases map[string]int }
+}
+
+func (r *aliasesResponse) complete() bool { return r.Data.Aliases != nil }
+
+// Aliases returns the version that each alias of a secret points to.
+func (c *Client) Aliases(ctx context.Context, reference string) (map[string]int, error) {
+	_, path, err := parseVaultPath(reference, "aliases")
+	if err != nil {
+		return nil, err
+	}
+	var response aliasesResponse
+	if _, err := c.call(ctx, request{method: http.MethodGet, path: path, result: &response}); err != nil {
+		return nil, err
+	}
+	maps.DeleteFunc(response.Data.Aliases, func(_ string, version int) bool { return version == 0 })
+	return response.Data.Aliases, nil
+}

@@ -1,0 +1,7 @@
+module keyward.test/sdk
+
+go 1.25
+
+require keyward.example/keyward v0.14.0
+
+replace keyward.example/keyward => ../../../sdk/go
