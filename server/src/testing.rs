@@ -138,6 +138,16 @@ pub(crate) async fn execute_request(worker: &Rc<Worker>, request: Request) -> (u
     (api_response.status, serde_json::from_slice(&api_response.body(Id::ZERO)).unwrap_or_default())
 }
 
+/// Activates `text` as the rule document `test`.
+pub(crate) async fn activate_rules(worker: &Rc<Worker>, text: &str) {
+    let changes = serde_json::json!({ "changes": [{ "name": "test", "text": text }] }).to_string();
+    let (status, draft) = send_request(worker, "root", "POST", "policies/drafts", &changes).await;
+    assert_eq!(status, 201, "{draft}");
+    let path = format!("policies/drafts/{}/activate", draft["id"].as_str().unwrap());
+    let (status, body) = send_request(worker, "root", "POST", &path, r#"{"force":true}"#).await;
+    assert_eq!(status, 200, "{body}");
+}
+
 /// Returns the node's audit records in order, without verifying checkpoint signatures.
 pub(crate) fn records(worker: &Worker) -> Vec<Value> {
     let files = std::fs::read_dir(worker.app.config.data.join("audit")).unwrap();

@@ -154,6 +154,11 @@ impl Acl {
         self.built_at <= now && self.valid_until.is_none_or(|until| now < until)
     }
 
+    /// The next time at which one of its policies or rules expires.
+    pub fn valid_until(&self) -> Option<Timestamp> {
+        self.valid_until
+    }
+
     /// The one rule that decides `operation` on `path`, which has no leading slash.
     fn entry(&self, path: &str, operation: Operation) -> Option<&Entry> {
         let (found, found_bare) = self.tree.find(path);

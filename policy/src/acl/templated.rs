@@ -36,6 +36,14 @@ pub enum SkipCause {
 }
 
 impl Policy {
+    /// Whether its templates have the same values for both subjects.
+    pub fn is_same_for(&self, one: &Subject, other: &Subject) -> bool {
+        self.rules.iter().filter(|rule| rule.path.contains("{{")).all(|rule| {
+            let render = |subject| template::render(&rule.path, subject).ok().map(|it| (it.path, it.slash.is_some()));
+            render(one) == render(other)
+        })
+    }
+
     /// The rules that are skipped for `subject` and could otherwise match `path`. A `deny` is only skipped for a missing value.
     pub fn skipped_rules(
         &self,

@@ -53,6 +53,7 @@ pub use self::restore::{BackupMount, RestoreReport};
 pub use self::rotation::{ExternalValues, NewKey, Rotate, StagedVersion, Written};
 pub use self::search::{SearchPage, SearchPosition, SearchQuery};
 pub use self::visibility::Visibility;
+pub use self::watch::{CACHE_MAX_STALE_LABEL, CACHE_TTL_LABEL, ChangeFilter, Disclosure, KnownSecret};
 pub use self::write::{ChangeError, ChangeOutcome};
 
 /// The engine name of KV version 2 in the rows of mounts.

@@ -1,5 +1,9 @@
 //! `GET /v1/events`: streams changes as server-sent events.
 
+mod contact;
+mod filter;
+mod limits;
+mod rights;
 mod watcher;
 
 use std::io::Write as _;
@@ -16,7 +20,7 @@ use keyward_model::secret_uri::{Form as UriForm, SecretUri};
 use keyward_wire::response::{ApiResponse, EVENT_STREAM, ResponseBody};
 use serde_json::{Map, Value, json};
 
-use self::watcher::{Message, WatchParams};
+use self::filter::{Message, WatchParams};
 use crate::api::input::{Query, invalid};
 
 /// The events API, as registered with the enforcement point.
@@ -57,7 +61,7 @@ fn watch(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     }
     let after = context.request.headers.get("last-event-id");
     let after = after.map(|id| id.to_str().unwrap_or_default().to_owned()).filter(|id| !id.is_empty());
-    let stream = watcher::watch(context, WatchParams { uri, kinds, after }, write)?;
+    let stream = watcher::watch(context, WatchParams { uri, kinds }, after.as_deref())?;
     let mut response = ApiResponse::new(200, ResponseBody::Stream(EVENT_STREAM, stream));
     // Buffering proxies would delay events.
     response.headers.push((HeaderName::from_static("x-accel-buffering"), HeaderValue::from_static("no")));
@@ -70,9 +74,7 @@ fn write(message: &Message<'_>, text: &mut Vec<u8>) {
     let written = match message {
         Message::At(position) => write!(text, "retry: {RETRY_MS}\nid: {position}\n\n"),
         Message::Resync(position) => event(text, *position, "resync", &json!({ "type": "resync" })),
-        Message::Change(position, change, uri) => {
-            event(text, *position, change.kind.name(), &to_json(change, uri.as_deref()))
-        }
+        Message::Change(position, change, uri) => event(text, *position, change.kind.name(), &to_json(change, *uri)),
     };
     drop(written); // writing to a `Vec` cannot fail
 }

@@ -5,6 +5,8 @@
 //! unknown members, no duplicate names, canonical paths only), and errors are problem documents (RFC 9457) with a
 //! stable code.
 
+pub(super) mod cache;
+
 mod call;
 
 mod route;

@@ -138,6 +138,7 @@ impl Caller<'_> {
     async fn read(self, id: &str, uri: &str) -> String {
         let (status, body) = self.try_read(id, uri).await;
         assert_eq!(status == 200, body.to_string().contains("hunter2"), "{body}");
+        assert!(status != 200 || body["cache"] == json!({ "ttl_seconds": 0, "max_stale_seconds": 0 }), "{body}");
         body["code"].as_str().unwrap_or("read").to_owned()
     }
 

@@ -4,9 +4,12 @@ use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpStream;
 use std::time::Duration;
 
+use keyward_tests::client::Client;
 use keyward_tests::cluster::Cluster;
 use keyward_tests::server::{ROOT, Server};
 use serde_json::{Value, json};
+
+const READER: &str = r#"path "secret/data/app" { capabilities = ["read"] }"#;
 
 /// An event stream and the id of its last event.
 struct EventStream {
@@ -51,6 +54,14 @@ impl EventStream {
         let text = |name: &str| event[name].as_str().unwrap_or_default().to_owned();
         (text("type"), text("uri"), event["version"].as_u64())
     }
+
+    /// Returns the types of the events up to the end of the stream. Fails at a heartbeat.
+    fn rest(&mut self) -> Vec<String> {
+        let lines = (&mut self.lines).lines().map(Result::unwrap);
+        // The last chunk of the body is empty.
+        let lines = lines.take_while(|line| line != "0").inspect(|line| assert!(!line.starts_with("retry: ")));
+        lines.filter_map(|line| Some(line.strip_prefix("event: ")?.to_owned())).collect()
+    }
 }
 
 fn created(uri: &str, version: u64) -> (String, String, Option<u64>) {
@@ -65,8 +76,7 @@ fn stream_resumes_on_any_node_and_after_a_restart() {
     let mut client = cluster.client(leader);
     let token = client.token().to_owned();
     let app = "keyward+kv2://secret/app";
-    let write =
-        |client: &mut keyward_tests::client::Client| client.post("secret/data/app", &json!({ "data": {} })).expect(200);
+    let write = |client: &mut Client| client.post("secret/data/app", &json!({ "data": {} })).expect(200);
 
     let mut watches: Vec<_> = (0..3).map(|node| EventStream::open(cluster.server(node), &token, "")).collect();
     write(&mut client);
@@ -106,4 +116,60 @@ fn external_store_change_is_reported_on_every_node() {
         assert_eq!(watch.next(), created(uri, 1));
         assert_eq!(watch.next(), ("secret_deleted".into(), uri.into(), None));
     }
+}
+
+/// Creates a token that reads `secret/app`, with the policy `app`.
+fn reader(client: &mut Client) -> String {
+    client.post("sys/policies/acl/app", &json!({ "policy": READER })).expect(204);
+    let created = client.post("auth/token/create", &json!({ "policies": ["app"] })).expect(200).json();
+    created["auth"]["client_token"].as_str().unwrap().to_owned()
+}
+
+#[test]
+fn changed_rights_and_revocation_reach_every_node() {
+    let cluster = Cluster::start(3);
+    let (leader, _) = cluster.await_leader(&[0, 1, 2]);
+    let mut client = cluster.client(leader);
+    let token = reader(&mut client);
+    let open = |last: &str| [0, 1, 2].map(|node| EventStream::open(cluster.server(node), &token, last));
+    let first = open("")[leader].last.clone();
+
+    client.post("sys/policies/acl/other", &json!({ "policy": READER })).expect(204);
+    client.post("secret/data/app", &json!({ "data": {} })).expect(200);
+    let mut last = String::new();
+    for mut watch in open(&first) {
+        assert_eq!(watch.next(), created("keyward+kv2://secret/app", 1), "another policy is no change of rights");
+        last = watch.last;
+    }
+
+    client.delete("sys/policies/acl/app").expect(204);
+    let mut watches = open(&last);
+    for watch in &mut watches {
+        assert_eq!(watch.next().0, "rights_changed");
+    }
+    client.post("auth/token/revoke", &json!({ "token": token })).expect(204);
+    for watch in &mut watches {
+        assert_eq!(watch.rest(), ["token_revoked"]);
+    }
+}
+
+#[test]
+fn streams_outlast_an_election_but_not_the_loss_of_the_quorum() {
+    let mut cluster = Cluster::start(3);
+    let (first, _) = cluster.await_leader(&[0, 1, 2]);
+    let others = cluster.others(&[first]);
+    let token = reader(&mut cluster.client(first));
+    let mut watches: Vec<_> = others.iter().map(|node| EventStream::open(cluster.server(*node), &token, "")).collect();
+
+    cluster.kill(first);
+    let (second, _) = cluster.await_leader(&others);
+    cluster.client(second).post("secret/data/app", &json!({ "data": {} })).expect(200);
+    for watch in &mut watches {
+        assert_eq!(watch.next(), created("keyward+kv2://secret/app", 1));
+    }
+
+    // The leader remains, and can confirm nothing.
+    cluster.kill(cluster.others(&[first, second])[0]);
+    let remaining = others.iter().position(|node| *node == second).unwrap();
+    assert_eq!(watches[remaining].rest(), [""; 0]);
 }

@@ -2,41 +2,39 @@
 //!
 //! Each node sees every applied command on the writer thread ([`Events::on_applied`]) and buffers those with a
 //! watchable audit event. A change has the same [`LogPosition`] on all nodes, so a watcher can resume on any of them.
-//! The secret's path is encrypted in the command and decrypted for the first watcher ([`change`]).
+//! The secret's path is encrypted in the command and decrypted for the first watcher ([`change`]). Changes of
+//! [`rights`] are buffered too, before the other changes of their entry.
 
 pub mod change;
+pub mod rights;
 
 mod position;
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::VecDeque;
 use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use keyward_model::{Change, Command, Outcome, Table};
+use keyward_model::{Change, Command, Outcome, Table, Timestamp};
 use keyward_storage::Position;
 use tokio::sync::watch;
 
 use self::change::{BufferedChange, Rows};
-pub use self::position::{LogPosition, mark_lease_holder, mark_secret_path};
+pub use self::position::{LogPosition, mark_attributes, mark_lease_holder, mark_secret_path};
+use self::rights::RightsChange;
 
 /// Size of the buffer in bytes: roughly ten thousand changes.
-const BYTES_MAX: usize = 8 << 20;
+const BYTES_MAX: usize = 16 << 20;
 /// Most log entries scanned for changes at startup.
 const STARTUP_ENTRIES_MAX: u64 = 8192;
 /// Entries per read; each may be a megabyte.
 const ENTRIES_PER_READ: u64 = 64;
-/// Streams of one subject at once, on one node.
-pub const STREAMS_MAX: usize = 5;
-/// The audit event that makes watchers recheck their token.
-const TOKEN_REVOKED: &[u8] = b"TOKEN_REVOKED";
 
-/// This node's recent changes and open streams.
+/// This node's recent changes.
 #[derive(Debug)]
 pub struct Events {
     buffer: Mutex<ChangeBuffer>,
     /// Notified on each change. Becomes true when the node stops.
     notifier: watch::Sender<bool>,
-    streams: Mutex<HashMap<Vec<u8>, usize>>,
 }
 
 #[derive(Debug, Default)]
@@ -62,7 +60,7 @@ pub struct ChangeBatch {
 
 impl Default for Events {
     fn default() -> Self {
-        Self { buffer: Mutex::default(), notifier: watch::Sender::new(false), streams: Mutex::default() }
+        Self { buffer: Mutex::default(), notifier: watch::Sender::new(false) }
     }
 }
 
@@ -70,9 +68,8 @@ impl Events {
     /// Buffers the changes of one applied log entry.
     pub fn on_applied(&self, index: u64, commands: &[(Command, Outcome)]) {
         let done = commands.iter().map(|(command, outcome)| (command, *outcome == Outcome::Done));
-        let (changes, revokes_tokens) = extract_changes(index, done);
-        let should_notify =
-            revokes_tokens || commands.iter().any(|(command, _)| changes_policies(command)) || !changes.is_empty();
+        let changes = extract_changes(index, done);
+        let should_notify = !changes.is_empty() || commands.iter().any(|(command, _)| concerns_watchers(command));
         self.buffer().add(index, changes);
         if should_notify {
             self.notifier.send_modify(|_| {});
@@ -97,7 +94,7 @@ impl Events {
             bytes += entries.iter().flat_map(|(_, commands)| commands).map(Command::size_hint).sum::<usize>();
             let changes = entries
                 .iter()
-                .flat_map(|(at, commands)| extract_changes(at.index, commands.iter().map(|command| (command, true))).0);
+                .flat_map(|(at, commands)| extract_changes(at.index, commands.iter().map(|command| (command, true))));
             chunks.push(changes.collect::<Vec<_>>());
         }
         let mut buffer = self.buffer();
@@ -142,6 +139,13 @@ impl Events {
         ChangeBatch { changes, upto, gap: false }
     }
 
+    /// Returns the time of the last buffered change up to `position`. A watcher reached `position` no earlier.
+    pub fn time_at(&self, position: LogPosition) -> Option<Timestamp> {
+        let buffer = self.buffer();
+        let count = buffer.changes.partition_point(|change| change.position <= position);
+        Some(buffer.changes.get(count.checked_sub(1)?)?.time)
+    }
+
     /// Returns a receiver that is notified on each change and becomes true when the node stops.
     pub fn notifier(&self) -> watch::Receiver<bool> {
         self.notifier.subscribe()
@@ -152,33 +156,8 @@ impl Events {
         self.notifier.send_replace(true);
     }
 
-    /// Reserves a stream for `subject`. Returns `false` if it is at its limit.
-    pub fn acquire_stream(&self, subject: &[u8]) -> bool {
-        let mut streams = self.streams();
-        let count = streams.entry(subject.to_vec()).or_default();
-        let is_free = *count < STREAMS_MAX;
-        *count += usize::from(is_free);
-        is_free
-    }
-
-    /// Releases a stream of `subject`.
-    pub fn release_stream(&self, subject: &[u8]) {
-        let mut streams = self.streams();
-        let left = streams.get_mut(subject).map_or(0, |count| {
-            *count = count.saturating_sub(1);
-            *count
-        });
-        if left == 0 {
-            streams.remove(subject);
-        }
-    }
-
     fn buffer(&self) -> MutexGuard<'_, ChangeBuffer> {
         self.buffer.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn streams(&self) -> MutexGuard<'_, HashMap<Vec<u8>, usize>> {
-        self.streams.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -201,29 +180,46 @@ impl ChangeBuffer {
     }
 }
 
-/// A changed ACL policy may end a stream.
-fn changes_policies(command: &Command) -> bool {
-    command.changes.iter().any(|change| matches!(change, Change::Put { table: Table::Policies, .. }))
+/// Watchers check their token again when one is changed or removed, and must know a mount before it is moved.
+fn concerns_watchers(command: &Command) -> bool {
+    command.changes.iter().any(|change| match change {
+        Change::Put { table: Table::Tokens, row } => row.rev > 1,
+        Change::Put { table: Table::Mounts, .. } | Change::Remove { table: Table::Tokens, .. } => true,
+        _ => false,
+    })
 }
 
-/// Returns the watchable changes of an entry, and whether a token was revoked. Each command is paired with whether it
-/// took effect.
-fn extract_changes<'a>(index: u64, commands: impl Iterator<Item = (&'a Command, bool)>) -> (Vec<BufferedChange>, bool) {
-    let (mut changes, mut revokes_tokens, mut nth) = (Vec::new(), false, 0);
+/// Returns the watchable changes of an entry. Each command is paired with whether it took effect.
+fn extract_changes<'a>(index: u64, commands: impl Iterator<Item = (&'a Command, bool)>) -> Vec<BufferedChange> {
+    let (mut changes, mut rights, mut time, mut nth) = (Vec::new(), Vec::new(), Timestamp(0), 0);
     for (command, is_done) in commands {
-        let mut rows = None;
+        let (mut rows, mut is_login) = (None, false);
         for record in keyward_audit::intents(&command.intent) {
             // Count every record, so that positions match on nodes that run other releases.
             nth += 1;
             let Some(event) = keyward_audit::event_of(record).filter(|_| is_done) else { continue };
-            revokes_tokens |= event == TOKEN_REVOKED;
+            is_login |= event == b"AUTH_SUCCESS";
+            if change::activates_rules(event) {
+                rights.push(RightsChange::Rules);
+            }
             if change::is_watched(event) {
                 let rows = rows.get_or_insert_with(|| Arc::new(Rows::of(command)));
-                changes.push(BufferedChange::new(LogPosition { index, nth }, record, Arc::clone(rows)));
+                changes.push(BufferedChange::new(LogPosition { index, nth }, command.at, record, Arc::clone(rows)));
             }
         }
+        // The changes of a command share its rows, which are freed with the last.
+        if let Some(last) = changes.last_mut().filter(|_| rows.is_some()) {
+            last.count_rows();
+        }
+        if is_done {
+            rights::extract(command, is_login, &mut rights);
+            time = command.at;
+        }
     }
-    (changes, revokes_tokens)
+    if !rights.is_empty() {
+        changes.insert(0, BufferedChange::of_rights(LogPosition { index, nth: 0 }, time, rights));
+    }
+    changes
 }
 
 #[cfg(test)]

@@ -19,7 +19,8 @@ use tokio::sync::OwnedMutexGuard;
 
 use super::link;
 use super::state::{Delay, StaticRole};
-use crate::{pool, rows};
+use crate::pool;
+use crate::rows::{self, Row as _};
 
 /// The reason why a step did not succeed.
 #[derive(Debug)]
@@ -146,11 +147,27 @@ impl<'a> Locked<'a> {
                 audit.borrow_mut().add_record(draft, moved)?;
                 mark_secret_path(draft, self.mount, &role.name)?;
             }
-            decide(draft, role)
+            let was_readable = role.current.is_some();
+            let result = decide(draft, role)?;
+            if was_readable && !rows::exists(draft, self.mount, StaticRole::FOLDER, &self.role.name)? {
+                self.announce_removal(draft, &audit)?;
+            }
+            Ok(result)
         };
         let written = self.worker.write(&audit, decide).await;
         self.audit.borrow_mut().progress.has_effect |= audit.borrow().progress.has_effect;
         Ok(written?.0)
+    }
+
+    /// Adds the record from which watchers learn that the role's credentials are gone.
+    fn announce_removal(&self, draft: &mut Draft<'_>, audit: &RefCell<AuditContext>) -> Result<(), Refusal> {
+        let (tables, keys) = (self.worker.tables()?, self.worker.app.barrier.keyring()?);
+        let Some(mount) = tables.mounts.iter().find(|mount| mount.id == self.mount) else { return Ok(()) };
+        let mut deleted = AuditContext { object: None, ..audit.borrow().clone() };
+        deleted.set(EventKind::SecretDeleted, "delete", crate::KIND);
+        deleted.set_secret(mount.references(&keys, &self.role.name, None));
+        audit.borrow_mut().add_record(draft, deleted)?;
+        mark_secret_path(draft, self.mount, &self.role.name)
     }
 
     /// Stores why a step did not succeed, unless the role says so already.

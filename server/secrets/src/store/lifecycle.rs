@@ -2,10 +2,12 @@
 
 pub(super) mod expiry;
 
+use keyward_core::audit::record::AuditContext;
 use keyward_core::authorization::secret::{Change, Lifecycle};
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::formats;
-use keyward_kv::{Attributes, CustomMetadata, DESCRIPTION, MetadataChange, Operation, Scope, SecretRecord};
+use keyward_kv::{Attributes, CustomMetadata, DESCRIPTION, MetadataChange, Operation, Scope, SecretRecord, Status};
+use keyward_model::event::EventKind;
 use keyward_state::Draft;
 
 use super::rows;
@@ -33,7 +35,12 @@ impl Writer<'_> {
         let (now, config, current) = (draft.now(), &self.config, record.current_number());
         match *change {
             Lifecycle::SetAlias { version, expected, demote: Some(demote), .. } => {
+                let status = |record: &SecretRecord| record.version(current).map(|former| former.status);
+                let was_current = status(record) == Some(Status::Current);
                 record.promote(version, expected, demote, now)?;
+                if was_current && status(record) == Some(Status::Disabled) {
+                    self.audit_disabled(draft, current)?;
+                }
             }
             Lifecycle::SetAlias { ref name, version, expected, demote: None } => {
                 record.set_alias(name, version, expected, now)?;
@@ -78,6 +85,14 @@ impl Writer<'_> {
             self.authorize_promoted(record)?;
         }
         Ok(())
+    }
+
+    /// Gives a version that a promotion disables its own record, from which watchers learn of it.
+    fn audit_disabled(&self, draft: &mut Draft<'_>, number: u64) -> Result<(), Refusal> {
+        let mut audit = self.authorization.audit().borrow_mut();
+        let (kind, version_status) = (EventKind::VersionStatusChanged, Some(Status::Disabled.name()));
+        let record = AuditContext { kind, version: Some(number), alias: None, version_status, ..audit.clone() };
+        audit.add_record(draft, record)
     }
 }
 

@@ -1,83 +1,249 @@
-//! Resolves an event to the path of its secret.
+//! Resolves an event to the path of its secret, for a caller who may know it.
 
 use std::sync::Arc;
 
-use keyward_core::authorization::secret::{Authorizer, Read, ReadMetadata, Reason, VersionSelector};
+use keyward_core::authorization::rights::Rights;
+use keyward_core::authorization::secret::{
+    Authorization, Authorizer, Change, Read, ReadMetadata, Reason, VersionSelector,
+};
 use keyward_core::error::Refusal;
-use keyward_core::runtime::events::change::{BufferedChange, ChangedSecret};
+use keyward_core::runtime::events::change::{BufferedChange, ChangedSecret, ChangedSecrets, Pruned, Rows};
+use keyward_core::runtime::events::mark_attributes;
 use keyward_core::runtime::worker::Worker;
+use keyward_core::tables::Tables;
 use keyward_core::tables::mounts::Mount;
-use keyward_kv::SecretRecord;
-use keyward_model::{Row, Table};
+use keyward_kv::{Attributes, SecretRecord};
+use keyward_model::{Id, Row, Table};
+use keyward_policy::Operation;
+use keyward_state::Draft;
 use keyward_state::draft::open;
 use keyward_state::error::storage;
+use serde::{Deserialize, Serialize};
 
-use super::{KV2, SecretStore, rows};
+use super::{KV2, rows};
 
-impl SecretStore {
-    /// The mount and path of the secret that a change with this `resource_ref` is about, if the caller may read its metadata or
-    /// its value.
+/// The label that shortens the time for which clients serve a secret from their cache, in seconds.
+pub const CACHE_TTL_LABEL: &str = "cache_ttl_seconds";
+/// The label that shortens the time for which clients serve an expired copy in an outage, in seconds.
+pub const CACHE_MAX_STALE_LABEL: &str = "cache_max_stale_seconds";
+
+/// Decides which changes of secrets one caller learns of. It holds the caller's rights, so it is for one batch.
+#[derive(Debug)]
+pub struct ChangeFilter<'a> {
+    authorizer: Authorizer<'a>,
+    rights: Rights<'a>,
+    tables: Arc<Tables>,
+}
+
+/// The part of a change that a caller may learn.
+#[derive(Debug)]
+pub enum Disclosure {
+    /// The caller may read the secret or its metadata.
+    Named(KnownSecret),
+    /// The caller could read the secret until this change.
+    Lost(KnownSecret),
+    /// The caller may not know the secret, or a later change has removed it.
+    Hidden,
+    /// The secret cannot be determined, so it may be one that the caller reads.
+    Unknown,
+}
+
+/// A changed secret.
+#[derive(Debug)]
+pub struct KnownSecret {
+    /// Its mount.
+    pub mount: Arc<Mount>,
+    /// Its path below the mount.
+    pub path: String,
+    /// The versions that it has lost to new ones.
+    pub pruned: Option<Pruned>,
+}
+
+/// The properties of a secret that decide who may read it and how long it may be cached.
+#[derive(PartialEq)]
+pub(super) struct Caching {
+    attributes: Attributes,
+    labels: [Option<String>; 2],
+}
+
+/// The body of the marker row of changed attributes.
+#[derive(Serialize, Deserialize)]
+struct AttributesMarker {
+    mount: Id,
+    path: String,
+    before: Attributes,
+}
+
+impl Caching {
+    fn of(record: &SecretRecord) -> Self {
+        let labels = [CACHE_TTL_LABEL, CACHE_MAX_STALE_LABEL].map(|name| record.custom_metadata.get(name).cloned());
+        Self { attributes: record.attributes.clone(), labels }
+    }
+
+    /// Reads them ahead of a change; `None` if the secret is new or such a change leaves them as they are.
+    pub(super) fn before(
+        draft: &mut Draft<'_>,
+        authorization: &Authorization<'_, Change>,
+    ) -> Result<Option<Self>, Refusal> {
+        let change = authorization.operation();
+        if !matches!(change, Change::UpdateMetadata(..) | Change::Lifecycle(_) | Change::AddVersions(_)) {
+            return Ok(None);
+        }
+        Ok(rows::current(draft, authorization.mount().id, authorization.path())?.map(|(_, record)| Self::of(&record)))
+    }
+
+    /// Tells watchers if `record` has others.
+    pub(super) fn announce_change(
+        self,
+        draft: &mut Draft<'_>,
+        mount: Id,
+        path: &str,
+        record: &SecretRecord,
+    ) -> Result<(), Refusal> {
+        if self == Self::of(record) {
+            return Ok(());
+        }
+        let marker = AttributesMarker { mount, path: path.to_owned(), before: self.attributes };
+        mark_attributes(draft, &serde_json::to_vec(&marker).map_err(|error| Refusal::internal(error.to_string()))?)
+    }
+}
+
+impl<'a> ChangeFilter<'a> {
+    /// Creates the filter of a caller.
     ///
     /// # Errors
     /// Sealed, or a row cannot be read.
-    pub fn changed_secret(
-        authorizer: Authorizer<'_>,
-        change: &BufferedChange,
-        reference: &str,
-    ) -> Result<Option<(Arc<Mount>, String)>, Refusal> {
-        let worker = authorizer.worker();
-        #[expect(clippy::disallowed_methods, reason = "the name is authorized below")]
-        let secret = match change.secrets(|keys, index_rows| locate(worker, keys, index_rows))? {
-            // Also if the mount was moved since, which changed the reference.
-            [only] => Some(only),
-            several => several.iter().find(|secret| secret.reference == reference),
-        };
-        let tables = worker.tables()?;
-        let found = secret
-            .and_then(|secret| Some((tables.mounts.iter().find(|mount| mount.id == secret.mount)?, &secret.path)));
-        let Some((mount, path)) = found else { return Ok(None) };
-        Ok(may_know(authorizer, mount, path)?.then(|| (Arc::clone(mount), path.clone())))
+    pub fn new(authorizer: Authorizer<'a>) -> Result<Self, Refusal> {
+        Ok(Self { authorizer, rights: authorizer.rights()?, tables: authorizer.worker().tables()? })
     }
-}
 
-fn may_know(authorizer: Authorizer<'_>, mount: &Arc<Mount>, path: &str) -> Result<bool, Refusal> {
-    if (mount.has_uris() || mount.is_database()) && authorizer.try_authorize(mount, path, ReadMetadata)?.is_some() {
-        return Ok(true);
+    /// The caller's rights.
+    pub fn rights(&self) -> &Rights<'a> {
+        &self.rights
     }
-    if authorizer.try_authorize(mount, path, Read::new(VersionSelector::Current, Reason::Disclose))?.is_none() {
-        return Ok(false);
+
+    /// The secret that a change with this `resource_ref` is about.
+    ///
+    /// # Errors
+    /// Sealed, or a row cannot be read.
+    pub fn secret(&self, change: &BufferedChange, reference: &str) -> Result<Disclosure, Refusal> {
+        #[expect(clippy::disallowed_methods, reason = "the name is authorized below")]
+        let found = change.secrets(|rows| locate(self.authorizer.worker(), rows))?;
+        let secret = match found.secrets.as_slice() {
+            // Also if the mount was moved since, which changed the reference.
+            [only] if !found.is_incomplete => Some(only),
+            all => all.binary_search_by_key(&reference, |it| it.reference.as_str()).ok().and_then(|at| all.get(at)),
+        };
+        let Some(secret) = secret else {
+            return Ok(if found.is_incomplete { Disclosure::Unknown } else { Disclosure::Hidden });
+        };
+        let mount = self.tables.mounts.get(&secret.mount_path).filter(|mount| mount.id == secret.mount);
+        Ok(match mount.or_else(|| self.mount(secret.mount)) {
+            Some(mount) if self.may_know(mount, &secret.path)? => Disclosure::Named(KnownSecret {
+                mount: Arc::clone(mount),
+                path: secret.path.clone(),
+                pruned: secret.pruned,
+            }),
+            _ => Disclosure::Hidden,
+        })
     }
-    if mount.kind != KV2 {
-        return Ok(true);
+
+    /// The secret whose attributes or cache labels have changed, by the marker row of that change.
+    ///
+    /// # Errors
+    /// Sealed, or a row cannot be read.
+    pub fn changed_attributes(&self, marker: &Row) -> Result<Disclosure, Refusal> {
+        let keys = self.authorizer.worker().app.barrier.keyring()?;
+        let opened = open(&keys, Table::SecretIds, marker).ok();
+        let marker = opened.and_then(|opened| serde_json::from_slice(opened.body.expose()).ok());
+        let Some(AttributesMarker { mount, path, before }) = marker else { return Ok(Disclosure::Unknown) };
+        let Some(mount) = self.mount(mount) else { return Ok(Disclosure::Hidden) };
+        let secret = KnownSecret { mount: Arc::clone(mount), path, pruned: None };
+        if self.may_know(mount, &secret.path)? {
+            return Ok(Disclosure::Named(secret));
+        }
+        let could_read = rows::check_reason(&before, Reason::Disclose).is_ok()
+            && self.authorizer.could_read(mount, &secret.path, rows::for_rules(&before))?;
+        Ok(if could_read { Disclosure::Lost(secret) } else { Disclosure::Hidden })
     }
-    let record = rows::record(authorizer.worker(), mount.id, path, SecretRecord::decode_unattributed)?;
-    Ok(record.is_none_or(|record| rows::check_reason(&record.attributes, Reason::Disclose).is_ok()))
+
+    fn mount(&self, id: Id) -> Option<&Arc<Mount>> {
+        self.tables.mounts.iter().find(|mount| mount.id == id)
+    }
+
+    fn may_know(&self, mount: &Arc<Mount>, path: &str) -> Result<bool, Refusal> {
+        if self.is_out_of_reach(mount, path) {
+            return Ok(false);
+        }
+        let authorizer = self.authorizer;
+        if (mount.has_uris() || mount.is_database()) && authorizer.try_authorize(mount, path, ReadMetadata)?.is_some() {
+            return Ok(true);
+        }
+        if authorizer.try_authorize(mount, path, Read::new(VersionSelector::Current, Reason::Disclose))?.is_none() {
+            return Ok(false);
+        }
+        if mount.kind != KV2 {
+            return Ok(true);
+        }
+        let record = rows::record(authorizer.worker(), mount.id, path, SecretRecord::decode_unattributed)?;
+        Ok(record.is_none_or(|record| rows::check_reason(&record.attributes, Reason::Disclose).is_ok()))
+    }
+
+    /// Whether ACL policies decide alone and have no `read` on the secret. Every stream sees every write and most may
+    /// read few secrets, so this spares them the full decisions.
+    fn is_out_of_reach(&self, mount: &Mount, path: &str) -> bool {
+        let grants = |family: &str| {
+            let route = [mount.path.as_str(), family, path].concat();
+            self.rights.deciding_rule(Operation::Read, &route).is_some_and(|rule| rule.grants)
+        };
+        let by_acl_alone = self.rights.rule_evaluator().is_none() && !self.rights.policies().is_root();
+        by_acl_alone && mount.kind == KV2 && !grants("data/") && !grants("metadata/")
+    }
 }
 
 /// The secrets of one command, by the keys of its records and its rows in the index of ids.
-fn locate(worker: &Worker, record_keys: &[Vec<u8>], index_rows: &[Row]) -> Result<Vec<ChangedSecret>, Refusal> {
+fn locate(worker: &Worker, changed: &Rows) -> Result<ChangedSecrets, Refusal> {
     let (keys, tables, reader) = (worker.app.barrier.keyring()?, worker.tables()?, worker.reader());
-    let mut secrets = Vec::new();
+    let decode = |row: &Row| rows::open_record(&keys, row, SecretRecord::decode_unattributed).ok();
+    let pruned = changed.pruned.iter().filter_map(|(row, erased)| Some((decode(row)?, *erased)));
+    let pruned: Vec<_> = pruned.map(|(record, erased)| (record.id, pruned_versions(&record, erased))).collect();
+    let mut found = ChangedSecrets { secrets: Vec::new(), is_incomplete: changed.is_truncated };
     let mut add = |row: &Row| {
-        // A row that cannot be decrypted was sealed with a retired key, so its event has no path.
-        if let Ok(opened) = open(&keys, Table::SecretIds, row)
-            && let Some((mount, path)) = rows::location(opened.body.expose())
-            && let Some(found) = tables.mounts.iter().find(|found| found.id == mount)
+        // A row that cannot be decrypted was sealed with a retired key.
+        let Ok(opened) = open(&keys, Table::SecretIds, row) else {
+            found.is_incomplete = true;
+            return;
+        };
+        if let Some((id, path)) = rows::location(opened.body.expose())
+            && let Some(mount) = tables.mounts.iter().find(|mount| mount.id == id)
         {
-            let reference = found.references(&keys, &path, None).resource;
-            secrets.push(ChangedSecret { mount, path, reference });
+            let reference = mount.references(&keys, &path, None).resource;
+            let mut losses = pruned.iter().filter(|(secret, _)| row.key == secret.0).map(|(_, versions)| *versions);
+            let pruned = losses.next().map(|first| if losses.next().is_some() { Pruned::Unknown } else { first });
+            found.secrets.push(ChangedSecret { mount: id, mount_path: mount.path.clone(), path, reference, pruned });
         }
     };
-    index_rows.iter().for_each(&mut add);
-    for key in record_keys {
-        let Some(row) = reader.row(Table::Secrets, key).map_err(storage)? else { continue };
-        let Ok(record) = rows::open_record(&keys, &row, SecretRecord::decode_unattributed) else { continue };
-        if index_rows.iter().any(|row| row.key == record.id.0) {
+    changed.id_rows.iter().for_each(&mut add);
+    for key in &changed.secrets {
+        let Some(record) = reader.row(Table::Secrets, key).map_err(storage)?.as_ref().and_then(decode) else {
+            continue;
+        };
+        if changed.id_rows.iter().any(|row| row.key == record.id.0) {
             continue;
         }
         if let Some(row) = reader.row(Table::SecretIds, &record.id.0).map_err(storage)? {
             add(&row);
         }
     }
-    Ok(secrets)
+    // A marker row repeats the path of a record, and has no pruned versions.
+    found.secrets.sort_by(|a, b| (&a.reference, a.pruned.is_none()).cmp(&(&b.reference, b.pruned.is_none())));
+    found.secrets.dedup_by(|a, b| a.reference == b.reference);
+    Ok(found)
+}
+
+/// `record` is the result of a write that erased this many values.
+fn pruned_versions(record: &SecretRecord, erased: usize) -> Pruned {
+    // An alias keeps a version beyond the limit, and then the erased one is an older one.
+    let last = record.oldest.saturating_sub(1);
+    if erased == 1 && last > 0 && record.version(last).is_none() { Pruned::Version(last) } else { Pruned::Unknown }
 }

@@ -21,7 +21,7 @@ use keyward_state::{Draft, StateError};
 use super::attribution::Caller;
 use super::read::{is_named, version_metadata};
 use super::rotation::lock;
-use super::{SecretStore, approval, canonical, destroyed, migrated, rows};
+use super::{SecretStore, approval, canonical, destroyed, migrated, rows, watch};
 
 /// The result of a change.
 #[derive(Debug, Default)]
@@ -84,7 +84,11 @@ impl SecretStore {
         } else {
             None
         };
+        let caching = watch::Caching::before(draft, authorization)?;
         let applied = writer.apply(draft)?;
+        if let Some((caching, record)) = caching.zip(applied.record.as_ref()) {
+            caching.announce_change(draft, mount.id, path, record)?;
+        }
         if let Some((_, before)) = before.filter(|_| draft.has_changes()) {
             let after = rows::current(draft, mount.id, path)?.map(|(_, record)| record);
             approval::gate(draft, authorization, &before, after.as_ref())?;

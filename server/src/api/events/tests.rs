@@ -1,12 +1,21 @@
+mod endings;
+mod purges;
+mod rights;
+
 use std::rc::Rc;
 
 use http_body_util::BodyExt as _;
 use keyward_core::pipeline::pep;
 use keyward_core::runtime::worker::Worker;
+use keyward_model::Id;
 use keyward_wire::response::Body;
 use serde_json::{Value, json};
 
-use crate::testing::{on_a_node, request, request_with, send_request};
+use crate::testing::{on_a_node, on_a_node_with, request, request_with, send_request};
+
+/// The policy of most watchers.
+const READER: &str = r#"path "secret/data/app/*" { capabilities = ["read"] }"#;
+const NOTHING: [&str; 0] = [];
 
 /// A client reading an event stream.
 struct Client(Body);
@@ -17,7 +26,7 @@ impl Client {
         let asked = request_with(worker, &fields, "GET", &format!("events{query}"), "");
         let response = pep::enforce(worker, &Rc::new(asked)).await.unwrap();
         assert_eq!(response.status, 200);
-        let mut client = Self(response.into_response(keyward_model::Id::ZERO, false).into_body());
+        let mut client = Self(response.into_response(Id::ZERO, false).into_body());
         if last.is_empty() {
             client.chunk().await; // the initial position
         }
@@ -31,13 +40,7 @@ impl Client {
 
     /// The next events, with their ids.
     async fn events(&mut self) -> Vec<(String, Value)> {
-        let text = self.chunk().await.unwrap_or_default();
-        let event = |event: &str| {
-            let id = event.lines().find_map(|line| line.strip_prefix("id: "))?;
-            let data = event.lines().find_map(|line| line.strip_prefix("data: "))?;
-            Some((id.to_owned(), serde_json::from_str(data).unwrap()))
-        };
-        text.split("\n\n").filter_map(event).collect()
+        parse(&self.chunk().await.unwrap_or_default())
     }
 
     /// The next event's type, URI or policy version, and secret version.
@@ -48,6 +51,76 @@ impl Client {
         let name = event["uri"].as_str().or_else(|| event["policy_version"].as_str()).unwrap_or("-");
         (event["type"].as_str().unwrap().into(), name.into(), event["version"].as_u64().unwrap_or_default())
     }
+
+    /// The summaries of all events so far. It writes a secret below `app/` and reads up to its event.
+    async fn so_far(&mut self, worker: &Rc<Worker>) -> Vec<String> {
+        let name = format!("app/last-{}", worker.app.events.now());
+        root(worker, "POST", &format!("secret/data/{name}"), json!({ "data": {} })).await;
+        let mut seen = Vec::new();
+        loop {
+            let text = self.chunk().await.unwrap();
+            seen.extend(parse(&text).iter().map(|(_, event)| summary(event)));
+            if text.contains(&name) {
+                seen.retain(|event| !event.contains(&name));
+                return seen;
+            }
+        }
+    }
+
+    /// The summaries of the events up to the end of the stream.
+    async fn rest(&mut self) -> Vec<String> {
+        let mut seen = Vec::new();
+        while let Some(text) = self.chunk().await {
+            seen.extend(parse(&text).iter().map(|(_, event)| summary(event)));
+        }
+        seen
+    }
+}
+
+fn parse(text: &str) -> Vec<(String, Value)> {
+    let event = |event: &str| {
+        let id = event.lines().find_map(|line| line.strip_prefix("id: "))?;
+        let data = event.lines().find_map(|line| line.strip_prefix("data: "))?;
+        Some((id.to_owned(), serde_json::from_str(data).unwrap()))
+    };
+    text.split("\n\n").filter_map(event).collect()
+}
+
+/// The type of an event, and its path and version if it has them.
+fn summary(event: &Value) -> String {
+    let path = event["uri"].as_str().map(|uri| uri.trim_start_matches("keyward+kv2://secret/").to_owned());
+    let parts = [event["type"].as_str().map(str::to_owned), path, event["version"].as_u64().map(|it| it.to_string())];
+    parts.into_iter().flatten().collect::<Vec<_>>().join(" ")
+}
+
+/// Sends a request that must succeed.
+async fn root(worker: &Rc<Worker>, method: &str, path: &str, body: Value) -> Value {
+    let body = if body.is_null() { String::new() } else { body.to_string() };
+    let (status, response) = send_request(worker, "root", method, path, &body).await;
+    assert!(status < 300, "{method} {path}: {status} {response}");
+    response
+}
+
+/// Logs in with an AppRole that has the policy `app`, and returns the token and its entity. The role `batch` issues
+/// batch tokens.
+async fn login(worker: &Rc<Worker>, role: &str) -> (String, String) {
+    if worker.tables().unwrap().mounts.get("auth/approle/").is_none() {
+        root(worker, "POST", "sys/auth/approle", json!({ "type": "approle" })).await;
+        root(worker, "PUT", "sys/policies/acl/app", json!({ "policy": READER })).await;
+    }
+    let (path, kind) = (format!("auth/approle/role/{role}"), if role == "batch" { "batch" } else { "service" });
+    root(worker, "POST", &path, json!({ "token_policies": ["app"], "token_type": kind })).await;
+    let role_id = root(worker, "GET", &format!("{path}/role-id"), Value::Null).await["data"]["role_id"].take();
+    let secret_id = root(worker, "POST", &format!("{path}/secret-id"), json!({})).await["data"]["secret_id"].take();
+    let body = json!({ "role_id": role_id, "secret_id": secret_id });
+    let auth = root(worker, "POST", "auth/approle/login", body).await["auth"].take();
+    (auth["client_token"].as_str().unwrap().to_owned(), auth["entity_id"].as_str().unwrap().to_owned())
+}
+
+/// Creates the secret `app/db` with one version, and returns its path in the native API.
+async fn native_secret(worker: &Rc<Worker>) -> String {
+    root(worker, "POST", "secret/data/app/db", json!({ "data": {} })).await;
+    format!("secrets/{}", root(worker, "GET", "secrets/app/db", Value::Null).await["secretId"].as_str().unwrap())
 }
 
 async fn token(worker: &Rc<Worker>, name: &str, policy: &str) -> String {
@@ -116,7 +189,7 @@ fn events_are_filtered_by_token_permissions() {
         let denied = token(worker, "denied", r#"path "events" { capabilities = ["deny"] }"#).await;
         assert_eq!(send_request(worker, &denied, "GET", "events", "").await.0, 403);
         send_request(worker, "root", "POST", "auth/token/revoke", &json!({ "token": reads }).to_string()).await;
-        assert_eq!(own.chunk().await, None, "the token was revoked");
+        assert_eq!(own.rest().await, ["token_revoked"]);
         worker.app.seal();
         assert_eq!(all.chunk().await, None, "the node is sealed");
     });
@@ -135,7 +208,8 @@ fn client_resumes_from_last_event_id() {
         assert_eq!(client.next().await.2, 2);
         for last in ["999999", "rubbish"] {
             let mut client = Client::open(worker, "root", "", last).await;
-            assert_eq!(client.next().await.0, "resync", "{last}");
+            let kinds: Vec<_> = client.events().await.iter().map(|(_, event)| summary(event)).collect();
+            assert_eq!(kinds, ["rights_changed", "resync"], "{last}");
             write().await;
             assert_eq!(client.next().await.0, "version_created");
         }
@@ -152,12 +226,6 @@ fn rejects_invalid_watch_requests() {
             assert_eq!((status, &response["code"]), (400, &json!(code)), "{query}");
         }
         assert_eq!(send_request(worker, "wrong", "GET", "events", "").await.0, 401);
-        let mut streams = Vec::new();
-        for _ in 0..5 {
-            streams.push(Client::open(worker, "root", "", "").await);
-        }
-        let (status, response) = send_request(worker, "root", "GET", "events", "").await;
-        assert_eq!((status, &response["code"]), (429, &json!("RATE_LIMITED")));
         assert!(
             pep::enforce(worker, &Rc::new(request(worker, "root", "HEAD", "events", ""))).await.unwrap().status == 200
         );
@@ -185,6 +253,47 @@ fn a_later_deny_ends_an_open_stream() {
         let mut client = Client::open(worker, &token(worker, "app", reader).await, "", "").await;
         token(worker, "app", &format!("{reader}\npath \"events\" {{ capabilities = [\"deny\"] }}")).await;
         assert_eq!(send_request(worker, "root", "POST", "secret/data/x", r#"{"data":{"a":"1"}}"#).await.0, 200);
-        assert_eq!(client.chunk().await, None);
+        assert_eq!(client.rest().await, ["rights_changed"]);
     });
+}
+
+/// Opens streams until one is refused, and returns them with the reason.
+async fn fill(worker: &Rc<Worker>, token: &str) -> (Vec<Body>, String) {
+    let mut streams = Vec::new();
+    loop {
+        let response = pep::enforce(worker, &Rc::new(request(worker, token, "GET", "events", ""))).await.unwrap();
+        if response.status != 200 {
+            assert_eq!((response.status, response.retry_after_s), (429, Some(1)));
+            return (streams, String::from_utf8(response.body(Id::ZERO).to_vec()).unwrap());
+        }
+        streams.push(response.into_response(Id::ZERO, false).into_body());
+    }
+}
+
+#[test]
+fn streams_are_limited_for_a_token() {
+    on_a_node(async |worker, _| {
+        let (streams, reason) = fill(worker, "root").await;
+        assert!(streams.len() == super::limits::TOKEN_STREAMS_MAX && reason.contains("this token"), "{reason}");
+        Client::open(worker, &token(worker, "app", READER).await, "", "").await;
+    });
+}
+
+#[test]
+fn one_entity_cannot_take_all_streams_of_a_node() {
+    on_a_node_with(
+        |config| config.limits.connections_max = 24,
+        async |worker, _| {
+            let (first, _) = login(worker, "web").await;
+            let one = Client::open(worker, &first, "", "").await;
+            let (own, reason) = fill(worker, &login(worker, "web").await.0).await;
+            assert!(own.len() == 5 && reason.contains("this entity"), "{reason}");
+            let (others, reason) = fill(worker, "root").await;
+            assert!(others.len() == 2 && reason.contains("this node has"), "{reason}");
+            drop(one);
+            while fill(worker, "root").await.0.is_empty() {
+                tokio::task::yield_now().await;
+            }
+        },
+    );
 }

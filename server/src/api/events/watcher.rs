@@ -1,5 +1,5 @@
 //! The task that serves one event stream, on its connection's thread. It ends on disconnect, when the token is no
-//! longer valid, or after a maximum lifetime.
+//! longer valid, when the node loses contact with its cluster, or after a maximum lifetime.
 
 use std::cell::RefCell;
 use std::pin::Pin;
@@ -12,63 +12,42 @@ use bytes::Bytes;
 use hyper::body::{Body, Frame};
 use keyward_cedar::Sender;
 use keyward_core::audit::record::AuditContext;
-use keyward_core::audit::references;
 use keyward_core::authorization::secret::Authorizer;
-use keyward_core::error::{Problem, Refusal};
+use keyward_core::error::Refusal;
 use keyward_core::identity::token::Session;
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::grants::rows::{holder, is_holder};
 use keyward_core::request::Request;
-use keyward_core::runtime::events::change::{BufferedChange, ChangeEvent, Kind};
-use keyward_core::runtime::events::{Events, LogPosition};
+use keyward_core::runtime::events::change::BufferedChange;
+use keyward_core::runtime::events::{ChangeBatch, LogPosition};
 use keyward_core::runtime::worker::Worker;
+use keyward_model::Timestamp;
 use keyward_policy::Operation;
-use keyward_secrets::store::SecretStore;
+use keyward_secrets::store::ChangeFilter;
 use keyward_wire::response::{BoxError, Stream};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until, timeout};
 
-/// The ACL path for events. `read` allows events for all secrets, including those the caller may not see; `deny`
-/// forbids watching.
-const PATH: &str = "events";
+use super::contact;
+use super::filter::{Chunk, PATH, WatchParams};
+use super::limits::StreamPermit;
+use super::rights::Snapshot;
+
 /// Maximum lifetime of a stream.
 const LIFETIME: Duration = Duration::from_secs(15 * 60);
 /// Heartbeat interval, so that both sides can detect a dead connection.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(15);
-/// Minimum time between polls. Changes in between are batched, and the state thread need not wake a task that is
-/// already awake.
-const POLL_INTERVAL_MIN: Duration = Duration::from_millis(20);
+/// Minimum time between polls. Changes in between are batched, so the cost of checking the token does not grow with
+/// the rate of writes.
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(100);
 /// How long a send to the client may block.
 const SEND_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum changes processed before yielding to other tasks.
 const CHANGES_MAX: usize = 64;
 /// Maximum chunks queued for the client.
 const CHUNKS_MAX: usize = 2;
-
-/// Parameters of a watch request.
-#[derive(Debug, Default)]
-pub(super) struct WatchParams {
-    /// Matches this exact URI, or this prefix if it ends with a slash.
-    pub(super) uri: Option<String>,
-    /// The event kinds to report; empty means all.
-    pub(super) kinds: Vec<Kind>,
-    /// The client's `Last-Event-ID`.
-    pub(super) after: Option<String>,
-}
-
-/// A message to the client.
-#[derive(Debug)]
-pub(super) enum Message<'a> {
-    /// The current position, with no change to report.
-    At(LogPosition),
-    /// A change, with the secret's URI if the caller may see it.
-    Change(LogPosition, &'a ChangeEvent, Option<String>),
-    /// Changes may have been missed, so the client's cache may be stale.
-    Resync(LogPosition),
-}
-
-/// Encodes a message for the wire.
-pub(super) type Write = fn(&Message<'_>, &mut Vec<u8>);
+/// The age up to which a resumed stream reports the expiry of a policy, in seconds. No cached value is older. A
+/// position has no time, so on an idle cluster every later stream would otherwise report it again.
+const EXPIRY_AGE_S_MAX: i64 = 20 * 60;
 
 struct Watcher {
     worker: Rc<Worker>,
@@ -77,181 +56,188 @@ struct Watcher {
     sender: Sender,
     audit_context: RefCell<AuditContext>,
     params: WatchParams,
-    write: Write,
+    /// The end of the log when the stream was opened.
+    opened: LogPosition,
     _permit: StreamPermit,
 }
 
-/// One slot in a subject's stream limit, released on drop.
-struct StreamPermit {
-    worker: Rc<Worker>,
-    subject: Vec<u8>,
+/// The beginning of a stream.
+#[derive(Clone, Copy)]
+enum Start {
+    /// With the next change.
+    Now,
+    /// After an event that the client has received.
+    After(LogPosition),
+    /// After an id that no node has issued, so the age of the client's cache is unknown.
+    Unknown,
 }
 
-impl Drop for StreamPermit {
-    fn drop(&mut self) {
-        events(&self.worker).release_stream(&self.subject);
+/// The moment of a stream's first snapshot. A comparison cannot show the changes before it.
+#[derive(Clone, Copy)]
+struct Baseline {
+    position: LogPosition,
+    time: Timestamp,
+}
+
+impl Baseline {
+    /// The time counts too, because a change is in the state a moment before it is buffered.
+    fn includes(self, change: &BufferedChange) -> bool {
+        change.position <= self.position || change.time < self.time
     }
 }
 
-fn events(worker: &Worker) -> &Events {
-    &worker.app.events
-}
-
-/// Starts streaming changes to the caller.
+/// Starts streaming changes to the caller. `after` is its `Last-Event-ID`.
 ///
 /// # Errors
-/// The caller may not watch, or has too many open streams.
-pub(super) fn watch(context: &Context<'_>, params: WatchParams, write: Write) -> Result<Stream, Refusal> {
-    let (session, rights) = (context.session()?, context.rights()?);
-    if rights.is_denied(Operation::Read, PATH) {
+/// The caller may not watch, or there are too many open streams.
+pub(super) fn watch(context: &Context<'_>, params: WatchParams, after: Option<&str>) -> Result<Stream, Refusal> {
+    let session = Arc::clone(context.session()?);
+    if context.rights()?.is_denied(Operation::Read, PATH) {
         return Err(Refusal::Denied);
     }
     let worker = context.worker.handle().ok_or_else(|| Refusal::internal("the serving thread has no worker handle"))?;
-    let subject = holder(session).group().to_vec();
-    if !events(&worker).acquire_stream(&subject) {
-        return Err(Refusal::explained(Problem::RATE_LIMITED, "at most 5 event streams per caller and node"));
-    }
-    let permit = StreamPermit { worker: Rc::clone(&worker), subject };
-    let (request, audit_context) = (context.request.without_body(), context.audit().clone());
     let watcher = Watcher {
+        _permit: StreamPermit::acquire(&worker, &session)?,
+        opened: worker.app.events.now(),
         worker,
-        request,
+        request: context.request.without_body(),
         sender: context.permit.sender().proof(),
-        audit_context,
+        audit_context: context.audit().clone(),
         params,
-        write,
-        _permit: permit,
     };
+    let start = after.map_or(Start::Now, |id| LogPosition::parse(id).map_or(Start::Unknown, Start::After));
     let (sender, receiver) = mpsc::channel(CHUNKS_MAX);
     drop(tokio::task::spawn_local(async move {
-        // An error from the token or this node ends the stream. The client learns the cause when it reconnects.
-        drop(watcher.run(&sender).await.inspect_err(|refusal| tracing::debug!(error = %refusal, "event stream ended")));
+        // An error of this node ends the stream. The client learns the cause when it reconnects.
+        let ended = watcher.run(session, start, &sender).await;
+        drop(ended.inspect_err(|refusal| tracing::debug!(error = %refusal, "event stream ended")));
     }));
     Ok(Box::pin(ChunkBody(receiver)))
 }
 
 impl Watcher {
-    async fn run(self, sender: &mpsc::Sender<Bytes>) -> Result<(), Refusal> {
-        let events = events(&self.worker);
-        let (mut notifier, end) = (events.notifier(), Instant::now() + LIFETIME);
-        let (mut at, mut known) = match self.params.after.as_deref().map(LogPosition::parse) {
-            None => (events.now(), true),
-            Some(Some(position)) => (position, true),
-            // Not an id that we issued, so the age of the client's cache is unknown.
-            Some(None) => (events.now(), false),
-        };
-        let mut next_heartbeat = Instant::now();
+    async fn run(&self, session: Arc<Session>, start: Start, sender: &mpsc::Sender<Bytes>) -> Result<(), Refusal> {
+        let events = &self.worker.app.events;
+        let (mut notifier, mut contact_lost) = (events.notifier(), contact::lost(&self.worker));
+        let mut earlier = Snapshot::take(&self.worker, session)?;
+        let baseline = Baseline { position: events.now(), time: earlier.time };
+        let mut at = if let Start::After(position) = start { position } else { self.opened };
+        let mut is_unknown = matches!(start, Start::Unknown);
+        let mut has_expiry = matches!(start, Start::After(_)) && self.has_expiry_since(at, &earlier);
+        let (end, mut next_heartbeat) = (Instant::now() + LIFETIME, Instant::now());
         loop {
             if *notifier.borrow_and_update() {
                 return Ok(());
             }
-            let Some(session) = self.session()? else { return Ok(()) };
-            let polled_at = Instant::now();
-            let batch = events.after(at, CHANGES_MAX);
-            let mut text = Vec::new();
-            if batch.gap || !known {
-                (self.write)(&Message::Resync(batch.upto), &mut text);
-                known = true;
+            // The batch is taken first, so that the snapshot includes all of its changes.
+            let (polled_at, batch) = (Instant::now(), events.after(at, CHANGES_MAX));
+            let mut chunk = Chunk::new(&self.params);
+            let Some(now) = self.check_token(&earlier, at, &mut chunk)? else {
+                send(sender, chunk).await;
+                return Ok(());
+            };
+            if batch.gap || is_unknown {
+                chunk.rights_changed(at, now.time);
+                chunk.resync(batch.upto);
             }
-            self.write_changes(&session, &batch.changes, &mut text)?;
-            at = batch.upto;
-            if text.is_empty() && next_heartbeat <= polled_at {
-                (self.write)(&Message::At(at), &mut text);
+            let differs = has_expiry || now.differs_from(&earlier);
+            self.add_batch(&batch, &now, (&earlier, baseline), differs, &mut chunk)?;
+            (at, earlier, is_unknown, has_expiry) = (batch.upto, now, false, false);
+            // The last position spares the next stream the changes that this one has passed over.
+            if chunk.text.is_empty() && next_heartbeat.min(end) <= polled_at {
+                chunk.heartbeat(at);
             }
-            if !text.is_empty() {
+            if !chunk.text.is_empty() {
                 next_heartbeat = polled_at + HEARTBEAT_INTERVAL;
-                match timeout(SEND_TIMEOUT, sender.send(text.into())).await {
-                    Ok(Ok(())) => {}
-                    // The client disconnected or is too slow.
-                    Ok(Err(_)) | Err(_) => return Ok(()),
-                }
+            }
+            if !send(sender, chunk).await || end <= polled_at {
+                return Ok(());
             }
             if batch.changes.len() == CHANGES_MAX {
                 tokio::task::yield_now().await;
                 continue;
             }
-            let until = end.min(next_heartbeat).min(self.token_expiry(&session, polled_at));
+            let expiry = earlier.next_expiry().map_or(end, |expiry| polled_at + time_between(earlier.time, expiry));
             tokio::select! {
                 notified = notifier.changed() => if notified.is_err() { return Ok(()) },
-                () = sleep_until(until) => if Instant::now() >= end { return Ok(()) },
+                () = sleep_until(end.min(next_heartbeat).min(expiry)) => {}
+                _ = contact_lost.changed() => return Ok(()),
                 () = sender.closed() => return Ok(()),
             }
             sleep_until(polled_at + POLL_INTERVAL_MIN).await;
         }
     }
 
-    /// The session, if it is still allowed to watch.
-    fn session(&self) -> Result<Option<Arc<Session>>, Refusal> {
-        let session = self.request.token().map(|token| self.worker.session(token)).transpose()?.flatten();
-        let Some(session) = session else { return Ok(None) };
-        let is_open = self.worker.identity(&session)?.is_none_or(|identity| identity.enabled);
-        let is_denied = self.worker.rights(&session)?.is_denied(Operation::Read, PATH);
-        Ok(Some(session).filter(|_| is_open && !is_denied))
+    /// Whether a policy of the token may have expired after the client was at `position`.
+    fn has_expiry_since(&self, position: LogPosition, now: &Snapshot<'_>) -> bool {
+        let oldest = now.time.plus_seconds(-EXPIRY_AGE_S_MAX);
+        now.has_expiry_since(self.worker.app.events.time_at(position).map_or(oldest, |time| time.max(oldest)))
     }
 
-    /// When the token expires.
-    fn token_expiry(&self, session: &Session, now: Instant) -> Instant {
-        let left = session.token.expires.map(|end| end.0.saturating_sub(self.worker.app.barrier.effective_now().0));
-        left.and_then(|left| u64::try_from(left).ok())
-            .map_or(now + LIFETIME, |left| now + Duration::from_nanos(left).min(LIFETIME))
-    }
-
-    fn write_changes(
+    /// Returns the inputs of the token's rights if it may still watch. Otherwise adds the last event, if there is one.
+    fn check_token(
         &self,
-        session: &Arc<Session>,
-        changes: &[Arc<BufferedChange>],
-        text: &mut Vec<u8>,
-    ) -> Result<(), Refusal> {
-        if changes.is_empty() {
-            return Ok(());
-        }
-        let authorizer = Authorizer::new(&self.worker, session, &self.request, self.sender, &self.audit_context);
-        for change in changes {
-            let Some(details) = change.event() else { continue };
-            if (self.params.kinds.is_empty() || self.params.kinds.contains(&details.kind))
-                && let Some(uri) = self.filter_change(authorizer, change, details)?
-            {
-                (self.write)(&Message::Change(change.position, details, uri), text);
+        earlier: &Snapshot<'_>,
+        at: LogPosition,
+        chunk: &mut Chunk<'_>,
+    ) -> Result<Option<Snapshot<'_>>, Refusal> {
+        let barrier = &self.worker.app.barrier;
+        let Some(session) = self.request.token().map(|token| self.worker.session(token)).transpose()?.flatten() else {
+            let time = barrier.effective_now();
+            if earlier.token_end.is_none_or(|end| time < end) && !barrier.is_sealed() {
+                chunk.token_revoked(at, time);
             }
+            return Ok(None);
+        };
+        let now = Snapshot::take(&self.worker, session)?;
+        if now.is_disabled() {
+            chunk.token_revoked(at, now.time);
+        } else if now.rights.is_denied(Operation::Read, PATH) {
+            chunk.rights_changed(at, now.time);
+        } else {
+            return Ok(Some(now));
+        }
+        Ok(None)
+    }
+
+    /// `differs` tells that the rights have changed, whatever the batch contains.
+    fn add_batch(
+        &self,
+        batch: &ChangeBatch,
+        now: &Snapshot<'_>,
+        (earlier, baseline): (&Snapshot<'_>, Baseline),
+        differs: bool,
+        chunk: &mut Chunk<'_>,
+    ) -> Result<(), Refusal> {
+        if !batch.changes.is_empty() {
+            let authorizer =
+                Authorizer::new(&self.worker, &now.session, &self.request, self.sender, &self.audit_context);
+            let filter = ChangeFilter::new(authorizer)?;
+            for change in &batch.changes {
+                if change.rights.is_empty() {
+                    chunk.add_change(authorizer, &filter, change)?;
+                } else if differs {
+                    chunk.rights_changed(change.position, now.time);
+                } else {
+                    chunk.add_rights(&filter, change, now, Some(earlier).filter(|_| !baseline.includes(change)))?;
+                }
+            }
+        }
+        if differs {
+            chunk.rights_changed(batch.upto, now.time);
         }
         Ok(())
     }
+}
 
-    /// Returns `Some` if the change should be reported, with the URI if the caller may see it.
-    fn filter_change(
-        &self,
-        authorizer: Authorizer<'_>,
-        change: &BufferedChange,
-        details: &ChangeEvent,
-    ) -> Result<Option<Option<String>>, Refusal> {
-        let uri = match (details.kind, details.grant) {
-            (Kind::PolicyActivated, _) => return Ok(Some(None)),
-            (Kind::LeaseRevoked, _) => {
-                let is_own = change.is_lease_of(holder(authorizer.session()).group());
-                return Ok((is_own && self.params.uri.is_none()).then_some(None));
-            }
-            (_, Some(id)) => {
-                let grant = self.worker.grant_by_id(id)?;
-                let Some(own) = grant.filter(|found| is_holder(authorizer.session(), &found.grant.holder)) else {
-                    return Ok(None);
-                };
-                Some(own.grant.uri.clone())
-            }
-            _ => {
-                let reference = details.reference.as_deref().unwrap_or_default();
-                let secret = SecretStore::changed_secret(authorizer, change, reference)?;
-                secret.map(|(mount, path)| references::uri(&format!("{}://", mount.scheme()), &mount.path, &path))
-            }
-        };
-        let is_wanted = match (&uri, &self.params.uri) {
-            (Some(_), None) => true,
-            (Some(uri), Some(wanted)) if wanted.ends_with('/') => uri.starts_with(wanted.as_str()),
-            (Some(uri), Some(wanted)) => uri.split(['#', '?']).next() == Some(wanted),
-            (None, Some(_)) => false,
-            (None, None) => authorizer.rights()?.allows(Operation::Read, PATH),
-        };
-        Ok(is_wanted.then_some(uri))
-    }
+/// Sends a chunk unless it is empty. Returns `false` if the client has disconnected or is too slow.
+async fn send(sender: &mpsc::Sender<Bytes>, chunk: Chunk<'_>) -> bool {
+    chunk.text.is_empty() || matches!(timeout(SEND_TIMEOUT, sender.send(chunk.text.into())).await, Ok(Ok(())))
+}
+
+/// The time from `now` to `then`, at most the lifetime of a stream.
+fn time_between(now: Timestamp, then: Timestamp) -> Duration {
+    Duration::from_nanos(u64::try_from(then.0.saturating_sub(now.0)).unwrap_or(0)).min(LIFETIME)
 }
 
 /// A response body that yields the task's chunks.

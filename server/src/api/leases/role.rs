@@ -30,6 +30,7 @@ use serde_json::json;
 
 use super::{engines, output, ttl_seconds};
 use crate::api::input::{Members, Query, invalid, is_role, purpose};
+use crate::api::native::cache::Bounds;
 
 /// A parsed request.
 struct RoleCall {
@@ -145,7 +146,8 @@ impl RoleCall {
             Some(credentials) => credentials,
             None => self.fetch(context).await?,
         };
-        let members = json!({ "uri": self.uri, "version": credentials.version, "alias": "current" });
+        let cache = Bounds::DEFAULT.for_caller(context, &self.question.path)?;
+        let members = json!({ "uri": self.uri, "version": credentials.version, "alias": "current", "cache": cache });
         output::with_data(context, 200, members, credentials.data.expose())
     }
 }

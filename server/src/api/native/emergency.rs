@@ -9,6 +9,7 @@ use keyward_model::secret_uri::Form;
 use keyward_providers::Fault;
 use keyward_wire::response::ApiResponse;
 
+use super::cache::Guidance;
 use super::call::NativeRequest;
 use super::read::{ValueSource, format_time, response};
 use super::route::{self, Action, Target};
@@ -53,5 +54,6 @@ pub(in crate::api) async fn read(context: &Context<'_>) -> Result<ApiResponse, R
     members.extend(status.map(|status| format!(",\"status\":\"{}\"", status.name())));
     members.push_str(&format!(",\"break_glass\":{access}"));
     let expires = value.version.as_ref().and_then(|version| version.deletion);
-    Ok(response(context, &call, reading, &ValueSource { secret, version: &members, expires }, json))
+    let source = ValueSource { secret, version: &members, expires, cache: Guidance::NEVER };
+    Ok(response(context, &call, reading, &source, json))
 }

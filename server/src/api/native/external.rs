@@ -8,6 +8,7 @@ use keyward_providers::kv::Value;
 use keyward_secrets::store::SecretStore;
 use keyward_wire::response::ApiResponse;
 
+use super::cache::Bounds;
 use super::call::NativeRequest;
 use super::read;
 use super::read_params::ReadParams;
@@ -34,7 +35,8 @@ pub(super) async fn value(
         format!(",\"version\":{},\"created\":\"{}\"", version.number, read::format_time(version.created))
     });
     let expires = value.version.as_ref().and_then(|version| version.deletion);
-    let source = read::ValueSource { secret: None, version: version.as_deref().unwrap_or_default(), expires };
+    let cache = Bounds::of_external(value.metadata.as_deref(), expires).for_caller(context, &call.location.path)?;
+    let source = read::ValueSource { secret: None, version: version.as_deref().unwrap_or_default(), expires, cache };
     Ok(read::response(context, call, reading, &source, json))
 }
 

@@ -13,6 +13,7 @@ use keyward_wire::json::{Raw, write_string};
 use keyward_wire::response::{ApiResponse, ResponseBody};
 use serde_json::{Map, Value, json};
 
+use crate::api::native::cache::{Bounds, Guidance};
 use crate::api::native::call::NativeRequest;
 use crate::api::native::read_params::ReadParams;
 use crate::api::native::route::View;
@@ -27,12 +28,13 @@ pub(super) fn value(context: &Context<'_>, call: &NativeRequest, reading: &ReadP
     let stored = std::str::from_utf8(stored.expose()).map_err(|_| Refusal::internal("a value is not UTF-8"))?;
     let (number, status, created) = (version.number, version.status.name(), format_time(version.created));
     let details = format!(",\"version\":{number},\"status\":\"{status}\",\"created\":\"{created}\"");
-    let source = ValueSource { secret: Some(record.id), version: &details, expires: version.deletion.time() };
+    let cache = Bounds::of_version(&record, &version).for_caller(context, &call.location.path)?;
+    let source = ValueSource { secret: Some(record.id), version: &details, expires: version.deletion.time(), cache };
     Ok(response(context, call, reading, &source, stored))
 }
 
 /// Bytes to reserve for the members of a read response other than names and values.
-const ENVELOPE_BYTES: usize = 512;
+const ENVELOPE_BYTES: usize = 576;
 
 /// The version that a value comes from.
 pub(super) struct ValueSource<'a> {
@@ -42,6 +44,8 @@ pub(super) struct ValueSource<'a> {
     pub(super) version: &'a str,
     /// When it stops being readable.
     pub(super) expires: Option<Timestamp>,
+    /// The bounds for a client's cache.
+    pub(super) cache: Guidance,
 }
 
 /// Builds a read response. `value_json` is the JSON of the value or of one key.
@@ -70,6 +74,8 @@ pub(super) fn response(
         Some(at) => write_string(&mut out, &format_time(at)),
         None => out.extend_from_slice(b"null"),
     }
+    out.extend_from_slice(b",\"cache\":");
+    source.cache.write(&mut out);
     if reading.uri.is_some() {
         write_decision(&mut out, context, reading.to_read_target(&call.location).alias);
     } else {

@@ -2,6 +2,8 @@
 
 mod attributes;
 
+mod cache;
+
 mod plain;
 
 mod uris;

@@ -7,7 +7,7 @@ use std::borrow::Cow;
 use std::cell::RefCell;
 use std::sync::Arc;
 
-use keyward_cedar::{Action, Decision, Effect, Sender};
+use keyward_cedar::{Action, Attributes, Decision, Effect, Sender};
 use keyward_model::SecretUri;
 use keyward_policy::{AclRequest, Operation, Verdict};
 
@@ -226,6 +226,20 @@ impl<'a> Authorizer<'a> {
         operation: &impl SecretOperation,
     ) -> Result<bool, Refusal> {
         Ok(self.decide(Resource::new(mount, path), operation, None)?.explicitly_denied)
+    }
+
+    /// Whether ACL policies and rules would permit reading the current version if the secret had these attributes. It
+    /// changes neither the audit record nor a metric.
+    ///
+    /// # Errors
+    /// The server is sealed, or a row cannot be read.
+    pub fn could_read(self, mount: &Mount, path: &str, attributes: Attributes) -> Result<bool, Refusal> {
+        let question = AccessRequest { sender: self.sender, ..AccessRequest::for_secret(mount, path, Action::Read) };
+        let rights = self.rights()?;
+        let verdict = rights.acl_for(&question, Some(self.request))?;
+        let Some(evaluator) = rights.rule_evaluator() else { return Ok(verdict.allowed) };
+        let circumstances = evaluator.circumstances(Some(self.request), &question);
+        Ok(evaluator.simulate_in(&verdict, &circumstances, &question, Some(attributes))?.0 == Outcome::Allowed)
     }
 
     /// The API of the request.

@@ -4,14 +4,15 @@ use std::fmt;
 use std::sync::{Arc, OnceLock};
 
 use keyward_model::event::Ulid;
-use keyward_model::{Change, Command, Id, Row, Table};
+use keyward_model::{Change, Command, Id, Row, Table, Timestamp};
 use serde::Deserialize;
 
-use super::position::{LEASE_MARKER, LogPosition};
+use super::position::{LEASE_MARKER, LogPosition, is_attributes_marker};
+use super::rights::RightsChange;
 use crate::error::Refusal;
 
-/// Most rows of one command that are resolved to paths. Above this, changes are reported without paths.
-const ROWS_MAX: usize = 512;
+/// Most rows of one command that are resolved to paths. A bulk request has fewer.
+const ROWS_MAX: usize = 1024;
 /// Approximate memory of a change apart from its record and rows.
 const OVERHEAD_BYTES: usize = 300;
 
@@ -62,11 +63,16 @@ kinds! {
     LeaseRevoked = "lease_revoked";
     /// A new version of the rules was activated.
     PolicyActivated = "policy_activated";
+    /// The watcher's token may read other secrets than before, or may cache one for another time.
+    RightsChanged = "rights_changed";
+    /// The watcher's token was revoked, or its entity disabled.
+    TokenRevoked = "token_revoked";
 }
 
 /// Returns whether changes with this audit event name are buffered.
 pub(super) fn is_watched(event: &[u8]) -> bool {
     event.starts_with(b"ROTATION_")
+        || activates_rules(event)
         || matches!(
             event,
             b"VERSION_CREATED"
@@ -77,32 +83,61 @@ pub(super) fn is_watched(event: &[u8]) -> bool {
                 | b"VERSION_DESTROYED"
                 | b"GRANT_REVOKED"
                 | b"LEASE_REVOKED"
-                | b"POLICY_ACTIVATED"
-                | b"POLICY_ROLLED_BACK"
         )
 }
 
-/// A buffered change: its audit record, and the rows that identify its secret.
+pub(super) fn activates_rules(event: &[u8]) -> bool {
+    matches!(event, b"POLICY_ACTIVATED" | b"POLICY_ROLLED_BACK")
+}
+
+/// A buffered change: an audit record and the rows that identify its secret, or the changes of rights in one entry.
 pub struct BufferedChange {
     /// Its position in the log.
     pub position: LogPosition,
+    /// The time of its command.
+    pub time: Timestamp,
+    /// The changes of rights; empty if it has an [event](Self::event).
+    pub rights: Vec<RightsChange>,
     record: Box<[u8]>,
     rows: Arc<Rows>,
+    bytes: usize,
     decoded: OnceLock<Option<ChangeEvent>>,
 }
 
 /// The still encrypted rows of a command that identify the secrets it changes.
 #[derive(Debug, Default)]
-pub(super) struct Rows {
+pub struct Rows {
     /// Keys of secrets.
-    secrets: Vec<Vec<u8>>,
+    pub secrets: Vec<Vec<u8>>,
     /// Rows that map a secret id to its path.
-    id_rows: Vec<Row>,
+    pub id_rows: Vec<Row>,
+    /// The new records of secrets that lose versions to a new one, each with the number of erased values.
+    pub pruned: Vec<(Row, usize)>,
+    /// Whether the command had too many rows, so that none is here.
+    pub is_truncated: bool,
     /// The id and holder of each removed lease.
     leases: Vec<Vec<u8>>,
     /// Whether a secret was removed.
     removes: bool,
-    found: OnceLock<Vec<ChangedSecret>>,
+    found: OnceLock<ChangedSecrets>,
+}
+
+/// The secrets that a command changes.
+#[derive(Debug)]
+pub struct ChangedSecrets {
+    /// Sorted by reference.
+    pub secrets: Vec<ChangedSecret>,
+    /// Whether the command may change further secrets, whose paths are not known.
+    pub is_incomplete: bool,
+}
+
+/// The versions that a write has removed, because of `max_versions`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Pruned {
+    /// One version.
+    Version(u64),
+    /// Several, or one whose number is not known.
+    Unknown,
 }
 
 /// A secret that a command changes.
@@ -110,10 +145,14 @@ pub(super) struct Rows {
 pub struct ChangedSecret {
     /// The id of its mount.
     pub mount: Id,
+    /// The path of its mount, which may have been moved since.
+    pub mount_path: String,
     /// Its path below the mount.
     pub path: String,
     /// Its `resource_ref`.
     pub reference: String,
+    /// The versions that it has lost to new ones.
+    pub pruned: Option<Pruned>,
 }
 
 /// A decoded change.
@@ -137,6 +176,23 @@ pub struct ChangeEvent {
     pub policy_version: Option<String>,
     /// The rotation that made the change.
     pub rotation: Option<RotationStep>,
+}
+
+impl ChangeEvent {
+    /// Creates an event that has only a kind and a time.
+    pub const fn new(kind: Kind, time: String) -> Self {
+        Self {
+            kind,
+            time,
+            reference: None,
+            version: None,
+            alias: None,
+            grant: None,
+            lease: None,
+            policy_version: None,
+            rotation: None,
+        }
+    }
 }
 
 /// A rotation and its state.
@@ -169,30 +225,41 @@ struct Named {
 }
 
 impl BufferedChange {
-    pub(super) fn new(position: LogPosition, record: &[u8], rows: Arc<Rows>) -> Self {
-        Self { position, record: record.into(), rows, decoded: OnceLock::new() }
+    pub(super) fn new(position: LogPosition, time: Timestamp, record: &[u8], rows: Arc<Rows>) -> Self {
+        let bytes = OVERHEAD_BYTES + record.len();
+        Self { position, time, rights: Vec::new(), record: record.into(), rows, bytes, decoded: OnceLock::new() }
+    }
+
+    pub(super) fn of_rights(position: LogPosition, time: Timestamp, rights: Vec<RightsChange>) -> Self {
+        let bytes = OVERHEAD_BYTES + rights.iter().map(RightsChange::bytes).sum::<usize>();
+        Self { rights, bytes, ..Self::new(position, time, b"", Arc::default()) }
+    }
+
+    /// Adds the rows of its command to its size.
+    pub(super) fn count_rows(&mut self) {
+        let Rows { secrets, id_rows, pruned, .. } = &*self.rows;
+        let rows = id_rows.iter().chain(pruned.iter().map(|(row, _)| row));
+        self.bytes += secrets.iter().map(Vec::len).sum::<usize>();
+        self.bytes += rows.map(|row| row.key.len() + row.body.len()).sum::<usize>();
     }
 
     /// Returns its approximate size in memory.
     pub(super) fn bytes(&self) -> usize {
-        let keys: usize = self.rows.secrets.iter().map(Vec::len).sum();
-        let id_rows: usize = self.rows.id_rows.iter().map(|row| row.key.len() + row.body.len()).sum();
-        OVERHEAD_BYTES + self.record.len() + keys + id_rows
+        self.bytes
     }
 
-    /// The secrets that the change's command is about. The first call has `locate` find them, by the keys of the command's records
-    /// and its rows in the index of ids.
+    /// The secrets that the change's command is about. The first call has `locate` find them.
     ///
     /// # Errors
     /// As `locate`.
     pub fn secrets(
         &self,
-        locate: impl FnOnce(&[Vec<u8>], &[Row]) -> Result<Vec<ChangedSecret>, Refusal>,
-    ) -> Result<&[ChangedSecret], Refusal> {
+        locate: impl FnOnce(&Rows) -> Result<ChangedSecrets, Refusal>,
+    ) -> Result<&ChangedSecrets, Refusal> {
         if let Some(found) = self.rows.found.get() {
             return Ok(found);
         }
-        let found = locate(&self.rows.secrets, &self.rows.id_rows)?;
+        let found = locate(&self.rows)?;
         Ok(self.rows.found.get_or_init(|| found))
     }
 
@@ -247,10 +314,20 @@ impl BufferedChange {
 
 impl Rows {
     pub(super) fn of(command: &Command) -> Self {
-        let mut rows = Self::default();
+        let (mut rows, mut adds, mut erased) = (Self::default(), false, 0);
         for change in &command.changes {
             match change {
-                Change::Put { table: Table::Secrets, row } => rows.secrets.push(row.key.clone()),
+                Change::AddVersion { .. } => adds = true,
+                Change::EraseVersion { .. } => erased += 1,
+                // A record follows the changes of its values.
+                Change::Put { table: Table::Secrets, row } => {
+                    rows.secrets.push(row.key.clone());
+                    if adds && erased > 0 {
+                        rows.pruned.push((row.clone(), erased));
+                    }
+                    (adds, erased) = (false, 0);
+                }
+                Change::Put { table, row } if is_attributes_marker(*table, &row.key) => {}
                 Change::Put { table: Table::SecretIds, row } => rows.id_rows.push(row.clone()),
                 Change::Remove { table: Table::Secrets, .. } => rows.removes = true,
                 Change::Remove { table: Table::Leases, key, .. } => {
@@ -259,7 +336,7 @@ impl Rows {
                 _ => {}
             }
             if rows.secrets.len() + rows.id_rows.len() > ROWS_MAX {
-                return Self { removes: rows.removes, ..Self::default() };
+                return Self { removes: rows.removes, is_truncated: true, ..Self::default() };
             }
         }
         rows

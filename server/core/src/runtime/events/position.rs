@@ -1,4 +1,4 @@
-//! The log position of a change, and the marker rows that give a command's secret path or the holder of its lease.
+//! The log position of a change, and the marker rows that tell watchers what no other row of a command does.
 
 use std::fmt;
 
@@ -13,7 +13,7 @@ use crate::error::Refusal;
 pub struct LogPosition {
     /// The entry.
     pub index: u64,
-    /// The number of the change's audit record within the entry, starting at 1.
+    /// The number of the change's audit record within the entry, starting at 1; 0 for changes of rights.
     pub nth: u32,
 }
 
@@ -21,6 +21,15 @@ impl LogPosition {
     /// Returns the position after all changes of an entry.
     pub const fn end_of(index: u64) -> Self {
         Self { index, nth: u32::MAX }
+    }
+
+    /// Returns the position from which a watcher gets the change at this one next.
+    #[must_use]
+    pub const fn previous(self) -> Self {
+        match self.nth.checked_sub(1) {
+            Some(nth) => Self { index: self.index, nth },
+            None => Self::end_of(self.index.saturating_sub(1)),
+        }
     }
 
     /// Reads what `Display` writes.
@@ -48,6 +57,23 @@ const KEY: Id = Id::ZERO;
 pub fn mark_secret_path(draft: &mut Draft<'_>, mount: Id, path: &str) -> Result<(), Refusal> {
     draft.put(Table::SecretIds, &KEY.0, Columns::default(), &[&mount.0[..], path.as_bytes()].concat())?;
     Ok(draft.remove(Table::SecretIds, &KEY.0)?)
+}
+
+/// The key of the marker row of changed attributes. It is shorter than an id.
+const ATTRIBUTES_KEY: &[u8] = b"attributes";
+
+/// Records in a command that the attributes or cache labels of a secret change, like [`mark_secret_path`]. The secret
+/// store encodes and decodes `body`.
+///
+/// # Errors
+/// The row cannot be read.
+pub fn mark_attributes(draft: &mut Draft<'_>, body: &[u8]) -> Result<(), Refusal> {
+    draft.put(Table::SecretIds, ATTRIBUTES_KEY, Columns::default(), body)?;
+    Ok(draft.remove(Table::SecretIds, ATTRIBUTES_KEY)?)
+}
+
+pub(super) fn is_attributes_marker(table: Table, key: &[u8]) -> bool {
+    table == Table::SecretIds && key == ATTRIBUTES_KEY
 }
 
 /// Key prefix of the marker rows of leases.

@@ -1,6 +1,7 @@
-use keyward_model::{Id, StateSum, Timestamp};
+use keyward_model::{Id, Row, StateSum};
 
 use super::*;
+use crate::identity::subjects::rows::{self as subjects, ALIASES, ENTITIES, ENTITY_MEMBERS};
 
 fn command(kinds: &[&str]) -> Command {
     let records: Vec<_> =
@@ -98,14 +99,37 @@ fn evicted_changes_are_reported_as_a_gap() {
     assert_eq!(positions(&events.after(LogPosition { index: 2, nth: 1 }, 9)), ["3.1", "4.1", "5.1"]);
 }
 
+fn put(table: Table, key: Vec<u8>, rev: u64, group: &[u8]) -> Change {
+    Change::Put { table, row: Row { key, rev, group: group.to_vec(), due: None, head: None, body: Vec::new() } }
+}
+
 #[test]
-fn limits_streams_per_subject() {
+fn changes_of_rights_precede_their_entry_and_leave_out_what_is_new() {
+    let (entity, other) = (Id([1; 16]), Id([2; 16]));
+    let new_entity = || put(Table::Subjects, subjects::key(ENTITIES, entity), 1, b"");
+    let alias = |rev| put(Table::Subjects, subjects::key(ALIASES, other), rev, &entity.0);
+    let member = || put(Table::Subjects, subjects::member_key(ENTITY_MEMBERS, other, entity), 1, &entity.0);
+    let mount = |rev| put(Table::Mounts, other.0.to_vec(), rev, b"");
+    for (event, changes, expected) in [
+        ("AUTH_SUCCESS", vec![new_entity(), alias(1), alias(2), member()], vec![]),
+        ("SYS_CONFIG", vec![new_entity(), mount(1)], vec![]),
+        ("AUTH_SUCCESS", vec![alias(2), member()], vec![RightsChange::Login(entity), RightsChange::Membership(entity)]),
+        ("SYS_CONFIG", vec![alias(1), alias(2)], vec![RightsChange::Subject(entity), RightsChange::Alias]),
+        ("SYS_CONFIG", vec![mount(2)], vec![RightsChange::Mount(other)]),
+        ("POLICY_ROLLED_BACK", vec![], vec![RightsChange::Rules]),
+    ] {
+        let entry = [command(&["VERSION_CREATED"]), Command { changes, ..command(&[event]) }];
+        let found = extract_changes(7, entry.iter().map(|command| (command, true)));
+        assert_eq!(found[0].rights, expected);
+        assert_eq!(found[0].position.nth, u32::from(expected.is_empty()));
+        assert!(extract_changes(7, entry.iter().map(|command| (command, false))).is_empty());
+    }
+}
+
+#[test]
+fn rows_of_a_command_are_counted_once() {
     let events = Events::default();
-    assert!(
-        (0..STREAMS_MAX).all(|_| events.acquire_stream(b"a"))
-            && !events.acquire_stream(b"a")
-            && events.acquire_stream(b"b")
-    );
-    events.release_stream(b"a");
-    assert!(events.acquire_stream(b"a"));
+    let changes = (0..1000_u32).map(|number| put(Table::Secrets, number.to_be_bytes().repeat(64), 1, b"")).collect();
+    events.on_applied(1, &[(Command { changes, ..command(&["VERSION_CREATED"; 200]) }, Outcome::Done)]);
+    assert_eq!(events.after(LogPosition::end_of(0), 999).changes.len(), 200);
 }

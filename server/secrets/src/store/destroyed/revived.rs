@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use keyward_core::error::Refusal;
+use keyward_core::runtime::events::mark_secret_path;
 use keyward_core::tables::mounts::{self, Mount};
 use keyward_crypto::Keyring;
 use keyward_kv::{SecretRecord, Version};
@@ -123,7 +124,10 @@ impl SecretStore {
     /// A row cannot be read.
     pub fn erase_again(draft: &mut Draft<'_>, revived: &Revived) -> Result<(), Refusal> {
         let (mount, path) = (revived.mount.id, revived.path.as_str());
-        let Some(id) = revived.id else { return rows::erase(draft, rows::entries(mount), path) };
+        let Some(id) = revived.id else {
+            mark_secret_path(draft, mount, path)?;
+            return rows::erase(draft, rows::entries(mount), path);
+        };
         let Some((key, before)) = rows::current(draft, mount, path)?.filter(|(_, record)| record.id == id) else {
             return Ok(());
         };
@@ -132,6 +136,7 @@ impl SecretStore {
             Scope::Secret => write::remove(draft, mount, path),
             // The removal of a mount leaves the store that it was migrated from as it is, so it is not tracked.
             Scope::Mount => {
+                mark_secret_path(draft, mount, path)?;
                 record_removal(draft, (mount, path), &before)?;
                 rows::erase(draft, rows::records(mount), path)
             }

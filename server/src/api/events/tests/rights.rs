@@ -1,0 +1,172 @@
+//! `rights_changed`, in open and in resumed streams.
+
+use super::*;
+
+const CHANGED: [&str; 1] = ["rights_changed"];
+
+/// A token with an open stream, and the position from which another one resumes.
+struct Watch<'a> {
+    worker: &'a Rc<Worker>,
+    token: String,
+    open: Client,
+    away_since: String,
+}
+
+impl<'a> Watch<'a> {
+    async fn new(worker: &'a Rc<Worker>, token: &str) -> Self {
+        let open = Client::open(worker, token, "", "").await;
+        Self { worker, token: token.to_owned(), open, away_since: worker.app.events.now().to_string() }
+    }
+
+    /// The events since the last call, in the open stream and in a resumed one, without repetitions.
+    async fn events(&mut self) -> [Vec<String>; 2] {
+        let open = self.open.so_far(self.worker).await;
+        let mut resumed = Client::open(self.worker, &self.token, "", &self.away_since).await;
+        let mut both = [open, resumed.so_far(self.worker).await];
+        self.away_since = self.worker.app.events.now().to_string();
+        for events in &mut both {
+            events.retain(|event| !event.contains("app/last-"));
+            events.dedup();
+        }
+        both
+    }
+
+    /// Sends a request, and expects the same events in both streams.
+    async fn expect(&mut self, method: &str, path: &str, body: Value, expected: &[&str]) -> Value {
+        let response = root(self.worker, method, path, body).await;
+        assert_eq!(self.events().await, [expected; 2], "{method} {path}");
+        response
+    }
+}
+
+#[test]
+fn only_the_tokens_own_policies_count() {
+    on_a_node(async |worker, _| {
+        let mut watch = Watch::new(worker, &token(worker, "app", READER).await).await;
+        watch.expect("PUT", "sys/policies/acl/other", json!({ "policy": READER }), &[]).await;
+        watch.expect("DELETE", "sys/policies/acl/other", Value::Null, &[]).await;
+        watch.expect("PUT", "sys/policies/acl/app", json!({ "policy": format!("{READER}\n") }), &CHANGED).await;
+
+        let mut narrow = Client::open(worker, &watch.token, "?prefix=keyward%2Bkv2://secret/app/", "").await;
+        let mut typed = Client::open(worker, &watch.token, "?types=version_created", "").await;
+        root(worker, "DELETE", "sys/policies/acl/app", Value::Null).await;
+        assert_eq!(narrow.next().await.0, "rights_changed");
+        token(worker, "app", READER).await;
+        assert_eq!(typed.so_far(worker).await, NOTHING);
+    });
+}
+
+#[test]
+fn groups_and_policies_of_the_entity_count_but_other_logins_do_not() {
+    on_a_node(async |worker, _| {
+        let (own, entity) = login(worker, "web").await;
+        let mut watch = Watch::new(worker, &own).await;
+        let (_, other) = login(worker, "other").await;
+        login(worker, "web").await;
+        watch.expect("POST", &format!("identity/entity/id/{other}"), json!({ "policies": ["x"] }), &[]).await;
+        watch.expect("POST", "identity/group/name/theirs", json!({ "member_entity_ids": [other] }), &[]).await;
+
+        let team = "identity/group/name/team";
+        let created = watch.expect("POST", team, json!({ "member_entity_ids": [entity] }), &CHANGED).await;
+        let above = json!({ "member_group_ids": [created["data"]["id"]], "policies": ["wide"] });
+        watch.expect("POST", "identity/group/name/above", above, &CHANGED).await;
+        watch.expect("PUT", "sys/policies/acl/wide", json!({ "policy": READER }), &CHANGED).await;
+        watch.expect("POST", "identity/group/name/above", json!({ "policies": ["less"] }), &CHANGED).await;
+        watch.expect("POST", &format!("identity/entity/id/{entity}"), json!({ "policies": ["x"] }), &CHANGED).await;
+
+        root(worker, "POST", team, json!({ "member_entity_ids": [entity, other] })).await;
+        assert_eq!(watch.events().await[0], NOTHING, "somebody else joined");
+        watch.expect("DELETE", team, Value::Null, &CHANGED).await;
+
+        // A right that came and went may have filled a cache.
+        root(worker, "POST", team, json!({ "member_entity_ids": [entity], "policies": ["wide"] })).await;
+        watch.expect("DELETE", team, Value::Null, &CHANGED).await;
+    });
+}
+
+#[test]
+fn metadata_counts_if_a_template_reads_it() {
+    on_a_node(async |worker, _| {
+        let (own, entity) = login(worker, "web").await;
+        let templated = r#"path "secret/data/{{identity.entity.metadata.team}}/*" { capabilities = ["read"] }"#;
+        token(worker, "app", &format!("{READER}\n{templated}")).await;
+        let (mut watch, path) = (Watch::new(worker, &own).await, format!("identity/entity/id/{entity}"));
+        watch.expect("POST", &path, json!({ "metadata": { "team": "a" } }), &CHANGED).await;
+        root(worker, "POST", &path, json!({ "metadata": { "team": "a", "desk": "7" } })).await;
+        assert_eq!(watch.events().await[0], NOTHING);
+        watch.expect("POST", &path, json!({ "metadata": { "team": "b" } }), &CHANGED).await;
+    });
+}
+
+#[test]
+fn an_expired_policy_is_reported_once() {
+    on_a_node(async |worker, clock| {
+        let own = token(worker, "app", READER).await;
+        let expiring = r#"path "secret/data/b" { capabilities = ["read"]
+            expiration = "2023-11-14T22:14:20Z" }"#;
+        token(worker, "app", &format!("{READER}\n{expiring}")).await;
+        let mut watch = Watch::new(worker, &own).await;
+        clock.advance(59);
+        assert_eq!(watch.events().await, [NOTHING; 2]);
+        clock.advance(2);
+        assert_eq!(watch.events().await, [CHANGED; 2]);
+        assert_eq!(watch.events().await, [NOTHING; 2]);
+    });
+}
+
+#[test]
+fn mounts_count_when_they_go() {
+    on_a_node(async |worker, _| {
+        let policy = format!(r#"{READER} path "kv/*" {{ capabilities = ["read"] }}"#);
+        let mut watch = Watch::new(worker, &token(worker, "app", &policy).await).await;
+        let kv = || json!({ "type": "kv-v2" });
+        watch.expect("POST", "sys/mounts/kv", kv(), &[]).await;
+        watch.expect("POST", "sys/mounts/theirs", kv(), &[]).await;
+        root(worker, "POST", "sys/mounts/kv/tune", json!({ "description": "new" })).await;
+        root(worker, "DELETE", "sys/mounts/theirs", Value::Null).await;
+        assert_eq!(watch.events().await[0], NOTHING);
+
+        watch.expect("POST", "sys/remount", json!({ "from": "kv", "to": "moved" }), &CHANGED).await;
+        watch.expect("POST", "sys/mounts/kv", kv(), &[]).await;
+        watch.expect("DELETE", "sys/mounts/kv", Value::Null, &CHANGED).await;
+    });
+}
+
+#[test]
+fn attributes_name_the_secret_only_to_its_readers() {
+    on_a_node(async |worker, _| {
+        let secret = native_secret(worker).await;
+        let mut watch = Watch::new(worker, &token(worker, "app", READER).await).await;
+        let others = r#"path "secret/data/app/last-*" { capabilities = ["read"] }"#;
+        let mut stranger = Watch::new(worker, &token(worker, "stranger", others).await).await;
+        let named = ["rights_changed app/db"];
+        let (owner, class) = (format!("{secret}/owner"), format!("{secret}/classification"));
+        let labels = |name: &str| json!({ "custom_metadata": { name: "5" } });
+        watch.expect("PUT", &owner, json!({ "ownerTeam": "billing" }), &named).await;
+        watch.expect("PUT", &class, json!({ "classification": 3 }), &named).await;
+        watch.expect("POST", "secret/metadata/app/db", labels("colour"), &[]).await;
+        watch.expect("POST", "secret/metadata/app/db", labels("cache_ttl_seconds"), &named).await;
+
+        root(worker, "PUT", &class, json!({ "classification": 3, "egressOnly": true })).await;
+        assert_eq!(watch.events().await, [named, CHANGED]);
+        watch.expect("PUT", &owner, json!({ "ownerTeam": "payments" }), &[]).await;
+        assert_eq!(stranger.events().await, [NOTHING; 2]);
+    });
+}
+
+#[test]
+fn rules_count_and_so_do_the_attributes_that_they_read() {
+    on_a_node(async |worker, _| {
+        let secret = native_secret(worker).await;
+        let mut watch = Watch::new(worker, &token(worker, "app", READER).await).await;
+        let text = r#"@id("low") forbid (principal, action == Keyward::Action::"read", resource is Keyward::Secret)
+            when { resource.classification > 2 };"#;
+        crate::testing::activate_rules(worker, text).await;
+        assert_eq!(watch.events().await, [["rights_changed", "policy_activated"]; 2]);
+
+        let class = format!("{secret}/classification");
+        root(worker, "PUT", &class, json!({ "classification": 3 })).await;
+        assert_eq!(watch.events().await, [["rights_changed app/db"], CHANGED]);
+        watch.expect("PUT", &class, json!({ "classification": 4 }), &[]).await;
+    });
+}
