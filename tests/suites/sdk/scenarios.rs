@@ -1,0 +1,94 @@
+//! The groups of scenarios. The scenarios of a group run one after another against one cluster.
+
+mod answers;
+mod cache;
+mod databases;
+mod events;
+mod grants;
+mod logins;
+mod outages;
+mod rotations;
+mod secrets;
+mod settings;
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::time::Instant;
+
+use crate::Library;
+use crate::package::Package;
+use crate::world::World;
+
+/// The number of requests that the report of a failure shows.
+const SHOWN_REQUESTS: usize = 25;
+
+type Scenario = (&'static str, fn(&mut World));
+
+macro_rules! group {
+    ($($module:ident: [$($name:ident),* $(,)?]),* $(,)?) => {
+        &[$($((stringify!($name), $module::$name),)*)*]
+    };
+}
+
+pub(crate) const OPERATIONS: &[Scenario] = group! {
+    settings: [first_use, refused_settings, tls],
+    logins: [token_file, approle, jwt_and_kubernetes, refused_login, given_token_renewal, renewal_and_new_login],
+    secrets: [values, errors, versions_and_aliases, writes, lost_write, closed_client],
+    grants: [grants, execute],
+    rotations: [canary, reports],
+};
+
+pub(crate) const CACHE: &[Scenario] = group! {
+    cache: [
+        cached_reads, thousand_callers, refresh_ahead, slow_refresh, stale_bound, fail_closed, guidance, clock_jumps,
+        invalidate, denied_refresh, watch, credentials, forked_worker,
+    ],
+    events: [
+        disabled_version, moved_alias, deleted_secret, lost_right, revoked_token, new_version, resumed_stream,
+        stalled_stream, revocation_latency,
+    ],
+};
+
+pub(crate) const FAULTS: &[Scenario] = group! {
+    answers: [malformed_answers, malformed_login, redirect],
+    outages: [startup, dead_addresses, silent_address, leader_death, ten_minute_outage],
+};
+
+pub(crate) const DATABASES: &[Scenario] = group! {
+    databases: [leases, documented_programs],
+};
+
+/// Runs a group, or those of its scenarios that `KEYWARD_SCENARIO` names, and fails at the end if any has failed.
+pub(crate) fn run(library: Library, group: &[Scenario]) {
+    let selection = std::env::var("KEYWARD_SCENARIO").unwrap_or_default();
+    let selected: Vec<_> = selection.split_terminator(',').collect();
+    let all = [OPERATIONS, CACHE, FAULTS, DATABASES].concat();
+    for name in &selected {
+        assert!(all.iter().any(|(known, _)| known == name), "KEYWARD_SCENARIO: there is no scenario `{name}`");
+    }
+    let scenarios: Vec<_> = group.iter().filter(|(name, _)| selected.is_empty() || selected.contains(name)).collect();
+    if scenarios.is_empty() {
+        return;
+    }
+    let package = (library != Library::Rust).then(|| Package::install(library));
+    if matches!(package, Some(None)) {
+        return;
+    }
+    let mut world = World::start(library, package.flatten());
+    let mut failed = Vec::new();
+    for &(name, scenario) in scenarios {
+        let start = Instant::now();
+        world.begin(name);
+        let outcome = catch_unwind(AssertUnwindSafe(|| scenario(&mut world)));
+        eprintln!("{library:?} {name}: {} in {:.1?}", if outcome.is_ok() { "ok" } else { "FAILED" }, start.elapsed());
+        if outcome.is_err() {
+            let requests = world.proxy.seen("");
+            for request in &requests[requests.len().saturating_sub(SHOWN_REQUESTS)..] {
+                eprintln!("    {}", request.summary());
+            }
+            failed.push(name);
+        }
+    }
+    // A panic would also print the logs of all nodes.
+    drop(world);
+    assert!(failed.is_empty(), "{library:?} failed; to repeat, set KEYWARD_SCENARIO={}", failed.join(","));
+}

@@ -1,0 +1,80 @@
+//! The part of a client in a rotation: canaries and reports.
+
+use std::process::Command;
+
+use keyward_tests::server::binary;
+use serde_json::json;
+
+use crate::proxy::{Fault, READ};
+use crate::world::{NODES, World, eventually, impatient, patient, text, value};
+
+const REPORT: &str = "sdk/report";
+
+pub(super) fn canary(world: &mut World) {
+    let (mut app, db) = world.warm_app(patient());
+    let mut probe = |pass: bool| app.ok("canary", json!({ "ref": db, "pass": pass }));
+    assert_eq!(probe(true), json!({ "outcome": "none", "value": null }));
+    for (version, pass, outcome, state) in [(2, false, "failed", "rolled_back"), (3, true, "passed", "promoted")] {
+        let canary = json!({ "min_seconds": 0, "reports_required": 1 });
+        let start = json!({ "path": db, "value": value(version), "canary": canary, "auto_promote": true });
+        let rotation = format!("rotations/{}", text(&world.post("rotations", &start)["id"]));
+        assert_eq!(probe(pass), json!({ "outcome": outcome, "value": value(version) }));
+        eventually(state, || (world.get(&rotation)["state"] == state).then_some(()));
+    }
+    app.await_version(&db, 3);
+}
+
+pub(super) fn reports(world: &mut World) {
+    let counts =
+        || ["keyward_sdk_stale_serves_total", "keyward_sdk_refresh_failures_total"].map(|name| metric(world, name));
+    let before = counts();
+    let (mut app, db) = world.warm_app(impatient());
+    let status = || {
+        let mut command = Command::new(binary());
+        command.args(["rotate", "status", &db]).env_clear();
+        let output =
+            command.envs(world.environment(&[("KEYWARD_TOKEN", world.cluster.root.clone())])).output().unwrap();
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        String::from_utf8(output.stdout).unwrap()
+    };
+    let holds = |version: u64| {
+        let readers = world.get(&format!("sys/readers/{db}"));
+        readers["data"]["holders"].as_array().unwrap().iter().any(|holder| holder["version"] == version)
+    };
+
+    // An application that has not asked again may still use the old version.
+    world.post("rotations", &json!({ "path": db, "value": value(2), "auto_promote": true }));
+    eventually("both versions are reported", || (holds(1) && holds(2)).then_some(()));
+    let printed = status();
+    assert!(printed.contains("version 1 is cached by") && printed.contains(env!("CARGO_PKG_VERSION")), "{printed}");
+    app.await_version(&db, 2);
+    app.advance(2);
+    eventually("the old version is released", || (!holds(1)).then_some(()));
+
+    // Counts outlast a report that fails.
+    let sent = world.proxy.seen(REPORT).len();
+    world.proxy.inject(|request| [READ, REPORT].contains(&request.path.as_str()).then_some(Fault::Cut));
+    app.advance(76);
+    (0..3).for_each(|_| app.get_stale(&db, 2));
+    app.advance(76);
+    eventually("a report is attempted", || (world.proxy.seen(REPORT).len() > sent).then_some(()));
+    world.proxy.restore();
+    app.advance(76);
+    eventually("the counts are in the metrics", || {
+        let [stale, failures] = counts();
+        (stale >= before[0] + 3 && failures > before[1]).then_some(())
+    });
+
+    app.ok("close", json!({}));
+    eventually("the last report holds nothing", || (!holds(2)).then_some(()));
+}
+
+/// The sum of a counter over its labels and all nodes.
+fn metric(world: &World, name: &str) -> u64 {
+    let of_node = |node| {
+        let page = world.cluster.client(node).get("sys/metrics?format=prometheus").expect(200).text();
+        let samples = page.lines().filter(|line| line.starts_with(name));
+        samples.map(|line| line.rsplit(' ').next().unwrap().parse::<u64>().unwrap()).sum::<u64>()
+    };
+    NODES.into_iter().map(of_node).sum()
+}
