@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 
 use crate::process::{Environment, Process};
 use crate::proxy::Proxy;
+use crate::rust_driver;
 use crate::world::{DEADLINE, MARKER, eventually};
 
 /// A running driver. On drop it must exit, although its client is open.
@@ -32,7 +33,8 @@ impl App {
         } else {
             let ((requests, incoming), (outgoing, replies)) = (mpsc::channel(), mpsc::channel());
             thread::spawn(move || {
-                incoming.iter().try_for_each(|request: Value| outgoing.send(json!({ "error": [request, environment] }))) // WIRE
+                let driver = rust_driver::Driver::new(environment);
+                incoming.iter().try_for_each(|request| outgoing.send(driver.call(&request)).ok())
             });
             Driver::Thread(requests, replies)
         };

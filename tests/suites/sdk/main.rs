@@ -7,6 +7,7 @@ mod app;
 mod package;
 mod process;
 mod proxy;
+mod rust_driver;
 mod scenarios;
 mod show;
 mod world;

@@ -8,7 +8,7 @@ use keyward_tests::suite;
 use serde_json::json;
 
 use crate::app::App;
-use crate::proxy::{EVENTS, Fault, READ};
+use crate::proxy::{EVENTS, Exchange, Fault, READ};
 use crate::world::{World, eventually, impatient, patient};
 
 pub(super) fn disabled_version(world: &mut World) {
@@ -87,7 +87,7 @@ pub(super) fn resumed_stream(world: &mut World) {
     assert_eq!(app.get(&db)["version"], 1);
     world.proxy.inject(move |request| (request.path != EVENTS || request.node == node).then_some(Fault::Cut));
     app.await_error("unavailable", &db);
-    let resumed = world.proxy.seen(EVENTS).into_iter().rfind(|stream| stream.is_success()).unwrap();
+    let resumed = world.proxy.seen(EVENTS).into_iter().rfind(Exchange::is_success).unwrap();
     assert!(resumed.node != node && resumed.header("last-event-id").is_some());
 }
 

@@ -26,7 +26,7 @@ pub(super) fn canary(world: &mut World) {
 
 pub(super) fn reports(world: &mut World) {
     let counts =
-        || ["keyward_sdk_stale_serves_total", "keyward_sdk_refresh_failures_total"].map(|name| metric(world, name));
+        || ["keyward_stale_secret_serves_total", "keyward_sdk_refresh_failures_total"].map(|name| metric(world, name));
     let before = counts();
     let (mut app, db) = world.warm_app(impatient());
     let status = || {
