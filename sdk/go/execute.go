@@ -9,16 +9,13 @@ import (
 	"time"
 )
 
-// defaultCallTimeout is the server's.
-const defaultCallTimeout = 30 * time.Second
-
 // A Call is a request that the server makes with secrets that the caller does not see.
 type Call struct {
 	Connector string          // "http", the default, "sql", "ldap" or "ssh"
 	Request   any             // an [HTTPRequest], or a value with the JSON of the connector's request
 	Slots     map[string]Slot // the secrets, by the names that templates use
 	Purpose   string          // by default the client's
-	Timeout   time.Duration   // for the destination, by default 30 seconds; the client's timeout is added
+	Timeout   time.Duration   // for the destination; the client waits this much longer than its own timeout
 	Response  ResponseOptions
 	Capture   *Capture
 }
@@ -126,7 +123,7 @@ func (c *Client) Execute(ctx context.Context, call Call) (*Answer, error) {
 	var r executeResponse
 	_, err = c.call(ctx, request{
 		path: "execute", body: body, result: &r, proof: body["grants"] != nil,
-		repetition: repeatIfUnsent, extraTime: min(cmp.Or(call.Timeout, defaultCallTimeout), forever),
+		repetition: repeatIfUnsent, isLong: true, extraTime: min(call.Timeout, forever),
 	})
 	if call.Capture != nil && (err == nil || err.OutcomeUnknown) {
 		c.cache.purge(entriesOf(captured.base))

@@ -50,6 +50,7 @@ type request struct {
 	anonymous  bool          // a login
 	proof      bool          // with DPoP
 	isStream   bool          // the response's body is left open
+	isLong     bool          // it waits for another system
 	extraTime  time.Duration // beyond the timeout, for the server's own call
 	withToken  *token        // instead of the session's; a rejection then has no consequence
 
@@ -91,7 +92,7 @@ func (c *Client) attempt(ctx context.Context, r *request, body []byte, address i
 	if err != nil {
 		return done, err
 	}
-	response, err := c.transport.roundTrip(req, r.isStream || r.extraTime > 0)
+	response, err := c.transport.roundTrip(req, r.isStream || r.isLong)
 	if err != nil {
 		return done, err
 	}

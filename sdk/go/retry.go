@@ -153,7 +153,7 @@ func (a *attempts) try(ctx context.Context, address int32, t *token) (reply, *Er
 			r.sending(true)
 		}
 		done, err := c.attempt(ctx, r, a.body, address, t)
-		if t != nil && (err == nil || err.Kind == ErrDenied || err.Kind == ErrNotFound) {
+		if t != nil && err == nil {
 			c.session.accepted(t)
 		}
 		if err == nil {

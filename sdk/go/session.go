@@ -7,18 +7,23 @@ import (
 	"time"
 )
 
+const (
+	shortLife     = 5 * time.Second
+	shortLivedMax = 2
+)
+
 // refusedBackoff stays above one second, even with jitter.
 var refusedBackoff = backoff{1400 * time.Millisecond, 15 * time.Second}
 
 // A token's members, except value, are guarded by the session's mutex.
 type token struct {
-	value     hidden[string]
-	end       deadline // after forever if it does not expire, or if that is not known
-	next      tokenStep
-	due       deadline // of the next step
-	failures  int      // of the next step
-	wasUseful bool     // the server has accepted it
-	rejected  bool
+	value    hidden[string]
+	issued   instant
+	end      deadline // after forever if it does not expire, or if that is not known
+	next     tokenStep
+	due      deadline // of the next step
+	failures int      // of the next step
+	rejected bool
 }
 
 // A tokenStep is the background work that a token needs next.
@@ -37,12 +42,13 @@ type session struct {
 	changed signal
 	start   sync.Once
 
-	mu       sync.Mutex
-	current  *token
-	login    *loginFlight // in progress
-	failure  *Error       // answers all callers until pause
-	pause    deadline
-	refusals int // logins that were refused, or gave a useless token, since a token was last accepted
+	mu         sync.Mutex
+	current    *token
+	login      *loginFlight // in progress
+	failure    *Error       // answers all callers until pause
+	pause      deadline
+	refusals   int // of logins, in a row
+	shortLived int // tokens in a row that were rejected soon after their login
 }
 
 type loginFlight struct {
@@ -156,9 +162,10 @@ func (s *session) logIn(f *loginFlight, old *token) {
 	s.login = nil
 	switch {
 	case f.err == nil:
-		s.current = f.token
+		s.current, s.refusals = f.token, 0
 	case f.err.Kind == ErrUnauthenticated:
-		s.refused(f.err)
+		s.pauseLogins(f.err, s.refusals)
+		s.refusals++
 	default:
 		s.failure, s.pause = f.err, deadline{c.now(), max(callBackoff.first/2, f.err.retryAfter)}
 	}
@@ -175,9 +182,9 @@ func (s *session) logIn(f *loginFlight, old *token) {
 	}
 }
 
-func (s *session) refused(err *Error) {
-	s.failure, s.pause = err, deadline{s.client.now(), s.client.delay(refusedBackoff, s.refusals, nil)}
-	s.refusals++
+// pauseLogins answers callers with err for a while.
+func (s *session) pauseLogins(err *Error, failures int) {
+	s.failure, s.pause = err, deadline{s.client.now(), s.client.delay(refusedBackoff, failures, nil)}
 }
 
 func (s *session) acquire(old *token) (*token, *Error) {
@@ -203,7 +210,7 @@ func (s *session) acquire(old *token) (*token, *Error) {
 		}
 		return nil, err
 	}
-	t := &token{value: hide(response.Auth.Token), end: deadline{done.sent, forever}}
+	t := &token{value: hide(response.Auth.Token), issued: done.sent, end: deadline{done.sent, forever}}
 	if response.Auth.TTL > 0 {
 		s.schedule(t, deadline{done.sent, seconds(response.Auth.TTL)}, response.Auth.Renewable)
 	}
@@ -217,15 +224,12 @@ func (s *session) schedule(t *token, end deadline, renewable bool) {
 	}
 }
 
+// accepted takes back the rejection of a given token, whose entity may have been enabled again.
 func (s *session) accepted(t *token) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if !t.wasUseful && t == s.current && !t.rejected {
-		s.refusals = 0
-	}
-	t.wasUseful = true
 	if s.client.settings.login.method == methodToken {
-		t.rejected = false // its entity was enabled again
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		t.rejected = false
 	}
 }
 
@@ -233,10 +237,12 @@ func (s *session) accepted(t *token) {
 func (s *session) reject(t *token, err *Error) {
 	s.mu.Lock()
 	isNews := t == s.current && !t.rejected
-	if isNews && !t.wasUseful && s.client.settings.login.method != methodToken {
-		// A server that rejects each new token must not cause a login for each call.
-		if s.refused(err); s.refusals == 1 {
-			s.pause = deadline{}
+	if isNews && s.client.settings.login.method != methodToken {
+		// Tokens with few uses, or bound to another network, must not cause logins in a loop.
+		if s.shortLived++; s.client.now().since(t.issued) >= shortLife {
+			s.shortLived = 0
+		} else if s.shortLived > shortLivedMax {
+			s.pauseLogins(err, s.shortLived-shortLivedMax-1)
 		}
 	}
 	t.rejected = true

@@ -59,8 +59,7 @@ func (s *stream) run() {
 		pause := deadline{c.now(), c.delay(streamBackoff, failures, err)}
 		if err != nil && c.life.Err() == nil {
 			c.log.Warn("keyward: cannot open the event stream", "error", err)
-			// A refused login has its own backoff, and the login that follows ends this pause.
-			if !err.transient() {
+			if !err.transient() { // a login ends this pause early
 				pause.after = refusedPause
 			}
 		}

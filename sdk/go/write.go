@@ -102,6 +102,11 @@ func (c *Client) SetAlias(ctx context.Context, reference, alias string, version,
 	return c.change(ctx, ref, request{path: path, body: body}, "ALIAS_CAS_MISMATCH").orNil()
 }
 
+var mismatchText = map[string]string{
+	"CAS_MISMATCH":       "check-and-set parameter did not match",
+	"ALIAS_CAS_MISMATCH": "does not point to the expected version",
+}
+
 // change sends a write to one of Vault's paths, where a failed comparison is a 400 without a code.
 func (c *Client) change(ctx context.Context, ref reference, r request, mismatchCode string) *Error {
 	r.repetition = repeatWithKey
@@ -110,7 +115,7 @@ func (c *Client) change(ctx context.Context, ref reference, r request, mismatchC
 		c.cache.purge(entriesOf(ref.base))
 		return err
 	}
-	if err.Status == 400 && err.Kind == ErrInvalid && strings.Contains(err.message, "did not match") {
+	if err.Status == 400 && err.Kind == ErrInvalid && strings.Contains(err.message, mismatchText[mismatchCode]) {
 		err.Kind, err.Code = ErrConflict, mismatchCode
 		c.cache.expire(entriesOf(ref.base)) // the caller reads again before its next attempt
 	}

@@ -1,0 +1,47 @@
+package keyward
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+)
+
+func TestPrecedenceOfSettings(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "token")
+	succeeds(t, os.WriteFile(file, []byte("\ufefffrom-file\r\n"), 0o600))
+	client, err := New(WithNamespace("option"), variables(
+		"KEYWARD_ADDR", " ", "BAO_ADDR", "https://a/, http://[::1]:1", "VAULT_ADDR", "https://c",
+		"VAULT_TOKEN", "from-variable", "KEYWARD_TOKEN_FILE", file, "KEYWARD_NAMESPACE", "variable", "VAULT_CLIENT_TIMEOUT", "90",
+	))
+	succeeds(t, err)
+	s := client.settings
+	equal(t, strings.Join(s.addresses, " "), "https://a http://[::1]:1")
+	equal(t, s.namespace, "option")
+	equal(t, s.timeout, 90*time.Second)
+	credential, _ := s.login.readCredential()
+	equal(t, credential, "from-file")
+}
+
+func TestInvalidSettings(t *testing.T) {
+	for text, option := range map[string]Option{
+		"no login":                        variables(),
+		"KEYWARD_ROLE_ID and VAULT_TOKEN": variables("KEYWARD_ROLE_ID", "r", "VAULT_TOKEN", password),
+		"role id":                         variables("KEYWARD_SECRET_ID", password),
+		"KEYWARD_CLIENT_TIMEOUT":          variables("KEYWARD_CLIENT_TIMEOUT", "soon"),
+		"unencrypted":                     WithAddresses("http://example.com"),
+		"without user":                    WithAddresses("https://user:" + password + "@example.com"),
+		"ASCII":                           WithLogin(Token(password + "\nx")),
+		"negative":                        WithMaxStale(-1),
+		"positive":                        WithTimeout(0),
+		"never served":                    WithFailOpenOnExplicitRevocation(true),
+		"PEM":                             WithCACertPEM([]byte(password)),
+	} {
+		_, err := New(variables("KEYWARD_TOKEN", "t"), option)
+		if !strings.Contains(fails(t, err, ErrConfiguration).Error(), text) {
+			t.Errorf("%v does not mention %q", err, text)
+		}
+		showsNoValue(t, err)
+	}
+}
