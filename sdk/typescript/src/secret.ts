@@ -62,9 +62,10 @@ export class Secret {
 
   /** @internal Whether `other` has this version, and all keys of this one with the same values. */
   isPartOf(other: Secret): boolean {
-    return (
-      this.version === other.version && [...this.#fields].every(([key, value]) => other.#fields.get(key) === value)
-    );
+    // The `ttl` of a static database role differs in every read.
+    const counter = /^[a-z]+\+db:/.test(this.uri) ? "ttl" : undefined;
+    const matches = ([key, value]: [string, string]) => key === counter || other.#fields.get(key) === value;
+    return this.version === other.version && [...this.#fields].every(matches);
   }
 }
 

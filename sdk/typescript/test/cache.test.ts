@@ -173,6 +173,18 @@ test("invalidations share a request and its result, and a failure keeps the entr
   assert.equal((await client.invalidate(rejected)).version, 2);
 });
 
+test("a static role with another `ttl` is still the rejected version", async (t) => {
+  const { server, client, advance } = await setUp(t);
+  server.routes.set(READ, (exchange, count) => {
+    exchange.value(1, { data: { password: "same", ttl: 900 - count } });
+  });
+  const rejected = await client.get("keyward+db://database/web");
+  advance(61);
+  await client.get(rejected.uri);
+  await client.invalidate(rejected);
+  assert.equal(server.seen(READ).length, 3);
+});
+
 test("a watch gets each value and loss once, although its callback fails", async (t) => {
   const { server, client, advance } = await setUp(t);
   const seen: unknown[] = [];
