@@ -1,0 +1,38 @@
+"""The effect of events on the cache."""
+
+from typing import Any
+
+from . import _json, _reference
+from ._cache import Cache
+from ._entry import Entry
+from ._errors import KeywardError, capture
+
+
+def apply(cache: Cache, kind: str, data: dict[str, Any]) -> None:
+    uri = _json.string(data.get("uri"))
+    secret = capture(lambda: _reference.parse(uri or ""))
+    if kind == "resync":
+        cache.expire()
+    elif kind == "policy_activated" or (kind == "rights_changed" and isinstance(secret, KeywardError)):
+        cache.purge()
+    elif not isinstance(secret, KeywardError):
+        _apply_to_secret(cache, kind, data, secret.location)
+
+
+def _apply_to_secret(cache: Cache, kind: str, data: dict[str, Any], location: str) -> None:
+    def is_of_secret(entry: Entry) -> bool:
+        return entry.reference.location == location
+
+    def follows_an_alias(entry: Entry) -> bool:
+        return is_of_secret(entry) and entry.reference.alias is not None
+
+    if kind in ("version_disabled", "secret_deleted", "version_destroyed"):
+        cache.purge(is_of_secret, _json.whole_number(data.get("version")))
+    elif kind in ("secret_destroyed", "rights_changed"):
+        cache.purge(is_of_secret)
+    elif kind == "version_created":
+        cache.expire(follows_an_alias)
+    elif kind == "alias_moved":
+        alias = _json.string(data.get("alias"))
+        moved = ("current", "previous") if alias == "current" else (alias,)
+        cache.purge(lambda entry: follows_an_alias(entry) and (alias is None or entry.reference.alias in moved))

@@ -1,0 +1,130 @@
+"""Types that hold values without showing them."""
+
+from collections.abc import Callable, Iterator, Mapping
+from typing import Generic, NoReturn, TypeVar, final
+
+from ._errors import ConfigurationError
+
+T = TypeVar("T")
+
+
+class Opaque:
+    """An object that cannot be pickled, and that is its own copy."""
+
+    __slots__ = ()
+
+    def __reduce_ex__(self, protocol: object) -> NoReturn:
+        raise TypeError(f"cannot pickle {type(self).__name__}: it holds a secret")
+
+    def __copy__(self: T) -> T:
+        return self
+
+    def __deepcopy__(self: T, memo: object) -> T:
+        return self
+
+
+@final
+class Hidden(Opaque, Generic[T]):
+    """Keeps a value in a closure, so that printers that walk attributes do not find it."""
+
+    __slots__ = ("reveal",)
+
+    def __init__(self, value: T) -> None:
+        self.reveal: Callable[[], T] = lambda: value
+
+    def __repr__(self) -> str:
+        return "<hidden>"
+
+
+@final
+class Secret(Opaque):
+    """One version of a secret. Only `reveal` gives its value."""
+
+    __slots__ = ("_fields", "_stale", "_uri", "_version")
+
+    def __init__(self, uri: str, version: int | None, fields: Mapping[str, str], *, stale: bool = False) -> None:
+        self._uri = uri
+        self._version = version
+        self._fields = Hidden(dict(fields))
+        self._stale = stale
+
+    @property
+    def uri(self) -> str:
+        """The URI that was read, with its key and selector."""
+        return self._uri
+
+    @property
+    def version(self) -> int | None:
+        """The number of the version; None in a store without versions."""
+        return self._version
+
+    @property
+    def stale(self) -> bool:
+        """Whether the value has expired in the cache and could not be refreshed in time."""
+        return self._stale
+
+    def keys(self) -> list[str]:
+        """Returns the names of the keys, sorted."""
+        return sorted(self._fields.reveal())
+
+    def field(self, key: str) -> "Secret":
+        """Returns one key of this version. A missing key is a `ConfigurationError`."""
+        if key not in self._fields.reveal():
+            raise ConfigurationError(f"{self._uri} has no key {key!r}; its keys are {self.keys()}")
+        return Secret(self._uri, self._version, {key: self._fields.reveal()[key]}, stale=self._stale)
+
+    def reveal(self) -> str:
+        """Returns the only key's string, or its JSON text. Several keys are a `ConfigurationError`."""
+        if len(self._fields.reveal()) != 1:
+            raise ConfigurationError(f"{self._uri} has the keys {self.keys()}; choose one with #KEY or field()")
+        return next(iter(self._fields.reveal().values()))
+
+    def __repr__(self) -> str:
+        return f"<Secret {self._uri} version={self._version}{' stale' if self._stale else ''}>"
+
+
+def as_stale(secret: Secret) -> Secret:
+    return Secret(secret.uri, secret.version, secret._fields.reveal(), stale=True)
+
+
+def is_same_version(whole: Secret, part: Secret) -> bool:
+    """Compares the values too: some stores have no versions, and a recreated secret counts from 1 again."""
+    # The `ttl` of a static database role differs in each read.
+    changing = ("ttl",) if "+db://" in whole.uri else ()
+    fields = whole._fields.reveal()
+    return whole.version == part.version and all(
+        key in changing or fields.get(key) == value for key, value in part._fields.reveal().items()
+    )
+
+
+@final
+class Credentials(Opaque):
+    """The user name and password of one account. It unpacks as `username, password`."""
+
+    __slots__ = ("_secret",)
+
+    def __init__(self, secret: Secret) -> None:
+        if not {"username", "password"}.issubset(secret.keys()):
+            raise ConfigurationError(f"{secret.uri} needs the keys username and password, and has {secret.keys()}")
+        self._secret = secret
+
+    @property
+    def username(self) -> str:
+        """The user name."""
+        return self._secret.field("username").reveal()
+
+    @property
+    def password(self) -> str:
+        """The password, in plain text."""
+        return self._secret.field("password").reveal()
+
+    @property
+    def secret(self) -> Secret:
+        """The version that both come from, for `invalidate`."""
+        return self._secret
+
+    def __iter__(self) -> Iterator[str]:
+        return iter((self.username, self.password))
+
+    def __repr__(self) -> str:
+        return f"<Credentials {self._secret.uri} version={self._secret.version}>"

@@ -1,0 +1,228 @@
+"""Settings from arguments and the environment."""
+
+import ipaddress
+import os
+import re
+import ssl
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+from urllib.parse import urlsplit
+
+from . import _login
+from ._errors import ConfigurationError
+from ._login import AppRole, Jwt, Kubernetes, Login, StrPath, Token
+from ._time import Clock, Random, system_random
+
+VERSION = "0.14.0"
+_SECONDS_MAX = 366 * 86400
+_PREFIXES = ("KEYWARD_", "BAO_", "VAULT_")
+_LOGIN_VARIABLES = {
+    "approle": ("ROLE_ID", "SECRET_ID", "SECRET_ID_FILE"),
+    "kubernetes": ("KUBERNETES_ROLE",),
+    "jwt": ("JWT", "JWT_FILE"),
+    "token": ("TOKEN", "TOKEN_FILE"),
+}
+
+
+@dataclass(frozen=True)
+class Address:
+    """The address of one server. `prefix` is a path before `/v1/`."""
+
+    tls: bool
+    host: str
+    port: int
+    authority: str
+    prefix: str
+
+    def __str__(self) -> str:
+        return f"{'https' if self.tls else 'http'}://{self.authority}{self.prefix}"
+
+
+@dataclass(frozen=True)
+class Trust:
+    """The TLS settings."""
+
+    authorities: str | None = field(repr=False)
+    server_name: str | None
+    client_cert: StrPath | None
+    client_key: StrPath | None
+
+    def context(self) -> ssl.SSLContext:
+        # Unlike `create_default_context`, this ignores SSLKEYLOGFILE.
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        context.minimum_version = ssl.TLSVersion.TLSv1_2
+        try:
+            if self.authorities is None:
+                context.load_default_certs()
+            else:
+                context.load_verify_locations(cadata=self.authorities.encode("ascii", "ignore").decode())
+        except (OSError, ValueError, TypeError):
+            raise ConfigurationError("the certificate authority is not a certificate in PEM") from None
+        try:
+            if self.client_cert:
+                # Without a password, OpenSSL would ask for one on the terminal.
+                context.load_cert_chain(self.client_cert, self.client_key, password="")
+        except OSError:
+            raise ConfigurationError("cannot load the client certificate and its unencrypted key") from None
+        return context
+
+
+@dataclass(frozen=True)
+class Settings:
+    """The checked settings of a client. Times are in seconds."""
+
+    addresses: tuple[Address, ...]
+    trust: Trust
+    login: Login
+    namespace: str | None
+    timeout: float
+    retry: float
+    cache_ttl: float
+    max_stale: float
+    purpose: str | None
+    clock: Clock
+    random: Random = system_random
+
+    @property
+    def call_limit(self) -> float:
+        """The longest wait of a caller: the retries, then a last round of logins and one of requests."""
+        return self.retry + 2 * len(self.addresses) * self.timeout + 2
+
+
+def variable_name(suffix: str) -> str | None:
+    """Returns the name of the variable that wins."""
+    return next((prefix + suffix for prefix in _PREFIXES if _login.trim(os.environ.get(prefix + suffix, ""))), None)
+
+
+def variable(suffix: str) -> str | None:
+    name = variable_name(suffix)
+    return name and _login.trim(os.environ[name])
+
+
+def _either(value: str, file: str) -> tuple[str | None, str | None]:
+    """Returns two variables that give the same setting. One with a later prefix than the other is left out."""
+    for prefix in _PREFIXES:
+        first, second = (_login.trim(os.environ.get(prefix + suffix, "")) or None for suffix in (value, file))
+        if first or second:
+            return (first, None) if first else (None, second)
+    return None, None
+
+
+def addresses(given: str | Sequence[str] | None) -> tuple[Address, ...]:
+    if given is None:
+        given = variable("ADDR") or "https://127.0.0.1:8200"
+    texts = [_login.trim(text) for text in (given.split(",") if isinstance(given, str) else given)]
+    if not any(texts):
+        raise ConfigurationError("there is no address")
+    return tuple(dict.fromkeys(_address(text) for text in texts if text))
+
+
+def _address(text: str) -> Address:
+    invalid = ConfigurationError("an address is https://HOST[:PORT], without user, query or fragment")
+    if not re.fullmatch(r"https?://[\w.:\[\]-]+(/[\w.~/-]*)?", text, re.ASCII | re.IGNORECASE):
+        raise invalid
+    try:
+        url = urlsplit(text)
+        host, port, tls = url.hostname, url.port, url.scheme == "https"
+    except ValueError:
+        raise invalid from None
+    if not host or port == 0:
+        raise invalid
+    if not tls and not _is_loopback(host):
+        raise ConfigurationError(f"http:// would send secrets to {host} unencrypted; use https://")
+    return Address(tls, host, port or (443 if tls else 80), url.netloc.lower(), url.path.rstrip("/"))
+
+
+def _is_loopback(host: str) -> bool:
+    try:
+        return ipaddress.ip_address(host).is_loopback
+    except ValueError:
+        return host == "localhost"
+
+
+def trust(
+    ca_file: StrPath | None,
+    ca_pem: str | None,
+    server_name: str | None,
+    client_cert: StrPath | None,
+    client_key: StrPath | None,
+) -> Trust:
+    if ca_file and ca_pem:
+        raise ConfigurationError("give either ca_cert or ca_cert_pem")
+    if not ca_file and not ca_pem:
+        ca_file, ca_pem = _either("CACERT", "CACERT_BYTES")
+    client_cert, client_key = client_cert or variable("CLIENT_CERT"), client_key or variable("CLIENT_KEY")
+    if bool(client_cert) != bool(client_key):
+        raise ConfigurationError("give both the client certificate and its key")
+    authorities = _login.read_file(ca_file, "certificate authority") if ca_file else ca_pem
+    return Trust(authorities, server_name or variable("TLS_SERVER_NAME"), client_cert, client_key)
+
+
+def login(given: Login | None) -> Login:
+    chosen = _login_from_environment() if given is None else given
+    _login.check(chosen)
+    return chosen
+
+
+def _login_from_environment() -> Login:
+    found = {
+        method: names[0]
+        for method, suffixes in _LOGIN_VARIABLES.items()
+        if (names := [name for name in map(variable_name, suffixes) if name])
+    }
+    if len(found) > 1:
+        raise ConfigurationError(f"{' and '.join(found.values())} belong to different logins; set only one")
+    method = next(iter(found), "")
+    mount = variable("AUTH_MOUNT") or method
+    if method == "approle":
+        role_id, (value, file) = variable("ROLE_ID"), _either("SECRET_ID", "SECRET_ID_FILE")
+        if not role_id or not (value or file):
+            raise ConfigurationError("AppRole needs KEYWARD_ROLE_ID, and KEYWARD_SECRET_ID or KEYWARD_SECRET_ID_FILE")
+        return AppRole(role_id, value, secret_id_file=file, mount=mount)
+    if method == "kubernetes":
+        directory = variable("SERVICE_ACCOUNT_DIR") or _login.SERVICE_ACCOUNT_DIR
+        return Kubernetes(variable("KUBERNETES_ROLE") or "", service_account_dir=directory, mount=mount)
+    if method == "jwt":
+        value, file = _either("JWT", "JWT_FILE")
+        return Jwt(value, file=file, role=variable("JWT_ROLE"), mount=mount)
+    if method == "token":
+        value, file = _either("TOKEN", "TOKEN_FILE")
+        return Token(value, file=file)
+    for name in ("~/.keyward-token", "~/.vault-token"):
+        if (path := Path(os.path.expanduser(name))).is_file():
+            return Token(file=path)
+    raise ConfigurationError(
+        "there is no login; set KEYWARD_TOKEN, KEYWARD_ROLE_ID, KEYWARD_KUBERNETES_ROLE or KEYWARD_JWT_FILE, "
+        "or run `keyward login`"
+    )
+
+
+def namespace(given: str | None) -> str | None:
+    name = variable("NAMESPACE") if given is None else _login.trim(given)
+    if name and not _login.is_header_value(name):
+        raise ConfigurationError("the namespace is not one line of ASCII")
+    return name or None
+
+
+def timeout(given: float | None) -> float:
+    if given is None:
+        match = re.fullmatch(r"([0-9]+(?:\.[0-9]+)?)([smh]?)", variable("CLIENT_TIMEOUT") or "5")
+        if not match:
+            raise ConfigurationError(f"{variable_name('CLIENT_TIMEOUT')} is a time such as 90, 90s or 5m")
+        given = float(match[1]) * {"m": 60, "h": 3600}.get(match[2], 1)
+    if seconds("timeout_seconds", given) == 0:
+        raise ConfigurationError("the timeout must be more than 0")
+    return given
+
+
+def seconds(name: str, given: float) -> float:
+    if isinstance(given, bool) or not isinstance(given, int | float) or not 0 <= given <= _SECONDS_MAX:
+        raise ConfigurationError(f"{name} is a number from 0 to {_SECONDS_MAX}")
+    return given
+
+
+def purpose(given: str | None) -> str | None:
+    if given is not None and not (isinstance(given, str) and re.fullmatch("[a-z][a-z0-9-]{1,63}", given)):
+        raise ConfigurationError("a purpose is 2 to 64 of a-z, 0-9 and -, beginning with a letter")
+    return given
