@@ -119,7 +119,10 @@ impl Secret {
     /// Whether this is the same version as `other`, which may have fewer keys. Values count too: some mounts have no
     /// versions, and a secret that is created again starts at version 1.
     pub(crate) fn includes(&self, other: &Self) -> bool {
-        let has = |(key, value): (&String, &Hidden)| self.content.fields.get(key) == Some(value);
+        // The `ttl` of a static database role differs in each read.
+        let is_role = self.uri().contains("+db://");
+        let has =
+            |(key, value): (&String, &Hidden)| (is_role && key == "ttl") || self.content.fields.get(key) == Some(value);
         self.version() == other.version() && other.content.fields.iter().all(has)
     }
 }

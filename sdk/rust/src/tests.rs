@@ -3,6 +3,9 @@
 #[allow(dead_code, reason = "it is only compiled")]
 #[path = "../benches/get.rs"]
 mod benchmark;
-#[allow(dead_code, reason = "it is only compiled")]
-#[path = "../examples/app.rs"]
-mod example;
+mod caching;
+mod calls;
+mod parsing;
+mod server;
+mod settings;
+mod tokens;

@@ -85,7 +85,7 @@ impl Client {
         let reference = Reference::parse(reference)?;
         let body = json!({ "alias": alias, "version": version, "expected_previous_version": expected });
         let request = Request::post(reference.vault_path("aliases")?, &body)?.with_key();
-        self.write::<Data<IgnoredAny>>(Some(reference), request).await.map(drop)
+        self.write::<Option<Data<IgnoredAny>>>(Some(reference), request).await.map(drop)
     }
 
     /// Returns the version that each alias of a secret points to. Never cached.
