@@ -55,7 +55,8 @@ fn the_largest_bulk_request_names_every_secret() {
         let bulk = async |operations: Vec<Value>| {
             root(worker, "POST", "bulk", json!({ "atomic": true, "operations": operations })).await;
         };
-        bulk((0..200).map(|it| json!({ "op": "set", "uri": uri("old", it), "value": "b" })).collect()).await;
+        let set = |number| json!({ "op": "set", "uri": uri("old", number), "value": "b", "expected_version": 0 });
+        bulk((0..200).map(set).collect()).await;
         let mut client = Client::open(worker, &token(worker, "app", READER).await, "", "").await;
         bulk((0..200).map(|it| json!({ "op": "move", "from": uri("old", it), "to": uri("new", it) })).collect()).await;
         let seen = client.so_far(worker).await;

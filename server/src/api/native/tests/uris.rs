@@ -40,7 +40,7 @@ fn a_uri_names_secret_key_and_version() {
     let by_path = json!({ "environment": "prod", "path": "app/db", "key": "value", "purpose": "charge" });
     let got = server.expect_status(200, "POST", "secrets/read", &by_path);
     let members: Vec<&String> = got.as_object().unwrap().keys().collect();
-    assert_eq!(members, ["secretId", "uri", "version", "status", "created", "expiresAt", "path", "value"]);
+    assert_eq!(members, ["secretId", "uri", "version", "status", "created", "expiresAt", "cache", "path", "value"]);
 }
 
 #[test]
