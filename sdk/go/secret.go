@@ -114,7 +114,11 @@ func (c *content) origin() *content {
 
 // equal also compares the values: some stores have no versions, and a secret that is created again repeats them.
 func (c *content) equal(other *content) bool {
-	return other != nil && c.version == other.version && maps.Equal(c.fields(), other.fields())
+	if other == nil || c.version != other.version {
+		return false
+	}
+	// A static role's key ttl differs in every read.
+	return c.version > 0 && strings.Contains(c.ref.base, "+db://") || maps.Equal(c.fields(), other.fields())
 }
 
 // readResponse is the body of POST /v1/secrets/read.

@@ -73,3 +73,12 @@ func TestPutRefusesWhatWouldLoseAValue(t *testing.T) {
 		}
 	})
 }
+
+func TestStaticRoleIsComparedByVersion(t *testing.T) {
+	for base, want := range map[string]bool{"keyward+db://database/app": true, dbURI: false} {
+		read := func(ttl string) *content {
+			return &content{ref: reference{base: base}, version: 1, fields: hide(map[string]string{"ttl": ttl})}
+		}
+		equal(t, read("60").equal(read("59")), want)
+	}
+}
