@@ -6,7 +6,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use keyward_tests::{prerequisite, suite};
-use serde_json::{Value, json};
+use serde_json::json;
 use sha2::{Digest as _, Sha256};
 
 use crate::Library;
@@ -118,7 +118,8 @@ impl Package {
             Language::TypeScript => {
                 copy("driver.mjs");
                 self.write("package.json", &json!({ "private": true, "type": "module" }).to_string());
-                self.npm_install(&[built.trim().to_owned()]);
+                let install = ["install", "--offline", "--no-audit", "--no-fund", "--no-update-notifier", built.trim()];
+                succeed(Command::new("npm").args(install).current_dir(&self.directory));
             }
         }
     }
@@ -139,11 +140,10 @@ impl Package {
             }
             Language::TypeScript => {
                 // The compiler also checks the programs against the types in the package.
-                let manifest: Value = suite::read(self.language.source().join("package.json")).parse().unwrap();
-                let pinned = |name: &str| format!("{name}@{}", manifest["devDependencies"][name].as_str().unwrap());
-                self.npm_install(&["typescript", "@types/node"].map(pinned));
-                let mut compiler = Command::new(self.directory.join("node_modules/.bin/tsc"));
-                compiler.args("--strict --skipLibCheck --module nodenext --target es2022 --types node".split(' '));
+                let tools = PathBuf::from(succeed(&mut Command::new(self.language.source().join("tools"))).trim());
+                let mut compiler = Command::new(tools.join(".bin/tsc"));
+                compiler.arg("--typeRoots").arg(tools.join("@types"));
+                compiler.args("--strict --skipLibCheck --module nodenext --target es2023 --types node".split(' '));
                 for (name, text) in blocks.chain([example("app.ts")]) {
                     self.write(&format!("{name}.mts"), &text);
                     compiler.arg(format!("{name}.mts"));
@@ -159,11 +159,6 @@ impl Package {
         go.env("GOPROXY", proxy).env("GOMODCACHE", self.directory.join("modules")).env("GOSUMDB", "off");
         go.env("GOFLAGS", "-mod=mod -modcacherw -buildvcs=false").env("GOWORK", "off");
         succeed(go.args(arguments).current_dir(&self.directory));
-    }
-
-    fn npm_install(&self, packages: &[String]) {
-        let flags = ["--ignore-scripts", "--prefer-offline", "--no-audit", "--no-fund", "--no-update-notifier"];
-        succeed(Command::new("npm").arg("install").args(flags).args(packages).current_dir(&self.directory));
     }
 
     fn write(&self, name: &str, text: &str) {

@@ -32,8 +32,8 @@ pub(super) fn reports(world: &mut World) {
     let status = || {
         let mut command = Command::new(binary());
         command.args(["rotate", "status", &db]).env_clear();
-        let output =
-            command.envs(world.environment(&[("KEYWARD_TOKEN", world.cluster.root.clone())])).output().unwrap();
+        let variables = [("KEYWARD_ADDR", world.proxy.urls[0].clone()), ("KEYWARD_TOKEN", world.cluster.root.clone())];
+        let output = command.envs(world.environment(&variables)).output().unwrap();
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         String::from_utf8(output.stdout).unwrap()
     };

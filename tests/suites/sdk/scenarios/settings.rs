@@ -4,7 +4,6 @@ use std::process::Command;
 
 use keyward_tests::reservation::Port;
 use keyward_tests::server::{ROOT, binary};
-use keyward_tests::suite;
 use keyward_tests::target::Target;
 use serde_json::json;
 
@@ -55,18 +54,23 @@ pub(super) fn tls(world: &mut World) {
     assert!(stranger.connections() > 0 && stranger.received().is_empty());
 
     let port = Port::reserve();
-    let mut command = Command::new(binary());
+    // Only under this name does the development server have TLS.
+    std::os::unix::fs::symlink(binary(), world.home("vault")).unwrap();
+    let mut command = Command::new(world.home("vault"));
     command.args(["server", "--dev-tls", "--dev-root-token-id", ROOT, "--dev-tls-cert-dir", &world.home("")]);
     command.args(["--dev-listen-address", &port.address().to_string()]);
     let _server = Process::start(command, &[("HOME".to_owned(), world.home(""))].into());
+    let authority = ("KEYWARD_CACERT", world.home("vault-ca.pem"));
+    let pem = eventually("the server's authority", || {
+        std::fs::read_to_string(&authority.1).ok().filter(|pem| pem.contains("END CERTIFICATE"))
+    });
     eventually("the server listens", || std::net::TcpStream::connect(port.address()).ok());
     let open = |trust: &[(&str, String)]| {
         let login = [("KEYWARD_ADDR", format!("https://{}", port.address())), ("KEYWARD_TOKEN", ROOT.to_owned())];
         world.open(&[&login[..], trust].concat(), patient())
     };
-    let authority = ("KEYWARD_CACERT", world.home("vault-ca.pem"));
     let mut writer = open(std::slice::from_ref(&authority));
-    let mut reader = open(&[("KEYWARD_CACERT_BYTES", suite::read(&authority.1))]);
+    let mut reader = open(&[("KEYWARD_CACERT_BYTES", pem)]);
     for version in 1..=3 {
         writer.ok("put", json!({ "ref": "secret/app/db", "data": { "password": value(version) } }));
         reader.await_version("secret/app/db", version);
