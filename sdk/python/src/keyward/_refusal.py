@@ -97,7 +97,7 @@ class Refusal:
     @property
     def forbids_retry(self) -> bool:
         """A write to an external store is not made safe by its key."""
-        return self._status >= 500 and (not self._retryable or "the store may have" in self._text)
+        return self._status >= 500 and (not self._retryable or "the store did not confirm" in self._text)
 
     @property
     def changed_nothing(self) -> bool:

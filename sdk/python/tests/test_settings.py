@@ -1,0 +1,66 @@
+"""The constructor sends nothing, so these tests need no server."""
+
+import pytest
+
+import keyward
+from keyward import _login
+
+
+@pytest.fixture
+def settings(monkeypatch):
+    def settings(variables, **arguments):
+        for name, value in variables.items():
+            monkeypatch.setenv(name, value)
+        return keyward.Client(**{"address": "http://127.0.0.1:1"} | arguments)._core().settings
+
+    return settings
+
+
+def test_precedence(settings):
+    variables = {"KEYWARD_ADDR": " ", "BAO_ADDR": "http://localhost:1/, http://[::1]:2", "VAULT_ADDR": "x"}
+    found = settings(
+        variables | {"KEYWARD_TOKEN": "\ufeff a\n", "VAULT_TOKEN": "b", "VAULT_CLIENT_TIMEOUT": "5m"}, address=None
+    )
+    assert [str(each) for each in found.addresses] == ["http://localhost:1", "http://[::1]:2"]
+    assert (_login.credential(found.login), found.timeout) == ("a", 300)
+    assert settings({}, timeout_seconds=2).timeout == 2
+
+
+def test_the_token_of_the_command_is_the_last_resort(settings, tmp_path):
+    with pytest.raises(keyward.ConfigurationError, match="no login"):
+        settings({})
+    for name in (".vault-token", ".keyward-token"):
+        (tmp_path / name).write_text(name)
+        assert _login.credential(settings({}).login) == name
+
+
+def test_two_logins_are_named(settings):
+    with pytest.raises(keyward.ConfigurationError, match="KEYWARD_ROLE_ID and VAULT_TOKEN"):
+        settings({"KEYWARD_ROLE_ID": "a", "VAULT_TOKEN": "b"})
+
+
+@pytest.mark.parametrize(
+    "arguments",
+    [
+        {"address": "http://keyward.invalid"},
+        {"address": "https://user:hunter2@localhost"},
+        {"address": "https://localhost:99999"},
+        {"address": []},
+        {"address": "https://localhost", "ca_cert_pem": "hunter2"},
+        {"client_cert": "cert.pem"},
+        {"login": keyward.Token("hunter2\nX: y")},
+        {"login": keyward.Token()},
+        {"login": keyward.Jwt("hunter2", mount="../sys")},
+        {"login": "hunter2"},
+        {"namespace": "a\r\nb"},
+        {"timeout_seconds": 0},
+        {"cache_ttl_seconds": float("nan")},
+        {"max_stale_seconds": -1},
+        {"fail_open_on_explicit_revocation": True},
+        {"purpose": "Not valid"},
+    ],
+)
+def test_invalid_settings(settings, arguments):
+    with pytest.raises(keyward.ConfigurationError) as raised:
+        settings({"KEYWARD_TOKEN": "a"}, **arguments)
+    assert "hunter2" not in str(raised.value)
