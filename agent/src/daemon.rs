@@ -4,12 +4,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::{fs, thread};
 
+use keyward_sdk::time::pause;
 use keyward_sdk::{Client, Error};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::mpsc::UnboundedReceiver;
 
 use crate::state::{Change, Progress, State};
-use crate::{Config, Explain, events, file, proxy, template, token};
+use crate::{Config, Explain, events, file, proxy, reporting, template, token};
 
 /// An agent that is ready to run.
 pub struct Agent {
@@ -59,6 +60,7 @@ impl Agent {
             pending_steps = vec![Progress::SinksWritten, Progress::FilesWritten, Progress::CommandsRun];
             if !config.exit_after_auth && (!config.templates.all.is_empty() || state.cache.is_some()) {
                 spawn(&state, events::listen);
+                spawn(&state, send_reports);
             }
             spawn(&state, move |state| token::run(state, auth, &login_client, &inboxes.token_checks));
             spawn(&state, move |state| template::run(state, &config.templates, &inboxes.changes));
@@ -74,6 +76,18 @@ impl Agent {
         file::stop_writing();
         runtime.shutdown_background();
         ended
+    }
+}
+
+/// There is no last report at shutdown, because the files keep their versions.
+fn send_reports(state: &State) {
+    let mut sender = reporting::Sender::new("agent");
+    loop {
+        state.usage.wait();
+        let token = state.token();
+        if !token.has_use_limit {
+            pause(sender.send(&token.client, &state.usage, &state.versions()));
+        }
     }
 }
 

@@ -26,6 +26,7 @@ pub(super) fn listen(state: &State) {
             Ok(stream) => {
                 tracing::debug!("listening for changes");
                 has_warned = false;
+                state.usage.connected();
                 if last.is_none() {
                     // Changes made before the stream opened are not in it.
                     state.notify_change(Change::All);
@@ -66,9 +67,8 @@ pub(super) fn listen(state: &State) {
 }
 
 fn change(event: &ChangeEvent) -> Option<Change> {
-    if matches!(event.kind, EventKind::Resync | EventKind::PolicyActivated) {
-        return Some(Change::All);
+    match event.secret() {
+        Some(uri) => Some(Change::Secret { mount: uri.mount().to_string(), path: uri.stored_path().to_string() }),
+        None => (event.kind != EventKind::Other).then_some(Change::All),
     }
-    let uri = event.secret()?;
-    Some(Change::Secret { mount: uri.mount().to_string(), path: uri.stored_path().to_string() })
 }

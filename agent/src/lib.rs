@@ -3,7 +3,7 @@
 //!
 //! `token` maintains a token (logging in with `method`), `template` renders files, `events` watches for changes, and
 //! `proxy` serves the listeners and their cache. These four run concurrently and share `state`; `daemon` starts them
-//! from `config`.
+//! from `config`. `reporting` tells the server which versions they hold.
 
 pub mod run;
 
@@ -16,6 +16,7 @@ mod lease;
 mod log;
 mod method;
 mod proxy;
+mod reporting;
 mod state;
 mod template;
 mod token;

@@ -104,11 +104,10 @@ pub fn run(
         if watches || has_leases || proxy.is_some() {
             changes::keep_token(client.plain(), Arc::clone(&source), proxy.is_some(), sender.clone());
         }
-        if watches {
-            changes::watch(client, secrets, Arc::clone(&source), sender);
-        } else if has_leases {
-            changes::keep_leases(Arc::clone(&source), sender);
+        if has_leases && !watches {
+            changes::keep_leases(Arc::clone(&source), sender.clone());
         }
+        let _reports = watches.then(|| changes::watch(client, secrets, Arc::clone(&source), sender));
         supervisor::run(reporter, options, proxy.as_ref(), values, &events)
     });
     // A program often ends right after a request that the proxy refused.

@@ -13,6 +13,7 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 use super::describe::{self, Explain};
 use super::proxy::Cache;
+use super::reporting::{Usage, Versions};
 
 /// Maximum pending changes for the templates. Beyond this, everything is reread.
 const CHANGES_MAX: usize = 1024;
@@ -23,6 +24,7 @@ pub(super) struct State {
     pub(super) cache: Option<Mutex<Cache>>,
     /// The status of each destination, for `/agent/v1/status`.
     pub(super) files: Mutex<BTreeMap<String, FileStatus>>,
+    pub(super) usage: Usage,
     changes: Mutex<BTreeSet<Change>>,
     wake_templates: SyncSender<()>,
     wake_token: SyncSender<()>,
@@ -39,6 +41,9 @@ pub(super) struct FileStatus {
     pub(super) checked: Option<String>,
     /// The paths that were read, with their versions.
     pub(super) secrets: BTreeMap<String, Option<u64>>,
+    /// Unlike `secrets`, this has every version of a path.
+    #[serde(skip)]
+    pub(super) versions: Versions,
     pub(super) error: Option<String>,
 }
 
@@ -93,6 +98,7 @@ impl State {
             logged_in: Condvar::new(),
             cache: max_stale.map(|max_stale| Mutex::new(Cache::new(max_stale))),
             files: Mutex::default(),
+            usage: Usage::default(),
             changes: Mutex::default(),
             wake_templates,
             wake_token,
@@ -150,6 +156,13 @@ impl State {
     /// Runs `work` on the cache, if there is one.
     pub(super) fn with_cache<T>(&self, work: impl FnOnce(&mut Cache) -> T) -> Option<T> {
         self.cache.as_ref().map(|cache| work(&mut lock(cache)))
+    }
+
+    /// The versions in the files and in the cache.
+    pub(super) fn versions(&self) -> Versions {
+        let mut versions = self.with_cache(|cache| cache.versions()).unwrap_or_default();
+        versions.extend(lock(&self.files).values().flat_map(|file| file.versions.iter().cloned()));
+        versions
     }
 
     /// Formats an error as one log line.

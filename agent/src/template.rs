@@ -66,6 +66,9 @@ pub(super) fn run(state: &State, templates: &Templates, changes: &Receiver<()>) 
         secrets.borrow_mut().begin(token, &state.take_changes(), now());
         let failures: Vec<_> =
             templates.all.iter().filter_map(|template| update(state, template, &secrets, &mut pending).err()).collect();
+        if secrets.borrow().is_unavailable {
+            state.usage.count_refresh_failure();
+        }
         let (mut due, token_rejected) = secrets.borrow_mut().end(failures.is_empty(), now());
         if token_rejected {
             state.request_token_check();
@@ -119,7 +122,11 @@ fn update<'a>(
         failure
     })?;
     status.checked = Some(SystemClock.now().rfc3339());
-    status.secrets.clone_from(&versions);
+    status.secrets = versions.iter().cloned().collect();
+    let held = versions.iter().filter_map(|(path, version)| Some((path.clone(), (*version)?))).collect();
+    if std::mem::replace(&mut status.versions, held) != status.versions {
+        state.usage.versions_changed();
+    }
     if is_replaced {
         status.written.clone_from(&status.checked);
         let from = versions.iter().filter_map(|(path, version)| Some(format!(", {path} version {}", (*version)?)));

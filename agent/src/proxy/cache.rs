@@ -15,6 +15,7 @@ use keyward_model::{Secret, Timestamp};
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 
+use crate::reporting::{self, Versions};
 use crate::state::Change;
 
 pub(super) const RESPONSE_BYTES_MAX: usize = 1 << 20;
@@ -57,6 +58,7 @@ struct Slot {
     /// The age from which it is not served.
     age_max: Duration,
     body: Option<Bytes>,
+    version: Option<u64>,
 }
 
 /// A slot reserved for a request in flight. If the slot is invalidated in the meantime, the response is not cached.
@@ -119,8 +121,10 @@ impl Cache {
                 self.evict();
             }
             self.serial += 1;
-            self.slots
-                .insert(at.clone(), Slot { serial: self.serial, sent_at: now, age_max: self.max_stale, body: None });
+            self.slots.insert(
+                at.clone(),
+                Slot { serial: self.serial, sent_at: now, age_max: self.max_stale, body: None, version: None },
+            );
         }
         Some(Reservation { serial: self.slots.get(&at)?.serial, at })
     }
@@ -133,6 +137,8 @@ impl Cache {
             .filter(|slot| slot.serial == reservation.serial && slot.sent_at <= sent_at);
         let Some(slot) = slot else { return };
         (slot.body, slot.sent_at) = (Some(Bytes::copy_from_slice(body)), sent_at);
+        slot.version =
+            serde_json::from_slice(body).ok().and_then(|json| reporting::version(&reservation.at.1.path, &json));
         slot.age_max = lifetime.min(self.max_stale);
         while self.slots.values().filter_map(|slot| slot.body.as_ref()).map(Bytes::len).sum::<usize>() > BYTES_MAX {
             self.evict();
@@ -144,6 +150,11 @@ impl Cache {
         let (entry, slot) = (self.tokens.get(&reservation.at.0)?, self.slots.get(&reservation.at)?);
         let age = now.saturating_sub(slot.sent_at);
         Some((slot.body.clone()?, age)).filter(|_| now < entry.expires_at && age < slot.age_max)
+    }
+
+    /// The versions in the cached responses.
+    pub(crate) fn versions(&self) -> Versions {
+        self.slots.iter().filter_map(|((_, key), slot)| Some((key.path.clone(), slot.version?))).collect()
     }
 
     pub(super) fn remove(&mut self, reservation: &Reservation) {

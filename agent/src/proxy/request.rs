@@ -163,7 +163,7 @@ impl Exchange<'_> {
             state.with_cache(|cache| cache.invalidate_responses(&self.token));
         }
         let mut upstream =
-            match self.proxy.client.forward(self.head, headers, body, self.cached_response().map(|_| WAIT_TIMEOUT)) {
+            match self.proxy.client.forward(self.head, headers, body, self.cached().map(|_| WAIT_TIMEOUT)) {
                 Ok(upstream) => upstream,
                 Err(error) => {
                     return self.cached_response().unwrap_or_else(|| error_response(502, &state.cause(&error)));
@@ -217,10 +217,17 @@ impl Exchange<'_> {
             && ["auth/token/revoke", "sys/leases/revoke", "sys/revoke"].iter().any(|path| self.path.starts_with(path))
     }
 
-    /// Returns the cached response, if any.
-    fn cached_response(&self) -> Option<Response> {
+    /// The body and the age of the cached response, if there is one.
+    fn cached(&self) -> Option<(Bytes, Duration)> {
         let reservation = self.reservation.as_ref()?;
-        let (body, age) = self.proxy.state.with_cache(|cache| cache.get(reservation, now()))??;
+        self.proxy.state.with_cache(|cache| cache.get(reservation, now()))?
+    }
+
+    /// The cached response to a request that failed, if there is one.
+    fn cached_response(&self) -> Option<Response> {
+        let (body, age) = self.cached()?;
+        self.proxy.state.usage.count_refresh_failure();
+        self.proxy.state.usage.count_stale_serve();
         let mut response = json_response(200, body);
         response.headers_mut().insert("x-cache", HeaderValue::from_static("HIT"));
         response.headers_mut().insert("age", age.as_secs().into());

@@ -1,4 +1,4 @@
-//! Threads that keep the values current: one reads them, one listens for events, one renews the token.
+//! Threads that keep the values current: one reads them, one listens for events, one renews the token, one reports.
 //! Leases are renewed by the thread that reads.
 
 use std::collections::BTreeSet;
@@ -15,6 +15,7 @@ use keyward_sdk::time::{Backoff, now, pause};
 
 use super::source::Source;
 use super::supervisor::Event;
+use crate::reporting::{Sender, Usage, Versions};
 use crate::state::lock;
 
 /// Polling interval. Other servers, and changes made directly in external stores, produce no events.
@@ -23,6 +24,46 @@ const POLL_EVERY: Duration = Duration::from_secs(60);
 const RETRY_AFTER: Duration = Duration::from_secs(2);
 /// Changes within this time of the first one cause one restart.
 const DEBOUNCE: Duration = Duration::from_millis(250);
+/// How long the exit waits for the last report.
+const LAST_REPORT_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Reports the program's versions to the server. When dropped, it reports that there are none.
+pub(super) struct Reports {
+    client: Client,
+    usage: Arc<Usage>,
+    /// `None` after the last report.
+    sender: Arc<Mutex<Option<Sender>>>,
+}
+
+impl Reports {
+    fn start(client: Client, source: Arc<Mutex<Source>>) -> Self {
+        let reports = Self { client, usage: Arc::default(), sender: Arc::new(Mutex::new(Some(Sender::new("run")))) };
+        let (client, usage, sender) = (reports.client.plain(), Arc::clone(&reports.usage), Arc::clone(&reports.sender));
+        thread::spawn(move || {
+            loop {
+                usage.wait();
+                let versions = lock(&source).versions.clone();
+                let Some(delay) = lock(&sender).as_mut().map(|sender| sender.send(&client, &usage, &versions)) else {
+                    return;
+                };
+                pause(delay);
+            }
+        });
+        reports
+    }
+}
+
+impl Drop for Reports {
+    fn drop(&mut self) {
+        let (client, usage, sender) = (self.client.plain(), Arc::clone(&self.usage), Arc::clone(&self.sender));
+        let (done, finished) = sync_channel(1);
+        thread::spawn(move || {
+            let last = lock(&sender).take();
+            done.send(last.map(|mut sender| sender.send(&client, &usage, &Versions::new()))).ok();
+        });
+        finished.recv_timeout(LAST_REPORT_TIMEOUT).ok();
+    }
+}
 
 /// Sends the values to the supervisor whenever they may have changed.
 pub(super) fn watch(
@@ -30,19 +71,29 @@ pub(super) fn watch(
     secrets: BTreeSet<String>,
     source: Arc<Mutex<Source>>,
     supervisor: SyncSender<Event>,
-) {
+) -> Reports {
     let (wake, woken) = sync_channel(1);
-    thread::spawn(move || listen(&client, &secrets, &wake));
+    let reports = Reports::start(client.plain(), Arc::clone(&source));
+    let usage = Arc::clone(&reports.usage);
+    thread::spawn(move || listen(&client, &secrets, &wake, &usage));
+    let usage = Arc::clone(&reports.usage);
     thread::spawn(move || {
         let mut wait = until_due(&source);
         loop {
             woken.recv_timeout(wait).ok();
             pause(DEBOUNCE);
             woken.try_recv().ok();
+            let earlier = lock(&source).versions.clone();
             let values = lock(&source).read();
+            if lock(&source).versions != earlier {
+                usage.versions_changed();
+            }
             wait = match &values {
                 Ok(_) => until_due(&source),
-                Err(error) if error.is_transient() => RETRY_AFTER,
+                Err(error) if error.is_transient() => {
+                    usage.count_refresh_failure();
+                    RETRY_AFTER
+                }
                 Err(_) => until_due(&source).max(RETRY_AFTER * 5),
             };
             if supervisor.send(Event::Read(values)).is_err() {
@@ -50,6 +101,7 @@ pub(super) fn watch(
             }
         }
     });
+    reports
 }
 
 /// Renews the leases for a program that is never restarted.
@@ -70,7 +122,7 @@ fn until_due(source: &Mutex<Source>) -> Duration {
     lock(source).due().saturating_sub(now()).min(POLL_EVERY)
 }
 
-fn listen(client: &Client, secrets: &BTreeSet<String>, wake: &SyncSender<()>) {
+fn listen(client: &Client, secrets: &BTreeSet<String>, wake: &SyncSender<()>, usage: &Usage) {
     let is_relevant = |event: ChangeEvent| {
         // The URI of a static role lacks the folder in which its credentials are read.
         let is_mapped = |folder: &str| {
@@ -84,6 +136,7 @@ fn listen(client: &Client, secrets: &BTreeSet<String>, wake: &SyncSender<()>) {
     loop {
         if let Ok(stream) = client.events(&[], None) {
             wait = RETRY_AFTER;
+            usage.connected();
             // Changes made before the stream opened are not in it.
             wake.try_send(()).ok();
             for event in stream {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use keyward_api::kv::SecretVersion;
 use keyward_api::{Envelope, SecretData};
 use keyward_sdk::kv::{self, Engine};
 use keyward_sdk::time::now;
@@ -11,6 +12,7 @@ use keyward_sdk::{Client, Error};
 use super::mapping::Mapping;
 use super::values::Values;
 use crate::lease::{HeldLease, until_rotation};
+use crate::reporting::{self, Versions};
 
 /// The mapped secrets, and the leases of the dynamic ones.
 pub(super) struct Source {
@@ -21,14 +23,16 @@ pub(super) struct Source {
     replaced: Vec<(String, HeldLease)>,
     /// The earliest rotation of a static role, as of the last read.
     rotation_at: Duration,
+    /// The versions of the last read that succeeded.
+    pub(super) versions: Versions,
     /// Set once the leases are revoked, so that no new one is issued.
     is_closed: bool,
 }
 
 impl Source {
     pub(super) fn new(client: Client, mappings: Vec<Mapping>) -> Self {
-        let (leased, replaced) = Default::default();
-        Self { client, mappings, leased, replaced, rotation_at: Duration::MAX, is_closed: false }
+        let (leased, replaced, versions) = Default::default();
+        Self { client, mappings, leased, replaced, versions, rotation_at: Duration::MAX, is_closed: false }
     }
 
     pub(super) fn has_leases(&self) -> bool {
@@ -55,11 +59,11 @@ impl Source {
         let mut ending: Vec<String> = ending.into_iter().cloned().collect();
         self.replaced.retain(|(_, lease)| !lease.remaining().is_zero());
         self.rotation_at = Duration::MAX;
-        let (mut values, mut unleased) = (Values::default(), BTreeMap::new());
+        let (mut values, mut unleased, mut versions) = (Values::default(), BTreeMap::new(), Versions::new());
         for mapping in &self.mappings {
             let (name, version) = (&mapping.secret, (&mapping.secret, &mapping.selector));
             if ending.contains(name) || !(self.leased.contains_key(name) || unleased.contains_key(&version)) {
-                let (data, lease) = fetch(&self.client, mapping)?;
+                let (data, lease) = fetch(&self.client, mapping, &mut versions)?;
                 ending.retain(|other| other != name);
                 self.replaced.extend(self.leased.remove(name).map(|(_, lease)| (name.clone(), lease)));
                 if let Some(lease) = lease {
@@ -74,6 +78,7 @@ impl Source {
                 values.add(mapping, data)?;
             }
         }
+        self.versions = versions;
         Ok(values)
     }
 
@@ -100,18 +105,24 @@ impl Source {
     }
 }
 
-fn fetch(client: &Client, mapping: &Mapping) -> Result<(SecretData, Option<HeldLease>), Error> {
+/// Reads a secret, and adds its version to `versions`.
+fn fetch(
+    client: &Client,
+    mapping: &Mapping,
+    versions: &mut Versions,
+) -> Result<(SecretData, Option<HeldLease>), Error> {
     let location = kv::locate(client, None, &mapping.secret)?;
     let location =
         if mapping.selector.is_some() && !location.is_static_role() { location.versioned()? } else { location };
     let selector = mapping.selector.as_ref().map(|(name, value)| (*name, value.as_str()));
     let absent = || location.absent(selector.map(|(name, value)| format!("{name} {value}")).as_deref());
+    let (path, sent_at) = (location.value(), now());
+    let response = client.get(&path, selector.as_slice())?.ok_or_else(absent)?;
+    versions.extend(reporting::version(&path, &response.body).map(|version| (path, version)));
     if location.engine == Engine::V2 {
-        return Ok((kv::read(client, &location, selector.as_slice())?.ok_or_else(absent)?, None));
+        return Ok((response.data::<SecretVersion>().and_then(|secret| secret.data).ok_or_else(absent)?, None));
     }
-    let sent_at = now();
-    let envelope: Envelope<SecretData> =
-        client.get(&location.value(), selector.as_slice())?.ok_or_else(absent)?.decode();
+    let envelope: Envelope<SecretData> = response.decode();
     let lease = HeldLease::new(&envelope, sent_at);
     Ok((envelope.data.ok_or_else(absent)?, lease))
 }

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use keyward_api::envelope::{IssuedCertificate, KeyList};
-use keyward_api::kv::SecretVersion;
 use keyward_api::{Envelope, SecretData};
 use keyward_model::{Clock as _, OsEntropy, SystemClock};
 use keyward_sdk::kv::{self, Engine};
@@ -17,6 +16,7 @@ use url::Url;
 
 use crate::describe::{self, Explain};
 use crate::lease::{HeldLease, until_rotation};
+use crate::reporting;
 use crate::state::{Change, Token};
 
 /// Maximum distinct requests across all templates.
@@ -37,7 +37,7 @@ pub(super) struct Fetched {
     pub(super) envelope: Envelope<SecretData>,
     /// The names in a list.
     pub(super) keys: Vec<String>,
-    /// The version of a KV 2 secret.
+    /// The version of a KV 2 secret or a static role.
     pub(super) version: Option<u64>,
     pub(super) certificate: IssuedCertificate,
 }
@@ -63,13 +63,25 @@ pub(super) struct Secrets {
     /// Set if the server was unreachable in this round: each further request would wait as long.
     outage: Option<String>,
     token_rejected: bool,
-    versions: BTreeMap<String, Option<u64>>,
+    /// Whether a request of this round failed for a reason that may pass.
+    pub(super) is_unavailable: bool,
+    versions: BTreeSet<(String, Option<u64>)>,
 }
 
 impl Secrets {
     pub(super) fn new(token: Arc<Token>, interval: Duration, explain: Explain) -> Self {
         let (cached, failed, versions) = Default::default();
-        Self { token, interval, explain, cached, failed, outage: None, token_rejected: false, versions }
+        Self {
+            token,
+            interval,
+            explain,
+            cached,
+            failed,
+            outage: None,
+            token_rejected: false,
+            is_unavailable: false,
+            versions,
+        }
     }
 
     /// Starts a round of rendering all templates, and renews the leases that are due.
@@ -88,7 +100,7 @@ impl Secrets {
                 && (cached.is_issued || !changes.iter().any(|change| change.affects(&cached.path)))
         });
         self.failed.clear();
-        (self.token, self.outage, self.token_rejected) = (token, None, false);
+        (self.token, self.outage, self.token_rejected, self.is_unavailable) = (token, None, false, false);
     }
 
     /// Ends the round. Returns the time of the next one, and whether the server rejected the token.
@@ -98,7 +110,7 @@ impl Secrets {
     }
 
     /// Returns the secrets requested since the last call, with their versions.
-    pub(super) fn take_versions(&mut self) -> BTreeMap<String, Option<u64>> {
+    pub(super) fn take_versions(&mut self) -> BTreeSet<(String, Option<u64>)> {
         std::mem::take(&mut self.versions)
     }
 
@@ -106,7 +118,7 @@ impl Secrets {
     pub(super) fn get(&mut self, call: &Call) -> Result<Arc<Fetched>, String> {
         if let Some(cached) = self.cached.get_mut(call) {
             cached.is_used = true;
-            self.versions.insert(cached.path.clone(), cached.fetched.version);
+            self.versions.insert((cached.path.clone(), cached.fetched.version));
             return Ok(Arc::clone(&cached.fetched));
         }
         if let Some(why) = self.failed.get(call).or(self.outage.as_ref()) {
@@ -133,6 +145,7 @@ impl Secrets {
             Err(error) => {
                 let why = describe::cause(self.explain, &error);
                 self.token_rejected |= error.is_invalid_token();
+                self.is_unavailable |= error.is_transient();
                 self.outage = matches!(error, Error::Unreachable(_)).then(|| why.clone());
                 self.failed.insert(call.clone(), why.clone());
                 Err(why)
@@ -157,7 +170,10 @@ impl Secrets {
         let response = match call {
             Call::List(_) => {
                 let response = client.send(Method::List, &path, &query, None)?;
-                return Ok((format!("{path}/"), response.as_ref().map(Fetched::from_response).unwrap_or_default()));
+                return Ok((
+                    format!("{path}/"),
+                    response.map(|response| Fetched::from_response(&path, &response)).unwrap_or_default(),
+                ));
             }
             Call::Read(_) => client.get(&path, &query)?,
             Call::Write(_, pairs) => {
@@ -170,18 +186,18 @@ impl Secrets {
         };
         // A deleted version is a 404 with metadata.
         match response.filter(|response| response.status != 404) {
-            Some(response) => Ok((path, Fetched::from_response(&response))),
+            Some(response) => Ok((path.clone(), Fetched::from_response(&path, &response))),
             None => Err(Error::NotFound(format!("no value found at `{path}`"), None)),
         }
     }
 }
 
 impl Fetched {
-    fn from_response(response: &Response) -> Self {
+    fn from_response(path: &str, response: &Response) -> Self {
         Self {
             envelope: response.decode(),
             keys: response.data::<KeyList>().unwrap_or_default().keys,
-            version: response.data::<SecretVersion>().and_then(|secret| secret.metadata.version),
+            version: reporting::version(path, &response.body),
             certificate: response.data().unwrap_or_default(),
         }
     }

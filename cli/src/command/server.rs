@@ -10,6 +10,7 @@ use std::io::Write as _;
 use std::net::SocketAddr;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, io};
 
@@ -289,6 +290,10 @@ fn check_config(config: &Config, print: bool) -> Result<(), CliError> {
     let wrong = |error: &dyn std::error::Error| CliError::Server(error.to_string());
     config.check().map_err(|error| wrong(&error))?;
     if print {
+        // A malformed address may hold a password.
+        if let Some(Err(error)) = config.seal.transit.as_ref().map(|transit| transit.service(Arc::new(SystemClock))) {
+            return Err(CliError::Server(format!("seal.transit.{}", error.message)));
+        }
         print_stdout(&toml::to_string(config).map_err(|error| wrong(&error))?);
         return Ok(());
     }

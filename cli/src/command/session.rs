@@ -1,6 +1,7 @@
 //! The context of a command: environment, flags and output, and the clients built from them.
 
 use std::fs;
+use std::net::TcpStream;
 use std::path::Path;
 use std::time::Duration;
 
@@ -18,6 +19,8 @@ use crate::program::Program;
 use crate::{input, step_up};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
+/// How long one of several addresses may take to accept a connection.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The context of a command.
 pub(crate) struct Session {
@@ -102,7 +105,10 @@ impl Session {
             Some(Setting { value: local.address, origin })
         };
         let default = || Setting { value: DEFAULT_ADDRESS.into(), origin: "the default".into() };
-        env.choose(global.address.as_deref(), "--address", "ADDR").or_else(local).unwrap_or_else(default)
+        env.choose(global.address.as_deref(), "--address", "ADDR")
+            .map(first_reachable)
+            .or_else(local)
+            .unwrap_or_else(default)
     }
 
     fn connect(&self, token: Option<Secret<String>>, token_origin: Option<String>) -> Result<Client, CliError> {
@@ -222,4 +228,17 @@ impl Session {
             ))),
         }
     }
+}
+
+/// Chooses from addresses that are separated by commas, as the client libraries take them: the first that accepts a
+/// connection, or else the first.
+fn first_reachable(addresses: Setting) -> Setting {
+    let parts = addresses.value.split(',').map(str::trim).filter(|part| !part.is_empty());
+    let all: Vec<_> = parts.map(|part| Setting { value: part.into(), origin: addresses.origin.clone() }).collect();
+    let accepts = |address: &&Setting| {
+        let sockets = parse_address(address).ok().and_then(|url| url.socket_addrs(|| None).ok()).unwrap_or_default();
+        sockets.iter().any(|socket| TcpStream::connect_timeout(socket, PROBE_TIMEOUT).is_ok())
+    };
+    let chosen = if all.len() > 1 { all.iter().find(accepts) } else { None };
+    chosen.or(all.first()).cloned().unwrap_or(addresses)
 }

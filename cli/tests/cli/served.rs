@@ -95,7 +95,8 @@ fn local_server_is_trusted_at_its_own_address() {
     let address = server.word_after("listens on");
     let port = address.rsplit_once(':').unwrap().1;
     let status = |home: &Path, variables: &[(&str, &str)]| Run::of(home, &["status"], "", variables);
-    for address in [address.clone(), format!("https://localhost:{port}\r\n")] {
+    let closed = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    for address in [address.clone(), format!("https://localhost:{port}\r\n"), format!("https://{closed}, {address},")] {
         status(home, &[("VAULT_ADDR", &address)]).expect(2); // not initialised: sealed
     }
     let other = tempfile::tempdir().unwrap();

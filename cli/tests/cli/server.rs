@@ -384,6 +384,11 @@ fn check_config_also_checks_referenced_files() {
 
     assert_eq!(run(home, &["server", "check-config", "-config=c.toml"], "").stderr, output_text.as_bytes());
 
+    check("[seal.transit]\naddress = \"https://me:hunter2@vault.test\"\nkey_name = \"k\"");
+    let printed = run(home, &["server", "check-config", "-config=c.toml", "-print"], "");
+    assert_eq!((printed.status.code(), printed.stdout.as_slice()), (Some(1), &b""[..]));
+    assert!(String::from_utf8(printed.stderr).unwrap().contains("must not contain a user name or password"));
+
     std::fs::write(home.join("key"), "not a key").unwrap();
     let (code, output_text) = check("seal.key_file = \"key\"");
     assert_eq!(code, Some(1));

@@ -1,0 +1,176 @@
+//! Tells the server which versions this process holds, so that a rotation waits for them, and how often it failed to refresh.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Condvar, Mutex, PoisonError};
+use std::time::Duration;
+
+use keyward_api::mounts::{MOUNT_LOOKUP, MountInfo};
+use keyward_api::sdk::{HOLDS_MAX, Held, REPORT_PATH, Report};
+use keyward_model::{Id, OsEntropy, secret_uri};
+use keyward_sdk::time::{jitter, pause};
+use keyward_sdk::{Client, Error};
+use serde_json::Value;
+
+use crate::state::lock;
+
+const REPORT_EVERY: Duration = Duration::from_secs(60);
+/// Changes within this time of the first one are reported together.
+const DEBOUNCE: Duration = Duration::from_secs(1);
+/// The pause after a rejected report: the server is older, or a policy denies reports.
+const REJECTED_DELAY: Duration = Duration::from_secs(600);
+
+/// API paths that were read, with the version of each response.
+pub(crate) type Versions = BTreeSet<(String, u64)>;
+
+/// The version in the response to a read of a KV version 2 secret or a static role.
+pub(crate) fn version(path: &str, response: &Value) -> Option<u64> {
+    let data = &response["data"];
+    data["metadata"]["version"]
+        .as_u64()
+        .or_else(|| data["version"].as_u64().filter(|_| path.contains("/static-creds/")))
+}
+
+/// The input of the next report.
+#[derive(Default)]
+pub(crate) struct Usage {
+    pending: Mutex<Pending>,
+    changed: Condvar,
+}
+
+#[derive(Default)]
+struct Pending {
+    /// On other servers, the path of reports may be a user's mount.
+    is_keyward: bool,
+    is_due: bool,
+    stale_serves: u64,
+    refresh_failures: u64,
+}
+
+impl Usage {
+    /// Notes that an event stream has opened: the server is Keyward, and it can be reached.
+    pub(crate) fn connected(&self) {
+        lock(&self.pending).is_keyward = true;
+        self.versions_changed();
+    }
+
+    pub(crate) fn versions_changed(&self) {
+        lock(&self.pending).is_due = true;
+        self.changed.notify_one();
+    }
+
+    pub(crate) fn count_stale_serve(&self) {
+        lock(&self.pending).stale_serves += 1;
+    }
+
+    pub(crate) fn count_refresh_failure(&self) {
+        lock(&self.pending).refresh_failures += 1;
+    }
+
+    /// Blocks until a report is due.
+    pub(crate) fn wait(&self) {
+        let pending = self.changed.wait_while(lock(&self.pending), |pending| !pending.is_keyward);
+        let (pending, interval) = (pending.unwrap_or_else(PoisonError::into_inner), jitter(REPORT_EVERY, &OsEntropy));
+        drop(self.changed.wait_timeout_while(pending, interval, |pending| !pending.is_due));
+        pause(DEBOUNCE);
+        lock(&self.pending).is_due = false;
+    }
+}
+
+/// Sends the reports of one process.
+pub(crate) struct Sender {
+    report: Report,
+    /// The URI of each path of the last report; `None` if it has none.
+    uris: BTreeMap<String, Option<String>>,
+}
+
+impl Sender {
+    pub(crate) fn new(program: &str) -> Self {
+        let instance = Id::random(&OsEntropy).to_uuid().replace('-', "");
+        let client = format!("{program}/{}", env!("CARGO_PKG_VERSION"));
+        Self { report: Report { instance, client, ..Report::default() }, uris: BTreeMap::new() }
+    }
+
+    /// Sends one report. Returns how long the next one must wait.
+    pub(crate) fn send(&mut self, client: &Client, usage: &Usage, versions: &Versions) -> Duration {
+        match self.try_send(&client.plain(), usage, versions) {
+            Ok(()) => Duration::ZERO,
+            Err(error) => {
+                tracing::debug!("cannot report the versions in use: {error}");
+                if error.is_transient() || error.is_invalid_token() { Duration::ZERO } else { REJECTED_DELAY }
+            }
+        }
+    }
+
+    fn try_send(&mut self, client: &Client, usage: &Usage, versions: &Versions) -> Result<(), Error> {
+        let pending = lock(&usage.pending);
+        if !pending.is_keyward {
+            return Ok(());
+        }
+        (self.report.stale_serves, self.report.refresh_failures) = (pending.stale_serves, pending.refresh_failures);
+        drop(pending);
+        self.report.holds = self.holds(client, versions)?;
+        self.report.sequence += 1;
+        client.post(REPORT_PATH, &self.report)?;
+        let mut pending = lock(&usage.pending);
+        pending.stale_serves -= self.report.stale_serves;
+        pending.refresh_failures -= self.report.refresh_failures;
+        Ok(())
+    }
+
+    fn holds(&mut self, client: &Client, versions: &Versions) -> Result<Vec<Held>, Error> {
+        let paths: BTreeSet<_> = versions.iter().map(|(path, _)| path).collect();
+        self.uris.retain(|path, _| paths.contains(path));
+        let mut mounts = Vec::<MountInfo>::new();
+        for path in paths {
+            if self.uris.contains_key(path) {
+                continue;
+            }
+            if !mounts.iter().any(|mount| path.starts_with(&mount.path)) {
+                match client.get(&format!("{MOUNT_LOOKUP}{path}"), &[]) {
+                    Ok(response) => mounts.extend(response.and_then(|response| response.data())),
+                    Err(error) if error.is_transient() || error.is_invalid_token() => return Err(error),
+                    // The cache also has the responses of other tokens.
+                    Err(_) => {}
+                }
+            }
+            self.uris.insert(path.clone(), mounts.iter().find_map(|mount| uri(mount, path)));
+        }
+        let held =
+            |(path, version): &(String, u64)| Some(Held { uri: self.uris.get(path)?.clone()?, version: *version });
+        Ok(versions.iter().filter_map(held).take(HOLDS_MAX).collect())
+    }
+}
+
+/// The URI of the secret that is read at `path`, if that is in this mount.
+fn uri(mount: &MountInfo, path: &str) -> Option<String> {
+    let (folder, scheme) =
+        if mount.kind == "database" { ("static-creds/", "keyward+db") } else { ("data/", "keyward+kv2") };
+    let name = path.strip_prefix(&mount.path)?.strip_prefix(folder)?;
+    secret_uri::of(mount.scheme.as_deref().unwrap_or(scheme), mount.path.trim_end_matches('/'), name)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn api_paths_become_uris() {
+        let uri = |mount: Value, path| uri(&keyward_api::decode(&mount), path);
+        let kv = json!({"path": "secret/", "type": "kv"});
+        assert_eq!(uri(kv.clone(), "secret/data/prod/a b").unwrap(), "keyward+kv2://secret/prod/a%20b");
+        assert_eq!((uri(kv.clone(), "secret/metadata/a"), uri(kv, "other/data/a")), (None, None));
+        let store = json!({"path": "old/", "type": "kv", "scheme": "openbao+kv2"});
+        assert_eq!(uri(store, "old/data/a").unwrap(), "openbao+kv2://old/a");
+        let database = json!({"path": "db/", "type": "database"});
+        assert_eq!(uri(database, "db/static-creds/web").unwrap(), "keyward+db://db/web");
+    }
+
+    #[test]
+    fn a_key_named_version_is_no_version() {
+        assert_eq!(version("secret/data/a", &json!({"data": {"metadata": {"version": 3}}})), Some(3));
+        assert_eq!(version("db/static-creds/web", &json!({"data": {"version": 2}})), Some(2));
+        assert_eq!(version("kv1/a", &json!({"data": {"version": 2}})), None);
+    }
+}
