@@ -30,6 +30,29 @@ fn a_program_gets_its_secrets_and_not_the_token() {
 }
 
 #[test]
+fn a_watched_program_is_reported_with_the_version_that_it_has() {
+    let server = Server::dev();
+    let await_held = |versions: &[u64]| {
+        suite::wait_for("a report", WAIT_MAX, || {
+            let readers = server.client().get("sys/readers/secret/db").expect(200).json();
+            let held = readers["data"]["holders"].as_array().into_iter().flatten().map(|holder| &holder["version"]);
+            held.filter_map(Value::as_u64).eq(versions.iter().copied()).then_some(())
+        })
+    };
+    put(&server, "db", &json!({"password": "old"}));
+    let mut run = Run::start(&server, ROOT, "P=secret/db#password", &["-watch"], IDLE);
+    await_held(&[1]);
+    put(&server, "db", &json!({"password": "new"}));
+    await_held(&[2]);
+    put(&server, "db", &json!({"renamed": "new"}));
+    run.wait("the program keeps its values");
+    await_held(&[2]);
+    run.terminate();
+    run.wait_exit();
+    await_held(&[]);
+}
+
+#[test]
 fn a_database_account_is_renewed_replaced_and_dropped() {
     let Some(database) = Database::start(Product::Postgres) else { return };
     let server = Server::dev();

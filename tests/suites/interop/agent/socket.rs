@@ -136,6 +136,28 @@ fn cache_serves_during_an_outage_except_revoked_access() {
 }
 
 #[test]
+fn versions_and_cached_responses_are_reported() {
+    let server = server();
+    put(&server, "other", &json!({"a": "b"}));
+    let (agent, mut client) = agent(&server, &format!("{PASSWORD}\ncache {{ use_auto_auth_token = true }}"));
+    let held = |name: &str| -> Vec<Value> {
+        let readers = server.client().get(&format!("sys/readers/secret/{name}")).expect(200).json();
+        readers["data"]["holders"].as_array().into_iter().flatten().map(|holder| holder["version"].clone()).collect()
+    };
+    client.get("secret/data/other").expect(200);
+    put(&server, "db", &json!({"password": "hunter2"}));
+    wait_until("the file and the cache are reported", || held("db") == [2] && held("other") == [1]);
+
+    server.signal("STOP");
+    assert_eq!(client.get("secret/data/other").expect(200).header("x-cache"), Some("HIT"), "{}", agent.read("log"));
+    server.signal("CONT");
+    put(&server, "db", &json!({"password": "hunter3"}));
+    wait_until("the next report", || held("db") == [3]);
+    let metrics = server.client().get("sys/metrics?format=prometheus").expect(200).text();
+    assert!(metrics.lines().any(|line| line == "keyward_stale_secret_serves_total 1"), "{metrics}");
+}
+
+#[test]
 fn cache_entries_expire_after_max_stale() {
     let mut server = server();
     let (_agent, mut client) = agent(&server, "cache { use_auto_auth_token = true, max_stale = \"1s\" }");
