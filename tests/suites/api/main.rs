@@ -11,5 +11,6 @@ mod egress;
 mod folders;
 mod identity_templates;
 mod malformed;
+mod openapi;
 mod rules;
 mod system;

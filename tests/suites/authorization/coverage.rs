@@ -52,7 +52,8 @@ fn endpoints() -> Names {
     let table = engines.flat_map(|engine| engine.endpoints.iter().copied().flatten());
     let mut names: Names = table.map(|endpoint| endpoint.name.to_owned()).collect();
     let openapi: Value = serde_json::from_str(&suite::read(suite::root().join("docs/reference/openapi.json"))).unwrap();
-    for (path, operations) in openapi["paths"].as_object().unwrap() {
+    for (path, operations) in openapi["paths"].as_object().unwrap().iter().filter(|(path, _)| path.starts_with("/api/"))
+    {
         names.extend(operations.as_object().unwrap().keys().map(|verb| format!("{} {path}", verb.to_uppercase())));
     }
     names

@@ -33,21 +33,6 @@ pub(super) fn routes(is_development: bool) -> OpenApiRouter {
         .merge(if is_development { development::routes() } else { OpenApiRouter::new() })
 }
 
-/// An error response (RFC 9457).
-#[derive(ToSchema)]
-#[expect(dead_code, reason = "only describes the response for OpenAPI")]
-struct Refused {
-    /// `urn:keyward:error:<code>`
-    r#type: String,
-    title: String,
-    status: u16,
-    /// A stable error code, listed in the reference.
-    code: String,
-    request_id: String,
-    /// Whether the same request may succeed later.
-    retryable: bool,
-}
-
 /// A secret.
 #[derive(Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
@@ -72,41 +57,12 @@ struct Wanted {
     purpose: Option<String>,
 }
 
-/// The value of a version.
-#[derive(Deserialize, ToSchema)]
-#[expect(dead_code, reason = "only describes the response for OpenAPI")]
-struct Secret {
-    /// The requested URI.
-    uri: String,
-    /// Absent for secrets in an external store.
-    #[serde(rename = "secretId")]
-    secret_id: Option<String>,
-    version: Option<u64>,
-    status: Option<String>,
-    created: Option<String>,
-    /// When the version stops being readable; null if never.
-    #[serde(rename = "expiresAt")]
-    expires_at: Option<String>,
-    /// The alias that named the version.
-    alias: Option<String>,
-    decision_id: Option<String>,
-    /// The remaining uses and expiry of the grant that was used.
-    #[schema(value_type = Option<Object>)]
-    grant: Option<Value>,
-    /// The value, or the one key that the URI names.
-    #[schema(value_type = Object)]
-    data: Value,
-}
-
 /// Reads a value.
 #[utoipa::path(
     get,
     path = "/value",
     params(Wanted),
-    responses(
-        (status = 200, description = "The value", body = Secret),
-        (status = "4XX", description = "Request rejected", body = Refused, content_type = "application/problem+json")
-    )
+    responses((status = 200, description = "The value", body = ref("#/components/schemas/Secret")))
 )]
 async fn value(dispatcher: Dispatcher, Query(wanted): Query<Wanted>) -> Result<Subresponse, EarlyExit> {
     let mut uri = wanted.uri;
@@ -128,10 +84,7 @@ async fn value(dispatcher: Dispatcher, Query(wanted): Query<Wanted>) -> Result<S
     get,
     path = "/",
     params(Wanted),
-    responses(
-        (status = 200, description = "The value", body = Secret),
-        (status = "4XX", description = "Request rejected", body = Refused, content_type = "application/problem+json")
-    )
+    responses((status = 200, description = "The value", body = ref("#/components/schemas/Secret")))
 )]
 async fn yaml(dispatcher: Dispatcher, query: Query<Wanted>) -> Result<Subresponse, EarlyExit> {
     if query.0.uri.starts_with("yaml://") { value(dispatcher, query).await } else { Err(Refusal::Absent.into()) }
@@ -164,10 +117,7 @@ struct Written {
     post,
     path = "/",
     request_body = Write,
-    responses(
-        (status = 200, description = "The version that was written", body = Written),
-        (status = "4XX", description = "Request rejected", body = Refused, content_type = "application/problem+json")
-    )
+    responses((status = 200, description = "The version that was written", body = Written))
 )]
 async fn write(
     dispatcher: Dispatcher,
@@ -228,10 +178,7 @@ struct Delete {
     delete,
     path = "/",
     params(Delete),
-    responses(
-        (status = 204, description = "Deleted, if it existed"),
-        (status = "4XX", description = "Request rejected", body = Refused, content_type = "application/problem+json")
-    )
+    responses((status = 204, description = "Deleted, if it existed"))
 )]
 async fn delete(
     dispatcher: Dispatcher,
@@ -262,10 +209,7 @@ struct Versions {
     post,
     path = "/undelete",
     request_body = Versions,
-    responses(
-        (status = 204, description = "Restored"),
-        (status = "4XX", description = "Request rejected", body = Refused, content_type = "application/problem+json")
-    )
+    responses((status = 204, description = "Restored"))
 )]
 async fn undelete(dispatcher: Dispatcher, Json(versions): Json<Versions>) -> Result<Subresponse, EarlyExit> {
     change_versions(&dispatcher, "undelete", &versions).await
@@ -276,10 +220,7 @@ async fn undelete(dispatcher: Dispatcher, Json(versions): Json<Versions>) -> Res
     post,
     path = "/destroy-versions",
     request_body = Versions,
-    responses(
-        (status = 204, description = "Destroyed"),
-        (status = "4XX", description = "Request rejected", body = Refused, content_type = "application/problem+json")
-    )
+    responses((status = 204, description = "Destroyed"))
 )]
 async fn destroy_versions(dispatcher: Dispatcher, Json(versions): Json<Versions>) -> Result<Subresponse, EarlyExit> {
     change_versions(&dispatcher, "destroy", &versions).await
@@ -313,10 +254,7 @@ struct Watch {
     get,
     path = "/events",
     params(Watch),
-    responses(
-        (status = 200, description = "An event stream", body = String, content_type = "text/event-stream"),
-        (status = "4XX", description = "Request rejected", body = Refused, content_type = "application/problem+json")
-    )
+    responses((status = 200, description = "An event stream", body = String, content_type = "text/event-stream"))
 )]
 async fn events(Query(watch): Query<Watch>) -> EarlyExit {
     let pairs = [("prefix", watch.prefix), ("types", watch.types)];

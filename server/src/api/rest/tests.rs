@@ -20,9 +20,10 @@ fn checked_in_openapi_document_is_current() {
 }
 
 #[test]
-fn every_route_is_documented() {
-    let openapi = document();
-    let paths = openapi["paths"].as_object().unwrap();
+fn every_route_below_api_is_documented() {
+    let mut openapi = document();
+    let paths = openapi["paths"].as_object_mut().unwrap();
+    paths.retain(|path, _| path.starts_with("/api/"));
     let operations: usize = paths.values().map(|path| path.as_object().unwrap().len()).sum();
     let code = [
         include_str!("secrets.rs"),

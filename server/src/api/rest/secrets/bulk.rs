@@ -7,7 +7,6 @@ use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use super::Refused;
 use keyward_core::error::Problem;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::router::Dispatcher;
@@ -39,23 +38,12 @@ struct Bulk {
     purpose: Option<String>,
 }
 
-/// The results of the operations, in order.
-#[derive(ToSchema)]
-#[expect(dead_code, reason = "only describes the response for OpenAPI")]
-struct Results {
-    #[schema(value_type = Vec<Object>)]
-    results: Vec<Value>,
-}
-
 /// Runs several operations. All are authorized before the first one runs.
 #[utoipa::path(
     post,
     path = "/bulk",
     request_body = Bulk,
-    responses(
-        (status = 200, description = "The result of each operation", body = Results),
-        (status = "4XX", description = "Request rejected", body = Refused, content_type = "application/problem+json")
-    )
+    responses((status = 200, description = "The result of each operation", body = ref("#/components/schemas/Results")))
 )]
 async fn bulk(dispatcher: Dispatcher, Json(bulk): Json<Bulk>) -> Result<Subresponse, EarlyExit> {
     dispatcher.dispatch(Subrequest::new(Method::POST, "bulk").with_body(json!(bulk))).await
@@ -91,10 +79,7 @@ struct Copied {
     post,
     path = "/copy",
     request_body = Copy,
-    responses(
-        (status = 200, description = "Copied", body = Copied),
-        (status = "4XX", description = "Request rejected", body = Refused, content_type = "application/problem+json")
-    )
+    responses((status = 200, description = "Copied", body = Copied))
 )]
 async fn copy(dispatcher: Dispatcher, Json(copy): Json<Copy>) -> Result<axum::Json<Copied>, EarlyExit> {
     copy_or_move(&dispatcher, "copy", copy).await
@@ -105,10 +90,7 @@ async fn copy(dispatcher: Dispatcher, Json(copy): Json<Copy>) -> Result<axum::Js
     post,
     path = "/move",
     request_body = Copy,
-    responses(
-        (status = 200, description = "Moved", body = Copied),
-        (status = "4XX", description = "Request rejected", body = Refused, content_type = "application/problem+json")
-    )
+    responses((status = 200, description = "Moved", body = Copied))
 )]
 async fn r#move(dispatcher: Dispatcher, Json(copy): Json<Copy>) -> Result<axum::Json<Copied>, EarlyExit> {
     copy_or_move(&dispatcher, "move", copy).await

@@ -9,7 +9,6 @@ use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use super::Refused;
 use crate::api::rest::Development;
 
 /// All routes.
@@ -39,10 +38,7 @@ struct Records {
     get,
     path = "/audit",
     params(Newest),
-    responses(
-        (status = 200, description = "The records", body = Records),
-        (status = "4XX", description = "Request rejected", body = Refused, content_type = "application/problem+json")
-    )
+    responses((status = 200, description = "The records", body = Records))
 )]
 async fn audit(dispatcher: Dispatcher, Query(newest): Query<Newest>) -> Result<axum::Json<Records>, EarlyExit> {
     let query = newest.limit.map(|limit| format!("?limit={limit}")).unwrap_or_default();

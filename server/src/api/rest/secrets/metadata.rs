@@ -9,7 +9,7 @@ use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use super::{Named, Refused, whole_secret_uri};
+use super::{Named, whole_secret_uri};
 use keyward_core::error::Problem;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::router::Dispatcher;
@@ -61,10 +61,7 @@ struct Version {
     get,
     path = "/metadata",
     params(Named),
-    responses(
-        (status = 200, description = "The metadata", body = Metadata),
-        (status = "4XX", description = "Request rejected", body = Refused, content_type = "application/problem+json")
-    )
+    responses((status = 200, description = "The metadata", body = Metadata))
 )]
 async fn metadata(dispatcher: Dispatcher, Query(named): Query<Named>) -> Result<axum::Json<Metadata>, EarlyExit> {
     Ok(axum::Json(Metadata { versions: None, ..read_metadata(&dispatcher, &named.uri).await? }))
@@ -75,10 +72,7 @@ async fn metadata(dispatcher: Dispatcher, Query(named): Query<Named>) -> Result<
     get,
     path = "/metadata/detail",
     params(Named),
-    responses(
-        (status = 200, description = "The metadata", body = Metadata),
-        (status = "4XX", description = "Request rejected", body = Refused, content_type = "application/problem+json")
-    )
+    responses((status = 200, description = "The metadata", body = Metadata))
 )]
 async fn detail(dispatcher: Dispatcher, Query(named): Query<Named>) -> Result<axum::Json<Metadata>, EarlyExit> {
     Ok(axum::Json(read_metadata(&dispatcher, &named.uri).await?))
@@ -89,10 +83,7 @@ async fn detail(dispatcher: Dispatcher, Query(named): Query<Named>) -> Result<ax
     get,
     path = "/versions",
     params(Named),
-    responses(
-        (status = 200, description = "The versions", body = [Version]),
-        (status = "4XX", description = "Request rejected", body = Refused, content_type = "application/problem+json")
-    )
+    responses((status = 200, description = "The versions", body = [Version]))
 )]
 async fn versions(dispatcher: Dispatcher, Query(named): Query<Named>) -> Result<axum::Json<Vec<Version>>, EarlyExit> {
     Ok(axum::Json(read_metadata(&dispatcher, &named.uri).await?.versions.unwrap_or_default()))
@@ -138,10 +129,7 @@ struct Keys {
     get,
     path = "/keys",
     params(Named),
-    responses(
-        (status = 200, description = "The keys", body = Keys),
-        (status = "4XX", description = "Request rejected", body = Refused, content_type = "application/problem+json")
-    )
+    responses((status = 200, description = "The keys", body = Keys))
 )]
 async fn keys(dispatcher: Dispatcher, Query(named): Query<Named>) -> Result<axum::Json<Keys>, EarlyExit> {
     let uri = whole_secret_uri(&named.uri)?;
@@ -171,8 +159,7 @@ struct Owner {
     path = "/metadata/owner",
     request_body = Owner,
     responses(
-        (status = 200, description = "The secret's attributes", body = Object),
-        (status = "4XX", description = "Request rejected", body = Refused, content_type = "application/problem+json")
+        (status = 200, description = "The secret's attributes", body = ref("#/components/schemas/SecretAttributes"))
     )
 )]
 async fn own(dispatcher: Dispatcher, Json(owner): Json<Owner>) -> Result<Subresponse, EarlyExit> {
@@ -201,33 +188,12 @@ struct Search {
     after: Option<String>,
 }
 
-/// A page of search results.
-#[derive(ToSchema)]
-#[expect(dead_code, reason = "only describes the response for OpenAPI")]
-struct Found {
-    secrets: Vec<Place>,
-    /// The cursor for the next page, if any.
-    next: Option<String>,
-}
-
-/// A search result.
-#[derive(ToSchema)]
-#[expect(dead_code, reason = "only describes the response for OpenAPI")]
-struct Place {
-    path: String,
-    /// Absent if the path cannot be written as a URI.
-    uri: Option<String>,
-}
-
 /// Finds secrets by their name and labels.
 #[utoipa::path(
     get,
     path = "/search",
     params(Search),
-    responses(
-        (status = 200, description = "A page of secrets", body = Found),
-        (status = "4XX", description = "Request rejected", body = Refused, content_type = "application/problem+json")
-    )
+    responses((status = 200, description = "A page of secrets", body = ref("#/components/schemas/Found")))
 )]
 async fn search(dispatcher: Dispatcher, Query(search): Query<Search>) -> Result<Subresponse, EarlyExit> {
     let mut body = json!({});

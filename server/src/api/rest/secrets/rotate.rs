@@ -10,8 +10,6 @@ use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use super::Refused;
-
 /// All routes.
 pub(super) fn routes() -> OpenApiRouter {
     OpenApiRouter::new().routes(routes!(rotate))
@@ -50,8 +48,7 @@ struct Rotated {
     request_body = Rotate,
     responses(
         (status = 200, description = "The new version is current", body = Rotated),
-        (status = 202, description = "An external store has not confirmed it yet; the server keeps trying", body = Rotated),
-        (status = "4XX", description = "Request rejected", body = Refused, content_type = "application/problem+json")
+        (status = 202, description = "An external store has not confirmed it yet; the server keeps trying", body = Rotated)
     )
 )]
 async fn rotate(
