@@ -276,3 +276,27 @@ func TestReportHoldsTheVersionLastReturned(t *testing.T) {
 		equal(f, <-reports, "[]")
 	})
 }
+
+func TestEndedStreamsAreReopenedWithBackoffAndWithoutLimit(t *testing.T) {
+	scenario(t, func(f *fake) {
+		f.gets(1, false)
+		for range 1200 {
+			f.endStream()
+			time.Sleep(time.Second)
+		}
+		if streams := len(f.sent("events")); streams < 70 || streams > 100 {
+			f.Errorf("%d streams in twenty minutes", streams)
+		}
+	})
+}
+
+func TestOversizedEventExpiresTheCacheAndIsNotRequestedAgain(t *testing.T) {
+	scenario(t, func(f *fake) {
+		f.gets(1, false)
+		f.version.Store(2)
+		f.emit("version_disabled", object{"uri": strings.Repeat("a", eventBytesMax)})
+		time.Sleep(time.Second)
+		equal(f, f.sent("events")[1].Header.Get("Last-Event-ID"), "")
+		f.gets(2, false)
+	})
+}

@@ -148,6 +148,12 @@ func (f *fake) emit(kind string, members object) {
 	synctest.Wait()
 }
 
+func (f *fake) endStream() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.events.Close()
+}
+
 func (f *fake) get() (Secret, error) { return f.client.Get(f.Context(), db) }
 
 func (f *fake) gets(version int, stale bool) Secret {

@@ -2,6 +2,8 @@ package keyward
 
 import (
 	"cmp"
+	"errors"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
@@ -128,6 +130,12 @@ func (l Login) readCredential() (string, *Error) {
 		return l.credential(), nil
 	}
 	credential, err := readFile(l.file)
+	// A name without a directory could be the credential itself, set in the wrong variable.
+	var failure *fs.PathError
+	if err != nil && filepath.Base(l.file) == l.file && errors.As(err.cause, &failure) {
+		message := "cannot read the file of the " + l.method + " login: " + failure.Err.Error()
+		return "", &Error{Kind: ErrConfiguration, message: message, Hint: "give the name of a file, not its content", cause: failure.Err}
+	}
 	if err == nil && l.method == methodToken && !isVisibleASCII(credential) {
 		return "", configError("the file %s holds something other than one token", l.file)
 	}

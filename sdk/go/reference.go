@@ -85,6 +85,13 @@ func (r reference) location() (mount, path string) {
 	return mount, path
 }
 
+// sameLocation ignores the scheme, as Vault's paths do.
+func (r reference) sameLocation(other reference) bool {
+	mount, path := r.location()
+	otherMount, otherPath := other.location()
+	return mount == otherMount && path == otherPath
+}
+
 // alias returns the alias that the reference follows, or nothing if it names a version.
 func (r reference) alias() string {
 	if r.selector == "" {

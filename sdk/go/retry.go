@@ -154,7 +154,7 @@ func (a *attempts) try(ctx context.Context, address int32, t *token) (reply, *Er
 		}
 		done, err := c.attempt(ctx, r, a.body, address, t)
 		if t != nil && err == nil {
-			c.session.accepted(t)
+			c.session.accepted(t, done.sent)
 		}
 		if err == nil {
 			return done, nil

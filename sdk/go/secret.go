@@ -117,8 +117,17 @@ func (c *content) equal(other *content) bool {
 	if other == nil || c.version != other.version {
 		return false
 	}
-	// A static role's key ttl differs in every read.
-	return c.version > 0 && strings.Contains(c.ref.base, "+db://") || maps.Equal(c.fields(), other.fields())
+	return maps.Equal(c.stableFields(), other.stableFields())
+}
+
+// stableFields leaves out the key ttl of a static role, which differs in every read.
+func (c *content) stableFields() map[string]string {
+	fields := c.fields()
+	if strings.Contains(c.ref.base, "+db://") {
+		fields = maps.Clone(fields)
+		delete(fields, "ttl")
+	}
+	return fields
 }
 
 // readResponse is the body of POST /v1/secrets/read.

@@ -74,11 +74,15 @@ func TestPutRefusesWhatWouldLoseAValue(t *testing.T) {
 	})
 }
 
-func TestStaticRoleIsComparedByVersion(t *testing.T) {
+func TestStaticRoleIsComparedWithoutItsTTL(t *testing.T) {
 	for base, want := range map[string]bool{"keyward+db://database/app": true, dbURI: false} {
-		read := func(ttl string) *content {
-			return &content{ref: reference{base: base}, version: 1, fields: hide(map[string]string{"ttl": ttl})}
+		for version := range 2 {
+			read := func(password, ttl string) *content {
+				fields := map[string]string{"password": password, "ttl": ttl}
+				return &content{ref: reference{base: base}, version: version, fields: hide(fields)}
+			}
+			equal(t, read("a", "60").equal(read("a", "59")), want)
+			equal(t, read("a", "60").equal(read("b", "60")), false)
 		}
-		equal(t, read("60").equal(read("59")), want)
 	}
 }

@@ -10,6 +10,8 @@ import (
 const (
 	shortLife     = 5 * time.Second
 	shortLivedMax = 2
+	// endTolerance allows for TTLs in whole seconds, and for the time that a request takes.
+	endTolerance = 2 * time.Second
 )
 
 // refusedBackoff stays above one second, even with jitter.
@@ -154,11 +156,12 @@ func (s *session) logIn(f *loginFlight, old *token) {
 	defer close(f.done)
 	f.token, f.err = s.acquire(old)
 	isNew := f.err == nil && f.token != old
-	if isNew && old != nil {
-		c.cache.expire(everything) // the new token may have fewer rights
-	}
 
 	s.mu.Lock()
+	if isNew && old != nil {
+		// The new token may have fewer rights. The mutex keeps the refreshes from taking the old one.
+		c.cache.expire(everything)
+	}
 	s.login = nil
 	switch {
 	case f.err == nil:
@@ -224,12 +227,17 @@ func (s *session) schedule(t *token, end deadline, renewable bool) {
 	}
 }
 
-// accepted takes back the rejection of a given token, whose entity may have been enabled again.
-func (s *session) accepted(t *token) {
-	if s.client.settings.login.method == methodToken {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		t.rejected = false
+// accepted corrects the state of a given token that seemed to have ended. Its entity may have been enabled again,
+// another process may have renewed it, or the clock may have jumped.
+func (s *session) accepted(t *token, sent instant) {
+	if s.client.settings.login.method != methodToken {
+		return
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	t.rejected = false
+	if t.end.reached(sent) {
+		t.end, t.next, t.due = deadline{sent, forever}, stepLookUp, deadline{}
 	}
 }
 
@@ -329,6 +337,10 @@ func (s *session) renew(t *token) *Error {
 	defer s.mu.Unlock()
 	ttl := seconds(response.Auth.TTL)
 	isCutShort := ttl < t.end.after
+	if s.client.settings.login.method == methodToken {
+		// No login replaces a given token, so its renewals go on while they move its end: its TTL may just be lower.
+		isCutShort = isCutShort && (ttl-t.end.left(done.sent)).Abs() < endTolerance
+	}
 	s.schedule(t, deadline{done.sent, ttl}, response.Auth.Renewable && !isCutShort)
 	return nil
 }

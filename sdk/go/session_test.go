@@ -2,6 +2,7 @@ package keyward
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 )
@@ -145,5 +146,81 @@ func TestLeaseIsServedInAnOutageUntilItExpires(t *testing.T) {
 		time.Sleep(time.Second)
 		_, _, err = lease.Credentials(f.Context())
 		fails(f, err, ErrUnavailable)
+	})
+}
+
+func givenTokenFor(f *fake, ttl int) {
+	f.on("auth/token/lookup-self", answer(200, fmt.Sprintf(`{"data":{"ttl":%d,"renewable":true}}`, ttl)))
+	f.on(renewPath, tokenFor(ttl))
+}
+
+func TestGivenTokenIsStillManagedAfterTheClockJumpedPastItsEnd(t *testing.T) {
+	scenario(t, func(f *fake) {
+		givenTokenFor(f, 30)
+		f.on("leases", leaseOf("a", 2031))
+		f.on("leases/a/renew", leaseOf("a", 2031))
+		lease, err := f.client.Lease(f.Context(), "database/app")
+		succeeds(f, err)
+		time.Sleep(time.Second)
+		f.wall.Add(int64(time.Hour))
+		time.Sleep(25 * time.Second)
+		equal(f, len(f.sent(renewPath)), 1)
+		equal(f, len(f.sent("leases")), 2)
+		_, _, err = lease.Credentials(f.Context())
+		succeeds(f, err)
+	}, WithLogin(Token("t")))
+}
+
+func TestGivenTokenIsRenewedAfterItsTTLWasLowered(t *testing.T) {
+	scenario(t, func(f *fake) {
+		givenTokenFor(f, 90)
+		f.on(renewPath, tokenFor(15))
+		f.gets(1, false)
+		time.Sleep(95 * time.Second)
+		equal(f, len(f.sent(renewPath)), 4)
+	}, WithLogin(Token("t")))
+}
+
+func TestGivenTokenIsNotRenewedAtItsMaximumTTL(t *testing.T) {
+	scenario(t, func(f *fake) {
+		givenTokenFor(f, 90)
+		f.on(renewPath, tokenFor(30))
+		f.gets(1, false)
+		time.Sleep(89 * time.Second)
+		equal(f, len(f.sent(renewPath)), 1)
+	}, WithLogin(Token("t")))
+}
+
+func TestRenewalsBackOffInAnOutageAndEndInALogin(t *testing.T) {
+	scenario(t, func(f *fake) {
+		f.on(loginPath, tokenFor(300))
+		f.on(renewPath, answer(0, ""))
+		f.gets(1, false)
+		time.Sleep(6 * time.Minute)
+		equal(f, len(f.sent(renewPath)), 11)
+		equal(f, len(f.sent(loginPath)), 2)
+	})
+}
+
+func TestPutToAMountWithoutVersionsSaysWhereTheDataIs(t *testing.T) {
+	scenario(t, func(f *fake) {
+		f.on("old/data/db", answer(204, ""))
+		_, err := f.client.Put(f.Context(), "old/db", object{"password": password})
+		equal(f, strings.Contains(fails(f, err, ErrInvalid).Error(), "old/data/db"), true)
+		equal(f, len(f.sent("old/data/db")), 1)
+	})
+}
+
+func TestPutPurgesTheSecretOfAnExternalStore(t *testing.T) {
+	scenario(t, func(f *fake) {
+		const uri = "openbao+kv2://legacy/db"
+		_, err := f.client.Get(f.Context(), uri)
+		succeeds(f, err)
+		f.version.Store(2)
+		f.on("legacy/data/db", answer(200, `{"data":{"version":2}}`))
+		_, err = f.client.Put(f.Context(), "legacy/db", object{})
+		succeeds(f, err)
+		secret, _ := f.client.Get(f.Context(), uri)
+		equal(f, secret.Version(), 2)
 	})
 }

@@ -114,6 +114,8 @@ func (s *settings) check() (err *Error) {
 		return configError("the namespace must consist of visible ASCII characters")
 	case (s.certFile == "") != (s.keyFile == ""):
 		return configError("a client certificate needs both CLIENT_CERT and CLIENT_KEY")
+	case strings.Contains(s.caFile+s.certFile+s.keyFile, "-----BEGIN"): // a later error would quote it
+		return configError("CACERT, CLIENT_CERT and CLIENT_KEY take the name of a file, not its PEM text")
 	}
 	for _, d := range []*time.Duration{&s.timeout, &s.retryTime, &s.cacheTTL, &s.maxStale} {
 		*d = min(*d, forever)

@@ -1,6 +1,7 @@
 package keyward
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"strings"
@@ -43,5 +44,23 @@ func TestInvalidSettings(t *testing.T) {
 			t.Errorf("%v does not mention %q", err, text)
 		}
 		showsNoValue(t, err)
+	}
+}
+
+func TestCredentialInPlaceOfAFileNameIsNotQuoted(t *testing.T) {
+	pem := "-----BEGIN PRIVATE KEY-----\n" + password + "/A\n-----END PRIVATE KEY-----"
+	for _, option := range []Option{WithClientCertificate("go.mod", pem), WithClientCertificate(pem, pem), WithCACertFile(pem)} {
+		_, err := New(variables("KEYWARD_TOKEN", "t"), option)
+		showsNoValue(t, fails(t, err, ErrConfiguration))
+	}
+	for path, text := range map[string]string{"s." + password: "name of a file", "missing/token": "missing/token"} {
+		scenario(t, func(f *fake) {
+			_, err := f.get()
+			equal(f, strings.Contains(fails(f, err, ErrConfiguration).Error(), text), true)
+			equal(f, errors.Is(err, os.ErrNotExist), true)
+			for ; err != nil; err = errors.Unwrap(err) {
+				showsNoValue(t, err)
+			}
+		}, WithLogin(TokenFile(path)))
 	}
 }

@@ -44,7 +44,12 @@ func (c *Client) put(ctx context.Context, reference string, data map[string]any,
 	}
 	body["data"] = data
 	var response writeResponse
-	if err := c.change(ctx, ref, request{path: path, body: body, result: &response}, "CAS_MISMATCH"); err != nil {
+	unversioned := &Error{
+		Kind: ErrInvalid, Status: http.StatusNoContent, message: "the mount is not of KV version 2",
+		Hint: "it has stored the data at " + path + "; delete that secret",
+	}
+	r := request{path: path, body: body, result: &response, noContent: unversioned}
+	if err := c.change(ctx, ref, r, "CAS_MISMATCH"); err != nil {
 		return 0, err
 	}
 	return response.Data.Version, nil
@@ -112,12 +117,12 @@ func (c *Client) change(ctx context.Context, ref reference, r request, mismatchC
 	r.repetition = repeatWithKey
 	_, err := c.call(ctx, r)
 	if err == nil || err.OutcomeUnknown {
-		c.cache.purge(entriesOf(ref.base))
+		c.cache.purge(ref.sameLocation)
 		return err
 	}
 	if err.Status == 400 && err.Kind == ErrInvalid && strings.Contains(err.message, mismatchText[mismatchCode]) {
 		err.Kind, err.Code = ErrConflict, mismatchCode
-		c.cache.expire(entriesOf(ref.base)) // the caller reads again before its next attempt
+		c.cache.expire(ref.sameLocation) // the caller reads again before its next attempt
 	}
 	return err
 }
