@@ -7,7 +7,7 @@ import pytest
 from conftest import REFERENCE, URI, Gate, problem, version, wait_for
 
 import keyward
-from keyward import _cache, _entry
+from keyward import _cache, _entry, _events
 from keyward._messages import Read
 
 OUTAGE = problem(503, "UNAVAILABLE")
@@ -158,3 +158,29 @@ def test_a_silent_stream_is_resumed(server, clock, connect):
     clock.advance(45)
     wait_for(lambda: clock.advance(0.01) or len(server.requests("events")) == 2)
     assert server.requests("events")[1].headers["Last-Event-ID"] == "1"
+
+
+def test_a_response_that_arrives_after_a_suspension_is_not_returned(server, clock, connect):
+    server.on("secrets/read", lambda _: clock.advance(3600) or version(1), version(2))
+    assert connect().get(REFERENCE).version == 2
+
+
+def test_the_stream_outlives_an_unexpected_error(server, clock, connect, monkeypatch):
+    connect().get(REFERENCE)
+    monkeypatch.setattr(_events, "apply", lambda *_: 1 / 0)
+    server.emit("rights_changed")
+    wait_for(lambda: clock.advance(0.01) or len(server.requests("events")) == 2)
+    assert server.requests("events")[1].headers["Last-Event-ID"] == "1"
+
+
+def test_no_async_callback_begins_after_its_watch_is_closed(server, connect):
+    async def main():
+        changes = []
+        watch = connect(keyward.AsyncClient).watch(REFERENCE, changes.append)
+        # The loop is blocked until the first value is on its way to it.
+        wait_for(lambda: watch._watcher._delivered)
+        watch.close()
+        await asyncio.to_thread(wait_for, lambda: not watch._watcher._running)
+        return changes
+
+    assert asyncio.run(main()) == []

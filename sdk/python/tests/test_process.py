@@ -1,5 +1,7 @@
 import os
 import signal
+import subprocess
+import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
@@ -47,7 +49,13 @@ def test_a_fork_with_held_locks_and_a_request_in_flight(server, connect):
 def test_a_child_does_not_present_the_grant_of_its_parent(server, connect):
     server.on("grants", (201, {"grant_id": "gr_1", "handle": "kgr1_x"}))
     grant = connect().grant(REFERENCE)
-    assert in_child(lambda: pytest.raises(keyward.ConfigurationError, grant.read))
+
+    def child():
+        with pytest.raises(keyward.ConfigurationError):
+            grant.read()
+        return True
+
+    assert in_child(child)
     assert not server.requests()
     assert grant.read().version == 1
 
@@ -86,3 +94,58 @@ def test_a_client_that_is_dropped_closes_itself(server):
     client.get(REFERENCE)
     del client
     wait_for(lambda: any(each.body["holds"] == [] for each in server.requests("sdk/report")))
+
+
+def test_calls_work_when_no_thread_can_start(server, connect, monkeypatch):
+    """Python 3.12 starts none in an `atexit` function."""
+    start = threading.Thread.start
+
+    def refuse(thread):
+        if thread.name.startswith("keyward-"):
+            raise RuntimeError
+        start(thread)
+
+    monkeypatch.setattr(threading.Thread, "start", refuse)
+    server.on("secret/data/a", (200, {"data": {"version": 2}}))
+    server.on("leases", (201, {"lease_id": "ls_1", "ttl_seconds": 90, "data": {"username": "u", "password": "p"}}))
+    client = connect(timeout_seconds=1)
+    assert client.get(REFERENCE).version == 1
+    assert client.put("secret/a", {}) == 2
+    client.lease("database/app").close()
+    assert server.requests("leases/ls_1/revoke")
+
+
+GEVENT_FORK = """
+from gevent import monkey
+monkey.patch_all()
+import logging, os, sys, time
+import keyward
+
+logging.basicConfig()
+now = 0
+client = keyward.Client(sys.argv[1], login=keyward.Token("t"), clock=keyward.Clock(lambda: now))
+
+def read_and_report():
+    global now
+    client.get("secret/a")
+    while not client._core()._reporter._sequence:
+        now += 1
+        time.sleep(0.05)
+    return client._core()._reporter
+
+parent = read_and_report()
+if (child := os.fork()) == 0:
+    read_and_report()
+    client.close()
+    os._exit(parent._sequence != 1)
+sys.exit(os.waitpid(child, 0)[1] != 0)
+"""
+
+
+def test_the_greenlets_of_the_parent_stop_in_the_child(server):
+    """Unlike threads they survive a fork, and would report in the parent's name that it holds nothing."""
+    environment = os.environ | {"PYTHONPATH": os.path.dirname(keyward.__path__[0])}
+    command = [sys.executable, "-W", "ignore", "-c", GEVENT_FORK, server.url]
+    ended = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=60)
+    assert ended.returncode == 0, ended.stderr
+    assert ":keyward:" not in ended.stderr

@@ -51,6 +51,7 @@ def trickle(handler):
         (200, VALUE.encode() + b"\xff"),
         (200, b"[" * 100_000),
         (200, {"data": VALUE}),
+        version(1, cache={"ttl_seconds": -1, "max_stale_seconds": "0"}),
         (403, f"<html>{VALUE}</html>".encode()),
         (503, {"errors": [f"no route for {TOKEN}"]}),
     ],
@@ -189,3 +190,25 @@ def test_a_revoked_lease_is_not_served_in_an_outage(server, connect):
     wait_for(lambda: len(server.requests("leases")) > 1)
     with pytest.raises(keyward.UnavailableError):
         managed.credentials()
+
+
+def test_closing_a_lease_fails_until_it_is_revoked(server, connect):
+    server.on("leases", lease("ls_1"))
+    server.on("leases/ls_1/revoke", problem(503, "SEALED"), problem(503, "SEALED"), (200, {"state": "revoked"}))
+    client = connect()
+    managed = client.lease("database/app")
+    for _ in range(2):
+        with pytest.raises(keyward.UnavailableError):
+            managed.close()
+    client.close()
+    managed.close()
+    assert len(server.requests("leases/ls_1/revoke")) == 3
+
+
+def test_an_empty_page_does_not_confirm_a_change(server, connect):
+    server.on("secret/aliases/a", (200, b""), (204, b""))
+    client = connect()
+    with pytest.raises(keyward.UnavailableError) as raised:
+        client.set_alias("secret/a", "stable", 1, expected=None)
+    assert raised.value.outcome_unknown
+    client.set_alias("secret/a", "stable", 1, expected=None)

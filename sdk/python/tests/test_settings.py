@@ -63,4 +63,7 @@ def test_two_logins_are_named(settings):
 def test_invalid_settings(settings, arguments):
     with pytest.raises(keyward.ConfigurationError) as raised:
         settings({"KEYWARD_TOKEN": "a"}, **arguments)
+    frames = [entry.locals for entry in raised.traceback if "/keyward/_" in str(entry.path)]
+    # Error trackers print the variables of each frame, among them the unfinished client.
+    assert "Client" in repr(frames)
     assert "hunter2" not in str(raised.value)

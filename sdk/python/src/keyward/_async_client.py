@@ -83,9 +83,13 @@ class AsyncClient(BaseClient):
         except RuntimeError:
             raise ConfigurationError("watch needs a running event loop") from None
 
+        async def call_if_open(change: Secret | KeywardError) -> None:
+            if not watch._watcher.closed:
+                await _call(callback, change)
+
         def deliver(change: Secret | KeywardError) -> None:
             if not loop.is_closed():
-                future = asyncio.run_coroutine_threadsafe(_call(callback, change), loop)
+                future = asyncio.run_coroutine_threadsafe(call_if_open(change), loop)
                 while not loop.is_closed():
                     if concurrent.futures.wait([future], _LOOP_CHECK_SECONDS).done:
                         future.result()

@@ -101,7 +101,9 @@ class BaseClient(Opaque):
         _clients.add(self)
 
     def __repr__(self) -> str:
-        return f"<{type(self).__name__} {','.join(map(str, self._current.settings.addresses))}>"
+        # Error trackers also print a client whose constructor has failed.
+        addresses = self._current.settings.addresses if hasattr(self, "_current") else ()
+        return f"<{type(self).__name__} {','.join(map(str, addresses))}>"
 
     def _abandonment(self) -> Callable[[], bool]:
         client = weakref.ref(self)

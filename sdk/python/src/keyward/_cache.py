@@ -26,6 +26,7 @@ _REFRESH_INTERVAL_SECONDS_MIN = 1
 _UNCACHED_WATCH_SECONDS = 60
 _MISSING_SECONDS = 3
 _INVALIDATION_SECONDS = 1
+_WAKE_SECONDS = 1
 
 Selection = Callable[[Entry], bool]
 
@@ -79,6 +80,7 @@ class Cache:
                         return self._hand_out(entry, value.stale_secret)
                 else:
                     value, fetch, deadline = None, self._fetch(entry, awaited=True, persistent=True), limit
+            self._awaited.assist()
             yield Wait(fetch.promise, deadline)
             outcome = self._outcome(entry, fetch, limit)
             # After a transient failure there is a stale value, or a request with retries is yet to be made.
@@ -102,6 +104,7 @@ class Cache:
                         return self._hand_out(entry, value.secret)
                 fetch = self._fetch(entry, awaited=True, persistent=True)
                 fetch.invalidates = True
+            self._awaited.assist()
             yield Wait(fetch.promise, limit)
             if (outcome := self._outcome(entry, fetch, limit)) is not None:
                 return unwrap(outcome)
@@ -232,13 +235,22 @@ class Cache:
                 return closed_error()
             if fetch.promise.done:
                 outcome = fetch.promise.outcome
-                if isinstance(outcome, Secret) and fetch.purges == entry.purges:
+                if isinstance(outcome, Secret) and self._is_current(entry, fetch):
                     return self._hand_out(entry, outcome)
                 if isinstance(outcome, KeywardError) and not fetch.cancelled and time.monotonic() < limit:
                     return outcome
         if time.monotonic() >= limit:
             raise UnavailableError(f"cannot read {entry.reference.uri}: no usable response in time")
         return None
+
+    def _is_current(self, entry: Entry, fetch: Fetch) -> bool:
+        """Whether a caller may still get the result. Its machine or its event loop may have been suspended."""
+        if fetch.purges != entry.purges:
+            return False
+        now, value = self._clock.now(), entry.value
+        if value and value.secret is fetch.promise.outcome and not now.reached(value.expires_at):
+            return True
+        return not now.reached(fetch.sent.plus(self._settings.timeout + _WAKE_SECONDS))
 
     def _detach(self, entry: Entry) -> Fetch | None:
         """Keeps a request that has been sent from being stored or joined. One that is yet to be sent stays."""

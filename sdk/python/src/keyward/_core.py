@@ -72,11 +72,12 @@ class Core:
 
     def inherit(self, parent: "Core") -> None:
         """Takes over from the parent process without any of its locks, which its threads may have held."""
-        parent.connections.close_in_child()
+        was_closed = parent._transport.closed.is_set()
+        parent._transport.close_in_child()
         self._session.current = parent._session.current
         self._leases.inherit(parent._leases)
         watchers = self.cache.inherit(parent.cache)
-        if parent._transport.closed.is_set():
+        if was_closed:
             self._transport.closed.set()
             self.cache.close()
             return
@@ -141,10 +142,10 @@ class Core:
 
     def close_lease(self, lease: ManagedLease) -> Steps[None]:
         def revoke(call: Call) -> None:
-            for lease_id in reversed(ids):
-                self._leases.revoke(lease_id, call)
+            for account in reversed(accounts):
+                self._leases.revoke(account, call)
 
-        if ids := self._leases.close(lease):
+        if accounts := self._leases.close(lease):
             yield from self._perform(revoke, has_effect=False)
 
     def read_canary(self, reference: Reference) -> Steps[Secret | None]:
@@ -179,7 +180,7 @@ class Core:
         timeout, token = min(self.settings.timeout, _CLOSE_SECONDS), self._session.current
         tasks: list[Callable[[], None]] = [partial(self._reporter.send, timeout)]
         if token:
-            tasks += [partial(self._revoke_at_close, each, token, timeout) for each in self._leases.close()]
+            tasks += [partial(self._revoke_at_close, each.id, token, timeout) for each in self._leases.close_all()]
         for promise in [start("close", task) for task in tasks]:
             Wait(promise, deadline).block()
         self.connections.close()
@@ -221,6 +222,7 @@ class Core:
         promise: Promise[T] = Promise()
         try:
             self._calls.submit(lambda: promise.settle(capture(lambda: send(call))))
+            self._calls.assist()
             yield Wait(promise, time.monotonic() + self.settings.call_limit + extra_seconds)
         finally:
             # A caller that has given up does not expect its write to happen in a later attempt.

@@ -166,9 +166,13 @@ class Connection:
 
     def close_in_child(self) -> None:
         """Closes only this process's descriptor: no lock is taken, and nothing is sent."""
+        self._aborted = True
         with contextlib.suppress(OSError):
             if self._socket:
-                os.close(self._socket.detach())
+                # The number stays taken: under gevent, a reader of the parent could otherwise read a new connection.
+                ended, peer = socket.socketpair()
+                with ended, peer:
+                    os.dup2(ended.fileno(), self._socket.detach(), inheritable=False)
 
 
 def read_body(response: http.client.HTTPResponse) -> Response:
@@ -267,5 +271,6 @@ class Connections:
         self.abort_requests()
 
     def close_in_child(self) -> None:
+        self._closed = True
         for connection in [*self._idle, *self._busy]:
             connection.close_in_child()

@@ -79,6 +79,9 @@ class ManagedLease:
     def current(self, now: Moment) -> Account | None:
         return self.accounts[-1] if self.accounts and self.accounts[-1].is_valid(now) else None
 
+    def unrevoked(self) -> list[Account]:
+        return [account for account in self.accounts if account.owner == os.getpid() and not account.revoked]
+
 
 class _LeaseCall(Call):
     def __init__(self, seconds: float, on_prepare: Callable[[], None]) -> None:
@@ -128,6 +131,7 @@ class Leases:
                     return account.credentials
                 is_shared = lease.work is not None
                 work = self._start(lease, 0 if account else self._settings.retry)
+            self._pool.assist()
             # The parent may have revoked an inherited account.
             yield Wait(work, time.monotonic() + _CHECK_SECONDS if account else limit)
             lease.dormant = False
@@ -140,19 +144,24 @@ class Leases:
                 unwrap(work.outcome)
         raise UnavailableError(f"{lease.request.action}: no usable response in time")
 
-    def close(self, lease: ManagedLease | None = None) -> list[str]:
-        """Ends the management of one lease or of all, and returns the ids that this process has to revoke."""
+    def close(self, lease: ManagedLease) -> list[Account]:
+        """Ends the management, and returns the accounts that this process has yet to revoke."""
         with self._lock:
-            closing = [lease] if lease else list(self._leases)
-            accounts = [account for each in closing for account in each.accounts]
-            for each in closing:
-                each.closed, each.accounts = True, []
-                self._leases.discard(each)
-        return [account.id for account in accounts if account.owner == os.getpid() and not account.revoked]
+            lease.closed = True
+            return lease.unrevoked()
 
-    def revoke(self, lease_id: str, call: Call) -> None:
+    def close_all(self) -> list[Account]:
+        """The same for all leases, for the last time."""
+        with self._lock:
+            accounts = [account for lease in self._leases for account in lease.unrevoked()]
+            for lease in self._leases:
+                lease.closed, lease.accounts = True, []
+            return accounts
+
+    def revoke(self, account: Account, call: Call) -> None:
         with contextlib.suppress(NotFoundError):
-            self._transport.send(_messages.revoke_lease(lease_id), call, self._session)
+            self._transport.send(_messages.revoke_lease(account.id), call, self._session)
+        account.revoked = True
 
     def on_revoked(self, selected: Callable[[Account], bool]) -> None:
         with self._lock:
@@ -172,7 +181,7 @@ class Leases:
     def tick(self, now: Moment) -> None:
         with self._lock:
             for lease in list(self._leases):
-                if lease.closed and not lease.accounts:
+                if lease.closed and all(now.reached(each.expires) for each in lease.unrevoked()):
                     self._leases.discard(lease)
                 elif lease.accounts and not lease.dormant and not lease.closed:
                     # An account ends with its token, which is no longer renewed after a login.
@@ -232,7 +241,7 @@ class Leases:
                 lease.accounts = [*(each for each in lease.accounts if each.is_valid(now)), account]
                 self._schedule(lease, account, call.sent, issued.term)
                 return account
-        self.revoke(account.id, Call())
+        self.revoke(account, Call())
         raise ConfigurationError("the lease is closed")
 
     def _schedule(self, lease: ManagedLease, account: Account, sent: Moment, term: LeaseTerm) -> None:

@@ -84,6 +84,11 @@ def _time(value: object) -> datetime | None:
     return datetime.fromisoformat(value.replace("Z", "+00:00")) if isinstance(value, str) else None
 
 
+def _bound(value: object) -> int | None:
+    """An invalid bound must not count as none."""
+    return None if value is None else _json.required(_json.whole_number(value))
+
+
 def _acknowledged(body: bytes) -> None:
     if body and not isinstance(_json.parse(body), dict):
         raise ValueError
@@ -100,7 +105,7 @@ def read(reference: Reference, purpose: str | None) -> Request[Read]:
         document = _json.parse(body)
         _json.required(_json.string(document["uri"]))
         guidance = document.get("cache") or {}
-        bounds = (_json.whole_number(guidance.get(name)) for name in ("ttl_seconds", "max_stale_seconds"))
+        bounds = (_bound(guidance.get(name)) for name in ("ttl_seconds", "max_stale_seconds"))
         return Read(_secret(reference.uri, document), *bounds)
 
     body = _json.encode(_json.without_none(uri=reference.uri, purpose=purpose))

@@ -52,6 +52,9 @@ class Trust:
         # Unlike `create_default_context`, this ignores SSLKEYLOGFILE.
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         context.minimum_version = ssl.TLSVersion.TLSv1_2
+        context.hostname_checks_common_name = False
+        # Without this flag, OpenSSL accepts only a self-signed authority.
+        context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
         try:
             if self.authorities is None:
                 context.load_default_certs()

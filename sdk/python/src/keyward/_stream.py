@@ -4,6 +4,7 @@ import http.client
 import threading
 import time
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 from . import _http, _json, _sse
@@ -69,7 +70,7 @@ class Stream:
                 self._pause(backoff.next(token.retry_after), self._session.current, until_recovery=True)
                 continue
             address = self._transport.address
-            error = self._listen(address, token)
+            error = capture(partial(self._listen, address, token))
             if error is None:
                 failures = 0
                 if time.monotonic() - began >= _STABLE_SECONDS or not self._session.is_current(token):

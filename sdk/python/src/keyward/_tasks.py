@@ -145,13 +145,21 @@ class Pool:
         self._lock = threading.Lock()
         self._queue: deque[Callable[[], None]] = deque()
         self._threads = 0
+        self._lacks_thread = False
 
     def submit(self, task: Callable[[], None]) -> None:
         with self._lock:
             self._queue.append(task)
             if self._threads >= self._limit:
                 return
-        spawn(self._name, self._work)
+        if not spawn(self._name, self._work):
+            self._lacks_thread = True
+
+    def assist(self) -> None:
+        """Runs the tasks on this thread if no other could start, as in an `atexit` function of Python 3.12."""
+        if self._lacks_thread:
+            self._lacks_thread = False
+            self._work()
 
     def _work(self) -> None:
         # A thread counts itself, so that Ctrl-C in `submit` cannot leave a wrong count.

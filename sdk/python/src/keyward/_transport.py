@@ -107,6 +107,12 @@ class Transport:
         self._failing = False
         self._settings = settings
 
+    def close_in_child(self) -> None:
+        """Ends the parent's work, which survives a fork under gevent. The old event's lock may be held."""
+        self.closed = threading.Event()
+        self.closed.set()
+        self.connections.close_in_child()
+
     def fail_over(self, failed: Address) -> Address:
         """Returns the address after `failed`. Concurrent failures of one address move the client only once."""
         addresses = self._settings.addresses
@@ -246,7 +252,7 @@ class Transport:
 
 
 def _read(request: Request[T], response: Response, token: Bearer | None) -> T | Refusal:
-    if 200 <= response.status < 300:
+    if 200 <= response.status < 300 and (response.body or response.status == 204):
         try:
             return request.parse(response.body)
         except (ValueError, LookupError, TypeError, AttributeError, RecursionError):
