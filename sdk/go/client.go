@@ -37,6 +37,8 @@ type Client struct {
 	stop context.CancelFunc
 	work sync.WaitGroup // background goroutines and requests
 
+	versionedMounts sync.Map // the names that are confirmed to be of KV version 2
+
 	mu     sync.Mutex
 	leases map[*Lease]struct{}
 

@@ -45,8 +45,6 @@ type request struct {
 	body   object // nil for none
 	header http.Header
 	result result // nil if the body is of no interest
-	// noContent is the error for status 204, if that has a meaning although a result is expected.
-	noContent *Error
 
 	repetition repetition
 	anonymous  bool          // a login
@@ -110,8 +108,6 @@ func (c *Client) attempt(ctx context.Context, r *request, body []byte, address i
 		return done, err
 	case status >= 300:
 		return done, refusal(status, response.Header, content)
-	case status == http.StatusNoContent && r.noContent != nil:
-		return done, r.noContent
 	case status < 200 || r.isStream || !decode(status, content, r.result):
 		return done, malformed(status, "is not the expected JSON")
 	}

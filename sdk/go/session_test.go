@@ -2,7 +2,6 @@ package keyward
 
 import (
 	"fmt"
-	"strings"
 	"testing"
 	"time"
 )
@@ -202,13 +201,39 @@ func TestRenewalsBackOffInAnOutageAndEndInALogin(t *testing.T) {
 	})
 }
 
-func TestPutToAMountWithoutVersionsSaysWhereTheDataIs(t *testing.T) {
-	scenario(t, func(f *fake) {
-		f.on("old/data/db", answer(204, ""))
-		_, err := f.client.Put(f.Context(), "old/db", object{"password": password})
-		equal(f, strings.Contains(fails(f, err, ErrInvalid).Error(), "old/data/db"), true)
-		equal(f, len(f.sent("old/data/db")), 1)
-	})
+func TestMountIsCheckedBeforeAWrite(t *testing.T) {
+	const lookup = "sys/internal/ui/mounts/kv"
+	for name, c := range map[string]struct {
+		mount           handler
+		kind            Kind
+		lookups, writes int
+	}{
+		"version 2":    {answer(200, `{"data":{"options":{"version":"2"}}}`), "", 1, 1},
+		"version 1":    {answer(200, `{"data":{"options":{"version":"1"}}}`), ErrInvalid, 3, 0},
+		"other engine": {answer(200, `{"data":{"options":null}}`), ErrInvalid, 3, 0},
+		"denied":       {refuse(403, "ACCESS_DENIED"), "", 3, 1},
+		"lost":         {answer(0, ""), ErrUnavailable, 3, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			scenario(t, func(f *fake) {
+				f.on(lookup, c.mount)
+				f.on("kv/data/db", answer(200, `{"data":{"version":2}}`))
+				f.on("kv/aliases/db", answer(200, `{"data":{"aliases":{}}}`))
+				_, putErr := f.client.Put(f.Context(), "kv/db", object{"password": password})
+				_, listErr := f.client.Aliases(f.Context(), "kv/db")
+				for _, err := range []error{putErr, listErr, f.client.SetAlias(f.Context(), "kv/db", "next", 1, 0)} {
+					if c.kind == "" {
+						succeeds(f, err)
+					} else {
+						equal(f, fails(f, err, c.kind).OutcomeUnknown, false)
+					}
+				}
+				equal(f, len(f.sent(lookup)), c.lookups)
+				equal(f, len(f.sent("kv/data/db")), c.writes)
+				equal(f, len(f.sent("kv/aliases/db")), 2*c.writes)
+			}, WithRetryTime(0))
+		})
+	}
 }
 
 func TestPutPurgesTheSecretOfAnExternalStore(t *testing.T) {

@@ -36,7 +36,7 @@ func TestBrokenResponsesAreUnavailableAndNotQuoted(t *testing.T) {
 		"HTTP/1.1 307 Moved\r\nLocation: /" + password + "\r\nContent-Length: 0\r\n\r\n",
 	} {
 		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			if r.URL.Path != "/v1/secret/aliases/db" {
+			if r.URL.Path != "/v1/sys/internal/ui/mounts/secret" {
 				equal(t, r.URL.Path, "/v1/auth/token/lookup-self")
 				return
 			}
@@ -58,6 +58,10 @@ func TestLostWriteOnAReusedConnectionIsNotRepeatedUnseen(t *testing.T) {
 	client := connect(t, httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if strings.HasSuffix(r.URL.Path, "/login") {
 			io.WriteString(w, `{"auth":{"client_token":"t"}}`)
+			return
+		}
+		if r.Method == http.MethodGet {
+			io.WriteString(w, `{"data":{"options":{"version":"2"}}}`)
 			return
 		}
 		writes.Add(1)

@@ -44,12 +44,7 @@ func (c *Client) put(ctx context.Context, reference string, data map[string]any,
 	}
 	body["data"] = data
 	var response writeResponse
-	unversioned := &Error{
-		Kind: ErrInvalid, Status: http.StatusNoContent, message: "the mount is not of KV version 2",
-		Hint: "it has stored the data at " + path + "; delete that secret",
-	}
-	r := request{path: path, body: body, result: &response, noContent: unversioned}
-	if err := c.change(ctx, ref, r, "CAS_MISMATCH"); err != nil {
+	if err := c.change(ctx, ref, request{path: path, body: body, result: &response}, "CAS_MISMATCH"); err != nil {
 		return 0, err
 	}
 	return response.Data.Version, nil
@@ -114,6 +109,9 @@ var mismatchText = map[string]string{
 
 // change sends a write to one of Vault's paths, where a failed comparison is a 400 without a code.
 func (c *Client) change(ctx context.Context, ref reference, r request, mismatchCode string) *Error {
+	if err := c.checkMount(ctx, ref); err != nil {
+		return err
+	}
 	r.repetition = repeatWithKey
 	_, err := c.call(ctx, r)
 	if err == nil || err.OutcomeUnknown {
@@ -127,6 +125,31 @@ func (c *Client) change(ctx context.Context, ref reference, r request, mismatchC
 	return err
 }
 
+type mountResponse struct {
+	Data *struct{ Options struct{ Version any } }
+}
+
+func (r *mountResponse) complete() bool { return r.Data != nil }
+
+// checkMount refuses other mounts than KV version 2: version 1 would store the request as a secret at another path.
+func (c *Client) checkMount(ctx context.Context, ref reference) *Error {
+	mount, _ := ref.location()
+	if _, isConfirmed := c.versionedMounts.Load(mount); isConfirmed {
+		return nil
+	}
+	var response mountResponse
+	switch _, err := c.call(ctx, request{method: http.MethodGet, path: "sys/internal/ui/mounts/" + mount, result: &response}); {
+	case err != nil && (err.Kind == ErrDenied || err.Kind == ErrNotFound):
+		return nil // the request itself gets the more exact error
+	case err != nil:
+		return err
+	case response.Data.Options.Version != "2":
+		return &Error{Kind: ErrInvalid, message: "`" + mount + "` is not a KV version 2 mount"}
+	}
+	c.versionedMounts.Store(strings.Clone(mount), struct{}{})
+	return nil
+}
+
 type aliasesResponse struct {
 	Data struct{ Aliases map[string]int }
 }
@@ -135,8 +158,11 @@ func (r *aliasesResponse) complete() bool { return r.Data.Aliases != nil }
 
 // Aliases returns the version that each alias of a secret points to.
 func (c *Client) Aliases(ctx context.Context, reference string) (map[string]int, error) {
-	_, path, err := parseVaultPath(reference, "aliases")
+	ref, path, err := parseVaultPath(reference, "aliases")
 	if err != nil {
+		return nil, err
+	}
+	if err := c.checkMount(ctx, ref); err != nil {
 		return nil, err
 	}
 	var response aliasesResponse
