@@ -55,7 +55,10 @@ impl Shared {
                 (Ok(token), _) => {
                     let token = used.insert(token);
                     match Box::pin(self.transport.round(request, Some(&**token), &mut progress)).await {
-                        Ok(reply) => return Ok((reply, Arc::clone(token))),
+                        Ok(reply) => {
+                            self.token_accepted(token, reply.sent.moment);
+                            return Ok((reply, Arc::clone(token)));
+                        }
                         Err(error) if error.rejects_token() => {
                             self.token_rejected(token);
                             if rejection.is_none() {

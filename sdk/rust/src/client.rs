@@ -13,6 +13,8 @@ use crate::{Builder, Result, Secret};
 /// Create one for the process. Clones are cheap and share everything. Dropping the last clone, and all that was
 /// obtained from it except values, [closes](Client::close) the client in the background.
 ///
+/// A client does not survive `fork`: in the child, its operations fail.
+///
 /// A *reference* is a secret's URI, or `mount/path[#key][?version=N|?alias=NAME]`.
 #[derive(Clone)]
 pub struct Client(Arc<Owner>);
@@ -64,6 +66,7 @@ impl Client {
         let shared = self.shared();
         let reference = {
             let now = shared.now();
+            shared.runtime.check_process_at(now)?;
             let mut cache = shared.cache();
             if let Some(secret) = cache.ready(reference, now) {
                 return Ok(secret);

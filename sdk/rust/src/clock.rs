@@ -47,6 +47,11 @@ impl Moment {
         self.monotonic.saturating_sub(earlier.monotonic).max(wall)
     }
 
+    /// The monotonic reading.
+    pub(crate) fn millisecond(self) -> u64 {
+        u64::try_from(self.monotonic.as_millis()).unwrap_or(u64::MAX)
+    }
+
     pub(crate) fn after(self, delay: Duration) -> Deadline {
         Deadline { start: self, delay }
     }

@@ -14,6 +14,7 @@ use tokio::sync::{Notify, OnceCell};
 
 use self::parser::Parser;
 use crate::cache::Change;
+use crate::clock::Moment;
 use crate::session::Token;
 use crate::shared::{Shared, TICK};
 use crate::transport::{Progress, Request};
@@ -125,7 +126,7 @@ impl Shared {
             };
             heard = self.now();
             if std::mem::take(&mut has_gap) {
-                self.cache().expire_all(heard);
+                self.events_missed(heard);
                 self.subscription.settled.notify_one();
             }
             let is_intact = parser.feed(&chunk, |message| {
@@ -145,10 +146,15 @@ impl Shared {
         }
     }
 
+    fn events_missed(&self, now: Moment) {
+        self.leases.check_all(now);
+        self.cache().expire_all(now);
+    }
+
     fn apply(&self, name: &str, data: &str, token: &Arc<Token>) {
         let now = self.now();
         // An event that cannot be read is one that was missed.
-        let Ok(event) = serde_json::from_str::<Event>(data) else { return self.cache().expire_all(now) };
+        let Ok(event) = serde_json::from_str::<Event>(data) else { return self.events_missed(now) };
         let change = match (event.kind.as_deref().unwrap_or(name), &event.uri) {
             ("version_disabled" | "secret_deleted" | "version_destroyed", _) => Change::Withdrawn(event.version),
             ("secret_destroyed", _) | ("rights_changed", Some(_)) => Change::Withdrawn(None),
@@ -159,10 +165,7 @@ impl Shared {
                 self.token_rejected(token);
                 return self.cache().purge_all(now);
             }
-            ("resync", _) => {
-                self.leases.check_all(now);
-                return self.cache().expire_all(now);
-            }
+            ("resync", _) => return self.events_missed(now),
             ("lease_revoked", _) => return self.leases.revoked(event.lease_id.as_deref().unwrap_or_default(), now),
             _ => return,
         };

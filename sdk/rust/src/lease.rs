@@ -106,6 +106,7 @@ impl Client {
     /// As [`Client::lease`].
     pub async fn lease_async(&self, role: &str) -> Result<Lease> {
         let (uri, shared) = (Reference::parse_role(role)?.uri, Arc::clone(self.shared()));
+        shared.runtime.check_process()?;
         let state = Mutex::new(State { account: None, due: shared.now().at_once(), is_closed: false });
         let managed = Arc::new(Managed { uri, state, turn: OneAtATime::default() });
         lock(&shared.leases.0).push(Arc::clone(&managed));
@@ -158,6 +159,7 @@ impl Lease {
     /// As [`Lease::close`].
     pub async fn close_async(&self) -> Result<()> {
         let runtime = &self.0.client.shared().runtime;
+        runtime.check_process()?;
         let revocation = self.0.close();
         if lock(&self.0.managed.state).account.is_none() && runtime.is_closed() {
             return Ok(());
@@ -176,6 +178,9 @@ impl Owner {
 
 impl Drop for Owner {
     fn drop(&mut self) {
+        if self.client.shared().runtime.is_inherited() {
+            return;
+        }
         let (revocation, shared, managed) = (self.close(), Arc::clone(self.client.shared()), Arc::clone(&self.managed));
         self.client.shared().runtime.spawn(async move {
             revocation.await.ok();
@@ -218,6 +223,7 @@ impl Leases {
 
 impl Shared {
     fn valid_account(&self, managed: &Managed) -> Result<Option<Account>> {
+        self.runtime.check_process()?;
         let (now, state) = (self.now(), lock(&managed.state));
         if state.is_closed || self.runtime.is_closed() {
             return Err(Error::configuration("the lease is closed"));
@@ -258,7 +264,10 @@ impl Shared {
                 };
                 match result {
                     Ok(()) => backoff.reset(),
-                    Err(_) => lock(&managed.state).due = self.now().after(backoff.fail(&OsEntropy)),
+                    Err(error) => {
+                        let delay = backoff.fail(&OsEntropy).max(error.0.retry_after.unwrap_or_default());
+                        lock(&managed.state).due = self.now().after(delay);
+                    }
                 }
             }
             tokio::time::sleep(TICK).await;

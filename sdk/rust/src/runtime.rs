@@ -2,6 +2,7 @@
 //! be inside of any.
 
 use std::pin::{Pin, pin};
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
 use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{self, Thread};
@@ -10,6 +11,7 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
 
+use crate::clock::Moment;
 use crate::{Error, Result};
 
 /// The time for the last task, which leaves a margin within the two seconds of `close`.
@@ -23,6 +25,10 @@ pub(crate) struct Runtime {
     last_task: Mutex<Option<oneshot::Sender<LastTask>>>,
     /// The thread holds the sender until it ends.
     running: watch::Receiver<()>,
+    /// The id of the process that has the thread. Only tests change it.
+    pub(crate) process: AtomicU32,
+    /// The millisecond in which a cached read last checked the process.
+    checked: AtomicU64,
 }
 
 impl Runtime {
@@ -46,7 +52,37 @@ impl Runtime {
         let failed = |cause: String| Error::configuration(format!("cannot start the client's thread: {cause}"));
         thread::Builder::new().name("keyward".to_owned()).spawn(run).map_err(|error| failed(error.to_string()))?;
         let handle = handle.recv().map_err(|error| error.to_string()).flatten().map_err(failed)?;
-        Ok(Self { handle, closed: watch::Sender::new(false), last_task: Mutex::new(Some(last_task)), running })
+        let (closed, process) = (watch::Sender::new(false), AtomicU32::new(std::process::id()));
+        Ok(Self {
+            handle,
+            closed,
+            last_task: Mutex::new(Some(last_task)),
+            running,
+            process,
+            checked: AtomicU64::new(u64::MAX),
+        })
+    }
+
+    /// A forked child lacks the thread: it gets no response and no revocation, and a lock may be held for ever.
+    pub(crate) fn is_inherited(&self) -> bool {
+        self.process.load(Relaxed) != std::process::id()
+    }
+
+    pub(crate) fn check_process(&self) -> Result<()> {
+        if self.is_inherited() {
+            return Err(Error::configuration("the client belongs to the parent process: create one after the fork"));
+        }
+        Ok(())
+    }
+
+    /// Checks once in each millisecond, because the system call takes longer than a cached read.
+    pub(crate) fn check_process_at(&self, now: Moment) -> Result<()> {
+        let millisecond = now.millisecond();
+        if self.checked.load(Relaxed) != millisecond {
+            self.check_process()?;
+            self.checked.store(millisecond, Relaxed);
+        }
+        Ok(())
     }
 
     pub(crate) fn is_closed(&self) -> bool {
@@ -71,6 +107,7 @@ impl Runtime {
         &self,
         operation: impl Future<Output = Result<T>> + Send + 'static,
     ) -> Result<T> {
+        self.check_process()?;
         let (sender, receiver) = oneshot::channel();
         self.spawn(async move {
             sender.send(operation.await).ok();
@@ -83,6 +120,7 @@ impl Runtime {
         &self,
         operation: impl Future<Output = Result<T>> + Send + 'static,
     ) -> Result<T> {
+        self.check_process()?;
         if self.is_closed() {
             return Err(Error::closed());
         }
@@ -100,7 +138,9 @@ impl Runtime {
     }
 
     pub(crate) async fn ended(&self) {
-        self.running.clone().changed().await.ok();
+        if !self.is_inherited() {
+            self.running.clone().changed().await.ok();
+        }
     }
 }
 

@@ -148,6 +148,13 @@ impl Shared {
         }
     }
 
+    /// A given token can outlive its known end, because the clock jumped or someone else renewed it.
+    pub(crate) fn token_accepted(&self, token: &Token, sent: Moment) {
+        if !self.settings.login.issues_tokens() && token.has_expired(sent) {
+            lock(&token.term).next.get_or_insert((Step::LookUp, sent.at_once()));
+        }
+    }
+
     async fn log_in(&self, progress: &mut Progress) -> Result<Arc<Token>> {
         let last_login = {
             let state = lock(&self.session.state);
@@ -157,7 +164,8 @@ impl Shared {
             state.last_login
         };
         if let Some(last_login) = last_login {
-            self.sleep_until(last_login.after(LOGIN_INTERVAL_MIN)).await;
+            // In real time, because an injected clock may stand still.
+            tokio::time::sleep(last_login.after(LOGIN_INTERVAL_MIN).remaining(self.now())).await;
         }
         let request = match self.settings.login.prepare().await? {
             Prepared::Token(text) => return Ok(self.accept_given(text)),
@@ -247,7 +255,9 @@ impl Shared {
         let reply: Reply<Data<LookedUp>> =
             self.transport.round(&request, Some(token), &mut Progress::default()).await?;
         let LookedUp { ttl, renewable } = reply.body.data;
-        *lock(&token.term) = Term::new(reply.sent.moment, ttl, renewable, &OsEntropy);
+        let mut term = lock(&token.term);
+        // For a token that has an end, 0 means less than a second.
+        *term = Term::new(reply.sent.moment, ttl.max(term.end.is_some().into()), renewable, &OsEntropy);
         Ok(())
     }
 

@@ -1,12 +1,13 @@
 //! The state that a client shares with its background tasks.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use tokio::sync::Notify;
 
 use crate::cache::Cache;
-use crate::clock::{Deadline, Moment};
+use crate::clock::Moment;
 use crate::events::Subscription;
 use crate::lease::Leases;
 use crate::reports::Reporter;
@@ -29,6 +30,8 @@ pub(crate) struct Shared {
     pub(crate) reporter: Reporter,
     /// Wakes the task that refreshes entries.
     pub(crate) refresh: Notify,
+    /// The mounts that the server has confirmed as KV version 2.
+    pub(crate) versioned_mounts: Mutex<BTreeSet<String>>,
     cache: Mutex<Cache>,
 }
 
@@ -42,6 +45,7 @@ impl Shared {
             leases: Leases::default(),
             reporter: Reporter::new(),
             refresh: Notify::new(),
+            versioned_mounts: Mutex::default(),
             cache: Mutex::default(),
             settings,
         });
@@ -53,6 +57,9 @@ impl Shared {
 
     /// Ends all calls and empties the cache at once. The client's thread then does the rest.
     pub(crate) fn close(self: &Arc<Self>) {
+        if self.runtime.is_inherited() {
+            return;
+        }
         self.cache().close();
         let shared = Arc::clone(self);
         self.runtime.close(async move {
@@ -74,12 +81,6 @@ impl Shared {
     /// The end of the retries of a call that begins now.
     pub(crate) fn retry_deadline(&self) -> Instant {
         Instant::now() + self.settings.retry_for
-    }
-
-    pub(crate) async fn sleep_until(&self, deadline: Deadline) {
-        while !deadline.has_passed(self.now()) {
-            tokio::time::sleep(deadline.remaining(self.now()).min(TICK)).await;
-        }
     }
 }
 

@@ -56,6 +56,7 @@ impl Client {
     /// [`Configuration`](crate::ErrorKind::Configuration) if the reference is invalid, or 1,000 others are watched.
     pub fn watch(&self, reference: &str, mut callback: impl FnMut(Result<Secret>) + Send + 'static) -> Result<Watch> {
         let shared = self.shared();
+        shared.runtime.check_process()?;
         let reference = shared.cache().parse(reference)?;
         let ((sender, mut receiver), is_ended) =
             (broadcast::channel(CALLBACKS_PENDING_MAX), Arc::new(AtomicBool::new(false)));
@@ -100,6 +101,9 @@ impl Client {
 
 impl Drop for Watch {
     fn drop(&mut self) {
+        if self.client.shared().runtime.is_inherited() {
+            return;
+        }
         self.is_ended.store(true, Ordering::Release);
         if let Some(entry) = self.client.shared().cache().find(&self.reference) {
             entry.watchers.retain(|watcher| !Arc::ptr_eq(&watcher.is_ended, &self.is_ended));

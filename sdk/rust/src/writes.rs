@@ -5,15 +5,15 @@ use std::sync::Arc;
 
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Serialize};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::cache::Change;
 use crate::calls::Data;
 use crate::reference::Reference;
-use crate::runtime::block_on;
+use crate::runtime::{block_on, lock};
 use crate::shared::Shared;
 use crate::transport::Request;
-use crate::{Client, Error, Result};
+use crate::{Client, Error, ErrorKind, Result};
 
 #[derive(Serialize)]
 struct Write<'a, T: ?Sized> {
@@ -43,7 +43,7 @@ impl Client {
     /// With `cas`, the write succeeds only if that version is current; 0 means that there is none.
     ///
     /// # Errors
-    /// [`Conflict`](crate::ErrorKind::Conflict) with `CAS_MISMATCH` if another version is current. See
+    /// [`Conflict`](ErrorKind::Conflict) with `CAS_MISMATCH` if another version is current. See
     /// [`Error::outcome_unknown`] before you repeat a failed write.
     pub fn put(&self, reference: &str, data: &(impl Serialize + ?Sized), cas: Option<u64>) -> Result<u64> {
         block_on(self.put_async(reference, data, cas))
@@ -56,17 +56,24 @@ impl Client {
     pub async fn put_async(&self, reference: &str, data: &(impl Serialize + ?Sized), cas: Option<u64>) -> Result<u64> {
         let reference = Reference::parse(reference)?;
         let write = Write { data, options: cas.map(|cas| WriteOptions { cas }) };
-        let request = Request::post(reference.vault_path("data")?, &write)?.with_key();
+        let path = reference.vault_path("data")?;
+        let request = Request::post(&path, &write)?.with_key();
         if !request.body.as_ref().is_some_and(|body| body.starts_with(br#"{"data":{"#)) {
             return Err(Error::configuration("the data of a secret is a map or a struct"));
         }
-        Ok(self.write::<Data<Written>>(Some(reference), request).await?.data.version)
+        self.check_mount(&path).await?;
+        // If the mount could not be checked, a response without a body shows that it is of version 1.
+        let written = self.write::<Option<Data<Written>>>(Some(reference), request).await?;
+        written.map(|written| written.data.version).ok_or_else(|| {
+            let text = format!("the mount is not KV version 2, and may have stored the value at `{path}`: delete that");
+            Error::new(ErrorKind::Invalid, text).with_unknown_outcome()
+        })
     }
 
     /// Points `alias` to `version` if it points to `expected` now. `None` expects that the alias does not exist.
     ///
     /// # Errors
-    /// [`Conflict`](crate::ErrorKind::Conflict) with `ALIAS_CAS_MISMATCH` if the alias points elsewhere.
+    /// [`Conflict`](ErrorKind::Conflict) with `ALIAS_CAS_MISMATCH` if the alias points elsewhere.
     pub fn set_alias(&self, reference: &str, alias: &str, version: u64, expected: Option<u64>) -> Result<()> {
         block_on(self.set_alias_async(reference, alias, version, expected))
     }
@@ -85,6 +92,7 @@ impl Client {
         let reference = Reference::parse(reference)?;
         let body = json!({ "alias": alias, "version": version, "expected_previous_version": expected });
         let request = Request::post(reference.vault_path("aliases")?, &body)?.with_key();
+        self.check_mount(&request.path).await?;
         self.write::<Option<Data<IgnoredAny>>>(Some(reference), request).await.map(drop)
     }
 
@@ -102,8 +110,30 @@ impl Client {
     /// As [`Client::aliases`].
     pub async fn aliases_async(&self, reference: &str) -> Result<BTreeMap<String, u64>> {
         let request = Request::get(Reference::parse(reference)?.vault_path("aliases")?);
+        self.check_mount(&request.path).await?;
         let Data { data: Aliases { aliases } } = self.send(request).await?;
         Ok(aliases.into_iter().filter_map(|(alias, version)| Some((alias, version?))).collect())
+    }
+
+    /// Refuses a path whose mount is not KV version 2. One of version 1 would store the request as a secret.
+    async fn check_mount(&self, path: &str) -> Result<()> {
+        let (shared, mount) = (Arc::clone(self.shared()), path.split('/').next().unwrap_or_default().to_owned());
+        let check = async move {
+            if lock(&shared.versioned_mounts).contains(&mount) {
+                return Ok(());
+            }
+            match shared.call::<Value>(&Request::get(format!("sys/internal/ui/mounts/{mount}"))).await {
+                Ok(body) if body["data"]["options"]["version"] == "2" => {
+                    lock(&shared.versioned_mounts).insert(mount);
+                    Ok(())
+                }
+                Ok(_) => Err(Error::new(ErrorKind::Invalid, format!("`{mount}` is not a KV version 2 mount"))),
+                // The request itself gets the more exact refusal.
+                Err(error) if matches!(error.kind(), ErrorKind::Denied | ErrorKind::NotFound) => Ok(()),
+                Err(error) => Err(error),
+            }
+        };
+        self.shared().runtime.run(check).await
     }
 
     /// Makes a call that is safe to repeat.

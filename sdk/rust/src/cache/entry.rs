@@ -211,6 +211,10 @@ impl Entry {
             }
             return (!is_too_old && sent.instant >= self.purged).then_some(secret);
         }
+        // After a change there can be two requests, whose responses arrive in any order.
+        if self.value.as_ref().is_some_and(|held| held.sent.instant > sent.instant) {
+            return None;
+        }
         self.has_failed = false;
         self.backoff.reset();
         self.refresh = match fetched.bounds.ttl {

@@ -77,6 +77,23 @@ fn a_response_that_a_purge_overtook_reaches_nobody() {
 }
 
 #[test]
+fn a_late_response_does_not_replace_a_newer_one() {
+    let server = Server::start();
+    let client = server.client();
+    let (early, mut stream) = (get(&client), server.stream());
+    let first_attempt = server.read();
+    stream.send_event(2, &json!({ "type": "version_created", "uri": URI, "version": 2 }));
+    wait_until(|| client.shared().cache().entries().all(|entry| entry.flight.is_none()));
+    first_attempt.refuse(503, "SEALED");
+    let second_attempt = server.read();
+    let late = get(&client);
+    server.read().give_version(3);
+    assert_eq!(version(late), 3);
+    second_attempt.give_version(2);
+    assert_eq!((version(early), version(get(&client))), (3, 3));
+}
+
+#[test]
 fn a_purged_value_is_not_served_in_an_outage_and_an_expired_one_is() {
     for (event, is_served) in [
         (json!({ "type": "version_created", "uri": URI, "version": 2 }), true),

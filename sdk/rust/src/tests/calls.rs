@@ -72,6 +72,39 @@ fn a_lost_write_is_repeated_with_its_key_and_only_some_responses_prove_its_outco
 }
 
 #[test]
+fn a_write_is_sent_only_if_its_mount_may_be_of_version_2() {
+    let server = Server::start();
+    let client = server.builder().retry_for(Duration::ZERO).build().unwrap();
+    let put = || spawn(&client, |client| client.put("old/app", &json!({ "a": 1 }), None));
+    let lookup = || server.expect("sys/internal/ui/mounts/old");
+    for (status, body, kind) in [
+        (200, r#"{"data":{"options":null}}"#, ErrorKind::Invalid),
+        (200, r#"{"data":{"options":{"version":"1"}}}"#, ErrorKind::Invalid),
+        (503, r#"{"errors":[]}"#, ErrorKind::Unavailable),
+    ] {
+        let writer = put();
+        lookup().respond_text(status, body);
+        let error = writer.join().unwrap().unwrap_err();
+        assert_eq!((error.kind(), error.outcome_unknown()), (kind, false));
+    }
+
+    let writer = put();
+    lookup().refuse(403, "ACCESS_DENIED");
+    server.expect("old/data/app").respond_text(204, "");
+    let error = writer.join().unwrap().unwrap_err();
+    assert!(error.kind() == ErrorKind::Invalid && error.to_string().contains("`old/data/app`"), "{error}");
+
+    for version in [1, 2] {
+        let writer = put();
+        if version == 1 {
+            lookup().respond(&json!({ "data": { "options": { "version": "2" } } }));
+        }
+        server.expect("old/data/app").respond(&json!({ "data": { "version": version } }));
+        assert_eq!(writer.join().unwrap().unwrap(), version);
+    }
+}
+
+#[test]
 fn a_moved_alias_has_an_empty_response_and_purges_the_secret() {
     let server = Server::start();
     let client = server.client();

@@ -2,6 +2,7 @@
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
@@ -97,6 +98,8 @@ impl Pending {
 pub(super) struct Server {
     address: String,
     pub(super) clock: Arc<TestClock>,
+    /// The TTL with which a lookup of the token is answered.
+    pub(super) token_ttl: Arc<AtomicU64>,
     requests: Receiver<Pending>,
     streams: Receiver<Pending>,
     reports: Receiver<Value>,
@@ -108,12 +111,14 @@ impl Server {
         let address = format!("http://{}", listener.local_addr().unwrap());
         let (requests, streams, reports) = (channel(), channel(), channel());
         let senders = (requests.0, streams.0, reports.0);
+        let token_ttl = Arc::<AtomicU64>::default();
+        let ttl = Arc::clone(&token_ttl);
         thread::spawn(move || {
             for request in listener.incoming().filter_map(|stream| Pending::read(stream.ok()?)) {
-                route(request, &senders.0, &senders.1, &senders.2);
+                route(request, ttl.load(Relaxed), &senders.0, &senders.1, &senders.2);
             }
         });
-        Self { address, clock: Arc::default(), requests: requests.1, streams: streams.1, reports: reports.1 }
+        Self { address, clock: Arc::default(), token_ttl, requests: requests.1, streams: streams.1, reports: reports.1 }
     }
 
     pub(super) fn builder(&self) -> Builder {
@@ -168,9 +173,16 @@ impl Server {
     }
 }
 
-fn route(mut request: Pending, requests: &Sender<Pending>, streams: &Sender<Pending>, reports: &Sender<Value>) {
+fn route(
+    mut request: Pending,
+    ttl: u64,
+    requests: &Sender<Pending>,
+    streams: &Sender<Pending>,
+    reports: &Sender<Value>,
+) {
     match request.path() {
-        "auth/token/lookup-self" => request.respond(&json!({ "data": { "ttl": 0 } })),
+        "auth/token/lookup-self" => request.respond(&json!({ "data": { "ttl": ttl } })),
+        "sys/internal/ui/mounts/secret" => request.respond(&json!({ "data": { "options": { "version": "2" } } })),
         "sdk/report" => {
             reports.send(request.body.take()).ok();
             request.respond_text(204, "");

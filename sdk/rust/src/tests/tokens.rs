@@ -1,3 +1,5 @@
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use keyward_model::SeededEntropy;
@@ -6,7 +8,7 @@ use serde_json::{Value, json};
 use super::server::{REFERENCE, Server, TestClock, get, spawn, version, wait_until};
 use crate::clock::Moment;
 use crate::session::{Step, Term};
-use crate::{Client, Credential, ErrorKind, Lease, Login};
+use crate::{Client, Credential, ErrorKind, Lease, Login, SystemClock};
 
 const LOGIN: &str = "auth/approle/login";
 const RENEW: &str = "auth/token/renew-self";
@@ -62,14 +64,13 @@ fn a_renewal_that_is_cut_short_is_followed_by_a_login() {
 }
 
 #[test]
-fn a_rejected_token_is_replaced_once() {
+fn a_rejected_token_is_replaced_once_even_if_the_clock_stands_still() {
     let server = Server::start();
     let caller = get(&approle(&server));
     for token in ["first", "second"] {
         server.expect(LOGIN).give_token(token, 0);
         let read = server.read();
         assert_eq!(read.header("x-vault-token"), Some(token));
-        server.clock.advance(1);
         read.refuse(401, "INVALID_TOKEN");
     }
     assert_eq!(caller.join().unwrap().unwrap_err().kind(), ErrorKind::Unauthenticated);
@@ -127,4 +128,60 @@ fn dropping_a_lease_revokes_it() {
     let client = server.client();
     drop(lease(&server, &client));
     server.expect("leases/ls_1/revoke");
+}
+
+#[test]
+fn a_lease_is_checked_after_a_gap_in_the_events() {
+    // An empty id makes the next stream start without one.
+    for text in ["data: {\"type\":\"resync\"}\n\n", "data: unreadable\n\n", "id:\n\n"] {
+        let server = Server::start();
+        let lease = lease(&server, &server.builder().clock(Arc::new(SystemClock)).build().unwrap());
+        server.stream().write(text);
+        server.expect("leases/ls_1/renew").refuse(404, "LEASE_NOT_FOUND");
+        server.expect("leases").respond(&terms(2, "11:00"));
+        assert_eq!(lease.credentials().unwrap().username(), "user2");
+    }
+}
+
+#[test]
+fn a_given_token_that_outlives_its_known_end_is_looked_up_again() {
+    let server = Server::start();
+    server.token_ttl.store(600, Relaxed);
+    let client = server.builder().cache_ttl(Duration::ZERO).build().unwrap();
+    server.fill(&client);
+    let (shared, token) = (client.shared(), client.shared().session.latest().unwrap());
+    let has_expired = || token.has_expired(shared.now());
+    wait_until(|| {
+        server.clock.shift(0, 1000);
+        has_expired()
+    });
+    wait_until(|| {
+        server.fill(&client);
+        !has_expired()
+    });
+}
+
+#[test]
+fn a_forked_child_gets_errors_and_leaves_the_lease_of_its_parent() {
+    let server = Server::start();
+    let client = server.client();
+    let (secret, lease) = (server.fill(&client), lease(&server, &client));
+    client.shared().runtime.process.fetch_add(1, Relaxed);
+    server.clock.advance(1);
+    for result in [
+        client.get(REFERENCE).map(drop),
+        client.invalidate(&secret).map(drop),
+        client.watch(REFERENCE, drop).map(drop),
+        client.put("secret/app/db", &json!({}), None).map(drop),
+        client.lease("database/app").map(drop),
+        lease.credentials().map(drop),
+        lease.close(),
+    ] {
+        let error = result.unwrap_err();
+        assert!(error.to_string().contains("fork") && !error.outcome_unknown(), "{error}");
+    }
+    drop(lease);
+    client.close();
+    client.shared().runtime.process.fetch_sub(1, Relaxed);
+    assert!(client.get(REFERENCE).is_ok() && server.is_idle());
 }
