@@ -74,6 +74,7 @@ fn every_operation_has_its_own_id_a_summary_and_a_test() {
     let mut ids = BTreeSet::new();
     for Operation { id, tag, description, .. } in operations() {
         assert!(ids.insert(id), "{id} is used twice");
+        assert!(id.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_'), "{id} cannot name a function");
         assert!(description["summary"].is_string(), "{id} has no summary");
         assert!(TESTED_TAGS.contains(&tag), "no test calls the operations of `{tag}`");
     }

@@ -23,7 +23,7 @@ use serde_json::Value;
 pub use self::external::{ExternalValues, Written};
 use super::attribution::Caller;
 use super::write::{append_version, current_cas, live};
-use super::{SecretStore, rows};
+use super::{SecretStore, rows, watch};
 
 /// The operation of rotating a secret. For ACL policies it equals a write.
 pub struct Rotate {
@@ -84,6 +84,7 @@ impl SecretStore {
         let new = (Status::Pending, caller.attribution(Operation::Update));
         let to = append_version(draft, &mut record, &config, cas, new, value.expose())?;
         let from = record.current_number();
+        watch::announce_loss(draft, authorization.mount().id, authorization.path(), &record)?;
         record.rotation = Some(RotationLock { id, from, to });
         rows::put_record(draft, &key, &record)?;
         lock::put(draft, authorization, id, from, None)?;
@@ -138,6 +139,7 @@ impl SecretStore {
     pub fn unlock(draft: &mut Draft<'_>, authorization: &Authorization<'_, Rotate>) -> Result<(), Refusal> {
         if authorization.mount().is_local() {
             let (key, record) = current(draft, authorization)?;
+            watch::announce_loss(draft, authorization.mount().id, authorization.path(), &record)?;
             rows::put_record(draft, &key, &SecretRecord { rotation: None, ..record })?;
         }
         lock::remove(draft, authorization)

@@ -42,7 +42,7 @@ pub enum Disclosure {
     Named(KnownSecret),
     /// The caller could read the secret until this change.
     Lost(KnownSecret),
-    /// The caller may not know the secret, or a later change has removed it.
+    /// The caller may not know the secret or gets another event, or a later change has removed it.
     Hidden,
     /// The secret cannot be determined, so it may be one that the caller reads.
     Unknown,
@@ -63,6 +63,7 @@ pub struct KnownSecret {
 #[derive(PartialEq)]
 pub(super) struct Caching {
     attributes: Attributes,
+    is_rotating: bool,
     labels: [Option<String>; 2],
 }
 
@@ -72,12 +73,26 @@ struct AttributesMarker {
     mount: Id,
     path: String,
     before: Attributes,
+    was_rotating: bool,
+    /// The change has its own event, so the marker is only for those who can no longer get that.
+    has_event: bool,
+}
+
+/// Tells the watchers who lose `record` by its removal, or by the start or end of its rotation. Rules see other
+/// attributes afterwards, and may hide the event of that change.
+pub(super) fn announce_loss(
+    draft: &mut Draft<'_>,
+    mount: Id,
+    path: &str,
+    record: &SecretRecord,
+) -> Result<(), Refusal> {
+    Caching::of(record).mark(draft, mount, path, true)
 }
 
 impl Caching {
     fn of(record: &SecretRecord) -> Self {
         let labels = [CACHE_TTL_LABEL, CACHE_MAX_STALE_LABEL].map(|name| record.custom_metadata.get(name).cloned());
-        Self { attributes: record.attributes.clone(), labels }
+        Self { attributes: record.attributes.clone(), is_rotating: record.rotation.is_some(), labels }
     }
 
     /// Reads them ahead of a change; `None` if the secret is new or such a change leaves them as they are.
@@ -100,10 +115,12 @@ impl Caching {
         path: &str,
         record: &SecretRecord,
     ) -> Result<(), Refusal> {
-        if self == Self::of(record) {
-            return Ok(());
-        }
-        let marker = AttributesMarker { mount, path: path.to_owned(), before: self.attributes };
+        if self == Self::of(record) { Ok(()) } else { self.mark(draft, mount, path, false) }
+    }
+
+    fn mark(self, draft: &mut Draft<'_>, mount: Id, path: &str, has_event: bool) -> Result<(), Refusal> {
+        let (before, was_rotating) = (self.attributes, self.is_rotating);
+        let marker = AttributesMarker { mount, path: path.to_owned(), before, was_rotating, has_event };
         mark_attributes(draft, &serde_json::to_vec(&marker).map_err(|error| Refusal::internal(error.to_string()))?)
     }
 }
@@ -156,14 +173,17 @@ impl<'a> ChangeFilter<'a> {
         let keys = self.authorizer.worker().app.barrier.keyring()?;
         let opened = open(&keys, Table::SecretIds, marker).ok();
         let marker = opened.and_then(|opened| serde_json::from_slice(opened.body.expose()).ok());
-        let Some(AttributesMarker { mount, path, before }) = marker else { return Ok(Disclosure::Unknown) };
+        let Some(AttributesMarker { mount, path, before, was_rotating, has_event }) = marker else {
+            return Ok(Disclosure::Unknown);
+        };
         let Some(mount) = self.mount(mount) else { return Ok(Disclosure::Hidden) };
         let secret = KnownSecret { mount: Arc::clone(mount), path, pruned: None };
         if self.may_know(mount, &secret.path)? {
-            return Ok(Disclosure::Named(secret));
+            return Ok(if has_event { Disclosure::Hidden } else { Disclosure::Named(secret) });
         }
+        let for_rules = keyward_cedar::Attributes { rotation_active: was_rotating, ..rows::for_rules(&before) };
         let could_read = rows::check_reason(&before, Reason::Disclose).is_ok()
-            && self.authorizer.could_read(mount, &secret.path, rows::for_rules(&before))?;
+            && self.authorizer.could_read(mount, &secret.path, for_rules)?;
         Ok(if could_read { Disclosure::Lost(secret) } else { Disclosure::Hidden })
     }
 

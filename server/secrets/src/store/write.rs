@@ -413,6 +413,7 @@ pub(super) fn remove(draft: &mut Draft<'_>, mount: Id, path: &str) -> Result<(),
     let Some((_, record)) = rows::current(draft, mount, path)? else { return Ok(()) };
     lock::ensure_unlocked(&record)?;
     mark_secret_path(draft, mount, path)?;
+    watch::announce_loss(draft, mount, path, &record)?;
     migrated::remember_removal(draft, mount, path)?;
     destroyed::record_removal(draft, (mount, path), &record)?;
     rows::erase(draft, rows::records(mount), path)

@@ -202,7 +202,7 @@ fn api_by_uri() {
     api.call("search", &json!({ "prefix": FOLDER, "name": "db" }));
     api.post("bulk", &json!({ "operations": [{ "op": "read_metadata", "uri": URI }] }));
     api.post("copy", &json!({ "from": URI, "to": format!("{FOLDER}copy") }));
-    api.post("r#move", &json!({ "from": format!("{FOLDER}copy"), "to": format!("{FOLDER}moved") }));
+    api.post("move", &json!({ "from": format!("{FOLDER}copy"), "to": format!("{FOLDER}moved") }));
     api.post("rotate", &json!({ "uri": URI, "value": "three" }));
     api.call("audit", &json!({ "limit": 1 }));
     api.open("events", &json!({ "prefix": FOLDER }));

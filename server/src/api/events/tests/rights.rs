@@ -170,3 +170,38 @@ fn rules_count_and_so_do_the_attributes_that_they_read() {
         watch.expect("PUT", &class, json!({ "classification": 4 }), &[]).await;
     });
 }
+
+#[test]
+fn a_reader_learns_of_a_removal_that_rules_hide_from_it() {
+    on_a_node(async |worker, _| {
+        native_secret(worker).await;
+        // Rules see the highest classification for a secret that does not exist.
+        let text = r#"@id("low") forbid (principal in Keyward::Group::"default|policy:app",
+            action == Keyward::Action::"read", resource is Keyward::Secret) when { resource.classification > 2 };"#;
+        crate::testing::activate_rules(worker, text).await;
+        let mut watch = Watch::new(worker, &token(worker, "app", READER).await).await;
+        let mut unaffected = Watch::new(worker, &token(worker, "all", READER).await).await;
+        let others = r#"path "secret/data/app/last-*" { capabilities = ["read"] }"#;
+        let mut stranger = Watch::new(worker, &token(worker, "stranger", others).await).await;
+
+        root(worker, "DELETE", "secret/metadata/app/db", Value::Null).await;
+        assert_eq!(watch.events().await, [["rights_changed app/db"], CHANGED]);
+        assert_eq!(unaffected.events().await, [["secret_destroyed app/db"]; 2]);
+        assert_eq!(stranger.events().await, [NOTHING; 2]);
+    });
+}
+
+#[test]
+fn a_rotation_counts_if_a_rule_reads_it() {
+    on_a_node(async |worker, _| {
+        native_secret(worker).await;
+        let text = r#"@id("still") forbid (principal in Keyward::Group::"default|policy:app",
+            action == Keyward::Action::"read", resource is Keyward::Secret) when { resource.rotation_active };"#;
+        crate::testing::activate_rules(worker, text).await;
+        let mut watch = Watch::new(worker, &token(worker, "app", READER).await).await;
+
+        let plan = json!({ "uri": "keyward+kv2://secret/app/db", "value": { "a": "b" }, "auto_promote": false });
+        root(worker, "POST", "rotations", plan).await;
+        assert_eq!(watch.events().await, [["rights_changed app/db"], CHANGED]);
+    });
+}

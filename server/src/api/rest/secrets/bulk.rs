@@ -89,6 +89,7 @@ async fn copy(dispatcher: Dispatcher, Json(copy): Json<Copy>) -> Result<axum::Js
 #[utoipa::path(
     post,
     path = "/move",
+    operation_id = "move",
     request_body = Copy,
     responses((status = 200, description = "Moved", body = Copied))
 )]
