@@ -1,14 +1,15 @@
 import { randomUUID } from "node:crypto";
 
 import { Prover } from "./dpop.js";
-import { ConfigurationError, ConflictError, KeywardError, UnavailableError } from "./errors.js";
+import { ConfigurationError, ConflictError, InvalidError, KeywardError, UnavailableError } from "./errors.js";
 import { type Failure, noResponse, outcomeUnknown, refusal, retryAfter, unexpected } from "./failure.js";
 import { type JsonObject, asString, parseObject, stringify } from "./json.js";
+import { Limiter } from "./limiter.js";
 import { Retries } from "./retries.js";
 import type { Settings } from "./settings.js";
 import type { Instant } from "./time.js";
 import type { Token } from "./token.js";
-import { type HttpResponse, Transport } from "./transport.js";
+import { CONNECTIONS_MAX, type HttpResponse, Transport } from "./transport.js";
 import { type Signals, abortable, sleep } from "./wait.js";
 
 export const CLIENT_NAME = "typescript/0.14.0";
@@ -38,10 +39,12 @@ export interface Request<T> {
   token?: Token | null;
   /** Texts that no error may repeat, beside the token. */
   conceal?: readonly string[];
+  /** Waits for another system, so it must not hold up the other requests to its address. */
+  isSlow?: boolean;
   /** Added to the timeout. */
   extraTime?: number;
   signal?: AbortSignal | undefined;
-  /** Belongs to `close`, which therefore does not stop it. */
+  /** `close` waits for it instead of stopping it. */
   closing?: boolean;
   /** Called just before each attempt. */
   onSend?: (token: Token | null) => void;
@@ -74,6 +77,8 @@ export class Api {
   readonly #tokens: Tokens;
   readonly #lifetime: AbortSignal;
   readonly #transport: Transport;
+  /** By address. Hundreds of TLS handshakes at once would all run into the timeout. */
+  readonly #limiters: ReadonlyMap<string, Limiter>;
   #prover: Prover | undefined;
   #current: number;
   /** The address of the latest success. */
@@ -83,7 +88,8 @@ export class Api {
     this.#settings = settings;
     this.#tokens = tokens;
     this.#lifetime = lifetime;
-    this.#transport = new Transport(settings.tls);
+    this.#transport = new Transport(settings.tls, settings.timing);
+    this.#limiters = new Map(settings.addresses.map((address) => [address, new Limiter(CONNECTIONS_MAX)]));
     this.#current = Math.floor(settings.timing.random() * settings.addresses.length);
   }
 
@@ -100,7 +106,10 @@ export class Api {
       }
     } catch (error) {
       if (call.unresolved === undefined || !(error instanceof KeywardError)) throw error;
-      throw error.status === 409 || error.status === 422 ? error : outcomeUnknown(error);
+      const provesOutcome =
+        (error instanceof ConflictError && error.status === 409) ||
+        (error instanceof InvalidError && error.status === 422);
+      throw provesOutcome ? error : outcomeUnknown(error);
     }
   }
 
@@ -193,6 +202,13 @@ export class Api {
   }
 
   async #send<T>(call: Call<T>, address: string, token: Token | null): Promise<{ value: T } | Failure> {
+    const exchange = () => this.#exchange(call, address, token);
+    if (call.request.isSlow) return exchange();
+    const result = await this.#limiters.get(address)?.run(exchange, this.#settings.timeout, call.signals);
+    return result ?? noResponse(address, { cause: "all connections are busy", sent: false, untrusted: false });
+  }
+
+  async #exchange<T>(call: Call<T>, address: string, token: Token | null): Promise<{ value: T } | Failure> {
     const { request, body, key, signals } = call;
     const { namespace, timing, timeout } = this.#settings;
     const method = request.method ?? "POST";

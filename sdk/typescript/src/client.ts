@@ -1,5 +1,6 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 import { type Api, type Reply, type Request, noContent } from "./api.js";
+import { checkFunction, checkOptions } from "./arguments.js";
 import { Cache } from "./cache.js";
 import { ConfigurationError, KeywardError, NotFoundError } from "./errors.js";
 import { EventStream } from "./events.js";
@@ -107,6 +108,7 @@ export class Client implements AsyncDisposable {
    */
   watch(reference: string, callback: WatchCallback, options?: CallOptions): () => void {
     this.#begin(options);
+    checkFunction(callback, "the callback");
     const stop = this.#cache.watch(reference, callback);
     const forget = onAbort([options?.signal], stop);
     return () => {
@@ -119,14 +121,15 @@ export class Client implements AsyncDisposable {
   credentials(reference: string): CredentialsProvider {
     if (parseReference(reference).hasKey) throw new ConfigurationError("`credentials` takes a reference without a key");
     return async (options) => {
-      const secret = await this.get(reference, options);
+      // A pool may pass arguments of its own.
+      const secret = await this.get(reference, { signal: options?.signal });
       return new Credentials(secret.field("username").reveal(), secret.field("password").reveal());
     };
   }
 
   /** Writes a version with exactly these keys, and returns its number. A failed `cas` is a `ConflictError`. */
   put(reference: string, data: Readonly<Record<string, JsonValue>>, options: PutOptions = {}): Promise<number> {
-    return this.#call(options, () => {
+    return this.#call(options, ["cas"], () => {
       const secret = parseReference(reference);
       const { cas, signal } = options;
       // A key without a value would silently be missing from the new version.
@@ -142,7 +145,7 @@ export class Client implements AsyncDisposable {
 
   /** Points an alias to a version. If it does not point to `expected`, this is a `ConflictError`. */
   setAlias(reference: string, alias: string, version: number, options: AliasOptions): Promise<void> {
-    return this.#call(options, async () => {
+    return this.#call(options, ["expected"], async () => {
       const secret = parseReference(reference);
       const body = { alias, version, expected_previous_version: options.expected };
       await this.#change(secret, {
@@ -160,7 +163,7 @@ export class Client implements AsyncDisposable {
       const { aliases } = asObject(json.data);
       return isObject(aliases) ? (aliases as Record<string, number>) : undefined;
     };
-    return this.#call(options, () =>
+    return this.#call(options, [], () =>
       this.#api.call({
         method: "GET",
         path: vaultPath(parseReference(reference), "aliases"),
@@ -172,14 +175,16 @@ export class Client implements AsyncDisposable {
 
   /** Issues a grant that is bound to a key in this client's memory. */
   grant(reference: string, options: GrantOptions = {}): Promise<Grant> {
-    const purpose = options.purpose ?? this.#settings.purpose;
-    return this.#call(options, () => Grant.issue(this.#api, parseReference(reference).uri, { ...options, purpose }));
+    return this.#call(options, ["action", "purpose", "ttlSeconds", "maxUses", "destination"], () => {
+      const purpose = options.purpose ?? this.#settings.purpose;
+      return Grant.issue(this.#api, parseReference(reference).uri, { ...options, purpose });
+    });
   }
 
   /** Has the server make a call with secrets that this process never sees. The call is never made twice. */
   execute(request: ExecuteRequest, options: ExecuteOptions = {}): Promise<ExecuteResult> {
-    return this.#call(options, async () => {
-      const result = await execute(this.#api, request, options);
+    return this.#call(options, ["grants"], async () => {
+      const result = await execute(this.#api, request, options, this.#settings.purpose);
       if (request.capture && result.capturedVersion) this.#cache.purge(parseReference(request.capture.to).base);
       return result;
     });
@@ -187,7 +192,7 @@ export class Client implements AsyncDisposable {
 
   /** Gets an account of a database role, `mount/role`, and keeps a valid one until the lease is closed. */
   lease(role: string, options: LeaseOptions = {}): Promise<Lease> {
-    return this.#call(options, async () => {
+    return this.#call(options, ["purpose", "ttlSeconds"], async () => {
       const { uri } = parseReference(role, "keyward+db://");
       const purpose = options.purpose ?? this.#settings.purpose;
       await abortable(this.#events.listen(), [options.signal]);
@@ -206,15 +211,16 @@ export class Client implements AsyncDisposable {
 
   /** Tries the version behind the alias `next`, and reports the result. The probe fails by throwing or returning false. */
   canary(reference: string, probe: (secret: Secret) => unknown, options: CallOptions = {}): Promise<CanaryOutcome> {
-    return this.#call(options, async () => {
+    return this.#call(options, [], async () => {
+      checkFunction(probe, "the probe");
       const { uri, base } = parseReference(reference);
       const { signal } = options;
       if (uri.includes("?")) throw new ConfigurationError("`canary` takes a reference without version and alias");
       const next = await this.#api
         .call({ ...readRequest(`${uri}?alias=next`, this.#settings.purpose, this.#settings), signal })
         .catch((error: unknown) => {
-          // A new version that lacks the key is not the absence of a canary.
-          if (!(error instanceof NotFoundError) || error.code === "SECRET_KEY_NOT_FOUND") throw error;
+          // Neither a wrong path nor a new version that lacks the key is the absence of a canary.
+          if (!(error instanceof NotFoundError) || /^SECRET_(KEY_)?NOT_FOUND$/.test(error.code ?? "")) throw error;
         });
       if (!next) return "none";
       const probing = Promise.resolve(next.secret).then(probe);
@@ -261,17 +267,23 @@ export class Client implements AsyncDisposable {
     return `Client(${this.#settings.addresses.join(", ")})`;
   }
 
-  #begin(options: CallOptions | undefined): void {
+  #begin<O extends CallOptions>(options: O | undefined, names?: readonly (keyof O & string)[]): void {
     if (this.#closed) throw closedError();
+    if (options !== undefined || names) checkOptions(options as O, [...(names ?? []), "signal"]);
     options?.signal?.throwIfAborted();
     this.#ticker ??= setInterval(() => {
       this.#tick();
     }, TICK).unref();
   }
 
-  #call<T>(options: CallOptions, work: () => Promise<T>): Promise<T> {
+  /** `names` are the options beside `signal`. */
+  #call<O extends CallOptions, T>(
+    options: O,
+    names: readonly (keyof O & string)[],
+    work: () => Promise<T>,
+  ): Promise<T> {
     return foreground(() => {
-      this.#begin(options);
+      this.#begin(options, names);
       return work();
     });
   }

@@ -88,6 +88,7 @@ export function asKeywardError(error: unknown): KeywardError {
 
 /** @internal The code of one of Node's errors, such as `ECONNREFUSED`. */
 export function systemCode(error: unknown): string {
-  const code = error instanceof Error && "code" in error ? error.code : undefined;
+  // Under Jest, Node's errors are not instances of this realm's `Error`.
+  const code = typeof error === "object" && error !== null && "code" in error ? error.code : undefined;
   return typeof code === "string" && /^\w{1,64}$/.test(code) ? code : "unknown cause";
 }

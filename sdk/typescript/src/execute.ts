@@ -26,6 +26,7 @@ export type ExecuteRequest = (
   | { connector: "sql" | "ldap" | "ssh"; request: Readonly<Record<string, unknown>> }
 ) & {
   slots: Readonly<Record<string, string | Slot>>;
+  /** Default without grants: the client's purpose. */
   purpose?: string;
   /** The server's deadline for the call. The client waits this much longer than its own timeout. */
   timeout_ms?: number;
@@ -66,6 +67,7 @@ export function execute(
   api: Api,
   request: ExecuteRequest,
   { grants = {}, signal }: ExecuteOptions,
+  defaultPurpose: string | undefined,
 ): Promise<ExecuteResult> {
   const slots = Object.entries(asObject(request.slots) as ExecuteRequest["slots"]).map(([name, given]) => {
     const slot = typeof given === "string" ? { uri: given } : given;
@@ -80,13 +82,25 @@ export function execute(
   const hasGrants = handles.length > 0;
   const body = {
     ...request,
+    // A grant has its own purpose.
+    purpose: request.purpose ?? (hasGrants ? undefined : defaultPurpose),
     slots: Object.fromEntries(slots),
     capture: request.capture && { ...request.capture, to: parseReference(request.capture.to).uri },
     grants: hasGrants ? Object.fromEntries(handles) : undefined,
   };
   const conceal = handles.map(([, handle]) => handle);
   const extraTime = asCount(request.timeout_ms);
-  return api.call({ path: "execute", body, conceal, repeat: "unseen", prove: hasGrants, extraTime, signal, decode });
+  return api.call({
+    path: "execute",
+    body,
+    conceal,
+    repeat: "unseen",
+    prove: hasGrants,
+    isSlow: true,
+    extraTime,
+    signal,
+    decode,
+  });
 }
 
 function decode({ json, text }: Reply): ExecuteResult | undefined {

@@ -60,17 +60,25 @@ export function members(text: string): Map<string, string> {
 export function stringify(value: unknown, depth = 0): string {
   if (depth > DEPTH_MAX) throw new ConfigurationError(`a value has more than ${DEPTH_MAX} levels`);
   if (typeof value === "bigint") return value.toString();
-  if (value === null || typeof value === "string" || typeof value === "boolean" || Number.isFinite(value)) {
+  if (typeof value === "string") return quote(value);
+  if (value === null || typeof value === "boolean" || Number.isFinite(value)) {
     return JSON.stringify(value);
   }
   if (Array.isArray(value)) return `[${Array.from(value, (item) => stringify(item, depth + 1)).join(",")}]`;
   if (isPlain(value)) {
     const entries = Object.entries(value).filter(([, item]) => item !== undefined);
-    return `{${entries.map(([name, item]) => `${JSON.stringify(name)}:${stringify(item, depth + 1)}`).join(",")}}`;
+    return `{${entries.map(([name, item]) => `${quote(name)}:${stringify(item, depth + 1)}`).join(",")}}`;
   }
   throw new ConfigurationError(
     "a value is not JSON; use strings, finite numbers, booleans, null, arrays and plain objects",
   );
+}
+
+function quote(text: string): string {
+  // The server would store U+FFFD in its place.
+  if (/\p{Surrogate}/u.test(text))
+    throw new ConfigurationError("a string has an unpaired surrogate; encode binary data as base64");
+  return JSON.stringify(text);
 }
 
 /** Also true for a plain object of another realm, as under Jest. */

@@ -40,7 +40,7 @@ export interface ClientOptions {
   failOpenOnRefreshError?: boolean | undefined;
   /** A revoked value is never served, so true is an error. */
   failOpenOnExplicitRevocation?: false | undefined;
-  /** The purpose of reads, for rules and the audit. */
+  /** The purpose of reads, grants, leases and calls, for rules and the audit. */
   purpose?: string | undefined;
   /** Replaces `process.env`. */
   env?: Readonly<Record<string, string | undefined>> | undefined;

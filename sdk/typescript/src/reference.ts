@@ -29,7 +29,8 @@ export function parseReference(text: string, defaultScheme = "keyward+kv2://"): 
     throw new ConfigurationError("a reference is a URI, or mount/path[#key][?version=N|?alias=NAME]");
   }
   // The server accepts escapes in lower case and `?alias=current`, but its events have one spelling.
-  const spell = scheme ? (part: string) => part.replace(/%[0-9a-f]{2}/gi, (code) => code.toUpperCase()) : escape;
+  const spell = (part: string) =>
+    (scheme ? part : escape(part)).replace(/%[0-9a-f]{2}/gi, (code) => code.toUpperCase());
   const path = spell(rawPath);
   const key = spell(keyBefore ?? keyAfter ?? "");
   const selector = query === "?alias=current" ? "" : query;

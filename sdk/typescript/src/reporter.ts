@@ -36,7 +36,7 @@ export class Reporter {
 
   tick(now: Instant): void {
     const isDue = reached(this.#reportAt, now);
-    if (this.#sending || !(isDue || reached(this.#compareAt, now))) return;
+    if (this.#sending || !this.#session.usable || !(isDue || reached(this.#compareAt, now))) return;
     this.#compareAt = undefined;
     if (!isDue && JSON.stringify(this.#holds()) === this.#reported) return;
     this.#reportAt = after(now, INTERVAL);
@@ -48,8 +48,8 @@ export class Reporter {
     if (this.#reportAt) await this.#send(signal);
   }
 
-  async #send(closing?: AbortSignal): Promise<void> {
-    const token = this.#session.current;
+  async #send(signal?: AbortSignal): Promise<void> {
+    const token = this.#session.usable;
     if (!token) return;
     const { staleServes, refreshFailures } = this.counts;
     const holds = this.#holds();
@@ -62,7 +62,8 @@ export class Reporter {
       stale_serves: staleServes,
       refresh_failures: refreshFailures,
     };
-    const request = { path: "sdk/report", body, signal: closing, closing: closing !== undefined, decode: noContent };
+    // If `close` stopped a pending report, the last one would repeat its counts.
+    const request = { path: "sdk/report", body, signal, closing: true, decode: noContent };
     if (await this.#session.api.notify(request, token).catch(() => false)) {
       this.counts.staleServes -= staleServes;
       this.counts.refreshFailures -= refreshFailures;

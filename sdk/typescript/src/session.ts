@@ -38,12 +38,18 @@ export class Session implements Tokens {
     this.#listener = listener;
   }
 
-  async token(): Promise<Token> {
-    const { source, timing } = this.#settings;
+  /** The current token, unless a login has to replace it. */
+  get usable(): Token | undefined {
     const token = this.current;
-    if (source.kind === "login") {
-      return token && !token.rejected && !reached(token.expires, timing.now()) ? token : this.#logIn();
-    }
+    return token && (token.isGiven || !(token.rejected || reached(token.expires, this.#settings.timing.now())))
+      ? token
+      : undefined;
+  }
+
+  async token(): Promise<Token> {
+    const { source } = this.#settings;
+    if (source.kind === "login") return this.usable ?? this.#logIn();
+    const token = this.current;
     if (token && !token.rejected) return token;
     const text = source.read();
     if (text === token?.reveal()) return token;

@@ -2,6 +2,7 @@ import { X509Certificate } from "node:crypto";
 import { isIP } from "node:net";
 import tls from "node:tls";
 
+import { checkOptions } from "./arguments.js";
 import { type Environment, headerValue, readText, variable } from "./environment.js";
 import { ConfigurationError, systemCode } from "./errors.js";
 import { asCount } from "./json.js";
@@ -25,7 +26,29 @@ export interface Settings {
   readonly timing: Timing;
 }
 
+const OPTIONS = [
+  "addresses",
+  "login",
+  "caFile",
+  "caPem",
+  "tlsServerName",
+  "clientCertFile",
+  "clientKeyFile",
+  "namespace",
+  "timeoutSeconds",
+  "retrySeconds",
+  "cacheTtlSeconds",
+  "maxStaleSeconds",
+  "failOpenOnRefreshError",
+  "failOpenOnExplicitRevocation",
+  "purpose",
+  "env",
+  "clock",
+  "random",
+] as const;
+
 export function resolveSettings(options: ClientOptions): Settings {
+  checkOptions(options, OPTIONS);
   const env = options.env ?? process.env;
   // The types do not bind callers in JavaScript, where the string "false" would count as true.
   const { failOpenOnRefreshError = true, failOpenOnExplicitRevocation = false }: Record<string, unknown> = {

@@ -5,8 +5,11 @@ import type { Socket } from "node:net";
 import { TLSSocket, type ConnectionOptions } from "node:tls";
 
 import { systemCode } from "./errors.js";
+import { type Instant, type Timing, elapsed } from "./time.js";
 import { type Signals, ignore, onAbort, timer } from "./wait.js";
 
+/** To one address, beside the event stream and calls of `execute`. */
+export const CONNECTIONS_MAX = 16;
 const BODY_BYTES_MAX = 16 * 1024 * 1024;
 /** Well below the server's 30 seconds, so that no request meets a connection that the server is closing. */
 const IDLE_MAX = 10_000;
@@ -41,9 +44,12 @@ export interface NoResponse {
 export class Transport {
   readonly #http: http.Agent;
   readonly #https: https.Agent;
+  readonly #timing: Timing;
+  readonly #idleSince = new WeakMap<Socket, Instant>();
 
-  constructor(tls: ConnectionOptions) {
-    const pool = { keepAlive: true, timeout: IDLE_MAX, maxFreeSockets: 8 };
+  constructor(tls: ConnectionOptions, timing: Timing) {
+    this.#timing = timing;
+    const pool = { keepAlive: true, timeout: IDLE_MAX, maxFreeSockets: CONNECTIONS_MAX };
     this.#http = new http.Agent(pool);
     // A resumed TLS session would skip the check of the server's name.
     this.#https = new https.Agent({ ...pool, ...tls, maxCachedSessions: 0 });
@@ -59,6 +65,7 @@ export class Transport {
         finished = true;
         clearTimeout(deadline);
         forget();
+        if (socket) this.#idleSince.set(socket, this.#timing.now());
         resolve(result);
       };
       const fail = (cause: string) => {
@@ -70,7 +77,9 @@ export class Transport {
         fail("the call was stopped");
       });
       const isTls = url.startsWith("https:");
-      const request = (isTls ? https : http).request(url, { method, headers, agent: isTls ? this.#https : this.#http });
+      const agent = isTls ? this.#https : this.#http;
+      this.#closeIdle(agent);
+      const request = (isTls ? https : http).request(url, { method, headers, agent });
       const deadline = timer(timeout, () => {
         fail("timed out");
       });
@@ -118,6 +127,14 @@ export class Transport {
   close(): void {
     this.#http.destroy();
     this.#https.destroy();
+  }
+
+  /** The agent's own timers do not run while the process is frozen or blocked, as between the calls of a cloud function. */
+  #closeIdle(agent: http.Agent): void {
+    const now = this.#timing.now();
+    for (const socket of Object.values(agent.freeSockets).flatMap((sockets) => sockets ?? [])) {
+      if (elapsed(this.#idleSince.get(socket) ?? now, now) >= IDLE_MAX) socket.destroy();
+    }
   }
 }
 

@@ -272,3 +272,19 @@ test("reports have the cached and the returned version, and keep counts until on
   const last = server.seen("sdk/report").at(-1)?.body;
   assert.deepEqual([last?.holds, last?.stale_serves], [[], 0]);
 });
+
+test("close lets a pending report finish, so that its counts are not sent twice", async (t) => {
+  const { server, client, advance } = await setUp(t);
+  await client.get(REFERENCE);
+  server.fail(READ, 503, "SEALED");
+  server.routes.delete("sdk/report");
+  advance(61);
+  await client.get(REFERENCE);
+  const pending = await server.request("sdk/report", 1);
+  const closing = client.close();
+  pending.send(204);
+  const last = await server.request("sdk/report", 2);
+  last.send(204);
+  await closing;
+  assert.equal(Number(pending.body.stale_serves) + Number(last.body.stale_serves), 1);
+});

@@ -22,6 +22,7 @@ test("references get one spelling", () => {
     ["secret/a#k?alias=next", "keyward+kv2://secret/a#k?alias=next", "next"],
     ["secret/a?alias=current", "keyward+kv2://secret/a", "current"],
     ["secret/a b;#{k}", "keyward+kv2://secret/a%20b%3B#%7Bk%7D", "current"],
+    ["secret/a%5bb", "keyward+kv2://secret/a%5Bb", "current"],
     ["openbao+kv2://old/a%3b", "openbao+kv2://old/a%3B", "current"],
   ];
   for (const [text, uri, alias] of cases) {
@@ -96,9 +97,19 @@ test("the members of random objects agree with JSON.parse", () => {
 
 test("values that JSON would change are refused", () => {
   assert.equal(stringify({ n: 12345678901234567890n }), '{"n":12345678901234567890}');
+  assert.equal(stringify("\u{1F511}"), '"\u{1F511}"');
   const circle: unknown[] = [];
   circle.push(circle);
-  for (const value of [NaN, new Map(), Buffer.from("x"), secret('{"a": "b"}'), [undefined], circle]) {
+  for (const value of [
+    NaN,
+    new Map(),
+    Buffer.from("x"),
+    secret('{"a": "b"}'),
+    [undefined],
+    circle,
+    "a\ud800",
+    { "\udc00": 1 },
+  ]) {
     assert.throws(() => stringify({ value }), ConfigurationError);
   }
 });

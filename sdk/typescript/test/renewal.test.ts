@@ -47,6 +47,15 @@ test("an expired token is not sent", async (t) => {
   );
 });
 
+test("a report waits for a token that has not expired", async (t) => {
+  const { server, client, advance } = await setUp(t, { login: APPROLE });
+  await client.get(REFERENCE);
+  server.routes.delete(LOGIN);
+  advance(3000);
+  (await server.request(LOGIN, 2)).send(200, auth(2, 3000));
+  assert.equal((await server.request("sdk/report", 1)).headers["x-vault-token"], "s.token-2");
+});
+
 test("a rejected token purges the cache, and its request is repeated once", async (t) => {
   const { server, client } = await setUp(t, { login: APPROLE });
   await client.get("secret/a");

@@ -1,6 +1,7 @@
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
 import { type JsonWebKey, createPublicKey, verify } from "node:crypto";
+import type { Socket } from "node:net";
 import { test } from "node:test";
 import { promisify } from "node:util";
 
@@ -111,6 +112,103 @@ test("a refusal after a lost response does not prove the outcome, and a new toke
     const { kind, outcomeUnknown } = await failure(client.put("secret/a", { a: "b" }));
     assert.deepEqual([kind, outcomeUnknown, server.seen("secret/data/a").length], ["unavailable", true, 2]);
   }
+});
+
+test("the 409 of a proxy does not prove the outcome", async (t) => {
+  const { server, client } = await setUp(t);
+  server.routes.set("secret/data/a", (exchange) => {
+    exchange.send(409, "<p>Conflict</p>");
+  });
+  assert.equal((await failure(client.put("secret/a", { a: "b" }))).outcomeUnknown, true);
+});
+
+test("arguments that would silently be ignored are refused before any request", async (t) => {
+  const { server, client } = await setUp(t);
+  const calls = [
+    client.put("secret/a", { a: "b" }, 3 as never),
+    client.put("secret/a", { a: "b" }, { options: { cas: 3 } } as never),
+    client.setAlias("secret/a", "current", 1, undefined as never),
+    client.grant(REFERENCE, { ttl_seconds: 1 } as never),
+    client.lease("database/app", { ttl: 1 } as never),
+    client.execute(CALL, { key: "kgr1_a" } as never),
+    client.canary(REFERENCE, false as never),
+    client.get(REFERENCE, { version: 1 } as never),
+  ];
+  for (const error of await Promise.all(calls.map(failure))) assert.equal(error.kind, "configuration");
+  assert.throws(() => client.watch(REFERENCE, undefined as never), /must be a function/);
+  assert.equal(server.seen("auth/token/lookup-self").length, 0);
+});
+
+test("a canary of a secret that does not exist is an error", async (t) => {
+  const { server, client } = await setUp(t);
+  server.fail("secrets/read", 404, "SECRET_VERSION_NOT_FOUND");
+  assert.equal(await client.canary(REFERENCE, () => true), "none");
+  server.fail("secrets/read", 404, "SECRET_NOT_FOUND");
+  assert.equal((await failure(client.canary(REFERENCE, () => true))).kind, "not_found");
+});
+
+test("many calls share 16 connections", async (t) => {
+  const { server, client } = await setUp(t, { login: APPROLE, cacheTtlSeconds: 0, timeoutSeconds: 600 });
+  const ports = new Set<number | undefined>();
+  server.routes.set("secrets/read", (exchange) => {
+    ports.add(exchange.response.socket?.remotePort);
+    exchange.value(1);
+  });
+  await Promise.all(Array.from({ length: 100 }, (_, number) => client.get(`secret/${number}`)));
+  assert.ok(ports.size <= 16, `${ports.size} connections`);
+});
+
+test("a call that waits for a connection can give up, and does not delay execute", async (t) => {
+  const { server, client } = await setUp(t, { login: APPROLE, timeoutSeconds: 600 });
+  const write = (signal?: AbortSignal) => client.put("secret/a", { a: "b" }, { signal });
+  const writes = Array.from({ length: 16 }, () => write());
+  await server.request("secret/data/a", 16);
+  const stop = new AbortController();
+  const abandoned = write(stop.signal);
+  writes.push(write());
+  server.routes.set("execute", (exchange) => {
+    exchange.send(200, { execution_id: "ex_1" });
+  });
+  await client.execute(CALL);
+  stop.abort();
+  await assert.rejects(abandoned, { name: "AbortError" });
+  for (let number = 1; number <= 17; number++) {
+    (await server.request("secret/data/a", number)).send(200, { data: { version: number } });
+  }
+  await Promise.all(writes);
+  assert.equal(server.seen("secret/data/a").length, 17);
+});
+
+test("a connection is not used again after the process was frozen", async (t) => {
+  const { server, client, advance } = await setUp(t, { login: APPROLE });
+  const sockets: (Socket | null)[] = [];
+  server.routes.set("execute", (exchange) => {
+    sockets.push(exchange.response.socket);
+    exchange.send(200, { execution_id: "ex_1" });
+  });
+  await client.execute(CALL);
+  await client.execute(CALL);
+  assert.equal(sockets[0], sockets[1]);
+  advance(0, 60);
+  sockets[0]?.destroy();
+  await client.execute(CALL);
+});
+
+test("execute has the client's purpose, unless it has its own or a grant", async (t) => {
+  const { server, client } = await setUp(t, { purpose: "billing" });
+  server.routes.set("execute", (exchange) => {
+    exchange.send(200, { execution_id: "ex_1" });
+  });
+  server.routes.set("grants", (exchange) => {
+    exchange.send(201, { grant_id: "gr_1", handle: "kgr1_a" });
+  });
+  await client.execute(CALL);
+  await client.execute({ ...CALL, purpose: "refund" });
+  await client.execute(CALL, { grants: { key: await client.grant(REFERENCE, { action: "use" }) } });
+  assert.deepEqual(
+    server.seen("execute").map(({ body }) => body.purpose),
+    ["billing", "refund", undefined],
+  );
 });
 
 test("execute is repeated only if the server did not start it", async (t) => {

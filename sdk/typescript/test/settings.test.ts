@@ -38,6 +38,9 @@ test("invalid settings are refused without being repeated", () => {
     { addresses: ["hunter2"] },
     { failOpenOnExplicitRevocation: true },
     { failOpenOnRefreshError: "false" },
+    { maxStale: 0 },
+    { token: "hunter2" },
+    { addresses: "https://keyward.invalid" },
     { cacheTtlSeconds: -1 },
     { maxStaleSeconds: Infinity },
     { timeoutSeconds: 0 },
@@ -55,6 +58,7 @@ test("invalid settings are refused without being repeated", () => {
     const isSafe = (error: unknown) => error instanceof ConfigurationError && !printed(error).includes("hunter2");
     assert.throws(() => new Client({ env, ...options }), isSafe, JSON.stringify(options));
   }
+  assert.throws(() => new Client("https://keyward.invalid" as never), /must be an object/);
   assert.throws(() => new Client({ env: { ...env, VAULT_JWT: "x" } }), /VAULT_JWT and KEYWARD_TOKEN/);
 });
 
