@@ -15,5 +15,6 @@ pub mod pause;
 pub mod rollups;
 pub mod row_cache;
 pub mod state;
+pub mod subject_keys;
 pub mod worker;
 pub mod workflow;

@@ -27,25 +27,16 @@ use serde::de::DeserializeOwned;
 
 use super::records::{Alias, AliasName, Entity, Group};
 use crate::error::Refusal;
+pub use crate::runtime::subject_keys::{ALIASES, ENTITIES, ENTITY_MEMBERS, GROUP_MEMBERS, GROUPS};
 
-/// Key prefix of entities.
-pub const ENTITIES: Id = Id(*b"identity-entity-");
 /// Namespace of encrypted entity names.
 pub const ENTITY_NAMES: Id = Id(*b"identity-e-name-");
 /// Key prefix of the ids of merged entities.
 pub const MERGED: Id = Id(*b"identity-merged-");
-/// Key prefix of aliases.
-pub const ALIASES: Id = Id(*b"identity-alias--");
-/// Key prefix of groups.
-pub const GROUPS: Id = Id(*b"identity-group--");
 /// Namespace of encrypted group names.
 pub const GROUP_NAMES: Id = Id(*b"identity-g-name-");
 /// Key prefix of group aliases.
 pub const GROUP_ALIASES: Id = Id(*b"identity-g-alias");
-/// Key prefix of entity memberships.
-pub const ENTITY_MEMBERS: Id = Id(*b"identity-members");
-/// Key prefix of group memberships.
-pub const GROUP_MEMBERS: Id = Id(*b"identity-subgrps");
 
 /// The kind of alias names stored under an auth mount. No path starts with a slash, so they cannot collide with the
 /// mount's own rows.

@@ -4,7 +4,7 @@
 use keyward_model::{Change, Command, Id, Row, Table};
 
 use super::position::is_attributes_marker;
-use crate::identity::subjects::rows::{ALIASES, ENTITIES, ENTITY_MEMBERS, GROUP_MEMBERS, GROUPS};
+use crate::runtime::subject_keys::{ALIASES, ENTITIES, ENTITY_MEMBERS, GROUP_MEMBERS, GROUPS};
 
 /// A change that may affect what a token can read.
 #[derive(Debug, PartialEq, Eq)]
