@@ -10,6 +10,7 @@ import keyward
 
 WRITE = "secret/data/prod/db"
 WRITTEN = 200, {"data": {"version": 2}}
+MOUNT = "sys/internal/ui/mounts/secret"
 LOGIN = "auth/approle/login"
 RENEWAL = "auth/token/renew-self"
 APPROLE = keyward.AppRole("role", VALUE)
@@ -212,3 +213,43 @@ def test_an_empty_page_does_not_confirm_a_change(server, connect):
         client.set_alias("secret/a", "stable", 1, expected=None)
     assert raised.value.outcome_unknown
     client.set_alias("secret/a", "stable", 1, expected=None)
+
+
+@pytest.mark.parametrize("options", [{"version": "1"}, None])
+def test_nothing_is_sent_to_a_mount_of_another_kind(server, connect, options):
+    server.on(MOUNT, (200, {"data": {"options": options}}))
+    client = connect()
+    for call in (
+        lambda: client.put("secret/a", {}),
+        lambda: client.set_alias("secret/a", "stable", 1, expected=None),
+        lambda: client.aliases("secret/a"),
+    ):
+        with pytest.raises(keyward.InvalidError, match="`secret` is not a KV version 2 mount"):
+            call()
+    assert not [each for each in server.seen if each.path.startswith("secret/")]
+
+
+def test_a_mount_is_looked_up_until_it_is_confirmed(server, connect):
+    server.on(MOUNT, None, problem(403, "ACCESS_DENIED"), (200, {"data": {"options": {"version": "2"}}}))
+    server.on(WRITE, WRITTEN)
+    client = connect()
+    with pytest.raises(keyward.UnavailableError) as raised:
+        client.put("secret/prod/db", {})
+    assert not raised.value.outcome_unknown
+    assert [client.put("secret/prod/db", {}) for _ in range(3)] == [2, 2, 2]
+    assert (len(server.requests(MOUNT)), len(server.requests(WRITE))) == (3, 3)
+
+
+@pytest.mark.parametrize(
+    ("answer", "is_alive"), [((200, {"data": {"ttl": 600}}), True), (problem(401, "INVALID_TOKEN"), False)]
+)
+def test_a_given_token_is_looked_up_again_at_its_end(server, clock, connect, answer, is_alive):
+    """Another process may have renewed it. Otherwise each new lease would count as ended with the token."""
+    server.on("auth/token/lookup-self", (200, {"data": {"ttl": 600}}), answer)
+    client = connect()
+    client.get(REFERENCE)
+    session = client._core()._session
+    wait_for(lambda: session.current.ttl and not session._maintaining)
+    clock.advance(600)
+    wait_for(lambda: len(server.requests("auth/token/lookup-self")) == 2 and not session._maintaining)
+    assert (session.current.expires.monotonic > clock.monotonic) == is_alive

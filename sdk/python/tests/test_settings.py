@@ -50,6 +50,8 @@ def test_two_logins_are_named(settings):
         {"client_cert": "cert.pem"},
         {"login": keyward.Token("hunter2\nX: y")},
         {"login": keyward.Token()},
+        {"login": keyward.Token(file="hunter2")},
+        {"address": "https://localhost", "client_cert": "cert.pem", "client_key": "hunter2"},
         {"login": keyward.Jwt("hunter2", mount="../sys")},
         {"login": "hunter2"},
         {"namespace": "a\r\nb"},

@@ -145,7 +145,7 @@ class BaseClient(Opaque):
         return self._core().change(parsed, lambda: _messages.set_alias(parsed, alias, version, expected))
 
     def _aliases(self, reference: str) -> Steps[dict[str, int]]:
-        return self._core().send(lambda: _messages.aliases(_reference.parse(reference)))
+        return self._core().aliases(_reference.parse(reference))
 
     def _grant(
         self,

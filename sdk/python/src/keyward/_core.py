@@ -14,6 +14,8 @@ from ._entry import Fetch
 from ._errors import (
     ConfigurationError,
     ConflictError,
+    DeniedError,
+    InvalidError,
     KeywardError,
     NotFoundError,
     UnavailableError,
@@ -66,6 +68,7 @@ class Core:
         self._is_abandoned = is_abandoned
         self._lock = threading.Lock()
         self._signer: Signer | None = None
+        self._kv2_mounts: set[str] = set()
         self._ticking = False
         self._wants_events = settings.cache_ttl > 0
         self._closing: Promise[None] | None = None
@@ -104,12 +107,22 @@ class Core:
         request = unwrap(capture(build))
 
         def send(call: Call) -> T:
+            self._check_mount(reference.mount, call)
             outcome = capture(lambda: self._transport.send(request, call, self._session))
             if not isinstance(outcome, KeywardError) or outcome.outcome_unknown:
                 self.cache.purge(lambda entry: entry.reference.location == reference.location)
             return unwrap(outcome)
 
         return self._perform(send, has_effect=True)
+
+    def aliases(self, reference: Reference) -> Steps[dict[str, int]]:
+        request = _messages.aliases(reference)
+
+        def send(call: Call) -> dict[str, int]:
+            self._check_mount(reference.mount, call)
+            return self._transport.send(request, call, self._session)
+
+        return self._perform(send, has_effect=False)
 
     def send(self, build: Callable[[], Request[T]]) -> Steps[T]:
         request = unwrap(capture(build))
@@ -239,6 +252,18 @@ class Core:
         with self._lock:
             self._signer = self._signer or signer
             return self._signer
+
+    def _check_mount(self, mount: str, call: Call) -> None:
+        """A version 1 mount would take `data/` and `aliases/` as part of a secret's name."""
+        if mount in self._kv2_mounts:
+            return
+        try:
+            is_kv2 = self._transport.send(_messages.is_kv2(mount), call, self._session)
+        except (DeniedError, NotFoundError):
+            return
+        if not is_kv2:
+            raise InvalidError(f"`{mount}` is not a KV version 2 mount")
+        self._kv2_mounts.add(mount)
 
     def _check_holder(self, grant: IssuedGrant) -> None:
         """The server would revoke the grant after three proofs of another key."""

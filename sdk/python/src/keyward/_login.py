@@ -27,7 +27,8 @@ def read_file(path: StrPath, what: str) -> str:
         with Path(path).open("rb") as file:
             content = file.read(_FILE_BYTES_MAX + 1)
     except OSError as error:
-        raise ConfigurationError(f"cannot read the {what} from {os.fspath(path)}: {error.strerror}") from None
+        # The path is left out, since it may be the content that was given by mistake.
+        raise ConfigurationError(f"cannot read the file of the {what}: {error.strerror}") from None
     if len(content) > _FILE_BYTES_MAX:
         raise ConfigurationError(f"{os.fspath(path)} is too large for a {what}")
     return trim(content.decode(errors="replace"))

@@ -112,6 +112,13 @@ def read(reference: Reference, purpose: str | None) -> Request[Read]:
     return Request(f"cannot read {reference.uri}", "POST", "secrets/read", parse, body)
 
 
+def is_kv2(mount: str) -> Request[bool]:
+    def parse(body: bytes) -> bool:
+        return (_json.parse(body)["data"].get("options") or {}).get("version") == "2"
+
+    return Request(f"cannot look up the mount {mount}", "GET", f"sys/internal/ui/mounts/{mount}", parse)
+
+
 def put(reference: Reference, data: Hidden[Mapping[str, object]], cas: int | None) -> Request[int]:
     def parse(body: bytes) -> int:
         return _json.required(_json.whole_number(_json.parse(body)["data"]["version"]))

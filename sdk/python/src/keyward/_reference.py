@@ -34,6 +34,10 @@ class Reference:
         return f"{self.scheme}://{self.location}"
 
     @property
+    def mount(self) -> str:
+        return self.location.partition("/")[0]
+
+    @property
     def alias(self) -> str | None:
         """The alias that it follows; None if it names a version."""
         name, _, value = (self.selector or "alias=current").partition("=")

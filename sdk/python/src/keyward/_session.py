@@ -161,8 +161,11 @@ class Session:
                 self._renew(token)
             elif self.can_log_in:
                 self._replace(token)
+            elif self._settings.clock.now().reached(token.expires):
+                # Another process may have renewed it, or the clock may have jumped.
+                self._look_up(token)
             else:
-                token.due = NEVER
+                token.due = token.expires
             self._renewals.reset()
         except KeywardError as error:
             token.due = self._settings.clock.now().plus(self._renewals.next(error.retry_after))
@@ -177,7 +180,11 @@ class Session:
         except KeywardError as error:
             if error.transient:
                 raise
-            lifetime = _Lifetime(0, renewable=False)
+            token.ttl, token.due = token.ttl or 0, NEVER
+            return
+        if token.ttl:
+            # This token expires, even if less than a second is left.
+            lifetime = lifetime._replace(ttl=max(lifetime.ttl, 1))
         token.ttl = lifetime.ttl
         self._schedule(token, call.sent, lifetime)
 
