@@ -76,6 +76,18 @@ pub(super) fn writes(world: &mut World) {
     assert_eq!(app.ok("put", json!({ "ref": db, "data": { "password": value(3) } })), 3);
 }
 
+/// Such a mount would store a write to `data/` or `aliases/` as another secret, and report success.
+pub(super) fn version_1_mount(world: &mut World) {
+    world.post("sys/mounts/old", &json!({ "type": "kv", "options": { "version": "1" } }));
+    world.set_policy(r#"path "old/*" { capabilities = ["create", "read", "update"] }"#);
+    let mut app = world.app(patient());
+    let error = app.fails("invalid", "put", json!({ "ref": "old/app", "data": { "password": value(1) } }));
+    assert!(text(&error["text"]).contains("KV version 2"), "{error}");
+    app.fails("invalid", "set_alias", json!({ "ref": "old/app", "alias": "stable", "version": 1, "expected": null }));
+    app.fails("invalid", "aliases", json!({ "ref": "old/app" }));
+    assert!(world.proxy.seen("old/data/").is_empty() && world.proxy.seen("old/aliases/").is_empty());
+}
+
 pub(super) fn lost_write(world: &mut World) {
     let put = json!({ "ref": world.reference("db"), "data": { "password": value(2) } });
     let current = || world.get(&world.path("metadata", "db"))["data"]["current_version"].take();
@@ -84,7 +96,7 @@ pub(super) fn lost_write(world: &mut World) {
     assert!(world.proxy.seen("secret/data/").len() >= 2 && current() == 2);
 
     let mut app = world.app(impatient());
-    app.await_version(&world.reference("db"), 2);
+    eventually("the client knows the mount", || app.call("aliases", json!({ "ref": world.reference("db") })).ok());
     world.proxy.always("secret/data/", Fault::LoseResponse);
     assert_eq!(app.fails("unavailable", "put", put)["outcome_unknown"], true);
     assert_eq!(eventually("the write takes effect", || Some(current()).filter(|version| *version != 2)), 3);
