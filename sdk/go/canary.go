@@ -31,7 +31,7 @@ func (c *Client) Canary(ctx context.Context, reference string, probe func(contex
 		return "", err
 	}
 
-	outcome, body := CanaryPassed, object{"uri": ref.base, "ok": 1, "errors": 0}
+	outcome, body := CanaryPassed, object{"uri": ref.base, "ok": 1, "errors": 0}.with("purpose", c.settings.purpose)
 	if probe(ctx, Secret{content: response.content(ref)}) != nil {
 		outcome, body["ok"], body["errors"] = CanaryFailed, 0, 1
 	}

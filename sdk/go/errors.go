@@ -147,9 +147,10 @@ func refusal(status int, header http.Header, body []byte) *Error {
 		e.Code = "SEALED"
 	}
 	switch e.Code {
-	case "SEALED", "REPLAY_STORE_FULL", "EGRESS_CONNECT_FAILED", "EGRESS_TLS_FAILED":
+	case "SEALED", "AUDIT_UNAVAILABLE", "REPLAY_STORE_FULL", "EGRESS_CONNECT_FAILED", "EGRESS_TLS_FAILED":
 	default:
-		e.mayHaveActed = status >= 500 && e.transient()
+		isUnchanged := strings.Contains(e.message, "nothing was changed") || strings.Contains(e.message, "nothing was done")
+		e.mayHaveActed = status >= 500 && e.transient() && !isUnchanged
 	}
 	return e
 }

@@ -125,8 +125,8 @@ func (c *Client) Execute(ctx context.Context, call Call) (*Answer, error) {
 		path: "execute", body: body, result: &r, proof: body["grants"] != nil,
 		repetition: repeatIfUnsent, isLong: true, extraTime: min(call.Timeout, forever),
 	})
-	if call.Capture != nil && (err == nil || err.OutcomeUnknown) {
-		c.cache.purge(entriesOf(captured.base))
+	if call.Capture != nil {
+		c.afterChange(captured, err)
 	}
 	if err != nil {
 		return nil, err

@@ -83,7 +83,7 @@ func (g *Grant) Read(ctx context.Context) (Secret, error) {
 	var response readResponse
 	_, err := g.client.call(ctx, request{
 		path: "secrets/read", body: object{"uri": g.ref.uri()}, header: http.Header{"Keyward-Grant": {g.handle()}},
-		result: &response, proof: true, repetition: repeatIfUnsent,
+		secrets: []string{g.handle()}, result: &response, proof: true, repetition: repeatIfUnsent,
 	})
 	if err != nil {
 		return Secret{}, err

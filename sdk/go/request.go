@@ -16,6 +16,9 @@ import (
 	"unicode/utf8"
 )
 
+// concealedBytesMin leaves a short development token such as "root" alone, since it also occurs in ordinary words.
+const concealedBytesMin = 8
+
 // An object is a JSON body.
 type object map[string]any
 
@@ -40,11 +43,12 @@ const (
 )
 
 type request struct {
-	method string // POST if empty
-	path   string // below /v1/, escaped
-	body   object // nil for none
-	header http.Header
-	result result // nil if the body is of no interest
+	method  string // POST if empty
+	path    string // below /v1/, escaped
+	body    object // nil for none
+	header  http.Header
+	secrets []string // texts that no error may repeat, beside the token
+	result  result   // nil if the body is of no interest
 
 	repetition repetition
 	anonymous  bool          // a login
@@ -107,11 +111,25 @@ func (c *Client) attempt(ctx context.Context, r *request, body []byte, address i
 	case err != nil:
 		return done, err
 	case status >= 300:
-		return done, refusal(status, response.Header, content)
+		return done, refusal(status, response.Header, r.conceal(content, t))
 	case status < 200 || r.isStream || !decode(status, content, r.result):
 		return done, malformed(status, "is not the expected JSON")
 	}
 	return done, nil
+}
+
+// conceal removes credentials from an error document, in case a proxy quotes the request.
+func (r *request) conceal(content []byte, t *token) []byte {
+	secrets := r.secrets
+	if t != nil {
+		secrets = append([]string{t.value()}, secrets...)
+	}
+	for _, secret := range secrets {
+		if len(secret) >= concealedBytesMin {
+			content = bytes.ReplaceAll(content, []byte(secret), []byte("[redacted]"))
+		}
+	}
+	return content
 }
 
 func (c *Client) newRequest(ctx context.Context, r *request, body []byte, address int32, t *token) (*http.Request, *Error) {

@@ -48,6 +48,7 @@ func (c *Client) send(ctx context.Context, r request) (reply, *Error) {
 	}
 	if r.repetition == repeatWithKey {
 		a.request.header = http.Header{"Idempotency-Key": {randomID()}}
+		a.keyEnd = deadline{c.now(), keyLifetime}
 	}
 	done, err := a.run(ctx)
 	// After a lost response, any rejection but these may be a consequence of the first attempt.
@@ -64,8 +65,9 @@ type attempts struct {
 	body    []byte
 	started time.Time
 
-	uncertain  bool   // a change may have taken effect
-	keyOwner   *token // the token of the attempt that may have
+	uncertain  bool     // a change may have taken effect
+	keyOwner   *token   // the token of the attempt that may have
+	keyEnd     deadline // on the client's clock, which also counts a suspension
 	nonces     int
 	rejections int
 	final      bool // no further attempt is allowed
@@ -145,7 +147,7 @@ func (a *attempts) try(ctx context.Context, address int32, t *token) (reply, *Er
 			return reply{}, c.interrupted(ctx)
 		}
 		// The server knows a key only for one token and for a limited time. Beyond that, a retry is a second change.
-		if a.uncertain && (t != a.keyOwner || time.Since(a.started) > keyLifetime) {
+		if a.uncertain && (t != a.keyOwner || a.keyEnd.reached(c.now())) {
 			a.final = true
 			return reply{address: -1}, &Error{Kind: ErrUnavailable, message: "a response was lost, and a retry is no longer safe"}
 		}

@@ -205,7 +205,7 @@ func (s *session) acquire(old *token) (*token, *Error) {
 	var response authResponse
 	done, err := c.send(c.life, request{
 		path: "auth/" + escape(login.mount) + "/login", body: login.body(credential), result: &response,
-		anonymous: true, keepTrying: oneRound,
+		secrets: []string{credential}, anonymous: true, keepTrying: oneRound,
 	})
 	if err != nil {
 		if !err.transient() && err.Status != 0 {

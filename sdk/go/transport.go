@@ -17,7 +17,8 @@ const (
 	bodyBytesMax   = 16 << 20
 	headerBytesMax = 64 << 10
 	connectionsMax = 32
-	idleTimeout    = 30 * time.Second
+	// idleTimeout is below the server's 30 seconds, so that no request meets a connection that the server is closing.
+	idleTimeout = 20 * time.Second
 )
 
 // A transport sends single requests. It uses no http.Client, and so follows no redirect.

@@ -114,15 +114,20 @@ func (c *Client) change(ctx context.Context, ref reference, r request, mismatchC
 	}
 	r.repetition = repeatWithKey
 	_, err := c.call(ctx, r)
-	if err == nil || err.OutcomeUnknown {
-		c.cache.purge(ref.sameLocation)
-		return err
-	}
-	if err.Status == 400 && err.Kind == ErrInvalid && strings.Contains(err.message, mismatchText[mismatchCode]) {
+	if err != nil && err.Status == 400 && err.Kind == ErrInvalid && strings.Contains(err.message, mismatchText[mismatchCode]) {
 		err.Kind, err.Code = ErrConflict, mismatchCode
-		c.cache.expire(ref.sameLocation) // the caller reads again before its next attempt
 	}
+	c.afterChange(ref, err)
 	return err
+}
+
+// afterChange updates the cache. After a failure the value may be out of date, but it is still needed in an outage.
+func (c *Client) afterChange(ref reference, err *Error) {
+	if err == nil {
+		c.cache.purge(ref.sameLocation)
+	} else if err.OutcomeUnknown || err.Kind == ErrConflict {
+		c.cache.expire(ref.sameLocation)
+	}
 }
 
 type mountResponse struct {
