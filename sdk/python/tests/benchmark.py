@@ -1,4 +1,4 @@
-"""Measures a cached `get`, in the best of several rounds."""
+"""Measures the processor time of a cached `get`, in the best of several rounds."""
 
 import asyncio
 import json
@@ -25,18 +25,18 @@ class OneSecret(BaseHTTPRequestHandler):
 
 def blocking(client):
     client.get(REFERENCE)
-    began = time.perf_counter()
+    began = time.process_time()
     for _ in range(CALLS):
         client.get(REFERENCE)
-    return time.perf_counter() - began
+    return time.process_time() - began
 
 
 async def awaited(client):
     await client.get(REFERENCE)
-    began = time.perf_counter()
+    began = time.process_time()
     for _ in range(CALLS):
         await client.get(REFERENCE)
-    return time.perf_counter() - began
+    return time.process_time() - began
 
 
 with HTTPServer(("127.0.0.1", 0), OneSecret) as server:

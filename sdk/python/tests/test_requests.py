@@ -253,3 +253,61 @@ def test_a_given_token_is_looked_up_again_at_its_end(server, clock, connect, ans
     clock.advance(600)
     wait_for(lambda: len(server.requests("auth/token/lookup-self")) == 2 and not session._maintaining)
     assert (session.current.expires.monotonic > clock.monotonic) == is_alive
+
+
+def test_a_write_with_an_unknown_outcome_keeps_the_value_for_the_outage(server, connect):
+    server.on("secrets/read", version(1), problem(503, "UNAVAILABLE"))
+    server.on(WRITE, None)
+    client = connect()
+    client.get(REFERENCE)
+    with pytest.raises(keyward.UnavailableError):
+        client.put("secret/prod/db", {})
+    assert client.get(REFERENCE).stale
+
+
+def test_the_read_after_a_conflict_has_the_current_version(server, connect):
+    server.on("secrets/read", version(1), version(2))
+    server.on(WRITE, (400, {"errors": ["check-and-set parameter did not match the current version"]}))
+    client = connect()
+    with pytest.raises(keyward.ConflictError):
+        client.put("secret/prod/db", {}, cas=client.get(REFERENCE).version)
+    wait_for(lambda: client.get(REFERENCE).version == 2)
+
+
+def test_a_write_is_not_repeated_after_its_key_has_expired(server, clock, connect):
+    server.on(WRITE, lambda _: clock.advance(600), WRITTEN)
+    with pytest.raises(keyward.UnavailableError) as raised:
+        connect(retry_seconds=5).put("secret/prod/db", {})
+    assert raised.value.outcome_unknown
+    assert len(server.requests(WRITE)) == 1
+
+
+def test_tokens_that_are_rejected_at_once_pause_the_logins(server, clock, connect):
+    server.on(LOGIN, auth("s.1", 600))
+    server.on("secrets/read", problem(401, "INVALID_TOKEN"))
+    client = connect(login=APPROLE, cache_ttl_seconds=0)
+    for _ in range(10):
+        with pytest.raises(keyward.UnauthenticatedError):
+            client.get(REFERENCE)
+    assert len(server.requests(LOGIN)) == 3
+    server.on("secrets/read", version(1))
+    clock.advance(2)
+    assert client.get(REFERENCE).version == 1
+
+
+def test_a_call_has_the_purpose_of_the_client_unless_it_has_its_own(server, connect):
+    server.on("execute", (200, {"execution_id": "ex_1"}))
+    client = connect(purpose="billing")
+    client.execute({"slots": {}})
+    client.execute({"slots": {}, "purpose": "refund"})
+    assert [each.body["purpose"] for each in server.requests("execute")] == ["billing", "refund"]
+
+
+def test_a_capture_takes_a_reference_and_purges_its_secret(server, connect):
+    server.on("secrets/read", version(1), version(2))
+    server.on("execute", (200, {"execution_id": "ex_1", "captured": {"version": 2}}))
+    client = connect()
+    client.get(REFERENCE)
+    client.execute({"slots": {}, "capture": {"pointer": "/token", "to": REFERENCE}})
+    assert server.requests("execute")[0].body["capture"] == {"pointer": "/token", "to": f"{URI}#password"}
+    assert client.get(REFERENCE).version == 2

@@ -65,7 +65,7 @@ class BaseClient(Opaque):
             max_stale_seconds: For how much longer it is served while it cannot be refreshed.
             fail_open_on_refresh_error: False never serves an expired value.
             fail_open_on_explicit_revocation: Must be False.
-            purpose: The purpose of reads, and the default for grants and leases.
+            purpose: The purpose of reads, and the default for grants, leases and calls.
             clock: The source of time, for tests.
 
         Raises:

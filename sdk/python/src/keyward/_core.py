@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Literal, TypeVar
 
 from . import _events, _leases, _messages
 from ._cache import Cache
-from ._entry import Fetch
+from ._entry import Entry, Fetch
 from ._errors import (
     ConfigurationError,
     ConflictError,
@@ -103,15 +103,11 @@ class Core:
         self.cache.watch(watcher)
 
     def change(self, reference: Reference, build: Callable[[], Request[T]]) -> Steps[T]:
-        """Changes a secret. The purge is on the worker's thread, so that it also follows a caller that gave up."""
         request = unwrap(capture(build))
 
         def send(call: Call) -> T:
             self._check_mount(reference.mount, call)
-            outcome = capture(lambda: self._transport.send(request, call, self._session))
-            if not isinstance(outcome, KeywardError) or outcome.outcome_unknown:
-                self.cache.purge(lambda entry: entry.reference.location == reference.location)
-            return unwrap(outcome)
+            return self._send(request, call)
 
         return self._perform(send, has_effect=True)
 
@@ -126,7 +122,7 @@ class Core:
 
     def send(self, build: Callable[[], Request[T]]) -> Steps[T]:
         request = unwrap(capture(build))
-        send = partial(self._transport.send, request, tokens=self._session)
+        send = partial(self._send, request)
         return self._perform(send, has_effect=request.repeat is not Repeat.ALWAYS, extra_seconds=request.extra_seconds)
 
     def grant(self, reference: Reference, terms: Mapping[str, object]) -> Steps[IssuedGrant]:
@@ -143,7 +139,7 @@ class Core:
     def execute(self, request: Hidden[Mapping[str, Any]], grants: Mapping[str, IssuedGrant]) -> Steps[Answer]:
         for grant in grants.values():
             self._check_holder(grant)
-        return self.send(lambda: _messages.execute(request, grants))
+        return self.send(lambda: _messages.execute(request, grants, self.settings.purpose))
 
     def lease(self, role: Reference, purpose: str | None, ttl: int | None) -> Steps[ManagedLease]:
         self._start()
@@ -244,6 +240,21 @@ class Core:
             return unwrap(promise.outcome)
         error = UnavailableError("no usable response in time")
         raise unknown_outcome(error) if has_effect else error
+
+    def _send(self, request: Request[T], call: Call) -> T:
+        """Updates the cache after a change, on the worker's thread, so also for a caller that gave up."""
+
+        def is_changed(entry: Entry) -> bool:
+            return entry.reference.location == request.changes
+
+        outcome = capture(lambda: self._transport.send(request, call, self._session))
+        if request.changes:
+            if not isinstance(outcome, KeywardError):
+                self.cache.purge(is_changed)
+            elif outcome.outcome_unknown or isinstance(outcome, ConflictError):
+                # The value may be out of date, but it is still needed if this is an outage.
+                self.cache.expire(is_changed)
+        return unwrap(outcome)
 
     def _own_signer(self) -> "Signer":
         from ._dpop import Signer  # noqa: PLC0415  # Programs without grants need not load `cryptography`.

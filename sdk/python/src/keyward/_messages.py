@@ -127,13 +127,15 @@ def put(reference: Reference, data: Hidden[Mapping[str, object]], cas: int | Non
         raise ConfigurationError("the data of a secret is a mapping")
     options = None if _number("cas", cas) is None else {"cas": cas}
     body = _json.encode(_json.without_none(data=data.reveal(), options=options))
-    return Request(f"cannot write {reference.uri}", "POST", reference.vault_path("data"), parse, body, Repeat.WITH_KEY)
+    action, path = f"cannot write {reference.uri}", reference.vault_path("data")
+    return Request(action, "POST", path, parse, body, Repeat.WITH_KEY, changes=reference.location)
 
 
 def set_alias(reference: Reference, alias: str, version: int, expected: int | None) -> Request[None]:
     members = {"version": _number("version", version), "expected_previous_version": _number("expected", expected)}
     action, body = f"cannot move an alias of {reference.uri}", _json.encode({"alias": alias, **members})
-    return Request(action, "POST", reference.vault_path("aliases"), _acknowledged, body, Repeat.WITH_KEY)
+    path = reference.vault_path("aliases")
+    return Request(action, "POST", path, _acknowledged, body, Repeat.WITH_KEY, changes=reference.location)
 
 
 def aliases(reference: Reference) -> Request[dict[str, int]]:
@@ -168,7 +170,7 @@ def revoke_grant(grant: IssuedGrant) -> Request[None]:
     return Request(f"cannot revoke the grant {grant.id}", "DELETE", f"grants/{grant.id}", _acknowledged)
 
 
-def execute(call: Hidden[Mapping[str, Any]], grants: Mapping[str, IssuedGrant]) -> Request[Answer]:
+def execute(call: Hidden[Mapping[str, Any]], grants: Mapping[str, IssuedGrant], purpose: str | None) -> Request[Answer]:
     def parse(body: bytes) -> Answer:
         document = json.loads(body)
         if "execution_id" not in document.keys() and "would_permit" not in document:  # noqa: SIM118  # Only an object.
@@ -180,11 +182,18 @@ def execute(call: Hidden[Mapping[str, Any]], grants: Mapping[str, IssuedGrant]) 
         members = dict(call.reveal())
         slots = members["slots"].items()
         members["slots"] = {name: {**slot, "uri": _reference.parse(slot["uri"]).uri} for name, slot in slots}
+        target = _reference.parse(members["capture"]["to"]) if members.get("capture") else None
     except (LookupError, TypeError, ValueError, AttributeError):
-        raise ConfigurationError('a request is a mapping with "slots": {NAME: {"uri": REFERENCE}}') from None
+        form = '"slots": {NAME: {"uri": REFERENCE}}, and a "capture" has "to": REFERENCE'
+        raise ConfigurationError(f"a request is a mapping with {form}") from None
+    if target:
+        members["capture"] = {**members["capture"], "to": target.uri}
     handles = {slot: grant.handle.reveal() for slot, grant in grants.items()}
     if handles:
+        # Each has its own purpose.
         members["grants"] = handles
+    elif purpose:
+        members.setdefault("purpose", purpose)
     return Request(
         "the call failed",
         "POST",
@@ -195,6 +204,7 @@ def execute(call: Hidden[Mapping[str, Any]], grants: Mapping[str, IssuedGrant]) 
         concealed=tuple(handles.values()),
         signer=next((grant.signer for grant in grants.values()), None),
         extra_seconds=min(_json.whole_number(members.get("timeout_ms")) or 0, _EXECUTE_MILLISECONDS_MAX) / 1000,
+        changes=target.location if target else None,
     )
 
 

@@ -15,6 +15,8 @@ from ._time import AT_ONCE, NEVER, Backoff, Moment, shortened
 from ._transport import Bearer, Call, Request, Transport
 
 _LOGIN_INTERVAL_SECONDS = 1
+_SHORT_LIFE_SECONDS = 5
+_SHORT_LIVES_MAX = 2
 
 
 class _Lifetime(NamedTuple):
@@ -64,6 +66,8 @@ class Session:
         self._failure: tuple[KeywardError, Moment] | None = None
         # The shortest wait after a refusal is three quarters of the first.
         self._refusals = Backoff(_LOGIN_INTERVAL_SECONDS * 4 / 3, 15, settings.random)
+        self._rejections = Backoff(_LOGIN_INTERVAL_SECONDS * 4 / 3, 15, settings.random)
+        self._short_lives = 0
         self._outages = Backoff(0.1, 5, settings.random)
         self._renewals = Backoff(0.5, 15, settings.random)
         self._pool = Pool("token", 1)
@@ -79,6 +83,8 @@ class Session:
     def reject(self, token: Bearer) -> None:
         with self._rejection_lock:
             if not token.rejected:
+                if self.can_log_in and token is self.current:
+                    self._count_rejection(token)
                 token.rejected = True
                 self._on_rejection(token)
 
@@ -90,6 +96,18 @@ class Session:
 
     def is_usable(self, token: Bearer) -> bool:
         return not token.rejected and not (self.can_log_in and self._settings.clock.now().reached(token.expires))
+
+    def _count_rejection(self, token: Bearer) -> None:
+        """Tokens with few uses, or bound to another network, must not cause logins in a loop."""
+        now = self._settings.clock.now()
+        if now.reached(token.issued.plus(_SHORT_LIFE_SECONDS)):
+            self._short_lives = 0
+            self._rejections.reset()
+            return
+        self._short_lives += 1
+        if self._short_lives > _SHORT_LIVES_MAX:
+            message = "the server rejects each new token; check the role's token_num_uses and token_bound_cidrs"
+            self._failure = UnauthenticatedError(message, code="INVALID_TOKEN"), now.plus(self._rejections.next())
 
     def _replace(self, old: Bearer | None) -> Bearer:
         if not self._login_lock.acquire(timeout=self._settings.call_limit):
@@ -118,7 +136,7 @@ class Session:
         clock = self._settings.clock
         if self._failure and not clock.now().reached(self._failure[1]):
             raise copy.copy(self._failure[0])
-        # Tokens that are rejected as soon as they are issued must not cause a flood of logins.
+        # Tokens that end as soon as they are issued must not cause a flood of logins.
         if self._transport.closed.wait(max(0, self._last_login + _LOGIN_INTERVAL_SECONDS - time.monotonic())):
             raise closed_error()
         try:
@@ -144,7 +162,7 @@ class Session:
             if error.transient or error.status is None:
                 raise
             raise UnauthenticatedError(str(error), **vars(error)) from None
-        token = Bearer(value, lifetime.ttl)
+        token = Bearer(value, lifetime.ttl, issued=call.sent)
         self._schedule(token, call.sent, lifetime)
         return token
 

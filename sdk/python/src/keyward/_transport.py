@@ -22,6 +22,8 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 _NONCES_MAX = 3
+# The server remembers an `Idempotency-Key` for ten minutes.
+_KEY_SECONDS = 540
 _LAST_ATTEMPT_SECONDS = 1
 _REFUSED_AT_ONCE = ("SEALED", "RATE_LIMITED")
 _CALL_NOT_MADE = ("EGRESS_CONNECT_FAILED", "EGRESS_TLS_FAILED", "REPLAY_STORE_FULL")
@@ -43,6 +45,7 @@ class Bearer:
     expires: Moment = NEVER
     due: Moment = AT_ONCE
     rejected: bool = False
+    issued: Moment = AT_ONCE
 
 
 class Tokens(Protocol):
@@ -68,6 +71,8 @@ class Request(Generic[T]):
     concealed: tuple[str, ...] = ()
     signer: "Signer | None" = None
     extra_seconds: float = 0
+    # The mount and path of the secret that it changes.
+    changes: str | None = None
 
 
 class Call:
@@ -81,6 +86,7 @@ class Call:
         self.token: Bearer | None = None
         self.may_have_effect = False
         self.key = secrets.token_hex(16)
+        self.key_expires = NEVER
 
     def prepare(self) -> None:
         """Runs before each attempt, once there is a token."""
@@ -214,6 +220,8 @@ class Transport:
             if call.may_have_effect and token is not call.token:
                 # An `Idempotency-Key` counts for one token only.
                 raise _FinalError(UnavailableError("the token changed before the request could be repeated"))
+            if call.may_have_effect and self._settings.clock.now().reached(call.key_expires):
+                raise _FinalError(UnavailableError("it is too late to repeat the request"))
             call.prepare()
             if tokens.is_current(token) and not call.cancelled and not self.closed.is_set():
                 return token
@@ -232,8 +240,8 @@ class Transport:
             call.attempt_failed()
             if isinstance(outcome, Refusal) and outcome.is_document and outcome.error.status in (409, 422):
                 call.may_have_effect = False
-            elif _may_have_effect(request.repeat, outcome):
-                call.may_have_effect = True
+            elif not call.may_have_effect and _may_have_effect(request.repeat, outcome):
+                call.may_have_effect, call.key_expires = True, call.sent.plus(_KEY_SECONDS)
         return outcome
 
     def _exchange(
