@@ -7,7 +7,7 @@ import { type JsonObject, asString, parseObject, stringify } from "./json.js";
 import { Limiter } from "./limiter.js";
 import { Retries } from "./retries.js";
 import type { Settings } from "./settings.js";
-import type { Instant } from "./time.js";
+import { type Instant, after, reached } from "./time.js";
 import type { Token } from "./token.js";
 import { CONNECTIONS_MAX, type HttpResponse, Transport } from "./transport.js";
 import { type Signals, abortable, sleep } from "./wait.js";
@@ -15,6 +15,8 @@ import { type Signals, abortable, sleep } from "./wait.js";
 export const CLIENT_NAME = "typescript/0.14.0";
 /** A change of leader can ask for a second nonce. */
 const NONCE_REPEATS_MAX = 2;
+/** The server remembers an `Idempotency-Key` for ten minutes. */
+const KEY_LIFETIME = 540_000;
 
 /** A successful response. */
 export interface Reply extends HttpResponse {
@@ -27,7 +29,8 @@ export interface Request<T> {
   method?: "GET" | "DELETE";
   /** Below `/v1/`. */
   path: string;
-  body?: JsonObject;
+  /** An object, or its JSON text. */
+  body?: JsonObject | string;
   headers?: Record<string, string>;
   /** `keyed` repeats with one `Idempotency-Key`, `unseen` only what no handler has seen. Default: always. */
   repeat?: "keyed" | "unseen";
@@ -65,6 +68,7 @@ interface Call<T> {
   readonly request: Request<T>;
   readonly body: string | undefined;
   readonly key: string | undefined;
+  readonly keyExpires: Instant;
   readonly signals: Signals;
   /** The token of an attempt that may have taken effect. */
   unresolved?: Token | null;
@@ -134,8 +138,9 @@ export class Api {
   #prepare<T>(request: Request<T>): Call<T> {
     return {
       request,
-      body: request.body && stringify(request.body),
+      body: typeof request.body === "object" ? stringify(request.body) : request.body,
       key: request.repeat === "keyed" ? randomUUID() : undefined,
+      keyExpires: after(this.#settings.timing.now(), KEY_LIFETIME),
       signals: [request.signal, request.closing ? undefined : this.#lifetime],
     };
   }
@@ -185,6 +190,9 @@ export class Api {
       if (call.unresolved !== undefined && call.unresolved !== token) {
         // The server keeps idempotency keys by token, so it would make the change again.
         throw new ConfigurationError("the token changed before the request could be repeated");
+      }
+      if (call.unresolved !== undefined && reached(call.keyExpires, this.#settings.timing.now())) {
+        throw new ConfigurationError("it is too late to repeat the request");
       }
       const result = await this.#send(call, address, token);
       if ("value" in result) return result;

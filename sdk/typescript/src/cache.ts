@@ -9,6 +9,10 @@ const ENTRIES_MAX = 1000;
 const IDLE_MAX = 3_600_000;
 const REFRESHES_MAX = 8;
 
+type Selection = (reference: Reference) => boolean;
+
+const all: Selection = () => true;
+
 export interface Held {
   uri: string;
   version: number;
@@ -54,7 +58,7 @@ export class Cache {
   }
 
   apply({ type, uri, version, alias }: ChangeEvent): void {
-    const ofSecret = (test: (reference: Reference) => boolean = () => true) =>
+    const ofSecret = (test: Selection = all) =>
       this.#select(({ reference }) => reference.base === uri && test(reference));
     const follows = (followed: string | undefined) =>
       followed !== undefined &&
@@ -76,7 +80,7 @@ export class Cache {
         for (const entry of ofSecret((reference) => reference.alias !== undefined)) entry.expire();
         break;
       case "rights_changed":
-        this.purge(uri);
+        this.purge(({ base }) => uri === undefined || base === uri);
         break;
       case "policy_activated":
       case "token_revoked":
@@ -91,15 +95,13 @@ export class Cache {
     this.#refresh();
   }
 
-  /** Purges the entries of one secret, or all. */
-  purge(base?: string): void {
-    for (const entry of this.#of(base)) entry.purge();
+  purge(selection: Selection = all): void {
+    for (const entry of this.#of(selection)) entry.purge();
     this.#refresh();
   }
 
-  /** Expires the entries of one secret, or all. */
-  expire(base?: string): void {
-    for (const entry of this.#of(base)) entry.expire();
+  expire(selection: Selection = all): void {
+    for (const entry of this.#of(selection)) entry.expire();
     this.#refresh();
   }
 
@@ -140,8 +142,8 @@ export class Cache {
     return [...this.#entries.values()].filter(test);
   }
 
-  #of(base: string | undefined): Entry[] {
-    return this.#select(({ reference }) => base === undefined || reference.base === base);
+  #of(selection: Selection): Entry[] {
+    return this.#select(({ reference }) => selection(reference));
   }
 
   /** Removes the entries that were used least recently. Those with a caller stay until it has its result. */

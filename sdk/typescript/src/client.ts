@@ -6,9 +6,10 @@ import { ConfigurationError, KeywardError, NotFoundError } from "./errors.js";
 import { EventStream } from "./events.js";
 import { type ExecuteOptions, type ExecuteRequest, type ExecuteResult, execute } from "./execute.js";
 import { Grant, type GrantOptions } from "./grant.js";
-import { asCount, asObject, asString, isObject } from "./json.js";
+import { type JsonObject, asCount, asObject, asString, isObject, stringify } from "./json.js";
 import { LeaseKeeper } from "./lease-keeper.js";
 import { Lease, type LeaseOptions } from "./lease.js";
+import { Mounts } from "./mounts.js";
 import type { ClientOptions } from "./options.js";
 import { readRequest } from "./read.js";
 import { type Reference, parseReference, vaultPath } from "./reference.js";
@@ -49,6 +50,7 @@ export class Client implements AsyncDisposable {
   readonly #lifetime = new AbortController();
   readonly #session: Session;
   readonly #api: Api;
+  readonly #mounts: Mounts;
   readonly #cache: Cache;
   readonly #events: EventStream;
   readonly #reporter: Reporter;
@@ -70,6 +72,7 @@ export class Client implements AsyncDisposable {
       },
     });
     this.#api = this.#session.api;
+    this.#mounts = new Mounts(this.#api);
     this.#events = new EventStream(this.#session, settings.timing, lifetime, (event) => {
       this.#cache.apply(event);
       for (const lease of this.#leases) lease.apply(event);
@@ -163,14 +166,12 @@ export class Client implements AsyncDisposable {
       const { aliases } = asObject(json.data);
       return isObject(aliases) ? (aliases as Record<string, number>) : undefined;
     };
-    return this.#call(options, [], () =>
-      this.#api.call({
-        method: "GET",
-        path: vaultPath(parseReference(reference), "aliases"),
-        signal: options.signal,
-        decode,
-      }),
-    );
+    return this.#call(options, [], async () => {
+      const secret = parseReference(reference);
+      const path = vaultPath(secret, "aliases");
+      await this.#mounts.check(secret.mount, options.signal);
+      return this.#api.call({ method: "GET", path, signal: options.signal, decode });
+    });
   }
 
   /** Issues a grant that is bound to a key in this client's memory. */
@@ -183,10 +184,10 @@ export class Client implements AsyncDisposable {
 
   /** Has the server make a call with secrets that this process never sees. The call is never made twice. */
   execute(request: ExecuteRequest, options: ExecuteOptions = {}): Promise<ExecuteResult> {
-    return this.#call(options, ["grants"], async () => {
-      const result = await execute(this.#api, request, options, this.#settings.purpose);
-      if (request.capture && result.capturedVersion) this.#cache.purge(parseReference(request.capture.to).base);
-      return result;
+    return this.#call(options, ["grants"], () => {
+      const target = request.capture && parseReference(request.capture.to);
+      const call = execute(this.#api, request, options, this.#settings.purpose);
+      return target ? this.#updateCache(target, call) : call;
     });
   }
 
@@ -231,7 +232,7 @@ export class Client implements AsyncDisposable {
         ),
         [signal, this.#lifetime.signal],
       );
-      const body = { uri: base, ...(passed ? { ok: 1 } : { errors: 1 }) };
+      const body = { uri: base, purpose: this.#settings.purpose, ...(passed ? { ok: 1 } : { errors: 1 }) };
       const decode = ({ json }: Reply) => asString(json.state);
       try {
         await this.#api.call({ path: "rotations/latest/report", body, repeat: "keyed", signal, decode });
@@ -293,15 +294,24 @@ export class Client implements AsyncDisposable {
     return foreground(() => abortable(work, [options?.signal, this.#lifetime.signal]));
   }
 
-  async #change<T>(secret: Reference, request: Request<T>): Promise<T> {
+  async #change<T>(secret: Reference, request: Request<T> & { body: JsonObject }): Promise<T> {
+    // Invalid data is refused before any request, and the caller may change its object during the lookup.
+    const body = stringify(request.body);
+    await this.#mounts.check(secret.mount, request.signal);
+    return this.#updateCache(secret, this.#api.call({ ...request, body, repeat: "keyed" }));
+  }
+
+  async #updateCache<T>(secret: Reference, change: Promise<T>): Promise<T> {
+    // Vault's paths ignore the scheme, which differs for an external store.
+    const isChanged = ({ mount, path }: Reference) => mount === secret.mount && path === secret.path;
     try {
-      const result = await this.#api.call({ ...request, repeat: "keyed" });
-      this.#cache.purge(secret.base);
+      const result = await change;
+      this.#cache.purge(isChanged);
       return result;
     } catch (error) {
       // The cached value may be out of date, but it is still needed if this is an outage.
       if (!(error instanceof KeywardError) || error.outcomeUnknown || error.kind === "conflict")
-        this.#cache.expire(secret.base);
+        this.#cache.expire(isChanged);
       throw error;
     }
   }

@@ -163,12 +163,13 @@ export class Entry {
     }
   }
 
-  /** Keeps the value for outages only. */
+  /** Keeps the value for outages only, if it may be served stale. */
   expire(): void {
     this.#outdate();
     this.#refreshSoon();
     this.#isExpired = true;
     this.#hasFailedSinceExpiry = false;
+    if (this.#reading && this.#reading.staleBound <= this.#reading.ttl) this.#drop();
   }
 
   /** Drops a value that is beyond its bound, and returns whether a refresh is due. */

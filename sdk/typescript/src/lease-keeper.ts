@@ -68,6 +68,7 @@ export class LeaseKeeper {
     // A renewal shows whether a revocation was missed.
     if (type === "resync" && this.#account) this.#account.due = this.#timing.now();
     if (type !== "lease_revoked") return;
+    if (this.#account?.id === leaseId) this.#account = undefined;
     this.#revokedIds = [...this.#revokedIds, leaseId].slice(-REVOKED_IDS_MAX);
     this.tick(this.#timing.now());
   }
@@ -109,7 +110,7 @@ export class LeaseKeeper {
 
   #live(now: Instant): Account | undefined {
     const account = this.#account;
-    if (!account || reached(account.expires, now) || this.#revokedIds.includes(account.id)) return undefined;
+    if (!account || reached(account.expires, now)) return undefined;
     const tokenEnd = account.holder?.expires;
     return tokenEnd !== account.disprovedExpiry && reached(tokenEnd, now) ? undefined : account;
   }
@@ -149,7 +150,7 @@ export class LeaseKeeper {
       onSend: (token) => (holder = token ?? undefined),
       decode,
     });
-    this.#account = holder?.rejected ? undefined : account;
+    this.#account = holder?.rejected || this.#revokedIds.includes(account.id) ? undefined : account;
   }
 
   async #renew(account: Account): Promise<void> {

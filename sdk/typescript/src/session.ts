@@ -3,7 +3,7 @@ import { type KeywardError, UnauthenticatedError, asKeywardError } from "./error
 import { demandedWait } from "./failure.js";
 import { type JsonObject, asCount, asObject, asString } from "./json.js";
 import type { Settings } from "./settings.js";
-import { type Instant, after, reached } from "./time.js";
+import { type Instant, after, elapsed, reached } from "./time.js";
 import { Token } from "./token.js";
 
 export interface SessionListener {
@@ -20,6 +20,9 @@ interface Lifetime {
 
 type Step = "lookup" | "renew" | "login";
 
+const SHORT_LIFE = 5000;
+const SHORT_LIVES_MAX = 2;
+
 /** Gets a token and keeps it valid. */
 export class Session implements Tokens {
   readonly api: Api;
@@ -29,6 +32,9 @@ export class Session implements Tokens {
   #login: Promise<Token> | undefined;
   /** Until its deadline, callers get this error instead of another login. */
   #failed: { error: KeywardError; count: number; until: Instant } | undefined;
+  #loggedInAt: Instant | undefined;
+  /** The tokens in a row that were rejected soon after their login. */
+  #shortLives = 0;
   /** The next background step. There is none while one runs. */
   #next: { step: Step; at: Instant; failures: number } | undefined;
 
@@ -61,6 +67,7 @@ export class Session implements Tokens {
   reject(token: Token): void {
     if (token.rejected) return;
     token.rejected = true;
+    if (token === this.current) this.#countRejection();
     this.#listener.rejected(token, token === this.current);
   }
 
@@ -69,6 +76,24 @@ export class Session implements Tokens {
     if (!this.current || !next || !reached(next.at, now)) return;
     this.#next = undefined;
     void this.#maintain(this.current, next.step, next.failures);
+  }
+
+  /** Tokens with few uses, or bound to another network, must not cause logins in a loop. */
+  #countRejection(): void {
+    if (!this.#loggedInAt) return;
+    const { timing } = this.#settings;
+    this.#shortLives = elapsed(this.#loggedInAt, timing.now()) < SHORT_LIFE ? this.#shortLives + 1 : 0;
+    const count = this.#shortLives - SHORT_LIVES_MAX;
+    if (count <= 0) return;
+    const error = new UnauthenticatedError(
+      "the server rejects each new token; check the role's token_num_uses and token_bound_cidrs",
+      { code: "INVALID_TOKEN" },
+    );
+    this.#failed = { error, count, until: after(timing.now(), this.#refusalWait(count)) };
+  }
+
+  #refusalWait(count: number): number {
+    return Math.max(1000, this.#settings.timing.backoff(count, 1000, 15_000));
   }
 
   #adopt(token: Token): Token {
@@ -100,6 +125,7 @@ export class Session implements Tokens {
       });
       if (login === "needs a second factor") throw new UnauthenticatedError("the login needs a second factor");
       this.#failed = undefined;
+      this.#loggedInAt = login.sent;
       const token = this.#adopt(new Token(login.text, false));
       this.#schedule(token, login);
       return token;
@@ -107,7 +133,7 @@ export class Session implements Tokens {
       const error = loginError(asKeywardError(thrown));
       const isTransient = error.kind === "unavailable";
       const count = this.#failed?.error.kind === error.kind ? this.#failed.count + 1 : 1;
-      const wait = isTransient ? timing.backoff(count, 100, 5000) : Math.max(1000, timing.backoff(count, 1000, 15_000));
+      const wait = isTransient ? timing.backoff(count, 100, 5000) : this.#refusalWait(count);
       this.#failed = { error, count, until: after(timing.now(), Math.max(wait, demandedWait(error))) };
       throw error;
     }

@@ -9,9 +9,10 @@ await client.get(REFERENCE);
 
 const times = [];
 for (let run = 0; run < 9; run++) {
-  const start = performance.now();
+  const start = process.cpuUsage();
   for (let read = 0; read < READS; read++) (await client.get(REFERENCE)).reveal();
-  times.push(((performance.now() - start) * 1e6) / READS);
+  const { user, system } = process.cpuUsage(start);
+  times.push(((user + system) * 1e3) / READS);
 }
 const median = times.sort((a, b) => a - b)[4] ?? NaN;
 console.log(`cached get and reveal: ${median.toFixed(0)} ns (median of 9 runs of ${READS}, Node ${process.version})`);

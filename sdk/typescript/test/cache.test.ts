@@ -107,6 +107,15 @@ test("events purge, expire or spare the entries that they should", async (t) => 
   }
 });
 
+test("a value that may not be served stale is not served after an event has expired it", async (t) => {
+  const { server, client } = await setUp(t, { failOpenOnRefreshError: false });
+  await client.get(REFERENCE);
+  server.fail(READ, 503, "UNAVAILABLE");
+  server.emit({ type: "version_created", uri: BASE, version: 2 });
+  await server.request(READ, 2);
+  assert.equal((await failure(client.get(REFERENCE))).kind, "unavailable");
+});
+
 test("a refusal purges the value, also for a later outage", async (t) => {
   const { server, client, advance } = await setUp(t);
   await client.get(REFERENCE);

@@ -78,6 +78,18 @@ test("many calls make one refused login", async (t) => {
   assert.equal(server.seen(LOGIN).length, 1);
 });
 
+test("tokens that are rejected at once pause the logins", async (t) => {
+  const { server, client, advance } = await setUp(t, { login: APPROLE });
+  server.fail("secrets/read", 401, "INVALID_TOKEN");
+  for (let call = 0; call < 10; call++) assert.equal((await failure(client.get(REFERENCE))).kind, "unauthenticated");
+  assert.equal(server.seen(LOGIN).length, 3);
+  server.routes.set("secrets/read", (exchange) => {
+    exchange.value(1);
+  });
+  advance(2);
+  assert.equal((await client.get(REFERENCE)).version, 1);
+});
+
 function term(seconds: number, maxSeconds: number) {
   const time = (offset: number) => new Date(offset * 1000).toISOString();
   return { ttl_seconds: seconds, renewable: true, expires_at: time(seconds), max_expires_at: time(maxSeconds) };
@@ -138,6 +150,15 @@ for (const event of [{ type: "lease_revoked", lease_id: "ls_1" }, { type: "token
     assert.equal(await user(), "none");
   });
 }
+
+test("the revocations of other leases do not bring a revoked account back", async (t) => {
+  const { server, user } = await setUpLease(t);
+  server.fail("leases", 503, "SEALED");
+  const events = Array.from({ length: 100 }, (_, number) => ({ type: "lease_revoked", lease_id: `ls_${number + 1}` }));
+  server.seen("events")[0]?.response.write(events.map((event) => `data: ${JSON.stringify(event)}\n\n`).join(""));
+  await server.request("leases", 2);
+  assert.equal(await user(), "none");
+});
 
 test("a lease is replaced when its token is", async (t) => {
   const { server, client, user } = await setUpLease(t);

@@ -10,7 +10,7 @@ import { retryAfter } from "../src/failure.js";
 import { parseObject } from "../src/json.js";
 import { Retries } from "../src/retries.js";
 import { Timing } from "../src/time.js";
-import { APPROLE, REFERENCE, type Route, Server, TOKEN, failure, printed, setUp } from "./support.js";
+import { APPROLE, MOUNT, REFERENCE, type Route, Server, TOKEN, failure, printed, setUp } from "./support.js";
 
 const CALL: ExecuteRequest = {
   connector: "http",
@@ -112,6 +112,67 @@ test("a refusal after a lost response does not prove the outcome, and a new toke
     const { kind, outcomeUnknown } = await failure(client.put("secret/a", { a: "b" }));
     assert.deepEqual([kind, outcomeUnknown, server.seen("secret/data/a").length], ["unavailable", true, 2]);
   }
+});
+
+test("a write is not repeated after its key has expired", async (t) => {
+  const { server, client, advance } = await setUp(t, { retrySeconds: 30 });
+  server.routes.set("secret/data/a", (exchange, count) => {
+    advance(0, 600);
+    if (count === 1) exchange.drop();
+    else exchange.send(200, { data: { version: 2 } });
+  });
+  assert.equal((await failure(client.put("secret/a", { a: "b" }))).outcomeUnknown, true);
+  assert.equal(server.seen("secret/data/a").length, 1);
+});
+
+test("nothing is sent to a mount of another kind", async (t) => {
+  for (const options of [{ version: "1" }, null]) {
+    const { server, client } = await setUp(t, { timeoutSeconds: 1 });
+    server.routes.set(MOUNT, (exchange) => {
+      exchange.send(200, { data: { options } });
+    });
+    const calls = [
+      client.put("secret/a", {}),
+      client.setAlias("secret/a", "stable", 1, { expected: null }),
+      client.aliases("secret/a"),
+    ];
+    for (const error of await Promise.all(calls.map(failure))) assert.equal(error.kind, "invalid");
+    assert.deepEqual([server.seen("secret/data/a"), server.seen("secret/aliases/a")], [[], []]);
+  }
+});
+
+test("a mount is looked up until it is confirmed", async (t) => {
+  const { server, client } = await setUp(t);
+  server.routes.set(MOUNT, (exchange, count) => {
+    if (count === 1) exchange.drop();
+    else if (count === 2) exchange.problem(403, "ACCESS_DENIED");
+    else exchange.send(200, { data: { options: { version: "2" } } });
+  });
+  server.routes.set("secret/data/a", (exchange, version) => {
+    exchange.send(200, { data: { version } });
+  });
+  const { kind, outcomeUnknown } = await failure(client.put("secret/a", {}));
+  assert.deepEqual([kind, outcomeUnknown], ["unavailable", false]);
+  for (const version of [1, 2, 3]) assert.equal(await client.put("secret/a", {}), version);
+  assert.equal(server.seen(MOUNT).length, 3);
+});
+
+test("a write purges the secret of an external store", async (t) => {
+  const { server, client } = await setUp(t);
+  await client.get("openbao+kv2://secret/a");
+  server.routes.set("secret/data/a", (exchange) => {
+    exchange.send(200, { data: { version: (server.version = 2) } });
+  });
+  await client.put("secret/a", {});
+  assert.equal((await client.get("openbao+kv2://secret/a")).version, 2);
+});
+
+test("a canary reports with the purpose of its read", async (t) => {
+  const { server, client } = await setUp(t, { purpose: "charge" });
+  const canary = client.canary(REFERENCE, () => true);
+  const report = await server.request("rotations/latest/report", 1);
+  report.send(200, { state: "canary" });
+  assert.deepEqual([await canary, report.body.purpose], ["passed", "charge"]);
 });
 
 test("the 409 of a proxy does not prove the outcome", async (t) => {

@@ -12,6 +12,7 @@ import { type JsonObject, parseObject } from "../src/json.js";
 
 export const REFERENCE = "secret/prod/db#password";
 export const BASE = "keyward+kv2://secret/prod/db";
+export const MOUNT = "sys/internal/ui/mounts/secret";
 export const TOKEN = "s.given-token";
 export const APPROLE = { method: "approle", roleId: "role", secretId: "the-secret-id" } as const;
 
@@ -66,6 +67,12 @@ export class Server {
       "auth/approle/login",
       (exchange, count) => {
         exchange.send(200, auth(count, 3000));
+      },
+    ],
+    [
+      MOUNT,
+      (exchange) => {
+        exchange.send(200, { data: { options: { version: "2" } } });
       },
     ],
     [
