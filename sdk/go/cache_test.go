@@ -300,3 +300,15 @@ func TestOversizedEventExpiresTheCacheAndIsNotRequestedAgain(t *testing.T) {
 		f.gets(2, false)
 	})
 }
+
+func TestReportIntervalCountsFromTheStartOfTheLastReport(t *testing.T) {
+	scenario(t, func(f *fake) {
+		f.script("sdk/report", func(*http.Request) (int, string) {
+			f.wall.Add(int64(reportInterval))
+			return 0, ""
+		}, answer(204, ""))
+		f.gets(1, false)
+		time.Sleep(3 * time.Second)
+		equal(f, len(f.sent("sdk/report")), 2)
+	})
+}

@@ -38,7 +38,8 @@ func (r *reporter) start() {
 	due := deadline{c.now(), reportInterval}
 	c.spawn(func() {
 		for sleep(c.life, reportDelay, nil) {
-			isDue := due.reached(c.now())
+			now := c.now()
+			isDue := due.reached(now)
 			if !r.changed.Swap(false) && !isDue {
 				continue
 			}
@@ -47,7 +48,7 @@ func (r *reporter) start() {
 					r.changed.Store(true)
 					continue
 				}
-				reported, due = holds, deadline{c.now(), reportInterval}
+				reported, due = holds, deadline{now, reportInterval}
 			}
 		}
 	})
