@@ -63,6 +63,7 @@ impl Client {
 
     async fn report_probe(&self, reference: &Reference, has_passed: bool) -> Result<Canary> {
         let body = json!({ "uri": &*reference.secret, "ok": u8::from(has_passed), "errors": u8::from(!has_passed) });
+        let body = self.shared().with_purpose(body);
         let request = Request::post("rotations/latest/report", &body)?.with_key();
         match self.write::<BTreeMap<String, IgnoredAny>>(None, request).await {
             Err(error) if matches!(error.code(), Some("ROTATION_NOT_FOUND" | "ROTATION_STATE_CONFLICT")) => {

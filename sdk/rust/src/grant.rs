@@ -25,7 +25,7 @@ const CALL_TIME_MAX: Duration = Duration::from_secs(60);
 pub struct GrantOptions {
     /// The permitted action.
     pub action: GrantAction,
-    /// The declared purpose.
+    /// The declared purpose; by default the client's.
     pub purpose: Option<String>,
     /// The lifetime, in whole seconds from 1 to 3600.
     pub ttl: Option<Duration>,
@@ -107,7 +107,7 @@ impl Client {
         if let Value::Object(members) = &mut body {
             members.retain(|_, value| !value.is_null());
         }
-        let request = Request { proves_key: true, ..Request::post("grants", &body)? };
+        let request = Request { proves_key: true, ..Request::post("grants", &self.shared().with_purpose(body))? };
         let shared = Arc::clone(self.shared());
         let (reply, _) = self.shared().runtime.change(async move { shared.issue(request).await }).await?;
         Ok(Grant { client: self.clone(), reference, issued: reply.body })
@@ -140,6 +140,10 @@ impl Client {
             capture.to.clone_from(&reference.uri);
         }
         request.grants.extend(grants.iter().map(|(slot, grant)| ((*slot).to_owned(), grant.issued.handle.clone())));
+        // A grant has its own purpose.
+        if request.grants.is_empty() && request.purpose.is_none() {
+            request.purpose.clone_from(&self.shared().settings.purpose);
+        }
         let request = Request {
             repeat: Repeat::IfNotTaken,
             proves_key: !request.grants.is_empty(),

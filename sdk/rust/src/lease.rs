@@ -238,7 +238,7 @@ impl Shared {
             {
                 return Ok(account.credentials);
             }
-            let request = Request::post("leases", &json!({ "uri": managed.uri }))?;
+            let request = Request::post("leases", &self.with_purpose(json!({ "uri": managed.uri })))?;
             let (Reply { body: terms, sent }, holder) = Box::pin(self.issue::<Terms<Credentials>>(request)).await?;
             let (end, can_be_extended) = (sent.moment.after(terms.ttl()), terms.can_be_extended());
             let mut state = lock(&managed.state);

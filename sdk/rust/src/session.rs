@@ -18,7 +18,11 @@ use crate::{Error, ErrorKind, Result};
 
 /// The shortest time between two logins.
 const LOGIN_INTERVAL_MIN: Duration = Duration::from_secs(1);
-const REFUSED_LOGIN_DELAY_MAX: Duration = Duration::from_secs(15);
+const LOGIN_BACKOFF: Backoff = Backoff::new(LOGIN_INTERVAL_MIN, Duration::from_secs(15));
+/// A token that is rejected this soon after its login was probably never usable.
+const SHORT_LIFE: Duration = Duration::from_secs(5);
+/// After this many such tokens in a row, logins are delayed.
+const SHORT_LIVES_TOLERATED: u32 = 2;
 
 pub(crate) struct Token {
     pub(crate) text: Hidden,
@@ -52,6 +56,26 @@ struct State {
     is_rejected: bool,
     last_login: Option<Moment>,
     refusal: Option<Refusal>,
+    /// The number of tokens in a row with a short life, and the delays between their logins.
+    short_lives: Option<(u32, Backoff)>,
+}
+
+impl State {
+    /// Tokens with few uses, or bound to another network, must not cause logins in a loop.
+    fn count_rejection(&mut self, now: Moment) {
+        if self.last_login.is_none_or(|login| now.since(login) >= SHORT_LIFE) {
+            self.short_lives = None;
+            return;
+        }
+        let (count, backoff) = self.short_lives.get_or_insert((0, LOGIN_BACKOFF));
+        *count = count.saturating_add(1);
+        if *count > SHORT_LIVES_TOLERATED {
+            let text = "the server rejects each new token; check the role's token_num_uses and token_bound_cidrs";
+            let until = now.after(backoff.fail(&OsEntropy).max(LOGIN_INTERVAL_MIN));
+            let error = Error::new(ErrorKind::Unauthenticated, text);
+            self.refusal = Some(Refusal { error, until, backoff: LOGIN_BACKOFF });
+        }
+    }
 }
 
 /// A refused login, whose error answers all calls for a while.
@@ -142,7 +166,11 @@ impl Shared {
     pub(crate) fn token_rejected(&self, token: &Arc<Token>) {
         self.leases.token_ended(token, self.now());
         if self.session.is_latest(token) {
-            lock(&self.session.state).is_rejected = true;
+            let mut state = lock(&self.session.state);
+            if !std::mem::replace(&mut state.is_rejected, true) {
+                state.count_rejection(self.now());
+            }
+            drop(state);
             self.cache().token_rejected(self.now());
             self.refresh.notify_one();
         }
@@ -187,8 +215,7 @@ impl Shared {
         let mut error = error.with_kind(ErrorKind::Unauthenticated);
         error.0.message.insert_str(0, "the login was refused: ");
         let mut state = lock(&self.session.state);
-        let first = Backoff::new(LOGIN_INTERVAL_MIN, REFUSED_LOGIN_DELAY_MAX);
-        let mut backoff = state.refusal.take().map_or(first, |refusal| refusal.backoff);
+        let mut backoff = state.refusal.take().map_or(LOGIN_BACKOFF, |refusal| refusal.backoff);
         let until = self.now().after(backoff.fail(&OsEntropy).max(LOGIN_INTERVAL_MIN));
         state.refusal = Some(Refusal { error: error.clone(), until, backoff });
         error

@@ -124,7 +124,7 @@ impl Builder {
         Self { fail_open_on_explicit_revocation: is_open, ..self }
     }
 
-    /// The purpose that reads declare.
+    /// The purpose of reads, leases and canaries, and the default for grants and calls.
     pub fn purpose(self, purpose: impl Into<String>) -> Self {
         Self { purpose: Some(purpose.into()), ..self }
     }

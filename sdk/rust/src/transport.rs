@@ -17,7 +17,7 @@ use serde::de::DeserializeOwned;
 use self::failure::{Effect, Failure};
 use self::node::Node;
 pub(crate) use self::request::{Repeat, Request, sensitive};
-use crate::clock::Moment;
+use crate::clock::{Deadline, Moment};
 use crate::runtime::lock;
 use crate::session::Token;
 use crate::settings::Settings;
@@ -27,6 +27,8 @@ use crate::{Clock, Error, Result};
 pub(crate) const RESPONSE_BYTES_MAX: usize = 16 << 20;
 /// The server asks for a nonce at first, and again after a change of leader.
 const NONCE_RETRIES_MAX: usize = 2;
+/// The server remembers an `Idempotency-Key` for ten minutes. A later retry would be a second change.
+const KEY_LIFETIME: Duration = Duration::from_secs(540);
 
 pub(crate) struct Transport {
     nodes: Vec<Node>,
@@ -62,6 +64,8 @@ pub(crate) struct Progress {
     pub(crate) until: Option<Instant>,
     /// An attempt to change something failed, but may have had its effect.
     pub(crate) may_have_effect: bool,
+    /// The end of the key of the first such attempt.
+    key_end: Option<Deadline>,
     /// Another round would be unsafe or futile.
     pub(crate) is_over: bool,
 }
@@ -106,6 +110,11 @@ impl Transport {
     ) -> Result<Reply<T>> {
         let (mut index, mut tried, mut untrusted, mut retry_after) = (self.current(), 0, 0, None);
         loop {
+            let now = Moment::of(&*self.clock);
+            if progress.key_end.is_some_and(|end| end.has_passed(now)) {
+                progress.is_over = true;
+                return Err(Error::unavailable("a response was lost, and it is too late to repeat the request"));
+            }
             let Failure { mut error, effect, is_final, is_untrusted } = match self.attempt(index, request, token).await
             {
                 Ok(reply) => {
@@ -123,6 +132,9 @@ impl Transport {
             untrusted += usize::from(is_untrusted);
             retry_after = retry_after.max(error.0.retry_after);
             progress.may_have_effect |= effect == Effect::Possible && request.repeat != Repeat::Always;
+            if progress.may_have_effect {
+                progress.key_end.get_or_insert(now.after(KEY_LIFETIME));
+            }
             progress.is_over = untrusted == self.nodes.len()
                 || match request.repeat {
                     Repeat::Always => false,

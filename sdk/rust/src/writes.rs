@@ -142,7 +142,7 @@ impl Client {
         self.shared().runtime.run(async move { shared.call(&request).await }).await
     }
 
-    /// Makes a call that has an effect, and purges the entries of the secret that it writes, if there is one.
+    /// Makes a call that has an effect, and updates the entries of the secret that it writes, if there is one.
     pub(crate) async fn write<T: DeserializeOwned + Send + 'static>(
         &self,
         written: Option<Reference>,
@@ -162,9 +162,13 @@ impl Client {
 
 impl Shared {
     fn after_write(&self, reference: &Reference, error: Option<&Error>) {
-        if error.is_none_or(Error::outcome_unknown) {
-            self.cache().apply(&reference.secret, Change::Withdrawn(None), self.now());
-            self.refresh.notify_one();
-        }
+        let change = match error {
+            None => Change::Withdrawn(None),
+            // The value may be out of date, but it is still needed if this is an outage.
+            Some(error) if error.outcome_unknown() || error.kind() == ErrorKind::Conflict => Change::VersionCreated,
+            Some(_) => return,
+        };
+        self.cache().apply(&reference.secret, change, self.now());
+        self.refresh.notify_one();
     }
 }

@@ -72,6 +72,50 @@ fn a_lost_write_is_repeated_with_its_key_and_only_some_responses_prove_its_outco
 }
 
 #[test]
+fn a_lost_write_is_not_repeated_after_its_key_has_expired() {
+    let server = Server::start();
+    let writer = put(&server.client());
+    let lost = server.expect("secret/data/app/db");
+    server.clock.advance(600);
+    drop(lost);
+    assert!(writer.join().unwrap().unwrap_err().outcome_unknown());
+    assert!(server.is_idle());
+}
+
+#[test]
+fn a_write_that_fails_in_an_outage_leaves_the_cached_value() {
+    let server = Server::start();
+    let client = server.builder().retry_for(Duration::ZERO).build().unwrap();
+    server.fill(&client);
+    let writer = put(&client);
+    drop(server.expect("secret/data/app/db"));
+    assert!(writer.join().unwrap().unwrap_err().outcome_unknown());
+    let reader = get(&client);
+    drop(server.read());
+    let secret = reader.join().unwrap().unwrap();
+    assert_eq!((secret.version(), secret.is_stale()), (Some(1), true));
+}
+
+#[test]
+fn grants_leases_and_calls_declare_the_purpose_of_the_client() {
+    let server = Server::start();
+    let client = server.builder().purpose("billing").build().unwrap();
+    let check = |path: &str, caller: std::thread::JoinHandle<bool>| {
+        let request = server.expect(path);
+        assert_eq!(request.body["purpose"], "billing", "{path}");
+        request.refuse(403, "ACCESS_DENIED");
+        assert!(caller.join().unwrap());
+    };
+    check("grants", spawn(&client, |client| client.grant(REFERENCE, &GrantOptions::default()).is_err()));
+    check("leases", spawn(&client, |client| client.lease("database/app").is_err()));
+    let call = Execute::new(Call::Http(HttpCall::default()), BTreeMap::new());
+    check("execute", spawn(&client, |client| client.execute(call, &[]).is_err()));
+    let canary = spawn(&client, |client| client.canary(REFERENCE, |_| true).is_err());
+    server.read().give_version(2);
+    check("rotations/latest/report", canary);
+}
+
+#[test]
 fn a_write_is_sent_only_if_its_mount_may_be_of_version_2() {
     let server = Server::start();
     let client = server.builder().retry_for(Duration::ZERO).build().unwrap();

@@ -78,6 +78,25 @@ fn a_rejected_token_is_replaced_once_even_if_the_clock_stands_still() {
 }
 
 #[test]
+fn tokens_that_are_rejected_at_once_delay_further_logins() {
+    let server = Server::start();
+    let client = approle(&server);
+    for rejections in [2, 1] {
+        let caller = get(&client);
+        for _ in 0..rejections {
+            server.expect(LOGIN).give_token("token", 0);
+            server.read().refuse(401, "INVALID_TOKEN");
+        }
+        assert_eq!(caller.join().unwrap().unwrap_err().kind(), ErrorKind::Unauthenticated);
+    }
+    assert!(client.get(REFERENCE).unwrap_err().to_string().contains("token_num_uses"));
+    assert!(server.is_idle());
+    server.clock.advance(1);
+    let _caller = get(&client);
+    server.expect(LOGIN);
+}
+
+#[test]
 fn a_refused_login_answers_all_calls_until_its_delay_is_over() {
     let server = Server::start();
     let client = approle(&server);
