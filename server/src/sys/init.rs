@@ -1,5 +1,7 @@
 //! `sys/init`, `sys/unseal` and `sys/seal`: initialising, unsealing and sealing a node.
 
+use std::time::Duration;
+
 use keyward_cluster::ceremony::UnsealCeremony;
 use keyward_cluster::key_services::{self, KeyServices};
 use keyward_cluster::root_rotation::catch_up;
@@ -22,6 +24,9 @@ use serde_json::json;
 
 use super::initialise::initialise;
 use super::status;
+
+/// The time for which an attempt to unseal waits for another, such as the node's own with its key file.
+const UNSEAL_WAIT: Duration = Duration::from_secs(5);
 
 /// Error for an attempt to unseal with shares on a server that has none. The server does not read the key file on
 /// request, because anyone could then undo an operator's seal.
@@ -184,24 +189,25 @@ async fn unseal(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
         return Err(Refusal::malformed("Vault is not initialized"));
     }
     if app.barrier.is_sealed() {
-        unseal_with(context, &seals, &is_field_set).await?;
+        unseal_with(context, &is_field_set).await?;
     }
     Ok(ApiResponse::bare(200, &status::seal_status(context.worker)?))
 }
 
 /// Accepts a share or passphrase, and unseals once the threshold is reached.
 ///
-/// Attempts are exclusive, so that loaded keys, which may have been rotated, are never overwritten. Concurrent attempts
-/// fail instead of queueing, since each would read the whole state again.
-async fn unseal_with(context: &Context<'_>, seals: &Seals, is_field_set: &str) -> Result<(), Refusal> {
+/// Attempts are exclusive, so that loaded keys, which may have been rotated, are never overwritten. The wait is
+/// limited, since anyone can make an attempt.
+async fn unseal_with(context: &Context<'_>, is_field_set: &str) -> Result<(), Refusal> {
     let app = &context.worker.app;
-    let Ok(_turn) = app.rotating.try_lock() else {
+    let Ok(_turn) = tokio::time::timeout(UNSEAL_WAIT, app.rotating.lock()).await else {
         return Err(Refusal::Unavailable("another unseal or key change is in progress; try again".into()));
     };
     if !app.barrier.is_sealed() {
         return Ok(());
     }
-    let root = root_key(context, seals, is_field_set).await;
+    let seals = Seals::load(context.reader())?;
+    let root = root_key(context, &seals, is_field_set).await;
     if let Err(Refusal::Malformed(text)) = &root
         && let Some(advice) = catch_up::advice(context.worker)?
     {

@@ -2,6 +2,8 @@
 //! node's current and earlier certificates.
 
 use std::io;
+use std::sync::mpsc;
+use std::time::Duration;
 
 use keyward_cluster::unseal::peer_client;
 use keyward_node::config::{Config, SealKind};
@@ -118,4 +120,21 @@ fn peer_unseal_needs_current_member_and_generation_and_is_rate_limited() {
     assert_rejected(request_key(&one.0, &held, &trusted, generation), "not a member");
     two.stop();
     assert!(one.0.stop());
+}
+
+#[test]
+fn an_operators_unseal_waits_for_the_nodes_own_attempt() {
+    let dir = tempfile::tempdir().unwrap();
+    let running = boot::start(with_peer_unseal(config(dir.path(), "one")), None).unwrap();
+    let address = running.app.config.listen.address;
+    let params = json!({"secret_shares": 1, "secret_threshold": 1}).to_string();
+    let share = json!({ "key": http_request(address, "", "PUT", "sys/init", &params).1["keys_base64"][0] }).to_string();
+    let own_attempt = running.app.rotating.blocking_lock();
+    let (answered, answer) = mpsc::channel();
+    std::thread::spawn(move || answered.send(http_request(address, "", "PUT", "sys/unseal", &share)).ok());
+    assert!(answer.recv_timeout(Duration::from_millis(300)).is_err(), "the attempt did not wait");
+    drop(own_attempt);
+    let (status, body) = answer.recv().unwrap();
+    assert_eq!((status, &body["sealed"]), (200, &json!(false)), "{body}");
+    running.stop();
 }
