@@ -19,7 +19,7 @@ use keyward_storage::Position;
 use tokio::sync::watch;
 
 use self::change::{BufferedChange, Rows};
-pub use self::position::{LogPosition, mark_attributes, mark_lease_holder, mark_secret_path};
+pub use self::position::{LogPosition, mark_attributes, mark_lease_holder, mark_same_policy, mark_secret_path};
 use self::rights::RightsChange;
 
 /// Size of the buffer in bytes: roughly ten thousand changes.

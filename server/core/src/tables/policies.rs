@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::audit::references;
 use crate::error::Refusal;
+use crate::runtime::events::mark_same_policy;
 
 /// A policy as stored in its row.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -72,6 +73,12 @@ impl StoredPolicy {
         self.expires.is_some_and(|at| now > at)
     }
 
+    /// Whether both give their holders the same rights.
+    fn grants_the_same(&self, other: &Self) -> bool {
+        let options = |it: &Self| (it.expires, it.allow_wildcards_in_templates, it.allow_slashes_in_templates);
+        self.text == other.text && options(self) == options(other)
+    }
+
     /// Parses the policy. One that no longer parses is marked unreadable, since it may contain denials.
     fn parse(&self) -> Policy {
         let policy = keyward_policy::parse(&self.text).unwrap_or_else(|error| {
@@ -112,6 +119,10 @@ pub fn get(draft: &mut Draft<'_>, name: &str) -> Result<Option<StoredPolicy>, Re
 /// # Errors
 /// The row cannot be read.
 pub fn put(draft: &mut Draft<'_>, stored: &StoredPolicy) -> Result<(), Refusal> {
+    // Such a write still counts for check-and-set, but must not purge the caches of clients.
+    if get(draft, &stored.name)?.is_some_and(|before| before.grants_the_same(stored)) {
+        mark_same_policy(draft)?;
+    }
     let key = key_of(draft.keyring(), &stored.name);
     let body = serde_json::to_vec(stored).map_err(|error| Refusal::internal(error.to_string()))?;
     let columns = Columns { due: stored.expires.map(|at| at.0), ..Columns::default() };

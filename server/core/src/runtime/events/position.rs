@@ -76,6 +76,18 @@ pub(super) fn is_attributes_marker(table: Table, key: &[u8]) -> bool {
     table == Table::SecretIds && key == ATTRIBUTES_KEY
 }
 
+/// The key of the marker row of an unchanged policy. It is shorter than the key of a policy.
+pub(super) const SAME_POLICY_KEY: &[u8] = b"same";
+
+/// Records in a command that the next policy that it writes grants what it did before, like [`mark_secret_path`].
+///
+/// # Errors
+/// The row cannot be read.
+pub fn mark_same_policy(draft: &mut Draft<'_>) -> Result<(), Refusal> {
+    draft.put(Table::Policies, SAME_POLICY_KEY, Columns::default(), b"")?;
+    Ok(draft.remove(Table::Policies, SAME_POLICY_KEY)?)
+}
+
 /// Key prefix of the marker rows of leases.
 pub(super) const LEASE_MARKER: &[u8] = b"e";
 

@@ -3,13 +3,13 @@
 
 use keyward_model::{Change, Command, Id, Row, Table};
 
-use super::position::is_attributes_marker;
+use super::position::{SAME_POLICY_KEY, is_attributes_marker};
 use crate::runtime::subject_keys::{ALIASES, ENTITIES, ENTITY_MEMBERS, GROUP_MEMBERS, GROUPS};
 
 /// A change that may affect what a token can read.
 #[derive(Debug, PartialEq, Eq)]
 pub enum RightsChange {
-    /// The ACL policy with this row key was written or removed.
+    /// The ACL policy with this row key was changed or removed.
     Policy(Vec<u8>),
     /// A version of the rules was activated.
     Rules,
@@ -46,7 +46,16 @@ pub(super) fn extract(command: &Command, is_login: bool, found: &mut Vec<RightsC
     if is_login && command.changes.iter().any(creates_entity) {
         return;
     }
+    let mut is_same_policy = false;
     found.extend(command.changes.iter().filter_map(|change| match change {
+        Change::Put { table: Table::Policies, row } => {
+            let is_marker = row.key == SAME_POLICY_KEY;
+            let is_marked = std::mem::replace(&mut is_same_policy, is_marker);
+            (!is_marker && !is_marked).then(|| RightsChange::Policy(row.key.clone()))
+        }
+        Change::Remove { table: Table::Policies, key, .. } => {
+            (key != SAME_POLICY_KEY).then(|| RightsChange::Policy(key.clone()))
+        }
         Change::Put { table, row } if is_attributes_marker(*table, &row.key) => Some(RightsChange::Secret(row.clone())),
         Change::Put { table: Table::Subjects, row } if is_login && row.key.starts_with(&ALIASES.0) => {
             Some(RightsChange::Login(Id(*row.group.first_chunk()?)))
@@ -64,7 +73,6 @@ fn creates_entity(change: &Change) -> bool {
 /// `new` is the row if it did not exist before.
 fn of_row(table: Table, key: &[u8], new: Option<&Row>) -> Option<RightsChange> {
     match table {
-        Table::Policies => Some(RightsChange::Policy(key.to_vec())),
         Table::Mounts if new.is_none() => Some(RightsChange::Mount(Id(*key.last_chunk()?))),
         Table::Subjects => {
             let (kind, id) = (Id(*key.first_chunk()?), Id(*key.last_chunk()?));

@@ -57,6 +57,26 @@ fn only_the_tokens_own_policies_count() {
 }
 
 #[test]
+fn a_policy_that_is_written_again_counts_only_if_it_differs() {
+    on_a_node(async |worker, _| {
+        let (mut watch, path) = (Watch::new(worker, &token(worker, "app", READER).await).await, "sys/policies/acl/app");
+        watch.expect("PUT", path, json!({ "policy": READER }), &[]).await;
+        watch.expect("PUT", "sys/policy/app", json!({ "policy": READER }), &[]).await;
+        watch.expect("PUT", path, json!({ "policy": READER, "cas": 3 }), &[]).await;
+        assert_eq!(root(worker, "GET", path, Value::Null).await["data"]["version"], 4);
+        for (option, value) in [
+            ("expiration", json!("2100-01-01T00:00:00Z")),
+            ("allow_wildcards_in_identity_templates", json!(true)),
+            ("allow_slashes_in_identity_templates", json!(true)),
+        ] {
+            watch.expect("PUT", path, json!({ "policy": READER, option: value }), &CHANGED).await;
+            watch.expect("PUT", path, json!({ "policy": READER, option: value }), &[]).await;
+            watch.expect("PUT", path, json!({ "policy": READER }), &CHANGED).await;
+        }
+    });
+}
+
+#[test]
 fn groups_and_policies_of_the_entity_count_but_other_logins_do_not() {
     on_a_node(async |worker, _| {
         let (own, entity) = login(worker, "web").await;
