@@ -55,6 +55,11 @@ impl ParameterLists {
         self.0.is_empty()
     }
 
+    /// The values that are listed for a lower-case name.
+    pub(crate) fn values(&self, name: &str) -> &[Value] {
+        self.0.get(name).map_or(&[], Vec::as_slice)
+    }
+
     /// The lists as JSON: name to values.
     pub fn to_json(&self) -> Value {
         self.0.iter().map(|(name, values)| (name.clone(), Value::Array(values.clone()))).collect::<Map<_, _>>().into()

@@ -20,6 +20,8 @@ mod describe;
 
 mod dependencies;
 
+mod qualifiers;
+
 mod index;
 
 mod input;
@@ -52,6 +54,7 @@ pub use document::{
 };
 pub use explain::{Explanation, FailedClause, Hint, NearMiss};
 pub use json_request::{ActionRef, Directory, EntityRef, JsonRequest};
+pub use qualifiers::Qualifiers;
 pub use request::{
     Action, Attributes, Destination, Emergency, Principal, PrincipalKind, Resource, RuleContext, RuleRequest,
     SecretLocation, Sender, Ticket,

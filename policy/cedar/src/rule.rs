@@ -12,6 +12,7 @@ use crate::builtin::{Actions, BuiltinSchema};
 use crate::decision::{Obligation, Terms};
 use crate::dependencies::Dependencies;
 use crate::input::{CedarInput, EntityPath, ROLE_SCHEME_SUFFIX};
+use crate::qualifiers::Qualifiers;
 
 /// The ID prefix reserved for built-in rules.
 pub const GUARD_PREFIX: &str = "guard.";
@@ -30,6 +31,7 @@ pub(crate) struct Rule {
     /// A set with only this policy. Cedar evaluates sets, and does not report matching permits if another rule forbids.
     policy_set: PolicySet,
     dependencies: OnceLock<Dependencies>,
+    qualifiers: OnceLock<Qualifiers>,
 }
 
 /// The result of evaluating one rule.
@@ -60,6 +62,7 @@ impl Rule {
             obligations,
             policy_set: PolicySet::from_policies([policy]).ok()?,
             dependencies: OnceLock::new(),
+            qualifiers: OnceLock::new(),
         })
     }
 
@@ -80,6 +83,11 @@ impl Rule {
     /// The members of the context that it reads.
     pub(crate) fn dependencies(&self) -> Dependencies {
         *self.dependencies.get_or_init(|| Dependencies::of(self))
+    }
+
+    /// The purposes, keys and aliases that it distinguishes.
+    pub(crate) fn qualifiers(&self) -> &Qualifiers {
+        self.qualifiers.get_or_init(|| Qualifiers::of(self))
     }
 
     /// A permit that says nothing about approvals needs one for an emergency.

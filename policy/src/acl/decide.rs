@@ -117,6 +117,18 @@ impl Acl {
         limits.is_some_and(|limits| parameters::rejects(limits, name, value))
     }
 
+    /// Whether the deciding rule requires, allows or denies any parameter.
+    pub fn has_parameter_rules(&self, operation: Operation, path: &str) -> bool {
+        let limits = self.entry(path.trim_start_matches('/'), operation).and_then(|entry| entry.limits.as_ref());
+        limits.is_some_and(|it| !(it.required.is_empty() && it.allowed.is_empty() && it.denied.is_empty()))
+    }
+
+    /// The values that the deciding rule lists in `allowed_parameters` for the lower-case `name`.
+    pub fn allowed_values(&self, operation: Operation, path: &str, name: &str) -> &[serde_json::Value] {
+        let limits = self.entry(path.trim_start_matches('/'), operation).and_then(|entry| entry.limits.as_ref());
+        limits.map_or(&[], |limits| limits.allowed.values(name))
+    }
+
     /// Whether `key`, found when listing `path` (with its trailing slash), passes `filter`. It does if the caller may
     /// read the path that the filter renders, or list it if the key is a folder. Wrapping limits and required
     /// parameters apply to that check.

@@ -5,7 +5,7 @@
 //!
 //! | module | content |
 //! |---|---|
-//! | `read`, `emergency`, `compare`, `readers`, `list`, `search`, `visibility`, `watch` | values, metadata, read counts and names |
+//! | `read`, `emergency`, `compare`, `readable`, `readers`, `list`, `search`, `visibility`, `watch` | values, metadata, read counts and names |
 //! | `write`, `lifecycle`, `copy`, `restore`, `rotation` | changes |
 //! | [`destroyed`] | the record of destructions, which restores repeat |
 //! | `approval` | which changes need a second person |
@@ -30,6 +30,7 @@ mod maintenance;
 mod migrated;
 mod path;
 mod read;
+mod readable;
 mod readers;
 mod restore;
 mod rotation;
@@ -49,6 +50,7 @@ pub use self::maintenance::{Authors, ImportedRecord, MountWalk, Origin};
 pub use self::migrated::{Baseline, Removed};
 pub use self::path::{canonical, canonical_folder};
 pub use self::read::{FoundVersion, VersionValue};
+pub use self::readable::Readable;
 pub use self::restore::{BackupMount, RestoreReport};
 pub use self::rotation::{ExternalValues, NewKey, Rotate, StagedVersion, Written};
 pub use self::search::{SearchPage, SearchPosition, SearchQuery};

@@ -157,7 +157,7 @@ fn one_of(reader: &mut Reader<'_>, member: &Member, attribute: &str, forbids: bo
     Some(if_present(attribute, test, forbids))
 }
 
-fn is_purpose(text: &str) -> bool {
+pub(crate) fn is_purpose(text: &str) -> bool {
     (2..=64).contains(&text.len())
         && text.starts_with(|first: char| first.is_ascii_lowercase())
         && text.bytes().all(|b| matches!(b, b'a'..=b'z' | b'0'..=b'9' | b'-'))

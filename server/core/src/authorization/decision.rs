@@ -21,6 +21,8 @@ pub mod denials;
 
 pub mod observer;
 
+pub mod variants;
+
 use std::time::Instant;
 
 pub use circumstances::Circumstances;

@@ -3,9 +3,7 @@
 use std::sync::Arc;
 
 use keyward_core::authorization::rights::Rights;
-use keyward_core::authorization::secret::{
-    Authorization, Authorizer, Change, Read, ReadMetadata, Reason, VersionSelector,
-};
+use keyward_core::authorization::secret::{Authorization, Authorizer, Change, Reason};
 use keyward_core::error::Refusal;
 use keyward_core::runtime::events::change::{BufferedChange, ChangedSecret, ChangedSecrets, Pruned, Rows};
 use keyward_core::runtime::events::mark_attributes;
@@ -20,7 +18,7 @@ use keyward_state::draft::open;
 use keyward_state::error::storage;
 use serde::{Deserialize, Serialize};
 
-use super::{KV2, rows};
+use super::{KV2, Readable, rows};
 
 /// The label that shortens the time for which clients serve a secret from their cache, in seconds.
 pub const CACHE_TTL_LABEL: &str = "cache_ttl_seconds";
@@ -38,8 +36,10 @@ pub struct ChangeFilter<'a> {
 /// The part of a change that a caller may learn.
 #[derive(Debug)]
 pub enum Disclosure {
-    /// The caller may read the secret or its metadata.
+    /// The caller may read the secret's current version or its metadata.
     Named(KnownSecret),
+    /// The caller may read only versions that it names by their number: see [`ChangeFilter::may_read_version`].
+    Pinned(KnownSecret),
     /// The caller could read the secret until this change.
     Lost(KnownSecret),
     /// The caller may not know the secret or gets another event, or a later change has removed it.
@@ -74,7 +74,7 @@ struct AttributesMarker {
     path: String,
     before: Attributes,
     was_rotating: bool,
-    /// The change has its own event, so the marker is only for those who can no longer get that.
+    /// The change has its own event, so the marker is only for those who lose a right by it.
     has_event: bool,
 }
 
@@ -155,14 +155,27 @@ impl<'a> ChangeFilter<'a> {
             return Ok(if found.is_incomplete { Disclosure::Unknown } else { Disclosure::Hidden });
         };
         let mount = self.tables.mounts.get(&secret.mount_path).filter(|mount| mount.id == secret.mount);
-        Ok(match mount.or_else(|| self.mount(secret.mount)) {
-            Some(mount) if self.may_know(mount, &secret.path)? => Disclosure::Named(KnownSecret {
-                mount: Arc::clone(mount),
-                path: secret.path.clone(),
-                pruned: secret.pruned,
-            }),
-            _ => Disclosure::Hidden,
+        let Some(mount) = mount.or_else(|| self.mount(secret.mount)) else { return Ok(Disclosure::Hidden) };
+        if self.is_out_of_reach(mount, &secret.path) {
+            return Ok(Disclosure::Hidden);
+        }
+        let known = || KnownSecret { mount: Arc::clone(mount), path: secret.path.clone(), pruned: secret.pruned };
+        let readable = Readable::new(self.authorizer, mount, &secret.path);
+        Ok(if readable.has_all_events()? {
+            Disclosure::Named(known())
+        } else if readable.is_readable_by_number(None)? {
+            Disclosure::Pinned(known())
+        } else {
+            Disclosure::Hidden
         })
+    }
+
+    /// Whether the caller may read this version of a [pinned](Disclosure::Pinned) secret.
+    ///
+    /// # Errors
+    /// Sealed, or a row cannot be read.
+    pub fn may_read_version(&self, secret: &KnownSecret, number: u64) -> Result<bool, Refusal> {
+        Readable::new(self.authorizer, &secret.mount, &secret.path).is_readable_by_number(Some(number))
     }
 
     /// The secret whose attributes or cache labels have changed, by the marker row of that change.
@@ -176,37 +189,24 @@ impl<'a> ChangeFilter<'a> {
         let Some(AttributesMarker { mount, path, before, was_rotating, has_event }) = marker else {
             return Ok(Disclosure::Unknown);
         };
-        let Some(mount) = self.mount(mount) else { return Ok(Disclosure::Hidden) };
-        let secret = KnownSecret { mount: Arc::clone(mount), path, pruned: None };
-        if self.may_know(mount, &secret.path)? {
-            return Ok(if has_event { Disclosure::Hidden } else { Disclosure::Named(secret) });
+        let Some(mount) = self.mount(mount).filter(|mount| !self.is_out_of_reach(mount, &path)) else {
+            return Ok(Disclosure::Hidden);
+        };
+        let secret = KnownSecret { mount: Arc::clone(mount), path: path.clone(), pruned: None };
+        let readable = Readable::new(self.authorizer, mount, &path);
+        let may_know = readable.has_all_events()? || readable.is_readable_by_number(None)?;
+        if may_know && !has_event {
+            return Ok(Disclosure::Named(secret));
         }
         let for_rules = keyward_cedar::Attributes { rotation_active: was_rotating, ..rows::for_rules(&before) };
-        let could_read = rows::check_reason(&before, Reason::Disclose).is_ok()
-            && self.authorizer.could_read(mount, &secret.path, for_rules)?;
-        Ok(if could_read { Disclosure::Lost(secret) } else { Disclosure::Hidden })
+        if rows::check_reason(&before, Reason::Disclose).is_err() || !readable.has_lost_a_read(&for_rules)? {
+            return Ok(Disclosure::Hidden);
+        }
+        Ok(if may_know { Disclosure::Named(secret) } else { Disclosure::Lost(secret) })
     }
 
     fn mount(&self, id: Id) -> Option<&Arc<Mount>> {
         self.tables.mounts.iter().find(|mount| mount.id == id)
-    }
-
-    fn may_know(&self, mount: &Arc<Mount>, path: &str) -> Result<bool, Refusal> {
-        if self.is_out_of_reach(mount, path) {
-            return Ok(false);
-        }
-        let authorizer = self.authorizer;
-        if (mount.has_uris() || mount.is_database()) && authorizer.try_authorize(mount, path, ReadMetadata)?.is_some() {
-            return Ok(true);
-        }
-        if authorizer.try_authorize(mount, path, Read::new(VersionSelector::Current, Reason::Disclose))?.is_none() {
-            return Ok(false);
-        }
-        if mount.kind != KV2 {
-            return Ok(true);
-        }
-        let record = rows::record(authorizer.worker(), mount.id, path, SecretRecord::decode_unattributed)?;
-        Ok(record.is_none_or(|record| rows::check_reason(&record.attributes, Reason::Disclose).is_ok()))
     }
 
     /// Whether ACL policies decide alone and have no `read` on the secret. Every stream sees every write and most may

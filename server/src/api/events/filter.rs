@@ -116,7 +116,7 @@ impl<'a> Chunk<'a> {
                 continue;
             };
             match filter.changed_attributes(marker)? {
-                Disclosure::Named(secret) => uris.push(uri(&secret)),
+                Disclosure::Named(secret) | Disclosure::Pinned(secret) => uris.push(uri(&secret)),
                 Disclosure::Lost(secret) if earlier.is_some() => uris.push(uri(&secret)),
                 // The token may have got its policies only after the change, and so never could read the secret.
                 Disclosure::Lost(_) | Disclosure::Unknown => concerns_all = true,
@@ -171,6 +171,13 @@ impl<'a> Chunk<'a> {
     ) -> Result<(), Refusal> {
         let position = change.position;
         let disclosure = filter.secret(change, event.reference.as_deref().unwrap_or_default())?;
+        if let Disclosure::Pinned(secret) = &disclosure
+            && let Some(withdrawn) = withdrawal(event, secret)
+            && withdrawn.version.map_or(Ok(true), |number| filter.may_read_version(secret, number))?
+        {
+            self.add(position, &withdrawn, Some(uri(secret).as_str()));
+            return Ok(());
+        }
         let Disclosure::Named(secret) = disclosure else {
             let is_sent = self.params.uri.is_none() && filter.rights().allows(Operation::Read, PATH);
             if matches!(disclosure, Disclosure::Unknown) {
@@ -182,18 +189,28 @@ impl<'a> Chunk<'a> {
             return Ok(());
         };
         let uri = uri(&secret);
-        if let Some(pruned) = secret.pruned.filter(|_| event.kind == Kind::VersionCreated) {
-            let destroyed = ChangeEvent {
-                reference: event.reference.clone(),
-                version: if let Pruned::Version(number) = pruned { Some(number) } else { None },
-                ..ChangeEvent::new(Kind::VersionDestroyed, event.time.clone())
-            };
+        if let Some(destroyed) = withdrawal(event, &secret).filter(|_| event.kind == Kind::VersionCreated) {
             let is_last = !self.params.wants(event.kind);
             self.add(if is_last { position } else { position.previous() }, &destroyed, Some(uri.as_str()));
         }
         self.add(position, event, Some(uri.as_str()));
         Ok(())
     }
+}
+
+/// The part of a change that makes versions unreadable, without its cause.
+fn withdrawal(event: &ChangeEvent, secret: &KnownSecret) -> Option<ChangeEvent> {
+    let (kind, version) = match event.kind {
+        Kind::VersionCreated => match secret.pruned? {
+            Pruned::Version(number) => (Kind::VersionDestroyed, Some(number)),
+            Pruned::Unknown => (Kind::VersionDestroyed, None),
+        },
+        Kind::VersionDisabled | Kind::SecretDeleted | Kind::VersionDestroyed | Kind::SecretDestroyed => {
+            (event.kind, event.version)
+        }
+        _ => return None,
+    };
+    Some(ChangeEvent { reference: event.reference.clone(), version, ..ChangeEvent::new(kind, event.time.clone()) })
 }
 
 fn uri(secret: &KnownSecret) -> String {

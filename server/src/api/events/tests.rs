@@ -1,4 +1,5 @@
 mod endings;
+mod limited;
 mod purges;
 mod rights;
 

@@ -146,7 +146,9 @@ impl RoleCall {
             Some(credentials) => credentials,
             None => self.fetch(context).await?,
         };
-        let cache = Bounds::DEFAULT.for_caller(context, &self.question.path)?;
+        let has_key_or_purpose = self.question.key.is_some() || self.purpose.is_some();
+        let cache =
+            Bounds::DEFAULT.for_caller(context, &self.question.path, &VersionSelector::Current, has_key_or_purpose)?;
         let members = json!({ "uri": self.uri, "version": credentials.version, "alias": "current", "cache": cache });
         output::with_data(context, 200, members, credentials.data.expose())
     }

@@ -3,12 +3,13 @@
 use std::io::Write as _;
 
 use keyward_cedar::{Action, Dependencies};
+use keyward_core::authorization::secret::VersionSelector;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::request::access::AccessRequest;
 use keyward_kv::{SecretRecord, Status, Version};
 use keyward_model::Timestamp;
-use keyward_secrets::store::{CACHE_MAX_STALE_LABEL, CACHE_TTL_LABEL};
+use keyward_secrets::store::{CACHE_MAX_STALE_LABEL, CACHE_TTL_LABEL, Readable};
 use keyward_wire::json::Raw;
 use serde::Serialize;
 
@@ -58,15 +59,28 @@ impl Bounds {
     }
 
     /// Returns the guidance for the caller, who has been permitted to read the secret at `path` of the request's mount.
+    /// `has_key_or_purpose` tells whether the read names either.
     ///
     /// # Errors
     /// The server is sealed, or a row cannot be read.
-    pub(crate) fn for_caller(self, context: &Context<'_>, path: &str) -> Result<Guidance, Refusal> {
+    pub(crate) fn for_caller(
+        self,
+        context: &Context<'_>,
+        path: &str,
+        version: &VersionSelector,
+        has_key_or_purpose: bool,
+    ) -> Result<Guidance, Refusal> {
         // A grant counts its uses, and `audit_full` demands a record of each read.
         if context.grant().is_some() || context.audit().borrow().is_full_audit {
             return Ok(Guidance::NEVER);
         }
         let (rights, mut guidance) = (context.rights()?, self.guidance);
+        // Only rules see a key or a purpose. The right to the plain read always comes with events.
+        let is_plain =
+            *version == VersionSelector::Current && !(has_key_or_purpose && rights.rule_evaluator().is_some());
+        if !is_plain && !Readable::new(context.authorizer()?, context.mount()?, path).has_events_for(version)? {
+            return Ok(Guidance::NEVER);
+        }
         if let Some(evaluator) = rights.rule_evaluator() {
             let question = AccessRequest::for_secret(context.mount()?, path, Action::Read);
             let changing = Dependencies::TIME.or(Dependencies::MFA_AGE).or(Dependencies::TICKET);

@@ -35,7 +35,12 @@ pub(super) async fn value(
         format!(",\"version\":{},\"created\":\"{}\"", version.number, read::format_time(version.created))
     });
     let expires = value.version.as_ref().and_then(|version| version.deletion);
-    let cache = Bounds::of_external(value.metadata.as_deref(), expires).for_caller(context, &call.location.path)?;
+    let cache = Bounds::of_external(value.metadata.as_deref(), expires).for_caller(
+        context,
+        &call.location.path,
+        &reading.version,
+        reading.has_key_or_purpose(),
+    )?;
     let source = read::ValueSource { secret: None, version: version.as_deref().unwrap_or_default(), expires, cache };
     Ok(read::response(context, call, reading, &source, json))
 }

@@ -28,7 +28,12 @@ pub(super) fn value(context: &Context<'_>, call: &NativeRequest, reading: &ReadP
     let stored = std::str::from_utf8(stored.expose()).map_err(|_| Refusal::internal("a value is not UTF-8"))?;
     let (number, status, created) = (version.number, version.status.name(), format_time(version.created));
     let details = format!(",\"version\":{number},\"status\":\"{status}\",\"created\":\"{created}\"");
-    let cache = Bounds::of_version(&record, &version).for_caller(context, &call.location.path)?;
+    let cache = Bounds::of_version(&record, &version).for_caller(
+        context,
+        &call.location.path,
+        &reading.version,
+        reading.has_key_or_purpose(),
+    )?;
     let source = ValueSource { secret: Some(record.id), version: &details, expires: version.deletion.time(), cache };
     Ok(response(context, call, reading, &source, stored))
 }

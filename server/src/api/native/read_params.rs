@@ -54,6 +54,11 @@ impl ReadParams {
         Ok((Self { version, key, purpose: input::purpose(body)?, uri: Some(uri.to_string()) }, Target::Uri(uri)))
     }
 
+    /// Whether the read names a key or a purpose.
+    pub(super) fn has_key_or_purpose(&self) -> bool {
+        self.key.is_some() || self.purpose.is_some()
+    }
+
     /// The read as rules see it, and as a grant must match it.
     pub(super) fn to_read_target(&self, location: &SecretLocation) -> ReadTarget<'_> {
         let (version, alias) = match &self.version {

@@ -16,6 +16,7 @@ use crate::audit::denial::Outcome;
 use crate::audit::record::AuditContext;
 use crate::audit::references;
 use crate::authorization::decision::observer::DecisionObserver;
+use crate::authorization::decision::variants::ReadVariant;
 use crate::authorization::rights::Rights;
 use crate::authorization::{database, decision, egress};
 use crate::error::{Problem, Refusal};
@@ -228,18 +229,30 @@ impl<'a> Authorizer<'a> {
         Ok(self.decide(Resource::new(mount, path), operation, None)?.explicitly_denied)
     }
 
-    /// Whether ACL policies and rules would permit reading the current version if the secret had these attributes. It
-    /// changes neither the audit record nor a metric.
+    /// Whether ACL policies and rules would permit this read; with `attributes`, if the secret had those. It changes
+    /// neither the audit record nor a metric.
     ///
     /// # Errors
     /// The server is sealed, or a row cannot be read.
-    pub fn could_read(self, mount: &Mount, path: &str, attributes: Attributes) -> Result<bool, Refusal> {
-        let question = AccessRequest { sender: self.sender, ..AccessRequest::for_secret(mount, path, Action::Read) };
+    pub fn could_read(
+        self,
+        mount: &Mount,
+        path: &str,
+        variant: &ReadVariant,
+        attributes: Option<Attributes>,
+    ) -> Result<bool, Refusal> {
+        let question = AccessRequest {
+            sender: self.sender,
+            purpose: variant.purpose.as_deref(),
+            key: variant.key.as_deref().map(Cow::Borrowed),
+            selector: variant.selector.clone(),
+            ..AccessRequest::for_secret(mount, path, Action::Read)
+        };
         let rights = self.rights()?;
         let verdict = rights.acl_for(&question, Some(self.request))?;
         let Some(evaluator) = rights.rule_evaluator() else { return Ok(verdict.allowed) };
         let circumstances = evaluator.circumstances(Some(self.request), &question);
-        Ok(evaluator.simulate_in(&verdict, &circumstances, &question, Some(attributes))?.0 == Outcome::Allowed)
+        Ok(evaluator.simulate_in(&verdict, &circumstances, &question, attributes)?.0 == Outcome::Allowed)
     }
 
     /// The API of the request.
