@@ -42,7 +42,7 @@ pub async fn of(scope: &Scope<'_>, rotation: &Rotation) -> Result<Option<Usage>,
         last_read: time(reader.last_read),
         seconds_ago: u64::try_from(now.seconds() - reader.last_read.seconds()).unwrap_or(0),
     });
-    let held = claims?.holders(&counts, now);
+    let held = claims?.holders(now);
     let mut usage = Usage {
         readers: readers.collect(),
         incomplete: held.with_gaps(counts.gaps_since(since)),

@@ -4,7 +4,7 @@ mod input;
 
 use keyward_api::sdk::REPORT_PATH;
 use keyward_core::authorization::lease::holder_of;
-use keyward_core::authorization::secret::{Authorizer, Read, Reason, VersionSelector};
+use keyward_core::authorization::secret::Authorizer;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::endpoint::{AuditSpec, Endpoint, Engine, Guard, Handler};
@@ -12,8 +12,9 @@ use keyward_core::tables::engine::MountPoint;
 use keyward_model::SecretUri;
 use keyward_model::event::EventKind;
 use keyward_policy::Operation;
+use keyward_secrets::store::Readable;
 use keyward_usage::Subject;
-use keyward_usage::holders::{self, ClientReport, Hold};
+use keyward_usage::holders::{self, ClientReport, Hold, Owner};
 use keyward_wire::response::ApiResponse;
 
 use self::input::Input;
@@ -52,7 +53,7 @@ async fn report(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
         tokio::task::coop::consume_budget().await;
     }
     let subject = Subject::of(context.worker, caller.session()).clone();
-    let owner = holder_of(caller.session()).group().into();
+    let owner = owner(caller)?;
     // A report can let a rotation complete, so it has no effect without its record.
     context.audit_before_effect().await?;
     holders::accept(&context.worker.app, ClientReport { subject, owner, instance, sequence, client, holds }, counts);
@@ -64,16 +65,14 @@ fn hold(caller: Authorizer<'_>, uri: &SecretUri, version: u32) -> Result<Option<
     let (tables, path) = (caller.worker().tables()?, uri.stored_path());
     let mount = tables.mounts.get(&format!("{}/", uri.mount()));
     let Some(mount) = mount.filter(|mount| mount.accepts_scheme(&uri.scheme())) else { return Ok(None) };
-    for selector in [VersionSelector::Current, VersionSelector::Number(version.into())] {
-        if caller.try_authorize(mount, &path, Read::new(selector, Reason::Disclose))?.is_some() {
-            return Ok(Some(Hold::new(mount.id, &path, version, true)));
-        }
-    }
-    // A read may have had a purpose, a key or an alias, which a report lacks. The read counts decide about these.
-    let rights = caller.rights()?;
-    let is_conditional = rights.rule_evaluator().is_some()
-        || rights.reads_parameters(Operation::Read, &format!("{}data/{path}", mount.path));
-    Ok(is_conditional.then(|| Hold::new(mount.id, &path, version, false)))
+    Ok(Readable::new(caller, mount, &path).may_hold(version.into())?.then(|| Hold::new(mount.id, &path, version)))
+}
+
+fn owner(caller: Authorizer<'_>) -> Result<Owner, Refusal> {
+    let session = caller.session();
+    let identity = caller.worker().identity(session)?;
+    let policies = session.token.policies.iter().chain(identity.iter().flat_map(|identity| &identity.policies));
+    Ok(Owner::new(policies.map(String::as_str), holder_of(session).group()))
 }
 
 #[cfg(test)]

@@ -3,11 +3,13 @@
 //! | module | content |
 //! |---|---|
 //! | `table` | the reports of one node, and their limits |
+//! | `shares` | the division of the memory among callers |
 //! | `node` | start, seal and stop; the counters for metrics |
 //! | `cluster` | the reports of all members about one secret |
 
 mod cluster;
 mod node;
+mod shares;
 mod table;
 
 use keyward_model::{Id, Timestamp};
@@ -15,6 +17,7 @@ use keyward_model::{Id, Timestamp};
 pub use self::cluster::{Claims, HOLDERS, claims};
 pub use self::node::{Counters, accept, counters};
 pub(crate) use self::node::{JOB, start, stop};
+pub use self::shares::Owner;
 use crate::{SecretKey, Subject};
 
 /// A report counts for this many seconds: as long as a client that is cut off may serve its cache.
@@ -25,8 +28,8 @@ const REPORT_VALID_S: i64 = 17 * 60;
 pub struct ClientReport {
     /// The caller.
     pub subject: Subject,
-    /// The entity or token whose limit it counts against.
-    pub owner: Box<[u8]>,
+    /// The caller whose share it takes.
+    pub owner: Owner,
     /// The client's random id.
     pub instance: u128,
     /// Its position among the reports of the instance.
@@ -37,18 +40,17 @@ pub struct ClientReport {
     pub holds: Vec<Hold>,
 }
 
-/// A version in a report. Nobody has checked that it exists.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+/// A version in a report, which its caller may read. Nobody has checked that it exists.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Hold {
     secret: [u8; 16],
     version: u32,
-    is_permitted: bool,
 }
 
 impl Hold {
-    /// `is_permitted` is false if the caller may read it only under conditions that a report cannot show.
-    pub fn new(mount: Id, path: &str, version: u32, is_permitted: bool) -> Self {
-        Self { secret: SecretKey::of_path(mount, path).0, version, is_permitted }
+    /// A version of the secret or static role at `path`.
+    pub fn new(mount: Id, path: &str, version: u32) -> Self {
+        Self { secret: SecretKey::of_path(mount, path).0, version }
     }
 }
 

@@ -186,7 +186,10 @@ fn log_in(root: &Root<'_>, name: &str, policy: &Policy, credential: Credential) 
     root.post(&format!("sys/policies/acl/{name}"), &json!({ "policy": text }));
     // Children of one token would share its limit of access requests.
     let create = |policy: &str, ttl: &str| {
-        root.post("auth/token/create", &json!({ "policies": [policy], "ttl": ttl, "no_parent": true }))
+        root.post(
+            "auth/token/create",
+            &json!({ "policies": [policy], "ttl": ttl, "no_parent": true, "display_name": name }),
+        )
     };
     let issued = match credential {
         Credential::NoToken => return Login::bearer(""),

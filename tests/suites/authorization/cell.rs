@@ -2,6 +2,8 @@
 
 mod reading;
 
+mod reporting;
+
 mod writing;
 
 use std::collections::BTreeSet;
@@ -48,6 +50,7 @@ impl Cell<'_> {
             Check::List(listing) => self.list(listing),
             Check::GrantBatch => self.grant_batch(),
             Check::Write(write) => self.write(write, pool),
+            Check::ClientReport => self.client_report(),
             Check::Restore => self.restore(),
             Check::Operator => self.operator(),
             Check::Development => self.development(),

@@ -123,12 +123,13 @@ fn targets_for_cell(
                 Vec::new()
             }
             Check::Restore | Check::Operator | Check::Development => vec![""],
-            Check::Read(..) | Check::GrantBatch | Check::Write(_) => vec![DEV, PROD],
+            Check::Read(..) | Check::GrantBatch | Check::Write(_) | Check::ClientReport => vec![DEV, PROD],
         };
         if !is_long && !policy.names_folders() {
             stems.truncate(1);
         }
-        let opens_value = route.action == "read" && !matches!(route.check, Check::List(_));
+        let opens_value = (route.action == "read" && !matches!(route.check, Check::List(_)))
+            || matches!(route.check, Check::ClientReport);
         stems.extend((mount == KV2 && ((opens_value && is_broad) || route.action == "use")).then_some(EGRESS));
         for stem in stems {
             let next = (turn + cell_targets.len()) % nodes;

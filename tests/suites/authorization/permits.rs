@@ -4,6 +4,7 @@
 //! |---|---|---|
 //! | purpose, key, channel | do what a rule permits under a condition that Vault's paths cannot meet | [`on_vault_paths`] |
 //! | grant | read for the grant's purpose without naming it again | the context of the route |
+//! | events, client reports | name or count a secret that the caller may read with any purpose, key or version | [`Oracle::value_in_some_way`] |
 //! | wrapping | serve a wrapped read where the ACL demands wrapping | [`Oracle::wrapped_value`] |
 //! | subkeys | show keys by `read` on `subkeys/`, also beside a `deny` on `data/` | [`Oracle::by_policy`] |
 //! | aliases | show aliases by `read` on `aliases/` | [`Oracle::by_policy`] |
@@ -135,6 +136,29 @@ impl Oracle<'_> {
         };
         let by_read = by_acl.and(self.value(target, selector).verdict());
         self.by_acl(target, "execute", "update").or(Verdict::of(by_rule)).or(by_read)
+    }
+
+    /// Whether a native read with some purpose, key or version is permitted. Only the current version is certain to count.
+    pub(crate) fn value_in_some_way(&self, target: &Target) -> Verdict {
+        let reads = |selector| {
+            let mut native = Context::ALL.into_iter().filter(|context| context.channel == "native");
+            native.any(|context| Oracle { context, ..*self }.value(target, selector).authorized)
+        };
+        if reads(Selector::Current) {
+            return Verdict::Allowed;
+        }
+        // The oracle has no context for a second purpose or key.
+        let names_others = |rule: &Rule| match (rule.condition, rule.effect) {
+            (Some(Condition::Purpose(purpose)), Effect::Permit) => purpose != PURPOSE,
+            (Some(Condition::Purpose(_) | Condition::Key), Effect::Forbid) => true,
+            _ => false,
+        };
+        let mut rules = self.caller.kind.policy.rules.iter().filter(|rule| target.path.starts_with(rule.folder));
+        let selectors =
+            [Selector::Version(1), Selector::Version(2), Selector::Alias("next"), Selector::Alias("previous")];
+        let may_read = rules.any(|rule| rule.actions.contains(&"read") && names_others(rule))
+            || (target.mount.is_versioned() && selectors.into_iter().any(reads));
+        Verdict::of(may_read && target.stem != EGRESS).optional_if(true)
     }
 
     pub(crate) fn wrapped_value(&self, target: &Target) -> Verdict {

@@ -19,7 +19,7 @@ impl SecretStore {
         let worker = authorization.worker();
         let claims = Box::pin(holders::claims(worker, authorization.mount().id, authorization.path(), None));
         let ((readers, newest), claims) = tokio::try_join!(Box::pin(counts(authorization)), claims)?;
-        let mut held = claims.holders(&readers, worker.app.barrier.now());
+        let mut held = claims.holders(worker.app.barrier.now());
         held.holders.retain(|holder| (1..=newest).contains(&holder.version));
         Ok((readers, held))
     }

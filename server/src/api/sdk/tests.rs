@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::testing::people::{as_root, policy};
-use crate::testing::{on_a_node, on_a_node_with, records, send_request};
+use crate::testing::{activate_rules, on_a_node, on_a_node_with, records, send_request};
 
 const URI: &str = "keyward+kv2://secret/app";
 const READ: &str = r#"path "secret/data/app" { capabilities = ["read"] }"#;
@@ -82,26 +82,31 @@ fn any_token_may_report_but_only_readable_versions_that_exist_count() {
 }
 
 #[test]
-fn a_client_that_needs_a_purpose_counts_once_it_has_read_the_version() {
-    on_a_node(async |worker, clock| {
+fn a_client_counts_if_it_may_read_the_version_in_some_way() {
+    on_a_node(async |worker, _| {
         write(worker).await;
-        token(worker, "pay", READ).await;
-        token(worker, "other", READ).await;
-        let text = r#"@id("charges") forbid (principal, action == Keyward::Action::"read", resource)
-            unless { context has purpose && context.purpose == "charge" };"#;
-        let changes = json!({ "changes": [{ "name": "pay.cedar", "text": text }] });
-        let draft = root(worker, "POST", "policies/drafts", changes).await;
-        let activate = format!("policies/drafts/{}/activate", draft["id"].as_str().unwrap());
-        root(worker, "POST", &activate, json!({ "force": true })).await;
-
-        assert_eq!(post(worker, "pay", "secrets/read", &json!({ "uri": URI })).await.0, 403);
-        assert_eq!(post(worker, "pay", "secrets/read", &json!({ "uri": URI, "purpose": "charge" })).await.0, 200);
-        accepted(worker, "pay", &body(1, &[(URI, 1)])).await;
-        accepted(worker, "other", &body(1, &[(URI, 1)])).await;
-        assert_eq!(held(worker).await, ["token-pay 1"]);
-        clock.advance(2 * 3600 + 1);
-        accepted(worker, "pay", &body(2, &[(URI, 1)])).await;
-        assert_eq!(held(worker).await, [""; 0]);
+        write(worker).await;
+        let rule = |name: &str, condition: &str| {
+            format!(
+                r#"@id("{name}") permit (principal in Keyward::Group::"default|policy:{name}",
+                action == Keyward::Action::"read", resource is Keyward::Secret) when {{ {condition} }};"#
+            )
+        };
+        let rules = [
+            rule("pay", r#"context has purpose && context.purpose == "charge""#),
+            rule("key", r#"context has key && context.key == "key""#),
+            rule("alias", r#"context has alias && context.alias == "stable""#),
+            rule("never", "context has purpose && context.mfa"),
+        ];
+        activate_rules(worker, &rules.concat()).await;
+        let pinned = r#"path "secret/data/app" { capabilities = ["read"]
+            required_parameters = ["version"] allowed_parameters = { version = ["1"] } }"#;
+        for name in ["pay", "key", "alias", "never", "pinned"] {
+            token(worker, name, if name == "pinned" { pinned } else { "# none" }).await;
+            accepted(worker, name, &body(1, &[(URI, 1), (URI, 2)])).await;
+        }
+        let expected = ["alias 1", "alias 2", "key 1", "key 2", "pay 1", "pay 2", "pinned 1"];
+        assert_eq!(held(worker).await, expected.map(|held| format!("token-{held}")));
     });
 }
 

@@ -16,10 +16,10 @@ use tokio::task::spawn_blocking;
 
 use super::table::{Claim, Query, REPORTS_BYTES_MAX};
 use super::{Holder, Holders, node};
+use crate::SecretKey;
 use crate::members::{self, Answers};
-use crate::readers::{Cause, Readers};
+use crate::readers::Cause;
 use crate::table::HashMap;
-use crate::{SecretKey, Subject};
 
 /// Time for a member to answer on a fast network, including the time to connect.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -27,8 +27,6 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 const SUBJECTS_MAX: usize = 256;
 /// Most libraries that are shown for one holder.
 const CLIENTS_SHOWN_MAX: usize = 8;
-/// A version that the caller could not show a right to counts for this many seconds after its subject has read it.
-const READ_PROVES_S: i64 = 2 * 3600;
 
 /// The call by which a member asks another for the reports about one secret.
 pub const HOLDERS: NodeCall =
@@ -37,19 +35,17 @@ pub const HOLDERS: NodeCall =
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct Answer {
     claims: Vec<Claim>,
-    /// The subjects with dropped reports, and whether there are further ones.
-    dropped: (Vec<u64>, bool),
+    /// Whether a dropped report had a version that the query selects.
+    has_dropped: bool,
     has_loss: bool,
     is_in_use: bool,
 }
 
-/// The statements of clients about one secret, before they are compared with its readers.
+/// The statements of clients about one secret.
 #[derive(Debug, Default)]
 pub struct Claims {
     /// By subject and instance.
     latest: HashMap<(u64, u128), Claim>,
-    /// The subjects with dropped reports.
-    dropped: BTreeSet<u64>,
     gaps: BTreeSet<String>,
     /// The gaps that matter only if some client reports.
     older_members: BTreeSet<String>,
@@ -91,7 +87,7 @@ async fn answer(worker: &Worker, query: Query) -> Result<Answer, Cause> {
         let (reports, now) = (node::reports(&app)?, app.barrier.now());
         Ok(Answer {
             claims: reports.table.claims(&query, now),
-            dropped: reports.table.dropped(now),
+            has_dropped: reports.table.has_dropped(&query, now),
             has_loss: reports.has_loss(now),
             is_in_use: reports.is_in_use(now),
         })
@@ -105,20 +101,16 @@ async fn respond(worker: &Worker, body: Bytes) -> NodeResponse {
 }
 
 impl Claims {
-    /// The clients whose claims count. `readers` are those of the same secret and versions.
-    pub fn holders(mut self, readers: &Readers, now: Timestamp) -> Holders {
-        let recent = readers.readers.iter().filter(|reader| reader.last_read >= now.plus_seconds(-READ_PROVES_S));
-        let recent: BTreeSet<_> = recent.map(|reader| (reader.version.number, reader.subject.as_str())).collect();
+    /// The clients that hold a version, by subject.
+    pub fn holders(mut self, now: Timestamp) -> Holders {
         let mut merged = BTreeMap::<(u64, &str), (u64, BTreeSet<&str>, i64)>::new();
         for claim in self.latest.values() {
             let Some(held) = &claim.held else { continue };
-            for (version, is_permitted) in &held.versions {
+            for version in &held.versions {
                 let key = (u64::from(*version), held.subject.as_str());
-                if *is_permitted || recent.contains(&key) {
-                    let sum = merged.entry(key).or_insert_with(|| (0, BTreeSet::new(), i64::MAX));
-                    (sum.0, sum.2) = (sum.0 + 1, sum.2.min(claim.seconds_ago));
-                    sum.1.insert(&held.client);
-                }
+                let sum = merged.entry(key).or_insert_with(|| (0, BTreeSet::new(), i64::MAX));
+                (sum.0, sum.2) = (sum.0 + 1, sum.2.min(claim.seconds_ago));
+                sum.1.insert(&held.client);
             }
         }
         let holders = merged.into_iter().map(|((version, subject), (instances, clients, seconds_ago))| Holder {
@@ -130,11 +122,6 @@ impl Claims {
         });
         let mut holders: Vec<_> = holders.collect();
         holders.sort_by_key(|holder| Reverse(holder.last_report));
-        // Only readers can have a copy. Otherwise any token could delay all rotations by exceeding its limit.
-        let subjects = readers.readers.iter().map(|reader| &reader.subject);
-        for subject in subjects.filter(|subject| self.dropped.contains(&Subject::named(subject).id())) {
-            self.gaps.insert(format!("some client reports of {subject} were dropped at a limit"));
-        }
         if self.is_in_use {
             self.gaps.append(&mut self.older_members);
         }
@@ -152,9 +139,8 @@ impl Claims {
                 }
             };
             self.is_in_use |= answer.is_in_use;
-            self.dropped.extend(answer.dropped.0);
-            if answer.dropped.1 {
-                self.gaps.insert(format!("node `{name}` has dropped client reports at its limit"));
+            if answer.has_dropped {
+                self.gaps.insert(format!("node `{name}` has dropped client reports of this secret at a limit"));
             }
             if answer.has_loss {
                 self.gaps.insert(format!("node `{name}` lost its client reports in a recent restart or seal"));
@@ -173,12 +159,12 @@ mod tests {
     use keyward_core::runtime::node_call::BYTES_MAX;
 
     use super::*;
-    use crate::Reader;
+    use crate::Subject;
     use crate::holders::table::Held;
 
     const NOW: Timestamp = Timestamp(0).plus_seconds(100_000);
 
-    fn claim(instance: u128, sequence: u64, versions: &[(u32, bool)]) -> Claim {
+    fn claim(instance: u128, sequence: u64, versions: &[u32]) -> Claim {
         let held = Held { subject: "web".into(), client: format!("go/{instance}"), versions: versions.to_vec() };
         let (key, held) = ((Subject::named("web").id(), instance), (!versions.is_empty()).then_some(held));
         Claim { key, sequence, seconds_ago: 60 - sequence as i64, held }
@@ -188,47 +174,31 @@ mod tests {
         Ok(Answer { claims: claims.to_vec(), is_in_use: true, ..Answer::default() })
     }
 
-    fn read(subject: &str, seconds_ago: i64) -> Readers {
-        let last_read = NOW.plus_seconds(-seconds_ago);
-        let reader = Reader { version: 7.into(), subject: subject.into(), reads: 1, last_read };
-        Readers { readers: vec![reader], ..Readers::default() }
-    }
-
-    fn merge<const N: usize>(answers: [Result<Answer, Cause>; N], readers: &Readers) -> Holders {
+    fn merge<const N: usize>(answers: [Result<Answer, Cause>; N]) -> Holders {
         let mut claims = Claims::default();
         claims.add(["a", "b", "c"].map(str::to_owned).into_iter().zip(answers).collect());
-        claims.holders(readers, NOW)
+        claims.holders(NOW)
     }
 
     #[test]
     fn the_latest_report_of_a_client_counts_on_whichever_member_it_is() {
-        let held = [(7, true)];
+        let held = [7];
         let first = of(&[claim(1, 1, &held), claim(2, 5, &held), claim(3, 9, &held)]);
         let second = of(&[claim(1, 2, &[]), claim(2, 4, &[]), claim(3, 10, &held)]);
         let (clients, last_report) = (vec!["go/2".into(), "go/3".into()], NOW.plus_seconds(-50));
         let holder = Holder { version: 7, subject: "web".into(), instances: 2, clients, last_report };
-        assert_eq!(merge([first, second], &Readers::default()), Holders { holders: vec![holder], gaps: Vec::new() });
+        assert_eq!(merge([first, second]), Holders { holders: vec![holder], gaps: Vec::new() });
     }
 
     #[test]
-    fn a_version_without_a_right_counts_only_after_a_recent_read_of_it() {
-        let held = |readers| merge([of(&[claim(1, 1, &[(7, false), (8, false)])])], &readers).holders.len();
-        assert_eq!([read("web", READ_PROVES_S), read("web", READ_PROVES_S + 1), read("ci", 0)].map(held), [1, 0, 0]);
-    }
-
-    #[test]
-    fn dropped_reports_are_a_gap_for_the_secrets_that_their_subject_has_read() {
-        let answer = || Ok(Answer { dropped: (vec![Subject::named("web").id()], false), ..Answer::default() });
-        assert_eq!(
-            merge([answer()], &read("web", 90_000)).gaps,
-            ["some client reports of web were dropped at a limit"]
-        );
-        assert_eq!(merge([answer()], &read("ci", 0)), Holders::default());
+    fn dropped_reports_are_a_gap() {
+        let gaps = merge([of(&[]), Ok(Answer { has_dropped: true, ..Answer::default() })]).gaps;
+        assert_eq!(gaps, ["node `b` has dropped client reports of this secret at a limit"]);
     }
 
     #[test]
     fn an_older_member_is_a_gap_only_where_clients_report() {
-        let gaps = |own, other| merge([own, Err(other)], &Readers::default()).gaps;
+        let gaps = |own, other| merge([own, Err(other)]).gaps;
         assert_eq!(gaps(Ok(Answer::default()), Cause::NoClientReports), [""; 0]);
         assert_eq!(gaps(of(&[]), Cause::NoClientReports), ["node `b` runs a release that accepts no client reports"]);
         assert_eq!(gaps(Ok(Answer::default()), Cause::NoAnswer), ["node `b` did not answer"]);

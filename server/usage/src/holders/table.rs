@@ -1,9 +1,12 @@
-//! The latest report of each client on one node. At a limit the new report is dropped, never another client's.
+//! The latest report of each client on one node.
+//!
+//! At a limit, reports of the callers beyond their [share](super::shares) are dropped. Only their versions are noted,
+//! so that no other secret is in doubt.
 
 use keyward_model::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use super::{ClientReport, Hold, is_valid};
+use super::{ClientReport, Hold, Owner, is_valid, shares};
 use crate::table::HashMap;
 
 /// Memory for the reports of a node.
@@ -12,8 +15,8 @@ pub(super) const REPORTS_BYTES_MAX: usize = 128 * 1024 * 1024;
 const OWNER_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Memory that a report is charged for, beside its versions.
 const REPORT_BYTES: usize = 512;
-/// Most subjects whose dropped reports are remembered by name.
-const DROPPED_SUBJECTS_MAX: usize = 4096;
+/// Memory that a version of a dropped report is charged for.
+const DROPPED_BYTES: usize = 64;
 /// Seconds between two searches for expired reports.
 const SWEEP_INTERVAL_S: i64 = 10;
 
@@ -21,15 +24,19 @@ const SWEEP_INTERVAL_S: i64 = 10;
 pub(super) struct Table {
     /// By subject and instance, so that no other subject can replace one.
     reports: HashMap<(u64, u128), Kept>,
-    bytes: usize,
-    bytes_by_owner: HashMap<Box<[u8]>, usize>,
-    /// The last time that a report was dropped, by subject.
-    dropped: HashMap<u64, Timestamp>,
-    /// The same for subjects that did not fit there.
-    dropped_unnamed: Option<Timestamp>,
+    /// The time of the latest dropped report with each version.
+    dropped: HashMap<(Owner, Hold), Timestamp>,
+    used: Used,
     /// The last time that a report had a version.
     last_hold: Option<Timestamp>,
     swept: Timestamp,
+}
+
+/// The bytes that reports and dropped versions are charged for.
+#[derive(Debug, Default)]
+struct Used {
+    total: usize,
+    by_owner: HashMap<Owner, usize>,
 }
 
 #[derive(Debug)]
@@ -65,38 +72,30 @@ pub(super) struct Claim {
 pub(super) struct Held {
     pub(super) subject: String,
     pub(super) client: String,
-    /// The numbers, and whether the caller was permitted to read them.
-    pub(super) versions: Vec<(u32, bool)>,
+    pub(super) versions: Vec<u32>,
 }
 
 impl Table {
-    /// Keeps a report, unless a later one of its instance is here or a limit is reached.
+    /// Keeps a report, unless a later one of its instance is here.
     pub(super) fn add(&mut self, mut report: ClientReport, now: Timestamp) {
         self.sweep(now);
         report.holds.sort_unstable();
         report.holds.dedup();
         report.holds.shrink_to_fit();
-        let (key, has_holds) = ((report.subject.id(), report.instance), !report.holds.is_empty());
-        let earlier = self.reports.get(&key);
-        if earlier.is_some_and(|kept| kept.report.sequence >= report.sequence && is_valid(kept.at, now)) {
+        let (key, owner) = ((report.subject.id(), report.instance), report.owner);
+        if self.reports.get(&key).is_some_and(|kept| kept.report.sequence >= report.sequence && is_valid(kept.at, now))
+        {
             return;
         }
-        if has_holds {
+        if !report.holds.is_empty() {
             self.last_hold = Some(now);
         }
-        let freed = earlier.map_or(0, |kept| size(&kept.report));
-        let freed_for_owner = if earlier.is_some_and(|kept| kept.report.owner == report.owner) { freed } else { 0 };
-        let (needed, owned) = (size(&report), self.bytes_by_owner.get(&report.owner).copied().unwrap_or(0));
-        if self.bytes - freed + needed > REPORTS_BYTES_MAX || owned - freed_for_owner + needed > OWNER_BYTES_MAX {
-            if has_holds {
-                self.note_dropped(key.0, now);
-            }
-            return;
-        }
-        self.bytes += needed;
-        self.bytes_by_owner.insert(report.owner.clone(), owned + needed);
+        self.used.charge(owner, size(&report));
         if let Some(earlier) = self.reports.insert(key, Kept { report, at: now }) {
-            self.release(&earlier.report);
+            self.used.release(earlier.report.owner, size(&earlier.report));
+        }
+        if self.used.total > REPORTS_BYTES_MAX || self.used.of(owner) > OWNER_BYTES_MAX {
+            self.make_room();
         }
     }
 
@@ -112,10 +111,9 @@ impl Table {
         claims.collect()
     }
 
-    /// The subjects with dropped reports that would still be valid, and whether there are further ones.
-    pub(super) fn dropped(&self, now: Timestamp) -> (Vec<u64>, bool) {
-        let named = self.dropped.iter().filter(|(_, at)| is_valid(**at, now)).map(|(subject, _)| *subject);
-        (named.collect(), self.dropped_unnamed.is_some_and(|at| is_valid(at, now)))
+    /// Whether a dropped report that would still be valid had a version that a query selects.
+    pub(super) fn has_dropped(&self, query: &Query, now: Timestamp) -> bool {
+        self.dropped.iter().any(|((_, hold), at)| query.selects(hold) && is_valid(*at, now))
     }
 
     /// Whether some client may still hold a version that it has reported.
@@ -129,27 +127,69 @@ impl Table {
             return;
         }
         self.swept = now;
-        let expired: Vec<_> = self.reports.extract_if(|_, kept| !is_valid(kept.at, now)).collect();
-        expired.iter().for_each(|(_, kept)| self.release(&kept.report));
-        self.dropped.retain(|_, at| is_valid(*at, now));
+        for (_, Kept { report, .. }) in self.reports.extract_if(|_, kept| !is_valid(kept.at, now)) {
+            self.used.release(report.owner, size(&report));
+        }
+        for ((owner, _), _) in self.dropped.extract_if(|_, at| !is_valid(*at, now)) {
+            self.used.release(owner, DROPPED_BYTES);
+        }
     }
 
-    fn release(&mut self, report: &ClientReport) {
-        self.bytes -= size(report);
-        if let Some(owned) = self.bytes_by_owner.get_mut(&report.owner) {
-            *owned -= size(report);
-            if *owned == 0 {
-                self.bytes_by_owner.remove(&report.owner);
+    /// Cuts the callers to their shares of seven eighths of the limits, so that this search of all reports is rare.
+    fn make_room(&mut self) {
+        let Self { reports, dropped, used, .. } = self;
+        let owners = used.by_owner.iter().map(|(owner, bytes)| (*owner, *bytes));
+        let shares = shares::divide(owners, REPORTS_BYTES_MAX / 8 * 7, OWNER_BYTES_MAX / 8 * 7);
+        // The clients of one caller mostly hold the same versions, so few are left out for lack of room.
+        let mut noted = HashMap::<Owner, usize>::default();
+        let mut may_note = |owner: Owner| {
+            let bytes = noted.entry(owner).or_default();
+            *bytes += DROPPED_BYTES;
+            shares.get(&owner).is_some_and(|share| *bytes <= *share)
+        };
+        for ((owner, _), _) in dropped.extract_if(|(owner, _), _| !may_note(*owner)) {
+            used.release(owner, DROPPED_BYTES);
+        }
+        reports.retain(|_, Kept { report, at }| {
+            let owner = report.owner;
+            if shares.get(&owner).is_some_and(|share| used.of(owner) <= *share) {
+                return true;
             }
-        }
+            used.release(owner, size(report));
+            for hold in &report.holds {
+                if let Some(latest) = dropped.get_mut(&(owner, *hold)) {
+                    *latest = (*latest).max(*at);
+                } else if may_note(owner) {
+                    dropped.insert((owner, *hold), *at);
+                    used.charge(owner, DROPPED_BYTES);
+                }
+            }
+            false
+        });
+    }
+}
+
+impl Used {
+    fn of(&self, owner: Owner) -> usize {
+        self.by_owner.get(&owner).copied().unwrap_or(0)
     }
 
-    fn note_dropped(&mut self, subject: u64, now: Timestamp) {
-        if self.dropped.len() < DROPPED_SUBJECTS_MAX || self.dropped.contains_key(&subject) {
-            self.dropped.insert(subject, now);
-        } else {
-            self.dropped_unnamed = Some(now);
+    fn charge(&mut self, owner: Owner, bytes: usize) {
+        self.total += bytes;
+        *self.by_owner.entry(owner).or_default() += bytes;
+    }
+
+    fn release(&mut self, owner: Owner, bytes: usize) {
+        self.total -= bytes;
+        if let Some(owned) = self.by_owner.remove(&owner).filter(|owned| *owned > bytes) {
+            self.by_owner.insert(owner, owned - bytes);
         }
+    }
+}
+
+impl Query {
+    fn selects(&self, hold: &Hold) -> bool {
+        hold.secret == self.secret && self.version.is_none_or(|version| version == u64::from(hold.version))
     }
 }
 
@@ -160,8 +200,7 @@ fn size(report: &ClientReport) -> usize {
 fn held(report: &ClientReport, query: &Query) -> Option<Held> {
     let first = report.holds.partition_point(|hold| hold.secret < query.secret);
     let of_secret = report.holds[first..].iter().take_while(|hold| hold.secret == query.secret);
-    let wanted = of_secret.filter(|hold| query.version.is_none_or(|version| version == u64::from(hold.version)));
-    let versions: Vec<_> = wanted.map(|hold| (hold.version, hold.is_permitted)).collect();
+    let versions: Vec<_> = of_secret.filter(|hold| query.selects(hold)).map(|hold| hold.version).collect();
     (!versions.is_empty()).then(|| Held {
         subject: report.subject.name().to_owned(),
         client: report.client.to_string(),
@@ -170,83 +209,4 @@ fn held(report: &ClientReport, query: &Query) -> Option<Held> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::Subject;
-    use crate::holders::REPORT_VALID_S;
-
-    fn at(seconds: i64) -> Timestamp {
-        Timestamp(0).plus_seconds(seconds)
-    }
-
-    /// A report of version 1 of the first `secrets` secrets.
-    fn report(subject: &str, instance: u128, sequence: u64, secrets: u128) -> ClientReport {
-        let hold = |secret: u128| Hold { secret: secret.to_be_bytes(), version: 1, is_permitted: true };
-        let (owner, holds) = (subject.as_bytes().into(), (0..secrets).rev().map(hold).collect());
-        ClientReport { subject: Subject::named(subject), owner, instance, sequence, client: "go/1".into(), holds }
-    }
-
-    fn holding(table: &Table, secret: u128, seconds: i64) -> usize {
-        let query = Query { secret: secret.to_be_bytes(), version: Some(1), subjects: Some(Vec::new()) };
-        table.claims(&query, at(seconds)).len()
-    }
-
-    #[test]
-    fn only_a_later_report_of_the_same_subject_replaces_one() {
-        let mut table = Table::default();
-        table.add(report("web", 1, 5, 2), at(0));
-        for other in [report("web", 1, 5, 0), report("web", 1, 4, 0), report("web", 2, 9, 0), report("ci", 1, 9, 0)] {
-            table.add(other, at(1));
-        }
-        assert_eq!([0, 1, 2].map(|secret| holding(&table, secret, 1)), [1, 1, 0]);
-        table.add(report("web", 1, 6, 1), at(2));
-        assert_eq!([0, 1].map(|secret| holding(&table, secret, 2)), [1, 0]);
-    }
-
-    #[test]
-    fn a_report_expires_and_frees_its_memory() {
-        let mut table = Table::default();
-        table.add(report("web", 1, 1, 3), at(0));
-        table.add(ClientReport { owner: b"new token".as_slice().into(), ..report("web", 1, 2, 1) }, at(0));
-        assert_eq!((table.bytes, table.bytes_by_owner.len()), (REPORT_BYTES + size_of::<Hold>(), 1));
-        assert_eq!([REPORT_VALID_S, REPORT_VALID_S + 1].map(|seconds| holding(&table, 0, seconds)), [1, 0]);
-        assert!(table.is_in_use(at(REPORT_VALID_S)) && !table.is_in_use(at(REPORT_VALID_S + 1)));
-        table.sweep(at(REPORT_VALID_S + 1));
-        assert_eq!((table.reports.len(), table.bytes, table.bytes_by_owner.len()), (0, 0, 0));
-    }
-
-    #[test]
-    fn ten_thousand_pods_of_one_role_fit() {
-        let mut table = Table::default();
-        (0..10_000).for_each(|pod| table.add(report("web", pod, 1, 20), at(0)));
-        assert_eq!((holding(&table, 19, 0), table.dropped(at(0))), (10_000, (Vec::new(), false)));
-    }
-
-    #[test]
-    fn a_caller_at_its_limit_affects_no_other() {
-        let mut table = Table::default();
-        table.add(report("web", 0, 1, 1), at(0));
-        let fitting = OWNER_BYTES_MAX / size(&report("greedy", 0, 1, 2000));
-        (0..fitting as u128 + 5).for_each(|instance| table.add(report("greedy", instance, 1, 2000), at(0)));
-        table.add(report("web", 1, 1, 1), at(0));
-        assert_eq!((holding(&table, 0, 0), holding(&table, 1, 0)), (fitting + 2, fitting));
-        assert_eq!(table.dropped(at(0)), (vec![Subject::named("greedy").id()], false));
-
-        table.add(report("greedy", 0, 2, 0), at(1));
-        assert_eq!(holding(&table, 1, 1), fitting - 1, "a client at the limit can still release its versions");
-        assert_eq!(table.dropped(at(REPORT_VALID_S + 1)), (Vec::new(), false));
-    }
-
-    #[test]
-    fn a_full_node_keeps_its_reports_and_remembers_the_dropped_ones() {
-        let mut table = Table::default();
-        table.add(report("web", 0, 1, 1), at(0));
-        table.bytes = REPORTS_BYTES_MAX;
-        table.add(report("idle", 0, 1, 0), at(0));
-        table.add(report("web", 0, 2, 1), at(5));
-        assert_eq!((holding(&table, 0, REPORT_VALID_S + 5), table.dropped(at(5))), (1, (Vec::new(), false)));
-        (0..=DROPPED_SUBJECTS_MAX).for_each(|number| table.add(report(&number.to_string(), 0, 1, 1), at(5)));
-        let (named, has_more) = table.dropped(at(5));
-        assert_eq!((holding(&table, 0, 5), named.len(), has_more), (1, DROPPED_SUBJECTS_MAX, true));
-    }
-}
+mod tests;

@@ -131,6 +131,6 @@ fn searchable(oracle: &Oracle<'_>, top: &Target, secret: &Target) -> Verdict {
 }
 
 fn event(oracle: &Oracle<'_>, _: &Target, secret: &Target) -> Parts {
-    let readable = oracle.value(secret, Selector::Current).verdict().or(oracle.metadata(secret).verdict());
+    let readable = oracle.value_in_some_way(secret).or(oracle.metadata(secret).verdict());
     vec![("name", readable.optional_if(!secret.mount.has_labels())), ("alias", readable.optional_if(true))]
 }

@@ -62,6 +62,8 @@ pub(crate) enum Check {
     Write(Write),
     /// Requests grants for the target and a second secret.
     GrantBatch,
+    /// A client's report that it holds a version of the target.
+    ClientReport,
     Restore,
     /// An operator endpoint, which no right to secrets allows.
     Operator,

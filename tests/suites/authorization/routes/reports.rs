@@ -1,7 +1,9 @@
-//! Reports.
+//! Reports about secrets, and the reports of clients.
 
-use super::{Check, Listing, OWN_KV2, Route, Scope};
-use crate::fixture::{FILE, STORE_KV2, Target, UNOWNED, YAML};
+use serde_json::json;
+
+use super::{Check, Listing, OWN_KV2, Route, Scope, WRITABLE_KV2};
+use crate::fixture::{FILE, KV1, STORE_KV1, STORE_KV2, Target, UNOWNED, YAML};
 use crate::http::Request;
 use crate::oracle::{Oracle, Verdict};
 
@@ -20,7 +22,15 @@ pub(super) fn routes() -> Vec<Route> {
         at_most("denied", &[]),
         at_most("controls", &[]),
         at_most("break-glass", &[]),
+        Route::new("POST sdk/report", WRITABLE_KV2, "", client_report, Check::ClientReport)
+            .unsupported_on(&[YAML, FILE, KV1, STORE_KV1]),
     ]
+}
+
+/// The cell adds the members that identify its client.
+fn client_report(secret: &Target, _: &Target) -> Request {
+    let version = if secret.mount.has_labels() { 2 } else { 1 };
+    Request::post("sdk/report", &json!({ "holds": [{ "uri": secret.uri(), "version": version }] }))
 }
 
 fn report(name: &'static str, query: &'static [(&str, &str)], has_row: fn(&Target) -> bool) -> Route {

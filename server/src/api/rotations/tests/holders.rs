@@ -64,6 +64,26 @@ fn completion_waits_until_no_client_holds_the_old_version() {
 }
 
 #[test]
+fn a_caller_that_may_not_read_the_secret_does_not_change_the_status() {
+    with_secret(async |root, clock| {
+        let rule = r#"@id("any") forbid (principal, action, resource is Keyward::Secret)
+            when { resource.classification > 3 && context has purpose };"#;
+        crate::testing::activate_rules(root.0, rule).await;
+        // Both have the same subject, so the read of one must not vouch for the report of the other.
+        let reader = root.token("web", &[("data/app", "read")]).await;
+        let namesake = json!({ "display_name": "web", "policies": ["default"] });
+        let namesake = root.ok("POST", "auth/token/create", namesake).await["auth"]["client_token"].take();
+        Caller(root.0, &reader).ok("GET", "secret/data/app", Value::Null).await;
+        root.rotate(clock).await;
+        let before = root.status().await;
+        Caller(root.0, namesake.as_str().unwrap()).report(1, 1, &[1]).await;
+        assert_eq!(root.status().await, before);
+        Caller(root.0, &reader).report(2, 1, &[1]).await;
+        assert_eq!(root.status().await["usage"]["holders"][0]["instances"], 1);
+    });
+}
+
+#[test]
 fn a_silent_client_is_awaited_as_long_as_it_may_serve_its_cache() {
     with_secret(async |root, clock| {
         root.rotate_with_holder(clock).await;
