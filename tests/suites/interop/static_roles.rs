@@ -97,6 +97,7 @@ fn postgres_keeps_an_application_working() {
         check(root, &database);
     }
     followers::a_watched_program_follows_at_once(&server);
+    followers::a_reader_is_told_of_each_new_password(&server, &database);
     followers::a_hook_learns_the_role_and_its_users(root);
     guide::run(&server, &database);
     guide::commands(&server, &database);

@@ -1,13 +1,14 @@
 //! Programs and hooks that follow the rotations of a static role.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
-use std::net::TcpListener;
+use std::net::{TcpListener, TcpStream};
 use std::process::{Command, Stdio};
 use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
 
 use keyward_tests::client::Client;
+use keyward_tests::database::{Database, ROLE};
 use keyward_tests::server::{ROOT, Server, binary};
 use serde_json::{Value, json};
 
@@ -38,6 +39,40 @@ pub(super) fn a_watched_program_follows_at_once(server: &Server) {
     assert_eq!(user(), "run_b");
     run.wait().unwrap();
     root.delete("db/static-roles/run").expect(204);
+}
+
+/// With one user the old password stops working at once, so a cache must not wait for its TTL.
+pub(super) fn a_reader_is_told_of_each_new_password(server: &Server, database: &Database) {
+    let root = &mut server.client();
+    let timed =
+        |period: &str| json!({ "db_name": "main", "username": "timed", "member_of": ROLE, "rotation_period": period });
+    root.post("db/static-roles/timed", &timed("720h")).expect(204);
+    let policy = r#"path "db/static-creds/timed" { capabilities = ["read"] }"#;
+    root.put("sys/policies/acl/timed", &json!({ "policy": policy })).expect(204);
+    let made = root.post("auth/token/create", &json!({ "policies": ["timed"] })).expect(200).json();
+    let (token, host) = (made["auth"]["client_token"].as_str().unwrap(), server.address.trim_start_matches("http://"));
+    let mut stream = TcpStream::connect(host).unwrap();
+    stream.set_read_timeout(Some(FOLLOW_MAX)).unwrap();
+    write!(stream, "GET /v1/events?types=alias_moved HTTP/1.1\r\nHost: {host}\r\nX-Vault-Token: {token}\r\n\r\n")
+        .unwrap();
+    let mut lines = BufReader::new(stream).lines().map(Result::unwrap);
+    assert!(lines.any(|line| line.starts_with("id: ")));
+    let mut expect_version = |root: &mut Client, version: u64| {
+        // The limit ends the search after a few keep-alives.
+        let data = lines.by_ref().take(20).find_map(|line| line.strip_prefix("data: ").map(str::to_owned)).unwrap();
+        let event: Value = serde_json::from_str(&data).unwrap();
+        assert_eq!(
+            json!([event["uri"], event["alias"], event["version"]]),
+            json!(["keyward+db://db/timed", "current", version])
+        );
+        let read = root.post("secrets/read", &json!({ "uri": event["uri"] })).expect(200).json();
+        assert!(read["version"] == version && Account::of(&read).works(database));
+    };
+    root.post("db/rotate-role/timed", &json!({})).expect(204);
+    expect_version(root, 2);
+    root.post("db/static-roles/timed", &timed("5s")).expect(204);
+    expect_version(root, 3);
+    root.delete("db/static-roles/timed").expect(204);
 }
 
 pub(super) fn a_hook_learns_the_role_and_its_users(root: &mut Client) {
