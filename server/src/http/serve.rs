@@ -43,6 +43,7 @@ use keyward_peers::leader_link::{FORWARDED_MAX, LINK_WINDOW_BYTES, LocalExecutor
 use keyward_peers::listener::{AcceptedConnection, InboundConnection, MemberConnection};
 use keyward_peers::rows;
 use keyward_wire::response::{ApiResponse, Body, ResponseBody};
+use rustix::net::sockopt::set_tcp_user_timeout;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::{Builder, LocalOptions};
 use tokio::sync::{Notify, watch};
@@ -154,6 +155,7 @@ async fn accept(serving: ServeContext, worker: Rc<Worker>, listener: std::net::T
         let (serving, worker, task_permit) = (serving.clone(), Rc::clone(&worker), Rc::clone(&permit));
         let task = tokio::task::spawn_local(async move {
             drop(stream.set_nodelay(true));
+            drop(set_tcp_user_timeout(&stream, send_timeout_ms(&serving.app)));
             match &serving.tls {
                 None => connection(worker, stream, Version::HTTP_11, (source, task_permit), None, watcher).await,
                 Some(acceptor) => {
@@ -188,6 +190,13 @@ async fn accept(serving: ServeContext, worker: Rc<Worker>, listener: std::net::T
     };
     drop(tokio::time::timeout(STOP_TIMEOUT, all_ended).await);
     Ok(())
+}
+
+/// The time after which the kernel closes a connection whose client takes no data. hyper has no timeout for writes, so
+/// such a client would keep its connection and buffers forever. A relayed call reaches its own timeout first.
+fn send_timeout_ms(app: &App) -> u32 {
+    let seconds = app.config.limits.idle_timeout_s.saturating_add(app.config.egress.stream_idle_timeout_s);
+    u32::try_from(seconds.saturating_mul(1000)).unwrap_or(u32::MAX)
 }
 
 /// Performs a TLS handshake, or rejects a plain HTTP client with an explanation.

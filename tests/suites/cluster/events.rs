@@ -173,3 +173,32 @@ fn streams_outlast_an_election_but_not_the_loss_of_the_quorum() {
     let remaining = others.iter().position(|node| *node == second).unwrap();
     assert_eq!(watches[remaining].rest(), [""; 0]);
 }
+
+#[test]
+fn a_client_that_never_reads_loses_its_connection() {
+    let folder = tempfile::tempdir().unwrap();
+    let (data, config) = (folder.path().join("data"), folder.path().join("keyward.toml"));
+    let settings = format!("data = {data:?}\n[limits]\nidle_timeout_s = 1\n[egress]\nstream_idle_timeout_s = 1\n");
+    std::fs::write(&config, settings).unwrap();
+    let server = Server::start(&["--config", &config.to_string_lossy(), "--listen", "127.0.0.1:0", "--plain"]);
+    let token = server.initialise();
+    let mut root = server.client().with_token(&token);
+    root.post("sys/mounts/secret", &json!({ "type": "kv-v2" })).expect(204);
+    let stalled = EventStream::open(&server, &token, "").lines.into_inner();
+    socket2::SockRef::from(&stalled).set_recv_buffer_size(4096).unwrap();
+    let folder = vec!["a".repeat(120); 6].join("/");
+    let uri = |number| format!("keyward+kv2://secret/{folder}/{number}");
+    let set = |number| json!({ "op": "set", "uri": uri(number), "value": "a", "expected_version": 0 });
+    root.post("bulk", &json!({ "atomic": true, "operations": (0..200).map(set).collect::<Vec<_>>() })).expect(200);
+
+    // The kernel drops the connection without telling the client, so only its table shows that.
+    let port = |address: std::io::Result<std::net::SocketAddr>| format!(":{:04X}", address.unwrap().port());
+    let (own, servers) = (port(stalled.local_addr()), port(stalled.peer_addr()));
+    let is_open = || {
+        std::fs::read_to_string("/proc/net/tcp").unwrap().lines().any(|line| {
+            let fields: Vec<_> = line.split_whitespace().collect();
+            fields[1].ends_with(&servers) && fields[2].ends_with(&own)
+        })
+    };
+    keyward_tests::suite::wait_for("the connection is closed", Duration::from_secs(30), || (!is_open()).then_some(()));
+}
