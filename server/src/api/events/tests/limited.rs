@@ -20,8 +20,11 @@ async fn delete(worker: &Rc<Worker>, versions: &[u64]) {
 
 /// The times for a cache; `None` if the read is denied.
 async fn guidance(worker: &Rc<Worker>, token: &str, suffix: &str, purpose: Option<&str>) -> Option<(u64, u64)> {
-    let body = json!({ "uri": format!("{URI}{suffix}"), "purpose": purpose }).to_string();
-    let (status, read) = send_request(worker, token, "POST", "secrets/read", &body).await;
+    let mut body = json!({ "uri": format!("{URI}{suffix}") });
+    if let Some(purpose) = purpose {
+        body["purpose"] = purpose.into();
+    }
+    let (status, read) = send_request(worker, token, "POST", "secrets/read", &body.to_string()).await;
     assert!(status == 200 || status == 403, "{status} {read}");
     read["cache"]["ttl_seconds"].as_u64().zip(read["cache"]["max_stale_seconds"].as_u64())
 }
