@@ -30,7 +30,7 @@ pub(super) fn routes() -> Vec<Route> {
 /// The cell adds the members that identify its client.
 fn client_report(secret: &Target, _: &Target) -> Request {
     let version = if secret.mount.has_labels() { 2 } else { 1 };
-    Request::post("sdk/report", &json!({ "holds": [{ "uri": secret.uri(), "version": version }] }))
+    Request::post("sdk/report", &json!({ "holds": [{ "uri": secret.bulk_uri(), "version": version }] }))
 }
 
 fn report(name: &'static str, query: &'static [(&str, &str)], has_row: fn(&Target) -> bool) -> Route {
