@@ -155,7 +155,7 @@ async fn accept(serving: ServeContext, worker: Rc<Worker>, listener: std::net::T
         let (serving, worker, task_permit) = (serving.clone(), Rc::clone(&worker), Rc::clone(&permit));
         let task = tokio::task::spawn_local(async move {
             drop(stream.set_nodelay(true));
-            drop(set_tcp_user_timeout(&stream, send_timeout_ms(&serving.app)));
+            set_tcp_user_timeout(&stream, send_timeout_ms(&serving.app)).ok();
             match &serving.tls {
                 None => connection(worker, stream, Version::HTTP_11, (source, task_permit), None, watcher).await,
                 Some(acceptor) => {
