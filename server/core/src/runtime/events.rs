@@ -200,9 +200,6 @@ fn extract_changes<'a>(index: u64, commands: impl Iterator<Item = (&'a Command, 
             let Some(event) = keyward_audit::event_of(record).filter(|_| is_done) else { continue };
             is_login |= event == b"AUTH_SUCCESS";
             if change::activates_rules(event) {
-                if !rights::changes_rules(command) {
-                    continue;
-                }
                 rights.push(RightsChange::Rules);
             }
             if change::is_watched(event) {

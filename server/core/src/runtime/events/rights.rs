@@ -6,9 +6,6 @@ use keyward_model::{Change, Command, Id, Row, Table};
 use super::position::{SAME_POLICY_KEY, is_attributes_marker};
 use crate::runtime::subject_keys::{ALIASES, ENTITIES, ENTITY_MEMBERS, GROUP_MEMBERS, GROUPS};
 
-/// The key of the row that names the active version of the rules.
-pub(crate) const RULES_HEAD: &[u8; 16] = b"cedar-rules-head";
-
 /// A change that may affect what a token can read.
 #[derive(Debug, PartialEq, Eq)]
 pub enum RightsChange {
@@ -67,13 +64,6 @@ pub(super) fn extract(command: &Command, is_login: bool, found: &mut Vec<RightsC
         Change::Remove { table, key, .. } => of_row(*table, key, None),
         _ => None,
     }));
-}
-
-/// Whether a command makes a new version of the rules. The activation of a draft that changes nothing does not.
-pub(super) fn changes_rules(command: &Command) -> bool {
-    let is_head =
-        |change: &Change| matches!(change, Change::Put { table: Table::PolicySets, row } if row.key == RULES_HEAD);
-    command.changes.iter().any(is_head)
 }
 
 fn creates_entity(change: &Change) -> bool {

@@ -23,10 +23,9 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::error::Refusal;
-use crate::runtime::events::rights::RULES_HEAD;
 
 /// The key of the row with the newest version number.
-pub const HEAD: &[u8; 16] = RULES_HEAD;
+pub const HEAD: &[u8; 16] = b"cedar-rules-head";
 /// Namespace of encrypted document names.
 pub const DOCUMENTS: Id = Id(*b"cedar-rule-names");
 /// Key prefix of texts.

@@ -183,8 +183,6 @@ fn rules_count_and_so_do_the_attributes_that_they_read() {
             when { resource.classification > 2 };"#;
         crate::testing::activate_rules(worker, text).await;
         assert_eq!(watch.events().await, [["rights_changed", "policy_activated"]; 2]);
-        crate::testing::activate_rules(worker, text).await;
-        assert_eq!(watch.events().await, [NOTHING; 2], "the same rules again");
 
         let class = format!("{secret}/classification");
         root(worker, "PUT", &class, json!({ "classification": 3 })).await;
