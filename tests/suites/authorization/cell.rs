@@ -173,9 +173,7 @@ impl Cell<'_> {
             comparisons.push((Fault::TellsMount, request));
         }
         for (fault, request) in comparisons {
-            let send = || self.comparing.send(&self.oracle.caller.login, &request);
-            // On a busy machine a follower can lose its link to the leader. A second 503 counts as a difference.
-            let other = Some(send()).filter(|other| other.status != 503).unwrap_or_else(send);
+            let other = self.comparing.send(&self.oracle.caller.login, &request);
             // A valid token gets `TENANT_MOUNT_MISMATCH` for a URI without a mount, with the same status as any other
             // denial.
             let differs = if fault == Fault::TellsMount && self.credential().is_valid() {
