@@ -14,6 +14,7 @@
 //! 8. Egress rules; grants for the action `use`.
 //! 9. Second factors and the source cluster of tokens; approvals, break-glass and access requests; notifications.
 //! 10. Seals by a key service; rotated root keys; transit mounts; the list of destroyed versions.
+//! 11. Tenants; issuers of access tokens, SPIFFE identities, and tokens with scopes or a key; AuthZEN stores.
 //!
 //! Each member publishes its supported format next to its version (`peers::rows`). The tenant row holds the format in
 //! use; without that row it is 1. A command that writes newer data calls [`require`] first. After that, no node can be
@@ -38,6 +39,8 @@ pub const FIRST: u32 = 1;
 pub const APPROVALS: u32 = 9;
 /// The format of key services, root key rotation, transit keys and the list of destroyed versions.
 pub const KEYS: u32 = 10;
+/// The format of tenants, access tokens, scopes and AuthZEN stores.
+pub const TENANTS: u32 = 11;
 
 /// The row of a tenant.
 #[derive(Debug, Serialize, Deserialize)]
