@@ -10,6 +10,7 @@ use keyward_node::limits::RequestLimiter;
 use keyward_node::metrics::{Counter, Decisions, Traffic};
 use keyward_node::tls::Acceptor;
 use keyward_peers::Cluster;
+use keyward_state::tenant::Tenant;
 use keyward_state::{Barrier, seal};
 use keyward_storage::Store;
 
@@ -94,6 +95,11 @@ impl App {
         let mut unused = Some(state);
         self.states.get_or_insert_with(|| unused.take().unwrap_or_else(|| T::new(self)));
         assert!(unused.is_none(), "the state was used before it was set");
+    }
+
+    /// The tenant that this view of the node serves.
+    pub fn tenant(&self) -> &Tenant {
+        &Tenant::DEFAULT
     }
 
     /// Sets the TLS acceptor of the API.
