@@ -38,6 +38,7 @@ pub mod schedules;
 pub mod sdk;
 pub mod seals;
 pub mod status;
+pub mod tenants;
 pub mod token;
 pub mod transit;
 pub mod wrapping;

@@ -61,7 +61,7 @@ pub(crate) struct Global {
     /// The id or URL of the ticket for this work, if a rule asks for one [env: KEYWARD_TICKET]
     #[arg(long, global = true, value_name = "TICKET")]
     pub(crate) ticket: Option<String>,
-    /// Namespace, for OpenBao or Vault servers [env: KEYWARD_NAMESPACE]
+    /// The tenant to log in to, or a namespace of OpenBao or Vault [env: KEYWARD_NAMESPACE]
     #[arg(long, global = true, alias = "ns", value_name = "PATH")]
     pub(crate) namespace: Option<String>,
     /// Wrap the response in a single-use token with this TTL
@@ -193,6 +193,9 @@ pub(crate) enum Command {
     /// Migrate secrets from an external store: plan, copy, verify, switch, roll back
     #[command(subcommand)]
     Migrate(migrate::Command),
+    /// Tenants: create, list, tune, suspend, resume, delete
+    #[command(subcommand)]
+    Tenant(crate::command::tenant::Command),
     /// Initialise, unseal, seal, rotate keys, manage cluster nodes
     #[command(subcommand)]
     Operator(operator::Command),
@@ -414,6 +417,8 @@ mod tests {
             "auth move people humans",
             "auth help userpass",
             "audit list",
+            "tenant create shop -rate-max=100 -custom-metadata=a=b -wrap-ttl=1h",
+            "tenant delete shop/ -yes -force -wait=1m",
             "path-help sys/mounts",
             "operator raft list-peers",
             "policy fmt app.hcl",

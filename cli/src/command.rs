@@ -58,6 +58,8 @@ pub(crate) mod migrate;
 
 pub(crate) mod operator;
 
+pub(crate) mod tenant;
+
 pub(crate) mod audit;
 
 pub(crate) mod audit_list;
@@ -127,6 +129,7 @@ pub(crate) fn run(session: &mut Session, command: Command) -> Result<(), CliErro
         Command::Transit(command) => transit::run(session, &command),
         Command::Migrate(command) => migrate::run(session, &command),
         Command::Operator(command) => operator::run(session, &command),
+        Command::Tenant(command) => tenant::run(session, &command),
         Command::Audit(command) => audit::run(session, &command),
         Command::Bench(arguments) => bench::run(session, &arguments),
         Command::BenchResponder(arguments) => bench::responder::run(&arguments),

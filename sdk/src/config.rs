@@ -28,7 +28,7 @@ pub struct Target {
     pub identity: Option<Identity>,
     /// The token, if any.
     pub token: Option<Secret<String>>,
-    /// The namespace of an OpenBao or Vault; Keyward has none.
+    /// The tenant of a Keyward, or the namespace of an OpenBao or Vault.
     pub namespace: Option<String>,
     /// Requests response wrapping with this TTL, in Vault's duration syntax.
     pub wrap_ttl: Option<String>,

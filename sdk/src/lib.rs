@@ -36,6 +36,7 @@ mod leases;
 mod mfa;
 mod request;
 mod response;
+mod tenants;
 
 pub use self::auth::Login;
 pub use self::client::{
@@ -48,4 +49,5 @@ pub use self::events::Event;
 pub use self::mfa::Proved;
 pub use self::request::{Method, Request};
 pub use self::response::Response;
+pub use self::tenants::Described;
 pub use self::tls::{Identity, Trust};

@@ -28,7 +28,10 @@ const GROUPS: [(&str, &[&str]); 5] = [
         "Access control",
         &["login", "mfa", "token", "policy", "authz", "approvals", "egress", "auth", "lease", "report", "print"],
     ),
-    ("Server", &["server", "status", "doctor", "secrets", "migrate", "operator", "audit", "notifications", "bench"]),
+    (
+        "Server",
+        &["server", "status", "doctor", "secrets", "migrate", "operator", "tenant", "audit", "notifications", "bench"],
+    ),
     ("Generic API access", &["read", "write", "list", "delete", "path-help"]),
     ("Other", &["completion", "version"]),
 ];

@@ -1,5 +1,6 @@
 //! `read`, `write`, `list`, `delete` and `unwrap`: generic access to any API path.
 
+use keyward_api::tenants;
 use keyward_model::Secret;
 use keyward_sdk::Method;
 use serde_json::{Map, Value, json};
@@ -158,7 +159,13 @@ pub(crate) fn unwrap(session: &mut Session, arguments: &Unwrap) -> Result<(), Cl
         Some("-") => Some(Secret::new(input::secret("wrapping token")?.to_string())),
         Some(token) => Some(Secret::new(token.to_owned())),
     };
-    let own = session.env.token()?.map(|token| token.value);
+    let mut own = session.env.token()?.map(|token| token.value);
+    // Only its own tenant knows a wrapping token. A namespace in the environment goes with the user's token.
+    let both = own.as_ref().zip(wrapping.as_ref());
+    if both.is_some_and(|(own, wrapping)| tenants::of_token(own.expose()) != tenants::of_token(wrapping.expose())) {
+        own = None;
+        session.global.namespace.get_or_insert_default();
+    }
     // Without a client token, authenticate with the wrapping token.
     let (caller, body) = match (own, wrapping) {
         (Some(own), Some(wrapping)) => {

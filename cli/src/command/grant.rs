@@ -80,7 +80,7 @@ pub(super) fn stored_for_use(
 ) -> Result<(Secret<String>, Option<Arc<DpopSigner>>), CliError> {
     let grant = store::newest(store::GrantStore::of(&session.env)?.read()?, now(), |grant| {
         (grant.address.as_str(), grant.action.as_str(), grant.uri.as_str())
-            == (client.base().as_str(), destination::USE, uri)
+            == (store::issuer(client).as_str(), destination::USE, uri)
             && (purpose.is_none() || purpose == grant.purpose.as_deref())
             && to.zip(grant.destination.as_ref()).is_none_or(|(to, granted)| to == granted)
     });

@@ -136,7 +136,7 @@ impl Session {
             trust,
             identity,
             token,
-            namespace: value(&global.namespace, "--namespace", "NAMESPACE"),
+            namespace: value(&global.namespace, "--namespace", "NAMESPACE").filter(|name| !name.is_empty()),
             wrap_ttl: value(&global.wrap_ttl, "--wrap-ttl", "WRAP_TTL"),
             timeout: self.timeout()?,
         };

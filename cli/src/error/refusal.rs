@@ -2,6 +2,7 @@
 
 mod conditions;
 mod details;
+mod tenants;
 
 use keyward_api::mounts::MOUNT_LOOKUP;
 use keyward_sdk::{Refusal, TokenSent};
@@ -15,8 +16,10 @@ const OTHER_SEAL: &str = "if they are recovery shares or keys of a second seal, 
 
 /// The message and hints for an error response.
 pub(super) fn explain(refusal: &Refusal) -> (String, Vec<String>) {
-    let (message, hints) =
-        conditions::explain(refusal).or_else(|| explain_problem(refusal)).unwrap_or_else(|| explain_status(refusal));
+    let (message, hints) = conditions::explain(refusal)
+        .or_else(|| tenants::explain(refusal))
+        .or_else(|| explain_problem(refusal))
+        .unwrap_or_else(|| explain_status(refusal));
     (message, server_hints(refusal).into_iter().chain(hints).collect())
 }
 

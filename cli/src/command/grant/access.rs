@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 
 use super::create::{Handles, keep, show};
 use super::destination::DestinationFlag;
+use super::store::issuer;
 use super::{Purpose, now, seconds, secret};
 use crate::command::Session;
 use crate::command::report::escaped;
@@ -198,7 +199,7 @@ fn collect(
     let requested_at = now();
     let mut response = client.post(&format!("{PATH}/{id}/collect"), &json!({}))?;
     let grant: Grant = response.data().unwrap_or_default();
-    let stored = keep(&grant, client.base().as_str(), grant.ttl_seconds, requested_at, sender);
+    let stored = keep(&grant, &issuer(client), grant.ttl_seconds, requested_at, sender);
     handles.keep(session, vec![stored.ok_or_else(|| CliError::Unexpected("it has no grant".into()))?])?;
     let document: Value = response.body["data"].take();
     show(session, handles, document, &[grant])

@@ -14,7 +14,7 @@ use keyward_sdk::{DpopSigner, Refusal};
 use serde_json::{Map, Value, json};
 
 use super::destination::{DestinationFlag, USE};
-use super::store::{GrantStore, StoredGrant};
+use super::store::{GrantStore, StoredGrant, issuer};
 use super::{Purpose, display, now, seconds, secret};
 use crate::command::Session;
 use crate::error::{CliError, lacks_mount, server_hints};
@@ -125,7 +125,7 @@ pub(super) fn run(session: &mut Session, arguments: &Create) -> Result<(), CliEr
         client.post("grants/batch", &Value::Object(body)).map_err(|error| refused(error.into(), &uris, action))?
     };
     let grants = response.decode::<GrantBatch>().grants.unwrap_or_else(|| vec![response.decode()]);
-    let keep = |grant| keep(grant, client.base().as_str(), arguments.ttl, requested_at, sender.as_deref());
+    let keep = |grant| keep(grant, &issuer(&client), arguments.ttl, requested_at, sender.as_deref());
     let stored_grants = grants.iter().filter_map(keep).collect();
     handles.keep(session, stored_grants)?;
     show(session, &handles, response.body, &grants)?;

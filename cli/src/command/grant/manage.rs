@@ -9,7 +9,7 @@ use keyward_sdk::{Client, Method};
 use serde_json::{Map, Value, json};
 
 use super::create::{self, Handles};
-use super::store::{GrantStore, StoredGrant, newest};
+use super::store::{GrantStore, StoredGrant, issuer, newest};
 use super::{display, now, secret};
 use crate::command::Session;
 use crate::error::CliError;
@@ -161,7 +161,7 @@ pub(super) fn renew(session: &mut Session, grant_ref: &GrantRef) -> Result<(), C
             other => unknown(other, &id),
         })?;
     let grant: Grant = response.decode();
-    let stored = create::keep(&grant, client.base().as_str(), None, requested_at, sender.as_deref());
+    let stored = create::keep(&grant, &issuer(&client), None, requested_at, sender.as_deref());
     handles.keep(session, stored.into_iter().collect())?;
     create::show(session, &handles, response.body, &[grant])
 }
@@ -203,7 +203,7 @@ pub(super) fn revoke(session: &mut Session, arguments: &Revoke) -> Result<(), Cl
     }
     let response = client.post("grants/revoke", &body)?;
     if arguments.all {
-        forget(session, |stored| stored.address == client.base().as_str());
+        forget(session, |stored| stored.address == issuer(&client));
     }
     let Revoked { revoked, leases } = response.decode();
     print_revoked_count(session, revoked)?;
@@ -240,7 +240,7 @@ impl GrantRef {
         let uri = self.parts.uri_at(client, &self.grant)?;
         let stored = GrantStore::of(&session.env).and_then(|folder| folder.read()).unwrap_or_default();
         let text = uri.to_string();
-        let fits = |stored: &StoredGrant| stored.address == client.base().as_str() && stored.uri == text;
+        let fits = |stored: &StoredGrant| stored.address == issuer(client) && stored.uri == text;
         if let Some(stored) = newest(stored, now(), fits) {
             return Ok(stored.grant_id);
         }

@@ -8,7 +8,7 @@ use keyward_sdk::{Fault, Refusal};
 use serde_json::{Value, json};
 
 use super::destination::USE;
-use super::store::{GrantStore, StoredGrant, newest};
+use super::store::{GrantStore, StoredGrant, issuer, newest};
 use super::{Purpose, display, now, secret};
 use crate::command::Session;
 use crate::error::{CliError, lower, server_hints};
@@ -52,7 +52,7 @@ pub(super) fn run(session: &mut Session, arguments: &Read) -> Result<(), CliErro
             secret::words(&uri)
         )));
     }
-    let permit = permit(session, arguments, &uri, client.base().as_str())?;
+    let permit = permit(session, arguments, &uri, &issuer(&client))?;
     let mut body = json!({"uri": uri.to_string()});
     if let Some(purpose) = &arguments.purpose.purpose {
         body["purpose"] = purpose.as_str().into();
@@ -141,10 +141,13 @@ fn none(
         let name = secret::format_server_uri(&near.uri);
         hints.push(format!("there is one for: `keyward grant read {name}{}`", purpose.unwrap_or_default()));
     } else if let Some(other_server_grant) = other_server_grant {
-        hints.push(format!(
-            "there is one for another server: -address={}",
-            other_server_grant.address.trim_end_matches('/')
-        ));
+        hints.push(match other_server_grant.address.split_once('#') {
+            Some((address, tenant)) => format!("there is one for the tenant {tenant} at {address}"),
+            None => {
+                let address = other_server_grant.address.trim_end_matches('/');
+                format!("there is one for another server: -address={address}")
+            }
+        });
     }
     let purpose = purpose.map(|purpose| format!(" -purpose={}", quoted(purpose))).unwrap_or_default();
     hints.push(format!("get one: `keyward grant create {}{purpose}`", secret::words(uri)));

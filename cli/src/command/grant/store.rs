@@ -10,7 +10,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use keyward_model::{Secret, Timestamp};
 use keyward_policy::Destination;
-use keyward_sdk::DpopSigner;
+use keyward_sdk::{Client, DpopSigner};
 use serde::{Deserialize, Serialize};
 
 use crate::env::Environment;
@@ -26,7 +26,7 @@ const GRANTS_MAX: usize = 1000;
 /// A stored grant.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct StoredGrant {
-    /// The address of the issuing server.
+    /// The [`issuer`].
     pub(super) address: String,
     /// The secret's URI.
     pub(super) uri: String,
@@ -154,6 +154,12 @@ impl GrantStore {
     fn failed(&self, error: &io::Error) -> CliError {
         CliError::file(&self.0, "cannot store the grant in", error)
     }
+}
+
+/// The address of the client's server, followed by `#` and its tenant unless that is `default`. Tenants may have the
+/// same paths.
+pub(super) fn issuer(client: &Client) -> String {
+    client.own_tenant().map_or_else(|| client.base().to_string(), |tenant| format!("{}#{tenant}", client.base()))
 }
 
 /// The newest grant that matches `fits`, preferring usable grants to exhausted or expired ones.

@@ -16,7 +16,10 @@ const HINTS: [(&str, &str); 13] = [
         "bound addresses, lockouts and the audit log see the proxy instead of the caller, and callers need no proxy",
     ),
     ("listener.tcp.proxy_protocol_", "a connection with a PROXY header fails, and any address may connect without one"),
-    ("listener.tcp.chroot_namespace", "Keyward has no namespaces, so only policies limit what callers reach"),
+    (
+        "listener.tcp.chroot_namespace",
+        "a listener serves all namespaces, so only tokens and policies limit what callers reach",
+    ),
     ("listener.tcp.tls_max_version", "TLS 1.3 is always offered"),
     ("user_lockout", "an auth method has the default lockout until you set its own with `auth tune`"),
     ("audit", "the audit log is always written, in the data directory"),

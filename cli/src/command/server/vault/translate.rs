@@ -221,7 +221,7 @@ mod tests {
         for (file, warning) in [
             (listener(r#"x_forwarded_for_authorized_addrs = ["10.0.0.0/8"]"#), "see the proxy"),
             (listener(r#"proxy_protocol_behavior = "use_always""#), "PROXY header"),
-            (listener(r#"chroot_namespace = "a""#), "no namespaces"),
+            (listener(r#"chroot_namespace = "a""#), "all namespaces"),
             (listener("") + r#" user_lockout "all" { lockout_threshold = "3" }"#, "auth tune"),
         ] {
             let (_, warnings) = translated(&[RAFT, &file], &[]).unwrap();

@@ -1,0 +1,150 @@
+//! Tenants, as the cluster's operator manages them below `sys/tenants`.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::{Hidden, lenient};
+
+/// The path of the list; a tenant is below it, under its name.
+pub const PATH: &str = "sys/tenants";
+/// The status of a tenant whose requests are served.
+pub const ACTIVE: &str = "active";
+/// The status of a tenant whose requests are refused.
+pub const SUSPENDED: &str = "suspended";
+/// The status of a tenant that the leader is removing.
+pub const DELETING: &str = "deleting";
+
+/// The `data` of a response about one tenant.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Tenant {
+    /// Its name, which is also its namespace.
+    #[serde(deserialize_with = "lenient")]
+    pub name: String,
+    /// Its id. A later tenant of the same name has another.
+    #[serde(deserialize_with = "lenient")]
+    pub id: String,
+    /// [`ACTIVE`], [`SUSPENDED`] or [`DELETING`].
+    #[serde(deserialize_with = "lenient")]
+    pub status: String,
+    /// The time of its creation, in RFC 3339.
+    #[serde(deserialize_with = "lenient")]
+    pub created_time: String,
+    /// The operator's labels.
+    #[serde(deserialize_with = "lenient")]
+    pub custom_metadata: BTreeMap<String, String>,
+    /// Its limits.
+    #[serde(deserialize_with = "lenient")]
+    pub limits: Limits,
+    /// The numbers that its limits apply to.
+    #[serde(deserialize_with = "lenient")]
+    pub usage: Usage,
+    /// The cause, if a deletion cannot continue.
+    #[serde(deserialize_with = "lenient")]
+    pub deletion_waits_for: Option<String>,
+    /// The first administrator's token; only in the response to a creation or an invitation.
+    #[serde(deserialize_with = "lenient")]
+    pub admin: Option<Invitation>,
+}
+
+/// The limits of a tenant. 0 is no limit; in a request, `None` changes nothing.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Limits {
+    /// Requests per second and node.
+    #[serde(deserialize_with = "lenient", skip_serializing_if = "Option::is_none")]
+    pub rate_max: Option<u64>,
+    /// Secrets in all mounts.
+    #[serde(deserialize_with = "lenient", skip_serializing_if = "Option::is_none")]
+    pub secrets_max: Option<u64>,
+    /// Policies.
+    #[serde(deserialize_with = "lenient", skip_serializing_if = "Option::is_none")]
+    pub policies_max: Option<u64>,
+    /// Stored tokens.
+    #[serde(deserialize_with = "lenient", skip_serializing_if = "Option::is_none")]
+    pub tokens_max: Option<u64>,
+    /// Secrets engines and auth methods.
+    #[serde(deserialize_with = "lenient", skip_serializing_if = "Option::is_none")]
+    pub mounts_max: Option<u64>,
+}
+
+/// The counts of a tenant.
+#[derive(Clone, Copy, Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Usage {
+    /// See [`Limits::secrets_max`].
+    #[serde(deserialize_with = "lenient")]
+    pub secrets: u64,
+    /// See [`Limits::policies_max`].
+    #[serde(deserialize_with = "lenient")]
+    pub policies: u64,
+    /// See [`Limits::tokens_max`].
+    #[serde(deserialize_with = "lenient")]
+    pub tokens: u64,
+    /// See [`Limits::mounts_max`].
+    #[serde(deserialize_with = "lenient")]
+    pub mounts: u64,
+}
+
+/// A wrapping token that holds a token with the policy `root` of one tenant.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Invitation {
+    /// The wrapping token.
+    #[serde(deserialize_with = "lenient")]
+    pub token: Option<Hidden>,
+    /// Its accessor.
+    #[serde(deserialize_with = "lenient")]
+    pub accessor: String,
+    /// The seconds within which it must be unwrapped.
+    #[serde(deserialize_with = "lenient")]
+    pub ttl: u64,
+}
+
+/// The body of a creation, a tuning or an invitation.
+#[derive(Debug, Default, Serialize)]
+pub struct Settings {
+    /// The limits to set.
+    #[serde(flatten)]
+    pub limits: Limits,
+    /// Replaces all labels.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub custom_metadata: Option<BTreeMap<String, String>>,
+    /// The lifetime of the [`Invitation`], as a duration.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub wrap_ttl: Option<String>,
+}
+
+/// The `data` of one page of the list.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Page {
+    /// The names, sorted.
+    #[serde(deserialize_with = "lenient")]
+    pub keys: Vec<String>,
+    /// The tenants by name, with only some of their fields.
+    #[serde(deserialize_with = "lenient")]
+    pub key_info: BTreeMap<String, Tenant>,
+}
+
+/// The tenant that a token names in its suffix; `None` for a token of `default`. OpenBao has the id of a namespace there.
+pub fn of_token(token: &str) -> Option<&str> {
+    let (kind, rest) = token.split_once('.')?;
+    let (_, name) = rest.split_once('.')?;
+    matches!(kind, "s" | "b").then_some(name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_suffix_names_a_tenant() {
+        for (token, tenant) in
+            [("s.abc.shop", Some("shop")), ("b.abc.shop", Some("shop")), ("s.abc", None), ("eyJa.b.c", None)]
+        {
+            assert_eq!(of_token(token), tenant, "{token}");
+        }
+    }
+}

@@ -1,0 +1,221 @@
+//! `tenant`: the tenants of a cluster, for its operator.
+
+mod delete;
+
+use std::collections::BTreeMap;
+
+use clap::{Args, Subcommand};
+use keyward_api::tenants::{ACTIVE, Limits, SUSPENDED, Settings, Tenant};
+use keyward_model::text::printable;
+use keyward_sdk::{Client, Described, Error};
+use serde_json::{Map, Value, json};
+
+use super::Session;
+use crate::error::CliError;
+use crate::input;
+use crate::output::{Format, cell, duration};
+
+/// The fields that `-field` can select from a new invitation.
+const INVITATION_FIELDS: [&str; 7] =
+    ["name", "id", "status", "created_time", "wrapping_token", "wrapping_accessor", "wrapping_token_ttl"];
+
+/// The `tenant` subcommands.
+#[derive(Subcommand, Debug)]
+pub(crate) enum Command {
+    /// Create a tenant, and show the wrapped token of its first administrator
+    #[command(
+        after_help = "Examples:\n  keyward tenant create shop\n  keyward tenant create shop -rate-max=500 -secrets-max=10000 -wrap-ttl=1h -field=wrapping_token"
+    )]
+    Create(Configure),
+    /// List the tenants
+    List,
+    /// Show a tenant's status, limits and usage
+    Read(Name),
+    /// Change the given limits of a tenant, or its labels
+    Tune(Configure),
+    /// Refuse all requests of a tenant; its data stays, and its leases still expire
+    Suspend(Name),
+    /// End a suspension
+    Resume(Name),
+    /// Revoke the tokens of a tenant that has no mount yet, and show a new wrapped administrator's token
+    Invite(Name),
+    /// Revoke a tenant's leases, destroy its data and keys, and wait until it is gone
+    Delete(delete::Arguments),
+}
+
+/// A tenant.
+#[derive(Args, Debug)]
+pub(crate) struct Name {
+    /// The tenant's name, which is also its namespace
+    #[arg(value_parser = name)]
+    name: String,
+}
+
+/// Arguments of `tenant create` and `tenant tune`.
+#[derive(Args, Debug)]
+pub(crate) struct Configure {
+    #[command(flatten)]
+    name: Name,
+    /// Requests per second and node; 0 is no limit
+    #[arg(long, value_name = "COUNT")]
+    rate_max: Option<u64>,
+    /// Secrets in all its mounts; 0 is no limit
+    #[arg(long, value_name = "COUNT")]
+    secrets_max: Option<u64>,
+    /// Policies; 0 is no limit
+    #[arg(long, value_name = "COUNT")]
+    policies_max: Option<u64>,
+    /// Stored tokens; 0 is no limit
+    #[arg(long, value_name = "COUNT")]
+    tokens_max: Option<u64>,
+    /// Secrets engines and auth methods; 0 is no limit
+    #[arg(long, value_name = "COUNT")]
+    mounts_max: Option<u64>,
+    /// A label; may be repeated, and replaces all earlier labels
+    #[arg(long, value_name = "NAME=VALUE")]
+    custom_metadata: Vec<String>,
+}
+
+/// Runs a `tenant` subcommand.
+///
+/// # Errors
+/// The arguments are invalid, the request fails, or the tenant does not exist.
+pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliError> {
+    let client = session.client()?;
+    // The invitation is always wrapped, so the flag sets its lifetime.
+    let wrap_ttl = client.wrap_ttl().map(str::to_owned);
+    match command {
+        Command::Create(arguments) => {
+            check_invitation_field(session)?;
+            let created =
+                client.create_tenant(&arguments.name.name, &Settings { wrap_ttl, ..arguments.settings()? })?;
+            show_invitation(session, &created)
+        }
+        Command::Invite(name) => {
+            check_invitation_field(session)?;
+            show_invitation(session, &name.found(client.invite_to_tenant(&name.name, wrap_ttl))?)
+        }
+        Command::List => list(session, &client),
+        Command::Read(name) => show(session, &name.read(&client)?, Vec::new()),
+        Command::Tune(arguments) => {
+            let settings = arguments.settings()?;
+            if json!(settings) == json!({}) {
+                return Err(CliError::Usage("nothing to change: give a limit, or -custom-metadata".into()));
+            }
+            show(session, &arguments.name.found(client.tune_tenant(&arguments.name.name, &settings))?, Vec::new())
+        }
+        Command::Suspend(name) => report(session, &name.found(client.suspend_tenant(&name.name))?.tenant, SUSPENDED),
+        Command::Resume(name) => report(session, &name.found(client.resume_tenant(&name.name))?.tenant, ACTIVE),
+        Command::Delete(arguments) => delete::run(session, &client, arguments),
+    }
+}
+
+fn list(session: &mut Session, client: &Client) -> Result<(), CliError> {
+    let tenants = client.tenants()?;
+    if tenants.is_empty() {
+        if session.output.format() != Format::Table && session.output.field().is_none() {
+            session.output.document(&json!({}))?;
+        }
+        let hint = "create one: `keyward tenant create NAME`".to_owned();
+        return Err(CliError::Absent("there is no tenant but `default`".into(), Some(hint)));
+    }
+    let entry = |tenant: &Tenant| json!({ "name": tenant.name, "status": tenant.status, "id": tenant.id });
+    let row = |tenant: &Tenant| [&tenant.name, &tenant.status, &tenant.id].map(|text| printable(text)).to_vec();
+    let rows: Vec<_> = tenants.iter().map(row).collect();
+    session.output.rows(&tenants.iter().map(entry).collect(), &["Tenant", "Status", "Id"], &rows)
+}
+
+fn show(session: &mut Session, described: &Described, more: Vec<(&str, String)>) -> Result<(), CliError> {
+    let Tenant { name, id, status, created_time, custom_metadata, limits, usage, deletion_waits_for, .. } =
+        &described.tenant;
+    let limit = |max: Option<u64>| max.filter(|max| *max > 0);
+    let used = |count: u64, max| limit(max).map_or_else(|| count.to_string(), |max| format!("{count} of {max}"));
+    let mut facts = vec![
+        ("name", printable(name)),
+        ("id", printable(id)),
+        ("status", printable(status)),
+        ("created_time", printable(created_time)),
+        ("rate_max", limit(limits.rate_max).map_or_else(|| "none".to_owned(), |max| max.to_string())),
+        ("secrets", used(usage.secrets, limits.secrets_max)),
+        ("policies", used(usage.policies, limits.policies_max)),
+        ("tokens", used(usage.tokens, limits.tokens_max)),
+        ("mounts", used(usage.mounts, limits.mounts_max)),
+    ];
+    facts.extend((!custom_metadata.is_empty()).then(|| ("custom_metadata", cell(&json!(custom_metadata)))));
+    facts.extend(deletion_waits_for.as_deref().map(|cause| ("deletion_waits_for", printable(cause))));
+    facts.extend(more);
+    session.output.warnings(&described.response.body);
+    session.output.print_details(&described.response.body["data"], &facts)
+}
+
+/// Refuses an unknown `-field` first, since the invitation is shown only once.
+fn check_invitation_field(session: &Session) -> Result<(), CliError> {
+    let fields: Map<_, _> = INVITATION_FIELDS.iter().map(|name| ((*name).to_owned(), Value::Null)).collect();
+    session.output.check_field(&fields.into())
+}
+
+fn show_invitation(session: &mut Session, described: &Described) -> Result<(), CliError> {
+    let Tenant { name, admin, .. } = &described.tenant;
+    let Some((admin, token)) = admin.as_ref().and_then(|admin| Some((admin, admin.token.as_ref()?))) else {
+        let hint = format!("get another: `keyward tenant invite {}`", printable(name));
+        return Err(CliError::Absent("the tenant exists, but the response has no wrapping token".into(), Some(hint)));
+    };
+    let ttl = duration(admin.ttl);
+    let facts = vec![
+        ("wrapping_token", token.expose().to_owned()),
+        ("wrapping_accessor", printable(&admin.accessor)),
+        ("wrapping_token_ttl", ttl.clone()),
+    ];
+    show(session, described, facts)?;
+    if session.output.field().is_none() {
+        session.output.hint(&format!(
+            "\ngive the wrapping token to the tenant's first administrator; it opens once, within {ttl}:\n  \
+             keyward unwrap -field=token WRAPPING_TOKEN | keyward login -"
+        ));
+    }
+    Ok(())
+}
+
+/// Reports success only if the tenant has the requested status.
+fn report(session: &mut Session, tenant: &Tenant, wanted: &str) -> Result<(), CliError> {
+    let text = printable(&format!("the tenant {} is {}", tenant.name, tenant.status));
+    if tenant.status == wanted { session.output.print_status(&text) } else { Err(CliError::Absent(text, None)) }
+}
+
+impl Name {
+    fn read(&self, client: &Client) -> Result<Described, CliError> {
+        client.tenant(&self.name)?.ok_or_else(|| self.absent())
+    }
+
+    fn found(&self, result: Result<Described, Error>) -> Result<Described, CliError> {
+        match result {
+            Err(Error::Refused(refusal)) if refusal.status == 404 && refusal.errors.is_empty() => Err(self.absent()),
+            other => Ok(other?),
+        }
+    }
+
+    fn absent(&self) -> CliError {
+        CliError::Absent(format!("there is no tenant `{}`", self.name), Some("see all: `keyward tenant list`".into()))
+    }
+}
+
+impl Configure {
+    fn settings(&self) -> Result<Settings, CliError> {
+        let Self { rate_max, secrets_max, policies_max, tokens_max, mounts_max, .. } = *self;
+        let labels = input::labels(&self.custom_metadata)?.into_iter();
+        let labels: BTreeMap<_, _> =
+            labels.map(|(name, value)| (name, value.as_str().unwrap_or_default().to_owned())).collect();
+        Ok(Settings {
+            limits: Limits { rate_max, secrets_max, policies_max, tokens_max, mounts_max },
+            custom_metadata: Some(labels).filter(|labels| !labels.is_empty()),
+            wrap_ttl: None,
+        })
+    }
+}
+
+/// A slash would address another endpoint. Vault writes namespaces with one at the end.
+fn name(text: &str) -> Result<String, String> {
+    let is_name = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"-_".contains(&byte);
+    let name = Some(text.trim().trim_end_matches('/')).filter(|name| !name.is_empty() && name.bytes().all(is_name));
+    name.map(str::to_owned).ok_or_else(|| "a name has only a-z, 0-9, - and _".to_owned())
+}

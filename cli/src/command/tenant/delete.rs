@@ -1,0 +1,117 @@
+//! `tenant delete`. Only a tenant that is gone gives exit code 0.
+
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use keyward_api::status::SealStatus;
+use keyward_api::tenants::Tenant;
+use keyward_model::text::printable;
+use keyward_sdk::{Client, Error};
+
+use super::Name;
+use crate::command::{Session, grant};
+use crate::error::CliError;
+use crate::input;
+
+/// The pause between two requests grows with the time waited, within these bounds.
+const PAUSE_MIN: Duration = Duration::from_millis(100);
+const PAUSE_MAX: Duration = Duration::from_secs(2);
+/// The exit code for a deletion that the server has accepted and continues.
+const NOT_DONE: u8 = 3;
+
+/// Arguments of `tenant delete`.
+#[derive(Args, Debug)]
+pub(crate) struct Arguments {
+    #[command(flatten)]
+    name: Name,
+    /// Do not ask for the name
+    #[arg(long)]
+    yes: bool,
+    /// Drop leases that cannot be revoked; their database accounts then stay
+    #[arg(long)]
+    force: bool,
+    /// How long to wait; the server continues after that, and the exit code is 3
+    #[arg(long, value_name = "DURATION", value_parser = grant::seconds, default_value = "10m")]
+    wait: u64,
+}
+
+/// The result of one look at a tenant that is being deleted.
+enum Progress {
+    Gone,
+    /// Holds the cause, if the deletion cannot continue.
+    Running(Option<String>),
+}
+
+/// Deletes the tenant, and waits until it is gone.
+pub(super) fn run(session: &mut Session, client: &Client, arguments: &Arguments) -> Result<(), CliError> {
+    let Arguments { name: named, yes, force, wait } = arguments;
+    let name = &named.name;
+    if !session.global.is_dry_run() {
+        // Waiting needs the right to read, too.
+        let tenant = named.read(client)?.tenant;
+        if !yes {
+            confirm(&tenant)?;
+        }
+    }
+    let id = client.delete_tenant(name, *force)?.ok_or_else(|| named.absent())?.tenant.id;
+    let (began, mut reported) = (Instant::now(), None);
+    loop {
+        let cause = match poll(client, name, &id) {
+            Ok(Progress::Gone) => return session.output.print_status(&format!("deleted the tenant {name}")),
+            Ok(Progress::Running(cause)) => cause.as_deref().map(printable),
+            Err(error) => {
+                session.output.hint(CliError::from(error).explain().trim_end());
+                break;
+            }
+        };
+        if let Some(cause) = cause.filter(|cause| reported.as_ref() != Some(cause)) {
+            session.output.hint(&format!("waiting: {cause}"));
+            reported = Some(cause);
+        }
+        let waited = began.elapsed();
+        let left = Duration::from_secs(*wait).saturating_sub(waited);
+        if left.is_zero() {
+            break;
+        }
+        session.output.progress(&format!("{} s: revoking leases and erasing data", waited.as_secs()));
+        keyward_sdk::time::pause((waited / 4).clamp(PAUSE_MIN, PAUSE_MAX).min(left));
+        session.output.progress("");
+    }
+    session.output.hint(&format!(
+        "not done yet: the server continues to delete {name}; `keyward tenant read {name}` shows it\n  \
+         if a lease can never be revoked, -force drops it"
+    ));
+    Err(CliError::Quiet(NOT_DONE))
+}
+
+fn confirm(Tenant { name, usage, .. }: &Tenant) -> Result<(), CliError> {
+    if !input::is_interactive() {
+        return Err(CliError::Usage("nothing was deleted: no terminal to confirm; pass -yes".into()));
+    }
+    let (secrets, shown) = (usage.secrets, printable(name));
+    let question =
+        format!("This destroys the tenant with its {secrets} secrets and its keys. To continue, type `{shown}`");
+    if input::agreed(&question, name)? {
+        return Ok(());
+    }
+    Err(CliError::Usage(format!("nothing was deleted: `{shown}` was not typed; -yes deletes without asking")))
+}
+
+/// A server that is unavailable for now, as during an election, counts as still deleting.
+fn poll(client: &Client, name: &str, id: &str) -> Result<Progress, Error> {
+    let unavailable = || Progress::Running(Some("the server is unavailable".to_owned()));
+    let progress = client.tenant(name).and_then(|found| match found {
+        Some(found) if found.tenant.id == id => Ok(Progress::Running(found.tenant.deletion_waits_for)),
+        Some(_) => Ok(Progress::Gone),
+        // A gateway without a backend also responds with 404.
+        None => {
+            let status = client.plain().get("sys/seal-status", &[])?.map(|response| response.decode::<SealStatus>());
+            Ok(if status.is_some_and(|status| status.sealed == Some(false)) { Progress::Gone } else { unavailable() })
+        }
+    });
+    match progress {
+        Err(Error::Unreachable(_)) => Ok(unavailable()),
+        Err(Error::Refused(refusal)) if refusal.status >= 500 || refusal.status == 429 => Ok(unavailable()),
+        other => other,
+    }
+}

@@ -1,0 +1,24 @@
+//! Refusals because of the caller's tenant or namespace.
+
+use keyward_sdk::Refusal;
+
+const NAMESPACE_SOURCES: &str = "check -namespace, and KEYWARD_NAMESPACE, BAO_NAMESPACE and VAULT_NAMESPACE";
+
+/// The message and hints, if the refusal is of this kind.
+pub(super) fn explain(refusal: &Refusal) -> Option<(String, Vec<String>)> {
+    let mentions = |status: u16, text: &str| refusal.status == status && refusal.mentions(text);
+    let (message, hints): (String, &[&str]) =
+        if refusal.is("TENANT_HEADER_MISMATCH") || mentions(404, "namespace not found") {
+            let own = "a token works only in its own tenant, and needs no namespace";
+            ("namespace not found, or the token belongs to another".into(), &[NAMESPACE_SOURCES, own])
+        } else if refusal.is("TENANT_SUSPENDED") {
+            let resume = "the cluster's operator can end a suspension: `keyward tenant resume NAME`";
+            ("the tenant is suspended, or is being deleted".into(), &[resume])
+        } else if mentions(400, "only available in root namespace") || mentions(400, "unavailable in namespaces") {
+            let operator = "it needs a token of the tenant `default`, and no namespace";
+            (format!("`{}` belongs to the cluster, not to a tenant", refusal.path), &[operator, NAMESPACE_SOURCES])
+        } else {
+            return None;
+        };
+    Some((message, hints.iter().map(|hint| (*hint).to_owned()).collect()))
+}
