@@ -15,6 +15,7 @@ mod backup;
 mod egress;
 mod notifications;
 mod outbound;
+mod pdp;
 mod rotation;
 mod seal;
 mod settings;
@@ -27,6 +28,7 @@ pub use self::backup::{AddressingStyle, Backup};
 pub use self::egress::Egress;
 pub use self::notifications::Notifications;
 pub use self::outbound::Outbound;
+pub use self::pdp::PdpMode;
 pub use self::rotation::Rotation;
 pub use self::seal::{Seal, SealKind};
 pub use self::telemetry::Telemetry;
@@ -217,6 +219,28 @@ pub struct Enforcement {
     pub ticket_hook_authorization_file: Option<PathBuf>,
     /// The certificate authorities of the hook, instead of the system's.
     pub ticket_hook_ca_file: Option<PathBuf>,
+    /// The identifier of a remote AuthZEN decision point.
+    pub pdp_url: Option<String>,
+    /// Its part in decisions. Unset is `remote_guarded` if there is a `pdp_url`.
+    pub pdp_mode: Option<PdpMode>,
+    /// Further hosts that its metadata may name as endpoints.
+    pub pdp_allowed_hosts: Vec<String>,
+    /// Its certificate authorities, instead of the system's.
+    pub pdp_ca_file: Option<PathBuf>,
+    /// The client certificate that it is shown.
+    pub pdp_cert_file: Option<PathBuf>,
+    /// The key of that certificate.
+    pub pdp_key_file: Option<PathBuf>,
+    /// The OAuth token endpoint that issues access tokens for it.
+    pub pdp_token_url: Option<String>,
+    /// The client id at that endpoint.
+    pub pdp_client_id: Option<String>,
+    /// A file with the client secret.
+    pub pdp_client_secret_file: Option<PathBuf>,
+    /// Seconds for which one of its denials is cached; 0 is not at all.
+    pub negative_cache_ttl_s: u32,
+    /// Whether a missing scope is only recorded.
+    pub shadow_scopes: bool,
 }
 
 /// Cluster membership and advertised names.
@@ -341,6 +365,17 @@ impl Default for Enforcement {
             ticket_hook_mode: TicketHookMode::Strict,
             ticket_hook_authorization_file: None,
             ticket_hook_ca_file: None,
+            pdp_url: None,
+            pdp_mode: None,
+            pdp_allowed_hosts: Vec::new(),
+            pdp_ca_file: None,
+            pdp_cert_file: None,
+            pdp_key_file: None,
+            pdp_token_url: None,
+            pdp_client_id: None,
+            pdp_client_secret_file: None,
+            negative_cache_ttl_s: 5,
+            shadow_scopes: false,
         }
     }
 }
@@ -501,6 +536,7 @@ impl Cluster {
 impl Enforcement {
     fn check(&self) -> Result<(), String> {
         self.check_tickets()?;
+        self.check_pdp()?;
         if !(1..=GRANT_TTL_S_MAX).contains(&self.grant_ttl_default) {
             return Err(format!("enforcement.grant_ttl_default must be from 1 to {GRANT_TTL_S_MAX}"));
         }

@@ -15,6 +15,10 @@ mod obligations;
 
 mod principal;
 
+mod remote;
+
+mod shadow;
+
 pub mod explain;
 
 pub mod denials;

@@ -130,6 +130,17 @@ const SETTINGS: &[(&str, &str)] = &[
     ("enforcement.ticket_hook_mode", "\"strict\" or \"syntactic\""),
     ("enforcement.ticket_hook_authorization_file", "a file, like \"/etc/keyward/tracker.token\""),
     ("enforcement.ticket_hook_ca_file", "a file, like \"/etc/keyward/tracker-ca.pem\""),
+    ("enforcement.pdp_url", "a URL, like \"https://pdp.example:3592\""),
+    ("enforcement.pdp_mode", "\"embedded\", \"remote_guarded\" or \"shadow\""),
+    ("enforcement.pdp_allowed_hosts", "a list of hosts, like [\"pdp2.example\"]"),
+    ("enforcement.pdp_ca_file", "a file, like \"/etc/keyward/pdp-ca.pem\""),
+    ("enforcement.pdp_cert_file", "a file, like \"/etc/keyward/pdp-client.pem\""),
+    ("enforcement.pdp_key_file", "a file, like \"/etc/keyward/pdp-client.key\""),
+    ("enforcement.pdp_token_url", "a URL, like \"https://login.example/oauth/token\""),
+    ("enforcement.pdp_client_id", "a name, like \"keyward\""),
+    ("enforcement.pdp_client_secret_file", "a file, like \"/etc/keyward/pdp-client.secret\""),
+    ("enforcement.negative_cache_ttl_s", "a number of seconds, like 5"),
+    ("enforcement.shadow_scopes", BOOLEAN),
     ("cluster.name", "a name, like \"keyward\""),
     ("cluster.node_name", "a name, like \"node1\""),
     ("cluster.listen", ADDRESS),
@@ -306,6 +317,11 @@ mod tests {
         config.enforcement.ticket_hook = Some("h".into());
         config.enforcement.ticket_hook_authorization_file = Some("a".into());
         config.enforcement.ticket_hook_ca_file = Some("c".into());
+        let pdp = &mut config.enforcement;
+        (pdp.pdp_url, pdp.pdp_mode) = (Some("u".into()), Some(crate::config::PdpMode::Shadow));
+        (pdp.pdp_token_url, pdp.pdp_client_id) = (Some("u".into()), Some("i".into()));
+        (pdp.pdp_ca_file, pdp.pdp_client_secret_file) = (Some("c".into()), Some("s".into()));
+        (pdp.pdp_cert_file, pdp.pdp_key_file) = (Some("c".into()), Some("k".into()));
         config.backup.destination = "/b".to_owned().try_into().ok();
         (config.backup.s3_endpoint, config.backup.s3_region) = (Some("e".into()), Some("r".into()));
         (config.backup.s3_credentials_file, config.backup.s3_ca_file) = (Some("c".into()), Some("c".into()));
