@@ -150,6 +150,15 @@ CREATE TABLE subjects(
   body BLOB NOT NULL
 ) STRICT, WITHOUT ROWID;
 
+CREATE TABLE tenant_rows(
+  key  BLOB NOT NULL PRIMARY KEY,
+  rev  INTEGER NOT NULL CHECK (rev > 0),
+  grp  BLOB NOT NULL,
+  due  INTEGER,
+  head INTEGER,
+  body BLOB NOT NULL
+) STRICT, WITHOUT ROWID;
+
 CREATE TABLE tenants(
   key  BLOB NOT NULL PRIMARY KEY,
   rev  INTEGER NOT NULL CHECK (rev > 0),
@@ -207,6 +216,10 @@ CREATE INDEX leases_grp ON leases(grp);
 CREATE INDEX repeats_due ON repeats(due) WHERE due IS NOT NULL;
 
 CREATE INDEX subjects_grp ON subjects(grp);
+
+CREATE INDEX tenant_rows_due ON tenant_rows(substr(key, 1, 17), due) WHERE due IS NOT NULL;
+
+CREATE INDEX tenant_rows_grp ON tenant_rows(grp);
 
 CREATE INDEX tokens_due ON tokens(due) WHERE due IS NOT NULL;
 

@@ -3,12 +3,14 @@
 //! It holds the key-encryption keys by epoch, the tenant's base key (for names), the token lookup key, the state key
 //! and the reference keys. Raw keys and keyed HMAC states live in locked memory and are never printed.
 //!
-//! This file covers epochs, lookup keys and signatures. Submodules: `rows`, `versions`, `tokens`, `stored`
-//! (serialisation).
+//! This file covers epochs, lookup keys and signatures. Submodules: `rows`, `versions`, `tokens`, `tenant`,
+//! `stored` (serialisation).
 
 mod rows;
 
 mod stored;
+
+mod tenant;
 
 mod tokens;
 

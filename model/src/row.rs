@@ -78,6 +78,8 @@ tables! { $
     Leases = 17, "leases";
     /// Multi-step workflows, resumed by the next leader; `due` = the next attempt.
     Works = 18, "works";
+    /// The rows of all tenants but `default`; key = tenant ID ‖ table ‖ key.
+    TenantRows = 19, "tenant_rows";
 }
 
 /// One sealed row.

@@ -346,6 +346,7 @@ impl Running {
                 tracing::warn!(error = %error, "could not publish the final audit stream head");
             }
         }
+        self.app.save_tenants();
         keyward_usage::stop(&self.app);
         self.app.seal();
         let runtime = Builder::new_current_thread().build();

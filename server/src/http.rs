@@ -17,3 +17,5 @@ mod plain;
 mod quota;
 
 mod spans;
+
+pub(crate) mod tenant;

@@ -28,6 +28,8 @@ pub mod readers;
 
 pub mod status;
 
+pub mod tenants;
+
 pub mod tools;
 
 pub mod wrapping;
@@ -64,6 +66,8 @@ pub static ENGINE: Engine = Engine {
         keyward_auth::password_policies::ENDPOINTS,
         keyward_approvals::inbox::ENDPOINTS,
         quotas::ENDPOINTS,
+        tenants::ENDPOINTS,
+        tenants::namespaces::ENDPOINTS,
         notifications::ENDPOINTS,
         crate::api::grants::access::ENDPOINTS,
         keyward_rotation::hooks::ENDPOINTS,

@@ -138,6 +138,17 @@ pub(crate) async fn execute_request(worker: &Rc<Worker>, request: Request) -> (u
     (api_response.status, serde_json::from_slice(&api_response.body(Id::ZERO)).unwrap_or_default())
 }
 
+/// Creates a tenant, and returns its worker and its administrator's token.
+pub(crate) async fn tenant(worker: &Rc<Worker>, name: &str) -> (Rc<Worker>, String) {
+    let (status, created) = send_request(worker, "root", "POST", &format!("sys/tenants/{name}"), "").await;
+    assert_eq!(status, 200, "{created}");
+    let tenant = worker.for_tenant(name).unwrap().unwrap();
+    let invitation = created["data"]["admin"]["token"].as_str().unwrap();
+    let (status, unwrapped) = send_request(&tenant, invitation, "POST", "sys/wrapping/unwrap", "").await;
+    assert_eq!(status, 200, "{unwrapped}");
+    (tenant, unwrapped["auth"]["client_token"].as_str().unwrap().to_owned())
+}
+
 /// Activates `text` as the rule document `test`.
 pub(crate) async fn activate_rules(worker: &Rc<Worker>, text: &str) {
     let changes = serde_json::json!({ "changes": [{ "name": "test", "text": text }] }).to_string();

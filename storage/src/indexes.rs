@@ -12,9 +12,10 @@ use rusqlite::types::ValueRef;
 
 use crate::StoreError;
 use crate::digest::RowRef;
+use crate::scope::PREFIX_BYTES;
 
 /// The tables with secondary indexes, and the column of each index.
-const INDEXES: [(Table, &[Column]); 8] = [
+const INDEXES: [(Table, &[Column]); 9] = [
     (Table::Tokens, &[Column::Group, Column::Due]),
     (Table::Wrapped, &[Column::Due]),
     (Table::Repeats, &[Column::Due]),
@@ -23,6 +24,7 @@ const INDEXES: [(Table, &[Column]); 8] = [
     (Table::Grants, &[Column::Group, Column::Due]),
     (Table::Leases, &[Column::Group, Column::Due]),
     (Table::Works, &[Column::Due]),
+    (Table::TenantRows, &[Column::Group, Column::Due]),
 ];
 
 /// The only definitions that a database may contain.
@@ -35,7 +37,8 @@ enum Column {
     Due,
 }
 
-/// An index entry: group, due time and key, where either the group or the due time is unused. Ordered as in SQLite.
+/// An index entry: group, due time and key, ordered as in SQLite. An index of groups has no due time. One of due times
+/// has no group, or the prefix of a tenant's key in its place.
 type Entry<'a> = (&'a [u8], i64, &'a [u8]);
 
 /// The expected content of the indexes, computed from the tables.
@@ -63,7 +66,8 @@ impl ExpectedIndexes {
         key.clone_into(rows.last.get_or_insert_default());
         let hash = |entry: Entry<'_>| u128::from(self.hasher.hash_one(entry));
         rows.sums[Column::Group as usize] += hash((parts.group, 0, key));
-        rows.sums[Column::Due as usize] += parts.due.map_or(0, |due| hash((&[], due, key)));
+        let prefix = if table == Table::TenantRows { key.get(..PREFIX_BYTES).unwrap_or(key) } else { &[] };
+        rows.sums[Column::Due as usize] += parts.due.map_or(0, |due| hash((prefix, due, key)));
     }
 
     /// Compares the indexes with the rows. Must run in the transaction that read the rows.
@@ -95,18 +99,20 @@ impl ExpectedIndexes {
 
     /// Sums the hashes of an index's entries. Returns `None` if the index is unreadable or out of order.
     fn sum(&self, connection: &Connection, table: Table, column: Column) -> Option<u128> {
+        let prefix = if table == Table::TenantRows { "substr(key, 1, 17)" } else { "x''" };
         let table = table.name();
         let text = match column {
-            Column::Group => format!("SELECT grp, key FROM {table} INDEXED BY {table}_grp"),
-            Column::Due => format!("SELECT due, key FROM {table} INDEXED BY {table}_due WHERE due IS NOT NULL"),
+            Column::Group => format!("SELECT grp, 0, key FROM {table} INDEXED BY {table}_grp"),
+            Column::Due => {
+                format!("SELECT {prefix}, due, key FROM {table} INDEXED BY {table}_due WHERE due IS NOT NULL")
+            }
         };
         let mut statement = connection.prepare(&format!("-- storage::indexes::sum\n{text}")).ok()?;
         let mut rows = statement.query([]).ok()?;
         let (mut sum, mut last) = (0, None::<(Vec<u8>, i64, Vec<u8>)>);
         while let Some(row) = rows.next().ok()? {
-            let entry: Entry<'_> = match (column, row.get_ref(0).ok()?, row.get_ref(1).ok()?) {
-                (Column::Group, ValueRef::Blob(group), ValueRef::Blob(key)) => (group, 0, key),
-                (Column::Due, ValueRef::Integer(due), ValueRef::Blob(key)) => (&[], due, key),
+            let entry: Entry<'_> = match (row.get_ref(0).ok()?, row.get_ref(1).ok()?, row.get_ref(2).ok()?) {
+                (ValueRef::Blob(group), ValueRef::Integer(due), ValueRef::Blob(key)) => (group, due, key),
                 _ => return None,
             };
             if last.as_ref().is_some_and(|(group, due, key)| (&group[..], *due, &key[..]) >= entry) {

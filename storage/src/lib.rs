@@ -8,7 +8,7 @@
 //!
 //! - Writes: [`writer`] validates each command (`plan`) and adds it to the `memtable`. `base` flushes that to SQLite,
 //!   and `scrub` overwrites erased data.
-//! - Reads: [`reader`] merges the memtable with the database (`lookup`, cached in `recent`).
+//! - Reads: [`reader`] merges the memtable with the database (`lookup`, cached in `recent`), for one [`scope`].
 //! - Files: `current`, `connect` and `migrate` open the database. [`snapshot`] and [`load`] create new ones.
 //! - Integrity: [`digest`] and `indexes`.
 
@@ -46,6 +46,8 @@ mod recent;
 
 pub mod reader;
 
+pub mod scope;
+
 pub mod checkpoint;
 
 pub mod snapshot;
@@ -60,6 +62,7 @@ pub use digest::row_digest;
 pub use entry::{Content, Entry, Position};
 pub use error::StoreError;
 pub use reader::{Meta, Reader, Verification};
+pub use scope::Scope;
 pub use snapshot::{Snapshot, examine};
 pub use store::{Options, Store};
 pub use writer::Writer;

@@ -24,9 +24,14 @@ pub(crate) fn row(connection: &Connection, table: Table, key: &[u8]) -> Result<O
 }
 
 /// Returns the secret's row under `key`, and the blob that its `head` refers to, if that exists.
-pub(crate) fn secret(connection: &Connection, key: &[u8]) -> Result<Option<(Row, Option<VersionBlob>)>, StoreError> {
-    let failed = |e: rusqlite::Error| StoreError::at("secrets", key, &e);
-    let mut statement = connection.prepare_cached(SECRET).map_err(failed)?;
+pub(crate) fn secret(
+    connection: &Connection,
+    table: Table,
+    key: &[u8],
+) -> Result<Option<(Row, Option<VersionBlob>)>, StoreError> {
+    let failed = |e: rusqlite::Error| StoreError::at(table.name(), key, &e);
+    let text = if table == Table::TenantRows { TENANT_SECRET } else { SECRET };
+    let mut statement = connection.prepare_cached(text).map_err(failed)?;
     let mut rows = statement.query([key]).map_err(failed)?;
     let Some(row) = rows.next().map_err(failed)? else { return Ok(None) };
     let blob = || -> rusqlite::Result<_> {
@@ -108,6 +113,16 @@ pub(crate) fn group(
 /// Returns up to `limit` rows that are due by `until`, earliest first.
 pub(crate) fn due(connection: &Connection, table: Table, until: i64, limit: usize) -> Result<Vec<Row>, StoreError> {
     rows(connection, table, DUE.of(table), params![until, bound(limit)], &[])
+}
+
+/// Like [`due`], for the rows of [`Table::TenantRows`] with this prefix of tenant and table.
+pub(crate) fn tenant_due(
+    connection: &Connection,
+    prefix: &[u8],
+    until: i64,
+    limit: usize,
+) -> Result<Vec<Row>, StoreError> {
+    rows(connection, Table::TenantRows, TENANT_DUE, params![prefix, until, bound(limit)], prefix)
 }
 
 fn rows(
@@ -275,6 +290,11 @@ pub(crate) const ROW: PerTable =
 pub(crate) const SECRET: &str = "-- storage::lookup::secret
 SELECT t.rev, t.grp, t.due, t.head, t.body, v.wrapped, v.payload FROM secrets t LEFT JOIN versions v ON v.id = t.head
 WHERE t.key = ?1";
+pub(crate) const TENANT_SECRET: &str = "-- storage::lookup::tenant_secret
+SELECT t.rev, t.grp, t.due, t.head, t.body, v.wrapped, v.payload FROM tenant_rows t LEFT JOIN versions v ON v.id = t.head
+WHERE t.key = ?1";
+pub(crate) const TENANT_DUE: &str = "-- storage::lookup::tenant_due
+SELECT key, rev, grp, due, head, body FROM tenant_rows WHERE substr(key, 1, 17) = ?1 AND due <= ?2 ORDER BY due, key LIMIT ?3";
 pub(crate) const FROM: PerTable = per_table!(
     "-- storage::lookup::from\nSELECT key, rev, grp, due, head, body FROM ",
     " WHERE key >= ?1 ORDER BY key LIMIT ?2"

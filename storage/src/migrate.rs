@@ -38,6 +38,11 @@ const MIGRATIONS: &[Migration] = &[
             Table::Works,
         ],
     },
+    Migration {
+        name: "0005_tenant_rows",
+        sql: include_str!("../migrations/0005_tenant_rows.sql"),
+        deferred_until_used: &[Table::TenantRows],
+    },
 ];
 
 /// Returns the database's `user_version`, or an error if it requires a newer binary.

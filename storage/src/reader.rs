@@ -3,6 +3,7 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::ops::Bound;
+use std::rc::Rc;
 use std::sync::Arc;
 
 use keyward_model::{Row, StateSum, Table, Timestamp, VersionBlob};
@@ -13,12 +14,21 @@ use crate::indexes::ExpectedIndexes;
 use crate::memtable::{DigestedRow, Latest, View};
 use crate::recent::ReadCache;
 use crate::store::Generation;
-use crate::{Position, Store, StoreError, lookup};
+use crate::{Position, Scope, Store, StoreError, lookup};
 
 /// A reader, one per thread. Each call sees everything applied before it, even after a snapshot was installed. All
 /// reads between [`Reader::pin`] and [`Reader::unpin`] see the same state.
+///
+/// Lookups by table see the rows of one tenant. Blobs, metadata and the walks through the whole state have no tenant.
 #[derive(Debug)]
 pub struct Reader {
+    source: Rc<Source>,
+    scope: Scope,
+}
+
+/// The connection that the readers of all tenants on one thread share.
+#[derive(Debug)]
+struct Source {
     inner: RefCell<ReaderConnection>,
     recent: RefCell<ReadCache>,
     store: Store,
@@ -67,7 +77,24 @@ pub struct Verification {
 
 impl Reader {
     pub(crate) fn open(store: Store) -> Result<Self, StoreError> {
-        Ok(Self { inner: RefCell::new(ReaderConnection::open(&store)?), recent: RefCell::default(), store })
+        let source = Source { inner: RefCell::new(ReaderConnection::open(&store)?), recent: RefCell::default(), store };
+        Ok(Self { source: Rc::new(source), scope: Scope::DEFAULT })
+    }
+
+    /// Returns a reader of another tenant's rows. It shares the connection and the pinned state with this one.
+    #[must_use]
+    pub fn with_scope(&self, scope: Scope) -> Self {
+        Self { source: Rc::clone(&self.source), scope }
+    }
+
+    /// The tenant whose rows this reader sees.
+    pub fn scope(&self) -> Scope {
+        self.scope
+    }
+
+    /// The tenant's view of stored rows.
+    fn scoped(&self, table: Table, rows: Vec<Row>) -> Vec<Row> {
+        if self.scope.is_plain(table) { rows } else { rows.into_iter().map(|row| self.scope.row(table, row)).collect() }
     }
 
     /// Pins the current state: lookups until [`Reader::unpin`] see it and share one database lock. Calling it again
@@ -76,14 +103,14 @@ impl Reader {
     /// # Errors
     /// The database fails or is corrupt.
     pub fn pin(&self) -> Result<(), StoreError> {
-        let mut inner = self.inner.borrow_mut();
+        let mut inner = self.source.inner.borrow_mut();
         if !inner.generation.is_current() {
             // Unpin first: if the new database fails to open, the old one must not be read as current.
             inner.unpin()?;
-            *inner = ReaderConnection::open(&self.store)?;
-            self.recent.take();
+            *inner = ReaderConnection::open(&self.source.store)?;
+            self.source.recent.take();
         }
-        self.recent.borrow_mut().set_base_index(inner.pin()?);
+        self.source.recent.borrow_mut().set_base_index(inner.pin()?);
         Ok(())
     }
 
@@ -92,12 +119,12 @@ impl Reader {
     /// # Errors
     /// The database fails or is corrupt.
     pub fn unpin(&self) -> Result<(), StoreError> {
-        self.inner.borrow_mut().unpin()
+        self.source.inner.borrow_mut().unpin()
     }
 
     /// Runs `read` on the pinned state, or on the current one if none is pinned.
     fn with_state<T>(&self, read: impl FnOnce(&Connection, &View) -> Result<T, StoreError>) -> Result<T, StoreError> {
-        let inner = self.inner.borrow();
+        let inner = self.source.inner.borrow();
         if let Some(pinned) = &inner.pinned {
             return read(&inner.connection, &pinned.view);
         }
@@ -113,18 +140,21 @@ impl Reader {
     /// # Errors
     /// The database fails or is corrupt.
     pub fn row(&self, table: Table, key: &[u8]) -> Result<Option<Row>, StoreError> {
-        self.with_state(|connection, view| match view.row(table, key) {
+        let (stored, key) = self.scope.locate(table, key);
+        let row = self.with_state(|connection, view| match view.row(stored, &key) {
             Some(latest) => Ok(latest.map(|entry| entry.row.clone())),
-            None => lookup::row(connection, table, key),
-        })
+            None => lookup::row(connection, stored, &key),
+        })?;
+        Ok(row.map(|row| self.scope.row(table, row)))
     }
 
     /// Returns the latest row under `key` if the memtable has it, ignoring any pin and the database. `Some(None)` means
     /// that it was removed.
     pub fn latest(&self, table: Table, key: &[u8]) -> Option<Option<Row>> {
-        let generation = Arc::clone(&self.inner.borrow().generation);
-        let latest = generation.memtable().view().row(table, key).filter(|_| generation.is_current())?;
-        Some(latest.map(|entry| entry.row.clone()))
+        let generation = Arc::clone(&self.source.inner.borrow().generation);
+        let (stored, key) = self.scope.locate(table, key);
+        let latest = generation.memtable().view().row(stored, &key).filter(|_| generation.is_current())?;
+        Some(latest.map(|entry| self.scope.row(table, entry.row.clone())))
     }
 
     /// Returns the secret's row under `key` and the version blob that its `head` refers to, in one lookup. The blob is
@@ -133,17 +163,19 @@ impl Reader {
     /// # Errors
     /// The database fails or is corrupt.
     pub fn secret(&self, key: &[u8]) -> Result<Option<(Row, Option<VersionBlob>)>, StoreError> {
-        self.with_state(|connection, view| {
-            if let Some(latest) = view.row(Table::Secrets, key) {
+        let (table, key) = self.scope.locate(Table::Secrets, key);
+        let key = &*key;
+        let found = self.with_state(|connection, view| {
+            if let Some(latest) = view.row(table, key) {
                 let Some(entry) = latest else { return Ok(None) };
                 let blob = entry.row.head.map(|head| version(connection, view, head)).transpose()?.flatten();
                 return Ok(Some((entry.row.clone(), blob)));
             }
-            let mut recent = self.recent.borrow_mut();
+            let mut recent = self.source.recent.borrow_mut();
             let mut found = match recent.get(key) {
                 Some(found) => found.clone(),
                 None => {
-                    let Some(found) = lookup::secret(connection, key)? else { return Ok(None) };
+                    let Some(found) = lookup::secret(connection, table, key)? else { return Ok(None) };
                     recent.record(key, &found);
                     found
                 }
@@ -154,7 +186,8 @@ impl Reader {
                 found.1 = latest.map_or(Ok(None), |blob| blob.load(connection, head))?;
             }
             Ok(Some(found))
-        })
+        })?;
+        Ok(found.map(|(row, blob)| (self.scope.row(Table::Secrets, row), blob)))
     }
 
     /// Returns the blob with this id, unless it was erased.
@@ -176,13 +209,16 @@ impl Reader {
         after: Option<&[u8]>,
         limit: usize,
     ) -> Result<Vec<Row>, StoreError> {
+        let ((stored, prefix), after) =
+            (self.scope.locate(table, prefix), after.map(|key| self.scope.locate(table, key).1));
+        let prefix = &*prefix;
         self.with_state(|connection, view| {
-            let (mut found, mut from) = (Vec::new(), range_start(prefix, after));
+            let (mut found, mut from) = (Vec::new(), range_start(prefix, after.as_deref()));
             loop {
-                let page = lookup::page(connection, table, prefix, &from, limit)?;
+                let page = lookup::page(connection, stored, prefix, &from, limit)?;
                 let last = page.last().filter(|_| page.len() >= limit).map(|row| row.key.clone());
                 let upto = last.as_deref().map_or(Bound::Unbounded, Bound::Included);
-                let latest = view.rows(table, prefix, (Bound::Included(&from), upto));
+                let latest = view.rows(stored, prefix, (Bound::Included(&from), upto));
                 found.extend(merge_page(page, latest));
                 match last {
                     Some(last) if found.len() < limit => from = range_start(prefix, Some(&last)),
@@ -190,7 +226,7 @@ impl Reader {
                 }
             }
             found.truncate(limit);
-            Ok(found)
+            Ok(self.scoped(table, found))
         })
     }
 
@@ -200,6 +236,8 @@ impl Reader {
     /// The database fails or is corrupt.
     pub fn has_child(&self, table: Table, prefix: &[u8]) -> Result<bool, StoreError> {
         let has = self.with_state(|connection, view| {
+            let (table, prefix) = self.scope.locate(table, prefix);
+            let prefix = &*prefix;
             let key = lookup::first_key(connection, table, prefix)?.filter(|key| key.starts_with(prefix));
             if key.is_some_and(|key| view.row(table, &key).is_none()) {
                 return Ok(Some(true));
@@ -215,6 +253,15 @@ impl Reader {
     /// # Errors
     /// The database fails or is corrupt.
     pub fn count(&self, table: Table) -> Result<u64, StoreError> {
+        if !self.scope.is_plain(table) {
+            let (mut count, mut after) = (0, None);
+            loop {
+                let mut rows = self.scan(table, after.as_deref(), COUNTED_ROWS)?;
+                count += rows.len() as u64;
+                let Some(last) = rows.pop() else { return Ok(count) };
+                after = Some(last.key);
+            }
+        }
         self.with_state(|connection, view| {
             let mut count = lookup::count(connection, table)?;
             for (key, latest) in view.rows(table, &[], ALL) {
@@ -237,8 +284,10 @@ impl Reader {
         after: Option<&[u8]>,
         limit: usize,
     ) -> Result<Vec<Row>, StoreError> {
-        self.with_state(|connection, view| {
-            let mut from = range_start(&[], after);
+        let rows = self.with_state(|connection, view| {
+            let after = after.map(|key| self.scope.locate(table, key).1);
+            let (table, group) = self.scope.locate(table, group);
+            let (group, mut from) = (&*group, range_start(&[], after.as_deref()));
             let mut found: BTreeMap<Vec<u8>, Row> = BTreeMap::new();
             let latest = view.group(table, group);
             found.extend(
@@ -256,7 +305,8 @@ impl Reader {
                 from = range_start(&[], Some(&last));
             }
             Ok(found.into_values().take(limit).collect())
-        })
+        })?;
+        Ok(self.scoped(table, rows))
     }
 
     /// Returns up to `limit` rows that are due by `until` (Unix nanoseconds), earliest first. Uses an index in tables
@@ -266,14 +316,19 @@ impl Reader {
     /// The database fails or is corrupt.
     pub fn due(&self, table: Table, until: i64, limit: usize) -> Result<Vec<Row>, StoreError> {
         self.with_state(|connection, view| {
-            let latest = view.rows(table, &[], ALL);
+            let (stored, prefix) = self.scope.locate(table, &[]);
+            let latest = view.rows(stored, &prefix, (Bound::Included(&prefix), Bound::Unbounded));
             // Each memtable entry may shadow one row of the page.
-            let page = lookup::due(connection, table, until, limit.saturating_add(latest.len()))?;
+            let rows = limit.saturating_add(latest.len());
+            let page = match self.scope.is_plain(table) {
+                true => lookup::due(connection, table, until, rows)?,
+                false => lookup::tenant_due(connection, &prefix, until, rows)?,
+            };
             let mut found = merge_page(page, latest);
             found.retain(|row| row.due.is_some_and(|due| due <= until));
             found.sort_by(|a, b| (a.due, &a.key).cmp(&(b.due, &b.key)));
             found.truncate(limit);
-            Ok(found)
+            Ok(self.scoped(table, found))
         })
     }
 
@@ -476,6 +531,9 @@ fn range_start(prefix: &[u8], after: Option<&[u8]>) -> Vec<u8> {
         _ => prefix.to_vec(),
     }
 }
+
+/// Rows that are read at once to count those of a tenant.
+const COUNTED_ROWS: usize = 1024;
 
 /// All keys.
 const ALL: (Bound<&[u8]>, Bound<&[u8]>) = (Bound::Unbounded, Bound::Unbounded);

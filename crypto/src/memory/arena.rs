@@ -142,6 +142,8 @@ struct Arena {
 struct Region {
     start: NonNull<u8>,
     used: [bool; UNITS],
+    /// The number of unused units, so that a full region is not searched.
+    free: usize,
     protection: Protection,
 }
 
@@ -171,13 +173,16 @@ impl Arena {
             if offset < REGION {
                 let first = offset / UNIT;
                 region.used[first..first + count].fill(false);
+                region.free += count;
             }
         }
     }
 
     fn grow(&mut self) {
         match map_hidden().or_else(map_locked) {
-            Some((start, protection)) => self.regions.push(Region { start, used: [false; UNITS], protection }),
+            Some((start, protection)) => {
+                self.regions.push(Region { start, used: [false; UNITS], free: UNITS, protection });
+            }
             None => handle_alloc_error(Layout::new::<[u8; REGION]>()),
         }
     }
@@ -185,12 +190,16 @@ impl Arena {
 
 impl Region {
     fn allocate(&mut self, count: usize) -> Option<NonNull<u8>> {
+        if self.free < count {
+            return None;
+        }
         let mut run = 0;
         for unit in 0..UNITS {
             run = if self.used[unit] { 0 } else { run + 1 };
             if run == count {
                 let first = unit + 1 - count;
                 self.used[first..=unit].fill(true);
+                self.free -= count;
                 // SAFETY: `first` units of the region's pages are within the mapping.
                 return Some(unsafe { self.start.add(first * UNIT) });
             }
@@ -212,6 +221,15 @@ fn map_hidden() -> Option<(NonNull<u8>, Protection)> {
     let start = unsafe {
         rustix::mm::mmap(ptr::null_mut(), REGION, ProtFlags::READ | ProtFlags::WRITE, MapFlags::SHARED, &fd, 0).ok()?
     };
+    // Some kernels count these pages against the lock limit only at their first use, and then raise SIGBUS. A system
+    // call that writes to them gets an error instead.
+    // SAFETY: the call writes at most `REGION` bytes to the mapping just created, which nothing refers to yet.
+    unsafe {
+        if usize::try_from(libc::getrandom(start, REGION, 0)) != Ok(REGION) {
+            let _best_effort = rustix::mm::munmap(start, REGION);
+            return None;
+        }
+    }
     // SAFETY: the advice applies to the mapping just created. If it fails, forked children keep access, as they do by
     // default.
     let _best_effort = unsafe { rustix::mm::madvise(start, REGION, Advice::LinuxDontFork) };

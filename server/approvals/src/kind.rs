@@ -77,6 +77,10 @@ impl NodeState for Kinds {
     fn new(_: &App) -> Self {
         Self(OnceLock::new())
     }
+
+    fn is_shared() -> bool {
+        true
+    }
 }
 
 impl fmt::Debug for Kind {

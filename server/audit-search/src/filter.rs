@@ -15,6 +15,9 @@ use crate::READ_ACTION;
 /// Empty lists match everything; of the values in one list, any may match.
 #[derive(Clone, Default, Debug, Serialize, Deserialize)]
 pub(crate) struct Filter {
+    /// The only tenant whose records match; `None` for `default`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) tenant: Option<String>,
     pub(crate) refs: Vec<String>,
     pub(crate) token_hash: Option<String>,
     pub(crate) subject: Option<String>,
@@ -44,7 +47,9 @@ impl Filter {
             && [EventKind::SysRead, EventKind::TokenRead].iter().any(|kind| record["event"] == kind.name());
         // Searches would otherwise mostly find each other.
         let of_search = record["action"] == RESOLVE_ACTION || record["action"] == READ_ACTION;
-        (among(&self.refs, &record["resource_ref"]) || slots.any(|slot| among(&self.refs, &slot["resource_ref"])))
+        record["tenant_id"].as_str() == self.tenant.as_deref()
+            && (among(&self.refs, &record["resource_ref"])
+                || slots.any(|slot| among(&self.refs, &slot["resource_ref"])))
             && (is(self.token_hash.as_deref(), &record["auth"]["token_jti_hash"])
                 || is(self.token_hash.as_deref(), &record["subject"]["id"]))
             && is(self.subject.as_deref(), &record["subject"]["id"])
@@ -62,10 +67,11 @@ pub(crate) struct Prefilter(Vec<Vec<Finder<'static>>>);
 
 impl Prefilter {
     pub(crate) fn new(filter: &Filter) -> Self {
-        let groups: [Vec<String>; 6] = [
+        let groups: [Vec<String>; 7] = [
             filter.refs.clone(),
             filter.token_hash.iter().cloned().collect(),
             filter.subject.iter().cloned().collect(),
+            filter.tenant.iter().map(|name| format!(r#""tenant_id":"{name}""#)).collect(),
             filter.denied.then(|| r#""outcome":"deny""#.to_owned()).into_iter().collect(),
             filter.event.iter().map(|event| format!(r#""event":"{event}""#)).collect(),
             filter.actions.iter().map(|action| format!(r#""action":"{action}""#)).collect(),

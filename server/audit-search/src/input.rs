@@ -80,6 +80,7 @@ impl Input {
         let limit = limit.filter(|limit| (1..=PAGE_RECORDS_MAX).contains(limit));
         let limit = limit.ok_or_else(|| Refusal::malformed(format!("`limit` must be from 1 to {PAGE_RECORDS_MAX}")))?;
         let filter = Filter {
+            tenant: None,
             refs,
             token_hash,
             subject: one("subject", SUBJECT_BYTES_MAX)?,

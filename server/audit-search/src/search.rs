@@ -28,7 +28,12 @@ pub const SEARCH: NodeCall =
 
 pub(crate) async fn respond(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let worker: &Worker = context.worker;
-    let Input { filter, limit, after } = Input::read(context.params, worker.app.barrier.now())?;
+    let Input { mut filter, limit, after } = Input::read(context.params, worker.app.barrier.now())?;
+    if !worker.app.tenant().is_default() {
+        // Earlier records with this name are those of a deleted tenant.
+        let created = worker.tenant_settings()?.ok_or(Refusal::Unauthenticated)?.created;
+        (filter.tenant, filter.since) = (Some(worker.app.tenant().name().to_owned()), filter.since.max(Some(created)));
+    }
     context.update_audit(|audit| audit.resource_ref = filter.refs.first().cloned());
     let (is_first_page, mut cursor) = (after.is_none(), after.unwrap_or_default());
     let members = members::all(worker)?;

@@ -13,7 +13,6 @@ use keyward_core::error::Refusal;
 use keyward_core::formats;
 use keyward_core::runtime::app::App;
 use keyward_core::runtime::state::NodeState;
-use keyward_state::error::storage;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
@@ -54,10 +53,7 @@ pub fn stream(app: &Arc<App>) -> Result<Download, Refusal> {
             format!("this node is making {CONCURRENT_BACKUPS_MAX} backups already; try again later").into(),
         )
     })?;
-    let reader = app.store.reader().map_err(storage)?;
-    reader.pin().map_err(storage)?;
-    let (keys, now) = (app.barrier.keyring()?, app.barrier.now());
-    let format = formats::load(&keys, &reader)?;
+    app.barrier.keyring()?;
     let ((sender, parts), (outcome_sender, outcome)) = (mpsc::channel(1), oneshot::channel());
     let out = ThrottledWriter {
         app: Arc::clone(app),
@@ -68,8 +64,8 @@ pub fn stream(app: &Arc<App>) -> Result<Download, Refusal> {
         wal_before: app.store.wal_bytes(),
     };
     let work = move || {
-        let written = format::write(&reader, &keys, format, now, out);
-        drop((reader, permit));
+        let written = write(out);
+        drop(permit);
         match &written {
             Ok(done) => tracing::info!(bytes = done.bytes, index = done.manifest.index, "a backup was made"),
             Err(error) => tracing::warn!(error = %error, "a backup failed"),
@@ -79,6 +75,16 @@ pub fn stream(app: &Arc<App>) -> Result<Download, Refusal> {
     let spawned = thread::Builder::new().name("backup".into()).spawn(work);
     let thread = spawned.map_err(|error| Refusal::internal(format!("backup thread: {error}")))?.thread().clone();
     Ok(Download { parts, outcome: Some(outcome), summary: None, thread })
+}
+
+/// Writes a backup of the present state. Blocks.
+fn write(out: ThrottledWriter) -> Result<Summary, BackupError> {
+    let (app, failed) = (Arc::clone(&out.app), |refusal: Refusal| cancelled(&refusal.to_string()));
+    let reader = app.store.reader()?;
+    reader.pin()?;
+    let keys = app.barrier.keyring().map_err(|error| failed(error.into()))?;
+    let format = formats::load(&keys, &reader).map_err(failed)?;
+    format::write(&reader, &keys, format, app.barrier.now(), out)
 }
 
 impl Download {

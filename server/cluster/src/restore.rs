@@ -21,6 +21,7 @@ use keyward_node::key_file;
 use keyward_peers::recovery::{Recovery, Restore};
 use keyward_peers::rows;
 use keyward_state::seal::root::RootRotation;
+use keyward_state::tenant::directory;
 use keyward_state::{Draft, seal};
 
 /// First data format in which every node rejects revoked batch tokens.
@@ -44,7 +45,12 @@ pub async fn finish(worker: &Worker, recovery: &Recovery, restore: Restore) -> R
         return Ok(false);
     }
     let revoked = restore_audit(worker, EventKind::TokenRevoked, "all tokens");
-    while restore.revoke_tokens && worker.write(&revoked, revoke_some).await?.0 {}
+    if restore.revoke_tokens {
+        while worker.write(&revoked, revoke_some).await?.0 {}
+        for id in directory::ids(worker.reader())? {
+            revoke_in_tenant(worker, id, &revoked).await?;
+        }
+    }
     let alone = app.cluster.leave().and_then(|()| app.cluster.recovered());
     alone.map_err(|error| Refusal::Unavailable(error.to_string().into()))?;
     tracing::warn!(
@@ -92,6 +98,26 @@ async fn renew_identity(worker: &Worker, recovery: &Recovery, restore: Restore) 
         restored.put(draft)
     };
     worker.write(&restore_audit(worker, EventKind::SysConfig, "cluster"), decide).await.map(drop)
+}
+
+/// Revokes the leases and tokens of a tenant other than `default`.
+async fn revoke_in_tenant(worker: &Worker, id: Id, audit: &RefCell<AuditContext>) -> Result<(), Refusal> {
+    let mut is_first = true;
+    loop {
+        let decide = |draft: &mut Draft<'_>| {
+            let Some(record) = directory::get(draft, id)? else { return Ok(false) };
+            draft.in_tenant(&record, |draft| {
+                if is_first {
+                    lease_orders::revoke_selected(draft, Selector::All)?;
+                }
+                revoke_some(draft)
+            })
+        };
+        if !worker.write(audit, decide).await?.0 {
+            return Ok(());
+        }
+        is_first = false;
+    }
 }
 
 /// Removes as many tokens as fit in one command. Returns whether there were any.

@@ -42,7 +42,10 @@ pub const KEYS: u32 = 10;
 /// The format of tenants, access tokens, scopes and AuthZEN stores.
 pub const TENANTS: u32 = 11;
 
-/// The row of a tenant.
+/// The key of the row with the format: the id of the tenant `default`.
+const ROW: &[u8] = &[0; 16];
+
+/// The row of the tenant `default`.
 #[derive(Debug, Serialize, Deserialize)]
 struct TenantRow {
     /// The tenant's name.
@@ -73,7 +76,7 @@ pub fn require(draft: &mut Draft<'_>, format: u32) -> Result<(), Refusal> {
     }
     let row = TenantRow { name: Tenant::DEFAULT.name().to_owned(), format };
     let body = serde_json::to_vec(&row).map_err(|error| Refusal::internal(error.to_string()))?;
-    Ok(draft.put(Table::Tenants, &Tenant::DEFAULT.key(), Columns::default(), &body)?)
+    Ok(draft.in_default(|draft| draft.put(Table::Tenants, ROW, Columns::default(), &body))?)
 }
 
 /// Returns the format in use, as seen by the draft.
@@ -81,16 +84,20 @@ pub fn require(draft: &mut Draft<'_>, format: u32) -> Result<(), Refusal> {
 /// # Errors
 /// The row cannot be read.
 pub fn in_use(draft: &mut Draft<'_>) -> Result<u32, Refusal> {
-    let row = draft.get(Table::Tenants, &Tenant::DEFAULT.key())?;
+    let row = draft.in_default(|draft| draft.get(Table::Tenants, ROW))?;
     row.map_or(Ok(FIRST), |opened| decode(opened.body.expose()))
 }
 
-/// Returns the format in use in the applied state.
+/// Returns the format in use in the applied state. For the reader of a tenant other than `default` it is the format that
+/// its existence proves.
 ///
 /// # Errors
 /// The row cannot be read.
 pub fn load(keyring: &Keyring, reader: &Reader) -> Result<u32, Refusal> {
-    let Some(row) = reader.row(Table::Tenants, &Tenant::DEFAULT.key()).map_err(storage)? else { return Ok(FIRST) };
+    if !reader.scope().is_default() {
+        return Ok(TENANTS);
+    }
+    let Some(row) = reader.row(Table::Tenants, ROW).map_err(storage)? else { return Ok(FIRST) };
     decode(open(keyring, Table::Tenants, &row)?.body.expose())
 }
 

@@ -1,5 +1,4 @@
-//! The jobs that remove expired tokens, credentials, grants, policies and idempotency records, and write audit
-//! rollups.
+//! The jobs that remove expired tokens, credentials, grants, policies and idempotency records.
 
 pub mod idempotency;
 pub mod policies;
@@ -8,7 +7,6 @@ use crate::identity::credentials;
 use crate::identity::token::reaper;
 use crate::pipeline::grants;
 use crate::runtime::job::{COMMANDS_PER_RUN, JOB_INTERVAL, Job, RunsOn, repeat};
-use crate::runtime::rollups;
 
 /// The jobs of this crate.
 pub const JOBS: &[Job] = &[
@@ -65,5 +63,4 @@ pub const JOBS: &[Job] = &[
             Box::pin(repeat(worker, stop, "repeats", (RunsOn::Leader, JOB_INTERVAL), turn))
         },
     },
-    rollups::JOB,
 ];

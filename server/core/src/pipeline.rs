@@ -13,5 +13,6 @@ pub mod registry;
 mod requested;
 pub mod route;
 pub mod router;
+pub mod tenancy;
 pub mod uses;
 pub mod wrapping;

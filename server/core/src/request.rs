@@ -482,10 +482,9 @@ impl Request {
         }
     }
 
-    /// Whether it is meant for a namespace. There is none but the root.
-    pub fn is_for_namespace(&self) -> bool {
-        let named = namespace(&self.headers).map(|name| name.trim_matches('/'));
-        self.api == Api::Vault && !matches!(named, None | Some("" | "root"))
+    /// The tenant that its `X-Vault-Namespace` names.
+    pub fn namespace(&self) -> Option<&str> {
+        named_tenant(&self.headers)
     }
 
     /// The token that the request presents.
@@ -610,6 +609,14 @@ fn wrap_ttl(headers: &HeaderMap) -> Result<Option<Duration>, Refusal> {
     }
 }
 
+/// The tenant that `X-Vault-Namespace` names. The root namespace is `default`.
+pub fn named_tenant(headers: &HeaderMap) -> Option<&str> {
+    Some(match namespace(headers)?.trim_matches('/') {
+        "" | "root" => "default",
+        name => name,
+    })
+}
+
 /// `X-Vault-Namespace`, unless it is empty.
 pub(super) fn namespace(headers: &HeaderMap) -> Option<&str> {
     headers.get(&NAMESPACE).map(|name| name.to_str().unwrap_or("?")).filter(|name| !name.is_empty())
@@ -728,7 +735,8 @@ mod tests {
             head("GET", target).unwrap().with_body(Id::ZERO, Timestamp(0), headers, Bytes::new(), source)
         };
         for (value, is_other) in [("", false), ("root", false), ("/", false), ("/root/", false), ("n1", true)] {
-            assert_eq!(with("/v1/a", "x-vault-namespace", value).unwrap().is_for_namespace(), is_other, "{value}");
+            let request = with("/v1/a", "x-vault-namespace", value).unwrap();
+            assert_eq!(request.namespace().is_some_and(|name| name != "default"), is_other, "{value}");
         }
         for target in ["/v1/sys/health", "/v1/sys/storage/raft/configuration"] {
             let refusal = with(target, "x-vault-namespace", "root").unwrap_err();

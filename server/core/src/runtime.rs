@@ -16,5 +16,6 @@ pub mod rollups;
 pub mod row_cache;
 pub mod state;
 pub mod subject_keys;
+pub mod tenants;
 pub mod worker;
 pub mod workflow;

@@ -110,7 +110,11 @@ impl Worker {
             None => Arc::new(policies::load(&keyring, reader)?),
         };
         let mut view = RulesView { keyring: &keyring, reader };
-        let rules = ActiveRules::load(&mut view, before.as_ref().map(|before| &before.rules), enforcement.strict)?;
+        let rules = ActiveRules::load(
+            &mut view,
+            before.as_ref().map(|before| &before.rules),
+            (*app.tenant(), enforcement.strict),
+        )?;
         let quotas = match before.as_ref().filter(|before| before.tenants_generation == tenants_generation) {
             Some(before) => Arc::clone(&before.quotas),
             None => Arc::new(Quotas::load(&keyring, reader, before.as_ref().map(|before| &*before.quotas))?),

@@ -89,6 +89,10 @@ impl NodeState for Backends {
     fn new(_: &App) -> Self {
         Self(Mutex::default())
     }
+
+    fn is_shared() -> bool {
+        true
+    }
 }
 
 /// Adds backends to a node, before it serves.

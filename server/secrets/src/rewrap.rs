@@ -13,8 +13,10 @@ use keyward_core::runtime::worker::Worker;
 use keyward_crypto::keyring::row_epoch;
 use keyward_model::Table;
 use keyward_model::event::EventKind;
-use keyward_state::Columns;
 use keyward_state::error::storage;
+use keyward_state::tenant::directory;
+use keyward_state::{Columns, Draft};
+use keyward_storage::Scope;
 
 use crate::store::SecretStore;
 
@@ -88,17 +90,32 @@ async fn reseal(worker: &Worker, table: Table, rows: &[Vec<u8>]) -> Result<Optio
         .write(&RefCell::new(audit_context), |draft| {
             let mut last = None;
             for key in rows {
-                let Some(opened) = draft.get(table, key)? else { continue };
-                if !draft.has_capacity(opened.body.expose().len()) {
+                let fits = match Scope::split(key).filter(|_| table == Table::TenantRows) {
+                    Some((Scope(id), table, key)) => {
+                        let Some(record) = directory::get(draft, id)? else { continue };
+                        draft.in_tenant(&record, |draft| reseal_row(draft, table, key))?
+                    }
+                    None => reseal_row(draft, table, key)?,
+                };
+                if !fits {
                     return Ok(last);
                 }
-                SecretStore::rewrap(draft, table, &opened)?;
-                let columns = Columns { group: opened.group.clone(), due: opened.due, head: opened.head };
-                draft.put(table, key, columns, opened.body.expose())?;
                 last = Some(key.clone());
             }
             Ok(None)
         })
         .await?;
     Ok(last)
+}
+
+/// Re-encrypts a row, unless it is gone. Returns `false` if the command has no room for it.
+fn reseal_row(draft: &mut Draft<'_>, table: Table, key: &[u8]) -> Result<bool, Refusal> {
+    let Some(opened) = draft.get(table, key)? else { return Ok(true) };
+    if !draft.has_capacity(opened.body.expose().len()) {
+        return Ok(false);
+    }
+    SecretStore::rewrap(draft, table, &opened)?;
+    let columns = Columns { group: opened.group.clone(), due: opened.due, head: opened.head };
+    draft.put(table, key, columns, opened.body.expose())?;
+    Ok(true)
 }

@@ -22,6 +22,10 @@ impl NodeState for NodeSinks {
     fn new(_: &App) -> Self {
         Self::default()
     }
+
+    fn is_shared() -> bool {
+        true
+    }
 }
 
 /// Starts the configured sinks. They run while the node is sealed or has no leader, too.

@@ -20,6 +20,7 @@ use tokio::sync::{mpsc, oneshot};
 use tower_service::Service as _;
 
 use crate::http::forward::{self, RequestLine};
+use crate::http::tenant;
 
 /// Maximum size of a response of the API that the console reads.
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
@@ -61,8 +62,11 @@ async fn run(worker: &Rc<Worker>, browser: &Request, call: HttpRequest<Bytes>) -
     if let Some(agent) = browser.headers.get(header::USER_AGENT) {
         parts.headers.insert(header::USER_AGENT, agent.clone());
     }
+    let selection = tenant::select(worker, &mut parts.uri, &mut parts.headers).await;
+    let worker = selection.as_ref().ok().and_then(|selection| selection.worker.as_ref()).unwrap_or(worker);
     let (app, id) = (&worker.app, Id::random(worker.app.barrier.entropy()));
     let read = || {
+        selection.as_ref().map_err(Refusal::clone)?;
         if body.len() > app.config.limits.body_bytes_max {
             return Err(Refusal::TooLarge);
         }

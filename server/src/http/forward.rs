@@ -92,6 +92,9 @@ pub(crate) struct RequestLine {
 /// Handles a client's request, locally or by forwarding it.
 pub(crate) async fn dispatch(worker: &Rc<Worker>, line: &RequestLine, request: &Rc<Request>) -> Response<Body> {
     spans::describe(worker, request);
+    if let Some(wait) = worker.exceeds_tenant_rate(request) {
+        return Box::pin(quota::reject_for_tenant(request, wait)).await.into_response(request.id, request.head);
+    }
     let usage = worker.count_request(request);
     let mut response = match usage.filter(|usage| usage.refused) {
         Some(usage) => Box::pin(quota::reject(worker, request, usage)).await.into_response(request.id, request.head),

@@ -1,5 +1,7 @@
 //! Responses and headers for [rate-limit quotas](keyward_core::tables::quotas).
 
+use std::time::Duration;
+
 use http::HeaderMap;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::pep;
@@ -8,6 +10,16 @@ use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::quotas::Usage;
 use keyward_wire::response::ApiResponse;
 use serde_json::json;
+
+/// The delay of the response to a request over its tenant's rate. A client that retries at once then takes little
+/// processor time from the other tenants.
+const TENANT_REFUSAL_DELAY: Duration = Duration::from_millis(250);
+
+/// The response to a request over its tenant's rate. It has no audit record, which would cost as much as the request.
+pub(super) async fn reject_for_tenant(request: &Request, wait: Duration) -> ApiResponse {
+    tokio::time::sleep(TENANT_REFUSAL_DELAY).await;
+    error_response::render(request, &Refusal::TooMany(wait.as_secs() + 1))
+}
 
 /// The response to a request that exceeds its quota.
 pub(super) async fn reject(worker: &Worker, request: &Request, usage: Usage) -> ApiResponse {

@@ -33,7 +33,6 @@ use keyward_core::runtime::app::App;
 use keyward_core::runtime::node_call;
 use keyward_core::runtime::node_call::{NodeCall, NodeResponse};
 use keyward_core::runtime::worker::Worker;
-use keyward_core::runtime::workflow::Runner;
 use keyward_model::Id;
 use keyward_node::limits::{BodyReservation, ConnectionPermit, RequestLimiter};
 use keyward_node::socket::{self, Port};
@@ -54,7 +53,8 @@ use crate::http::forward::{self, RequestLine};
 use crate::http::request_meter::RequestMeter;
 use crate::http::request_timer::RequestTimer;
 use crate::http::spans::{self, RequestSpan};
-use crate::http::{console, routes};
+use crate::http::tenant::Selection;
+use crate::http::{console, routes, tenant};
 
 /// Stack size of a worker thread. Futures live on the heap, and recursion depth is bounded. Unoptimised, Cedar needs
 /// about 100 KiB for each level of an expression.
@@ -122,9 +122,7 @@ async fn accept(serving: ServeContext, worker: Rc<Worker>, listener: std::net::T
     let mut node_connections = serving.app.cluster.register_worker();
     if serving.runs_jobs {
         let registry = Registry::of(&worker.app);
-        for workflow in registry.workflows {
-            drop(tokio::task::spawn_local(Runner::new(workflow).run(Rc::clone(&worker), serving.stop.clone())));
-        }
+        drop(registry.start_tenant_jobs(&worker, &serving.stop));
         for job in registry.jobs.iter().copied().flatten() {
             drop(tokio::task::spawn_local((job.run)(Rc::clone(&worker), serving.stop.clone())));
         }
@@ -257,7 +255,7 @@ async fn serve_forwarded(worker: Rc<Worker>, connection: MemberConnection, watch
 /// headers.
 async fn handle_forwarded(worker: &Rc<Worker>, peer: u64, mut request: HttpRequest<Incoming>) -> Response<Body> {
     if let Some(call) = Registry::of(&worker.app).calls.iter().find(|call| call.path == request.uri().path()) {
-        return handle_node_call(worker, peer, call, request.into_body()).await;
+        return handle_node_call(worker, peer, call, request).await;
     }
     let head = request.method() == Method::HEAD;
     let Some((source, id)) = forward::origin(request.headers_mut()) else {
@@ -267,6 +265,13 @@ async fn handle_forwarded(worker: &Rc<Worker>, peer: u64, mut request: HttpReque
     worker.app.traffic.received.increment();
     let via = forward::via(request.headers_mut());
     let api = if via.is_some() || is_native(request.uri().path()) { Api::Native } else { Api::Vault };
+    let (mut parts, body) = request.into_parts();
+    let selection = match tenant::select(worker, &mut parts.uri, &mut parts.headers).await {
+        Ok(selection) => selection,
+        Err(Refusal::NotLeader) => return ApiResponse::empty(node_call::NOT_LEADER).into_response(id, head),
+        Err(refusal) => return rejection(&refusal, id, api, head),
+    };
+    let (worker, mut request) = (selection.worker.as_ref().unwrap_or(worker), HttpRequest::from_parts(parts, body));
     let is_authenticated = has_token(worker, request.headers(), source);
     let method = via.as_ref().unwrap_or(request.method()).clone();
     let evidence = forward::evidence(&method, request.headers_mut());
@@ -289,11 +294,21 @@ async fn handle_forwarded(worker: &Rc<Worker>, peer: u64, mut request: HttpReque
 }
 
 /// Handles an internal call from another node.
-async fn handle_node_call(worker: &Worker, peer: u64, call: &NodeCall, body: Incoming) -> Response<Body> {
+async fn handle_node_call(
+    worker: &Worker,
+    peer: u64,
+    call: &NodeCall,
+    request: HttpRequest<Incoming>,
+) -> Response<Body> {
     spans::describe_call(call);
-    let reply = match Limited::new(body, node_call::BYTES_MAX).collect().await {
-        Ok(body) => (call.handler)(worker, peer, body.to_bytes()).await,
-        Err(_) => NodeResponse::status(413),
+    let name = request.headers().get(node_call::TENANT_HEADER).map(|name| name.to_str().unwrap_or_default());
+    let tenant = name.map(|name| worker.for_tenant(name).ok().flatten());
+    let reply = match (Limited::new(request.into_body(), node_call::BYTES_MAX).collect().await, tenant) {
+        (Err(_), _) => NodeResponse::status(413),
+        (Ok(_), Some(None)) => NodeResponse::status(503),
+        (Ok(body), tenant) => {
+            (call.handler)(tenant.flatten().as_deref().unwrap_or(worker), peer, body.to_bytes()).await
+        }
     };
     let mut response = Response::new(Body::new(reply.body));
     *response.status_mut() =
@@ -411,8 +426,8 @@ async fn handle(
     } else if is_console {
         meter.family = RouteFamily::Console;
     }
-    let is_native = router.is_some() || is_native(request.uri().path());
-    let api = if is_native { Api::Native } else { Api::Vault };
+    let api_of = |uri: &Uri| if router.is_some() || is_native(uri.path()) { Api::Native } else { Api::Vault };
+    let api = api_of(request.uri());
     if let Err(seconds) = worker.app.gate.check_rate(source) {
         return rejection(&Refusal::TooMany(seconds), id, api, head);
     }
@@ -421,9 +436,22 @@ async fn handle(
     }
     let namespace = request.headers().get(&request::NAMESPACE).filter(|name| !name.is_empty()).cloned();
     let method = request.method().clone();
-    let line = RequestLine { method: request.method().clone(), uri: request.uri().clone() };
     let address = || sender::address(&worker.app, request.uri(), request.headers());
     let evidence = DpopContext::find(request.method(), request.headers(), address);
+    let (mut parts, body) = request.into_parts();
+    // The console selects a tenant for each of its own requests.
+    let selection = if is_console {
+        Ok(Selection::default())
+    } else {
+        tenant::select(worker, &mut parts.uri, &mut parts.headers).await
+    };
+    let selection = match selection {
+        Ok(selection) => selection,
+        Err(refusal) => return rejection(&refusal, id, api, head),
+    };
+    let (worker, api) = (selection.worker.as_ref().unwrap_or(worker), api_of(&parts.uri));
+    let line = RequestLine { method: parts.method.clone(), uri: parts.uri.clone() };
+    let request = HttpRequest::from_parts(parts, body);
     // Do this before reading and handling the request, so that an authenticated client waiting for a result is not
     // evicted.
     let is_authenticated = permit.protect_if(|| has_token(worker, request.headers(), source));
@@ -452,7 +480,7 @@ async fn handle(
         Err(EarlyResponse::NotApi) => {
             rejection(&pep::reject_malformed(worker, id, source, api, Refusal::Absent).await, id, api, head)
         }
-        Err(EarlyResponse::Redirect(location)) => redirect(location, id, &method),
+        Err(EarlyResponse::Redirect(location)) => redirect(selection.location(location), id, &method),
         Err(EarlyResponse::Refused(refusal)) => {
             rejection(&pep::reject_malformed(worker, id, source, api, refusal).await, id, api, head)
         }

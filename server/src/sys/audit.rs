@@ -28,7 +28,6 @@ use keyward_policy::Operation;
 use keyward_secrets::store::{KV2, SecretStore};
 use keyward_state::draft::open;
 use keyward_state::error::storage;
-use keyward_state::tenant::Tenant;
 use keyward_wire::fields::Field;
 use keyward_wire::response::ApiResponse;
 use serde_json::{Value, json};
@@ -176,8 +175,7 @@ fn references_of(context: &Context<'_>, uri: &str) -> Result<Vec<String>, Refusa
             _ => references::forms_of(uri),
         };
     let forms: Vec<String> = std::iter::once(now).chain(before).collect();
-    let epochs =
-        (1..=keys.reference_epoch()).rev().filter_map(|epoch| keys.references_of(Tenant::DEFAULT.name(), epoch));
+    let epochs = (1..=keys.reference_epoch()).rev().filter_map(|epoch| keys.references_of(keys.tenant.name(), epoch));
     Ok(epochs.flat_map(|epoch| forms.iter().map(|uri| epoch.resource_ref(uri)).collect::<Vec<_>>()).collect())
 }
 
@@ -208,7 +206,7 @@ async fn resolve_uris(context: &Context<'_>, refs: BTreeSet<String>) -> Result<B
     let keys = context.keys()?;
     let is_of = |epoch: u32| refs.iter().any(|one| one.starts_with(&format!("rr1.{epoch}.")));
     let epochs = (1..=keys.reference_epoch()).filter(|epoch| is_of(*epoch));
-    let epochs = epochs.filter_map(|epoch| keys.references_of(Tenant::DEFAULT.name(), epoch)).collect();
+    let epochs = epochs.filter_map(|epoch| keys.references_of(keys.tenant.name(), epoch)).collect();
     let mut search = ReferenceSearch { epochs, remaining: refs, found: BTreeMap::new() };
     let tables = context.worker.tables()?;
     tables.policies.keys().for_each(|name| search.check_path(references::POLICIES, "", name));

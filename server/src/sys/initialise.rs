@@ -16,8 +16,11 @@ use keyward_node::build;
 use keyward_peers::authority::Authority;
 use keyward_peers::rows;
 use keyward_secrets::engines::{cubbyhole, kv2};
-use keyward_state::seal;
 use keyward_state::seal::NewSeal;
+use keyward_state::{Draft, seal};
+
+/// The paths of the mounts that every tenant has.
+pub(super) const FIRST_MOUNTS: [&str; 3] = ["sys/", "cubbyhole/", "auth/token/"];
 
 /// Options for a development server, which starts initialised and unsealed, with a KV v2 mount at `secret/`.
 #[derive(Debug, Clone, Default)]
@@ -76,11 +79,7 @@ pub async fn initialise(
             records.write(draft)?;
             formats::require(draft, build::FORMAT)?;
             rows::put_authority(draft, &authority)?;
-            for mount in first_mounts(draft.entropy(), dev.is_some()) {
-                mounts::put(draft, &mount)?;
-            }
-            let text = keyward_policy::DEFAULT_POLICY.to_owned();
-            policies::put(draft, &policies::StoredPolicy::new("default", text, draft.now()))?;
+            put_first_rows(draft, dev.is_some())?;
             #[expect(clippy::disallowed_methods, reason = "the installation is new")]
             token::put_root_token(draft, &root_token, dev.is_some())
         })
@@ -90,6 +89,15 @@ pub async fn initialise(
         return Err(refusal);
     }
     Ok(Initialised { keys, recovery_keys, root_token })
+}
+
+/// Writes the mounts and the policy that every tenant begins with.
+pub(super) fn put_first_rows(draft: &mut Draft<'_>, dev: bool) -> Result<(), Refusal> {
+    for mount in first_mounts(draft.entropy(), dev) {
+        mounts::put(draft, &mount)?;
+    }
+    let text = keyward_policy::DEFAULT_POLICY.to_owned();
+    policies::put(draft, &policies::StoredPolicy::new("default", text, draft.now()))
 }
 
 fn first_mounts(entropy: &dyn Entropy, dev: bool) -> Vec<Mount> {

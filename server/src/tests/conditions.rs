@@ -17,6 +17,7 @@ use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::rules::change::Edit;
 use keyward_core::tables::rules::rows::Text;
 use keyward_model::Id;
+use keyward_state::tenant::Tenant;
 use serde_json::{Value, json};
 
 use crate::testing::{on_a_node, records, request_with};
@@ -286,7 +287,9 @@ fn a_document_that_an_earlier_release_accepted_can_be_written_again() {
         let root = Client::root(worker).await;
         let (dead, live) = (allow("ann", &["read"], json!({ "channel": ["api"] })), allow("ann", &["list"], json!({})));
         let document = Document { name: "pay".into(), language: Language::Json, text: dead.to_string() };
-        let (text, _) = Text::of(document, 1, &|mount| (mount == "secret").then(|| "keyward+kv2".to_owned())).unwrap();
+        let (text, _) =
+            Text::of(&Tenant::DEFAULT, document, 1, &|mount| (mount == "secret").then(|| "keyward+kv2".to_owned()))
+                .unwrap();
         super::core::rules::apply(worker, &[("pay", Edit::Write(text))]).await.unwrap();
         for (name, rules, is_valid) in
             [("pay", json!([live, dead]), true), ("pay", json!([dead, dead]), false), ("new", json!([dead]), false)]

@@ -18,17 +18,28 @@ use tokio::sync::Notify;
 use crate::draft::{Draft, Opened, open};
 use crate::error::{StateError, integrity, storage, submit};
 use crate::generations::Generations;
-use crate::keys::{KeySlot, Keys};
+use crate::keys::{KeySlot, Keys, TenantKeySlot};
 use crate::pipeline::{CommandCompletion, InFlight, Pipeline, was_applied};
 use crate::seal::root::{ROTATION, RootRotation};
 use crate::seal::{self, OpenedKeys};
+use crate::tenant::directory::Record;
+use crate::tenant::{Tenant, counts};
 use crate::thread_reader::ThreadReader;
 
 /// Maximum attempts at a write before the caller is asked to retry.
 const ATTEMPTS_MAX: usize = 8;
 
-/// Encrypted reads and writes over the replicated state.
+/// Encrypted reads and writes over the rows of one tenant.
 pub struct Barrier {
+    pub(crate) shared: Arc<Shared>,
+    tenant: Tenant,
+    /// `None` for the tenant `default`, whose keys are those of the cluster.
+    tenant_keys: Option<TenantKeySlot>,
+    generations: Arc<Generations>,
+}
+
+/// The parts that the barriers of all tenants on a node share.
+pub(crate) struct Shared {
     node: Node,
     clock: Arc<dyn Clock>,
     entropy: Arc<dyn Entropy>,
@@ -37,7 +48,6 @@ pub struct Barrier {
     sealed_s: AtomicI64,
     pipeline: Mutex<Pipeline>,
     pub(crate) drained: Notify,
-    generations: Arc<Generations>,
 }
 
 /// Maximum seconds by which a log timestamp may move time ahead of this node's clock. Equals the clock skew allowed
@@ -58,45 +68,85 @@ impl Barrier {
         keys: Arc<KeySlot>,
     ) -> Self {
         let sealed_s = AtomicI64::new(clock.now().seconds());
-        Self { node, clock, entropy, keys, sealed_s, pipeline: Mutex::default(), drained: Notify::new(), generations }
+        let shared =
+            Shared { node, clock, entropy, keys, sealed_s, pipeline: Mutex::default(), drained: Notify::new() };
+        Self { shared: Arc::new(shared), tenant: Tenant::DEFAULT, tenant_keys: None, generations }
+    }
+
+    /// Creates the barrier of another tenant. Its owner must keep its generations up to date.
+    ///
+    /// # Errors
+    /// [`StateError::Sealed`].
+    pub fn for_tenant(&self, record: &Record) -> Result<Self, StateError> {
+        let cluster = self.cluster_keyring()?;
+        Ok(Self {
+            shared: Arc::clone(&self.shared),
+            tenant: record.tenant,
+            tenant_keys: Some(TenantKeySlot::new(&cluster, record.keys(&cluster))),
+            generations: Arc::new(self.generations.for_tenant()),
+        })
+    }
+
+    /// The tenant whose rows this barrier reads and writes.
+    pub fn tenant(&self) -> &Tenant {
+        &self.tenant
+    }
+
+    /// Drops the keys of a tenant other than `default`. Its barrier can then neither read nor write.
+    pub fn drop_tenant_keys(&self) {
+        if let Some(keys) = &self.tenant_keys {
+            keys.clear();
+        }
     }
 
     /// The underlying Raft node.
     pub fn node(&self) -> &Node {
-        &self.node
+        &self.shared.node
     }
 
     /// The clock, for background tasks.
     pub fn clock(&self) -> &Arc<dyn Clock> {
-        &self.clock
+        &self.shared.clock
     }
 
     /// Returns the local time. For expiry checks, use [`Barrier::effective_now`].
     pub fn now(&self) -> Timestamp {
-        self.clock.now()
+        self.shared.clock.now()
     }
 
     /// The source of randomness.
     pub fn entropy(&self) -> &dyn Entropy {
-        &*self.entropy
+        &*self.shared.entropy
     }
 
-    /// The keyring, while unsealed.
+    /// The tenant's keyring, while unsealed.
+    ///
+    /// # Errors
+    /// [`StateError::Sealed`], or the tenant's keys were dropped.
+    pub fn keyring(&self) -> Result<Arc<Keys>, StateError> {
+        let cluster = self.cluster_keyring()?;
+        match &self.tenant_keys {
+            Some(keys) => keys.load(&cluster),
+            None => Ok(cluster),
+        }
+    }
+
+    /// The keyring of the tenant `default`, which also protects the records of the whole cluster.
     ///
     /// # Errors
     /// [`StateError::Sealed`].
-    pub fn keyring(&self) -> Result<Arc<Keys>, StateError> {
-        self.keys.load().ok_or(StateError::Sealed)
+    pub fn cluster_keyring(&self) -> Result<Arc<Keys>, StateError> {
+        self.shared.keys.load().ok_or(StateError::Sealed)
     }
 
     /// Returns whether the barrier is sealed.
     pub fn is_sealed(&self) -> bool {
-        self.keys.is_empty()
+        self.shared.keys.is_empty()
     }
 
     /// Returns when the barrier was sealed, to the second: at startup or at the last seal. `None` while unsealed.
     pub fn sealed_since(&self) -> Option<Timestamp> {
-        self.is_sealed().then(|| Timestamp(0).plus_seconds(self.sealed_s.load(Ordering::Acquire)))
+        self.is_sealed().then(|| Timestamp(0).plus_seconds(self.shared.sealed_s.load(Ordering::Acquire)))
     }
 
     /// Installs the keys, so that the node can encrypt and decrypt. If the keyring was rotated since the keys were
@@ -105,10 +155,10 @@ impl Barrier {
     /// # Errors
     /// The state cannot be read or its keyring cannot be decrypted. The barrier is then left sealed.
     pub fn unseal(&self, opened: OpenedKeys, store: &Store) -> Result<(), StateError> {
-        self.keys.fill(opened);
+        self.shared.keys.fill(opened);
         let reloaded = self.reload_keyring(store);
         if reloaded.is_err() {
-            self.keys.clear();
+            self.shared.keys.clear();
         }
         self.generations.invalidate_all();
         reloaded
@@ -117,7 +167,7 @@ impl Barrier {
     /// Loads the keyring from `store`, if the node is unsealed and a keyring is stored.
     fn reload_keyring(&self, store: &Store) -> Result<(), StateError> {
         match seal::keyring_row(&store.reader().map_err(storage)?)? {
-            Some(sealed) => self.keys.reload(&sealed).map_err(integrity),
+            Some(sealed) => self.shared.keys.reload(&sealed).map_err(integrity),
             None => Ok(()),
         }
     }
@@ -125,16 +175,16 @@ impl Barrier {
     /// Drops the keys. In-flight requests finish with their own reference; the keys are zeroized when the last one
     /// ends.
     pub fn seal(&self) {
-        if self.keys.take_outdated() || !self.is_sealed() {
-            self.sealed_s.store(self.now().seconds(), Ordering::Release);
+        if self.shared.keys.take_outdated() || !self.is_sealed() {
+            self.shared.sealed_s.store(self.now().seconds(), Ordering::Release);
         }
-        self.keys.clear();
+        self.shared.keys.clear();
         self.generations.invalidate_all();
     }
 
     /// The slot of the keys, for a rotation of the root key.
     pub fn key_slot(&self) -> &KeySlot {
-        &self.keys
+        &self.shared.keys
     }
 
     /// The generation counters that invalidate caches of decrypted rows.
@@ -213,10 +263,11 @@ impl Barrier {
             return Ok(Proposal::RotatingRoot(pipeline.newest_in_flight()));
         }
         let (before, at) = self.prepare(&mut pipeline, thread)?;
-        let keyring = &self.keyring()?;
+        let keyring = &self.cluster_keyring()?;
         let mut draft = Draft {
-            keyring,
-            entropy: &*self.entropy,
+            keyring: self.tenant_keys.as_ref().map_or_else(|| Ok(Arc::clone(keyring)), |keys| keys.load(keyring))?,
+            cluster_keyring: keyring,
+            entropy: &*self.shared.entropy,
             thread,
             reader: OnceCell::new(),
             next_blob: pipeline.next_blob.unwrap_or(1),
@@ -224,13 +275,16 @@ impl Barrier {
             touched: Vec::new(),
             changes: Vec::new(),
             bytes: 0,
-            bytes_max: self.node.command_bytes_max(),
+            bytes_max: self.shared.node.command_bytes_max(),
             sum: before,
-            generations: &self.generations,
-            node: self.node.id(),
+            generations: (self.tenant.scope(), &self.generations),
+            node: self.shared.node.id(),
             at,
         };
-        let decided = decide(&mut draft);
+        let mut decided = decide(&mut draft);
+        if !self.tenant.is_default() {
+            decided = decided.and_then(|decided| Ok(counts::settle(&mut draft, 0).map(|()| decided)?));
+        }
         let Draft { touched, changes, sum, next_blob, .. } = draft;
         let decided = match decided {
             Ok(decided) if !changes.is_empty() => decided,
@@ -242,7 +296,7 @@ impl Barrier {
         });
         let added: Vec<(u64, VersionBlob)> = added.collect();
         let command = Command { request, at, before, signature: keyring.sign_sum(sum), changes, intent: intent() };
-        let ticket = self.node.enqueue_for(thread.arrivals(), command, sum).map_err(|error| submit(&error))?;
+        let ticket = self.shared.node.enqueue_for(thread.arrivals(), command, sum).map_err(|error| submit(&error))?;
         let reservation = pipeline.enqueued(touched, added, sum, next_blob);
         drop(pipeline);
         Ok(Proposal::Enqueued(decided, InFlight::new(Arc::clone(self), ticket, reservation)))
@@ -256,14 +310,14 @@ impl Barrier {
 
     pub(crate) fn lock(&self) -> MutexGuard<'_, Pipeline> {
         // A panic aborts the process in release builds; in tests the state under the lock is still consistent enough.
-        self.pipeline.lock().unwrap_or_else(PoisonError::into_inner)
+        self.shared.pipeline.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Locks the pipeline. Returns `None` while stale commands, or commands of another term, are still in flight.
     fn settled_pipeline(&self) -> Option<MutexGuard<'_, Pipeline>> {
         let mut pipeline = self.lock();
         // Another node may have been leader in between.
-        let term = self.node.settled_term().unwrap_or_default();
+        let term = self.shared.node.settled_term().unwrap_or_default();
         pipeline.stale |= std::mem::replace(&mut pipeline.term, term) != term;
         if pipeline.stale {
             if pipeline.in_flight > 0 {
@@ -277,7 +331,7 @@ impl Barrier {
     /// Waits for in-flight commands, failing if leadership is lost: they may be blocked on disk space here while a new
     /// leader has moved on.
     async fn while_leading<T>(&self, completion: impl Future<Output = T>) -> Result<T, StateError> {
-        let mut leadership = self.node.leadership();
+        let mut leadership = self.shared.node.leadership();
         tokio::select! {
             biased;
             output = completion => Ok(output),
@@ -286,7 +340,7 @@ impl Barrier {
     }
 
     async fn until_drained(&self) {
-        let notified = self.drained.notified();
+        let notified = self.shared.drained.notified();
         let draining = {
             let pipeline = self.lock();
             pipeline.stale && pipeline.in_flight > 0
@@ -303,7 +357,7 @@ impl Barrier {
     /// [`AHEAD_MAX_S`] ahead of the clock. A change that takes effect immediately therefore must not rely on its
     /// timestamp, and is marked explicitly instead (`Deletion::Done`, `Token::REVOKED`, a removed row).
     pub fn effective_now(&self) -> Timestamp {
-        clamp_time(self.generations.newest(), self.clock.now())
+        clamp_time(self.generations.newest(), self.shared.clock.now())
     }
 
     fn prepare(&self, pipeline: &mut Pipeline, thread: &ThreadReader) -> Result<(StateSum, Timestamp), StateError> {
@@ -321,18 +375,18 @@ impl Barrier {
         if pipeline.next_blob.is_none() {
             pipeline.next_blob = Some(thread.reader().meta().map_err(storage)?.last_version + 1);
         }
-        pipeline.last = clamp_time(pipeline.last.max(self.generations.newest()), self.clock.now());
+        pipeline.last = clamp_time(pipeline.last.max(self.generations.newest()), self.shared.clock.now());
         Ok((before, pipeline.last))
     }
 
     /// Loads the keyring of a root key rotation that is applied, but has not reached the observer yet.
     fn follow_root_rotation(&self, reader: &Reader) -> Result<(), StateError> {
-        let epoch = self.keyring()?.active_epoch();
+        let epoch = self.cluster_keyring()?.active_epoch();
         if RootRotation::load(reader)?.is_none_or(|rotation| rotation.epoch <= epoch) {
             return Ok(());
         }
         let sealed = seal::keyring_row(reader)?.ok_or(StateError::Sealed)?;
-        self.keys.reload(&sealed).map_err(|_| StateError::Sealed)
+        self.shared.keys.reload(&sealed).map_err(|_| StateError::Sealed)
     }
 }
 

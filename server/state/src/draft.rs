@@ -1,15 +1,19 @@
 //! Write transactions: a view of the newest state, and the changes recorded so far.
 
+use std::borrow::Cow;
 use std::cell::OnceCell;
+use std::sync::Arc;
 
 use keyward_crypto::{Keyring, RootKey};
 use keyward_model::{Change, Entropy, Id, Row, SecretBytes, StateSum, Table, Timestamp, VersionBlob};
-use keyward_storage::{Reader, row_digest};
+use keyward_storage::{Reader, Scope, row_digest};
 
 use crate::error::{StateError, integrity, storage};
 use crate::generations::Generations;
 use crate::keys::Keys;
 use crate::pipeline::Pipeline;
+use crate::tenant::directory::Record;
+use crate::tenant::{Tenant, counts};
 use crate::thread_reader::ThreadReader;
 
 /// Maximum changes per command of a chunked operation, unless a single step has more.
@@ -43,7 +47,7 @@ pub struct Columns {
     pub head: Option<u64>,
 }
 
-/// A row that a draft read or changed.
+/// A row that a draft read or changed, as it is stored.
 pub(crate) struct Touched {
     pub(crate) table: Table,
     pub(crate) key: Vec<u8>,
@@ -51,9 +55,12 @@ pub(crate) struct Touched {
     pub(crate) changed: bool,
 }
 
-/// A write transaction in progress: a view of the newest state, and the changes recorded so far.
+/// A write transaction in progress: a view of the newest state, and the changes recorded so far. It sees the rows of
+/// one tenant.
 pub struct Draft<'a> {
-    pub(crate) keyring: &'a Keys,
+    /// The keys of that tenant.
+    pub(crate) keyring: Arc<Keys>,
+    pub(crate) cluster_keyring: &'a Arc<Keys>,
     pub(crate) entropy: &'a dyn Entropy,
     pub(crate) thread: &'a ThreadReader,
     /// A consistent view of the state from the first read on. Opened lazily, because most writes do not need it.
@@ -67,7 +74,8 @@ pub struct Draft<'a> {
     pub(crate) bytes_max: usize,
     pub(crate) sum: StateSum,
     pub(crate) next_blob: u64,
-    pub(crate) generations: &'a Generations,
+    /// The counters of the tenant that the draft began with.
+    pub(crate) generations: (Scope, &'a Generations),
     pub(crate) node: u64,
     pub(crate) at: Timestamp,
 }
@@ -75,15 +83,56 @@ pub struct Draft<'a> {
 impl Draft<'_> {
     /// Under the pipeline's lock the reader sees every completed command; the others are in the pipeline.
     fn reader(&self) -> &Reader {
-        self.reader.get_or_init(|| self.thread.reader())
+        self.reader.get_or_init(|| self.thread.stored())
+    }
+
+    fn scope(&self) -> Scope {
+        self.keyring.tenant.scope()
+    }
+
+    /// The tenant whose rows the draft sees.
+    pub fn tenant(&self) -> &Tenant {
+        &self.keyring.tenant
+    }
+
+    /// Runs `work` on the rows of the tenant `default`, for records of the whole cluster.
+    pub fn in_default<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> T {
+        if self.tenant().is_default() {
+            return work(self);
+        }
+        let own = std::mem::replace(&mut self.keyring, Arc::clone(self.cluster_keyring));
+        let result = work(self);
+        self.keyring = own;
+        result
+    }
+
+    /// Runs `work` on the rows of another tenant, whose record must be stored. Only for a draft of `default`.
+    ///
+    /// # Errors
+    /// The error of `work`, or the tenant is over a limit.
+    pub fn in_tenant<T, E: From<StateError>>(
+        &mut self,
+        record: &Record,
+        work: impl FnOnce(&mut Self) -> Result<T, E>,
+    ) -> Result<T, E> {
+        if !self.generations.0.is_default() {
+            return Err(StateError::internal("a tenant cannot change another").into());
+        }
+        let (first, keys) = (self.changes.len(), Arc::new(record.keys(self.cluster_keyring)));
+        let own = std::mem::replace(&mut self.keyring, keys);
+        let result = work(self).and_then(|result| Ok(counts::settle(self, first).map(|()| result)?));
+        self.keyring = own;
+        result
     }
 
     /// Returns whether `table`, which must have a generation counter, is still at `generation` and is changed neither
     /// by an in-flight command nor by this draft.
     pub fn is_unchanged_since(&self, table: Table, generation: u64) -> bool {
-        self.generations.of(table) == generation
-            && self.pipeline.overlay.count(table) == 0
-            && !self.touched.iter().any(|touched| touched.changed && touched.table == table)
+        let ((scope, generations), (stored, prefix)) = (self.generations, self.scope().locate(table, &[]));
+        scope == self.scope()
+            && generations.of(table) == generation
+            && !self.pipeline.overlay.of(stored).any(|(key, _)| key.starts_with(&prefix))
+            && !self.touched.iter().any(|row| row.changed && row.table == stored && row.key.starts_with(&prefix))
     }
 
     /// Returns whether any change has been recorded.
@@ -133,7 +182,7 @@ impl Draft<'_> {
 
     /// The keyring, for encrypted names, keyed hashes and the like.
     pub fn keyring(&self) -> &Keyring {
-        self.keyring
+        &self.keyring
     }
 
     /// The root key of the state that this draft sees. A key that was loaded before the draft may have been replaced.
@@ -152,12 +201,10 @@ impl Draft<'_> {
     /// The row cannot be read or decrypted.
     pub fn get(&mut self, table: Table, key: &[u8]) -> Result<Option<Opened>, StateError> {
         let at = self.load_row(table, key)?;
-        let keyring = self.keyring;
-        self.touched
-            .get(at)
-            .and_then(|touched| touched.current.as_ref())
-            .map(|row| open(keyring, table, row))
-            .transpose()
+        let Some(row) = self.touched.get(at).and_then(|touched| touched.current.as_ref()) else { return Ok(None) };
+        let scope = self.scope();
+        let row = if scope.is_plain(table) { Cow::Borrowed(row) } else { Cow::Owned(scope.row(table, row.clone())) };
+        open(&self.keyring, table, &row).map(Some)
     }
 
     /// Whether the row exists.
@@ -175,7 +222,7 @@ impl Draft<'_> {
     /// The existing row cannot be read, or the command would be too large.
     pub fn put(&mut self, table: Table, key: &[u8], columns: Columns, body: &[u8]) -> Result<(), StateError> {
         self.check_size(body.len())?;
-        let at = self.load_row(table, key)?;
+        let (at, scope) = (self.load_changed_row(table, key)?, self.scope());
         let Some(touched) = self.touched.get_mut(at) else { return Err(StateError::internal("draft lost a row")) };
         let rev = touched.current.as_ref().map_or(1, |row| row.rev + 1);
         let Columns { group, due, head } = columns;
@@ -183,7 +230,8 @@ impl Draft<'_> {
             Table::Config => body.to_vec(), // encrypted with its own key, and needed before there is a keyring
             _ => self.keyring.seal_row(table, key, rev, &group, due, head, body, self.entropy),
         };
-        let row = Row { key: key.to_vec(), rev, group, due, head, body };
+        let group = if scope.is_plain(table) { group } else { scope.group(table, &group).into_owned() };
+        let (table, row) = (touched.table, Row { key: touched.key.clone(), rev, group, due, head, body });
         if let Some(old) = &touched.current {
             self.sum = self.sum.minus(row_digest(table, old));
         }
@@ -200,7 +248,8 @@ impl Draft<'_> {
     /// # Errors
     /// As [`Draft::put`].
     pub fn put_new(&mut self, table: Table, key: &[u8], columns: Columns, body: &[u8]) -> Result<(), StateError> {
-        self.touched.push(Touched { table, key: key.to_vec(), current: None, changed: false });
+        let (stored, stored_key) = self.scope().locate(table, key);
+        self.touched.push(Touched { table: stored, key: stored_key.into_owned(), current: None, changed: false });
         self.put(table, key, columns, body)
     }
 
@@ -209,12 +258,13 @@ impl Draft<'_> {
     /// # Errors
     /// The row cannot be read.
     pub fn remove(&mut self, table: Table, key: &[u8]) -> Result<(), StateError> {
-        let at = self.load_row(table, key)?;
+        let at = self.load_changed_row(table, key)?;
         let Some(touched) = self.touched.get_mut(at) else { return Err(StateError::internal("draft lost a row")) };
         if let Some(old) = touched.current.take() {
+            let table = touched.table;
             self.sum = self.sum.minus(row_digest(table, &old));
             touched.changed = true;
-            self.change(Change::Remove { table, key: key.to_vec(), rev: old.rev });
+            self.change(Change::Remove { table, key: old.key, rev: old.rev });
         }
         Ok(())
     }
@@ -289,6 +339,9 @@ impl Draft<'_> {
         after: Option<&[u8]>,
         limit: usize,
     ) -> Result<Vec<Vec<u8>>, StateError> {
+        let (scope, seen) = (self.scope(), table);
+        let ((table, prefix), after) = (scope.locate(seen, prefix), after.map(|key| scope.locate(seen, key).1));
+        let (prefix, after) = (&*prefix, after.as_deref());
         let overlaid = self.pipeline.overlay.of(table).map(|(key, row)| (key, row.is_some()));
         let own = self.touched.iter().filter(|t| t.changed && t.table == table).map(|t| (&t.key, t.current.is_some()));
         let wanted = |key: &[u8]| key.starts_with(prefix) && after.is_none_or(|after| key > after);
@@ -306,8 +359,7 @@ impl Draft<'_> {
             }
         }
         keys.sort_unstable();
-        keys.truncate(limit);
-        Ok(keys)
+        Ok(keys.into_iter().take(limit).map(|key| scope.strip(seen, key)).collect())
     }
 
     /// Returns, in no particular order, up to `limit` keys of the rows in a non-empty `group` (such as the children of
@@ -316,6 +368,9 @@ impl Draft<'_> {
     /// # Errors
     /// The rows cannot be read.
     pub fn keys_in_group(&mut self, table: Table, group: &[u8], limit: usize) -> Result<Vec<Vec<u8>>, StateError> {
+        let (scope, seen) = (self.scope(), table);
+        let (table, group) = scope.locate(seen, group);
+        let group = &*group;
         let hidden =
             self.touched.iter().filter(|t| t.changed && t.table == table).count() + self.pipeline.overlay.count(table);
         let mut keys: Vec<Vec<u8>> = self
@@ -335,8 +390,15 @@ impl Draft<'_> {
                 _ => {}
             }
         }
-        keys.truncate(limit);
-        Ok(keys)
+        Ok(keys.into_iter().take(limit).map(|key| scope.strip(seen, key)).collect())
+    }
+
+    /// Like [`Draft::load_row`], for a row that is about to change.
+    fn load_changed_row(&mut self, table: Table, key: &[u8]) -> Result<usize, StateError> {
+        if table == Table::Config && !self.tenant().is_default() {
+            return Err(StateError::internal("a tenant cannot change the configuration of the cluster"));
+        }
+        self.load_row(table, key)
     }
 
     /// Returns the row's index in `touched`, first loading it from the overlay or the latest state if needed.
@@ -344,6 +406,8 @@ impl Draft<'_> {
     /// While this node is the leader, only in-flight commands can change the row, and those are in the overlay. If it
     /// has lost leadership, the draft has no effect.
     fn load_row(&mut self, table: Table, key: &[u8]) -> Result<usize, StateError> {
+        let (table, key) = self.scope().locate(table, key);
+        let key = &*key;
         if let Some(at) = self.touched.iter().position(|t| t.table == table && t.key == key) {
             return Ok(at);
         }

@@ -1,18 +1,25 @@
 //! Generation counters for invalidating caches of decrypted rows.
 
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use keyward_model::{Table, Timestamp};
 
 use crate::idempotency::IdempotencyCounts;
 
-/// Per-table counters that increase when rows change. A cache compares its generation before using an entry.
+/// The progress of the log, which all tenants share.
 #[derive(Debug, Default)]
-pub struct Generations {
+struct Progress {
     applied: AtomicU64,
     /// The newest timestamp in the state, whichever node assigned it.
     newest: AtomicI64,
+}
+
+/// Per-table counters that increase when rows of one tenant change. A cache compares its generation before using an
+/// entry.
+#[derive(Debug, Default)]
+pub struct Generations {
+    progress: Arc<Progress>,
     credentials: AtomicU64,
     entries: AtomicU64,
     mounts: AtomicU64,
@@ -26,6 +33,11 @@ pub struct Generations {
 }
 
 impl Generations {
+    /// Creates the counters of another tenant on the same node.
+    pub(crate) fn for_tenant(&self) -> Self {
+        Self { progress: Arc::clone(&self.progress), ..Self::default() }
+    }
+
     fn counter(&self, table: Table) -> Option<&AtomicU64> {
         match table {
             Table::Credentials => Some(&self.credentials),
@@ -50,17 +62,17 @@ impl Generations {
     /// Records that a log entry was applied and its effects are readable, which makes readers refresh their view.
     /// Called before the entry's submitters are notified.
     pub fn advance(&self) {
-        self.applied.fetch_add(1, Ordering::Release);
+        self.progress.applied.fetch_add(1, Ordering::Release);
     }
 
     /// Records the timestamp of a command applied here, or on the node that this state was copied from.
     pub fn record_time(&self, at: Timestamp) {
-        self.newest.fetch_max(at.0, Ordering::AcqRel);
+        self.progress.newest.fetch_max(at.0, Ordering::AcqRel);
     }
 
     /// Returns the newest recorded timestamp. The next command's timestamp is not older.
     pub fn newest(&self) -> Timestamp {
-        Timestamp(self.newest.load(Ordering::Acquire))
+        Timestamp(self.progress.newest.load(Ordering::Acquire))
     }
 
     /// Returns the counts of stored idempotency keys, excluding in-flight writes.
@@ -70,7 +82,7 @@ impl Generations {
 
     /// Returns the number of log entries applied since startup.
     pub fn applied(&self) -> u64 {
-        self.applied.load(Ordering::Acquire)
+        self.progress.applied.load(Ordering::Acquire)
     }
 
     /// Invalidates every table.

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use keyward_model::{Change, Table};
+use keyward_model::Table;
 use keyward_storage::{Reader, StoreError};
 
 /// Maximum number of stored idempotency keys. At the limit, new writes with a key are rejected, because evicting one
@@ -41,25 +41,20 @@ impl IdempotencyCounts {
         }
     }
 
-    /// Updates the counts for an applied change.
-    pub fn record(&mut self, change: &Change) {
-        match change {
-            Change::Put { table: Table::Repeats, row } if row.rev == 1 => self.add(&row.key),
-            Change::Remove { table: Table::Repeats, key, .. } => {
-                self.total = self.total.saturating_sub(1);
-                let caller_prefix = caller_prefix_of(key);
-                let left = self.per_caller.get(&caller_prefix).map_or(0, |rows| rows.saturating_sub(1));
-                if left == 0 {
-                    self.per_caller.remove(&caller_prefix);
-                } else {
-                    self.per_caller.insert(caller_prefix, left);
-                }
-            }
-            _ => {}
+    /// Notes that the row with this key was removed.
+    pub fn remove(&mut self, key: &[u8]) {
+        self.total = self.total.saturating_sub(1);
+        let caller_prefix = caller_prefix_of(key);
+        let left = self.per_caller.get(&caller_prefix).map_or(0, |rows| rows.saturating_sub(1));
+        if left == 0 {
+            self.per_caller.remove(&caller_prefix);
+        } else {
+            self.per_caller.insert(caller_prefix, left);
         }
     }
 
-    fn add(&mut self, key: &[u8]) {
+    /// Notes that a row with this key was added.
+    pub fn add(&mut self, key: &[u8]) {
         self.total += 1;
         *self.per_caller.entry(caller_prefix_of(key)).or_default() += 1;
     }
@@ -82,18 +77,15 @@ fn caller_prefix_of(key: &[u8]) -> [u8; CALLER_BYTES] {
 
 #[cfg(test)]
 mod tests {
-    use keyward_model::Row;
-
     use super::*;
 
     #[test]
     fn a_caller_without_writes_takes_no_memory() {
         let key = vec![7; 32];
-        let row = Row { key: key.clone(), rev: 1, group: vec![], due: None, head: None, body: vec![] };
         let mut counts = IdempotencyCounts::default();
-        counts.record(&Change::Put { table: Table::Repeats, row });
+        counts.add(&key);
         assert_eq!((counts.total(), counts.per_caller.len()), (1, 1));
-        counts.record(&Change::Remove { table: Table::Repeats, key, rev: 1 });
+        counts.remove(&key);
         assert_eq!((counts.total(), counts.per_caller.len()), (0, 0));
     }
 }

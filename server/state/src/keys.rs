@@ -4,19 +4,22 @@
 //! visible. The same holds for a rotation of the root key, on the nodes that were given the new key beforehand.
 
 use std::ops::Deref;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 
 use arc_swap::ArcSwapOption;
 use keyward_crypto::{CryptoError, Keyring, References, RootKey};
 
+use crate::error::StateError;
 use crate::seal::OpenedKeys;
 use crate::tenant::Tenant;
 
 /// The key material held in memory while unsealed.
 pub struct Keys {
     keyring: Keyring,
-    /// Wraps the keyring.
+    /// The tenant whose rows these keys open.
+    pub tenant: Tenant,
+    /// Wraps the keyring. For a tenant other than `default` it is the tenant's own key.
     pub root: Arc<RootKey>,
     /// Keyed references for the audit log.
     pub references: References,
@@ -36,7 +39,41 @@ impl Keys {
     fn new(opened: OpenedKeys) -> Self {
         let OpenedKeys { keyring, root } = opened;
         let references = keyring.references(Tenant::DEFAULT.name());
-        Self { keyring, root, references }
+        Self { keyring, tenant: Tenant::DEFAULT, root, references }
+    }
+
+    pub(crate) fn for_tenant(cluster: &Keyring, tenant: Tenant, key: Arc<RootKey>) -> Self {
+        let keyring = cluster.for_tenant(tenant.id(), &key);
+        let references = keyring.references(tenant.name());
+        Self { keyring, tenant, root: key, references }
+    }
+}
+
+/// The keys of a tenant, with the cluster's keys that they were derived from. Empty once they were dropped.
+pub(crate) struct TenantKeySlot(ArcSwapOption<(Weak<Keys>, Arc<Keys>)>);
+
+impl TenantKeySlot {
+    pub(crate) fn new(cluster: &Arc<Keys>, own: Keys) -> Self {
+        Self(ArcSwapOption::from_pointee((Arc::downgrade(cluster), Arc::new(own))))
+    }
+
+    /// Returns the keys, derived again if those of the cluster have changed.
+    pub(crate) fn load(&self, cluster: &Arc<Keys>) -> Result<Arc<Keys>, StateError> {
+        let held = self.0.load();
+        let Some((source, keys)) = held.as_deref() else {
+            return Err(StateError::Busy("the tenant was deleted, or this node was sealed; try again".into()));
+        };
+        if source.as_ptr() == Arc::as_ptr(cluster) {
+            return Ok(Arc::clone(keys));
+        }
+        let keys = Arc::new(Keys::for_tenant(cluster, keys.tenant, Arc::clone(&keys.root)));
+        // Keys that were dropped meanwhile must not come back.
+        drop(self.0.compare_and_swap(&held, Some(Arc::new((Arc::downgrade(cluster), Arc::clone(&keys))))));
+        Ok(keys)
+    }
+
+    pub(crate) fn clear(&self) {
+        self.0.store(None);
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! Modules: [`barrier`] (reads and writes), [`draft`] (write transactions), `pipeline` (in-flight commands),
 //! [`generations`] (cache invalidation), [`thread_reader`] (per-thread state access), [`tree`] (paths as encrypted
-//! names), `order` (resumable traversal), [`tenant`] (tenant key prefixes), [`keys`] (the in-memory keyring), [`seal`]
+//! names), `order` (resumable traversal), [`tenant`] (the directory of tenants), [`keys`] (the in-memory keyring), [`seal`]
 //! (sealing and unsealing), [`idempotency`] (counts of idempotency keys), [`error`].
 
 pub mod barrier;

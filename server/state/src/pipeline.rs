@@ -204,7 +204,7 @@ impl SubmittedCommand {
         drop(pipeline);
         self.reservation.completion.set(done).ok(); // set only here
         if drained {
-            self.barrier.drained.notify_waiters();
+            self.barrier.shared.drained.notify_waiters();
         }
     }
 }

@@ -1,49 +1,69 @@
-//! Tenants and the row keys that belong to them. There is only one tenant, `default`, which uses the row keys from
-//! before tenants existed.
+//! Tenants: their identity, the [`directory`] of all of them, and the [`counts`] of their rows.
 
-use keyward_crypto::Keyring;
+pub mod counts;
+pub mod directory;
+
+use std::fmt;
+
 use keyward_model::Id;
+use keyward_storage::Scope;
 
-/// A tenant. [`Tenant::DEFAULT`] is the only value.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+/// Maximum length of a tenant's name.
+pub const TENANT_NAME_BYTES_MAX: usize = 63;
+
+/// The id and name of a tenant. Neither ever changes, and an id is never used again.
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Tenant {
     id: Id,
-    name: &'static str,
-    /// The folder ID under which its policy names are encrypted.
-    policies: Id,
+    name: [u8; TENANT_NAME_BYTES_MAX],
+    length: u8,
 }
 
 impl Tenant {
-    /// The only tenant.
-    pub const DEFAULT: Self = Self { id: Id::ZERO, name: "default", policies: Id(*b"acl-policy-names") };
+    /// The tenant that every installation has. It owns the data from before tenants existed, and manages the cluster.
+    pub const DEFAULT: Self = Self::copy(Id::ZERO, "default");
 
-    /// The tenant's name, as used in audit log references.
-    pub const fn name(self) -> &'static str {
-        self.name
+    /// Returns `None` unless [`Tenant::is_name`] accepts the name.
+    pub fn new(id: Id, name: &str) -> Option<Self> {
+        Self::is_name(name).then(|| Self::copy(id, name))
     }
 
-    /// The key of the tenant's own row.
-    pub fn key(self) -> Vec<u8> {
-        self.id.0.to_vec()
+    const fn copy(id: Id, text: &str) -> Self {
+        let mut name = [0; TENANT_NAME_BYTES_MAX];
+        name.split_at_mut(text.len()).0.copy_from_slice(text.as_bytes());
+        Self { id, name, length: text.len() as u8 }
     }
 
-    /// The key prefix of the tenant's mounts.
-    pub const fn mounts(self) -> &'static [u8] {
-        b""
+    /// Whether a text has the form of a name: it is safe in a path, a header and a token.
+    pub fn is_name(text: &str) -> bool {
+        text.len() <= TENANT_NAME_BYTES_MAX
+            && text.starts_with(|c: char| c.is_ascii_alphanumeric())
+            && text.bytes().all(|b| matches!(b, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_'))
     }
 
-    /// The row key of the mount with this ID.
-    pub fn mount(self, id: Id) -> Vec<u8> {
-        [self.mounts(), &id.0].concat()
+    /// The tenant's id.
+    pub fn id(&self) -> Id {
+        self.id
     }
 
-    /// The key prefix of the tenant's policies.
-    pub const fn policies(self) -> [u8; 16] {
-        self.policies.0
+    /// The tenant's name.
+    pub fn name(&self) -> &str {
+        std::str::from_utf8(&self.name[..usize::from(self.length)]).unwrap_or_default()
     }
 
-    /// The row key of the policy with this name.
-    pub fn policy(self, keyring: &Keyring, name: &str) -> Vec<u8> {
-        keyring.names().key(self.policies, name.as_bytes())
+    /// Whether this is [`Tenant::DEFAULT`].
+    pub fn is_default(&self) -> bool {
+        self.id == Id::ZERO
+    }
+
+    /// The tenant's rows.
+    pub fn scope(&self) -> Scope {
+        Scope(self.id)
+    }
+}
+
+impl fmt::Debug for Tenant {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Tenant").field(&self.name()).finish()
     }
 }

@@ -11,20 +11,21 @@ use std::sync::Arc;
 
 use keyward_model::{Row, Table};
 use keyward_raft::CompletionQueue;
-use keyward_storage::Reader;
+use keyward_storage::{Reader, Scope};
 
 use crate::generations::Generations;
 
-/// The reader of one thread.
+/// The reader of one thread, for the rows of one tenant.
 #[derive(Debug)]
 pub struct ThreadReader {
     snapshots: Rc<Snapshots>,
-    arrivals: OnceCell<CompletionQueue>,
+    scoped: Reader,
 }
 
 #[derive(Debug)]
 struct Snapshots {
     reader: Reader,
+    arrivals: OnceCell<CompletionQueue>,
     generations: Arc<Generations>,
     /// The generation of the state that the open transaction sees, if one is open.
     pinned: Cell<Option<u64>>,
@@ -33,26 +34,39 @@ struct Snapshots {
 impl ThreadReader {
     /// Creates a reader for the calling thread.
     pub fn new(reader: Reader, generations: Arc<Generations>) -> Self {
-        let snapshots = Rc::new(Snapshots { reader, generations, pinned: Cell::new(None) });
-        Self { snapshots, arrivals: OnceCell::new() }
+        let scoped = reader.with_scope(Scope::DEFAULT);
+        let snapshots = Rc::new(Snapshots { reader, arrivals: OnceCell::new(), generations, pinned: Cell::new(None) });
+        Self { snapshots, scoped }
+    }
+
+    /// Returns this thread's reader of another tenant's rows.
+    #[must_use]
+    pub fn with_scope(&self, scope: Scope) -> Self {
+        Self { snapshots: Rc::clone(&self.snapshots), scoped: self.scoped.with_scope(scope) }
     }
 
     /// The queue that receives this thread's command outcomes and read points.
     pub fn arrivals(&self) -> &CompletionQueue {
-        self.arrivals.get_or_init(|| {
+        self.snapshots.arrivals.get_or_init(|| {
             let (arrivals, dealer) = CompletionQueue::new();
             drop(tokio::task::spawn_local(dealer.run()));
             arrivals
         })
     }
 
-    /// Returns the current row if it changed recently, without needing a transaction.
-    pub fn latest(&self, table: Table, key: &[u8]) -> Option<Option<Row>> {
+    /// Returns the current stored row if it changed recently, without needing a transaction.
+    pub(crate) fn latest(&self, table: Table, key: &[u8]) -> Option<Option<Row>> {
         self.snapshots.reader.latest(table, key)
     }
 
     /// Returns the reader, at a state that includes everything applied before this call. Use it before the next await.
     pub fn reader(&self) -> &Reader {
+        self.stored();
+        &self.scoped
+    }
+
+    /// Like [`ThreadReader::reader`], for the rows as they are stored.
+    pub(crate) fn stored(&self) -> &Reader {
         let snapshots = &self.snapshots;
         let now = snapshots.generations.applied();
         match snapshots.pinned.get() {

@@ -52,6 +52,10 @@ impl NodeState for Traces {
     fn new(_: &App) -> Self {
         Self(OnceLock::new())
     }
+
+    fn is_shared() -> bool {
+        true
+    }
 }
 
 /// Starts the export, if a collector is configured. Nothing is sent before the first span ends.

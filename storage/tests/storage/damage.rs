@@ -58,7 +58,7 @@ fn tamper(folder: &Path, sql: &str) {
 fn rejects_newer_schema_and_different_migrations() {
     type Case = (&'static str, fn(&StoreError) -> bool);
     let cases: [Case; 4] = [
-        ("PRAGMA user_version = 5", |e| matches!(e, StoreError::Newer { found: 5, known: 4, .. })),
+        ("PRAGMA user_version = 6", |e| matches!(e, StoreError::Newer { found: 6, known: 5, .. })),
         ("PRAGMA user_version = -1", |e| matches!(e, StoreError::Newer { .. })),
         ("UPDATE migrations SET checksum = zeroblob(32)", |e| {
             matches!(e, StoreError::OtherMigration { number: 1, .. })

@@ -12,7 +12,7 @@ use crate::common::{Database, put, row};
 /// The last migration of the older release.
 const OLD_VERSION: i64 = 3;
 /// Tables that the older release lacks.
-const NEW_TABLES: [Table; 7] = [
+const NEW_TABLES: [Table; 8] = [
     Table::Tenants,
     Table::Subjects,
     Table::PolicySets,
@@ -20,6 +20,7 @@ const NEW_TABLES: [Table; 7] = [
     Table::Grants,
     Table::Leases,
     Table::Works,
+    Table::TenantRows,
 ];
 
 /// Returns `user_version`, which an older release checks before it opens a database.
@@ -58,10 +59,11 @@ fn older_release_can_open_until_a_new_table_has_a_row() {
         assert_eq!(version(&file), OLD_VERSION, "{table:?}");
 
         assert_eq!(db.settle(vec![put(table, row(&[1], 1, b"a"))]), Outcome::Done);
-        assert_eq!(version(&file), OLD_VERSION + 1, "{table:?}");
+        let needed = if table == Table::TenantRows { OLD_VERSION + 2 } else { OLD_VERSION + 1 };
+        assert_eq!(version(&file), needed, "{table:?}");
         assert_eq!(db.settle(vec![Change::Remove { table, key: vec![1], rev: 1 }]), Outcome::Done);
         db = db.reopen();
-        assert_eq!(version(&file), OLD_VERSION + 1, "a log that it cannot read may follow: {table:?}");
+        assert_eq!(version(&file), needed, "a log that it cannot read may follow: {table:?}");
         let verified = db.store.reader().unwrap().verify().unwrap();
         assert_eq!(verified.found, verified.meta.sum);
     }

@@ -333,7 +333,7 @@ fn wait_for_enrolment(
         // `default` lets it look itself up and revoke itself.
         ..Token::new(TokenKind::Service, &login.path, vec!["default".to_owned()], now, draft.entropy())
     };
-    let text = token::generate(draft.entropy());
+    let text = token::generate_in(draft);
     let key = token::key_of(draft.keyring(), text.expose());
     token::put_new(draft, &key, &token, &mount.id.0)?;
     store(draft, &Pending::for_enrolment(&key), login, ENROLMENT_WAIT_S)?;

@@ -212,11 +212,15 @@ impl CreateRequest {
     /// Stores a service token under the caller's custom ID, or a random one.
     fn store(&self, draft: &mut Draft<'_>, token: &Token, parent: &[u8]) -> Result<Secret<String>, Refusal> {
         let text = match &self.custom_id {
+            // It could not name its tenant.
+            Some(_) if !draft.tenant().is_default() => {
+                return Err(Refusal::malformed("token IDs can only be manually specified in the root namespace"));
+            }
             Some(custom_id) => {
                 issue::check_custom_id(custom_id.expose()).map_err(Refusal::malformed)?;
                 Secret::new(custom_id.expose().clone())
             }
-            None => token::generate(draft.entropy()),
+            None => token::generate_in(draft),
         };
         let key = token::key_of(draft.keyring(), text.expose());
         if token::get(draft, &key)?.is_some() {

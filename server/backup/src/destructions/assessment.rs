@@ -211,7 +211,7 @@ impl Assessment {
     ) -> Result<Vec<Revived>, Refusal> {
         let revived = SecretStore::revived(keys, reader, &self.destroyed())?;
         let listed = revived.iter().take(REVIVED_LISTED_MAX).map(|secret| RevivedSecret {
-            path: with_paths.then(|| format!("{}{}", secret.mount.path, secret.path)),
+            path: (with_paths && secret.tenant.is_default()).then(|| format!("{}{}", secret.mount.path, secret.path)),
             secret_id: secret.id.map(Id::to_uuid),
             versions: secret.versions.clone(),
             scope: secret.scope,

@@ -120,6 +120,7 @@ fn add_some(draft: &mut Draft<'_>, entries: &[Destruction]) -> Result<usize, Ref
 }
 
 async fn erase(worker: &Worker, secret: &Revived) -> Result<(), Refusal> {
+    let Some(worker) = worker.for_tenant_id(secret.tenant.id())? else { return Ok(()) };
     let mut audit = AuditContext::for_server(&worker.app.barrier);
     audit.set(EventKind::VersionDestroyed, "destroy", if secret.id.is_some() { "kv2" } else { "kv1" });
     audit.set_secret(secret.mount.references(&*worker.app.barrier.keyring()?, &secret.path, None));

@@ -4,7 +4,7 @@ use keyward_crypto::RootKey;
 use keyward_model::text::printable;
 use keyward_model::{Id, SecretBytes, StateSum, Table, Timestamp};
 use keyward_state::seal::{self, KEY_FILE, SealRecord};
-use keyward_storage::row_digest;
+use keyward_storage::{Scope, row_digest};
 use serde::{Deserialize, Serialize};
 
 use super::{BackupError, Item};
@@ -120,7 +120,8 @@ impl Tally {
         };
         self.sum = self.sum.plus(row_digest(*table, row));
         totals.rows += 1;
-        match table {
+        let in_tenant = Scope::split(&row.key).filter(|_| *table == Table::TenantRows);
+        match in_tenant.map_or(*table, |(_, table, _)| table) {
             Table::Secrets => totals.secrets += 1,
             Table::Entries => totals.entries += 1,
             Table::Mounts => totals.mounts += 1,

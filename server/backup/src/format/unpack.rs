@@ -7,9 +7,11 @@ use keyward_crypto::{Keyring, RootKey};
 use keyward_kv::{SecretRecord, Status};
 use keyward_model::{Row, Secret, StateSum, Table};
 use keyward_state::draft;
+use keyward_state::keys::Keys;
 use keyward_state::seal::{self, OpenError, OpenedKeys};
+use keyward_state::tenant::directory;
 use keyward_storage::load::Loader;
-use keyward_storage::{Meta, Options, Reader, Store, StoreError};
+use keyward_storage::{Meta, Options, Reader, Scope, Store, StoreError};
 
 use super::read::{Signed, damaged, read};
 use super::{BackupError, Item, Manifest, Summary};
@@ -36,7 +38,21 @@ pub struct Unpacked {
 pub fn rehearse(source: impl Read, folder: &Path, root: &RootKey) -> Result<Summary, BackupError> {
     let unpacked = Unpacked::new(source, folder, |_| Ok::<_, BackupError>(()))?;
     let (keys, reader) = (unpacked.open(root)?, unpacked.store.reader()?);
-    reader.each_row(|table, row| decrypt(&keys.keyring, &reader, table, &row))?;
+    // The rows of a tenant are adjacent, so its keys are derived once.
+    let mut tenant: Option<Keys> = None;
+    reader.each_row(|table, row| {
+        let Some((scope, table, _)) = Scope::split(&row.key).filter(|_| table == Table::TenantRows) else {
+            return decrypt(&keys.keyring, &reader, table, &row);
+        };
+        let own = match tenant.take().filter(|own| own.tenant.scope() == scope) {
+            Some(own) => own,
+            None => {
+                let record = directory::by_id(&keys.keyring, &reader, scope.0).ok().flatten();
+                record.ok_or_else(|| damaged("it has rows of a tenant without a key"))?.keys(&keys.keyring)
+            }
+        };
+        decrypt(tenant.insert(own), &reader, table, &scope.row(table, row))
+    })?;
     Ok(unpacked.summary)
 }
 

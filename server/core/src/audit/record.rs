@@ -10,6 +10,7 @@ use keyward_model::event::{Auth, Details, Event, EventKind, EventOutcome, GrantU
 use keyward_model::{Entropy, Id, Timestamp};
 use keyward_policy::grant::Grant;
 use keyward_state::keys::Keys;
+use keyward_state::tenant::Tenant;
 use keyward_state::{Barrier, Draft};
 use keyward_trace::Context as TraceContext;
 
@@ -329,11 +330,18 @@ impl AuditContext {
 
     /// Encodes the records that a command carries. They are appended to the audit when the command is applied.
     pub fn intent(&self, entropy: &dyn Entropy, now: Timestamp) -> Vec<u8> {
+        self.intent_in(&Tenant::DEFAULT, entropy, now)
+    }
+
+    /// Like [`AuditContext::intent`], for a command of any tenant.
+    pub(crate) fn intent_in(&self, tenant: &Tenant, entropy: &dyn Entropy, now: Timestamp) -> Vec<u8> {
         let text = self.request.to_uuid();
-        let mut carried = keyward_audit::intent(&self.event(&text, entropy, now, EventOutcome::Success, None));
+        let mut event = self.event(&text, entropy, now, EventOutcome::Success, None);
+        event.tenant_id = tenant_id(tenant);
+        let mut carried = keyward_audit::intent(&event);
         for other in &self.extra_records.0 {
             carried.push(b'\n');
-            carried.append(&mut other.intent(entropy, now));
+            carried.append(&mut other.intent_in(tenant, entropy, now));
         }
         carried
     }
@@ -347,6 +355,11 @@ pub struct ChangeHashes {
     pub before: Option<[u8; 32]>,
     /// After.
     pub after: Option<[u8; 32]>,
+}
+
+/// The `tenant_id` of a tenant's records. Those of `default` have none.
+pub fn tenant_id(tenant: &Tenant) -> Option<Cow<'_, str>> {
+    (!tenant.is_default()).then(|| Cow::Borrowed(tenant.name()))
 }
 
 /// The provider name of secrets that this server stores.

@@ -31,6 +31,8 @@ pub struct Rollups {
 /// The fields that the events of one rollup share.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct RollupKey {
+    /// `None` for the tenant `default`.
+    pub(crate) tenant: Option<String>,
     pub(crate) event: EventKind,
     /// The type and id that a record of the event would have.
     pub(crate) subject: (&'static str, String),
@@ -101,6 +103,7 @@ impl RollupKey {
         let rollup = Some(Rollup { event: self.event, count });
         Event {
             channel: Some("system"),
+            tenant_id: self.tenant.as_deref().map(Cow::Borrowed),
             subject: Some(Subject::new(self.subject.0, Cow::Borrowed(&self.subject.1))),
             resource_ref: self.resource_ref.as_deref().map(Cow::Borrowed),
             details: Some(Box::new(Details { rollup, ..Details::NONE })),

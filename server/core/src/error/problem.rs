@@ -58,6 +58,8 @@ problems! {
     LEGACY_POINTER_DISABLED, "LEGACY_POINTER_DISABLED", 400, false, "Pointers of this form are not accepted";
     RESERVED_MOUNT, "RESERVED_MOUNT", 403, false, "The mount is reserved for the system";
     TENANT_MOUNT_MISMATCH, "TENANT_MOUNT_MISMATCH", 403, false, "The tenant may not use this mount";
+    TENANT_HEADER_MISMATCH, "TENANT_HEADER_MISMATCH", 403, false, "The request names another tenant than its caller has";
+    TENANT_SUSPENDED, "TENANT_SUSPENDED", 403, false, "The tenant is suspended";
     UNSUPPORTED_MEDIA_TYPE, "UNSUPPORTED_MEDIA_TYPE", 415, false, "The endpoint does not support this content type";
     PAYLOAD_TOO_LARGE, "PAYLOAD_TOO_LARGE", 413, false, "The body is over the limit";
     UNAUTHENTICATED, "UNAUTHENTICATED", 401, false, "No credential was presented";
@@ -153,8 +155,6 @@ problems! {
     RESERVED:
     INVALID_ARN, "INVALID_ARN", 400, false, "The resource name does not map to a secret URI";
     TENANT_UNRESOLVED, "TENANT_UNRESOLVED", 403, false, "There is no tenant whose mounts are known";
-    TENANT_HEADER_MISMATCH, "TENANT_HEADER_MISMATCH", 403, false, "The request names another tenant than its caller has";
-    TENANT_SUSPENDED, "TENANT_SUSPENDED", 403, false, "The tenant is suspended";
     AUTH_FAILED, "AUTH_FAILED", 401, false, "The credentials are wrong";
     IDENTITY_CONFLICT, "IDENTITY_CONFLICT", 401, false, "The credentials match two identities";
     WRAP_CONSUMED, "WRAP_CONSUMED", 400, false, "The response was already unwrapped";

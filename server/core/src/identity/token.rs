@@ -24,6 +24,7 @@ use keyward_cedar::Principal;
 use keyward_crypto::Keyring;
 use keyward_model::{Entropy, Id, Secret, Table, Timestamp};
 use keyward_policy::Acl;
+use keyward_state::tenant::Tenant;
 use keyward_state::{Columns, Draft, Opened};
 use keyward_wire::cidr;
 pub use revoke::{orphan_children, revoke_by_auth_mount, revoke_one, revoke_some, revoke_tree};
@@ -334,6 +335,22 @@ pub fn key_of(keyring: &Keyring, token: &str) -> [u8; 32] {
 /// Generates a service token: `s.` and 24 base-62 characters (142 bits).
 pub fn generate(entropy: &dyn Entropy) -> Secret<String> {
     generate_with_prefix("s.", entropy)
+}
+
+/// Generates a service token of the draft's tenant.
+pub fn generate_in(draft: &Draft<'_>) -> Secret<String> {
+    with_tenant(generate(draft.entropy()), draft.tenant())
+}
+
+/// Appends `.` and the tenant's name to a token, unless that is `default`.
+pub fn with_tenant(token: Secret<String>, tenant: &Tenant) -> Secret<String> {
+    if tenant.is_default() { token } else { Secret::new([token.expose(), ".", tenant.name()].concat()) }
+}
+
+/// The name of the tenant that a token claims to be of; `None` for `default`, and for text of another form.
+pub fn tenant_of(token: &str) -> Option<&str> {
+    let (_, name) = token.strip_prefix("s.").or_else(|| token.strip_prefix("b."))?.rsplit_once('.')?;
+    Tenant::is_name(name).then_some(name)
 }
 
 /// Generates a token with another prefix.

@@ -62,7 +62,7 @@ use crate::pipeline::grants::PresentedGrant;
 use crate::pipeline::grants::present::PendingWrite;
 use crate::pipeline::grants::settle::settle;
 use crate::pipeline::route::Route;
-use crate::pipeline::{login, wrapping};
+use crate::pipeline::{login, tenancy, wrapping};
 use crate::request::evidence::Sender;
 use crate::request::{Reply, Request};
 use crate::runtime::worker::Worker;
@@ -193,9 +193,7 @@ fn authenticate(
         ));
     }
     let session = if matches!(endpoint.guard, Guard::Login) { None } else { session(worker, request, audit)? };
-    if request.is_for_namespace() {
-        return Err(Refusal::AbsentBecause("namespace not found".into()));
-    }
+    tenancy::check(worker, request)?;
     if matches!(request.operation, Operation::Update | Operation::Patch)
         && request.path.ends_with('/')
         && !endpoint.accepts_folder

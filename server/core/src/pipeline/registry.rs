@@ -1,13 +1,18 @@
 //! The registry of plugins: engines, APIs, jobs, workflows and node calls.
 
+use std::rc::Rc;
+
+use tokio::task::{JoinHandle, spawn_local};
+
 use crate::pipeline::endpoint::Engine;
 use crate::pipeline::login::LoginMfa;
 use crate::pipeline::router::Router;
 use crate::runtime::app::App;
-use crate::runtime::job::Job;
+use crate::runtime::job::{Job, Stop};
 use crate::runtime::node_call::NodeCall;
 use crate::runtime::state::NodeState;
-use crate::runtime::workflow::Workflow;
+use crate::runtime::worker::Worker;
+use crate::runtime::workflow::{Runner, Workflow};
 use crate::tables::engine::{EngineType, EngineTypes, MountPoint};
 
 /// All plugins. The core knows them only through this list.
@@ -21,9 +26,11 @@ pub struct Registry {
     pub login_mfa: Option<LoginMfa>,
     /// APIs outside `/v1`.
     pub routers: &'static [&'static Router],
-    /// Background jobs.
+    /// Background jobs that run once on each node.
     pub jobs: &'static [&'static [Job]],
-    /// Operations that span several commands.
+    /// Background jobs of the leader that run for each tenant.
+    pub tenant_jobs: &'static [&'static [Job]],
+    /// Operations that span several commands, for each tenant.
     pub workflows: &'static [&'static Workflow],
     /// Calls between nodes.
     pub calls: &'static [NodeCall],
@@ -40,9 +47,14 @@ impl NodeState for Installed {
             login_mfa: None,
             routers: &[],
             jobs: &[],
+            tenant_jobs: &[],
             workflows: &[],
             calls: &[],
         })
+    }
+
+    fn is_shared() -> bool {
+        true
     }
 }
 
@@ -56,6 +68,16 @@ impl Registry {
     /// The registry of a node.
     pub fn of(app: &App) -> &'static Self {
         app.state::<Installed>().0
+    }
+
+    /// Starts the jobs and workflows of the worker's tenant, each in its own task.
+    pub fn start_tenant_jobs(&self, worker: &Rc<Worker>, stop: &Stop) -> Vec<JoinHandle<()>> {
+        let workflows = self
+            .workflows
+            .iter()
+            .map(|workflow| spawn_local(Runner::new(workflow).run(Rc::clone(worker), stop.clone())));
+        let jobs = self.tenant_jobs.iter().copied().flatten();
+        workflows.chain(jobs.map(|job| spawn_local((job.run)(Rc::clone(worker), stop.clone())))).collect()
     }
 
     /// Returns the engine with this type name.

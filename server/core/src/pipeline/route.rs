@@ -3,11 +3,13 @@
 use std::sync::Arc;
 
 use keyward_model::event::EventKind;
+use keyward_policy::Operation;
 
 use crate::audit::record::AuditContext;
 use crate::error::Refusal;
-use crate::pipeline::endpoint::{Endpoint, Engine, Handler, RunsOn};
+use crate::pipeline::endpoint::{Endpoint, Engine, Guard, Handler, RunsOn};
 use crate::pipeline::registry::Registry;
+use crate::pipeline::tenancy;
 use crate::request::{Api, Request};
 use crate::runtime::worker::Worker;
 use crate::tables::mounts::Mount;
@@ -76,7 +78,11 @@ impl Route {
         let (endpoint, wrong_verb, captured, rest) = match found {
             Some((engine, rest)) => {
                 let (endpoint, wrong_verb, captured) = engine.find_endpoint(rest, request.operation);
-                (endpoint, wrong_verb, span(path, captured), path.len() - rest.len())
+                if worker.app.tenant().is_default() || tenancy::is_for_tenants(path, endpoint) {
+                    (endpoint, wrong_verb, span(path, captured), path.len() - rest.len())
+                } else {
+                    (&tenancy::CLUSTER_ONLY, false, (0, 0), 0)
+                }
             }
             None => (if mount.is_some() { &NO_ENGINE } else { &NO_MOUNT }, false, (0, 0), 0),
         };
@@ -87,6 +93,16 @@ impl Route {
             captured,
             ..Self::for_endpoint(worker, request, endpoint, wrong_verb)
         }
+    }
+
+    /// The guard of the endpoint at a decoded path of Vault's API; `None` if no engine serves it.
+    pub fn guard_at(worker: &Worker, path: &str, operation: Operation) -> Option<Guard> {
+        let tables = worker.tables().ok();
+        let (engine, rest) = match tables.as_ref().and_then(|tables| tables.mounts.resolve(path)) {
+            Some((mount, rest)) => (Engine::of(mount)?, rest),
+            None => Registry::of(&worker.app).fixed(path)?,
+        };
+        Some(engine.find_endpoint(rest, operation).0.guard)
     }
 
     fn native(worker: &Worker, registry: &Registry, request: &Request) -> Self {

@@ -81,10 +81,7 @@ pub struct WrapParams {
 /// # Errors
 /// `spent` no longer wraps anything, or the wrapped response cannot be written.
 pub async fn issue(context: &Context<'_>, params: WrapParams, spent: Option<[u8; 32]>) -> Result<ApiResponse, Refusal> {
-    let entropy = context.worker.app.barrier.entropy();
-    let text = token::generate(entropy);
-    let ttl_s = params.ttl_nanos / 1_000_000_000;
-    let (accessor, created) = context
+    let info = context
         .write(|draft| {
             if let Some(spent) = &spent {
                 if draft.get(Table::Wrapped, spent)?.is_none() {
@@ -92,50 +89,59 @@ pub async fn issue(context: &Context<'_>, params: WrapParams, spent: Option<[u8;
                 }
                 token::revoke_one(draft, spent)?;
             }
-            let now = draft.now();
-            let expires = Timestamp(now.0.saturating_add(params.ttl_nanos));
-            let policies = vec!["response-wrapping".into()];
-            let token = Token {
-                display_name: String::new(),
-                issued: Some(now),
-                creation_ttl_s: ttl_s,
-                ttl_s,
-                expires: Some(expires),
-                explicit_max_ttl_s: ttl_s,
-                uses: 1,
-                uses_made: 1,
-                ..Token::new(TokenKind::Wrapping, &params.path, policies, now, draft.entropy())
-            };
-            let key = token::key_of(draft.keyring(), text.expose());
-            token::put(draft, &key, &token, b"")?;
-            let wrapped = Wrapped {
-                status: params.status,
-                path: params.path.clone(),
-                created: now,
-                ttl_s,
-                ttl_nanos: params.ttl_nanos,
-                accessor_inside: params.wrapped_accessor.clone(),
-                body: params.body.clone(),
-            };
-            let body = Secret::new(serde_json::to_vec(&wrapped).map_err(|e| Refusal::internal(e.to_string()))?);
-            draft.put(Table::Wrapped, &key, Columns { due: Some(expires.0), ..Columns::default() }, body.expose())?;
-            Ok((token.accessor, now))
+            store(draft, &params)
         })
         .await?;
+    Ok(ApiResponse::new(
+        200,
+        ResponseBody::Envelope(Envelope { wrap_info: Some(Box::new(info)), ..Envelope::default() }),
+    ))
+}
+
+/// Stores a wrapped response under a new wrapping token, and returns the `wrap_info` with that token.
+///
+/// # Errors
+/// A row cannot be read.
+pub fn store(draft: &mut Draft<'_>, params: &WrapParams) -> Result<serde_json::Value, Refusal> {
+    let (text, ttl_s) = (token::generate_in(draft), params.ttl_nanos / 1_000_000_000);
+    let now = draft.now();
+    let expires = Timestamp(now.0.saturating_add(params.ttl_nanos));
+    let policies = vec!["response-wrapping".into()];
+    let token = Token {
+        display_name: String::new(),
+        issued: Some(now),
+        creation_ttl_s: ttl_s,
+        ttl_s,
+        expires: Some(expires),
+        explicit_max_ttl_s: ttl_s,
+        uses: 1,
+        uses_made: 1,
+        ..Token::new(TokenKind::Wrapping, &params.path, policies, now, draft.entropy())
+    };
+    let key = token::key_of(draft.keyring(), text.expose());
+    token::put(draft, &key, &token, b"")?;
+    let wrapped = Wrapped {
+        status: params.status,
+        path: params.path.clone(),
+        created: now,
+        ttl_s,
+        ttl_nanos: params.ttl_nanos,
+        accessor_inside: params.wrapped_accessor.clone(),
+        body: params.body.clone(),
+    };
+    let body = Secret::new(serde_json::to_vec(&wrapped).map_err(|e| Refusal::internal(e.to_string()))?);
+    draft.put(Table::Wrapped, &key, Columns { due: Some(expires.0), ..Columns::default() }, body.expose())?;
     let mut info = json!({
         "token": text.expose(),
-        "accessor": accessor,
+        "accessor": token.accessor,
         "ttl": ttl_s,
-        "creation_time": created.rfc3339(),
+        "creation_time": now.rfc3339(),
         "creation_path": params.path,
     });
     if let Some(wrapped_accessor) = &params.wrapped_accessor {
         info["wrapped_accessor"] = json!(wrapped_accessor);
     }
-    Ok(ApiResponse::new(
-        200,
-        ResponseBody::Envelope(Envelope { wrap_info: Some(Box::new(info)), ..Envelope::default() }),
-    ))
+    Ok(info)
 }
 
 /// The error for a token that wraps nothing.

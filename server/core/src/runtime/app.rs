@@ -1,4 +1,4 @@
-//! The state that all workers of a node share.
+//! The state that all workers of a node share, as one tenant sees it.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -10,7 +10,6 @@ use keyward_node::limits::RequestLimiter;
 use keyward_node::metrics::{Counter, Decisions, Traffic};
 use keyward_node::tls::Acceptor;
 use keyward_peers::Cluster;
-use keyward_state::tenant::Tenant;
 use keyward_state::{Barrier, seal};
 use keyward_storage::Store;
 
@@ -21,8 +20,11 @@ use crate::metrics::Metrics;
 use crate::runtime::events::Events;
 use crate::runtime::observer::Observed;
 use crate::runtime::state::{NodeState, NodeStates};
+use crate::runtime::tenants::{Guest, LoadedTenants};
 
 /// The state that all workers share. A feature adds no field here: it implements [`NodeState`].
+///
+/// Each tenant has its own barrier and states. The other fields are the same for all.
 pub struct App {
     /// Encrypted reads and writes.
     pub barrier: Arc<Barrier>,
@@ -30,25 +32,28 @@ pub struct App {
     pub cluster: Arc<Cluster>,
     /// Recent changes, for watchers.
     pub events: Arc<Events>,
-    states: Arc<NodeStates>,
+    pub(super) states: Arc<NodeStates>,
+    pub(super) tenants: Arc<LoadedTenants>,
+    /// `None` for the tenant `default`.
+    pub(super) guest: Option<Guest>,
     /// The configuration.
-    pub config: Config,
+    pub config: Arc<Config>,
     /// The state database, for more readers.
     pub store: Store,
     /// When the node started.
     pub started: Timestamp,
     /// Serialises keyring rotations.
-    pub rotating: tokio::sync::Mutex<()>,
+    pub rotating: Arc<tokio::sync::Mutex<()>>,
     /// Limits before parsing.
-    pub gate: RequestLimiter,
+    pub gate: Arc<RequestLimiter>,
     /// The metrics of requests.
     pub metrics: Arc<Metrics>,
     /// Counters of traffic between nodes.
-    pub traffic: Traffic,
+    pub traffic: Arc<Traffic>,
     /// Counters of rule decisions.
-    pub decisions: Decisions,
+    pub decisions: Arc<Decisions>,
     /// Counts integrity errors in this node's data. After the first, the node gives up leadership.
-    pub damage: Counter,
+    pub damage: Arc<Counter>,
     /// TLS of the API, or `None` for plain HTTP.
     pub tls: Option<Acceptor>,
     /// Whether requests are refused because the audit sinks are down or too far behind.
@@ -61,22 +66,24 @@ pub struct App {
 impl App {
     /// Assembles the shared state.
     pub fn new(barrier: Arc<Barrier>, cluster: Arc<Cluster>, observed: Observed, config: Config, store: Store) -> Self {
-        let (started, gate) = (barrier.now(), RequestLimiter::new(&config.limits));
-        let Observed { states, events, write_recorder: outcomes } = observed;
+        let (started, gate) = (barrier.now(), Arc::new(RequestLimiter::new(&config.limits)));
+        let Observed { states, tenants, events, write_recorder: outcomes } = observed;
         Self {
             barrier,
             cluster,
             events,
             states,
-            config,
+            tenants,
+            guest: None,
+            config: Arc::new(config),
             store,
             started,
-            rotating: tokio::sync::Mutex::new(()),
+            rotating: Arc::default(),
             gate,
             metrics: Arc::clone(outcomes.metrics()),
-            traffic: Traffic::default(),
-            decisions: Decisions::default(),
-            damage: Counter::default(),
+            traffic: Arc::default(),
+            decisions: Arc::default(),
+            damage: Arc::default(),
             tls: None,
             is_audit_stopped: Arc::default(),
             journal: Arc::clone(outcomes.journal()),
@@ -85,9 +92,41 @@ impl App {
         }
     }
 
-    /// The node's instance of `T`, created on first use.
+    /// Assembles the state of another tenant.
+    pub(super) fn for_guest(&self, guest: Guest, barrier: Barrier, config: Arc<Config>) -> Self {
+        Self {
+            barrier: Arc::new(barrier),
+            states: Arc::default(),
+            guest: Some(guest),
+            config,
+            cluster: Arc::clone(&self.cluster),
+            events: Arc::clone(&self.events),
+            tenants: Arc::clone(&self.tenants),
+            store: self.store.clone(),
+            started: self.started,
+            rotating: Arc::clone(&self.rotating),
+            gate: Arc::clone(&self.gate),
+            metrics: Arc::clone(&self.metrics),
+            traffic: Arc::clone(&self.traffic),
+            decisions: Arc::clone(&self.decisions),
+            damage: Arc::clone(&self.damage),
+            tls: self.tls.clone(),
+            is_audit_stopped: Arc::clone(&self.is_audit_stopped),
+            journal: Arc::clone(&self.journal),
+            write_recorder: Arc::clone(&self.write_recorder),
+            failure: Arc::clone(&self.failure),
+        }
+    }
+
+    /// The tenant's instance of `T`, or the node's if it is shared. It is created on first use.
     pub fn state<T: NodeState>(&self) -> &T {
-        self.states.get_or_insert_with(|| T::new(self))
+        let owner = if T::is_shared() { self.default_tenant() } else { self };
+        owner.states.get_or_insert_with(|| T::new(owner))
+    }
+
+    /// Like [`App::state`], if the instance was used before.
+    pub fn existing_state<T: NodeState>(&self) -> Option<&T> {
+        if T::is_shared() { self.default_tenant() } else { self }.states.get()
     }
 
     /// Sets the node's instance of `T`. Must come before its first use.
@@ -95,11 +134,6 @@ impl App {
         let mut unused = Some(state);
         self.states.get_or_insert_with(|| unused.take().unwrap_or_else(|| T::new(self)));
         assert!(unused.is_none(), "the state was used before it was set");
-    }
-
-    /// The tenant that this view of the node serves.
-    pub fn tenant(&self) -> &Tenant {
-        &Tenant::DEFAULT
     }
 
     /// Sets the TLS acceptor of the API.
@@ -184,6 +218,7 @@ impl App {
     pub fn seal(&self) {
         self.barrier.seal();
         self.events.clear();
+        self.tenants.seal();
         self.states.each().for_each(NodeState::on_seal);
         self.write_rollups();
     }

@@ -24,4 +24,8 @@ impl NodeState for DenialObserver {
     fn new(_: &App) -> Self {
         Self(|_, _, _| {})
     }
+
+    fn is_shared() -> bool {
+        true
+    }
 }

@@ -9,6 +9,10 @@ impl NodeState for Development {
     fn new(_: &App) -> Self {
         Self(false)
     }
+
+    fn is_shared() -> bool {
+        true
+    }
 }
 
 impl App {

@@ -9,13 +9,14 @@ pub mod change;
 pub mod rights;
 
 mod position;
+mod scope;
 
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use keyward_model::{Change, Command, Outcome, Table, Timestamp};
-use keyward_storage::Position;
+use keyward_storage::{Position, Scope};
 use tokio::sync::watch;
 
 use self::change::{BufferedChange, Rows};
@@ -68,8 +69,7 @@ impl Events {
     /// Buffers the changes of one applied log entry.
     pub fn on_applied(&self, index: u64, commands: &[(Command, Outcome)]) {
         let done = commands.iter().map(|(command, outcome)| (command, *outcome == Outcome::Done));
-        let changes = extract_changes(index, done);
-        let should_notify = !changes.is_empty() || commands.iter().any(|(command, _)| concerns_watchers(command));
+        let (changes, should_notify) = extract_changes(index, done);
         self.buffer().add(index, changes);
         if should_notify {
             self.notifier.send_modify(|_| {});
@@ -94,7 +94,7 @@ impl Events {
             bytes += entries.iter().flat_map(|(_, commands)| commands).map(Command::size_hint).sum::<usize>();
             let changes = entries
                 .iter()
-                .flat_map(|(at, commands)| extract_changes(at.index, commands.iter().map(|command| (command, true))));
+                .flat_map(|(at, commands)| extract_changes(at.index, commands.iter().map(|command| (command, true))).0);
             chunks.push(changes.collect::<Vec<_>>());
         }
         let mut buffer = self.buffer();
@@ -126,15 +126,16 @@ impl Events {
         self.buffer().last.unwrap_or_default()
     }
 
-    /// Returns up to `limit` changes after `position`.
-    pub fn after(&self, position: LogPosition, limit: usize) -> ChangeBatch {
+    /// Returns up to `limit` changes of one tenant after `position`.
+    pub fn after(&self, scope: Scope, position: LogPosition, limit: usize) -> ChangeBatch {
         let buffer = self.buffer();
         let last = buffer.last.unwrap_or_default();
         if buffer.after.is_some_and(|after| position < after) || position > last {
             return ChangeBatch { changes: Vec::new(), upto: last, gap: true };
         }
         let from = buffer.changes.partition_point(|change| change.position <= position);
-        let changes: Vec<_> = buffer.changes.range(from..).take(limit).cloned().collect();
+        let changes: Vec<_> =
+            buffer.changes.range(from..).filter(|change| change.scope == scope).take(limit).cloned().collect();
         let upto = changes.last().filter(|_| changes.len() == limit).map_or(last, |change| change.position);
         ChangeBatch { changes, upto, gap: false }
     }
@@ -184,16 +185,20 @@ impl ChangeBuffer {
 fn concerns_watchers(command: &Command) -> bool {
     command.changes.iter().any(|change| match change {
         Change::Put { table: Table::Tokens, row } => row.rev > 1,
-        Change::Put { table: Table::Mounts, .. } | Change::Remove { table: Table::Tokens, .. } => true,
+        Change::Put { table: Table::Mounts | Table::Tenants, .. } | Change::Remove { table: Table::Tokens, .. } => true,
         _ => false,
     })
 }
 
-/// Returns the watchable changes of an entry. Each command is paired with whether it took effect.
-fn extract_changes<'a>(index: u64, commands: impl Iterator<Item = (&'a Command, bool)>) -> Vec<BufferedChange> {
-    let (mut changes, mut rights, mut time, mut nth) = (Vec::new(), Vec::new(), Timestamp(0), 0);
+/// Returns the watchable changes of an entry, and whether watchers must look at the state. Each command is paired with
+/// whether it took effect.
+fn extract_changes<'a>(index: u64, commands: impl Iterator<Item = (&'a Command, bool)>) -> (Vec<BufferedChange>, bool) {
+    let (mut changes, mut time, mut nth, mut concerns) = (Vec::new(), Timestamp(0), 0, false);
+    let mut all_rights: Vec<(Scope, Vec<RightsChange>)> = Vec::new();
     for (command, is_done) in commands {
-        let (mut rows, mut is_login) = (None, false);
+        let (scope, command) = scope::split(command);
+        let (command, mut rights, mut rows, mut is_login) = (&*command, Vec::new(), None, false);
+        concerns |= concerns_watchers(command);
         for record in keyward_audit::intents(&command.intent) {
             // Count every record, so that positions match on nodes that run other releases.
             nth += 1;
@@ -204,7 +209,12 @@ fn extract_changes<'a>(index: u64, commands: impl Iterator<Item = (&'a Command, 
             }
             if change::is_watched(event) {
                 let rows = rows.get_or_insert_with(|| Arc::new(Rows::of(command)));
-                changes.push(BufferedChange::new(LogPosition { index, nth }, command.at, record, Arc::clone(rows)));
+                changes.push(BufferedChange::new(
+                    (scope, LogPosition { index, nth }),
+                    command.at,
+                    record,
+                    Arc::clone(rows),
+                ));
             }
         }
         // The changes of a command share its rows, which are freed with the last.
@@ -215,11 +225,17 @@ fn extract_changes<'a>(index: u64, commands: impl Iterator<Item = (&'a Command, 
             rights::extract(command, is_login, &mut rights);
             time = command.at;
         }
+        match all_rights.iter_mut().find(|(of, _)| *of == scope) {
+            Some((_, earlier)) => earlier.append(&mut rights),
+            None if rights.is_empty() => {}
+            None => all_rights.push((scope, rights)),
+        }
     }
-    if !rights.is_empty() {
-        changes.insert(0, BufferedChange::of_rights(LogPosition { index, nth: 0 }, time, rights));
+    for (scope, rights) in all_rights {
+        changes.insert(0, BufferedChange::of_rights((scope, LogPosition { index, nth: 0 }), time, rights));
     }
-    changes
+    let should_notify = concerns || !changes.is_empty();
+    (changes, should_notify)
 }
 
 #[cfg(test)]

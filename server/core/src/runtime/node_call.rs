@@ -28,6 +28,9 @@ pub const NOT_LEADER: u16 = 421;
 /// The `traceparent` of a span that the sending node records. The receiving node then records its part, too.
 pub const TRACE_HEADER: HeaderName = HeaderName::from_static("x-keyward-trace");
 
+/// The name of the tenant that a call is about, unless that is `default`.
+pub const TENANT_HEADER: HeaderName = HeaderName::from_static("x-keyward-tenant");
+
 /// An RPC in the registry.
 pub struct NodeCall {
     /// Its path on the node port. Members use it across releases.
@@ -57,7 +60,7 @@ impl NodeResponse {
 
 /// Calls the leader. Returns `None` if it is unreachable or times out.
 pub async fn call_leader(worker: &Worker, leader: u64, call: &NodeCall, body: Bytes) -> Option<NodeResponse> {
-    let exchange = exchange(link(worker, leader).await?, call, body, BYTES_MAX);
+    let exchange = exchange(worker, link(worker, leader).await?, call, body, BYTES_MAX);
     timeout(CALL_TIMEOUT + worker.app.barrier.node().margin(), exchange).await.ok().flatten()
 }
 
@@ -80,7 +83,7 @@ pub async fn call_member(
     };
     let exchange = async {
         let sender = link.sender_for(member, margin, || true, || endpoint(worker, member)).await?;
-        exchange(sender, call, body, bytes_max).await
+        exchange(worker, sender, call, body, bytes_max).await
     };
     timeout(time_max + margin, exchange).await.ok().flatten()
 }
@@ -112,10 +115,19 @@ fn endpoint(worker: &Worker, member: u64) -> Option<(Arc<Trust>, String)> {
     Some((worker.app.cluster.trust()?, rows::node(worker.reader(), member).ok().flatten()?.node_address))
 }
 
-async fn exchange(mut sender: Sender, call: &NodeCall, body: Bytes, bytes_max: usize) -> Option<NodeResponse> {
+async fn exchange(
+    worker: &Worker,
+    mut sender: Sender,
+    call: &NodeCall,
+    body: Bytes,
+    bytes_max: usize,
+) -> Option<NodeResponse> {
     let mut request = Request::new(Body::new(body));
     *request.method_mut() = Method::POST;
     *request.uri_mut() = Uri::builder().scheme("https").authority("leader").path_and_query(call.path).build().ok()?;
+    if !worker.app.tenant().is_default() {
+        request.headers_mut().insert(TENANT_HEADER, worker.app.tenant().name().parse().ok()?);
+    }
     let span = Span::client("node.call").with("rpc.method", call.path);
     continue_trace(&span, request.headers_mut());
     let response = sender.send_request(request).await.inspect_err(|_| span.fail("no response")).ok()?;

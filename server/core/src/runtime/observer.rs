@@ -8,16 +8,21 @@ use keyward_model::{Change, Command, Outcome, Table};
 use keyward_state::error::storage;
 use keyward_state::idempotency::IdempotencyCounts;
 use keyward_state::keys::KeySlot;
+use keyward_state::tenant::directory;
 use keyward_state::{Generations, seal};
-use keyward_storage::{Position, Reader, Store};
+use keyward_storage::{Position, Reader, Scope, Store};
 
 use crate::audit::write_recorder::WriteRecorder;
+use crate::error::Refusal;
 use crate::runtime::events::Events;
 use crate::runtime::state::{NodeState, NodeStates};
+use crate::runtime::tenants::LoadedTenants;
+
 /// The parts of a node that the observer updates. They exist before the [`App`](super::app::App), which needs Raft running.
 #[derive(Clone, Debug)]
 pub struct Observed {
     pub(super) states: Arc<NodeStates>,
+    pub(super) tenants: Arc<LoadedTenants>,
     /// Recent changes, for watchers.
     pub events: Arc<Events>,
     /// The audit records of applied commands.
@@ -27,7 +32,12 @@ pub struct Observed {
 impl Observed {
     /// Starts without any state or events.
     pub fn new(outcomes: WriteRecorder) -> Self {
-        Self { states: Arc::default(), events: Arc::default(), write_recorder: Arc::new(outcomes) }
+        Self {
+            states: Arc::default(),
+            tenants: Arc::default(),
+            events: Arc::default(),
+            write_recorder: Arc::new(outcomes),
+        }
     }
 }
 
@@ -61,31 +71,50 @@ impl ApplyObserver {
     }
 
     fn invalidate_caches(&self, command: &Command) {
+        let tenants = &self.observed.tenants;
         for change in &command.changes {
-            if matches!(
-                change,
-                Change::Put { table: Table::Repeats, .. } | Change::Remove { table: Table::Repeats, .. }
-            ) {
-                self.generations.idempotency_counts().record(change);
-            }
-            let table = match change {
-                Change::Put { table, .. } | Change::Remove { table, .. } => *table,
+            let (table, key, added) = match change {
+                Change::Put { table, row } => (*table, &row.key[..], i8::from(row.rev == 1)),
+                Change::Remove { table, key, .. } => (*table, &key[..], -1),
                 Change::AddVersion { .. } | Change::Rewrap { .. } | Change::EraseVersion { .. } => continue,
             };
-            self.generations.invalidate(table);
-            let key = match change {
-                Change::Put { row, .. } => &row.key,
-                Change::Remove { key, .. } => key,
-                _ => continue,
-            };
+            if table == Table::TenantRows {
+                let Some((Scope(id), table, key)) = Scope::split(key) else { continue };
+                if let Some(app) = tenants.get(id) {
+                    invalidate_row(app.barrier.generations(), &app.states, table, key, added);
+                }
+                tenants.note_change(id);
+                continue;
+            }
             if let Change::Put { table: Table::Config, row } = change
                 && seal::is_keyring(&row.key)
             {
                 self.update_keys(&row.body);
             }
-            self.observed.states.each().for_each(|state| state.on_row_change(table, key));
+            invalidate_row(&self.generations, &self.observed.states, table, key, added);
+            if table == Table::Config {
+                // All tenants read this table.
+                for app in tenants.all() {
+                    invalidate_row(app.barrier.generations(), &app.states, table, key, added);
+                }
+            } else if table == Table::Tenants
+                && let Some(id) = directory::tenant_of_row(key)
+            {
+                tenants.note_change(id);
+            }
         }
     }
+}
+
+/// Tells the caches of one tenant of a changed row. `added` is 1 for a new row and -1 for a removed one.
+fn invalidate_row(generations: &Generations, states: &NodeStates, table: Table, key: &[u8], added: i8) {
+    match (table, added) {
+        (Table::Repeats, 1) => generations.idempotency_counts().add(key),
+        (Table::Repeats, -1) => generations.idempotency_counts().remove(key),
+        _ => {}
+    }
+    generations.invalidate(table);
+    states.each().for_each(|state| state.on_row_change(table, key));
 }
 
 impl keyward_raft::Observer for ApplyObserver {
@@ -120,15 +149,16 @@ impl keyward_raft::Observer for ApplyObserver {
 
     fn replaced(&self, store: &Store) {
         self.generations.advance();
-        let read = |reader: Reader| {
+        let read = |reader: Reader| -> Result<(), Refusal> {
             self.generations.record_time(reader.newest().map_err(storage)?);
             *self.generations.idempotency_counts() = IdempotencyCounts::load(&reader).map_err(storage)?;
-            seal::keyring_row(&reader)
+            if let Some(sealed) = seal::keyring_row(&reader)? {
+                self.update_keys(&sealed);
+            }
+            self.observed.tenants.all().iter().try_for_each(|app| app.on_snapshot(&reader))
         };
-        match store.reader().map_err(storage).and_then(read) {
-            Ok(Some(sealed)) => self.update_keys(&sealed),
-            Ok(None) => {}
-            Err(_) => (self.on_failure)("the state that came from another node cannot be read"),
+        if store.reader().map_err(|error| Refusal::from(storage(error))).and_then(read).is_err() {
+            (self.on_failure)("the state that came from another node cannot be read");
         }
         self.observed.states.each().for_each(NodeState::on_snapshot);
         self.observed.events.clear();

@@ -58,4 +58,8 @@ impl NodeState for Rollups {
     fn new(_: &App) -> Self {
         Self::default()
     }
+
+    fn is_shared() -> bool {
+        true
+    }
 }

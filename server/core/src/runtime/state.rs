@@ -9,14 +9,30 @@ use keyward_model::Table;
 
 use crate::runtime::app::App;
 
-/// State of which a node has one instance; see [`App::state`].
+/// State of which a node has one instance for each tenant; see [`App::state`].
 pub trait NodeState: Any + Send + Sync {
     /// Creates the instance on first use. Under a race it may be called twice, and one result dropped.
     fn new(app: &App) -> Self
     where
         Self: Sized;
 
-    /// The node was sealed: drop everything that was decrypted or entered.
+    /// Whether all tenants use the instance of `default`, which learns only of that tenant's rows.
+    fn is_shared() -> bool
+    where
+        Self: Sized,
+    {
+        false
+    }
+
+    /// Whether it holds something that must not be lost, so that its idle tenant stays loaded.
+    fn is_in_use(&self, _: &App) -> bool {
+        false
+    }
+
+    /// Its tenant, which is not `default`, may be unloaded next, or the node stops: save what must last. May block.
+    fn on_unload(&self, _: &App) {}
+
+    /// The node was sealed, or the tenant unloaded: drop everything that was decrypted or entered.
     fn on_seal(&self) {}
 
     /// A row was written or removed. Runs on the thread that applies commands, before the writer is answered.
@@ -39,9 +55,12 @@ struct Entry {
 
 impl NodeStates {
     pub(super) fn get_or_insert_with<T: NodeState>(&self, create: impl FnOnce() -> T) -> &T {
+        self.get().unwrap_or_else(|| self.insert(create))
+    }
+
+    pub(super) fn get<T: NodeState>(&self) -> Option<&T> {
         let type_id = TypeId::of::<T>();
-        let entry = self.entries().find(|entry| entry.type_id == type_id);
-        entry.and_then(|entry| downcast(&*entry.state)).unwrap_or_else(|| self.insert(create))
+        downcast(&*self.entries().find(|entry| entry.type_id == type_id)?.state)
     }
 
     #[cold]

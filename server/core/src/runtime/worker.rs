@@ -13,7 +13,7 @@ use keyward_state::{Committed, Draft, ThreadReader};
 use keyward_storage::Reader;
 use keyward_trace::Span;
 
-use crate::audit::record::{AuditContext, ExtraRecords};
+use crate::audit::record::{AuditContext, ExtraRecords, tenant_id};
 use crate::audit::recorder::{Receipt, Recorder};
 use crate::audit::refusal_counts;
 use crate::error::held::{Held, change_id};
@@ -22,7 +22,9 @@ use crate::metrics::Shard;
 use crate::runtime::app::App;
 use crate::runtime::denial_observer::DenialObserver;
 use crate::runtime::detached::TaskTracker;
-/// The state of one thread, including its reader and audit recorder. Never shared, so it needs no locks.
+
+/// The state of one thread, including its reader and audit recorder. Never shared, so it needs no locks. A worker for
+/// another tenant has the same parts, with that tenant's application and rows.
 #[derive(Debug)]
 pub struct Worker {
     /// The shared parts.
@@ -34,11 +36,11 @@ pub struct Worker {
     /// The requests that this thread runs to completion.
     pub tasks: Rc<TaskTracker>,
     /// Its link to the leader, where that is another node.
-    pub leader_link: LeaderLink,
+    pub leader_link: Rc<LeaderLink>,
     /// A second link for relayed requests, so that their data does not queue in front of other requests.
-    pub(super) relay_link: LeaderLink,
+    pub(super) relay_link: Rc<LeaderLink>,
     /// Its links for calls to any member, by number.
-    pub(super) member_links: RefCell<BTreeMap<u64, Rc<LeaderLink>>>,
+    pub(super) member_links: Rc<RefCell<BTreeMap<u64, Rc<LeaderLink>>>>,
     recorder: Rc<Recorder>,
     /// A handle to this worker, for tasks that outlive a request.
     weak_self: Weak<Self>,
@@ -58,9 +60,9 @@ impl Worker {
             reader,
             metrics,
             tasks: Rc::default(),
-            leader_link: LeaderLink::default(),
-            relay_link: LeaderLink::default(),
-            member_links: RefCell::default(),
+            leader_link: Rc::default(),
+            relay_link: Rc::default(),
+            member_links: Rc::default(),
             recorder,
             weak_self: Weak::new(),
         })
@@ -73,6 +75,21 @@ impl Worker {
     pub fn shared(app: Arc<App>) -> Result<Rc<Self>, keyward_storage::StoreError> {
         let worker = Self::new(app)?;
         Ok(Rc::new_cyclic(|weak_self| Self { weak_self: Weak::clone(weak_self), ..worker }))
+    }
+
+    /// Returns this thread's worker for the tenant of `app`.
+    pub(super) fn for_app(&self, app: Arc<App>) -> Rc<Self> {
+        Rc::new_cyclic(|weak_self| Self {
+            reader: self.reader.with_scope(app.tenant().scope()),
+            app,
+            metrics: Arc::clone(&self.metrics),
+            tasks: Rc::clone(&self.tasks),
+            leader_link: Rc::clone(&self.leader_link),
+            relay_link: Rc::clone(&self.relay_link),
+            member_links: Rc::clone(&self.member_links),
+            recorder: Rc::clone(&self.recorder),
+            weak_self: Weak::clone(weak_self),
+        })
     }
 
     /// Returns a handle for a task that outlives its request; `None` unless created by [`Worker::shared`].
@@ -109,7 +126,7 @@ impl Worker {
             let is_same_term = term.is_none() || barrier.node().settled_term() == term;
             if is_same_term { decide(draft) } else { Err(Refusal::NotLeader) }
         };
-        let intent = || audit.borrow().intent(barrier.entropy(), barrier.now());
+        let intent = || audit.borrow().intent_in(barrier.tenant(), barrier.entropy(), barrier.now());
         let (began, span) = (Instant::now(), Span::start("raft.commit"));
         let written = barrier.write(&self.reader, request, &intent, decide).await;
         let written = match written {
@@ -169,7 +186,8 @@ impl Worker {
             DenialObserver::notify(self, audit, code);
         }
         let text = audit.request.to_uuid();
-        let event = audit.event(&text, self.app.barrier.entropy(), self.app.barrier.now(), outcome, code);
+        let mut event = audit.event(&text, self.app.barrier.entropy(), self.app.barrier.now(), outcome, code);
+        event.tenant_id = tenant_id(self.app.tenant());
         self.recorder.record(&event)
     }
 

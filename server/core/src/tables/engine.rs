@@ -65,4 +65,8 @@ impl NodeState for EngineTypes {
     fn new(_: &App) -> Self {
         Self::default()
     }
+
+    fn is_shared() -> bool {
+        true
+    }
 }

@@ -10,7 +10,7 @@ use keyward_model::{Entropy, Id, Table};
 use keyward_state::draft::open;
 use keyward_state::error::storage;
 use keyward_state::keys::Keys;
-use keyward_state::tenant::Tenant;
+use keyward_state::tenant::{Tenant, directory};
 use keyward_state::{Columns, Draft};
 use keyward_storage::Reader;
 use serde::{Deserialize, Serialize};
@@ -393,7 +393,7 @@ impl MountTable {
     pub fn load(keyring: &Keyring, reader: &Reader, app: &App) -> Result<Self, Refusal> {
         let engines = app.state::<EngineTypes>();
         let mut out = BTreeMap::new();
-        for row in reader.children(Table::Mounts, Tenant::DEFAULT.mounts(), None, usize::MAX).map_err(storage)? {
+        for row in reader.children(Table::Mounts, &[], None, usize::MAX).map_err(storage)? {
             let mut mount = decode(open(keyring, Table::Mounts, &row)?.body.expose())?;
             mount.engine = engines.get(&mount.kind);
             out.insert(mount.path.clone(), std::sync::Arc::new(mount));
@@ -452,14 +452,22 @@ impl MountTable {
 
 /// The key of the mount of this id.
 pub fn key_of(id: Id) -> Vec<u8> {
-    Tenant::DEFAULT.mount(id)
+    id.0.to_vec()
 }
 
 /// Stores a mount.
 ///
 /// # Errors
-/// Its predecessor cannot be read.
+/// Its path begins with the name of a tenant, which selects that tenant, or its predecessor cannot be read.
 pub fn put(draft: &mut Draft<'_>, mount: &Mount) -> Result<(), Refusal> {
+    let first = mount.path.split('/').next().unwrap_or_default();
+    let is_taken = match draft.tenant() {
+        tenant if tenant.is_default() => Tenant::is_name(first) && directory::find(draft, first)?.is_some(),
+        tenant => tenant.name() == first,
+    };
+    if is_taken {
+        return Err(Refusal::malformed(format!("path is already in use at {first}/: it is the name of a tenant")));
+    }
     Ok(draft.put(Table::Mounts, &key_of(mount.id), Columns::default(), &mount.encode()?)?)
 }
 
@@ -493,7 +501,7 @@ pub fn generate_accessor(prefix: &str, entropy: &dyn Entropy) -> String {
 /// Returns all mounts, as seen by the draft.
 pub fn current(draft: &mut Draft<'_>) -> Result<Vec<Mount>, Refusal> {
     let mut out = Vec::new();
-    for key in draft.keys_below(Table::Mounts, Tenant::DEFAULT.mounts(), None, usize::MAX >> 1)? {
+    for key in draft.keys_below(Table::Mounts, &[], None, usize::MAX >> 1)? {
         if let Some(opened) = draft.get(Table::Mounts, &key)? {
             out.push(decode(opened.body.expose())?);
         }

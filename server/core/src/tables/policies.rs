@@ -4,12 +4,11 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use keyward_crypto::Keyring;
-use keyward_model::{Table, Timestamp};
+use keyward_model::{Id, Table, Timestamp};
 use keyward_policy::{Acl, Policy, Subject};
 use keyward_state::draft::open;
 use keyward_state::error::storage;
 use keyward_state::keys::Keys;
-use keyward_state::tenant::Tenant;
 use keyward_state::{Columns, Draft};
 use keyward_storage::Reader;
 use serde::{Deserialize, Serialize};
@@ -17,6 +16,9 @@ use serde::{Deserialize, Serialize};
 use crate::audit::references;
 use crate::error::Refusal;
 use crate::runtime::events::mark_same_policy;
+
+/// The folder id under which the names of policies are encrypted.
+const FOLDER: Id = Id(*b"acl-policy-names");
 
 /// A policy as stored in its row.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -93,7 +95,7 @@ impl StoredPolicy {
 
 /// The row key of a policy.
 pub fn key_of(keyring: &Keyring, name: &str) -> Vec<u8> {
-    Tenant::DEFAULT.policy(keyring, name)
+    keyring.names().key(FOLDER, name.as_bytes())
 }
 
 /// Reads one policy's row.
@@ -135,7 +137,7 @@ pub fn put(draft: &mut Draft<'_>, stored: &StoredPolicy) -> Result<(), Refusal> 
 /// A row cannot be read or decrypted.
 pub fn load(keyring: &Keyring, reader: &Reader) -> Result<HashMap<String, Arc<Policy>>, Refusal> {
     let mut out = HashMap::new();
-    for row in reader.children(Table::Policies, &Tenant::DEFAULT.policies(), None, usize::MAX).map_err(storage)? {
+    for row in reader.children(Table::Policies, &FOLDER.0, None, usize::MAX).map_err(storage)? {
         let stored = decode(open(keyring, Table::Policies, &row)?.body.expose())?;
         let policy = Arc::new(stored.parse());
         out.insert(stored.name, policy);

@@ -112,19 +112,22 @@ impl Destruction {
         }
     }
 
-    /// Adds the entry, unless the record has it or the format for it is not in use.
+    /// Adds the entry, unless the record has it or the format for it is not in use. All tenants have one record, in the
+    /// rows of `default`, so that it outlasts a tenant.
     ///
     /// # Errors
     /// A row cannot be read.
     pub fn put(&self, draft: &mut Draft<'_>) -> Result<(), Refusal> {
-        let key = self.key();
-        if formats::in_use(draft)? < formats::KEYS || draft.exists(Table::Works, &key)? {
-            return Ok(());
-        }
-        if !draft.exists(Table::Works, PREFIX)? {
-            put_row(draft, PREFIX, &Coverage { since: draft.now(), dropped_until: None })?;
-        }
-        put_row(draft, &key, self)
+        draft.in_default(|draft| {
+            let key = self.key();
+            if formats::in_use(draft)? < formats::KEYS || draft.exists(Table::Works, &key)? {
+                return Ok(());
+            }
+            if !draft.exists(Table::Works, PREFIX)? {
+                put_row(draft, PREFIX, &Coverage { since: draft.now(), dropped_until: None })?;
+            }
+            put_row(draft, &key, self)
+        })
     }
 
     /// Drops entries, and notes that the record is incomplete up to their time.

@@ -12,6 +12,7 @@ use keyward_crypto::keyring::wrap_epoch;
 use keyward_kv::{Attribution, Imported, KvConfig, SecretRecord, Status};
 use keyward_model::{Id, SecretBytes, Table};
 use keyward_state::error::integrity;
+use keyward_state::tenant::directory;
 use keyward_state::tree::Walk;
 use keyward_state::{Draft, Opened};
 
@@ -203,6 +204,31 @@ impl SecretStore {
             Table::Secrets => rows::erase_blobs(draft, key),
             _ => Ok(()),
         })
+    }
+
+    /// Removes up to `limit` rows of the draft's tenant, with their values. Only for a tenant that is being deleted.
+    ///
+    /// # Errors
+    /// The tenant is not being deleted, or a row cannot be read.
+    pub fn erase_tenant(draft: &mut Draft<'_>, mut limit: usize) -> Result<(), Refusal> {
+        let id = draft.tenant().id();
+        if directory::get(draft, id)?.is_none_or(|record| record.settings.status != directory::Status::Deleting) {
+            return Err(Refusal::internal("only a deleted tenant is erased"));
+        }
+        // The others are the cluster's, and the tenant's counts.
+        for table in Table::ALL.into_iter().filter(|table| ![Table::Config, Table::TenantRows].contains(table)) {
+            for key in draft.keys_below(table, &[], None, limit)? {
+                if !draft.has_capacity(0) {
+                    return Ok(());
+                }
+                if table == Table::Secrets {
+                    rows::erase_blobs(draft, &key)?;
+                }
+                draft.remove(table, &key)?;
+                limit -= 1;
+            }
+        }
+        Ok(())
     }
 
     /// Whether a mount has no secret, entry or folder.

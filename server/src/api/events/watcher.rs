@@ -129,8 +129,9 @@ impl Watcher {
             if *notifier.borrow_and_update() {
                 return Ok(());
             }
+            self.worker.ensure_tenant_active()?;
             // The batch is taken first, so that the snapshot includes all of its changes.
-            let (polled_at, batch) = (Instant::now(), events.after(at, CHANGES_MAX));
+            let (polled_at, batch) = (Instant::now(), events.after(self.worker.app.tenant().scope(), at, CHANGES_MAX));
             let mut chunk = Chunk::new(&self.params);
             let Some(now) = self.check_token(&earlier, at, &mut chunk)? else {
                 send(sender, chunk).await;

@@ -126,8 +126,9 @@ impl CheckedChange {
                 rows::text(&mut read::rules_view(context, &*context.keys()?), secret_location)?,
                 secret_location.clone(),
             );
+            let tenant = base.tenant;
             let compile = move || {
-                let loaded = LoadedDocument::compile(&text, secret_location);
+                let loaded = LoadedDocument::compile(&tenant, &text, secret_location);
                 (text, loaded)
             };
             checked.documents.insert(name.clone(), permit.run(compile).await?);
@@ -168,7 +169,7 @@ impl CheckedChange {
                 "text": "the document is empty; to deactivate its rules, delete it" }));
             return;
         }
-        match Text::of(document, version, &|name| scheme_of(mounts, name)) {
+        match Text::of(&self.base.tenant, document, version, &|name| scheme_of(mounts, name)) {
             Ok((text, rules)) => {
                 if !self.check_satisfiable(&name, &rules) {
                     return;

@@ -138,7 +138,12 @@ fn a_rotation_waits_for_the_readers_of_the_old_version_and_is_audited() {
                         ROTATION_PROMOTED ROTATION_COMPLETED VERSION_STATUS_CHANGED";
         assert_eq!(events.join(" "), expected);
         assert!(!json!([all, started, promoted, status]).to_string().contains(new["key"].as_str().unwrap()));
-        let changes = root.0.app.events.after(keyward_core::runtime::events::LogPosition::end_of(1), 100).changes;
+        let changes = root
+            .0
+            .app
+            .events
+            .after(keyward_storage::Scope::DEFAULT, keyward_core::runtime::events::LogPosition::end_of(1), 100)
+            .changes;
         let states =
             changes.iter().filter_map(|change| change.event()).filter(|event| event.kind.name() == "rotation_state");
         let states: Vec<_> = states.map(|event| event.rotation.as_ref().unwrap().step.as_str()).collect();

@@ -8,6 +8,7 @@ use keyward_core::formats;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::endpoint::Engine;
 use keyward_core::pipeline::registry::Registry;
+use keyward_core::pipeline::tenancy;
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::engine::MountPoint;
 use keyward_core::tables::mounts::{Mount, current, generate_accessor, put};
@@ -38,6 +39,8 @@ pub(super) async fn enable(context: &Context<'_>, auth: bool, mount_path: &str) 
     let prefix = if auth { "auth_" } else { "" };
     mount.accessor = generate_accessor(&format!("{prefix}{}", mount.type_name()), entropy);
     let settled = match Registry::of(&context.worker.app).engine(&mount.kind).and_then(|engine| engine.external_store) {
+        // Such a store is reached with the node's files, credentials and network.
+        Some(_) if !context.worker.app.tenant().is_default() => return Err(tenancy::cluster_only()),
         Some(external) => {
             let store = context.params.map("store")?.unwrap_or_default();
             let settings = (external.validate)(context, None, &store).await?;

@@ -12,6 +12,7 @@ use keyward_core::tables::rules::drafts::ProposedChange;
 use keyward_core::tables::rules::rows::{Origin, RulesView, Text, Version};
 use keyward_core::tables::rules::{change, drafts};
 use keyward_state::Draft;
+use keyward_state::tenant::Tenant;
 
 use crate::testing::{on_a_node, send_request};
 
@@ -21,7 +22,7 @@ const FORBID: &str = "@id(\"NAME\")\nforbid (principal, action == Keyward::Actio
 fn forbid(name: &str, folder: &str) -> Edit {
     let text = FORBID.replace("NAME", name).replace("FOLDER", folder);
     let document = Document { name: name.to_owned(), language: Language::Cedar, text };
-    Edit::Write(Text::of(document, 1, &|_| None).unwrap().0)
+    Edit::Write(Text::of(&Tenant::DEFAULT, document, 1, &|_| None).unwrap().0)
 }
 
 async fn write<T>(worker: &Worker, decide: impl FnMut(&mut Draft<'_>) -> Result<T, Refusal>) -> Result<T, Refusal> {
@@ -99,8 +100,12 @@ fn reloads_only_changed_documents() {
         assert!(std::sync::Arc::ptr_eq(&before.mounts, &after.mounts));
         // Loading from scratch gives the same result.
         let keyring = worker.app.barrier.keyring().unwrap();
-        let reloaded =
-            ActiveRules::load(&mut RulesView { keyring: &keyring, reader: worker.reader() }, None, false).unwrap();
+        let reloaded = ActiveRules::load(
+            &mut RulesView { keyring: &keyring, reader: worker.reader() },
+            None,
+            (Tenant::DEFAULT, false),
+        )
+        .unwrap();
         assert_eq!(reloaded.documents.keys().collect::<Vec<_>>(), after.rules.documents.keys().collect::<Vec<_>>());
         assert_eq!(reloaded.documents["b"].location, after.rules.documents["b"].location);
     });
@@ -150,7 +155,7 @@ fn forbid_overrides_acl_and_permit_extends_it() {
                       Keyward::Folder::\"default|keyward+kv2://secret/dev/\");\n@id(\"q\") permit (principal, action, \
                       resource in Keyward::Folder::\"default|keyward+kv2://secret/dev/\");";
         let document = Document { name: "p".into(), language: Language::Cedar, text: permit.into() };
-        let permit = Edit::Write(Text::of(document, 1, &|_| None).unwrap().0);
+        let permit = Edit::Write(Text::of(&Tenant::DEFAULT, document, 1, &|_| None).unwrap().0);
         apply(worker, &[("a", forbid("a", "prod")), ("p", permit)]).await.unwrap();
         for (token, verb, path, expected) in [
             ("root", "GET", "secret/data/prod/a", 403),
@@ -198,7 +203,7 @@ fn precompiled_document_is_reused_only_for_same_text() {
                 at: 0,
                 sha256: change::hash(&text),
             };
-            let loaded = keyward_core::tables::rules::active::LoadedDocument::compile(&text, place);
+            let loaded = keyward_core::tables::rules::active::LoadedDocument::compile(&Tenant::DEFAULT, &text, place);
             base.offer(BTreeMap::from([("a".to_owned(), (text, loaded.clone()))]));
             apply(worker, &[("a", forbid("a", written))]).await.unwrap();
             let rules = worker.tables().unwrap().rules.documents["a"].rules.clone().unwrap();

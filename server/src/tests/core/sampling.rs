@@ -4,6 +4,7 @@ use keyward_cedar::{Document, Language};
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::rules::change::Edit;
 use keyward_core::tables::rules::rows::Text;
+use keyward_state::tenant::Tenant;
 use serde_json::{Value, json};
 
 use super::rules;
@@ -44,7 +45,7 @@ async fn prepare(worker: &Rc<Worker>) {
 
 async fn activate(worker: &Rc<Worker>, rule: &Value) {
     let document = Document { name: "full".into(), language: Language::Json, text: rule.to_string() };
-    let edit = Edit::Write(Text::of(document, 1, &|_| Some("keyward+kv2".to_owned())).unwrap().0);
+    let edit = Edit::Write(Text::of(&Tenant::DEFAULT, document, 1, &|_| Some("keyward+kv2".to_owned())).unwrap().0);
     rules::apply(worker, &[("full", edit)]).await.unwrap();
 }
 

@@ -4,6 +4,7 @@ use super::*;
 
 fn key(resource: usize) -> RollupKey {
     RollupKey {
+        tenant: None,
         event: EventKind::Listed,
         subject: ("entity", "web".into()),
         resource_ref: Some(format!("rr1.1.{resource}")),

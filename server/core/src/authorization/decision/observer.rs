@@ -47,4 +47,8 @@ impl NodeState for DecisionObserver {
     fn new(_: &App) -> Self {
         Self(|_, _| {})
     }
+
+    fn is_shared() -> bool {
+        true
+    }
 }

@@ -112,6 +112,7 @@ pub fn issue_in(
     (*token, _) = claims.into_token();
     let mut text = Secret::new(PREFIX.to_owned());
     URL_SAFE_NO_PAD.encode_string(draft.keyring().seal_token(&body, draft.entropy()), text.expose_mut());
+    let text = super::with_tenant(text, draft.tenant());
     if text.expose().len() > TEXT_BYTES_MAX {
         return Err(Refusal::malformed(
             "a batch token carries its policies and metadata, and these are too long: ask for a service token",

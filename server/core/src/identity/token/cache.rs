@@ -72,7 +72,11 @@ impl Worker {
         self.metrics.count_lookup(Cache::Token, found.is_some());
         found.or_else(|| {
             // Loaded after the generation, so that a token of a replaced key is not cached.
-            let (opened, parent) = batch::open(&*self.app.barrier.keyring().ok()?, token)?;
+            let text = match self.app.tenant() {
+                tenant if tenant.is_default() => token,
+                tenant => token.strip_suffix(tenant.name())?.strip_suffix('.')?,
+            };
+            let (opened, parent) = batch::open(&*self.app.barrier.keyring().ok()?, text)?;
             if pause::is_revoked(self, opened.created).unwrap_or(true) {
                 return None;
             }

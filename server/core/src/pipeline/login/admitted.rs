@@ -117,7 +117,7 @@ impl Admitted {
         let text = match settings.kind.resolve(mount.token_type.as_deref()) {
             settings::Kind::Batch => batch::issue_in(format, draft, &mut token, b"")?,
             settings::Kind::Default | settings::Kind::Service => {
-                let text = token::generate(draft.entropy());
+                let text = token::generate_in(draft);
                 let key = token::key_of(draft.keyring(), text.expose());
                 token::put_new(draft, &key, &token, &mount.id.0)?; // revoked when the method is disabled
                 text

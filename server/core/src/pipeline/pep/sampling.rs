@@ -68,7 +68,8 @@ fn candidate(worker: &Worker, request: &Request, permit: &Permit, audit: &AuditC
     } else {
         return None;
     };
-    Some(RollupKey { event: audit.kind, subject, resource_ref })
+    let tenant = crate::audit::record::tenant_id(worker.app.tenant()).map(String::from);
+    Some(RollupKey { tenant, event: audit.kind, subject, resource_ref })
 }
 
 /// Whether the request lists names, or is about a secret of a low class. `None` if the mount stores no classes.

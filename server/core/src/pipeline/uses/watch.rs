@@ -80,6 +80,9 @@ impl UseWatch {
             if *notifier.borrow_and_update() {
                 return Refusal::Unavailable("this node is stopping".into());
             }
+            if let Err(refusal) = self.worker.ensure_tenant_active() {
+                return refusal;
+            }
             let confirm = |permitted: &PermittedUse| permitted.confirm(&self.worker, &self.session, &self.request);
             if let Err(refusal) = self.permitted.iter().try_for_each(confirm).and_then(|()| also(&self.worker)) {
                 return refusal;

@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use keyward_model::event::Ulid;
 use keyward_model::{Change, Command, Id, Row, Table, Timestamp};
+use keyward_storage::Scope;
 use serde::Deserialize;
 
 use super::position::{LEASE_MARKER, LogPosition, is_attributes_marker};
@@ -92,6 +93,8 @@ pub(super) fn activates_rules(event: &[u8]) -> bool {
 
 /// A buffered change: an audit record and the rows that identify its secret, or the changes of rights in one entry.
 pub struct BufferedChange {
+    /// The tenant whose watchers get it.
+    pub scope: Scope,
     /// Its position in the log.
     pub position: LogPosition,
     /// The time of its command.
@@ -225,14 +228,19 @@ struct Named {
 }
 
 impl BufferedChange {
-    pub(super) fn new(position: LogPosition, time: Timestamp, record: &[u8], rows: Arc<Rows>) -> Self {
+    pub(super) fn new(
+        (scope, position): (Scope, LogPosition),
+        time: Timestamp,
+        record: &[u8],
+        rows: Arc<Rows>,
+    ) -> Self {
         let bytes = OVERHEAD_BYTES + record.len();
-        Self { position, time, rights: Vec::new(), record: record.into(), rows, bytes, decoded: OnceLock::new() }
+        Self { scope, position, time, rights: Vec::new(), record: record.into(), rows, bytes, decoded: OnceLock::new() }
     }
 
-    pub(super) fn of_rights(position: LogPosition, time: Timestamp, rights: Vec<RightsChange>) -> Self {
+    pub(super) fn of_rights(at: (Scope, LogPosition), time: Timestamp, rights: Vec<RightsChange>) -> Self {
         let bytes = OVERHEAD_BYTES + rights.iter().map(RightsChange::bytes).sum::<usize>();
-        Self { rights, bytes, ..Self::new(position, time, b"", Arc::default()) }
+        Self { rights, bytes, ..Self::new(at, time, b"", Arc::default()) }
     }
 
     /// Adds the rows of its command to its size.

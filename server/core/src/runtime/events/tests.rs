@@ -50,13 +50,16 @@ fn positions_match_across_nodes_and_no_change_is_missed() {
     let events = Events::default();
     entries.iter().for_each(|(index, commands)| events.on_applied(*index, commands));
     assert_eq!(events.now(), LogPosition::end_of(12));
-    let all = events.after(LogPosition::end_of(9), 9);
+    let all = events.after(Scope::DEFAULT, LogPosition::end_of(9), 9);
     assert_eq!(
         (positions(&all), all.upto, all.gap),
         (vec!["10.2".into(), "12.1".into(), "12.2".into()], events.now(), false)
     );
-    let some = events.after(LogPosition::end_of(9), 2);
-    assert_eq!((some.upto.to_string(), positions(&events.after(some.upto, 9))), ("12.1".into(), vec!["12.2".into()]));
+    let some = events.after(Scope::DEFAULT, LogPosition::end_of(9), 2);
+    assert_eq!(
+        (some.upto.to_string(), positions(&events.after(Scope::DEFAULT, some.upto, 9))),
+        ("12.1".into(), vec!["12.2".into()])
+    );
 
     // A node that starts with the first two entries applied finds them in its log.
     let started = Events::default();
@@ -95,8 +98,8 @@ fn evicted_changes_are_reported_as_a_gap() {
         command.intent.extend_from_slice(long.as_bytes());
         events.on_applied(index, &[(command, Outcome::Done)]);
     }
-    assert!(events.after(LogPosition::end_of(0), 9).gap);
-    assert_eq!(positions(&events.after(LogPosition { index: 2, nth: 1 }, 9)), ["3.1", "4.1", "5.1"]);
+    assert!(events.after(Scope::DEFAULT, LogPosition::end_of(0), 9).gap);
+    assert_eq!(positions(&events.after(Scope::DEFAULT, LogPosition { index: 2, nth: 1 }, 9)), ["3.1", "4.1", "5.1"]);
 }
 
 fn put(table: Table, key: Vec<u8>, rev: u64, group: &[u8]) -> Change {
@@ -131,5 +134,5 @@ fn rows_of_a_command_are_counted_once() {
     let events = Events::default();
     let changes = (0..1000_u32).map(|number| put(Table::Secrets, number.to_be_bytes().repeat(64), 1, b"")).collect();
     events.on_applied(1, &[(Command { changes, ..command(&["VERSION_CREATED"; 200]) }, Outcome::Done)]);
-    assert_eq!(events.after(LogPosition::end_of(0), 999).changes.len(), 200);
+    assert_eq!(events.after(Scope::DEFAULT, LogPosition::end_of(0), 999).changes.len(), 200);
 }

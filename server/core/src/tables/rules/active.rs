@@ -16,6 +16,8 @@ const STEPS_MAX: u64 = 1000;
 /// The documents of one version, and the rules in them.
 #[derive(Debug)]
 pub struct ActiveRules {
+    /// The tenant whose rules these are.
+    pub tenant: Tenant,
     /// The version; 0 before the first.
     pub version: u64,
     /// The compiled rules. `None` if a document is unreadable; everything is then denied, since it may forbid anything.
@@ -44,7 +46,11 @@ impl ActiveRules {
     ///
     /// # Errors
     /// A row cannot be read.
-    pub fn load(view: &mut RulesView<'_>, before: Option<&Arc<Self>>, strict: bool) -> Result<Arc<Self>, Refusal> {
+    pub fn load(
+        view: &mut RulesView<'_>,
+        before: Option<&Arc<Self>>,
+        (tenant, strict): (Tenant, bool),
+    ) -> Result<Arc<Self>, Refusal> {
         let version = rows::head(view)?.version;
         let stamp = rows::version(view, version)?;
         if let Some(same) = before.filter(|before| before.version == version && before.stamp == stamp) {
@@ -53,11 +59,18 @@ impl ActiveRules {
         let documents = match before {
             Some(before) => match changed(view, before, version)? {
                 Some(names) => before.reload_documents(view, &names)?,
-                None => all(view, &before.documents)?,
+                None => all(&tenant, view, &before.documents)?,
             },
-            None => all(view, &BTreeMap::new())?,
+            None => all(&tenant, view, &BTreeMap::new())?,
         };
-        Ok(Arc::new(Self { version, set: set(&documents, strict), documents, stamp, precompiled: ArcSwap::default() }))
+        Ok(Arc::new(Self {
+            tenant,
+            version,
+            set: set(&tenant, &documents, strict),
+            documents,
+            stamp,
+            precompiled: ArcSwap::default(),
+        }))
     }
 
     /// Returns the next version, with these documents replaced or removed.
@@ -72,7 +85,8 @@ impl ActiveRules {
         }
         Self {
             version: self.version + 1,
-            set: set(&documents, strict),
+            tenant: self.tenant,
+            set: set(&self.tenant, &documents, strict),
             documents,
             stamp: None,
             precompiled: ArcSwap::default(),
@@ -92,7 +106,7 @@ impl ActiveRules {
             Some((offered, loaded)) if *offered == text && loaded.location.version == location.version => {
                 LoadedDocument { location, ..loaded.clone() }
             }
-            _ => LoadedDocument::compile(&text, location),
+            _ => LoadedDocument::compile(&self.tenant, &text, location),
         })
     }
 
@@ -118,14 +132,11 @@ impl ActiveRules {
     }
 }
 
-fn set(documents: &BTreeMap<String, LoadedDocument>, strict: bool) -> Option<RuleSet> {
+fn set(tenant: &Tenant, documents: &BTreeMap<String, LoadedDocument>, strict: bool) -> Option<RuleSet> {
     let rules: Option<Vec<_>> = documents.values().map(|document| document.rules.clone()).collect();
-    rules.map(|rules| RuleSet::new(home(strict), &rules))
-}
-
-/// The tenant whose rules these are.
-fn home(strict: bool) -> TenantState {
-    TenantState { tenant: Tenant::DEFAULT.name().to_owned(), suspended: false, strict }
+    // The requests of a suspended tenant never reach a decision.
+    let home = TenantState { tenant: tenant.name().to_owned(), suspended: false, strict };
+    rules.map(|rules| RuleSet::new(home, &rules))
 }
 
 /// Returns the names of documents changed since `before`; `None` if that is unknown or a full scan is faster.
@@ -144,6 +155,7 @@ fn changed(view: &mut RulesView<'_>, before: &ActiveRules, now: u64) -> Result<O
 
 /// Loads all active documents, reusing those in `known`.
 fn all(
+    tenant: &Tenant,
     view: &mut RulesView<'_>,
     known: &BTreeMap<String, LoadedDocument>,
 ) -> Result<BTreeMap<String, LoadedDocument>, Refusal> {
@@ -153,7 +165,7 @@ fn all(
         let name = entry.name.clone();
         let loaded = match known.get(&name).filter(|known| known.location == entry.place) {
             Some(known) => known.clone(),
-            None => LoadedDocument::compile(&rows::text(view, &entry.place)?, entry.place),
+            None => LoadedDocument::compile(tenant, &rows::text(view, &entry.place)?, entry.place),
         };
         documents.insert(name, loaded);
     }
@@ -162,9 +174,9 @@ fn all(
 
 impl LoadedDocument {
     /// Compiles a stored text. One that this release cannot read has no rules, and is logged.
-    pub fn compile(text: &Text, location: TextLocation) -> Self {
+    pub fn compile(tenant: &Tenant, text: &Text, location: TextLocation) -> Self {
         let language = text.document.language;
-        let rules = text.compile(location.version);
+        let rules = text.compile(tenant, location.version);
         if let Err(faults) = &rules {
             let reason = faults.first().map(RuleDiagnostic::to_string).unwrap_or_default();
             tracing::error!(
@@ -184,6 +196,7 @@ impl Text {
     /// # Errors
     /// All faults in the document.
     pub fn of(
+        tenant: &Tenant,
         document: Document,
         revision: u64,
         scheme_of: &dyn Fn(&str) -> Option<String>,
@@ -194,17 +207,14 @@ impl Text {
             resolved.borrow_mut().insert(mount.to_owned(), scheme.clone());
             Some(scheme)
         };
-        let site = CompileContext { tenant: Tenant::DEFAULT.name(), revision, scheme_of: &recording };
+        let site = CompileContext { tenant: tenant.name(), revision, scheme_of: &recording };
         let compiled = Compiled::read(&document, &site)?;
         Ok((Self { document, mounts: resolved.into_inner() }, compiled))
     }
 
     /// Compiles the text with the mount schemes recorded when it was written.
-    fn compile(&self, revision: u64) -> Result<Compiled, Vec<RuleDiagnostic>> {
+    fn compile(&self, tenant: &Tenant, revision: u64) -> Result<Compiled, Vec<RuleDiagnostic>> {
         let scheme_of = |mount: &str| self.mounts.get(mount).cloned();
-        Compiled::read(
-            &self.document,
-            &CompileContext { tenant: Tenant::DEFAULT.name(), revision, scheme_of: &scheme_of },
-        )
+        Compiled::read(&self.document, &CompileContext { tenant: tenant.name(), revision, scheme_of: &scheme_of })
     }
 }

@@ -12,7 +12,7 @@ use keyward_model::{Id, Table, Timestamp};
 use keyward_state::Draft;
 use keyward_state::draft::open;
 use keyward_state::error::storage;
-use keyward_state::tenant::Tenant;
+use keyward_state::tenant::{Tenant, directory};
 use keyward_storage::Reader;
 
 use super::{Destruction, Scope, is_own_kv, record_removal, record_versions, stored};
@@ -25,6 +25,8 @@ pub struct Destroyed(BTreeMap<Id, Vec<Destruction>>);
 /// A secret of an earlier state that was destroyed since, completely or in part.
 #[derive(Debug)]
 pub struct Revived {
+    /// Its tenant.
+    pub tenant: Tenant,
     /// Its mount.
     pub mount: Arc<Mount>,
     /// Its path in the mount.
@@ -65,7 +67,7 @@ impl Destroyed {
         self.0.get(&id)?.iter().find(|entry| entry.scope == scope)
     }
 
-    fn in_record(&self, mount: &Arc<Mount>, path: String, record: &SecretRecord) -> Option<Revived> {
+    fn in_record(&self, tenant: Tenant, mount: &Arc<Mount>, path: String, record: &SecretRecord) -> Option<Revived> {
         let (versions, mut causes): (Vec<_>, Vec<_>) = stored(record)
             .filter_map(|version| Some((version.number, self.of(mount.id, Some((record, version)))?)))
             .unzip();
@@ -74,23 +76,41 @@ impl Destroyed {
         causes.extend(removals.into_iter().flatten().filter(|_| is_whole));
         let at = causes.iter().map(|cause| cause.at).max()?;
         let scope = causes.iter().map(|cause| cause.scope).max().filter(|_| is_whole).unwrap_or(Scope::Versions);
-        Some(Revived { mount: Arc::clone(mount), path, id: Some(record.id), versions, scope, at })
+        Some(Revived { tenant, mount: Arc::clone(mount), path, id: Some(record.id), versions, scope, at })
     }
 }
 
 impl SecretStore {
-    /// The secrets in the state of `reader` that `destroyed` applies to, sorted by path. The caller decides who may see
+    /// The secrets in the state of `reader` that `destroyed` applies to, sorted by tenant and path. The caller decides who may see
     /// their names. Slow: call it on a thread of its own.
     ///
     /// # Errors
     /// A row cannot be read.
     pub fn revived(keys: &Keyring, reader: &Reader, destroyed: &Destroyed) -> Result<Vec<Revived>, Refusal> {
+        let mut found = Self::revived_in(Tenant::DEFAULT, keys, reader, destroyed)?;
+        if destroyed.is_empty() {
+            return Ok(found);
+        }
+        for id in directory::ids(reader)? {
+            let Some(record) = directory::by_id(keys, reader, id)? else { continue };
+            let reader = reader.with_scope(record.tenant.scope());
+            found.extend(Self::revived_in(record.tenant, &record.keys(keys), &reader, destroyed)?);
+        }
+        Ok(found)
+    }
+
+    fn revived_in(
+        tenant: Tenant,
+        keys: &Keyring,
+        reader: &Reader,
+        destroyed: &Destroyed,
+    ) -> Result<Vec<Revived>, Refusal> {
         let record_at = |mount: &Mount, path: &str| {
             let row = reader.row(Table::Secrets, &rows::records(mount.id).key(keys, path)).map_err(storage)?;
             row.map(|row| rows::open_record(keys, &row, SecretRecord::decode_unattributed)).transpose()
         };
         let (mut found, mut remaining) = (Vec::new(), BTreeMap::new());
-        for row in reader.children(Table::Mounts, Tenant::DEFAULT.mounts(), None, usize::MAX).map_err(storage)? {
+        for row in reader.children(Table::Mounts, &[], None, usize::MAX).map_err(storage)? {
             let mount = Arc::new(mounts::decode(open(keys, Table::Mounts, &row)?.body.expose())?);
             let Some(removal) = destroyed.removal(mount.id, Scope::Mount).filter(|_| is_own_kv(&mount)) else {
                 remaining.insert(mount.id, mount);
@@ -98,21 +118,30 @@ impl SecretStore {
             };
             // A mount that is being upgraded has secrets of both KV versions.
             for path in rows::records(mount.id).scan(keys, reader, "")? {
-                found.extend(record_at(&mount, &path)?.and_then(|record| destroyed.in_record(&mount, path, &record)));
+                found.extend(
+                    record_at(&mount, &path)?.and_then(|record| destroyed.in_record(tenant, &mount, path, &record)),
+                );
             }
             // The entry without a name has the settings of a store.
             for path in rows::entries(mount.id).scan(keys, reader, "")?.into_iter().filter(|path| !path.is_empty()) {
                 let (mount, at) = (Arc::clone(&mount), removal.at);
-                found.push(Revived { mount, path, id: None, versions: Vec::new(), scope: Scope::Mount, at });
+                found.push(Revived { tenant, mount, path, id: None, versions: Vec::new(), scope: Scope::Mount, at });
             }
         }
-        for id in destroyed.0.keys() {
+        // Looking up every destruction in every tenant would take the product of their numbers.
+        let ids: Vec<Id> = if tenant.is_default() {
+            destroyed.0.keys().copied().collect()
+        } else {
+            let own = reader.scan(Table::SecretIds, None, usize::MAX).map_err(storage)?.into_iter();
+            own.filter_map(|row| row.key.try_into().ok().map(Id)).filter(|id| destroyed.0.contains_key(id)).collect()
+        };
+        for id in ids {
             let Some(row) = reader.row(Table::SecretIds, &id.0).map_err(storage)? else { continue };
             let location = rows::location(open(keys, Table::SecretIds, &row)?.body.expose());
             let Some((mount, path)) = location.and_then(|(mount, path)| Some((remaining.get(&mount)?, path))) else {
                 continue;
             };
-            found.extend(record_at(mount, &path)?.and_then(|record| destroyed.in_record(mount, path, &record)));
+            found.extend(record_at(mount, &path)?.and_then(|record| destroyed.in_record(tenant, mount, path, &record)));
         }
         found.sort_by(|a, b| (&a.mount.path, &a.path).cmp(&(&b.mount.path, &b.path)));
         Ok(found)

@@ -11,7 +11,6 @@ use keyward_core::pipeline::context::Context;
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::rules::active::ActiveRules;
 use keyward_model::Id;
-use keyward_state::tenant::Tenant;
 use tokio::task::yield_now;
 
 use crate::api::policies::check::CheckedChange;
@@ -117,8 +116,8 @@ fn of_texts(base: &ActiveRules, after: &ActiveRules, names: &[String]) -> (Vec<L
         lints.push((name.clone(), RuleDiagnostic { line: 1, column: 1, text }));
     }
     for (name, rules) in names.iter().filter_map(|name| Some((name, compiled(after, name)?))) {
-        lints.extend(rules.lints(Tenant::DEFAULT.name()).into_iter().map(|lint| (name.clone(), lint)));
-        principals.extend(rules.named_principals(Tenant::DEFAULT.name()).into_iter().map(|it| (name.clone(), it)));
+        lints.extend(rules.lints(after.tenant.name()).into_iter().map(|lint| (name.clone(), lint)));
+        principals.extend(rules.named_principals(after.tenant.name()).into_iter().map(|it| (name.clone(), it)));
     }
     (lints, principals)
 }

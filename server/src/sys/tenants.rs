@@ -1,0 +1,275 @@
+//! `sys/tenants`: the operator's view of tenants. Nothing here shows a tenant's data.
+
+pub mod deletion;
+mod invitation;
+pub mod namespaces;
+pub mod scheduler;
+mod settings;
+
+use keyward_approvals::changes::{self, Change};
+use keyward_core::error::Refusal;
+use keyward_core::formats;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::endpoint::{AuditSpec, Endpoint, Handler};
+use keyward_core::pipeline::listing;
+use keyward_core::pipeline::tenancy::is_reserved_name;
+use keyward_core::tables::mounts;
+use keyward_policy::Operation;
+use keyward_state::Draft;
+use keyward_state::tenant::counts::Counts;
+use keyward_state::tenant::directory::{self, Record, Status};
+use keyward_state::tenant::{TENANT_NAME_BYTES_MAX, Tenant};
+use keyward_wire::gotext::quote;
+use keyward_wire::response::ApiResponse;
+use serde_json::{Map, Value, json};
+
+use self::settings::Changes;
+use crate::sys::initialise::put_first_rows;
+
+/// The endpoints below `sys/`.
+pub const ENDPOINTS: &[Endpoint] = &[
+    Endpoint {
+        name: "sys.tenants.list",
+        pattern: "tenants/",
+        verbs: &[Operation::List],
+        handler: Handler::Sync(list),
+        ..READ
+    },
+    Endpoint { name: "sys.tenants", pattern: "tenants", handler: Handler::Sync(list), ..READ },
+    Endpoint { name: "sys.tenants.read", handler: Handler::Sync(read), ..READ },
+    Endpoint {
+        name: "sys.tenants.create",
+        handler: Handler::Async(|context, name| Box::pin(create(context, name))),
+        ..WRITE
+    },
+    Endpoint {
+        name: "sys.tenants.delete",
+        verbs: &[Operation::Delete],
+        handler: Handler::Async(|context, name| Box::pin(delete(context, name))),
+        ..WRITE
+    },
+    Endpoint {
+        name: "sys.tenants.tune",
+        pattern: "tenants/*/tune",
+        handler: Handler::Async(|context, name| Box::pin(tune(context, name))),
+        ..WRITE
+    },
+    Endpoint {
+        name: "sys.tenants.suspend",
+        pattern: "tenants/*/suspend",
+        handler: Handler::Async(|context, name| Box::pin(set_status(context, name, Status::Suspended))),
+        ..WRITE
+    },
+    Endpoint {
+        name: "sys.tenants.resume",
+        pattern: "tenants/*/resume",
+        handler: Handler::Async(|context, name| Box::pin(set_status(context, name, Status::Active))),
+        ..WRITE
+    },
+    Endpoint {
+        name: "sys.tenants.invite",
+        pattern: "tenants/*/invite",
+        handler: Handler::Async(|context, name| Box::pin(invite(context, name))),
+        ..WRITE
+    },
+];
+
+const READ: Endpoint = Endpoint { pattern: "tenants/*", audit: AuditSpec::system("tenant"), ..Endpoint::READ };
+const WRITE: Endpoint = Endpoint { pattern: READ.pattern, audit: AuditSpec::config("tenant"), ..Endpoint::WRITE };
+
+fn list(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
+    list_with(context, "", |record| Ok(summary(record)))
+}
+
+/// Lists a page of the tenants, each name with `suffix`.
+fn list_with(
+    context: &Context<'_>,
+    suffix: &str,
+    describe: impl Fn(&Record) -> Result<Value, Refusal>,
+) -> Result<ApiResponse, Refusal> {
+    let keys = context.keys()?;
+    let mut names: Vec<_> = directory::names(&keys, context.reader())?.into_iter().map(|name| name + suffix).collect();
+    names.sort_unstable();
+    let (names, mut info) = (listing::page(context, names)?, Map::new());
+    for name in &names {
+        if let Some(record) = directory::by_name(&keys, context.reader(), name.trim_end_matches('/'))? {
+            info.insert(name.clone(), describe(&record)?);
+        }
+    }
+    if names.is_empty() {
+        Err(Refusal::Absent)
+    } else {
+        Ok(ApiResponse::data(&json!({ "keys": names, "key_info": info })))
+    }
+}
+
+fn read(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
+    note_in_audit(context, name);
+    Ok(ApiResponse::data(&describe(context, &stored(context, name)?)?))
+}
+
+async fn create(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
+    require_sudo(context, name)?;
+    let (changes, ttl_s) = (Changes::read(context.params)?, invitation::ttl_s(context.params)?);
+    let create = |draft: &mut Draft<'_>| {
+        if directory::find(draft, name)?.is_some() {
+            return Err(Refusal::malformed(format!("the tenant {} exists already", quote(name))));
+        }
+        let record = add(draft, name, &changes)?;
+        let admin = draft.in_tenant(&record, |draft| invitation::issue(draft, context.request, ttl_s))?;
+        Ok((record, admin))
+    };
+    let (record, admin) = context.write(create).await?;
+    Ok(context.with_parameter_warnings(with_invitation(context, &record, admin)?, &settings::FIELDS))
+}
+
+async fn invite(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
+    require_sudo(context, name)?;
+    let ttl_s = invitation::ttl_s(context.params)?;
+    let invite = |draft: &mut Draft<'_>| {
+        let record = existing(draft, name)?;
+        let admin = draft.in_tenant(&record, |draft| {
+            invitation::revoke_earlier(draft)?;
+            invitation::issue(draft, context.request, ttl_s)
+        })?;
+        Ok((record, admin))
+    };
+    let (record, admin) = context.write(invite).await?;
+    with_invitation(context, &record, admin)
+}
+
+async fn tune(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
+    require_sudo(context, name)?;
+    let changes = Changes::read(context.params)?;
+    let record = edit(context, name, |record| changes.apply(&mut record.settings)).await?;
+    let response = ApiResponse::data(&describe(context, &record)?);
+    Ok(context.with_parameter_warnings(response, &settings::FIELDS[1..]))
+}
+
+async fn set_status(context: &Context<'_>, name: &str, status: Status) -> Result<ApiResponse, Refusal> {
+    require_sudo(context, name)?;
+    let object = if status == Status::Active { "resumed tenant" } else { "suspended tenant" };
+    context.update_audit(|audit| audit.object = Some(object));
+    let set = |record: &mut Record| {
+        record.settings.status = status;
+        Ok(())
+    };
+    Ok(ApiResponse::data(&describe(context, &edit(context, name, set).await?)?))
+}
+
+async fn delete(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
+    require_sudo(context, name)?;
+    let force = context.params.bool("force")?.unwrap_or(false);
+    let record = begin_deletion(context, name, force).await?.ok_or(Refusal::Absent)?;
+    Ok(ApiResponse::data(&describe(context, &record)?))
+}
+
+/// Stores a new tenant with its first mounts and policies.
+fn add(draft: &mut Draft<'_>, name: &str, changes: &Changes) -> Result<Record, Refusal> {
+    if is_reserved_name(name) {
+        return Err(Refusal::malformed(format!(
+            "\"{name}/\" is a reserved path and cannot be used as a namespace name"
+        )));
+    }
+    let mut record = Record::generate(draft, name).ok_or_else(|| {
+        Refusal::malformed(format!(
+            "the name of a tenant has 1 to {TENANT_NAME_BYTES_MAX} of a-z, 0-9, `-` and `_`, and begins with a letter or digit"
+        ))
+    })?;
+    if let Some(mount) = mounts::current(draft)?.iter().find(|mount| mount.path.split('/').next() == Some(name)) {
+        return Err(Refusal::malformed(format!("existing mount at {}: choose another name", mount.path)));
+    }
+    formats::require(draft, formats::TENANTS)?;
+    changes.apply(&mut record.settings)?;
+    directory::put(draft, &record)?;
+    draft.in_tenant(&record, |draft| put_first_rows(draft, false))?;
+    Ok(record)
+}
+
+async fn edit(
+    context: &Context<'_>,
+    name: &str,
+    change: impl Fn(&mut Record) -> Result<(), Refusal>,
+) -> Result<Record, Refusal> {
+    let edit = |draft: &mut Draft<'_>| {
+        let mut record = existing(draft, name)?;
+        change(&mut record)?;
+        directory::put(draft, &record)?;
+        Ok(record)
+    };
+    context.write(edit).await
+}
+
+/// Returns `None` if there is no such tenant.
+async fn begin_deletion(context: &Context<'_>, name: &str, force: bool) -> Result<Option<Record>, Refusal> {
+    context.update_audit(|audit| audit.object = Some("deleted tenant"));
+    let begin = |draft: &mut Draft<'_>| {
+        let Some(mut record) = directory::find(draft, name)? else { return Ok(None) };
+        if record.settings.status != Status::Deleting {
+            let summary = format!("delete the tenant {}, and destroy all its secrets", quote(name));
+            changes::gate(
+                draft,
+                context.authorizer()?,
+                &Change::new("tenant", summary).bound_to(&record.tenant.id().0),
+            )?;
+        }
+        deletion::begin(draft, &mut record, force)?;
+        Ok(Some(record))
+    };
+    context.write(begin).await
+}
+
+/// The record of a tenant that can still be changed.
+fn existing(draft: &mut Draft<'_>, name: &str) -> Result<Record, Refusal> {
+    match directory::find(draft, name)?.ok_or(Refusal::Absent)? {
+        record if record.settings.status == Status::Deleting => {
+            Err(Refusal::malformed(format!("the tenant {} is being deleted", quote(name))))
+        }
+        record => Ok(record),
+    }
+}
+
+fn stored(context: &Context<'_>, name: &str) -> Result<Record, Refusal> {
+    directory::by_name(&*context.keys()?, context.reader(), name)?.ok_or(Refusal::Absent)
+}
+
+fn require_sudo(context: &Context<'_>, name: &str) -> Result<(), Refusal> {
+    note_in_audit(context, name);
+    if context.permit.sudo() { Ok(()) } else { Err(Refusal::Denied) }
+}
+
+fn note_in_audit(context: &Context<'_>, name: &str) {
+    if Tenant::is_name(name) {
+        let id = format!("tenant/{name}");
+        context.update_audit(|audit| audit.details.get_or_insert_default().correlation_id = Some(id.into()));
+    }
+}
+
+fn with_invitation(context: &Context<'_>, record: &Record, admin: Value) -> Result<ApiResponse, Refusal> {
+    let mut data = describe(context, record)?;
+    data["admin"] = admin;
+    Ok(ApiResponse::data(&data))
+}
+
+/// The summary, with the tenant's numbers.
+fn describe(context: &Context<'_>, record: &Record) -> Result<Value, Refusal> {
+    let (cluster, mut data) = (context.keys()?, summary(record));
+    data["usage"] = json!(Counts::load(&record.keys(&cluster), &context.reader().with_scope(record.tenant.scope()))?);
+    data["deletion_waits_for"] = json!(deletion::waits_for(context.worker, record.tenant.id())?);
+    Ok(data)
+}
+
+fn summary(record: &Record) -> Value {
+    let (settings, mut limits) = (&record.settings, json!({ "rate_max": record.settings.rate_max }));
+    for (name, limit) in { settings.limits }.named() {
+        limits[format!("{name}_max")] = json!(*limit);
+    }
+    json!({
+        "name": record.tenant.name(),
+        "id": record.tenant.id().to_uuid(),
+        "status": settings.status,
+        "created_time": settings.created.rfc3339(),
+        "custom_metadata": settings.metadata,
+        "limits": limits,
+    })
+}

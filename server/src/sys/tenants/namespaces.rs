@@ -1,0 +1,131 @@
+//! `sys/namespaces`: tenants in the form of OpenBao's namespaces, of one level.
+
+use std::collections::BTreeMap;
+
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::endpoint::{Endpoint, Handler};
+use keyward_policy::Operation;
+use keyward_state::Draft;
+use keyward_state::tenant::directory::{self, Record, Status};
+use keyward_wire::gotext::quote;
+use keyward_wire::response::{ApiResponse, Envelope, ResponseBody};
+use serde_json::{Value, json};
+
+use super::settings::Changes;
+use super::{READ, WRITE, add, begin_deletion, edit, existing, list_with, note_in_audit, stored};
+
+const PATTERN: &str = "namespaces/**";
+
+/// The endpoints below `sys/`.
+pub const ENDPOINTS: &[Endpoint] = &[
+    Endpoint {
+        name: "sys.namespaces.list",
+        pattern: "namespaces/",
+        verbs: &[Operation::List, Operation::Scan],
+        handler: Handler::Sync(list),
+        ..READ
+    },
+    Endpoint { name: "sys.namespaces.read", pattern: PATTERN, handler: Handler::Sync(read), ..READ },
+    Endpoint {
+        name: "sys.namespaces.write",
+        pattern: PATTERN,
+        handler: Handler::Async(|context, name| Box::pin(write(context, name))),
+        ..WRITE
+    },
+    Endpoint {
+        name: "sys.namespaces.patch",
+        pattern: PATTERN,
+        verbs: &[Operation::Patch],
+        handler: Handler::Async(|context, name| Box::pin(patch(context, name))),
+        ..WRITE
+    },
+    Endpoint {
+        name: "sys.namespaces.delete",
+        pattern: PATTERN,
+        verbs: &[Operation::Delete],
+        handler: Handler::Async(|context, name| Box::pin(delete(context, name))),
+        ..WRITE
+    },
+];
+
+fn list(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
+    require_children(context)?;
+    list_with(context, "/", |record| Ok(describe(record)))
+}
+
+fn read(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
+    require_children(context)?;
+    note_in_audit(context, name);
+    Ok(ApiResponse::data(&describe(&stored(context, name)?)))
+}
+
+/// Creates a tenant without an administrator, or replaces the metadata of one.
+async fn write(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
+    if require_children(context).is_err() {
+        return Err(Refusal::malformed("a namespace cannot contain another: create it in the root namespace"));
+    }
+    if name.contains('/') {
+        return Err(Refusal::malformed("namespace name cannot contain /"));
+    }
+    if name.contains(char::is_whitespace) {
+        let text = format!("{} contains space characters that cannot be used in a namespace name", quote(name));
+        return Err(Refusal::malformed(text));
+    }
+    note_in_audit(context, name);
+    let changes = Changes::of_metadata(context.params.pairs("custom_metadata")?);
+    let write = |draft: &mut Draft<'_>| {
+        if directory::find(draft, name)?.is_none() {
+            return add(draft, name, &changes);
+        }
+        let mut record = existing(draft, name)?;
+        changes.apply(&mut record.settings)?;
+        directory::put(draft, &record)?;
+        Ok(record)
+    };
+    context.write_with_response(write, |record| Ok(ApiResponse::data(&describe(&record)))).await
+}
+
+async fn patch(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
+    require_children(context)?;
+    note_in_audit(context, name);
+    let patch = context.params.map("custom_metadata")?.unwrap_or("{}".into());
+    let patch: Option<BTreeMap<String, Option<String>>> = serde_json::from_str(&patch)
+        .map_err(|_| Refusal::malformed("`custom_metadata` takes strings, and null to remove a key"))?;
+    let merge = |record: &mut Record| {
+        let mut metadata = if patch.is_some() { record.settings.metadata.clone() } else { BTreeMap::new() };
+        for (key, value) in patch.iter().flatten() {
+            metadata.remove(key);
+            metadata.extend(value.clone().map(|value| (key.clone(), value)));
+        }
+        Changes::of_metadata(Some(metadata)).apply(&mut record.settings)
+    };
+    Ok(ApiResponse::data(&describe(&edit(context, name, merge).await?)))
+}
+
+async fn delete(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
+    note_in_audit(context, name);
+    if require_children(context).is_ok() && begin_deletion(context, name, false).await?.is_some() {
+        return Ok(ApiResponse::data(&json!({ "status": "in-progress" })));
+    }
+    let mut response = ApiResponse::new(200, ResponseBody::Envelope(Envelope::default()));
+    response.warn("requested namespace does not exist".to_owned());
+    Ok(response)
+}
+
+/// Only the root namespace has others below it.
+fn require_children(context: &Context<'_>) -> Result<(), Refusal> {
+    if context.worker.app.tenant().is_default() { Ok(()) } else { Err(Refusal::Absent) }
+}
+
+fn describe(record: &Record) -> Value {
+    let (id, status) = (record.tenant.id().to_uuid(), record.settings.status);
+    json!({
+        "custom_metadata": record.settings.metadata,
+        "id": id,
+        "locked": status == Status::Suspended,
+        "path": format!("{}/", record.tenant.name()),
+        "tainted": status == Status::Deleting,
+        "uuid": id,
+    })
+}

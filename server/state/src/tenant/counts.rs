@@ -1,0 +1,103 @@
+//! Counts the rows of a tenant, in the command that adds or removes them, and enforces its limits.
+
+use keyward_crypto::Keyring;
+use keyward_model::{Change, Table};
+use keyward_storage::{Reader, Scope};
+use serde::{Deserialize, Serialize};
+
+use super::directory;
+use crate::draft::{Columns, Draft, Opened, open};
+use crate::error::{StateError, storage};
+
+/// The row of the counts. No cache depends on its table.
+pub(super) const TABLE: Table = Table::TenantRows;
+pub(super) const KEY: &[u8] = b"counts";
+
+/// Numbers of rows, or their limits.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Counts {
+    /// Secrets, and the other entries of mounts, such as users, roles and keys.
+    pub secrets: u64,
+    /// ACL policies.
+    pub policies: u64,
+    /// Service and wrapping tokens.
+    pub tokens: u64,
+    /// Secrets engines and auth methods.
+    pub mounts: u64,
+}
+
+impl Counts {
+    /// Reads the counts of the tenant that `keys` and `reader` belong to.
+    ///
+    /// # Errors
+    /// The row cannot be read.
+    pub fn load(keys: &Keyring, reader: &Reader) -> Result<Self, StateError> {
+        let row = reader.row(TABLE, KEY).map_err(storage)?;
+        Self::decode(row.map(|row| open(keys, TABLE, &row)).transpose()?)
+    }
+
+    /// Each number with its name.
+    pub fn named(&mut self) -> [(&'static str, &mut u64); 4] {
+        [
+            ("secrets", &mut self.secrets),
+            ("policies", &mut self.policies),
+            ("tokens", &mut self.tokens),
+            ("mounts", &mut self.mounts),
+        ]
+    }
+
+    /// The index in [`Counts::named`] that counts the rows of a table.
+    fn index(table: Table) -> Option<usize> {
+        match table {
+            Table::Secrets | Table::Entries => Some(0),
+            Table::Policies => Some(1),
+            Table::Tokens => Some(2),
+            Table::Mounts => Some(3),
+            _ => None,
+        }
+    }
+
+    fn decode(row: Option<Opened>) -> Result<Self, StateError> {
+        let Some(row) = row else { return Ok(Self::default()) };
+        serde_json::from_slice(row.body.expose()).map_err(|error| StateError::undecodable("a tenant's counts", error))
+    }
+}
+
+/// Adds the changes of the draft's tenant, from the change `first` on, to its counts.
+///
+/// # Errors
+/// A number that grows is over its limit, the tenant no longer exists, or a row cannot be read.
+pub(crate) fn settle(draft: &mut Draft<'_>, first: usize) -> Result<(), StateError> {
+    let (tenant, mut differences) = (*draft.tenant(), [0i64; 4]);
+    if draft.changes.len() == first {
+        return Ok(());
+    }
+    for change in &draft.changes[first..] {
+        let (key, difference) = match change {
+            Change::Put { table: Table::TenantRows, row } if row.rev == 1 => (&row.key, 1),
+            Change::Remove { table: Table::TenantRows, key, .. } => (key, -1),
+            _ => continue,
+        };
+        let own = Scope::split(key).filter(|(scope, ..)| *scope == tenant.scope());
+        if let Some(index) = own.and_then(|(_, table, _)| Counts::index(table)) {
+            differences[index] += difference;
+        }
+    }
+    let deleted = || StateError::Busy("the tenant was deleted".into());
+    if differences == [0; 4] {
+        return if directory::exists(draft, tenant.id())? { Ok(()) } else { Err(deleted()) };
+    }
+    let mut limits = directory::get(draft, tenant.id())?.ok_or_else(deleted)?.settings.limits;
+    let mut counts = Counts::decode(draft.get(TABLE, KEY)?)?;
+    for (((name, count), (_, limit)), difference) in counts.named().into_iter().zip(limits.named()).zip(differences) {
+        *count = count.saturating_add_signed(difference);
+        if difference > 0 && *limit > 0 && *count > *limit {
+            return Err(StateError::invalid(format!(
+                "this tenant may have at most {limit} {name} ({name}_max): remove some, or ask the cluster's operator"
+            )));
+        }
+    }
+    let body = serde_json::to_vec(&counts).map_err(|error| StateError::internal(error.to_string()))?;
+    draft.put(TABLE, KEY, Columns::default(), &body)
+}
