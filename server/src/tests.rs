@@ -14,6 +14,7 @@ mod notifications;
 mod reports;
 mod schedules;
 mod secrets;
+mod tenants;
 mod transit;
 
 mod break_glass;

@@ -3,6 +3,7 @@
 mod ending;
 mod issue;
 mod queue;
+mod tenants;
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};

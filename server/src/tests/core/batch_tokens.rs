@@ -168,7 +168,7 @@ fn requires_all_members_to_be_upgraded() {
     on_a_node(async |worker, _| {
         let audit = RefCell::new(Recorded::for_server(&worker.app.barrier));
         let put = |draft: &mut Draft<'_>| {
-            draft.remove(Table::Tenants, &Tenant::DEFAULT.key())?; // the state before an upgrade
+            draft.remove(Table::Tenants, &Tenant::DEFAULT.id().0)?; // the state before an upgrade
             let old = NodeRow { name: "old".into(), format: None, ..NodeRow::sample(2, "h:1") };
             Ok(rows::put_node(draft, 2, &old)?)
         };

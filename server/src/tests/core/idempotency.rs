@@ -7,7 +7,7 @@ use keyward_core::request::Api;
 use keyward_core::request::idempotency_key::IdempotencyKey;
 use keyward_core::runtime::idempotency::*;
 use keyward_core::runtime::worker::Worker;
-use keyward_model::{Change, Id, Row, Table, Timestamp};
+use keyward_model::{Id, Table, Timestamp};
 use keyward_state::idempotency::{IDEMPOTENCY_KEYS_MAX, IDEMPOTENCY_KEYS_PER_TOKEN_MAX, IdempotencyCounts};
 use serde_json::{Value, json};
 
@@ -161,8 +161,7 @@ fn stores_only_effective_writes_and_expires_them() {
 fn fill(worker: &Worker, caller: &[u8], rows: u64) {
     let mut remembered = worker.app.barrier.generations().idempotency_counts();
     for _ in 0..rows {
-        let row = Row { key: caller.to_vec(), rev: 1, group: vec![], due: None, head: None, body: vec![] };
-        remembered.record(&Change::Put { table: Table::Repeats, row });
+        remembered.add(caller);
     }
 }
 

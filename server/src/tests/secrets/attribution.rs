@@ -115,7 +115,7 @@ fn attribution_is_not_stored_until_all_nodes_support_it() {
         assert_eq!(send_request(worker, "root", "POST", "secret/data/a", write).await.0, 200);
         // Simulate a data directory from a release that predates format versions.
         let audit = RefCell::new(AuditContext::for_server(&worker.app.barrier));
-        let older = |draft: &mut Draft<'_>| Ok(draft.remove(Table::Tenants, &Tenant::DEFAULT.key())?);
+        let older = |draft: &mut Draft<'_>| Ok(draft.remove(Table::Tenants, &Tenant::DEFAULT.id().0)?);
         worker.write(&audit, older).await.unwrap();
         assert_eq!(send_request(worker, "root", "POST", "secret/data/b", write).await.0, 200);
         let key = |path| {

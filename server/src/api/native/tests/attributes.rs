@@ -131,7 +131,7 @@ fn attributes_require_a_format_that_all_nodes_support() {
         write(worker, |draft| {
             let row = br#"{"name":"default","format":2}"#;
             rows::put_node(draft, 2, &NodeRow { format: Some(2), ..NodeRow::sample(2, "old") })?;
-            Ok(draft.put(Table::Tenants, &Tenant::DEFAULT.key(), Columns::default(), row)?)
+            Ok(draft.put(Table::Tenants, &Tenant::DEFAULT.id().0, Columns::default(), row)?)
         })
         .await;
         let create = async |path: &str, classification: u8| {

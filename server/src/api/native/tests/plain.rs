@@ -212,7 +212,7 @@ fn expiries_and_policies_without_id_wait_for_older_members() {
         for (format, written, activated) in [(5, 400, 400), (6, 201, 200)] {
             let member = NodeRow { format: Some(format), ..NodeRow::sample(1, "other") };
             let downgrade = |draft: &mut Draft<'_>| {
-                draft.remove(Table::Tenants, &Tenant::DEFAULT.key())?;
+                draft.remove(Table::Tenants, &Tenant::DEFAULT.id().0)?;
                 Ok(rows::put_node(draft, 2, &member)?)
             };
             worker.write(&RefCell::new(AuditContext::for_server(&worker.app.barrier)), downgrade).await.unwrap();
@@ -235,7 +235,7 @@ fn a_rule_without_approvals_waits_for_older_members() {
         for (format, status) in [(8, 400), (9, 200)] {
             let member = NodeRow { format: Some(format), ..NodeRow::sample(1, "other") };
             let downgrade = |draft: &mut Draft<'_>| {
-                draft.remove(Table::Tenants, &Tenant::DEFAULT.key())?;
+                draft.remove(Table::Tenants, &Tenant::DEFAULT.id().0)?;
                 Ok(rows::put_node(draft, 2, &member)?)
             };
             worker.write(&RefCell::new(AuditContext::for_server(&worker.app.barrier)), downgrade).await.unwrap();

@@ -189,7 +189,7 @@ async fn set_member_format(worker: &Rc<Worker>, known: u32) {
         let member = NodeRow { name: "old".into(), format: Some(known), ..NodeRow::sample(2, "old:8201") };
         rows::put_node(draft, 2, &member)?;
         let row = br#"{"name":"default","format":5}"#;
-        Ok(draft.put(Table::Tenants, &Tenant::DEFAULT.key(), Columns::default(), row)?)
+        Ok(draft.put(Table::Tenants, &Tenant::DEFAULT.id().0, Columns::default(), row)?)
     };
     worker.write(&audit_context, write).await.unwrap();
 }
