@@ -53,8 +53,10 @@ pub static REGISTRY: Registry = Registry {
         &sdk::API,
     ],
     login_mfa: Some(keyward_auth::mfa::finish),
+    external: Some(keyward_auth::external::verify),
     routers: &[&rest::ROUTER],
     jobs: &[
+        &[keyward_auth::external::JOB],
         keyward_cluster::jobs::JOBS,
         &[keyward_core::runtime::rollups::JOB, keyward_core::runtime::tenants::JOB],
         keyward_secrets::JOBS,

@@ -53,6 +53,7 @@ pub use document::{
     CompileContext, Compiled, DOCUMENT_BYTES_MAX, Document, Expansion, Language, ResolvedResource, RuleDiagnostic,
 };
 pub use explain::{Explanation, FailedClause, Hint, NearMiss};
+pub use json::is_purpose;
 pub use json_request::{ActionRef, Directory, EntityRef, JsonRequest};
 pub use qualifiers::Qualifiers;
 pub use request::{

@@ -118,6 +118,8 @@ pub struct Principal {
     pub mfa_at: Option<Timestamp>,
     /// The cluster of its login. Rules see it in [`RuleContext::source_cluster`].
     pub source_cluster: Option<String>,
+    /// The party that acts for it. Rules see it in [`RuleContext::actor`].
+    pub actor: Option<String>,
 }
 
 /// The type of a principal.

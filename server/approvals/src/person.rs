@@ -86,6 +86,12 @@ impl Person {
             token: short(&session.key),
             family: short(&oldest.key),
         };
+        if let Some(external) = &token.external {
+            // The issuer chooses the token's own time, and could put it before a note about that issuer.
+            let at = worker.app.barrier.effective_now();
+            person.login = Some(Login { mount: external.ids.issuer, alias: external.subject.clone(), at });
+            (person.family, person.is_human) = (external.ids.subject, external.is_user);
+        }
         let mut state = Applied::of(worker)?;
         let entities = person.entities(&mut state)?;
         for (entity, aliases) in &entities {

@@ -27,6 +27,8 @@ mod chain;
 
 mod login;
 
+pub(crate) mod svid;
+
 pub use certificate::Certificate;
 pub use leaf::Leaf;
 pub use path::Verifier;

@@ -11,7 +11,7 @@ mod role;
 
 mod login;
 
-mod second_factor;
+pub(crate) mod second_factor;
 
 mod state;
 

@@ -26,6 +26,7 @@ pub mod jwt;
 pub mod kubernetes;
 
 pub mod cert;
+pub mod external;
 pub mod identity;
 pub mod leases;
 pub mod locked_users;

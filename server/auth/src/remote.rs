@@ -40,6 +40,8 @@ pub(super) struct Remote {
 pub(super) struct Reply {
     pub(super) status: StatusCode,
     pub(super) body: Value,
+    /// `max-age` of `Cache-Control`.
+    pub(super) max_age_s: Option<i64>,
 }
 
 impl Trust {
@@ -84,7 +86,7 @@ impl Remote {
     }
 
     /// Returns the JSON object of a successful response.
-    pub(super) fn object(&self, Reply { status, body }: Reply) -> Result<Value, String> {
+    pub(super) fn object(&self, Reply { status, body, .. }: Reply) -> Result<Value, String> {
         if !status.is_success() {
             let code = body["error"].as_str().map(|code| format!(": {}", quoted(code))).unwrap_or_default();
             return Err(format!("{} returned {status}{code}", self.url));
@@ -120,7 +122,11 @@ impl Remote {
         let _running =
             tokio::time::timeout_at(deadline, self.running.acquire()).await.map_err(|_| failed(Outage::Timeout))?;
         let response = self.service.send(&request).await.map_err(failed)?;
-        Ok(Reply { status: response.status, body: serde_json::from_slice(response.body.expose()).unwrap_or_default() })
+        let control = response.headers.get(header::CACHE_CONTROL).and_then(|value| value.to_str().ok());
+        let mut directives = control.unwrap_or_default().split(',');
+        let max_age_s = directives.find_map(|directive| directive.trim().strip_prefix("max-age=")?.parse().ok());
+        let body = serde_json::from_slice(response.body.expose()).unwrap_or_default();
+        Ok(Reply { status: response.status, body, max_age_s })
     }
 }
 

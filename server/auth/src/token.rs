@@ -182,6 +182,9 @@ pub fn token_parameter(context: &Context<'_>) -> Result<Option<Secret<String>>, 
 /// # Errors
 /// `text` is a batch token; `why` is the message.
 fn refuse_batch(context: &Context<'_>, text: &str, why: &'static str) -> Result<(), Refusal> {
+    if keyward_core::identity::external::is_jwt(text) {
+        return Err(Refusal::malformed("only its issuer renews an access token; to end one, use sys/oauth/denied"));
+    }
     let session = if batch::has_prefix(text) { context.worker.session(text)? } else { None };
     match session.map(|session| session.token.kind) {
         Some(TokenKind::Batch) => Err(Refusal::malformed(why)),

@@ -6,5 +6,6 @@ pub mod decision;
 pub mod egress;
 pub mod lease;
 pub mod rights;
+pub mod scopes;
 pub mod secret;
 pub mod tickets;

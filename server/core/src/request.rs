@@ -30,6 +30,7 @@ use keyward_wire::{duration, gotext, media_type, path};
 use percent_encoding::percent_decode_str;
 
 pub use self::progress::Progress;
+pub use self::strict::is_strict_object;
 use crate::error::Refusal;
 use crate::request::evidence::DpopContext;
 use crate::request::idempotency_key::IdempotencyKey;
@@ -424,9 +425,20 @@ pub fn token(headers: &HeaderMap) -> Option<&str> {
     let mut values = headers.get_all(header::AUTHORIZATION).iter();
     let token = values.find_map(|value| {
         let value = value.to_str().ok()?;
-        value.strip_prefix("Bearer ").or_else(|| dpop_token(value))
+        value.strip_prefix("Bearer ").or_else(|| dpop_token(value)).or_else(|| access_token(value))
     });
     token.map(str::trim).filter(|token| !token.is_empty())
+}
+
+/// Whether a token has the form of a JWT. In base64, `{` begins with `e`, and no token of Keyward has that form.
+pub fn is_jwt(text: &str) -> bool {
+    text.starts_with('e') && text.matches('.').count() == 2
+}
+
+/// Vault knows only `Bearer`, but OAuth clients repeat their issuer's `token_type`, which may be `bearer`.
+fn access_token(value: &str) -> Option<&str> {
+    let (scheme, token) = value.split_once(' ')?;
+    (scheme.eq_ignore_ascii_case("Bearer") && is_jwt(token.trim())).then_some(token)
 }
 
 /// Returns the token of an `Authorization` value with the `DPoP` scheme.
@@ -472,7 +484,7 @@ impl Request {
             json: self.json,
             headers: self.headers.clone(),
             dpop: None,
-            certificate: None,
+            certificate: self.certificate.clone(),
             via: None,
             idempotency_key: None,
             ticket: self.ticket.clone(),

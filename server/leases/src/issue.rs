@@ -6,6 +6,7 @@ use std::time::Duration;
 use keyward_core::authorization::lease::{Requester, holder_of};
 use keyward_core::error::Refusal;
 use keyward_core::formats;
+use keyward_core::identity::external::denied;
 use keyward_core::identity::subjects::rows::resolve_entity;
 use keyward_core::identity::token::{self, RANDOM_CHARS, Session, TokenKind};
 use keyward_core::pipeline::context::Context;
@@ -331,8 +332,11 @@ fn check_size(lease: &Lease) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// A batch token has no row, so its leases belong to its parent or its auth method.
+/// A batch token has no row, so its leases belong to its parent, its auth method or its issuer.
 fn owner(session: &Session) -> Vec<u8> {
+    if let Some(external) = &session.token.external {
+        return external.ids.owner();
+    }
     match (session.token.kind, &session.token.login) {
         (TokenKind::Batch, Some(login)) => login.mount.0.to_vec(),
         (TokenKind::Batch, None) => session.parent.clone(),
@@ -342,7 +346,9 @@ fn owner(session: &Session) -> Vec<u8> {
 
 /// Checks that nothing has ended whose order to revoke would have missed the lease.
 fn check_caller(context: &Context<'_>, draft: &mut Draft<'_>, lease: &Lease) -> Result<(), Refusal> {
+    let token = &context.session()?.token;
     let has_owner = match <[u8; 16]>::try_from(lease.owner.as_slice()) {
+        _ if token.external.is_some() => !denied::is_denied(draft, token)?,
         Ok(mount) => draft.exists(Table::Mounts, &mounts::key_of(Id(mount)))?,
         Err(_) => lease.owner.is_empty() || draft.exists(Table::Tokens, &lease.owner)?,
     };

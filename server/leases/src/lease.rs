@@ -5,6 +5,7 @@ use std::fmt;
 use keyward_cedar::Action;
 use keyward_core::authorization::lease::{LeaseAccess, Requester, holder_of};
 use keyward_core::error::Refusal;
+use keyward_core::identity::external::Ids;
 use keyward_core::identity::lease_orders::Selector;
 use keyward_core::identity::token::ttl::SECOND;
 use keyward_core::pipeline::context::Context;
@@ -200,6 +201,7 @@ impl Lease {
             Selector::Prefix(prefix) => is_below(&self.id, prefix),
             Selector::Mount(mount) => self.mount == *mount,
             Selector::Entities(ids) => matches!(self.holder, Some(Holder::Entity(id)) if ids.contains(&id)),
+            Selector::External(id) => Ids::is_in_owner(&self.owner, *id),
             Selector::Grant(id) => self.grant() == Some(*id),
             Selector::Grants(grants) => {
                 self.requester.as_ref().is_some_and(|requester| grants.matches_lease(requester))

@@ -203,8 +203,14 @@ pub struct Enforcement {
     /// Public URLs of the API, checked against the URL in a sender's proof of possession. Defaults to the names in the
     /// certificate and `cluster.api_address`.
     pub public_base_urls: Vec<String>,
-    /// Audience of grants. A grant is valid in a cluster with the same audience.
+    /// Audience of grants and access tokens. They are valid in a cluster with the same audience.
     pub secrets_audience: String,
+    /// Whether the scopes of a token limit it.
+    pub enforce_scopes: bool,
+    /// The class from which a value needs a token that is bound to a key. Unset is 3 for access tokens with `strict`.
+    pub require_bound_tokens_class: Option<u8>,
+    /// Whether an unbound access token can request grants only once.
+    pub bearer_jti_single_use: bool,
     /// Base directory for mounts of type `yaml`. If unset, such mounts are unavailable.
     pub yaml_vault_path: Option<PathBuf>,
     /// Base directory for mounts of type `file`.
@@ -358,6 +364,9 @@ impl Default for Enforcement {
             grant_max_uses_default: 1,
             public_base_urls: Vec::new(),
             secrets_audience: "keyward.secrets".into(),
+            enforce_scopes: true,
+            require_bound_tokens_class: None,
+            bearer_jti_single_use: false,
             yaml_vault_path: None,
             file_mount_path: None,
             ticket_prefixes: Vec::new(),
@@ -547,6 +556,12 @@ impl Enforcement {
             |text: &str| (1..=AUDIENCE_BYTES_MAX).contains(&text.len()) && text.bytes().all(|b| b.is_ascii_graphic());
         if !is_valid(&self.secrets_audience) {
             return Err("enforcement.secrets_audience must be 1 to 128 visible ASCII characters".into());
+        }
+        if self.strict && !self.enforce_scopes {
+            return Err("enforcement.enforce_scopes must be true with enforcement.strict".into());
+        }
+        if self.require_bound_tokens_class.is_some_and(|class| class > 4) {
+            return Err("enforcement.require_bound_tokens_class must be from 0 to 4".into());
         }
         for name in self.tenant_allowed_mounts.iter().flatten() {
             let name = name.trim_end_matches('/');

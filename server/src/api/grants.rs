@@ -11,6 +11,7 @@ use std::borrow::Cow;
 
 use keyward_core::authorization::lease::Requester;
 use keyward_core::error::{Problem, Refusal};
+use keyward_core::identity::scopes::Scope;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::endpoint::{AuditSpec, Endpoint, Engine, Guard, Handler};
 use keyward_core::pipeline::grants::issue::{GrantParams, Uses};
@@ -310,7 +311,7 @@ fn is_grant_admin(context: &Context<'_>) -> Result<bool, Refusal> {
     let rights = context.rights()?;
     let ask = AclRequest { operation: Operation::Update, path: ADMIN_PATH, parameters: None, wrap_ttl: None };
     let verdict = rights.decide(&ask);
-    Ok(verdict.allowed && verdict.sudo)
+    Ok(verdict.allowed && verdict.sudo && rights.has_scope(Scope::SecretsAdmin))
 }
 
 #[cfg(test)]

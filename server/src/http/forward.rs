@@ -207,7 +207,7 @@ fn final_error(last: ForwardReason, refusal: Refusal) -> Refusal {
 /// Whether a request with an unknown outcome may be retried: it is read-only or has an idempotency key, and its token
 /// has no use limit. A request with an upload never is: the leader may have begun with it.
 fn may_retry(worker: &Worker, request: &Request, route: &Route) -> bool {
-    let session = || request.token().and_then(|token| worker.session(token).ok().flatten());
+    let session = || worker.request_session(request).ok().flatten();
     request.upload.is_none()
         && (request.idempotency_key.is_some() || !route.writes)
         && session().is_some_and(|session| session.token.uses == 0)

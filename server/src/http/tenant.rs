@@ -66,7 +66,8 @@ pub(crate) async fn select(worker: &Worker, uri: &mut Uri, headers: &mut HeaderM
 fn find(worker: &Worker, target: &str, headers: &HeaderMap) -> Result<Selection, Refusal> {
     let default = Tenant::DEFAULT;
     let path = target.strip_prefix("/v1/").unwrap_or(if target == "/metrics" { "sys/metrics" } else { "" });
-    let own = request::token(headers).filter(|token| !is_access_token(token));
+    // An access token of an issuer names no tenant.
+    let own = request::token(headers).filter(|token| !request::is_jwt(token));
     let own = own.map(|token| token::tenant_of(token).unwrap_or(default.name()));
     let header = named_tenant(headers).filter(|name| *name != default.name());
     let (first, below) = path.split_once('/').unwrap_or_default();
@@ -105,11 +106,6 @@ fn find(worker: &Worker, target: &str, headers: &HeaderMap) -> Result<Selection,
     selection.prefix = prefix.filter(|prefix| *prefix == name).map(str::to_owned);
     selection.worker = (selection.prefix.is_none() || !is_public(worker, path)).then_some(tenant);
     Ok(selection)
-}
-
-/// An access token of an issuer names no tenant.
-fn is_access_token(token: &str) -> bool {
-    token.starts_with("eyJ")
 }
 
 fn may_be_login(path: &str) -> bool {

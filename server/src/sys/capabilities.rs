@@ -8,6 +8,7 @@ use keyward_core::error::Refusal;
 use keyward_core::identity::token::Session;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::endpoint::{Endpoint, Handler, SYS_QUERY, SYS_READ};
+use keyward_core::pipeline::pep::scopes::limit_capabilities;
 use keyward_model::Secret;
 use keyward_wire::fields::{Field, Input};
 use keyward_wire::json::Kind;
@@ -85,10 +86,13 @@ fn report(
         return Err(missing_path());
     }
     let rights = context.worker.rights(&session)?;
-    let mut data: Map<String, Value> =
-        paths.iter().map(|path| (path.clone(), json!(rights.capabilities(path)))).collect();
+    let of = |path: &str| limit_capabilities(context.worker, &session.token, path, rights.capabilities(path));
+    let mut data = Map::new();
+    for path in &paths {
+        data.insert(path.clone(), json!(of(path)?));
+    }
     if let [only] = paths.as_slice() {
-        data.insert("capabilities".into(), json!(rights.capabilities(only)));
+        data.insert("capabilities".into(), json!(of(only)?));
     }
     Ok(context.with_parameter_warnings(ApiResponse::injected(&Value::Object(data)), fields))
 }
@@ -120,8 +124,7 @@ fn token_param(context: &Context<'_>) -> Result<TargetToken, Refusal> {
 
 /// Returns the caller's token, which this request may have used up.
 fn own(context: &Context<'_>) -> Result<TargetToken, Refusal> {
-    let token = context.request.token().unwrap_or_default();
-    Ok(context.worker.session(token)?.map_or(TargetToken::Exhausted, TargetToken::Known))
+    Ok(context.worker.request_session(context.request)?.map_or(TargetToken::Exhausted, TargetToken::Known))
 }
 
 /// Returns the token identified by the `accessor` parameter.

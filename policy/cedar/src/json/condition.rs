@@ -157,7 +157,8 @@ fn one_of(reader: &mut Reader<'_>, member: &Member, attribute: &str, forbids: bo
     Some(if_present(attribute, test, forbids))
 }
 
-pub(crate) fn is_purpose(text: &str) -> bool {
+/// Whether `text` has the form of a purpose.
+pub fn is_purpose(text: &str) -> bool {
     (2..=64).contains(&text.len())
         && text.starts_with(|first: char| first.is_ascii_lowercase())
         && text.bytes().all(|b| matches!(b, b'a'..=b'z' | b'0'..=b'9' | b'-'))

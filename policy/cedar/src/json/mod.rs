@@ -16,7 +16,7 @@ use std::sync::Arc;
 use cedar_policy::pst::{self, ActionConstraint, Clause, ResourceConstraint, SmolStr};
 use cedar_policy::{EntityId, EntityTypeName, EntityUid, Policy};
 
-pub(crate) use self::condition::is_purpose;
+pub use self::condition::is_purpose;
 use crate::Action;
 use crate::annotations::{TTL_S_MAX, USES_MAX, revalidate};
 use crate::builtin::{BuiltinSchema, Kind};

@@ -59,7 +59,11 @@ impl TokenRole for Role {
     }
 }
 
-impl entries::Stored for Role {}
+impl entries::Stored for Role {
+    fn format(&self) -> u32 {
+        self.token().format()
+    }
+}
 
 impl Entry for Role {
     const FOLDER: &'static str = "certs";

@@ -117,6 +117,11 @@ impl KeySet {
         &self.ignored
     }
 
+    /// The number of keys that can verify tokens.
+    pub(crate) fn len(&self) -> usize {
+        self.keys.len()
+    }
+
     /// Whether the set has no key that can verify tokens.
     pub(crate) fn is_empty(&self) -> bool {
         self.keys.is_empty()

@@ -13,20 +13,30 @@ use crate::remote;
 use crate::remote::Trust;
 
 /// Seconds after which the keys are fetched again.
-const FRESH_S: i64 = 300;
+pub(crate) const FRESH_S: i64 = 300;
 /// Seconds for which cached keys remain usable while the issuer is unavailable.
-const USABLE_S: i64 = 24 * 3600;
+pub(crate) const USABLE_S: i64 = 24 * 3600;
 /// Minimum seconds between fetches, regardless of how many tokens name an unknown key.
 const FETCH_INTERVAL_MIN_S: i64 = 5;
 /// How long a login waits for keys that it needs. A fetch is up to two requests: for discovery, and for the keys.
-const FETCH_WAIT: Duration = remote::TIMEOUT.saturating_add(RESOLVE_MAX).saturating_mul(2);
+pub(crate) const FETCH_WAIT: Duration = remote::TIMEOUT.saturating_add(RESOLVE_MAX).saturating_mul(2);
 /// How long a login waits for fresh keys when stale ones are available.
-const STALE_WAIT: Duration = Duration::from_secs(1);
+pub(crate) const STALE_WAIT: Duration = Duration::from_secs(1);
 
 /// The result of a fetch: the keys, and any issuer metadata that the auth method needs.
 pub(crate) struct Document<T> {
     pub(crate) keys: KeySet,
     pub(crate) issuer: T,
+}
+
+/// When a document is fetched again, in seconds.
+pub(crate) struct Schedule<T> {
+    /// The age from which a fetch is due.
+    pub(crate) fresh_s: fn(&T) -> i64,
+    /// The age up to which it is used while fetches fail.
+    pub(crate) usable_s: i64,
+    /// The least time between fetches.
+    pub(crate) interval_s: i64,
 }
 
 type Fetching<T> = Pin<Box<dyn Future<Output = Result<Document<T>, String>>>>;
@@ -35,6 +45,7 @@ type Fetching<T> = Pin<Box<dyn Future<Output = Result<Document<T>, String>>>>;
 pub(crate) struct PublishedKeys<T> {
     trust: Arc<Trust>,
     fetch: Box<dyn Fn(Arc<Trust>) -> Fetching<T> + Send + Sync>,
+    schedule: Schedule<T>,
     state: watch::Sender<State<T>>,
 }
 
@@ -55,21 +66,27 @@ impl<T: 'static> PublishedKeys<T> {
         F: Future<Output = Result<Document<T>, String>> + 'static,
     {
         let state = watch::Sender::new(State { cached: None, last_fetch_s: None, failure: None, running: false });
-        Self { trust: Arc::new(trust), fetch: Box::new(move |trust| Box::pin(fetch(trust))), state }
+        let schedule = Schedule { fresh_s: |_| FRESH_S, usable_s: USABLE_S, interval_s: FETCH_INTERVAL_MIN_S };
+        Self { trust: Arc::new(trust), fetch: Box::new(move |trust| Box::pin(fetch(trust))), schedule, state }
+    }
+
+    /// Replaces the schedule of logins.
+    pub(crate) fn with_schedule(self, schedule: Schedule<T>) -> Self {
+        Self { schedule, ..self }
     }
 
     /// Returns the issuer's document, fetching it if the cached one is stale.
     pub(crate) async fn current(&self) -> Result<Arc<Document<T>>, String> {
-        if let Some(fresh) = self.younger_than(FRESH_S) {
+        if let Some(fresh) = self.fresh() {
             return Ok(fresh);
         }
         self.start_fetch();
-        if self.younger_than(USABLE_S).is_none() {
+        if self.usable().is_none() {
             self.wait(FETCH_WAIT).await;
         } else if self.failure().is_none() {
             self.wait(STALE_WAIT).await;
         }
-        self.younger_than(USABLE_S).ok_or_else(|| {
+        self.usable().ok_or_else(|| {
             let why = self.failure().unwrap_or_else(|| "the request to the issuer timed out".into());
             format!("the keys cannot be fetched: {why}")
         })
@@ -84,19 +101,36 @@ impl<T: 'static> PublishedKeys<T> {
         };
         self.start_fetch();
         self.wait(FETCH_WAIT).await;
-        match (self.younger_than(USABLE_S), self.failure()) {
+        match (self.usable(), self.failure()) {
             (Some(newer), _) if !Arc::ptr_eq(&newer, &cached) => Ok((newer.keys.verify(token)?, newer)),
             (_, Some(why)) => Err(format!("{cause}, and newer keys cannot be fetched: {why}")),
             (_, None) => Err(cause),
         }
     }
 
-    fn younger_than(&self, seconds: i64) -> Option<Arc<Document<T>>> {
-        let (document, at_s) = self.state.borrow().cached.clone()?;
-        ((self.trust.now_s() - at_s).abs() < seconds).then_some(document)
+    /// The cached document, unless a fetch is due.
+    pub(crate) fn fresh(&self) -> Option<Arc<Document<T>>> {
+        self.younger_than(self.schedule.fresh_s)
     }
 
-    fn failure(&self) -> Option<String> {
+    /// The cached document, unless it is too old even for an outage.
+    pub(crate) fn usable(&self) -> Option<Arc<Document<T>>> {
+        self.younger_than(|_| self.schedule.usable_s)
+    }
+
+    /// Starts a fetch if one may begin, and returns whether one is running.
+    pub(crate) fn refresh(&self) -> bool {
+        self.start_fetch();
+        self.state.borrow().running
+    }
+
+    fn younger_than(&self, seconds: impl FnOnce(&T) -> i64) -> Option<Arc<Document<T>>> {
+        let (document, at_s) = self.state.borrow().cached.clone()?;
+        ((self.trust.now_s() - at_s).abs() < seconds(&document.issuer)).then_some(document)
+    }
+
+    /// The error of the last fetch.
+    pub(crate) fn failure(&self) -> Option<String> {
         self.state.borrow().failure.clone()
     }
 
@@ -104,8 +138,8 @@ impl<T: 'static> PublishedKeys<T> {
     fn start_fetch(&self) {
         let now_s = self.trust.now_s();
         let is_due = self.state.send_if_modified(|state| {
-            let is_due =
-                !state.running && state.last_fetch_s.is_none_or(|at_s| (now_s - at_s).abs() >= FETCH_INTERVAL_MIN_S);
+            let is_due = !state.running
+                && state.last_fetch_s.is_none_or(|at_s| (now_s - at_s).abs() >= self.schedule.interval_s);
             state.running |= is_due;
             is_due
         });
@@ -131,7 +165,8 @@ impl<T: 'static> PublishedKeys<T> {
         }));
     }
 
-    async fn wait(&self, limit: Duration) {
+    /// Waits for the running fetch.
+    pub(crate) async fn wait(&self, limit: Duration) {
         let mut changes = self.state.subscribe();
         drop(tokio::time::timeout(limit, changes.wait_for(|state| !state.running)).await);
     }

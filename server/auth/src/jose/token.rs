@@ -2,6 +2,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use keyward_core::request::is_strict_object;
 use keyward_model::{SecretBytes, Timestamp};
 use serde::Deserialize;
 use serde_json::Value;
@@ -26,6 +27,7 @@ pub struct Jwt<'a> {
 pub(super) struct Header {
     pub(super) alg: String,
     pub(super) kid: Option<String>,
+    typ: Option<Value>,
     crit: Option<serde::de::IgnoredAny>,
 }
 
@@ -68,6 +70,21 @@ impl<'a> Jwt<'a> {
     /// The algorithm that the header names.
     pub fn algorithm(&self) -> &str {
         &self.header.alg
+    }
+
+    /// The header's `typ`.
+    pub(crate) fn kind(&self) -> Option<&Value> {
+        self.header.typ.as_ref()
+    }
+
+    /// Whether the header names a key.
+    pub(crate) fn has_key_id(&self) -> bool {
+        self.header.kid.is_some()
+    }
+
+    /// Whether header and payload are objects without duplicate members, which parsers resolve differently.
+    pub(crate) fn is_strict(&self) -> bool {
+        self.signed.split('.').all(|part| decoded(part).is_some_and(|json| is_strict_object(&json)))
     }
 
     /// Returns the claims without verification, for callers that verify the token elsewhere. Otherwise use

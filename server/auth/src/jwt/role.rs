@@ -93,7 +93,7 @@ impl TokenRole for Role {
 
 impl entries::Stored for Role {
     fn format(&self) -> u32 {
-        if self.second_factor.is_empty() { formats::FIRST } else { formats::APPROVALS }
+        self.token.format().max(if self.second_factor.is_empty() { formats::FIRST } else { formats::APPROVALS })
     }
 }
 

@@ -13,7 +13,7 @@ pub(super) const AUTH_TIME_SKEW_S: i64 = 60;
 
 /// The values that a role trusts. Fields are named after the API parameters.
 #[derive(Default, Serialize, Deserialize)]
-pub(super) struct TrustedClaims {
+pub(crate) struct TrustedClaims {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     mfa_amr: Vec<String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -22,7 +22,7 @@ pub(super) struct TrustedClaims {
 
 impl TrustedClaims {
     /// Applies the given parameters.
-    pub(super) fn update(&mut self, params: &Params<'_>) -> Result<(), Refusal> {
+    pub(crate) fn update(&mut self, params: &Params<'_>) -> Result<(), Refusal> {
         for (name, values) in [("mfa_amr", &mut self.mfa_amr), ("mfa_acr", &mut self.mfa_acr)] {
             set(values, params.strings(name)?);
             values.retain(|value| !value.is_empty());
@@ -58,7 +58,7 @@ impl TrustedClaims {
     ///
     /// # Errors
     /// The claims name a second factor without a usable time.
-    pub(super) fn proved_at(&self, claims: &Claims, now: Timestamp) -> Result<Option<Timestamp>, &'static str> {
+    pub(crate) fn proved_at(&self, claims: &Claims, now: Timestamp) -> Result<Option<Timestamp>, &'static str> {
         let has_any = |claim: &str, trusted: &[String]| {
             let found = || claims.texts(claim).ok().flatten().unwrap_or_default();
             !trusted.is_empty() && found().iter().any(|value| trusted.iter().any(|trusted| trusted == value))

@@ -7,6 +7,8 @@ use std::fmt::Write as _;
 use keyward_approvals::person::creator_of_child;
 use keyward_core::error::Refusal;
 use keyward_core::formats;
+use keyward_core::identity::scopes::Scopes;
+use keyward_core::identity::sender::Binding;
 use keyward_core::identity::subjects::admit::admit;
 use keyward_core::identity::token;
 use keyward_core::identity::token::issue::TokenParams;
@@ -23,7 +25,9 @@ use keyward_wire::{duration, gotext};
 
 use super::roles::{self, Role, lesser};
 
-const FIELDS: [Field; 14] = [
+const FIELDS: [Field; 17] = [
+    Field::text("bound_jkt"),
+    Field::text("bound_x5t"),
     Field::text("display_name"),
     Field::text("entity_alias"),
     Field::text("explicit_max_ttl"),
@@ -36,6 +40,7 @@ const FIELDS: [Field; 14] = [
     Field::text("period"),
     Field::texts("policies"),
     Field::bool("renewable"),
+    Field::texts("scopes"),
     Field::text("ttl"),
     Field::text("type"),
 ];
@@ -95,6 +100,9 @@ pub(super) async fn create(context: &Context<'_>, parentage: Parentage<'_>) -> R
     let sudo = context.permit.sudo();
     let no_parent = Refusal::Malformed("parent token lookup failed: no parent found".into());
     match (parent.kind, parent.uses) {
+        _ if parent.external.is_some() => {
+            return Err(Refusal::malformed("an access token or an SVID cannot create tokens"));
+        }
         (TokenKind::Batch, _) => return Err(Refusal::malformed("batch tokens cannot create more tokens")),
         (_, 0) => {}
         (_, ..0) => return Err(no_parent), // this request consumed its last use
@@ -142,6 +150,8 @@ pub(super) async fn create(context: &Context<'_>, parentage: Parentage<'_>) -> R
         entity: parent.entity.filter(|_| !orphan),
         // Unlike the second factor, which was proved for the parent alone.
         source_cluster: parent.source_cluster.clone(),
+        scopes: scopes(context.params, parent)?,
+        binding: binding(context.params)?.or_else(|| parent.binding.clone()),
         ..Token::new(kind, &path, policies, context.request.received, entropy)
     };
     let has_creators = context.worker.tables()?.format >= formats::APPROVALS;
@@ -152,6 +162,9 @@ pub(super) async fn create(context: &Context<'_>, parentage: Parentage<'_>) -> R
             let parent = token::get(draft, &session.key)?.filter(|(parent, _)| !parent.is_expired(now));
             let Some((parent, _)) = parent else { return Err(no_parent.clone()) };
             let mut fresh = template.clone();
+            if fresh.is_constrained() {
+                formats::require(draft, formats::TENANTS)?;
+            }
             if !request.entity_alias.is_empty() {
                 fresh.entity = Some(admit(draft, mount, &request.entity_alias)?.0);
             }
@@ -290,6 +303,23 @@ impl CreateRequest {
         let ttl = if self.ttl.is_empty() { nanos("lease", &self.lease)? } else { nanos("ttl", &self.ttl)? };
         Ok(Lifetimes { explicit_max, period, ttl })
     }
+}
+
+/// The requested scopes, or else the parent's. A token cannot give more than it has, also not to an orphan.
+fn scopes(params: &Params<'_>, parent: &Token) -> Result<Option<Scopes>, Refusal> {
+    let is_null = matches!(params.get("scopes"), Some(Input::Json(raw)) if raw.kind() == Kind::Null);
+    let Some(names) = params.strings("scopes")?.filter(|_| !is_null) else { return Ok(parent.scopes) };
+    let wanted = Scopes::parse(&names)?;
+    if parent.scopes.is_some_and(|held| !held.includes(wanted)) {
+        return Err(Refusal::malformed("child scopes must be subset of parent"));
+    }
+    Ok(Some(wanted))
+}
+
+/// The requested binding. An empty thumbprint is an error, since a script that lost it must not get an unbound token.
+fn binding(params: &Params<'_>) -> Result<Option<Binding>, Refusal> {
+    let (jkt, x5t) = (params.string("bound_jkt")?, params.string("bound_x5t")?);
+    Binding::new(jkt.as_deref(), x5t.as_deref()).map_err(Refusal::malformed)
 }
 
 /// Parses a requested lifetime into nanoseconds.

@@ -34,7 +34,10 @@ pub(super) async fn check_not_last(context: &Context<'_>, key: &[u8; 32], scope:
         for row in rows.iter().filter(|row| row.key != key) {
             let opened = open(&keys, Table::Tokens, row)?;
             children += usize::from(opened.group == key);
-            let survives = token::decode(&opened)?.is_root() && survives_revocation(context, &row.key, key, scope)?;
+            let other = token::decode(&opened)?;
+            // With scopes, a root token cannot administer the server.
+            let survives =
+                other.is_root() && other.scopes.is_none() && survives_revocation(context, &row.key, key, scope)?;
             if survives {
                 return Ok(());
             }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use keyward_core::error::Refusal;
+use keyward_core::identity::sender::Binding;
 use keyward_core::identity::token;
 use keyward_core::identity::token::Token;
 use keyward_core::pipeline::context::Context;
@@ -133,6 +134,14 @@ fn describe(token: &Token, token_id: &str, now: Timestamp) -> Value {
     }
     if let Some(cluster) = &token.source_cluster {
         extra.insert("source_cluster".into(), json!(cluster));
+    }
+    if let Some(scopes) = token.scopes {
+        extra.insert("scopes".into(), json!(scopes));
+    }
+    match &token.binding {
+        Some(Binding::Key(jkt)) => drop(extra.insert("bound_jkt".into(), json!(jkt))),
+        Some(Binding::Certificate(x5t)) => drop(extra.insert("bound_x5t".into(), json!(x5t))),
+        None => {}
     }
     if token.period_s > 0 {
         extra.insert("period".into(), token.period_s.into());

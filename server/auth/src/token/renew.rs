@@ -38,6 +38,9 @@ pub(super) async fn renew(context: &Context<'_>) -> Result<ApiResponse, Refusal>
 /// Renews the caller's own token, ignoring any `token` parameter.
 pub(super) async fn renew_self(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     context.params.check(&[TOKEN, INCREMENT])?;
+    if context.session()?.token.external.is_some() {
+        return Err(Refusal::malformed("an access token or an SVID cannot be renewed: get a new one from its issuer"));
+    }
     let own = context.request.token().unwrap_or_default();
     refuse_batch(context, own, BATCH)?;
     extend(context, &context.session()?.key, own, &[TOKEN, INCREMENT], &RenewErrors::by_token()).await

@@ -37,6 +37,9 @@ pub(super) async fn revoke(context: &Context<'_>, scope: RevokeScope) -> Result<
 
 /// Revokes the caller's own token, ignoring any `token` parameter.
 pub(super) async fn revoke_self(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    if context.session()?.token.external.is_some() {
+        return crate::external::deny_own(context).await;
+    }
     refuse_batch(context, context.request.token().unwrap_or_default(), BATCH)?;
     revoke_tree(context, &context.session()?.key).await
 }

@@ -90,6 +90,7 @@ pub(super) fn get(draft: &mut Draft<'_>, mount: Id, name: &str) -> Result<Option
 /// # Errors
 /// The previous row cannot be read.
 pub(super) fn put(draft: &mut Draft<'_>, mount: Id, name: &str, user: &User) -> Result<(), Refusal> {
+    user.token.require_format(draft)?;
     let key = names(mount).key(draft.keyring(), name);
     let body = serde_json::to_vec(user).map_err(|error| Refusal::internal(format!("user: {error}")))?;
     Ok(draft.put(Table::Entries, &key, Columns::default(), &body)?)

@@ -275,11 +275,19 @@ impl AuditContext {
         });
         if let Some(token) = &self.token {
             let (kind, id) = token.subject();
-            event.subject = Some(Subject::new(kind, Cow::Borrowed(id)));
+            let external = token.external.as_deref();
+            event.subject = Some(Subject {
+                act: external.and_then(|it| it.actor.as_deref()).map(Cow::Borrowed),
+                client_id: external.and_then(|it| it.client_id.as_deref()).map(Cow::Borrowed),
+                issuer: external.map(|it| Cow::Borrowed(it.issuer.as_str())),
+                ..Subject::new(kind, Cow::Borrowed(id))
+            });
             let cnf_jkt = token.jkt.as_deref().map(Cow::Borrowed);
             let x5t_s256 = token.x5t.as_deref().map(Cow::Borrowed);
+            let scopes = token.scopes.iter().copied().map(Cow::Borrowed).collect();
+            let method = Cow::Borrowed(external.map_or("token", |it| it.method));
             event.auth =
-                Some(Auth { token_jti_hash: Some(token.hash), cnf_jkt, x5t_s256, ..Auth::new(Cow::Borrowed("token")) });
+                Some(Auth { token_jti_hash: Some(token.hash), cnf_jkt, x5t_s256, scopes, ..Auth::new(method) });
         }
         if let Some(login) = &self.login {
             event.subject = login.principal.as_ref().map(|principal| match principal {

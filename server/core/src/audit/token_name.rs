@@ -1,6 +1,6 @@
 //! How audit records identify a token.
 
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
 use keyward_model::Timestamp;
 use sha2::{Digest as _, Sha256};
@@ -25,8 +25,29 @@ pub struct TokenAuditId {
     pub mfa_at: Option<Timestamp>,
     /// The cluster of the token's login.
     pub source_cluster: Option<String>,
+    /// The names of the token's scopes.
+    pub scopes: Vec<&'static str>,
+    /// The caller, if an access token or an SVID names it.
+    pub external: Option<Arc<ExternalName>>,
     /// The name in counts. Set when the token is first presented.
     pub name: OnceLock<Subject>,
+}
+
+/// A caller as its issuer names it.
+#[derive(Debug)]
+pub struct ExternalName {
+    /// `user` or `workload`.
+    pub kind: &'static str,
+    /// `jwt` or `mtls`.
+    pub method: &'static str,
+    /// `sub`, or the SPIFFE ID.
+    pub subject: String,
+    /// `iss`, or the trust domain.
+    pub issuer: String,
+    /// The OAuth client.
+    pub client_id: Option<String>,
+    /// The party that acts for the subject.
+    pub actor: Option<String>,
 }
 
 impl TokenAuditId {
@@ -43,12 +64,17 @@ impl TokenAuditId {
             x5t: None,
             mfa_at: None,
             source_cluster: None,
+            scopes: Vec::new(),
+            external: None,
             name: OnceLock::new(),
         }
     }
 
-    /// Returns the kind and id of the audit subject: the entity, or the token if it has none.
+    /// Returns the kind and id of the audit subject: the issuer's subject, else the entity, else the token.
     pub fn subject(&self) -> (&'static str, &str) {
+        if let Some(external) = &self.external {
+            return (external.kind, &external.subject);
+        }
         self.entity.as_deref().map_or(("token", &self.hex), |entity| ("entity", entity))
     }
 }

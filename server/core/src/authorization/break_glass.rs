@@ -65,7 +65,9 @@ impl Worker {
         {
             return Err(missing);
         }
-        ruling.require_allowed()
+        let ruling = ruling.require_allowed()?;
+        self.check_binding(session, question)?;
+        Ok(ruling)
     }
 
     /// Decides whether a session may request an emergency access, and returns the fewest approvals with which the rules

@@ -64,12 +64,16 @@ impl<'a> AccessRequest<'a> {
 }
 
 impl Rights<'_> {
-    /// The ACL verdict on a question, which for `use` depends on more than one path.
+    /// The ACL verdict on a question, which for `use` depends on more than one path. A missing scope counts as a
+    /// `deny`, so that no rule or approval replaces it.
     ///
     /// # Errors
     /// The server is sealed, or the secret's row cannot be read.
     pub fn acl_for(&self, question: &AccessRequest<'_>, request: Option<&Request>) -> Result<Verdict<'_>, Refusal> {
         let verdict = self.acl(&question.acl_request());
+        if !self.scopes_cover(question.action) {
+            return Ok(Verdict { allowed: false, denied: true, ..verdict });
+        }
         if question.action == Action::BreakGlass {
             return Ok(Verdict { allowed: false, ..verdict }); // only a rule permits it
         }

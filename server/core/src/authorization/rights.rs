@@ -11,6 +11,7 @@ use crate::audit::denial::Outcome;
 use crate::authorization::decision;
 use crate::authorization::decision::RuleEvaluator;
 use crate::error::Refusal;
+use crate::identity::scopes::{Scope, Scopes};
 use crate::identity::token::{CompiledAcl, Session};
 use crate::request::Request;
 use crate::request::access::AccessRequest;
@@ -66,8 +67,8 @@ impl Worker {
         };
         let names: Vec<&str> = token_policies.iter().chain(identity_policies).map(String::as_str).collect();
         let acl = policies::compile(&tables.policies, &names, subject, now);
-        let compiled =
-            Arc::new(CompiledAcl { acl, policies: tables.policies_generation, identity, principal: OnceLock::new() });
+        let (policies, scopes) = (tables.policies_generation, self.enforced_scopes(&session.token));
+        let compiled = Arc::new(CompiledAcl { acl, policies, identity, scopes, principal: OnceLock::new() });
         session.compiled.store(Some(Arc::clone(&compiled)));
         Ok(Rights::new(compiled, self, session, tables))
     }
@@ -149,6 +150,16 @@ impl<'a> Rights<'a> {
         &self.tables.mounts
     }
 
+    /// The scopes that limit the token; `None` if it has none, or they are not enforced.
+    pub fn scopes(&self) -> Option<Scopes> {
+        self.compiled.scopes
+    }
+
+    /// Whether the token has a scope, or is not limited by scopes.
+    pub fn has_scope(&self, scope: Scope) -> bool {
+        self.scopes().is_none_or(|scopes| scopes.contains(scope))
+    }
+
     /// The compiled ACL policies.
     pub fn policies(&self) -> &Acl {
         &self.compiled.acl
@@ -188,8 +199,11 @@ impl<'a> Rights<'a> {
         Some(RuleEvaluator { worker, mounts: &tables.mounts, rules: &tables.rules, principal, acl: self.policies() })
     }
 
-    /// Decides one operation using both ACL policies and rules.
+    /// Decides one operation using ACL policies, and for a secret also scopes and rules.
     pub fn decide(&self, acl_request: &AclRequest<'_>) -> Verdict<'_> {
+        if !self.scopes_cover_path(acl_request) {
+            return Verdict { allowed: false, ..self.acl(acl_request) };
+        }
         let verdict = self.acl(acl_request);
         let Some(evaluator) = self.rule_evaluator() else { return verdict };
         let Some(question) = AccessRequest::from_path(evaluator.mounts, acl_request.operation, acl_request.path) else {

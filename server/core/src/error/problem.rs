@@ -69,6 +69,8 @@ problems! {
     INVALID_DPOP_PROOF, "INVALID_DPOP_PROOF", 401, false, "The DPoP proof is not valid";
     USE_DPOP_NONCE, "USE_DPOP_NONCE", 401, true, "The DPoP proof needs the nonce from this response";
     ACCESS_DENIED, "ACCESS_DENIED", 403, false, "Policy does not permit this";
+    INSUFFICIENT_SCOPE, "INSUFFICIENT_SCOPE", 403, false, "The token is not meant for this";
+    IDENTITY_CONFLICT, "IDENTITY_CONFLICT", 401, false, "The credentials match two identities";
     BINDING_DRIFT, "BINDING_DRIFT", 401, false, "The credential is bound to another key";
     BINDING_MISMATCH, "BINDING_MISMATCH", 400, false, "The requested binding does not match the proven key";
     GRANT_NOT_FOUND, "GRANT_NOT_FOUND", 401, false, "There is no such grant";
@@ -156,9 +158,7 @@ problems! {
     INVALID_ARN, "INVALID_ARN", 400, false, "The resource name does not map to a secret URI";
     TENANT_UNRESOLVED, "TENANT_UNRESOLVED", 403, false, "There is no tenant whose mounts are known";
     AUTH_FAILED, "AUTH_FAILED", 401, false, "The credentials are wrong";
-    IDENTITY_CONFLICT, "IDENTITY_CONFLICT", 401, false, "The credentials match two identities";
     WRAP_CONSUMED, "WRAP_CONSUMED", 400, false, "The response was already unwrapped";
-    INSUFFICIENT_SCOPE, "INSUFFICIENT_SCOPE", 403, false, "The token is not meant for this";
     GRANT_SUSPENDED, "GRANT_SUSPENDED", 409, true, "The grant is being re-evaluated";
     PDP_UNAVAILABLE, "PDP_UNAVAILABLE", 503, true, "No decision could be made";
     PDP_BAD_RESPONSE, "PDP_BAD_RESPONSE", 503, true, "The decision could not be read";

@@ -34,6 +34,8 @@ pub enum Selector {
     Grant(Ulid),
     /// The leases issued with a grant that matches.
     Grants(grant_selector::Selector),
+    /// The leases of the access tokens or SVIDs that have this among their [ids](crate::identity::external::Ids).
+    External(Id),
 }
 
 /// An order to revoke the selected leases.

@@ -5,6 +5,8 @@
 
 pub mod address;
 
+mod binding;
+
 pub mod proofs;
 
 use std::cell::RefCell;
@@ -16,6 +18,7 @@ use keyward_model::event::EventKind;
 use keyward_wire::response::ApiResponse;
 
 pub use self::address::address;
+pub use self::binding::Binding;
 use self::proofs::ProofRejection;
 use crate::audit::record::AuditContext;
 use crate::audit::token_name::TokenAuditId;
@@ -32,17 +35,26 @@ const MULTIPLE_TOKENS: &str = "with a DPoP proof, the token is sent once, as `Au
 const UNKNOWN_ADDRESS: &str = "this server does not recognise this host and port: they are missing in its \
                              certificate, and in enforcement.public_base_urls";
 
-/// Verifies the sender of a request with a valid token. A proof is optional, but an invalid one is rejected.
+/// Verifies the sender of a request with a valid token. A proof is optional unless the token has a `binding`, but an
+/// invalid one is rejected.
 ///
 /// # Errors
 /// The proof is missing, is for another request, needs a new nonce, or was replayed.
-pub fn prove(worker: &Worker, request: &Request, audit: &RefCell<AuditContext>) -> Result<Sender, Refusal> {
+pub fn prove(
+    worker: &Worker,
+    request: &Request,
+    binding: Option<&Binding>,
+    audit: &RefCell<AuditContext>,
+) -> Result<Sender, Refusal> {
+    if let Some(binding) = binding {
+        binding.check(request).map_err(|why| Refusal::explained(Problem::INVALID_TOKEN, why))?;
+    }
     let x5t = request.certificate.as_ref().map(|certificate| certificate.thumbprint());
     let sender = match (&request.dpop, x5t) {
         (None, None) => return Ok(Sender::Unbound),
         (None, Some(x5t)) => Sender::Certificate(x5t.into()),
         (Some(evidence), _) => {
-            evidence.outcome.get_or_init(|| verify_proof(worker, request, evidence, audit)).clone()?
+            evidence.outcome.get_or_init(|| verify_proof(worker, request, evidence, binding, audit)).clone()?
         }
     };
     // Copy the audit id for this request, so that the token's other requests are unaffected.
@@ -60,6 +72,7 @@ fn verify_proof(
     worker: &Worker,
     request: &Request,
     evidence: &DpopContext,
+    binding: Option<&Binding>,
     audit: &RefCell<AuditContext>,
 ) -> Result<Sender, Refusal> {
     let proofs = worker.app.state::<Proofs>();
@@ -79,7 +92,7 @@ fn verify_proof(
     let mut fields = request.headers.get_all(DPOP_HEADER).iter();
     let (Some(proof), None) = (fields.next(), fields.next()) else { return Err(reject(Failure::Field)) };
     let url = evidence.address().ok_or(Refusal::explained(Problem::MISDIRECTED_REQUEST, UNKNOWN_ADDRESS))?;
-    let expected = Expected { method: evidence.method.as_str(), url, token, jkt: None };
+    let expected = Expected { method: evidence.method.as_str(), url, token, jkt: binding.and_then(Binding::jkt) };
     let proof = verify(proof.as_bytes(), &expected, request.received).map_err(reject)?;
     match proofs.accept(&proof, request.id) {
         Ok(needs_nonce) => {

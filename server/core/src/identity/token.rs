@@ -32,6 +32,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::audit::token_name::TokenAuditId;
 use crate::error::Refusal;
+use crate::identity::external::External;
+use crate::identity::scopes::{Scope, Scopes};
+use crate::identity::sender::Binding;
 use crate::identity::subjects::identity::Identity;
 use crate::runtime::row_cache::RowCache;
 use crate::runtime::worker::Worker;
@@ -130,6 +133,15 @@ pub struct Token {
     /// Set if it can do nothing but enrol a second factor for this entity. It has no `entity`, and so none of its rights.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub enrols: Option<Id>,
+    /// The scopes that limit it; `None` if its policies alone do.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub scopes: Option<Scopes>,
+    /// The key without which it is not accepted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub binding: Option<Binding>,
+    /// Set if it stands for an access token or an SVID. Its kind is then [`TokenKind::Batch`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub external: Option<Box<External>>,
 }
 
 /// The login that created a token.
@@ -174,6 +186,9 @@ impl Token {
             mfa_at: None,
             source_cluster: None,
             enrols: None,
+            scopes: None,
+            binding: None,
+            external: None,
         }
     }
 
@@ -186,6 +201,16 @@ impl Token {
         self.policies.iter().any(|policy| policy == "root")
     }
 
+    /// Whether it has a scope, or is not limited by scopes.
+    pub fn has_scope(&self, scope: Scope) -> bool {
+        self.scopes.is_none_or(|scopes| scopes.contains(scope))
+    }
+
+    /// Whether it has scopes or a binding, which releases before [`formats::TENANTS`](crate::formats::TENANTS) ignore.
+    pub fn is_constrained(&self) -> bool {
+        self.scopes.is_some() || self.binding.is_some()
+    }
+
     /// Seconds since its holder last proved a second factor; `None` if never.
     pub fn mfa_age_s(&self, now: Timestamp) -> Option<i64> {
         self.mfa_at.map(|at| (now.0.saturating_sub(at.0) / 1_000_000_000).max(0))
@@ -193,7 +218,14 @@ impl Token {
 
     /// Its id in audit records, without its entity. `name` is its accessor, or the text of a batch token.
     pub fn audit_id(&self, name: &str) -> TokenAuditId {
-        TokenAuditId { mfa_at: self.mfa_at, source_cluster: self.source_cluster.clone(), ..TokenAuditId::of(name) }
+        let external = self.external.as_deref();
+        TokenAuditId {
+            mfa_at: self.mfa_at,
+            source_cluster: self.source_cluster.clone(),
+            scopes: self.scopes.map(Scopes::names).unwrap_or_default(),
+            external: external.map(|external| Arc::new(external.audit_name())),
+            ..TokenAuditId::of(external.map_or(name, |external| external.jti.as_deref().unwrap_or(&external.subject)))
+        }
     }
 
     /// Whether it has expired.
@@ -417,6 +449,8 @@ pub struct CompiledAcl {
     pub(crate) policies: u64,
     /// The token's identity at compile time.
     pub(crate) identity: Option<Arc<Identity>>,
+    /// The token's scopes, if they are enforced.
+    pub(crate) scopes: Option<Scopes>,
     /// The token's principal for rules; built on first use.
     pub(crate) principal: OnceLock<Principal>,
 }

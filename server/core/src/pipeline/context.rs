@@ -16,6 +16,7 @@ use crate::audit::record::AuditContext;
 use crate::audit::recorder::Receipt;
 use crate::error::Refusal;
 use crate::error::replay::{CompletedWrite, StoredResponse};
+use crate::identity::scopes::Scope;
 use crate::identity::token;
 use crate::identity::token::Session;
 use crate::pipeline::pep::Permit;
@@ -152,6 +153,14 @@ impl<'a> Context<'a> {
     /// No token was presented, on an endpoint whose handler checks the token itself.
     pub fn session(&self) -> Result<&Arc<Session>, Refusal> {
         self.permit.session().ok_or(Refusal::Unauthenticated)
+    }
+
+    /// Checks that the caller has a scope, or is not limited by scopes.
+    ///
+    /// # Errors
+    /// `INSUFFICIENT_SCOPE`, or no token was presented.
+    pub fn require_scope(&self, scope: Scope) -> Result<(), Refusal> {
+        self.worker.check_scope(self.session()?, self.request, scope.into(), None)
     }
 
     /// The request's audit context, for operations that continue in commands of their own.

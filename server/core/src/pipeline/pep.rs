@@ -23,11 +23,15 @@ pub mod lifecycle;
 
 mod decision_counts;
 
+mod external;
+
 mod permit;
 
 mod denial_details;
 
 mod sampling;
+
+pub mod scopes;
 
 mod uses;
 
@@ -54,6 +58,7 @@ use crate::audit::record::AuditContext;
 use crate::audit::recorder::Receipt;
 use crate::authorization::secret::{Authorizer, VersionSelector};
 use crate::error::{Problem, Refusal};
+use crate::identity::external::{KEYS_WANTED, Keys, is_jwt};
 use crate::identity::sender;
 use crate::identity::token::Session;
 use crate::pipeline::context::Context;
@@ -127,7 +132,17 @@ async fn run_steps(
 ) -> Result<Option<ApiResponse>, Refusal> {
     let params = request.parameters()?;
     let params = &params;
-    let caller = authenticate(worker, request, params, &route, audit)?;
+    let caller = match authenticate(worker, request, params, &route, audit, Keys::Fresh) {
+        Err(refusal) if refusal == KEYS_WANTED => None,
+        caller => Some(caller?),
+    };
+    let caller = match caller {
+        Some(caller) => caller,
+        None => {
+            Box::pin(external::wait_for_keys(worker, request)).await;
+            authenticate(worker, request, params, &route, audit, Keys::Cached)?
+        }
+    };
     if caller.consumes_use && cancellation == lifecycle::Cancellation::OnDisconnect {
         return Ok(None); // consuming a token use is a write
     }
@@ -170,13 +185,14 @@ async fn finish(
 }
 
 /// Step 1. Looks up the token by its keyed hash. A token that is expired, used up or bound to other addresses is
-/// treated as absent. Determines whether the request consumes a use.
+/// treated as absent. Checks its binding and its scopes, and determines whether the request consumes a use.
 fn authenticate(
     worker: &Worker,
     request: &Request,
     params: &Params<'_>,
     route: &Route,
     audit: &RefCell<AuditContext>,
+    keys: Keys,
 ) -> Result<Caller, Refusal> {
     let _span = Span::start("authenticate");
     let (endpoint, anonymous) = (route.endpoint, Caller::default());
@@ -192,7 +208,7 @@ fn authenticate(
             "this node is finishing a recovery or a restore; try again in a moment".into(),
         ));
     }
-    let session = if matches!(endpoint.guard, Guard::Login) { None } else { session(worker, request, audit)? };
+    let session = if matches!(endpoint.guard, Guard::Login) { None } else { identify(worker, request, audit, keys)? };
     tenancy::check(worker, request)?;
     if matches!(request.operation, Operation::Update | Operation::Patch)
         && request.path.ends_with('/')
@@ -214,16 +230,31 @@ fn authenticate(
     if session.token.enrols.is_some() && !endpoint.accepts_enrolment_token {
         return Err(Refusal::Forbidden(ENROLMENT_ONLY.into()));
     }
-    let sender = sender::prove(worker, request, audit)?;
+    let sender = sender::prove(worker, request, session.token.binding.as_ref(), audit)?;
+    external::check_same_subject(worker, request, &session)?;
+    scopes::check(worker, request, params, endpoint, &session)?;
     let consumes_use = session.token.uses != 0
         && !endpoint.skips_token_use.is_some_and(|skips| skips(request, params, &session.token));
     Ok(Caller { session: Some(session), consumes_use, sender, ..Caller::default() })
 }
 
-/// Returns the session of the request's token, if it is valid from the client's address. Rejects the token of a
-/// disabled entity.
+/// Like [`identify`], for a caller that cannot wait for an issuer's keys.
 fn session(worker: &Worker, request: &Request, audit: &RefCell<AuditContext>) -> Result<Option<Arc<Session>>, Refusal> {
-    let session = request.token().map(|token| worker.session(token)).transpose()?.flatten();
+    identify(worker, request, audit, Keys::Cached)
+}
+
+/// Returns the session of the request's token or SVID, if it is valid from the client's address. Rejects the token of
+/// a disabled entity.
+fn identify(
+    worker: &Worker,
+    request: &Request,
+    audit: &RefCell<AuditContext>,
+    keys: Keys,
+) -> Result<Option<Arc<Session>>, Refusal> {
+    let session = match request.token() {
+        Some(token) if !is_jwt(token) => worker.session(token)?,
+        _ => external::session(worker, request, audit, keys)?,
+    };
     // The audit record names the caller regardless of the outcome.
     audit.borrow_mut().token = session.as_ref().map(|session| worker.named_audit_id(session));
     let session = session.filter(|session| session.token.allows_source(request.source));
@@ -293,7 +324,8 @@ fn decide(
         let wanted = target.call.as_ref().and_then(|call| call.read_target());
         let wanted = wanted.ok_or(Refusal::Malformed(GRANT_NOT_ACCEPTED.into()))?;
         let grant = worker.check_presented_grant(request, session, &caller.sender, &wanted)?;
-        return Ok(Permit { grant: Some(Box::new(grant)), ..Permit::new(caller, target) });
+        let permit = Permit { grant: Some(Box::new(grant)), ..Permit::new(caller, target) };
+        return scopes::confirm(worker, request, params, permit);
     }
     let rights = worker.rights(session)?;
     let verdict::AclResult { verdict, replay_only, only_operation } =
@@ -319,7 +351,7 @@ fn decide(
     let only_operation = only_operation.filter(|_| !by_rule);
     let (sudo, pagination_limit) = (verdict.sudo, verdict.pagination_limit);
     let keys_filter = verdict.keys_filter.cloned().map(Box::new);
-    Ok(Permit {
+    let permit = Permit {
         replay_only,
         only_operation,
         by_acl: verdict.allowed,
@@ -327,7 +359,8 @@ fn decide(
         pagination_limit,
         keys_filter,
         ..Permit::new(caller, target)
-    })
+    };
+    scopes::confirm(worker, request, params, permit)
 }
 
 /// Whether step 3 decides about the request. Other endpoints are public or decide for themselves.
@@ -467,14 +500,15 @@ fn selector(params: &Params<'_>) -> Option<String> {
 /// The token is missing, invalid or lacks those rights, or the server has been sealed.
 pub fn require_operator(context: &Context<'_>) -> Result<(), Refusal> {
     let worker = context.worker;
-    let session = match context.request.token() {
-        Some(token) => worker.session(token)?.ok_or(Refusal::Unauthenticated)?,
-        None => return Err(Refusal::Unauthenticated),
-    };
+    let session = worker.request_session(context.request)?.ok_or(Refusal::Unauthenticated)?;
     context.update_audit(|audit| audit.token = Some(worker.named_audit_id(&session)));
     if !session.token.allows_source(context.request.source) {
         return Err(Refusal::Unauthenticated);
     }
+    if let Some(binding) = &session.token.binding {
+        sender::prove(worker, context.request, Some(binding), context.audit())?;
+    }
+    scopes::check(worker, context.request, context.params, context.permit.route().endpoint, &session)?;
     let rights = worker.rights(&session)?;
     let verdict = acl_verdict(&rights, context.request, context.params, Operation::Update);
     if verdict.allowed && verdict.sudo { Ok(()) } else { Err(Refusal::Denied) }

@@ -4,6 +4,7 @@ use std::rc::Rc;
 
 use tokio::task::{JoinHandle, spawn_local};
 
+use crate::identity::external;
 use crate::pipeline::endpoint::Engine;
 use crate::pipeline::login::LoginMfa;
 use crate::pipeline::router::Router;
@@ -24,6 +25,8 @@ pub struct Registry {
     pub native: &'static [&'static Engine],
     /// Asks logins for their second factor.
     pub login_mfa: Option<LoginMfa>,
+    /// Verifies access tokens and SVIDs.
+    pub external: Option<external::Verify>,
     /// APIs outside `/v1`.
     pub routers: &'static [&'static Router],
     /// Background jobs that run once on each node.
@@ -45,6 +48,7 @@ impl NodeState for Installed {
             engines: &[],
             native: &[],
             login_mfa: None,
+            external: None,
             routers: &[],
             jobs: &[],
             tenant_jobs: &[],
@@ -62,6 +66,7 @@ impl Registry {
     /// Installs this registry on a new node. Until then the node has no endpoints.
     pub fn install(&'static self, app: &App) {
         app.set_state(Installed(self));
+        app.set_state(external::Installed(self.external));
         app.set_state(EngineTypes(self.engines.iter().map(|engine| *engine as &dyn EngineType).collect()));
     }
 

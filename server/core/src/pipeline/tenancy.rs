@@ -128,7 +128,7 @@ impl Worker {
         if rate == 0 {
             return None;
         }
-        let is_authenticated = request.token().is_some_and(|token| matches!(self.session(token), Ok(Some(_))));
+        let is_authenticated = matches!(self.request_session(request), Ok(Some(_)));
         let wait = count(&self.app.state::<Rate>().0[usize::from(is_authenticated)], rate, request.received)?;
         self.app.gate.rejected.rate.increment();
         Some(wait)

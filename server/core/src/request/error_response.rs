@@ -99,6 +99,10 @@ pub fn problem(request: Id, presented: bool, refusal: &Refusal) -> ApiResponse {
 
 /// Returns the `WWW-Authenticate` headers of a 401, one per scheme (RFC 9110, section 11.6.1).
 fn challenges(status: u16, code: &str, presented: bool) -> Vec<(HeaderName, HeaderValue)> {
+    if code == Problem::INSUFFICIENT_SCOPE.code {
+        // RFC 6750, section 3.1.
+        return vec![(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer error=\"insufficient_scope\""))];
+    }
     if status != 401 {
         return Vec::new();
     }

@@ -44,6 +44,11 @@ pub(super) fn body(request: &Request) -> Result<Option<Object<'_>>, Refusal> {
     strict(&request.body, &request.json).map(Some).map_err(Refusal::Problem)
 }
 
+/// Whether a text is one JSON object that is as strict as a body must be.
+pub fn is_strict_object(text: &[u8]) -> bool {
+    strict(text, &Limits::DEFAULT).is_ok()
+}
+
 /// Parses exactly one object: UTF-8, no duplicate keys, depth at most 32, numbers within [`NUMBER_MAX`].
 fn strict<'a>(body: &'a [u8], limits: &Limits) -> Result<Object<'a>, Problem> {
     if std::str::from_utf8(body).is_err() {

@@ -185,7 +185,9 @@ impl ChangeBuffer {
 fn concerns_watchers(command: &Command) -> bool {
     command.changes.iter().any(|change| match change {
         Change::Put { table: Table::Tokens, row } => row.rev > 1,
-        Change::Put { table: Table::Mounts | Table::Tenants, .. } | Change::Remove { table: Table::Tokens, .. } => true,
+        Change::Put { table: Table::Mounts, .. } | Change::Remove { table: Table::Tokens, .. } => true,
+        // Issuers, registrations of SVIDs and deny lists.
+        Change::Put { table: Table::Tenants, .. } | Change::Remove { table: Table::Tenants, .. } => true,
         _ => false,
     })
 }

@@ -123,6 +123,9 @@ const SETTINGS: &[(&str, &str)] = &[
     ("enforcement.grant_max_uses_default", "a number of uses, like 1"),
     ("enforcement.public_base_urls", "a list of URLs, like [\"https://keyward.example:8200\"]"),
     ("enforcement.secrets_audience", "a name, like \"keyward.secrets\""),
+    ("enforcement.enforce_scopes", BOOLEAN),
+    ("enforcement.require_bound_tokens_class", "a class from 0 to 4, like 3"),
+    ("enforcement.bearer_jti_single_use", BOOLEAN),
     ("enforcement.yaml_vault_path", "a folder, like \"/etc/keyward/dev\""),
     ("enforcement.file_mount_path", "a folder, like \"/run/secrets\""),
     ("enforcement.ticket_prefixes", "a list of beginnings, like [\"INC-\", \"https://tracker.example/\"]"),
@@ -312,6 +315,7 @@ mod tests {
                     [pkcs11]\ntoken_label = 't'\nslot = 0\nkey_label = 'k'\nkey_id = '01'\nmechanism = 'aes_gcm'\n\
                     pin_file = 'p'\nhelper = 'h'";
         (config.seal, config.audit) = (toml::from_str(seal).unwrap(), toml::from_str(audit).unwrap());
+        config.enforcement.require_bound_tokens_class = Some(3);
         config.enforcement.tenant_allowed_mounts = Some(vec!["secret".into()]);
         (config.enforcement.yaml_vault_path, config.enforcement.file_mount_path) = (Some("y".into()), Some("f".into()));
         config.enforcement.ticket_hook = Some("h".into());

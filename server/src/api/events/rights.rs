@@ -72,6 +72,7 @@ impl<'a> Snapshot<'a> {
     /// Whether the token may read other secrets than at the time of `earlier`, apart from written policies and rules.
     pub(super) fn differs_from(&self, earlier: &Self) -> bool {
         earlier.rights.policies().valid_until().is_some_and(|end| end < self.time)
+            || self.has_other_registration(earlier)
             || self.has_other_identity(earlier)
             || self.has_lost_mount(earlier)
     }
@@ -101,6 +102,14 @@ impl<'a> Snapshot<'a> {
                 .is_none_or(|mount| holds_secrets(mount) && (is_removed(mount) || !mount.moves.is_empty())),
             _ => false,
         }
+    }
+
+    /// The settings of an issuer or a workload apply to the credentials that are already issued.
+    fn has_other_registration(&self, earlier: &Self) -> bool {
+        let (now, then) = (&self.session.token, &earlier.session.token);
+        now.external.is_some()
+            && (&now.policies, now.scopes, now.entity, &now.external)
+                != (&then.policies, then.scopes, then.entity, &then.external)
     }
 
     fn has_other_identity(&self, earlier: &Self) -> bool {

@@ -183,7 +183,7 @@ impl Watcher {
         chunk: &mut Chunk<'_>,
     ) -> Result<Option<Snapshot<'_>>, Refusal> {
         let barrier = &self.worker.app.barrier;
-        let Some(session) = self.request.token().map(|token| self.worker.session(token)).transpose()?.flatten() else {
+        let Some(session) = self.worker.request_session(&self.request)? else {
             let time = barrier.effective_now();
             if earlier.token_end.is_none_or(|end| time < end) && !barrier.is_sealed() {
                 chunk.token_revoked(at, time);

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use keyward_cedar::{Action, Emergency, Sender};
 use keyward_core::authorization::decision::Circumstances;
 use keyward_core::authorization::decision::observer::ObservedDecision;
+use keyward_core::identity::external::{External, Ids};
 use keyward_core::identity::token::{LoginOrigin, Session, Token, TokenKind};
 use keyward_core::request::access::{AccessRequest, DeclaredEmergency};
 use keyward_core::runtime::worker::Worker;
@@ -28,7 +29,8 @@ pub struct Caller {
     policies: Vec<String>,
     entity: Option<Id>,
     auth_mount: Option<Id>,
-    /// Only of a token without an entity, which rules name by it.
+    /// Only of a token without an entity, which rules name by it. A caller without a login has no accessor, and has
+    /// three lines here, so that the layout of saved counts stays the same: whether it is a person, its name, its actor.
     accessor: String,
 }
 
@@ -81,8 +83,32 @@ impl Caller {
             policies: token.policies.clone(),
             entity: token.entity,
             auth_mount: token.login.as_ref().map(|login| login.mount),
-            accessor: if token.entity.is_none() { token.accessor.clone() } else { String::new() },
+            accessor: match &token.external {
+                Some(it) => format!("{}\n{}\n{}", it.is_user, it.principal, it.actor.as_deref().unwrap_or_default()),
+                None if token.entity.is_none() => token.accessor.clone(),
+                None => String::new(),
+            },
         }
+    }
+
+    fn actor(&self) -> Option<&str> {
+        self.accessor.split('\n').nth(2).filter(|actor| !actor.is_empty())
+    }
+
+    fn external(&self) -> Option<External> {
+        let mut lines = self.accessor.split('\n');
+        let (is_user, principal) = (lines.next()? == "true", lines.next()?.to_owned());
+        Some(External {
+            issuer: String::new(),
+            subject: String::new(),
+            client_id: None,
+            audience: Vec::new(),
+            jti: None,
+            actor: self.actor().map(str::to_owned),
+            principal,
+            is_user,
+            ids: Ids { issuer: Id::ZERO, subject: Id::ZERO, credential: Id::ZERO },
+        })
     }
 
     /// A session with these properties. It is not stored, so it authenticates nobody.
@@ -91,6 +117,7 @@ impl Caller {
         let token = Token {
             accessor: self.accessor.clone(),
             entity: self.entity,
+            external: self.external().map(Box::new),
             login: self.auth_mount.map(|mount| LoginOrigin { mount, alias: String::new() }),
             ..Token::new(TokenKind::Service, "", self.policies.clone(), barrier.now(), barrier.entropy())
         };
@@ -161,6 +188,7 @@ impl Inputs {
             source_cluster: self.source_cluster.as_deref(),
             mfa_age_s: hour.mfa_age_s,
             ticket: self.ticket.as_deref(),
+            actor: self.caller.actor(),
         }
     }
 
@@ -168,7 +196,8 @@ impl Inputs {
     pub(super) fn text_bytes(&self) -> usize {
         let host = self.destination.as_ref().map(|(_, host, _)| host);
         let texts = [&self.mount, &self.path].into_iter().chain(&self.key).chain(&self.alias).chain(&self.purpose);
-        texts.chain(host).chain(&self.caller.policies).map(String::len).sum()
+        let claims = Some(&self.caller.accessor).filter(|text| text.contains('\n'));
+        texts.chain(host).chain(claims).chain(&self.caller.policies).map(String::len).sum()
     }
 }
 

@@ -25,6 +25,8 @@ pub struct Circumstances<'a> {
     pub mfa_age_s: Option<i64>,
     /// The id of the verified ticket. Rules never see another.
     pub ticket: Option<&'a str>,
+    /// The party that acts for the caller.
+    pub actor: Option<&'a str>,
 }
 
 impl<'e> RuleEvaluator<'e> {
@@ -46,6 +48,7 @@ impl<'e> RuleEvaluator<'e> {
             source_cluster: self.principal.source_cluster.as_deref(),
             mfa_age_s: self.principal.mfa_at.map(age_s),
             ticket: ticket.map(|ticket| ticket.id()),
+            actor: self.principal.actor.as_deref(),
         }
     }
 }
@@ -82,7 +85,7 @@ impl<'a> Circumstances<'a> {
             key: question.key.as_deref(),
             version_pinned,
             alias,
-            actor: None,
+            actor: self.actor,
             destination: destination.map(|to| Destination {
                 connector: to.connector(),
                 host: to.host(),

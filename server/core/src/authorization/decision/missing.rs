@@ -86,6 +86,9 @@ impl RuleEvaluator<'_> {
 
 /// A second factor belongs to an entity.
 pub(crate) fn can_step_up(session: &Session, evaluator: &RuleEvaluator<'_>) -> bool {
+    if let Some(external) = &session.token.external {
+        return external.is_user; // by a new token from the issuer
+    }
     let login = session.token.login.as_ref();
     let mount = login.and_then(|login| evaluator.mounts.iter().find(|mount| mount.id == login.mount));
     session.token.entity.is_some() && mount.is_none_or(|mount| !WORKLOAD_AUTH_METHODS.contains(&&*mount.kind))

@@ -18,10 +18,12 @@ pub(crate) fn principal(session: &Session, identity: Option<&Identity>, tables: 
     let token = &session.token;
     let subject = identity.map(|identity| &identity.subject);
     let entity = subject.and_then(|subject| subject.entity.as_ref());
-    let name = match entity {
-        Some(entity) => entity.name.clone(),
-        None if token.accessor.is_empty() => format!("token:{}", session.audit_id.hex),
-        None => format!("token:{}", token.accessor),
+    let external = token.external.as_deref();
+    let name = match (entity, external) {
+        (Some(entity), _) => entity.name.clone(),
+        (None, Some(external)) => external.principal.clone(),
+        (None, None) if token.accessor.is_empty() => format!("token:{}", session.audit_id.hex),
+        (None, None) => format!("token:{}", token.accessor),
     };
     let is_human_method =
         |accessor: &str| HUMAN_AUTH_METHODS.iter().any(|kind| accessor.starts_with(&format!("auth_{kind}_")));
@@ -43,7 +45,11 @@ pub(crate) fn principal(session: &Session, identity: Option<&Identity>, tables: 
     groups.dedup();
     Principal {
         tenant: None,
-        kind: if kind { PrincipalKind::User } else { PrincipalKind::Workload },
+        kind: if kind || external.is_some_and(|external| external.is_user) {
+            PrincipalKind::User
+        } else {
+            PrincipalKind::Workload
+        },
         environment: name
             .strip_prefix(SERVICE_PREFIX)
             .and_then(|rest| rest.split_once(':'))
@@ -54,6 +60,7 @@ pub(crate) fn principal(session: &Session, identity: Option<&Identity>, tables: 
         disabled: identity.is_some_and(|identity| !identity.enabled),
         mfa_at: token.mfa_at,
         source_cluster: token.source_cluster.clone(),
+        actor: external.and_then(|external| external.actor.clone()),
     }
 }
 

@@ -20,6 +20,7 @@ use crate::authorization::decision::variants::ReadVariant;
 use crate::authorization::rights::Rights;
 use crate::authorization::{database, decision, egress};
 use crate::error::{Problem, Refusal};
+use crate::identity::scopes::Scope;
 use crate::identity::token::Session;
 use crate::request::access::AccessRequest;
 use crate::request::{Api, Request};
@@ -313,7 +314,11 @@ impl<'a> Authorizer<'a> {
         if let Some(purpose) = self.purpose {
             self.audit.borrow_mut().set_purpose(purpose);
         }
+        self.check_scope(resource, operation)?;
         let access = self.decide(resource, operation, None)?;
+        if access.outcome == Outcome::Allowed && self.worker.unbound_class_limit(&self.session.token).is_some() {
+            self.worker.check_binding(self.session, &resource.question(operation, access.route))?;
+        }
         if access.rules.is_some() {
             let question = resource.question(operation, access.route);
             let question = AccessRequest { purpose: self.purpose, sender: self.sender, ..question };
@@ -322,6 +327,12 @@ impl<'a> Authorizer<'a> {
         self.worker.count_decision(operation.action(), access.outcome, access.rules.as_ref());
         self.audit_decision(&access)?;
         self.into_terms(resource, operation, access)
+    }
+
+    fn check_scope(self, resource: Resource<'_>, operation: &impl SecretOperation) -> Result<(), Refusal> {
+        let is_covered = self.session.token.has_scope(Scope::of_action(operation.action()));
+        let Some(route) = resource.routes(operation).first().filter(|_| !is_covered) else { return Ok(()) };
+        self.worker.check_scope_of(self.session, self.request, &resource.question(operation, *route))
     }
 
     /// Returns the terms of an allowed operation, or saves the denial for the audit record and its explanation.
@@ -433,7 +444,9 @@ impl<'a> Authorizer<'a> {
             pagination_limit: verdict.pagination_limit,
             mounts_generation: None,
         };
-        let outcome = if veto.is_some() { Outcome::NotPermitted } else { outcome };
+        // A missing scope is no explicit denial: a side effect that needs no right needs no scope either.
+        let lacks_scope = outcome == Outcome::Allowed && !rights.scopes_cover(operation.action());
+        let outcome = if veto.is_some() || lacks_scope { Outcome::NotPermitted } else { outcome };
         let acl = (verdict.allowed, verdict.denied || veto.is_some());
         Ok(AccessDecision { outcome, explicitly_denied, route: veto.unwrap_or(route), acl, rules, terms })
     }
@@ -502,6 +515,9 @@ impl<'a, O: SecretOperation> Authorization<'a, O> {
     pub fn reauthorize<P: SecretOperation>(&self, operation: P) -> Result<Authorization<'a, P>, Refusal> {
         let mut terms = Terms::default();
         if let Some(authorizer) = self.authorizer {
+            if operation.action() != self.operation.action() {
+                authorizer.check_scope(self.resource(), &operation)?;
+            }
             let by_rule = self.terms.by_rule.filter(|_| is_same_question(&self.operation, &operation));
             terms = authorizer.into_terms(
                 self.resource(),

@@ -17,6 +17,8 @@ use serde::{Deserialize, Serialize};
 use super::{LoginOrigin, Token, TokenKind};
 use crate::error::Refusal;
 use crate::formats;
+use crate::identity::scopes::Scopes;
+use crate::identity::sender::Binding;
 
 /// The prefix of batch tokens.
 const PREFIX: &str = "b.";
@@ -37,6 +39,12 @@ enum Payload {
         mfa_at: Option<Timestamp>,
         source_cluster: Option<String>,
         creator: Option<Id>,
+    },
+    /// Only for a token with scopes or a binding; needs [`formats::TENANTS`].
+    Third {
+        rest: Box<Payload>,
+        scopes: Option<Scopes>,
+        binding: Option<Binding>,
     },
 }
 
@@ -82,12 +90,16 @@ pub fn issue_in(
     if token.is_root() {
         return Err(Refusal::malformed("batch tokens cannot be root tokens"));
     }
+    if token.external.is_some() {
+        return Err(Refusal::malformed("an access token or an SVID cannot be exchanged for another token"));
+    }
     if token.uses != 0 {
         return Err(Refusal::malformed("batch tokens cannot have \"num_uses\" set"));
     }
     let (mfa_at, source_cluster, creator) = (token.mfa_at, token.source_cluster.take(), token.creator);
     let is_first = mfa_at.is_none() && source_cluster.is_none() && creator.is_none();
     let needed = if is_first { FORMAT } else { formats::APPROVALS };
+    let needed = if token.is_constrained() { formats::TENANTS } else { needed };
     if format < needed {
         formats::require(draft, needed)?;
     }
@@ -107,6 +119,11 @@ pub fn issue_in(
     };
     let claims =
         if is_first { Payload::First(claims) } else { Payload::Second { claims, mfa_at, source_cluster, creator } };
+    let claims = if token.is_constrained() {
+        Payload::Third { rest: Box::new(claims), scopes: token.scopes, binding: token.binding.take() }
+    } else {
+        claims
+    };
     let body = postcard::to_extend(&claims, Vec::with_capacity(512));
     let body = body.map_err(|error| Refusal::internal(error.to_string()))?;
     (*token, _) = claims.into_token();
@@ -139,6 +156,10 @@ impl Payload {
         let (claims, mfa_at, source_cluster, creator) = match self {
             Self::First(claims) => (claims, None, None, None),
             Self::Second { claims, mfa_at, source_cluster, creator } => (claims, mfa_at, source_cluster, creator),
+            Self::Third { rest, scopes, binding } => {
+                let (token, parent) = rest.into_token();
+                return (Token { scopes, binding, ..token }, parent);
+            }
         };
         let created = Timestamp(0).plus_seconds(claims.created_s);
         let token = Token {
@@ -170,6 +191,9 @@ impl Payload {
             mfa_at,
             source_cluster,
             enrols: None,
+            scopes: None,
+            binding: None,
+            external: None,
         };
         (token, claims.parent)
     }

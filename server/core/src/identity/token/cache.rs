@@ -8,6 +8,7 @@ use keyward_state::seal;
 use super::imported::LongToken;
 use super::{Session, Sessions, batch};
 use crate::error::Refusal;
+use crate::identity::external::{self, Credential};
 use crate::metrics::Cache;
 use crate::runtime::app::App;
 use crate::runtime::pause;
@@ -53,6 +54,9 @@ impl Worker {
     /// # Errors
     /// Sealed, or the row cannot be read.
     pub fn session(&self, token: &str) -> Result<Option<Arc<Session>>, Refusal> {
+        if external::is_jwt(token) {
+            return self.external_session(Credential::AccessToken(token));
+        }
         let key = super::key_of(&*self.app.barrier.keyring()?, token);
         match self.load_batch(&key, token) {
             Some(session) => Ok(self.is_batch_valid(&session)?.then_some(session)),

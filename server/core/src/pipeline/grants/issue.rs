@@ -9,7 +9,7 @@ use keyward_node::config::{GRANT_TTL_S_MAX, GRANT_USES_MAX};
 use keyward_node::tls::client;
 use keyward_policy::Destination;
 use keyward_policy::grant::{Approval, Bounds, Grant, Revalidate};
-use keyward_state::Draft;
+use keyward_state::{Columns, Draft};
 
 use super::handle::{self, Handle};
 use super::{FORMAT, USE_FORMAT, audit, rows};
@@ -19,6 +19,7 @@ use crate::audit::references;
 use crate::authorization::decision::Ruling;
 use crate::error::{Problem, Refusal};
 use crate::formats;
+use crate::identity::token::Token;
 use crate::pipeline::context::Context;
 use crate::pipeline::grants::GrantState;
 use crate::request::access::AccessRequest;
@@ -99,12 +100,15 @@ pub fn approve(
     record.set_denied_secret(params.uri.mount(), &params.uri.stored_path());
     record.action = Some(params.action.name());
     record.details.get_or_insert_default().purpose_of_use = params.purpose.clone().map(Cow::Owned);
+    let access = AccessRequest::from_uri(&params.uri, params.action);
+    context.worker.check_scope_of(session, context.request, &access)?;
     let ruling = decide(context, &params)?;
     record.details.get_or_insert_default().decision_id = Some(Cow::Owned(ruling.id()));
     if let Some(decision) = &ruling.rules {
         record.set_decision(decision, ruling.rules_version, ruling.id());
     }
     let ruling = ruling.require_allowed()?;
+    context.worker.check_binding(session, &access)?;
     let terms = ruling.terms().unwrap_or_default();
     let ttl_s = params.ttl_s.unwrap_or(enforcement.grant_ttl_default).min(terms.ttl_s.unwrap_or(GRANT_TTL_S_MAX));
     let max_uses = match (params.uses, terms.max_uses) {
@@ -228,6 +232,9 @@ pub async fn write_with(
             if let (Some(jti), Some(first)) = (jti, written.first()) {
                 consume_jti(draft, jti, first)?;
             }
+            if renews.is_none() && context.worker.app.config.enforcement.bearer_jti_single_use {
+                consume_bearer_token(draft, &session.token)?;
+            }
             also(draft, &written)?;
             let revoked = renews.map(|key| revoke_renewed(draft, key)).transpose()?.flatten();
             // Done last, so that the record of a failure never names a grant that was not issued.
@@ -276,6 +283,17 @@ fn consume_jti(draft: &mut Draft<'_>, jti: &str, grant: &Grant) -> Result<(), Re
         return Err(Refusal::Problem(Problem::JTI_REPLAYED));
     }
     rows::put_jti(draft, &key, grant)
+}
+
+/// Lets an unbound access token issue only one grant or batch.
+fn consume_bearer_token(draft: &mut Draft<'_>, token: &Token) -> Result<(), Refusal> {
+    let Some(external) = token.external.as_ref().filter(|_| token.binding.is_none()) else { return Ok(()) };
+    let key = draft.keyring().token_hash(&[b"bearer jti\0".as_slice(), &external.ids.credential.0].concat());
+    if draft.exists(Table::Grants, &key)? {
+        return Err(Refusal::Problem(Problem::JTI_REPLAYED));
+    }
+    let columns = Columns { due: token.expires.map(|end| end.0), ..Columns::default() };
+    Ok(draft.put(Table::Grants, &key, columns, b"")?)
 }
 
 /// The limits that rules put on a grant.

@@ -17,6 +17,7 @@ use super::inputs::Inputs;
 use super::{OpenedGrant, issue, rows};
 use crate::authorization::decision::{Ruling, demands_full_audit};
 use crate::error::{Problem, Refusal};
+use crate::identity::external;
 use crate::identity::token::Session;
 use crate::metrics::Cache;
 use crate::pipeline::grants::GrantState;
@@ -129,7 +130,9 @@ impl Worker {
         let opened = handle.and_then(Handle::parse).map(|handle| self.grant(&handle.key())).transpose()?.flatten();
         let Some(opened) = opened else { return reject(Problem::GRANT_NOT_FOUND) };
         let grant = &opened.grant;
-        if !rows::is_holder(session, &grant.holder) {
+        // The grant of an access token or an SVID ends with it, so the entity's other tokens cannot use it.
+        let is_foreign = external::is_session_key(&grant.made_with) && grant.made_with != session.key;
+        if is_foreign || !rows::is_holder(session, &grant.holder) {
             return reject(Problem::GRANT_SUBJECT_MISMATCH);
         }
         if !sender.satisfies_binding(grant) {

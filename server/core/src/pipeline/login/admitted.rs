@@ -15,6 +15,7 @@ use crate::audit::record::Principal;
 use crate::audit::token_name::TokenAuditId;
 use crate::error::Refusal;
 use crate::formats;
+use crate::identity::sender::Binding;
 use crate::identity::token::ttl::SECOND;
 use crate::identity::token::{self, LoginOrigin, Token, TokenKind, batch};
 use crate::pipeline::context::Context;
@@ -33,6 +34,9 @@ pub struct Admitted {
     pub entity: Id,
     /// The caller, as the auth method identified it.
     pub caller: LoginIdentity,
+    /// The key that the login asked its token to be bound to.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    binding: Option<Binding>,
     /// The entity as this command found it; `None` in a stored login.
     #[serde(skip)]
     resolved: Option<Arc<ResolvedEntity>>,
@@ -54,7 +58,10 @@ impl Claim<'_> {
     /// # Errors
     /// The method rejects the login, or the entity is disabled.
     pub fn admit(&mut self, context: &Context<'_>, draft: &mut Draft<'_>, subjects: u64) -> Result<Admitted, Refusal> {
-        let caller = (self.0)(draft)?;
+        let (binding, caller) = (Binding::of_login(context.request)?, (self.0)(draft)?);
+        if binding.is_some() {
+            formats::require(draft, formats::TENANTS)?;
+        }
         let resolved = entity::resolve(context, draft, &caller, subjects)?;
         Ok(Admitted {
             mount: context.mount()?.id,
@@ -62,6 +69,7 @@ impl Claim<'_> {
             source: context.request.source,
             entity: resolved.entity,
             caller,
+            binding,
             resolved: Some(resolved),
         })
     }
@@ -87,7 +95,7 @@ impl Admitted {
     ) -> Result<Issued, Refusal> {
         let resolved = self.resolved.take().map_or_else(|| entity::reload(draft, self.entity), Ok)?;
         self.audit(context);
-        let Self { path, source, caller, .. } = self;
+        let Self { path, source, caller, binding, .. } = self;
         let settings = &caller.settings;
         let policies = sanitize_policies(&settings.policies, !settings.no_default_policy);
         if policies.iter().any(|name| name == "root") {
@@ -111,6 +119,8 @@ impl Admitted {
             // An issuer's clock may be ahead, and the proof would then stay recent for longer.
             mfa_at: caller.mfa_at.map(|at| at.min(draft.now())),
             source_cluster: caller.source_cluster,
+            scopes: settings.scopes,
+            binding,
             ..Token::new(TokenKind::Service, "", policies, draft.now(), draft.entropy())
         };
         let warning = token.start_lease(&settings.bounds(mount), settings.ttl_s.saturating_mul(SECOND), draft.now())?;

@@ -7,10 +7,13 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use keyward_model::Timestamp;
 
+use crate::audit::record::AuditContext;
 use crate::authorization::decision;
 use crate::error::Refusal;
 use crate::pipeline::context::Context;
 use crate::pipeline::login::Logins;
+use crate::request::Request;
+use crate::runtime::worker::Worker;
 
 /// Maximum number of causes cached on a node. They are separate from policy denials, which unauthenticated callers must
 /// not be able to evict.
@@ -82,19 +85,30 @@ pub fn reject(context: &Context<'_>, error: Refusal, cause: &str) -> Refusal {
 
 /// Records why this login failed.
 pub fn record(context: &Context<'_>, cause: &str) {
-    let (request, app) = (context.request, &context.worker.app);
+    let mount = context.mount().map_or("", |mount| mount.path.as_str());
+    if let Some(Cause { id, source, mount, text, .. }) =
+        store(context.worker, context.request, &mut context.audit().borrow_mut(), mount, cause)
+    {
+        tracing::warn!(decision = %id, %mount, %source, cause = %text, "login rejected");
+    }
+}
+
+/// Records why an access token or an SVID is not valid. `path` is where its issuer is configured.
+pub(crate) fn record_credential(worker: &Worker, request: &Request, audit: &mut AuditContext, path: &str, cause: &str) {
+    if let Some(Cause { id, source, text, .. }) = store(worker, request, audit, path, cause) {
+        tracing::warn!(decision = %id, %source, cause = %text, "credential rejected");
+    }
+}
+
+/// Caches a cause, and returns it if the log's rate limit allows a line.
+fn store(worker: &Worker, request: &Request, audit: &mut AuditContext, mount: &str, cause: &str) -> Option<Cause> {
     let cause = Cause {
         id: decision::id(request.id, request.received),
         at: request.received,
         source: request.source,
-        mount: context.mount().map(|mount| mount.path.clone()).unwrap_or_default(),
+        mount: mount.to_owned(),
         text: cause.chars().take(TEXT_CHARS_MAX).map(|c| if c.is_control() { '?' } else { c }).collect(),
     };
-    if app.state::<Logins>().causes.push(cause.clone(), app.barrier.now()) {
-        let Cause { id, source, mount, text, .. } = &cause;
-        tracing::warn!(decision = %id, %mount, %source, cause = %text, "login rejected");
-    }
-    context.update_audit(|audit_context| {
-        audit_context.details.get_or_insert_default().decision_id = Some(cause.id.into())
-    });
+    audit.details.get_or_insert_default().decision_id = Some(cause.id.clone().into());
+    worker.app.state::<Logins>().causes.push(cause.clone(), worker.app.barrier.now()).then_some(cause)
 }

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::net::IpAddr;
 
 use keyward_policy::sanitize_policies;
+use keyward_state::Draft;
 use keyward_wire::cidr::Cidr;
 use keyward_wire::fields::{Field, Params};
 use keyward_wire::gotext;
@@ -11,12 +12,14 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use crate::error::Refusal;
+use crate::formats;
+use crate::identity::scopes::Scopes;
 use crate::identity::token::Token;
 use crate::identity::token::ttl::{SECOND, TtlLimits};
 use crate::tables::mounts::Mount;
 
 /// The parameters that every method declares for its users or roles.
-pub const FIELDS: [Field; 10] = [
+pub const FIELDS: [Field; 11] = [
     Field::texts("token_bound_cidrs"),
     Field::duration("token_explicit_max_ttl"),
     Field::duration("token_max_ttl"),
@@ -24,6 +27,7 @@ pub const FIELDS: [Field; 10] = [
     Field::int("token_num_uses"),
     Field::duration("token_period"),
     Field::texts("token_policies"),
+    Field::texts("token_scopes"),
     Field::bool("token_strictly_bind_ip"),
     Field::duration("token_ttl"),
     Field::text("token_type"),
@@ -56,6 +60,9 @@ pub struct Settings {
     pub strictly_bind_ip: bool,
     /// The token type.
     pub kind: Kind,
+    /// The scopes of the token; `None` if its policies alone limit it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub scopes: Option<Scopes>,
     /// The legacy names (`policies`, `ttl`) under which settings were last written. A read returns those names too.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub old_names: Vec<Cow<'static, str>>,
@@ -143,6 +150,9 @@ impl Settings {
         if let Some(names) = given.read("token_policies", Params::strings)? {
             self.policies = sanitize_policies(&names, false);
         }
+        if let Some(names) = params.strings("token_scopes")? {
+            self.scopes = Some(Scopes::parse(&names)?).filter(|scopes| *scopes != Scopes::NONE);
+        }
         set(&mut self.strictly_bind_ip, given.read("token_strictly_bind_ip", Params::bool)?);
         if params.get("token_type").is_some() {
             self.kind = parse_kind(params, &mut warnings)?;
@@ -214,7 +224,21 @@ impl Settings {
             }
             to_json.insert(name.to_owned(), value);
         }
+        to_json.extend(self.scopes.map(|scopes| ("token_scopes".to_owned(), json!(scopes))));
         to_json
+    }
+
+    /// The first format whose releases know these settings. An older one would ignore their scopes.
+    pub fn format(&self) -> u32 {
+        if self.scopes.is_some() { formats::TENANTS } else { formats::FIRST }
+    }
+
+    /// Puts [`Settings::format`] in use.
+    ///
+    /// # Errors
+    /// As [`formats::require`].
+    pub fn require_format(&self, draft: &mut Draft<'_>) -> Result<(), Refusal> {
+        if self.scopes.is_some() { formats::require(draft, self.format()) } else { Ok(()) }
     }
 
     /// These settings with the policies that `token` already has, for methods that allow renewal after a change of

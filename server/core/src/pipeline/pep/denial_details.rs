@@ -5,7 +5,7 @@ use std::cell::RefCell;
 use std::sync::Arc;
 
 use http::{HeaderName, HeaderValue};
-use keyward_cedar::Sender;
+use keyward_cedar::{Sender, is_purpose};
 use keyward_wire::response::{ApiResponse, ResponseBody};
 use serde_json::{Value, json};
 
@@ -35,8 +35,13 @@ fn is_policy_denial(refusal: &Refusal) -> bool {
 
 /// If a policy denied access to a secret, caches the denial and adds the decision id to the audit record.
 pub(super) fn cache(worker: &Worker, request: &Request, refusal: &Refusal, audit: &mut AuditContext) {
-    if matches!(refusal, Refusal::Unauthenticated | Refusal::Forbidden(_)) && audit.resource_ref.is_none() {
+    let is_early = matches!(refusal, Refusal::Unauthenticated | Refusal::Forbidden(_))
+        || refusal.problem() == Problem::INSUFFICIENT_SCOPE;
+    if is_early && audit.resource_ref.is_none() {
         audit_secret(worker, request, audit);
+    }
+    if refusal.problem() == Problem::INSUFFICIENT_SCOPE {
+        audit_purpose(request, audit);
     }
     if refusal.is_denial() && audit.resource_ref.is_some() {
         name_secret(worker, request, audit);
@@ -89,6 +94,17 @@ fn audit_secret(worker: &Worker, request: &Request, audit: &mut AuditContext) {
     }
 }
 
+/// Adds the purpose that a request states to its record, as the handler would have.
+fn audit_purpose(request: &Request, audit: &mut AuditContext) {
+    let Ok(params) = request.parameters() else { return };
+    if let Ok(Some(purpose)) = params.string("purpose")
+        && request.api != Api::Vault
+        && is_purpose(&purpose)
+    {
+        audit.set_purpose(&purpose);
+    }
+}
+
 /// Names the request's own secret as the denied one, unless a handler has named another.
 fn name_secret(worker: &Worker, request: &Request, audit: &mut AuditContext) {
     if audit.denied_access.is_some() || audit.denied_secret.is_some() {
@@ -105,7 +121,7 @@ fn name_secret(worker: &Worker, request: &Request, audit: &mut AuditContext) {
 
 /// Reconstructs and caches the denial; `None` if it was not about a secret.
 fn reconstruct(worker: &Worker, request: &Request, audit: &AuditContext) -> Option<Arc<Denial>> {
-    let session = worker.session(request.token()?).ok()??;
+    let session = worker.request_session(request).ok()??;
     let (route, params) = (Route::find(worker, request), request.parameters().ok()?);
     let (is_call, is_secret) = (matches!(route.endpoint.handler, Handler::Call(_)), route.endpoint.audit.secret);
     if !is_call && !is_secret && audit.denied_access.is_none() {

@@ -169,8 +169,9 @@ impl Entry {
                 (self.question.access.scheme, ruling) = (None, on_path);
             }
         }
-        self.result = match ruling.clone().require_allowed() {
-            Ok(_) => PermittedUse::new(worker, session, request, &self.question, &self.references, &ruling)?
+        let allowed = ruling.clone().require_allowed();
+        self.result = match allowed.and_then(|_| worker.check_binding(session, &self.question.access)) {
+            Ok(()) => PermittedUse::new(worker, session, request, &self.question, &self.references, &ruling)?
                 .ok_or(Refusal::Problem(Problem::TENANT_MOUNT_MISMATCH)),
             Err(refusal) => Err(refusal),
         };

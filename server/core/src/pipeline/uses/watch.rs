@@ -100,7 +100,7 @@ impl PermittedUse {
         let session = if session.token.uses < 0 {
             Some(Arc::clone(session)).filter(|session| !session.token.is_expired(now))
         } else {
-            request.token().map(|token| worker.session(token)).transpose()?.flatten()
+            worker.request_session(request)?
         };
         let session = session.ok_or(Refusal::Unauthenticated)?;
         if worker.identity(&session)?.is_some_and(|identity| !identity.enabled) {

@@ -1,0 +1,55 @@
+//! Callers without a login: OAuth access tokens and SPIFFE X.509-SVIDs.
+//!
+//! `issuer`, `trust_domain` and `workload` are the settings, which `entries` stores and serves, and `keys` supplies
+//! the keys that they name. `access_token` and `svid` verify a credential, and `sessions` caches the result.
+
+mod entries;
+
+mod keys;
+
+mod access;
+
+mod issuer;
+
+mod access_token;
+
+mod spiffe_id;
+
+mod trust_domain;
+
+mod workload;
+
+mod svid;
+
+mod sessions;
+
+mod denied;
+
+pub use denied::ENDPOINTS as DENIED;
+pub(crate) use denied::deny_own;
+use keyward_core::pipeline::endpoint::Endpoint;
+pub use sessions::{JOB, verify};
+pub use spiffe_id::SpiffeId;
+
+/// `sys/oauth/issuers`.
+pub const ISSUERS: [Endpoint; 4] = entries::endpoints::<issuer::Issuer>(
+    ["oauth/issuers/", "oauth/issuers/*"],
+    ["sys.oauth.issuers.list", "sys.oauth.issuers.read", "sys.oauth.issuers.write", "sys.oauth.issuers.delete"],
+);
+
+/// `sys/spiffe/trust-domains`.
+pub const TRUST_DOMAINS: [Endpoint; 4] = entries::endpoints::<trust_domain::TrustDomain>(
+    ["spiffe/trust-domains/", "spiffe/trust-domains/*"],
+    ["sys.spiffe.domains.list", "sys.spiffe.domains.read", "sys.spiffe.domains.write", "sys.spiffe.domains.delete"],
+);
+
+/// `sys/spiffe/workloads`.
+pub const WORKLOADS: [Endpoint; 4] = entries::endpoints::<workload::Workload>(
+    ["spiffe/workloads/", "spiffe/workloads/*"],
+    [
+        "sys.spiffe.workloads.list",
+        "sys.spiffe.workloads.read",
+        "sys.spiffe.workloads.write",
+        "sys.spiffe.workloads.delete",
+    ],
+);

@@ -1,0 +1,74 @@
+//! The settings that an issuer and a workload give to each of their callers.
+
+use keyward_core::error::Refusal;
+use keyward_core::identity::external::External;
+use keyward_core::identity::token::{Token, TokenKind, issue};
+use keyward_core::runtime::worker::Worker;
+use keyward_model::{Id, Timestamp};
+use keyward_policy::sanitize_policies;
+use keyward_wire::fields::Params;
+use serde::{Deserialize, Serialize};
+
+use crate::source_cluster;
+use crate::text::set;
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Access {
+    policies: Vec<String>,
+    no_default_policy: bool,
+    source_cluster: Option<String>,
+}
+
+impl Access {
+    /// Applies the given parameters.
+    pub(super) fn update(&mut self, params: &Params<'_>) -> Result<(), Refusal> {
+        set(&mut self.policies, params.strings("policies")?.map(|names| policies(&names)).transpose()?);
+        set(&mut self.no_default_policy, params.bool("no_default_policy")?);
+        if params.get("source_cluster").is_some() {
+            self.source_cluster = source_cluster::from_params(params)?;
+        }
+        Ok(())
+    }
+
+    /// The token that stands for a credential. `path` is that of the settings, and `more` are further policies.
+    pub(super) fn token(
+        &self,
+        worker: &Worker,
+        (path, external): (&str, External),
+        (issued, expires): (Timestamp, Timestamp),
+        mut more: Vec<String>,
+    ) -> Token {
+        more.extend(self.policies.iter().cloned());
+        let (policies, ttl_s) =
+            (sanitize_policies(&more, !self.no_default_policy), expires.seconds() - issued.seconds());
+        let claims = [
+            ("issuer", Some(&external.issuer)),
+            ("subject", Some(&external.subject)),
+            ("client_id", external.client_id.as_ref()),
+            ("actor", external.actor.as_ref()),
+        ];
+        let meta = claims.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?.clone()))).collect();
+        Token {
+            accessor: String::new(),
+            display_name: external.principal.clone(),
+            meta: Some(meta),
+            issued: Some(issued),
+            creation_ttl_s: ttl_s,
+            ttl_s,
+            expires: Some(expires),
+            cubbyhole: Id::ZERO,
+            source_cluster: self.source_cluster.clone(),
+            external: Some(Box::new(external)),
+            ..Token::new(TokenKind::Batch, path, policies, issued, worker.app.barrier.entropy())
+        }
+    }
+}
+
+/// Normalises the names of policies that callers without a login may have.
+pub(super) fn policies(names: &[String]) -> Result<Vec<String>, Refusal> {
+    let names = sanitize_policies(names, false);
+    issue::check(&names, &[])
+        .map_err(|_| Refusal::malformed("a caller without a login cannot have the policy root or response-wrapping"))?;
+    Ok(names)
+}

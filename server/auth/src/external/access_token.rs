@@ -1,0 +1,191 @@
+//! Verifies a JWT access token (RFC 9068). Causes quote single claims, and never the token.
+
+use std::collections::BTreeSet;
+
+use keyward_core::error::{Problem, Refusal};
+use keyward_core::identity::external::{External, Ids, Keys, Rejection};
+use keyward_core::identity::scopes::Scopes;
+use keyward_core::identity::sender::Binding;
+use keyward_core::identity::subjects::records::AliasName;
+use keyward_core::identity::subjects::rows::{StateView, alias_at};
+use keyward_core::identity::token::Token;
+use keyward_core::runtime::worker::Worker;
+use keyward_model::{Id, Timestamp};
+use serde_json::Value;
+
+use super::issuer::{CLAIM_BYTES_MAX, Issuer, SubjectType, is_claim};
+use super::sessions::{Checked, Trusted};
+use crate::jose::{Claims, Jwt, Leeway};
+use crate::text::quoted;
+
+/// The longest access token.
+const ACCESS_TOKEN_BYTES_MAX: usize = 16 << 10;
+/// The allowed skew of an issuer's clock, in seconds.
+pub(super) const LEEWAY_S: i64 = 30;
+/// The claims of ID tokens and logout tokens.
+const OTHER_KINDS: [&str; 4] = ["nonce", "at_hash", "c_hash", "events"];
+
+/// Checks everything but the deny lists and the sender.
+pub(super) fn check(worker: &Worker, trusted: &Trusted, text: &str, keys: Keys) -> Result<Checked, Rejection> {
+    let jwt = parse(text)?;
+    let unverified = jwt.unverified_claims()?;
+    let named = required(&unverified, "iss")?;
+    let Some((entry, source)) = trusted.issuers.iter().find(|(entry, _)| entry.settings.issuer == named) else {
+        return Err(format!("claim \"iss\" is {}, which is not a configured issuer", quoted(named)).into());
+    };
+    let issuer = &entry.settings;
+    check_header(&jwt, &unverified, issuer)?;
+    let material = source.get(keys)?;
+    if !jwt.has_key_id() && material.keys.len() > 1 {
+        return Err("the token has no key id, and its issuer has several keys".to_owned().into());
+    }
+    let claims = material.keys.verify(&jwt).map_err(|cause| source.reject(keys, cause))?;
+
+    let now = worker.app.barrier.effective_now();
+    let (issued, expires) = times(&claims, issuer, now)?;
+    claims.check_audience(std::slice::from_ref(&worker.app.config.enforcement.secrets_audience))?;
+    let external = external(worker, &claims, issuer)?;
+    check_tenant(worker, &claims, issuer)?;
+    let path = format!("sys/oauth/issuers/{}", entry.name);
+    let token = Token {
+        scopes: Some(scopes(&claims)?),
+        binding: binding(&claims)?,
+        entity: entity(worker, &claims, issuer)?,
+        // Without a time it is no second factor, and the token is valid for everything else.
+        mfa_at: issuer.second_factor.proved_at(&claims, now).ok().flatten(),
+        ..issuer.access.token(worker, (&path, external), (issued, expires), group_policies(&claims, issuer)?)
+    };
+    let has_entities = !issuer.entity_mount_accessor.is_empty();
+    Ok(Checked { token, source: source.clone(), material, until: expires, has_entities })
+}
+
+fn parse(text: &str) -> Result<Jwt<'_>, String> {
+    if text.len() > ACCESS_TOKEN_BYTES_MAX {
+        return Err(format!("the token is longer than {ACCESS_TOKEN_BYTES_MAX} bytes"));
+    }
+    let jwt = Jwt::parse(text)?;
+    if jwt.is_strict() {
+        Ok(jwt)
+    } else {
+        Err("the token has a duplicate member, or is not made of JSON objects".into())
+    }
+}
+
+fn check_header(jwt: &Jwt<'_>, claims: &Claims, issuer: &Issuer) -> Result<(), String> {
+    let is = |name: &str| jwt.kind().and_then(Value::as_str).is_some_and(|kind| kind.eq_ignore_ascii_case(name));
+    if !is("at+jwt") && !is("application/at+jwt") {
+        if !issuer.allow_untyped || !(jwt.kind().is_none() || is("JWT")) {
+            return Err(format!("the type is {}, expected \"at+jwt\"", quoted(&jwt.kind())));
+        }
+        let has = |name: &str| claims.named(name).is_some();
+        if OTHER_KINDS.into_iter().any(has) || !(has("scope") || has("scp")) {
+            return Err("the token has no type, and its claims are those of an ID token or a logout token".into());
+        }
+    }
+    if !issuer.algorithms.iter().any(|name| name == jwt.algorithm()) {
+        return Err(format!("the algorithm {} is not among the issuer's algorithms", jwt.algorithm()));
+    }
+    Ok(())
+}
+
+/// Returns when the token was issued, and when it stops being accepted.
+fn times(claims: &Claims, issuer: &Issuer, now: Timestamp) -> Result<(Timestamp, Timestamp), String> {
+    let time = |name: &str| claims.time(name)?.ok_or_else(|| format!("claim \"{name}\" is missing"));
+    let (issued_s, expires_s) = (time("iat")?, time("exp")?);
+    claims.check_times(now, Leeway { clock_skew: LEEWAY_S, ..Leeway::default() })?;
+    let (lifetime_s, max_s) = (expires_s.saturating_sub(issued_s), issuer.max_lifetime);
+    if lifetime_s > max_s {
+        return Err(format!("the token is valid for {lifetime_s} s, and the issuer's max_lifetime is {max_s} s"));
+    }
+    Ok((Timestamp(0).plus_seconds(issued_s), Timestamp(0).plus_seconds(expires_s).plus_seconds(LEEWAY_S)))
+}
+
+fn external(worker: &Worker, claims: &Claims, issuer: &Issuer) -> Result<External, Rejection> {
+    let (subject, jti) = (required(claims, "sub")?, required(claims, "jti")?);
+    let uses_azp = claims.named("client_id").is_none() && claims.named("azp").is_some();
+    let client_id = required(claims, if uses_azp { "azp" } else { "client_id" })?;
+    let actor = claims.named("act").map(|_| required(claims, "/act/sub")).transpose()?;
+    let keyring = worker.app.barrier.keyring().map_err(Refusal::from)?;
+    Ok(External {
+        issuer: issuer.issuer.clone(),
+        subject: subject.to_owned(),
+        client_id: Some(client_id.to_owned()),
+        audience: claims.texts("aud")?.unwrap_or_default().into_iter().map(str::to_owned).collect(),
+        jti: Some(jti.to_owned()),
+        actor: actor.map(str::to_owned),
+        principal: format!("{}{subject}", issuer.subject_prefix.as_deref().unwrap_or_default()),
+        is_user: match issuer.subject_type {
+            SubjectType::Auto => subject != client_id,
+            kind => kind == SubjectType::User,
+        },
+        ids: Ids::new(&keyring, &issuer.issuer, subject, jti),
+    })
+}
+
+fn required<'a>(claims: &'a Claims, name: &str) -> Result<&'a str, String> {
+    claims.text(name)?.filter(|text| is_claim(text)).ok_or_else(|| {
+        format!("claim \"{name}\" is missing, has control characters, or is longer than {CLAIM_BYTES_MAX} bytes")
+    })
+}
+
+fn check_tenant(worker: &Worker, claims: &Claims, issuer: &Issuer) -> Result<(), Rejection> {
+    let (claim, tenant) = (&issuer.tenant_claim, worker.app.tenant().name());
+    if claim.is_empty() {
+        return Ok(());
+    }
+    let problem = match claims.texts(claim).ok().flatten().as_deref() {
+        Some([named]) if *named == tenant => return Ok(()),
+        Some([_]) => Problem::TENANT_HEADER_MISMATCH,
+        _ => Problem::TENANT_UNRESOLVED,
+    };
+    let cause = format!("claim {} is {}, expected \"{tenant}\"", quoted(claim), quoted(&claims.get(claim)));
+    // Elsewhere the code would tell a stranger that the tenant trusts this issuer.
+    Err(if worker.app.tenant().is_default() { Rejection::Tenant(problem, cause) } else { Rejection::Invalid(cause) })
+}
+
+fn scopes(claims: &Claims) -> Result<Scopes, String> {
+    let set = |texts: Vec<&str>| -> BTreeSet<String> {
+        texts.into_iter().flat_map(|text| text.split(' ')).filter(|name| !name.is_empty()).map(str::to_owned).collect()
+    };
+    match (claims.text("scope")?.map(|text| set(vec![text])), claims.texts("scp")?.map(set)) {
+        (Some(scope), Some(scp)) if scope != scp => Err("the claims \"scope\" and \"scp\" differ".into()),
+        (scope, scp) => Ok(Scopes::known(scope.or(scp).unwrap_or_default().iter().map(String::as_str))),
+    }
+}
+
+/// A `cnf` that cannot be checked must not turn the token into a bearer token.
+fn binding(claims: &Claims) -> Result<Option<Binding>, String> {
+    let Some(cnf) = claims.named("cnf") else { return Ok(None) };
+    let is_single = cnf.as_object().is_some_and(|methods| methods.len() == 1);
+    match Binding::new(cnf["jkt"].as_str(), cnf["x5t#S256"].as_str()) {
+        Ok(Some(binding)) if is_single => Ok(Some(binding)),
+        _ => Err("claim \"cnf\" must have one thumbprint, in \"jkt\" or in \"x5t#S256\"".into()),
+    }
+}
+
+fn group_policies(claims: &Claims, issuer: &Issuer) -> Result<Vec<String>, String> {
+    if issuer.groups_claim.is_empty() {
+        return Ok(Vec::new());
+    }
+    let groups = claims.texts(&issuer.groups_claim)?.unwrap_or_default();
+    let lists = groups.into_iter().filter_map(|group| issuer.group_policies.get(group));
+    Ok(lists.flat_map(|names| names.split(',')).map(str::to_owned).collect())
+}
+
+/// The entity that has the subject as its alias. None is created: a read must not write.
+fn entity(worker: &Worker, claims: &Claims, issuer: &Issuer) -> Result<Option<Id>, Rejection> {
+    if issuer.entity_mount_accessor.is_empty() {
+        return Ok(None);
+    }
+    let (tables, name) = (worker.tables()?, required(claims, &issuer.entity_claim)?);
+    let mount = tables.mounts.iter().find(|mount| mount.accessor == issuer.entity_mount_accessor);
+    let mount = mount.ok_or_else(|| "the auth method of the issuer's entity_mount_accessor is disabled".to_owned())?;
+    let keyring = worker.app.barrier.keyring().map_err(Refusal::from)?;
+    match alias_at(&mut StateView { keyring: &keyring, reader: worker.reader() }, &AliasName::at(mount, name))? {
+        // Aliases are found without regard to case, but to an issuer `Ann` and `ann` may be two callers.
+        Some(alias) if alias.place.name != name => {
+            Err(format!("an entity alias has the name {} in other letter case", quoted(name)).into())
+        }
+        alias => Ok(alias.map(|alias| alias.entity)),
+    }
+}

@@ -1,0 +1,111 @@
+//! `sys/oauth/denied`: the deny lists of access tokens and SVIDs.
+
+use keyward_core::error::Refusal;
+use keyward_core::identity::external::denied::{self, Addition, DENIALS_MAX, Entry, OWN_DENIALS_MAX, Target};
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::endpoint::{AuditSpec, Endpoint, Handler};
+use keyward_model::event::EventKind;
+use keyward_model::{Id, Timestamp};
+use keyward_policy::Operation;
+use keyward_wire::response::ApiResponse;
+use serde_json::{Value, json};
+
+use super::access_token::LEEWAY_S;
+use super::entries;
+use super::issuer::{ACCESS_TOKEN_LIFETIME_S_MAX, Issuer, is_claim};
+use super::spiffe_id::{SCHEME, SpiffeId};
+
+/// Seconds after which every token that was issued until now has expired, whatever its issuer's settings become.
+const KEPT_S: i64 = ACCESS_TOKEN_LIFETIME_S_MAX + 2 * LEEWAY_S;
+
+const USAGE: &str = "give `issuer` with one of `jti` and `subject`, or `spiffe_id`; `issued_before` is not for a `jti`";
+
+/// The endpoints of the deny lists.
+pub const ENDPOINTS: &[Endpoint] = &[
+    Endpoint {
+        name: "sys.oauth.denied.read",
+        pattern: "oauth/denied",
+        audit: AuditSpec::system("deny list"),
+        handler: Handler::Sync(|context, _| read(context)),
+        ..Endpoint::READ
+    },
+    Endpoint { name: "sys.oauth.denied.add", handler: Handler::Async(|context, _| Box::pin(add(context))), ..WRITE },
+    Endpoint {
+        name: "sys.oauth.denied.remove",
+        pattern: "oauth/denied/*",
+        verbs: &[Operation::Delete],
+        handler: Handler::Async(|context, id| Box::pin(remove(context, id))),
+        ..WRITE
+    },
+];
+
+const WRITE: Endpoint = Endpoint { pattern: "oauth/denied", audit: AuditSpec::config("deny list"), ..Endpoint::WRITE };
+
+/// Revokes the caller's own access token.
+pub(crate) async fn deny_own(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    let token = &context.session()?.token;
+    let Some((external, jti)) = token.external.as_ref().and_then(|it| Some((it, it.jti.clone()?))) else {
+        return Err(Refusal::malformed("an SVID cannot revoke itself: an administrator denies it at sys/oauth/denied"));
+    };
+    context.update_audit(|audit| audit.set(EventKind::TokenRevoked, "revoke", "token"));
+    let entry = Entry { issuer: external.issuer.clone(), target: Target::Token(jti), expires: token.expires };
+    let addition = Addition::new(context.worker, entry)?;
+    context.write_with_response(|draft| addition.write(draft, OWN_DENIALS_MAX), |_| Ok(ApiResponse::no_content())).await
+}
+
+fn read(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    let entries: Vec<Value> = denied::entries(context.worker)?.into_iter().map(describe).collect();
+    Ok(ApiResponse::data(&json!({ "entries": entries })))
+}
+
+async fn add(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    let addition = Addition::new(context.worker, requested(context)?)?;
+    let respond = |added| Ok(ApiResponse::data(&describe(added)));
+    context.write_with_response(|draft| addition.write(draft, DENIALS_MAX), respond).await
+}
+
+fn requested(context: &Context<'_>) -> Result<Entry, Refusal> {
+    let (params, now) = (context.params, context.worker.app.barrier.effective_now());
+    entries::check_fields(params, &["issuer", "jti", "subject", "spiffe_id", "issued_before"])?;
+    let given = params.time("issued_before")?;
+    // An issuer's clock may be ahead, so a credential that exists now can have a later time.
+    let issued_before = given.unwrap_or(now.plus_seconds(LEEWAY_S + 1));
+    let subject = |name: &str| Target::Subject { name: name.to_owned(), issued_before };
+    let (name, jti) = (params.string("issuer")?, params.string("jti")?);
+    let (sub, spiffe_id) = (params.string("subject")?, params.string("spiffe_id")?);
+    let (name, target, last_issued) = match (name, jti, sub, spiffe_id) {
+        (Some(name), Some(jti), None, None) if is_claim(&jti) && given.is_none() => {
+            (name, Target::Token(jti.into_owned()), now)
+        }
+        (Some(name), None, Some(sub), None) if is_claim(&sub) => (name, subject(&sub), issued_before),
+        (None, None, None, Some(text)) => {
+            let id =
+                SpiffeId::parse(&text).ok_or(Refusal::malformed("spiffe_id is not the SPIFFE ID of a workload"))?;
+            // An SVID has no limit on its lifetime.
+            return Ok(Entry { issuer: format!("{SCHEME}{}", id.domain), target: subject(&text), expires: None });
+        }
+        _ => return Err(Refusal::malformed(USAGE)),
+    };
+    let issuer = entries::find::<Issuer>(context.worker, &name)?;
+    let issuer = issuer.ok_or(Refusal::malformed("`issuer` must be a name below sys/oauth/issuers"))?.issuer;
+    Ok(Entry { issuer, target, expires: Some(last_issued.plus_seconds(KEPT_S)) })
+}
+
+async fn remove(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
+    entries::require_sudo(context)?;
+    let id = Id::from_uuid(id).ok_or(Refusal::malformed("the path must end with the `id` of an entry"))?;
+    context.write_with_response(|draft| denied::remove(draft, id), |()| Ok(ApiResponse::no_content())).await
+}
+
+fn describe((id, entry): (Id, Entry)) -> Value {
+    let mut shown =
+        json!({ "id": id.to_uuid(), "issuer": entry.issuer, "expire_time": entry.expires.map(Timestamp::rfc3339) });
+    match entry.target {
+        Target::Token(jti) => shown["jti"] = jti.into(),
+        Target::Subject { name, issued_before } => {
+            shown["subject"] = name.into();
+            shown["issued_before"] = issued_before.rfc3339().into();
+        }
+    }
+    shown
+}

@@ -1,0 +1,106 @@
+//! The limits that a token itself puts on its holder: its scopes, and a binding where the class of a secret needs one.
+//!
+//! A request for a missing scope is refused by [`Worker::check_scope`]. Lists, events and other queries leave out what
+//! the scopes do not cover, through [`Rights::has_scope`].
+
+use keyward_cedar::Action;
+use keyward_policy::AclRequest;
+
+use super::decision::attributes;
+use super::rights::Rights;
+use crate::error::{Problem, Refusal};
+use crate::identity::scopes::{Scope, Scopes};
+use crate::identity::token::{Session, Token};
+use crate::request::Request;
+use crate::request::access::AccessRequest;
+use crate::runtime::worker::Worker;
+
+/// The class from which `strict` needs a bound access token, unless the configuration names another.
+const BOUND_CLASS_DEFAULT: u8 = 3;
+
+impl Worker {
+    /// The scopes that limit a token; `None` if it has none, or they are not enforced.
+    pub fn enforced_scopes(&self, token: &Token) -> Option<Scopes> {
+        let enforcement = &self.app.config.enforcement;
+        token.scopes.filter(|_| enforcement.enforce_scopes && !enforcement.shadow_scopes)
+    }
+
+    /// Checks that a session has one of the scopes `any_of`. In shadow mode a refusal is only recorded.
+    ///
+    /// # Errors
+    /// `INSUFFICIENT_SCOPE`.
+    pub fn check_scope(
+        &self,
+        session: &Session,
+        request: &Request,
+        any_of: Scopes,
+        question: Option<&AccessRequest<'_>>,
+    ) -> Result<(), Refusal> {
+        if session.token.scopes.is_none_or(|held| held.intersects(any_of))
+            || !self.app.config.enforcement.enforce_scopes
+            || self.shadow_scope_refusal(session, request, question)
+        {
+            return Ok(());
+        }
+        // Clients take a bare "permission denied" for a token that has ended, and log in again.
+        let text = match any_of.names().as_slice() {
+            [] => "insufficient scope: no scope covers this, so it needs a token without scopes".to_owned(),
+            [name] => format!("insufficient scope: this needs the scope {name}"),
+            names => format!("insufficient scope: this needs one of the scopes {}", names.join(", ")),
+        };
+        Err(Refusal::Described(Problem::INSUFFICIENT_SCOPE, text.into()))
+    }
+
+    /// [`Worker::check_scope`] for the action of a question.
+    ///
+    /// # Errors
+    /// `INSUFFICIENT_SCOPE`.
+    pub fn check_scope_of(
+        &self,
+        session: &Session,
+        request: &Request,
+        question: &AccessRequest<'_>,
+    ) -> Result<(), Refusal> {
+        self.check_scope(session, request, Scope::of_action(question.action).into(), Some(question))
+    }
+
+    /// The class from which this token gets no value, because it is not bound to a key.
+    pub(crate) fn unbound_class_limit(&self, token: &Token) -> Option<u8> {
+        let enforcement = &self.app.config.enforcement;
+        let by_default = (enforcement.strict && token.external.is_some()).then_some(BOUND_CLASS_DEFAULT);
+        enforcement.require_bound_tokens_class.or(by_default).filter(|_| token.binding.is_none())
+    }
+
+    /// Checks that the token is bound if the secret's class needs that. Call it only after a permit, since the error
+    /// reveals the class.
+    ///
+    /// # Errors
+    /// `BINDING_REQUIRED`, or the secret's row cannot be read.
+    pub fn check_binding(&self, session: &Session, question: &AccessRequest<'_>) -> Result<(), Refusal> {
+        let gets_value = matches!(
+            question.action,
+            Action::Read | Action::IssueLease | Action::RenewLease | Action::Use | Action::BreakGlass
+        );
+        let Some(limit) = self.unbound_class_limit(&session.token).filter(|_| gets_value) else { return Ok(()) };
+        if attributes(self, &self.tables()?.mounts, question)?.classification < limit {
+            return Ok(());
+        }
+        Err(Refusal::explained(
+            Problem::BINDING_REQUIRED,
+            "a secret of this class needs a token that is bound to a key",
+        ))
+    }
+}
+
+impl Rights<'_> {
+    /// Whether the scopes cover an action.
+    pub fn scopes_cover(&self, action: Action) -> bool {
+        self.has_scope(Scope::of_action(action))
+    }
+
+    /// Whether the scopes cover the action on a secret that a request for this path performs, if there is one.
+    pub(super) fn scopes_cover_path(&self, AclRequest { operation, path, .. }: &AclRequest<'_>) -> bool {
+        self.scopes().is_none()
+            || AccessRequest::from_path(self.mounts(), *operation, path).is_none_or(|it| self.scopes_cover(it.action))
+    }
+}

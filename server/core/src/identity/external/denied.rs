@@ -1,0 +1,192 @@
+//! The deny lists: single access tokens by `jti`, and the credentials of a subject that were issued before a time.
+//!
+//! The rows are in [`Table::Tenants`], so a change of its generation also ends every cached verification. An entry
+//! stays until no token that it could match is valid; the next write to its list then removes it.
+
+use keyward_model::{Id, Table, Timestamp};
+use keyward_state::draft::open;
+use keyward_state::error::storage;
+use keyward_state::{Columns, Draft, Opened, StateError};
+use serde::{Deserialize, Serialize};
+
+use super::Ids;
+use crate::error::Refusal;
+use crate::formats;
+use crate::identity::lease_orders::{self, Selector};
+use crate::identity::token::Token;
+use crate::runtime::pause;
+use crate::runtime::worker::Worker;
+
+/// The most entries in each of the two lists.
+pub const DENIALS_MAX: usize = 10_000;
+/// The length of the list of tokens up to which holders may add their own, so that they leave room for administrators.
+pub const OWN_DENIALS_MAX: usize = 5_000;
+/// The most expired entries that one write removes.
+const PRUNED_MAX: usize = 256;
+
+/// Key prefixes of the two lists. The rest of a key is one of [`Ids`].
+const TOKENS: &[u8] = b"denied-tokens/";
+const SUBJECTS: &[u8] = b"denied-subjects/";
+
+/// An entry of a deny list.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Entry {
+    /// `iss`, or `spiffe://` and the trust domain.
+    pub issuer: String,
+    /// The credentials that it denies.
+    pub target: Target,
+    /// When it can be removed; `None` for never.
+    pub expires: Option<Timestamp>,
+}
+
+/// The credentials that an entry denies.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Target {
+    /// The access token with this `jti`.
+    Token(String),
+    /// The credentials of a subject.
+    Subject {
+        /// `sub`, or the SPIFFE ID.
+        name: String,
+        /// Later credentials are valid.
+        issued_before: Timestamp,
+    },
+}
+
+/// Returns why the applied state denies a token, if it does.
+///
+/// # Errors
+/// Sealed, or a row cannot be read.
+pub fn cause(worker: &Worker, token: &Token) -> Result<Option<&'static str>, Refusal> {
+    // The restored lists lack the entries that were added after the backup.
+    if token.external.as_ref().is_some_and(|it| it.jti.is_some()) && pause::is_revoked(worker, token.created)? {
+        return Ok(Some("a restore has revoked the tokens of that time"));
+    }
+    find(token, |key| worker.app.barrier.read(worker.reader(), Table::Tenants, key))
+}
+
+/// Whether a token is denied, also by a command in flight.
+///
+/// # Errors
+/// A row cannot be read.
+pub fn is_denied(draft: &mut Draft<'_>, token: &Token) -> Result<bool, Refusal> {
+    Ok(find(token, |key| draft.get(Table::Tenants, key))?.is_some())
+}
+
+fn find(
+    token: &Token,
+    mut read: impl FnMut(&[u8]) -> Result<Option<Opened>, StateError>,
+) -> Result<Option<&'static str>, Refusal> {
+    let Some(external) = &token.external else { return Ok(None) };
+    if read(&key(TOKENS, external.ids.credential))?.is_some() {
+        return Ok(Some("its jti is on the deny list"));
+    }
+    let entry = read(&key(SUBJECTS, external.ids.subject))?.as_ref().map(decode).transpose()?;
+    let is_denied = entry.is_some_and(
+        |entry| matches!(entry.target, Target::Subject { issued_before, .. } if token.created < issued_before),
+    );
+    Ok(is_denied.then_some("its subject is on the deny list"))
+}
+
+/// An entry that is ready to be written.
+#[derive(Debug)]
+pub struct Addition {
+    entry: Entry,
+    list: &'static [u8],
+    id: Id,
+    /// The keys of expired entries of the same list.
+    expired: Vec<Vec<u8>>,
+}
+
+impl Addition {
+    /// Prepares the command that adds `entry`. Call it outside that command.
+    ///
+    /// # Errors
+    /// Sealed, or the list cannot be read.
+    pub fn new(worker: &Worker, entry: Entry) -> Result<Self, Refusal> {
+        let (keys, now) = (worker.app.barrier.keyring()?, worker.app.barrier.effective_now());
+        let (list, id) = match &entry.target {
+            Target::Token(jti) => (TOKENS, Ids::of_credential(&keys, &entry.issuer, jti)),
+            Target::Subject { name, .. } => (SUBJECTS, Ids::of_subject(&keys, &entry.issuer, name)),
+        };
+        let rows = worker.reader().children(Table::Tenants, list, None, DENIALS_MAX).map_err(storage)?;
+        let expired = rows.into_iter().filter(|row| is_due(row.due, now)).map(|row| row.key).take(PRUNED_MAX);
+        Ok(Self { entry, list, id, expired: expired.collect() })
+    }
+
+    /// Writes the entry, and orders the revocation of the leases that it concerns. An earlier entry is only ever
+    /// extended. Returns the id and the entry as it is now.
+    ///
+    /// # Errors
+    /// The list has `length_max` entries, a member does not know the format, or a row cannot be read.
+    pub fn write(&self, draft: &mut Draft<'_>, length_max: usize) -> Result<(Id, Entry), Refusal> {
+        formats::require(draft, formats::TENANTS)?;
+        let (own, now, mut entry) = (key(self.list, self.id), draft.now(), self.entry.clone());
+        for other in self.expired.iter().filter(|other| **other != own) {
+            if draft.get(Table::Tenants, other)?.is_some_and(|row| is_due(row.due, now)) {
+                draft.remove(Table::Tenants, other)?;
+            }
+        }
+        if let Some(earlier) = draft.get(Table::Tenants, &own)?.as_ref().map(decode).transpose()? {
+            entry.expires = entry.expires.zip(earlier.expires).map(|(one, other)| one.max(other));
+            if let (Target::Subject { issued_before, .. }, Target::Subject { issued_before: before, .. }) =
+                (&mut entry.target, earlier.target)
+            {
+                *issued_before = before.max(*issued_before);
+            }
+        } else if draft.keys_below(Table::Tenants, self.list, None, length_max)?.len() >= length_max {
+            return Err(Refusal::malformed(format!(
+                "the deny list has {length_max} entries, so nothing was denied: an administrator can deny the subject, \
+                 remove entries, or delete the issuer"
+            )));
+        }
+        let body = serde_json::to_vec(&entry).map_err(|error| Refusal::internal(format!("denial: {error}")))?;
+        let columns = Columns { due: entry.expires.map(|end| end.0), ..Columns::default() };
+        draft.put(Table::Tenants, &own, columns, &body)?;
+        lease_orders::revoke_selected(draft, Selector::External(self.id))?;
+        Ok((self.id, entry))
+    }
+}
+
+/// The entries of both lists that have not expired, with their ids.
+///
+/// # Errors
+/// Sealed, or a row cannot be read.
+pub fn entries(worker: &Worker) -> Result<Vec<(Id, Entry)>, Refusal> {
+    let (keys, now) = (worker.app.barrier.keyring()?, worker.app.barrier.effective_now());
+    let mut entries = Vec::new();
+    for list in [SUBJECTS, TOKENS] {
+        for row in worker.reader().children(Table::Tenants, list, None, DENIALS_MAX).map_err(storage)? {
+            if let Some(id) = row.key.last_chunk().filter(|_| !is_due(row.due, now)) {
+                entries.push((Id(*id), decode(&open(&keys, Table::Tenants, &row)?)?));
+            }
+        }
+    }
+    Ok(entries)
+}
+
+/// Removes the entry with this id, if there is one.
+///
+/// # Errors
+/// A row cannot be read.
+pub fn remove(draft: &mut Draft<'_>, id: Id) -> Result<(), Refusal> {
+    for key in [key(TOKENS, id), key(SUBJECTS, id)] {
+        if draft.exists(Table::Tenants, &key)? {
+            draft.remove(Table::Tenants, &key)?;
+        }
+    }
+    Ok(())
+}
+
+fn key(list: &[u8], id: Id) -> Vec<u8> {
+    [list, &id.0].concat()
+}
+
+fn is_due(due: Option<i64>, now: Timestamp) -> bool {
+    due.is_some_and(|due| due <= now.0)
+}
+
+fn decode(opened: &Opened) -> Result<Entry, Refusal> {
+    serde_json::from_slice(opened.body.expose()).map_err(|error| Refusal::damaged("entry of a deny list", error))
+}

@@ -1,0 +1,222 @@
+//! The scopes that each endpoint needs. An endpoint that is not named here is closed to every token with scopes.
+//!
+//! This check comes before the request is parsed. An endpoint for several actions needs the scope of any of them, and
+//! each secret is checked again with its own action ([`authorization::scopes`](crate::authorization::scopes)).
+
+use keyward_cedar::Action;
+use keyward_policy::Operation;
+use keyward_wire::fields::Params;
+
+use super::{Permit, verdict};
+use crate::audit::record::AuditContext;
+use crate::error::Refusal;
+use crate::identity::scopes::Scope::{
+    AuditRead, AuditResolve, PdpAttest, PdpEvaluate, PdpExplain, PdpSearch, PoliciesActivate, PoliciesApprove,
+    PoliciesRead, PoliciesWrite, SecretsAdmin, SecretsBreakGlass, SecretsDelete, SecretsDestroy, SecretsLease,
+    SecretsPromote, SecretsRead, SecretsReadMetadata, SecretsRotate, SecretsSetOwner, SecretsUse, SecretsWrite,
+    SysOperate,
+};
+use crate::identity::scopes::{Scope, Scopes};
+use crate::identity::token::{Session, Token};
+use crate::pipeline::endpoint::{Endpoint, Engine, Handler, ParseCall};
+use crate::pipeline::registry::Registry;
+use crate::request::Request;
+use crate::request::access::AccessRequest;
+use crate::runtime::worker::Worker;
+
+/// The scopes of the actions that change a secret.
+const CHANGES: &[Scope] =
+    &[SecretsWrite, SecretsPromote, SecretsDelete, SecretsDestroy, SecretsSetOwner, SecretsAdmin, SecretsRotate];
+/// The scopes of the actions that a grant can be for.
+const GRANTS: &[Scope] = &[SecretsRead, SecretsUse, SecretsLease];
+const PDP: &[Scope] = &[PdpEvaluate, PdpAttest, PdpSearch, PdpExplain];
+
+/// The scopes of which an endpoint needs one; `None` if it is open to every token.
+pub fn needed(endpoint: &Endpoint) -> Option<Scopes> {
+    let any_of: &[Scope] = match endpoint.name.split_once('.').unwrap_or((endpoint.name, "")) {
+        // These only report an error, after the policy check.
+        ("no mount" | "no such path" | "unknown engine", _) => return None,
+        // A token's own affairs. Its children inherit its scopes.
+        ("token", "lookup-self" | "renew-self" | "revoke-self" | "create" | "create-orphan" | "create.role")
+        | ("sys", "capabilities-self" | "wrapping.lookup" | "wrapping.unwrap" | "mfa.status" | "mfa.verify")
+        | ("sys", "internal.ui.mounts.path") => return None,
+
+        ("native", "read") | ("rotations", "report") => &[SecretsRead],
+        ("database", "static-creds") | ("store", "database.static-creds") => &[SecretsRead],
+        ("native", "read.path") | ("events", _) | ("kv2", "subkeys.read") | ("store", "kv2.subkeys.read") => {
+            &[SecretsRead, SecretsReadMetadata]
+        }
+        ("native", "list" | "search") | ("schedules", "read" | "list" | "overdue") => &[SecretsReadMetadata],
+        ("database", "static-role.read" | "static-roles.list") | ("sys", "readers" | "erasure") => {
+            &[SecretsReadMetadata]
+        }
+        ("native", "create") | ("sys", "restore.secrets") => &[SecretsWrite],
+        ("native", "change") => CHANGES,
+        ("bulk", _) => return Some(Scopes::of(CHANGES).with(SecretsReadMetadata)),
+        ("grants", "create" | "batch" | "renew") | ("sdk", "report") => GRANTS,
+        ("grants", _) => &[SecretsRead, SecretsUse, SecretsLease, SecretsAdmin],
+        ("execute", _) => &[SecretsUse],
+        ("rotations", "list" | "read") => &[SecretsReadMetadata, SecretsRotate],
+        ("rotations", "promote") => &[SecretsPromote],
+        ("rotations", _) | ("database", "rotate-role") => &[SecretsRotate],
+        ("schedules", "change") | ("kv2", "config.read" | "config.write") => &[SecretsAdmin],
+        ("store", "kv2.config.read" | "kv2.config.write") => &[SecretsAdmin],
+        ("leases", _) | ("database", "creds") | ("store", "database.creds") => &[SecretsLease],
+        ("break-glass", _) => &[SecretsBreakGlass],
+
+        ("policies", "drafts.create" | "drafts.edit" | "drafts.submit" | "drafts.withdraw")
+        | ("policies", "drafts.shadow" | "drafts.shadow.end") => &[PoliciesWrite],
+        ("policies", "drafts.approve" | "drafts.reject") => &[PoliciesApprove],
+        ("policies", "drafts.activate" | "rollback") => &[PoliciesActivate],
+        ("policies", "validate" | "drafts.simulate") => &[PoliciesRead, PoliciesWrite],
+        ("policies", "active" | "documents.read" | "versions" | "versions.read" | "explain" | "who-can")
+        | ("policies", "drafts" | "drafts.read")
+        | ("sys", "policies.acl.read" | "policies.detailed" | "policy.list" | "policy.read") => &[PoliciesRead],
+        ("audit", "resolve") | ("sys", "audit-hash") => &[AuditResolve],
+        ("audit", "search" | "chain" | "records") | ("sys", "audit-heads" | "audit-key") => &[AuditRead],
+        ("authzen", _) => PDP,
+        ("sys", name) => of_system(name),
+        ("database" | "cubbyhole" | "transit", _) => &[],
+        _ => return Some(endpoint.audit.secret_action().map_or(Scopes::NONE, |it| Scope::of_action(it).into())),
+    };
+    Some(Scopes::of(any_of))
+}
+
+fn of_system(name: &str) -> &'static [Scope] {
+    match name.split_once('.').unwrap_or((name, "")) {
+        ("leases", "tidy") => &[],
+        ("leases" | "renew" | "revoke" | "revoke-prefix" | "revoke-force", _) => &[SecretsLease],
+        ("access-requests", _) => GRANTS,
+        ("reports", _) => &[SecretsReadMetadata],
+        ("egress", _) => &[SecretsAdmin],
+        ("seal" | "step-down" | "seals" | "ha-status" | "host-info" | "version-history" | "metrics", _)
+        | ("key-status" | "audit-sinks", "")
+        | ("cluster", "members")
+        | ("backups", "status")
+        | ("raft", "configuration" | "autopilot.state" | "autopilot.configuration") => &[SysOperate],
+        _ => &[],
+    }
+}
+
+/// Checks the scopes of a caller against an endpoint.
+pub(super) fn check(
+    worker: &Worker,
+    request: &Request,
+    params: &Params<'_>,
+    endpoint: &Endpoint,
+    session: &Session,
+) -> Result<(), Refusal> {
+    let Some(held) = session.token.scopes else { return Ok(()) };
+    let Some(any_of) = needed(endpoint) else { return Ok(()) };
+    if any_of != Scopes::NONE && held.includes(any_of) {
+        return Ok(());
+    }
+    if let Handler::Call(parse) = endpoint.handler
+        && let Some((action, question)) = action_of_call(worker, request, params, parse)
+    {
+        return worker.check_scope(session, request, Scope::of_action(action).into(), question.as_ref());
+    }
+    if held.intersects(any_of) {
+        return Ok(());
+    }
+    let question = AccessRequest::from_path(&worker.tables()?.mounts, request.operation, &request.path);
+    worker.check_scope(session, request, any_of, question.as_ref())
+}
+
+/// The action of a call, and its secret if that is known. An unknown id must give the same result as a known one.
+fn action_of_call(
+    worker: &Worker,
+    request: &Request,
+    params: &Params<'_>,
+    parse: ParseCall,
+) -> Option<(Action, Option<AccessRequest<'static>>)> {
+    let mut scratch = AuditContext::new(request.id, request.received, Some(request.source), request.api.channel());
+    match (parse(worker, request, params, &mut scratch), scratch.action) {
+        (Ok(call), _) => {
+            let question = call.mount().map(|mount| AccessRequest::for_secret(mount, call.secret().0, call.action()));
+            Some((call.action(), question))
+        }
+        (Err(_), Some("write_metadata")) => Some((Action::Write, None)),
+        (Err(_), name) => Some((Action::named(name?)?, None)),
+    }
+}
+
+/// The checks of the token that follow a permit: the scope of the call as it will run, and the token's binding.
+pub(super) fn confirm(
+    worker: &Worker,
+    request: &Request,
+    params: &Params<'_>,
+    permit: Permit,
+) -> Result<Permit, Refusal> {
+    let Some(session) = permit.session() else { return Ok(permit) };
+    if let Some((held, call)) = worker.enforced_scopes(&session.token).zip(permit.call())
+        && !held.contains(Scope::of_action(call.action()))
+    {
+        return Err(Refusal::Denied);
+    }
+    if worker.unbound_class_limit(&session.token).is_some()
+        && let Some(question) = verdict::question(&worker.tables()?.mounts, request, params, &permit.target)
+    {
+        worker.check_binding(session, &question)?;
+    }
+    Ok(permit)
+}
+
+/// Removes from the capabilities on a path those that the scopes of a token do not cover.
+///
+/// # Errors
+/// The server is sealed, or a row cannot be read.
+pub fn limit_capabilities(
+    worker: &Worker,
+    token: &Token,
+    path: &str,
+    names: Vec<&'static str>,
+) -> Result<Vec<&'static str>, Refusal> {
+    let Some(held) = worker.enforced_scopes(token) else { return Ok(names) };
+    let (tables, is_root) = (worker.tables()?, names.contains(&"root"));
+    let is_covered = |operation: Operation| {
+        if let Some(any_of) = of_acl_path(path, operation) {
+            return held.intersects(Scopes::of(any_of));
+        }
+        let slash = if operation.is_listing() && !path.ends_with('/') { "/" } else { "" };
+        let path = format!("{path}{slash}");
+        let found = match tables.mounts.resolve(&path) {
+            Some((mount, rest)) => Engine::of(mount).map(|engine| (engine, rest)),
+            None => Registry::of(&worker.app).fixed(&path),
+        };
+        found.is_some_and(|(engine, rest)| {
+            let (endpoint, wrong_verb, _) = engine.find_endpoint(rest, operation);
+            !wrong_verb && !endpoint.verbs.is_empty() && needed(endpoint).is_none_or(|any_of| held.intersects(any_of))
+        })
+    };
+    let capabilities = [
+        ("create", Operation::Update),
+        ("delete", Operation::Delete),
+        ("list", Operation::List),
+        ("patch", Operation::Patch),
+        ("read", Operation::Read),
+        ("scan", Operation::Scan),
+        ("update", Operation::Update),
+    ];
+    let covered =
+        capabilities.into_iter().filter(|(name, verb)| (is_root || names.contains(name)) && is_covered(*verb));
+    let mut covered: Vec<_> = covered.map(|(name, _)| name).collect();
+    if covered.is_empty() {
+        return Ok(vec!["deny"]);
+    }
+    covered.extend(names.contains(&"sudo").then_some("sudo"));
+    covered.sort_unstable();
+    Ok(covered)
+}
+
+/// The scopes of an ACL path that stands for endpoints of another API.
+fn of_acl_path(path: &str, operation: Operation) -> Option<&'static [Scope]> {
+    match (path, operation) {
+        ("sys/authz/policies", Operation::Read) => Some(&[PoliciesRead]),
+        ("sys/authz/policies", _) => Some(&[PoliciesWrite, PoliciesApprove, PoliciesActivate]),
+        ("sys/authz/grants", _) => Some(&[SecretsAdmin]),
+        _ if path.starts_with("sys/authz/evaluate") => Some(PDP),
+        _ if path.starts_with("execute/") => Some(&[SecretsUse]),
+        _ => None,
+    }
+}
