@@ -49,6 +49,9 @@ pub(crate) struct Global {
     /// Private key of the client certificate (PEM) [env: KEYWARD_CLIENT_KEY]
     #[arg(long, global = true, value_name = "FILE")]
     pub(crate) client_key: Option<String>,
+    /// Private key (PEM, P-256) to prove with each request, for a bound token [env: KEYWARD_DPOP_KEY]
+    #[arg(long, global = true, value_name = "FILE")]
+    pub(crate) dpop_key: Option<String>,
     /// Do not verify the server's certificate (insecure) [env: KEYWARD_SKIP_VERIFY]
     #[arg(long, global = true)]
     pub(crate) tls_skip_verify: bool,

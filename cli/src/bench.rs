@@ -23,6 +23,8 @@
 //! *Logins* use a mount that is created for the workload and removed afterwards with its tokens and entities. Each of
 //! the `--callers` logs in once before the first round. Credentials are drawn like keys.
 //!
+//! *Access tokens*: the reads carry one RS256 token of a temporary issuer, which the server verifies once.
+//!
 //! *Encryption* uses a temporary transit mount with one AES-256-GCM key, and one value of `--value-size` per request.
 //!
 //! *CPU time per request* covers the whole server process during warm-up and measurement, read from `/proc`. It is less
@@ -45,6 +47,8 @@ mod endpoint;
 mod grants;
 
 mod logins;
+
+mod access_token;
 
 mod transit;
 
@@ -92,7 +96,8 @@ pub(crate) struct Arguments {
     also: Vec<String>,
     /// Workloads to run: `mix` is 90 % reads and 10 % writes; `list` lists folders of ten; `grant` reads with unlimited
     /// grants, `counted-grant` with use-limited ones; `approle`, `jwt` and `kubernetes` log in for service tokens, or
-    /// with a suffix for batch tokens, as in `jwt-batch`; `encrypt` uses a transit key
+    /// with a suffix for batch tokens, as in `jwt-batch`; `encrypt` uses a transit key; `access-token` reads with an
+    /// OAuth access token
     #[arg(long, value_enum, value_delimiter = ',', default_value = "read")]
     workload: Vec<Workload>,
     /// Connections, each with one request in flight
@@ -113,6 +118,9 @@ pub(crate) struct Arguments {
     /// Number of login clients: AppRole roles, or subjects with 16 JWTs each
     #[arg(long, value_name = "NUMBER", default_value = "256")]
     callers: usize,
+    /// The server's `secrets_audience`, for the workload `access-token`
+    #[arg(long, value_name = "NAME", default_value = "keyward.secrets")]
+    audience: String,
     /// Size of each value in bytes
     #[arg(long, value_name = "BYTES", default_value = "300")]
     value_size: usize,
@@ -250,6 +258,20 @@ fn measure_all(
                 node.requests.set_encrypt(client, &path, arguments.value_size);
             }
             lines.extend(transit::with_mount(client, &path, || measure(session, arguments, workload, 1, nodes))?);
+            continue;
+        }
+        if let (Workload::AccessToken, Some(client)) = (workload, clients.first()) {
+            let (mount, folder) = (trim(&arguments.mount), arguments.folder());
+            let (name, pattern) = (arguments.temporary_mount(workload), format!("{mount}/data/{folder}/*"));
+            lines.extend(access_token::with_issuer(client, &name, (&pattern, &arguments.audience), |token| {
+                let node = |client: &Client| -> Result<Node, CliError> {
+                    let mut requests = Requests::new(client, mount, &folder, arguments.value_size);
+                    requests.set_access_token(client, token);
+                    Ok(Node { endpoint: Endpoint::of(client)?, requests })
+                };
+                let nodes = clients.iter().map(node).collect::<Result<Vec<_>, _>>()?;
+                measure(session, arguments, workload, arguments.keys, &nodes)
+            })?);
             continue;
         }
         let mount = set_up(session, arguments, workload, clients, nodes)?;

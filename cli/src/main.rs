@@ -8,6 +8,8 @@ mod suggestions;
 
 mod command;
 
+mod dpop_key;
+
 mod dry_run;
 
 mod headers;

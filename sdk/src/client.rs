@@ -144,12 +144,13 @@ impl Client {
             wrap_ttl: None,
             timeout: own.timeout,
         };
-        Ok(Self { successor: Arc::clone(&self.successor), ..Self::with(target, Options::clone(&self.options))? })
+        let (successor, signer) = (Arc::clone(&self.successor), self.signer.clone());
+        Ok(Self { successor, signer, ..Self::with(target, Options::clone(&self.options))? })
     }
 
-    /// Sets the signer for DPoP proofs.
+    /// Sets the signer for DPoP proofs. `None` keeps the present one.
     pub fn with_dpop(mut self, signer: Option<Arc<DpopSigner>>) -> Self {
-        self.signer = signer;
+        self.signer = signer.or(self.signer);
         self
     }
 
@@ -432,12 +433,9 @@ impl Client {
     /// Returns the authentication headers: the token, with a DPoP proof if there is a signer.
     fn credentials(&self, method: &str, url: &Url) -> Result<HeaderMap, Error> {
         let successor = self.successor();
-        let (secret, header) = match &*successor {
-            Some(Successor { secret, header }) => (Some(secret), Some(header)),
-            None => (self.target.token.as_ref(), self.token.as_ref()),
-        };
-        match (&self.signer, secret) {
-            (Some(signer), Some(token)) => signer.prove(method, url.as_str(), token.expose()),
+        let header = (*successor).as_ref().map(|successor| &successor.header).or(self.token.as_ref());
+        match (&self.signer, header) {
+            (Some(signer), Some(token)) => signer.prove(method, url.as_str(), token.to_str().unwrap_or_default()),
             _ => {
                 Ok(header.into_iter().map(|token| (HeaderName::from_static("x-vault-token"), token.clone())).collect())
             }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use keyward_model::Secret;
 use keyward_sdk::{Client, encode_path};
 use serde_json::json;
 
@@ -80,6 +81,14 @@ impl Requests {
             logins: Arc::default(),
             encrypt: Vec::new(),
         }
+    }
+
+    /// Makes reads carry this access token instead of the client's token.
+    pub(crate) fn set_access_token(&mut self, client: &Client, token: &Secret<String>) {
+        let text = String::from_utf8_lossy(&self.read.bytes);
+        let head = anonymous_head(client, "GET", "");
+        let (line, fields) = (text.lines().next().unwrap_or_default(), head.split_once("\r\n").unwrap_or_default().1);
+        self.read.bytes = format!("{line}\r\n{fields}authorization: Bearer {}\r\n\r\n", token.expose()).into_bytes();
     }
 
     /// Adds the reads by these grants.
@@ -191,7 +200,6 @@ fn anonymous_head(client: &Client, verb: &str, path: &str) -> String {
 mod tests {
     use std::time::Duration;
 
-    use keyward_model::Secret;
     use keyward_sdk::{Setting, Target, Trust};
 
     use super::*;

@@ -15,6 +15,7 @@ pub(super) enum Workload {
     List,
     Grant,
     CountedGrant,
+    AccessToken,
     Approle,
     ApproleBatch,
     Jwt,
@@ -28,7 +29,7 @@ impl Workload {
     /// The main operation.
     pub(super) const fn operation(self) -> Operation {
         match self {
-            Self::Read | Self::Mix => Operation::Read,
+            Self::Read | Self::Mix | Self::AccessToken => Operation::Read,
             Self::Write => Operation::Write,
             Self::List => Operation::List,
             Self::Grant => Operation::Grant,
@@ -52,9 +53,14 @@ impl Workload {
             Self::JwtBatch => Some((Method::Jwt, "batch")),
             Self::Kubernetes => Some((Method::Kubernetes, "service")),
             Self::KubernetesBatch => Some((Method::Kubernetes, "batch")),
-            Self::Read | Self::Write | Self::Mix | Self::List | Self::Grant | Self::CountedGrant | Self::Encrypt => {
-                None
-            }
+            Self::Read
+            | Self::Write
+            | Self::Mix
+            | Self::List
+            | Self::Grant
+            | Self::CountedGrant
+            | Self::AccessToken
+            | Self::Encrypt => None,
         }
     }
 

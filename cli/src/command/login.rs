@@ -2,6 +2,8 @@
 
 pub(crate) mod method;
 
+mod bind;
+
 mod issued;
 
 mod browser;
@@ -18,6 +20,7 @@ use keyward_sdk::Login;
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 
+use self::bind::Binding;
 use self::second_factor::Codes;
 use super::Session;
 use crate::error::CliError;
@@ -39,6 +42,9 @@ pub(crate) struct Arguments {
     /// A code of your second factor, as `CODE` or `METHOD:CODE`; may be repeated [env: KEYWARD_MFA] [default: ask]
     #[arg(long, value_name = "CODE")]
     mfa: Vec<String>,
+    /// Ask for a token that works only with the key of -dpop-key, or else with -client-cert
+    #[arg(long)]
+    bind: bool,
     /// Do not store the token
     #[arg(long)]
     no_store: bool,
@@ -62,8 +68,18 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), Cl
         token if token == "token" && !arguments.mfa.is_empty() => {
             return Err(CliError::Usage("-mfa needs a -method; for a token, run `keyward mfa verify`".into()));
         }
+        token if token == "token" && arguments.bind => {
+            return Err(CliError::Usage(
+                "-bind needs a -method; from a token, run `keyward token create -bind-key`".into(),
+            ));
+        }
         token if token == "token" => by_token(session, &arguments.words)?,
-        method => by_method(session, method, arguments)?,
+        method => {
+            let binding = arguments.bind.then(|| Binding::request(session)).transpose()?;
+            let response = by_method(session, method, arguments)?;
+            binding.map(|binding| binding.confirm(session, &response)).transpose()?;
+            response
+        }
     };
     deliver(session, arguments, &response)?;
     if let Some(Login::NeedsEnrolment { .. }) = outcome(&response) {

@@ -3,10 +3,11 @@
 use std::fs;
 use std::net::TcpStream;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use keyward_model::Secret;
-use keyward_sdk::{Authority, Client, Identity, Options, Setting, StepUp, Target, Trust, parse_address};
+use keyward_sdk::{Authority, Client, DpopSigner, Identity, Options, Setting, StepUp, Target, Trust, parse_address};
 use keyward_wire::duration;
 
 use crate::args::Global;
@@ -16,7 +17,7 @@ use crate::error::CliError;
 use crate::headers::{custom_headers, ticket_header};
 use crate::output::{Format, FormatName, Output, Sink};
 use crate::program::Program;
-use crate::{input, step_up};
+use crate::{dpop_key, input, step_up};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// How long one of several addresses may take to accept a connection.
@@ -151,7 +152,17 @@ impl Session {
             interceptor: form
                 .map(|form| DryRun { form, changes: global.changes, headers: global.header.clone() }.interceptor()),
         };
-        Ok(Client::with(target, options)?)
+        Ok(Client::with(target, options)?.with_dpop(self.dpop_key()?))
+    }
+
+    /// The key of `-dpop-key`, if one is named.
+    ///
+    /// # Errors
+    /// As [`dpop_key::read`].
+    pub(crate) fn dpop_key(&self) -> Result<Option<Arc<DpopSigner>>, CliError> {
+        let named = self.env.choose(self.global.dpop_key.as_deref(), "--dpop-key", "DPOP_KEY");
+        let named = named.filter(|found| !found.value.is_empty());
+        named.map(|found| dpop_key::read(Path::new(&found.value)).map(Arc::new)).transpose()
     }
 
     /// Chooses the CAs to trust at `address`, and the hints for a failed verification. A local server is verified with

@@ -1,6 +1,7 @@
 //! `token`: management of tokens.
 
 use std::io::{self, IsTerminal as _};
+use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
 use keyward_api::Envelope;
@@ -10,8 +11,8 @@ use serde_json::{Map, Value, json};
 
 use super::{Session, trim};
 use crate::error::CliError;
-use crate::input;
 use crate::output::Format;
+use crate::{dpop_key, input};
 
 /// The `token` subcommands.
 #[derive(Subcommand, Debug)]
@@ -26,6 +27,14 @@ pub(crate) enum Command {
     Revoke(Revoke),
     /// Show the capabilities of a token on a path
     Capabilities(Capabilities),
+    /// Show the thumbprint of a key that tokens can be bound to, and create its file if there is none
+    #[command(
+        after_help = "Example:\n  keyward token create -policy=app -bind-key=$(keyward token key app.key)\n  keyward kv get -dpop-key=app.key secret/app"
+    )]
+    Key {
+        /// A P-256 private key in PEM
+        file: PathBuf,
+    },
 }
 
 /// Arguments of `token create`.
@@ -35,6 +44,15 @@ pub(crate) struct Create {
     /// Policy to attach; may be repeated [default: the policies of your token]
     #[arg(long, value_name = "NAME")]
     policy: Vec<String>,
+    /// Scope that limits the token, such as secrets.read; may be repeated [default: the scopes of your token]
+    #[arg(long, value_name = "NAME")]
+    scope: Vec<String>,
+    /// Make it work only with a proof of this key; `keyward token key` shows the thumbprint
+    #[arg(long, value_name = "THUMBPRINT", allow_hyphen_values = true, conflicts_with = "bind_cert")]
+    bind_key: Option<String>,
+    /// Make it work only with the client certificate that has this SHA-256, in base64url
+    #[arg(long, value_name = "THUMBPRINT", allow_hyphen_values = true)]
+    bind_cert: Option<String>,
     /// TTL of the token
     #[arg(long, value_name = "DURATION")]
     ttl: Option<String>,
@@ -141,6 +159,12 @@ pub(crate) fn run(session: &mut Session, command: Command) -> Result<(), CliErro
         Command::Renew(arguments) => renew(session, &arguments),
         Command::Revoke(arguments) => revoke(session, &arguments),
         Command::Capabilities(arguments) => capabilities(session, &arguments),
+        Command::Key { file } => {
+            if dpop_key::create(&file)? {
+                session.output.hint(&format!("made a new key in {}", file.display()));
+            }
+            session.output.text(&format!("{}\n", dpop_key::read(&file)?.key().thumbprint()))
+        }
     }
 }
 
@@ -152,6 +176,18 @@ fn create(session: &mut Session, arguments: &Create) -> Result<(), CliError> {
         (None, false) => "auth/token/create".to_owned(),
     };
     let response = session.client()?.post(&path, &body)?;
+    // Another server only warns of a parameter that it does not know, and its token has no such limit.
+    let warnings = response.decode::<Envelope<IgnoredAny>>().warnings.unwrap_or_default();
+    let is_ignored = |name: &&str| {
+        !body[*name].is_null() && warnings.iter().any(|text| text.contains("unrecognized") && text.contains(*name))
+    };
+    if let Some(name) = ["scopes", "bound_jkt", "bound_x5t"].into_iter().find(is_ignored) {
+        let hint = "see the release of each node: `keyward operator members`".to_owned();
+        return Err(CliError::Absent(
+            format!("the server does not know `{name}`, so its token is not shown"),
+            Some(hint),
+        ));
+    }
     session.output.envelope(&response.body, &Value::Null)
 }
 
@@ -255,6 +291,8 @@ impl Create {
             ("display_name", &self.display_name),
             ("type", &self.r#type),
             ("id", &self.id),
+            ("bound_jkt", &self.bind_key),
+            ("bound_x5t", &self.bind_cert),
         ] {
             if let Some(value) = value {
                 body.insert(name.into(), value.as_str().into());
@@ -262,6 +300,9 @@ impl Create {
         }
         if !self.policy.is_empty() {
             body.insert("policies".into(), json!(self.policy));
+        }
+        if !self.scope.is_empty() {
+            body.insert("scopes".into(), json!(self.scope));
         }
         if !self.metadata.is_empty() {
             body.insert("meta".into(), Value::Object(input::labels(&self.metadata)?));

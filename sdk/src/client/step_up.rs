@@ -27,7 +27,6 @@ pub enum StepUpOutcome {
 
 /// A token that has replaced the one of the target.
 pub(super) struct Successor {
-    pub(super) secret: Secret<String>,
     pub(super) header: HeaderValue,
 }
 
@@ -43,13 +42,13 @@ impl Client {
             }
             _ => return result,
         };
-        // A grant and its proof are for the refused request only.
-        match step_up(&Self { extra: HeaderMap::new(), signer: None, may_step_up: false, ..self.plain() })? {
+        // A grant is for the refused request only. A bound token needs its proof here too.
+        match step_up(&Self { extra: HeaderMap::new(), may_step_up: false, ..self.plain() })? {
             StepUpOutcome::Declined => return result,
             StepUpOutcome::Verified => {}
             StepUpOutcome::Replaced(secret) => {
                 let header = token_header(&secret, "the new token")?;
-                *self.successor() = Some(Successor { secret, header });
+                *self.successor() = Some(Successor { header });
             }
         }
         send()

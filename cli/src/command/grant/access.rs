@@ -121,7 +121,9 @@ fn request(session: &mut Session, arguments: &Ask) -> Result<(), CliError> {
     if let Some(members) = body.as_object_mut() {
         members.retain(|_, value| !value.is_null());
     }
-    let sender = arguments.bind.then(DpopSigner::generate).transpose()?.map(Arc::new);
+    // With `-dpop-key` every grant is bound to that key.
+    let needs_key = arguments.bind && session.dpop_key()?.is_none();
+    let sender = needs_key.then(DpopSigner::generate).transpose()?.map(Arc::new);
     let proving = session.client()?.plain().with_dpop(sender.clone());
     let mut response = proving.post(PATH, &arguments.destination.add_to(body))?;
     let made: Request = response.data().unwrap_or_default();

@@ -1,0 +1,67 @@
+//! `login -bind`: asks for a token that works only with the caller's key or certificate.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use keyward_model::Secret;
+use rustls_pki_types::CertificateDer;
+use rustls_pki_types::pem::PemObject as _;
+use serde_json::Value;
+use sha2::{Digest as _, Sha256};
+
+use crate::command::Session;
+use crate::error::CliError;
+
+/// A requested binding.
+pub(super) struct Binding {
+    /// `jkt` or `x5t`.
+    kind: &'static str,
+    thumbprint: String,
+}
+
+impl Binding {
+    /// Adds the header that asks for a binding to `-dpop-key`, or else to `-client-cert`.
+    pub(super) fn request(session: &mut Session) -> Result<Self, CliError> {
+        let certificate = session.env.choose(session.global.client_cert.as_deref(), "--client-cert", "CLIENT_CERT");
+        let (kind, thumbprint) = match (session.dpop_key()?, certificate) {
+            (Some(signer), _) => ("jkt", signer.key().thumbprint().to_owned()),
+            (None, Some(found)) => {
+                let leaf = CertificateDer::from_pem_file(&found.value).map_err(|error| {
+                    CliError::Usage(format!("cannot read a certificate from {}: {error}", found.value))
+                })?;
+                ("x5t", URL_SAFE_NO_PAD.encode(Sha256::digest(&leaf)))
+            }
+            (None, None) => {
+                return Err(CliError::Usage(
+                    "-bind needs -dpop-key or -client-cert; make a key: `keyward token key FILE`".into(),
+                ));
+            }
+        };
+        session.global.header.push(format!("Keyward-Bound-{kind}={thumbprint}"));
+        Ok(Self { kind, thumbprint })
+    }
+
+    /// Checks that the token of a login is bound, since another server ignores the header. A wrapped token cannot be
+    /// looked up, and one with a number of uses would lose one.
+    pub(super) fn confirm(&self, session: &mut Session, response: &Value) -> Result<(), CliError> {
+        let auth = &response["auth"];
+        let is_unlimited = auth["num_uses"].as_i64().unwrap_or(0) == 0;
+        let Some(token) = auth["client_token"].as_str().filter(|_| is_unlimited) else {
+            session.output.hint("note: the binding of this token was not checked");
+            return Ok(());
+        };
+        let client = session.client_with(Some(Secret::new(token.to_owned())))?.plain();
+        let shown = client.get("auth/token/lookup-self", &[]).map(|found| found.map(|response| response.body));
+        match shown {
+            Ok(Some(body)) if body["data"][format!("bound_{}", self.kind)] == *self.thumbprint => Ok(()),
+            // Its policies need not allow a lookup.
+            Err(keyward_sdk::Error::Refused(refusal)) if refusal.status == 403 && !refusal.is_about_token() => {
+                session.output.hint("note: the token may not look itself up, so its binding was not checked");
+                Ok(())
+            }
+            _ => Err(CliError::Absent(
+                "the server does not confirm that the token is bound; nothing was stored".into(),
+                Some("see the release of each node: `keyward operator members`".into()),
+            )),
+        }
+    }
+}

@@ -1,0 +1,24 @@
+//! Refusals because of a token's scopes or binding.
+
+use keyward_sdk::Refusal;
+
+use super::lower;
+
+/// The message and hints, if the refusal is of this kind.
+pub(super) fn explain(refusal: &Refusal) -> Option<(String, Vec<String>)> {
+    let hint = if refusal.is("INSUFFICIENT_SCOPE") || (refusal.status == 403 && refusal.mentions("insufficient scope"))
+    {
+        "no policy replaces a scope; see those of the token: `keyward token lookup`"
+    } else if refusal.status != 401 {
+        return None;
+    } else if refusal.mentions("the token is bound to a key") {
+        "name the key's file with -dpop-key or KEYWARD_DPOP_KEY"
+    } else if refusal.mentions("the token is bound to a certificate") {
+        "name the certificate with -client-cert and -client-key"
+    } else if refusal.mentions("needs a token that is bound") {
+        "get one: `keyward login -bind -dpop-key=FILE`, or ask the issuer for a DPoP token"
+    } else {
+        return None;
+    };
+    Some((lower(&refusal.errors.join("; ")), vec![hint.to_owned()]))
+}
