@@ -20,7 +20,7 @@ use keyward_state::seal::NewSeal;
 use keyward_state::{Draft, seal};
 
 /// The paths of the mounts that every tenant has.
-pub(super) const FIRST_MOUNTS: [&str; 3] = ["sys/", "cubbyhole/", "auth/token/"];
+pub(super) const FIRST_MOUNTS: [&str; 4] = ["sys/", "cubbyhole/", "identity/", "auth/token/"];
 
 /// Options for a development server, which starts initialised and unsealed, with a KV v2 mount at `secret/`.
 #[derive(Debug, Clone, Default)]

@@ -58,8 +58,8 @@ async fn owner(worker: &Rc<Worker>, token: &str) -> Value {
 /// Runs the deletions for as long as they can continue.
 pub(super) async fn delete_all(worker: &Worker) {
     let mut runner = Runner::new(&deletion::WORKFLOW);
-    for _ in 0..8 {
-        while runner.round(worker).await.unwrap() == StepResult::Continue {}
+    for _ in 0..32 {
+        runner.round(worker).await.unwrap();
     }
 }
 

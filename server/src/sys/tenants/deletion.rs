@@ -157,14 +157,16 @@ impl Resumed {
             Some(format!("tenant/{}", record.tenant.name()).into());
         draft.in_tenant(&record, |draft| {
             // The mounts go first: a request that is still in flight can then neither write a secret nor begin a lease.
-            let mounts = mounts::current(draft)?;
-            for mount in mounts.iter().take(ERASED_ROWS) {
+            let mounts = draft.keys_below(Table::Mounts, &[], None, ERASED_ROWS)?;
+            for key in &mounts {
+                let Some(row) = draft.get(Table::Mounts, key)? else { continue };
+                let mount = mounts::decode(row.body.expose())?;
                 if !force && keyward_leases::has_leases(draft, mount.id)? {
                     (self.is_released, self.failures) = (false, 0);
                     return Ok(());
                 }
-                SecretStore::record_mount_removal(draft, mount)?;
-                draft.remove(Table::Mounts, &mounts::key_of(mount.id))?;
+                SecretStore::record_mount_removal(draft, &mount)?;
+                draft.remove(Table::Mounts, key)?;
             }
             if mounts.is_empty() { SecretStore::erase_tenant(draft, ERASED_ROWS) } else { Ok(()) }
         })?;

@@ -56,6 +56,12 @@ pub(super) fn revoke_earlier(draft: &mut Draft<'_>) -> Result<(), Refusal> {
     if mounts::current(draft)?.iter().any(|mount| !FIRST_MOUNTS.contains(&mount.path.as_str())) {
         return Err(in_use());
     }
+    // Rules, entities and issuers need no mount.
+    for table in [Table::Entries, Table::Subjects, Table::PolicySets, Table::Works] {
+        if !draft.keys_below(table, &[], None, 1)?.is_empty() {
+            return Err(in_use());
+        }
+    }
     let mut left = REAP_ROWS_MAX;
     while let Some(key) = draft.keys_below(Table::Tokens, &[], None, 1)?.pop() {
         if !token::revoke_some(draft, &key, &mut left)? {
