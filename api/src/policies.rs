@@ -262,6 +262,24 @@ pub struct Explanation {
     /// Advice for the caller.
     #[serde(deserialize_with = "lenient")]
     pub hint: Option<String>,
+    /// `local` or `remote`: the engine that refused, on a server with a remote decision point.
+    #[serde(deserialize_with = "lenient")]
+    pub engine: Option<String>,
+    /// The words of the remote decision point.
+    #[serde(deserialize_with = "lenient")]
+    pub remote: RemoteRefusal,
+}
+
+/// A refusal by the remote decision point.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct RemoteRefusal {
+    /// Its reason.
+    #[serde(deserialize_with = "lenient")]
+    pub reason: Option<String>,
+    /// Its id of the decision.
+    #[serde(deserialize_with = "lenient")]
+    pub evaluation_id: Option<String>,
 }
 
 /// A rule of an authorisation document that matched, or nearly matched.

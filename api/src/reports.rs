@@ -34,6 +34,8 @@ pub struct Query<'a> {
     pub by: Option<&'a str>,
     /// The principal of `exposure`.
     pub principal: Option<&'a str>,
+    /// Whether `denied` lists the refusals that shadow mode has recorded, instead of the real ones.
+    pub shadow: bool,
 }
 
 /// A report, or one page of it.

@@ -59,6 +59,8 @@ pub struct Request {
     deadline: Instant,
     /// `None` if the body is not read.
     response_bytes_max: Option<usize>,
+    /// The time to connect, if it is shorter than that until the deadline.
+    connect_max: Option<Duration>,
 }
 
 /// A response from a service.
@@ -77,18 +79,33 @@ impl Request {
     /// response must have at most `response_bytes_max` bytes and arrive by `deadline`, which is postponed by the time
     /// that it takes to resolve names.
     pub fn new(method: Method, path: String, headers: HeaderMap, deadline: Instant, response_bytes_max: usize) -> Self {
-        Self { method, path, headers, body: None, deadline, response_bytes_max: Some(response_bytes_max) }
+        Self {
+            method,
+            path,
+            headers,
+            body: None,
+            deadline,
+            response_bytes_max: Some(response_bytes_max),
+            connect_max: None,
+        }
     }
 
     /// Like [`Request::new`], for a response that ends with its headers: its body is not read, and so cannot fail.
     pub fn for_status(method: Method, path: String, headers: HeaderMap, deadline: Instant) -> Self {
-        Self { method, path, headers, body: None, deadline, response_bytes_max: None }
+        Self { method, path, headers, body: None, deadline, response_bytes_max: None, connect_max: None }
     }
 
     /// Sets the body.
     #[must_use]
     pub fn with_body(mut self, body: SecretBytes) -> Self {
         self.body = Some(into_shared_bytes(body));
+        self
+    }
+
+    /// Limits the time to connect, including the TLS handshake.
+    #[must_use]
+    pub fn with_connect_timeout(mut self, timeout: Duration) -> Self {
+        self.connect_max = Some(timeout);
         self
     }
 
@@ -155,6 +172,23 @@ impl Service {
     /// The certificates cannot be loaded.
     pub fn pinned(address: Address, authorities: &str, clock: Arc<dyn Clock>) -> Result<Self, &'static str> {
         Ok(Self::with_tls(vec![address], tls::pinned(authorities)?, clock))
+    }
+
+    /// Creates a service that is shown `identity`, a PEM chain and its key. `authorities` replace the system's.
+    ///
+    /// # Errors
+    /// A certificate or the key cannot be loaded.
+    pub fn with_identity(
+        address: Address,
+        authorities: Option<&str>,
+        identity: Option<(&str, &str)>,
+        clock: Arc<dyn Clock>,
+    ) -> Result<Self, &'static str> {
+        let mut config = authorities.map_or_else(|| tls::with_system_roots(None), tls::pinned)?;
+        if let Some((chain, key)) = identity {
+            config = tls::with_identity(config, chain, key)?;
+        }
+        Ok(Self::with_tls(vec![address], config, clock))
     }
 
     /// Connects only if all addresses of a host are among `destinations`.
@@ -256,6 +290,9 @@ impl Service {
             sent += 1;
             let untried = self.addresses.len().saturating_sub(sent);
             deadlines.connection = connect_deadline(deadlines.response, untried);
+            if let Some(timeout) = request.connect_max {
+                deadlines.connection = deadlines.connection.min(Instant::now() + timeout);
+            }
             match self.send_to(at, request, &mut deadlines).await {
                 Ok(Reply::Response(response)) => {
                     self.current.store(at, Ordering::Relaxed);

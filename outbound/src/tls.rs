@@ -5,7 +5,9 @@ use std::sync::Arc;
 use keyward_trust::{Authorities, Error};
 use rustls::client::danger::ServerCertVerifier;
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
-use rustls::pki_types::ServerName;
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, SupportedProtocolVersion};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
@@ -36,6 +38,20 @@ pub(crate) fn pinned(authorities: &str) -> Result<ClientConfig, &'static str> {
 /// Only because of a bug.
 pub(crate) fn without_roots() -> Result<ClientConfig, &'static str> {
     configure(Ok(Authorities::none()))
+}
+
+/// Adds a client certificate: a PEM chain and its key.
+///
+/// # Errors
+/// One of them cannot be read, or they do not belong together.
+pub(crate) fn with_identity(mut config: ClientConfig, chain: &str, key: &str) -> Result<ClientConfig, &'static str> {
+    let chain = CertificateDer::pem_slice_iter(chain.as_bytes()).collect::<Result<Vec<_>, _>>();
+    let chain = chain.ok().filter(|chain| !chain.is_empty()).ok_or("the client certificate is not PEM")?;
+    let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).map_err(|_| "the key is not an unencrypted PEM key")?;
+    let identity = CertifiedKey::from_der(chain, key, config.crypto_provider());
+    let identity = identity.map_err(|_| "the key is not that of the client certificate")?;
+    config.client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(identity));
+    Ok(config)
 }
 
 /// Performs the handshake with `host` over `stream`.

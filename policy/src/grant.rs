@@ -12,6 +12,8 @@ use crate::Destination;
 
 /// Number of uses by the wrong sender after which a grant is revoked.
 const SENDER_MISMATCHES_MAX: u8 = 3;
+/// Seconds after which a suspended grant is revoked.
+const SUSPENSION_S_MAX: i64 = 60;
 
 /// A grant as stored in its row. The handle that the caller presents is not included.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -78,6 +80,25 @@ pub struct Grant {
     /// The approval that permits the action, if the holder's own rights do not count.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub approval: Option<Box<Approval>>,
+    /// The last permit of a remote decision point.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub remote: Option<Box<RemoteBasis>>,
+    /// The time at which it first needed a new permit and got no decision.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub suspended: Option<Timestamp>,
+}
+
+/// The permit of a remote decision point that a grant rests on.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct RemoteBasis {
+    /// The hash of the resource, the destination and the purpose that it was asked about.
+    pub question: String,
+    /// The hash of the state whose change makes a new permit necessary.
+    pub inputs: String,
+    /// The time of the permit.
+    pub at: Timestamp,
+    /// The type and the properties of each obligation.
+    pub obligations: Vec<(String, String)>,
 }
 
 /// The approval of an access request. A grant with one rests on the rights of the approver.
@@ -115,6 +136,8 @@ pub enum Revalidate {
 pub enum GrantStatus {
     /// The grant can be used.
     Active,
+    /// The grant waits for a new decision.
+    Suspended,
     /// No uses are left.
     Exhausted,
     /// The grant was revoked.
@@ -171,6 +194,7 @@ impl GrantStatus {
     pub const fn name(self) -> &'static str {
         match self {
             Self::Active => "active",
+            Self::Suspended => "suspended",
             Self::Exhausted => "exhausted",
             Self::Revoked => "revoked",
             Self::Expired => "expired",
@@ -188,7 +212,9 @@ impl Grant {
     pub fn status(&self, now: Timestamp) -> GrantStatus {
         match () {
             () if self.revoked => GrantStatus::Revoked,
+            () if self.suspension_end().is_some_and(|end| end <= now && end < self.expires) => GrantStatus::Revoked,
             () if self.expires <= now => GrantStatus::Expired,
+            () if self.suspended.is_some() => GrantStatus::Suspended,
             () if self.max_uses.is_some_and(|max| self.uses >= max) => GrantStatus::Exhausted,
             () => GrantStatus::Active,
         }
@@ -220,9 +246,39 @@ impl Grant {
 
     /// Revokes the grant, and returns whether that changed anything.
     pub fn revoke(&mut self, now: Timestamp) -> bool {
-        let ends = matches!(self.status(now), GrantStatus::Active | GrantStatus::Exhausted);
+        let ends = matches!(self.status(now), GrantStatus::Active | GrantStatus::Suspended | GrantStatus::Exhausted);
         self.revoked |= ends;
         ends
+    }
+
+    /// Suspends an active grant.
+    pub fn suspend(&mut self, now: Timestamp) {
+        if self.status(now) == GrantStatus::Active {
+            self.suspended = Some(now);
+        }
+    }
+
+    /// Stores a new permit, and returns whether that has ended a suspension.
+    pub fn resume(&mut self, now: Timestamp, basis: RemoteBasis) -> bool {
+        let was_suspended = self.status(now) == GrantStatus::Suspended;
+        self.suspended = self.suspended.filter(|_| !was_suspended);
+        self.remote = Some(Box::new(basis));
+        was_suspended
+    }
+
+    /// The time at which a suspended grant is revoked.
+    pub fn suspension_end(&self) -> Option<Timestamp> {
+        self.suspended.filter(|_| !self.revoked).map(|since| since.plus_seconds(SUSPENSION_S_MAX))
+    }
+
+    /// Stores the result of a suspension that has run out, and returns whether it is a revocation.
+    pub fn close_suspension(&mut self, now: Timestamp) -> bool {
+        if self.suspension_end().is_none_or(|end| now < end) {
+            return false;
+        }
+        self.revoked = self.status(now) == GrantStatus::Revoked;
+        self.suspended = None;
+        self.revoked
     }
 
     /// Records that the grant was presented without the bound key. The third time revokes it.
@@ -285,6 +341,8 @@ mod tests {
             workflow_node: None,
             revoked: false,
             approval: None,
+            remote: None,
+            suspended: None,
         }
     }
 
@@ -316,12 +374,18 @@ mod tests {
         Revoke,
         SenderMismatch,
         Narrow(u32, Option<u32>),
+        Suspend,
+        Resume,
+        Sweep,
     }
 
     fn step() -> impl Strategy<Value = Step> {
         prop_oneof![
             6 => Just(Step::Take),
             1 => Just(Step::Revoke),
+            2 => Just(Step::Suspend),
+            2 => Just(Step::Resume),
+            1 => Just(Step::Sweep),
             1 => Just(Step::SenderMismatch),
             1 => (0..200u32, proptest::option::of(0..6u32)).prop_map(|(ttl, uses)| Step::Narrow(ttl, uses)),
         ]
@@ -340,6 +404,9 @@ mod tests {
                 match step {
                     Step::Take => taken += u32::from(grant.consume_use(now).is_ok()),
                     Step::Revoke => { grant.revoke(now); }
+                    Step::Suspend => grant.suspend(now),
+                    Step::Resume => { grant.resume(now, RemoteBasis::default()); }
+                    Step::Sweep => { grant.close_suspension(now); }
                     Step::SenderMismatch => grant.record_sender_mismatch(now),
                     Step::Narrow(ttl_s, max_uses) => {
                         let bounds = Bounds { ttl_s, max_uses, revalidate: Revalidate::EachUse };
@@ -350,7 +417,8 @@ mod tests {
                 prop_assert!(grant.expires <= before.expires && grant.uses >= before.uses);
                 prop_assert!(max.is_none_or(|max| taken <= max && grant.max_uses.is_some_and(|now| now <= max)));
                 if matches!(before.status(now), GrantStatus::Revoked | GrantStatus::Expired) {
-                    prop_assert_eq!(before.status(now), grant.status(now));
+                    prop_assert!(matches!(grant.status(now), GrantStatus::Revoked | GrantStatus::Expired));
+                    prop_assert!(before.status(now) == grant.status(now) || before.suspended.is_some());
                     prop_assert_eq!(before.uses, grant.uses);
                 }
             }

@@ -261,6 +261,7 @@ pub fn start(mut config: Config, dev: Option<&Dev>) -> Result<Running, BootError
     app.set_development(dev.is_some());
     keyward_telemetry::start(&app, entropy).map_err(|error| ConfigError::Value(error.to_string()))?;
     keyward_core::authorization::tickets::check_settings(&app).map_err(ConfigError::Value)?;
+    keyward_core::runtime::remote::check_settings(&app).map_err(ConfigError::Value)?;
     keyward_usage::start(&app).map_err(|source| BootError::File { path: app.config.data.join("usage"), source })?;
     let app = Arc::new(app.with_tls(tls.clone()));
     let made = with_local_worker(&app, async |worker| {

@@ -36,7 +36,13 @@ pub(crate) enum Command {
         filter: Filter,
     },
     /// Denied requests by principal, secret and reason
-    Denied(Filter),
+    Denied {
+        /// List the requests that were served, and that rules, scopes or an engine in shadow mode would refuse
+        #[arg(long)]
+        shadow: bool,
+        #[command(flatten)]
+        filter: Filter,
+    },
     /// Secrets that existed for the whole period and that nobody read in it
     #[command(after_help = EXIT_CODES)]
     Unread(Filter),
@@ -139,7 +145,11 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
         Command::Reads { by: ReadsBy::Principal, filter } => {
             show::<PrincipalReads>(session, &filter.request("reads", Some("principal")))
         }
-        Command::Denied(filter) => show::<Denials>(session, &filter.request("denied", None)),
+        Command::Denied { shadow, filter } => {
+            let mut request = filter.request("denied", None);
+            request.query.shadow = *shadow;
+            show::<Denials>(session, &request)
+        }
         Command::Unread(filter) => show::<UnreadSecret>(session, &filter.request("unread", None)),
         Command::Stale(filter) => show::<SecretAge>(session, &filter.request("stale", None)),
         Command::Unowned(scope) => show::<UnownedSecret>(session, &scope.request("unowned")),

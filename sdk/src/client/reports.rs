@@ -49,13 +49,15 @@ impl Client {
         after: Option<&str>,
         limit: usize,
     ) -> Result<Report<R>, Error> {
-        let (Query { since, prefix, owner, by, principal }, limit) = (*query, limit.min(PAGE_ROWS_MAX).to_string());
+        let (Query { since, prefix, owner, by, principal, shadow }, limit) =
+            (*query, limit.min(PAGE_ROWS_MAX).to_string());
         let parameters = [
             ("by", by),
             ("principal", principal),
             ("since", since),
             ("prefix", prefix),
             ("owner", owner),
+            ("shadow", shadow.then_some("true")),
             ("after", after),
             ("limit", Some(limit.as_str())),
         ];

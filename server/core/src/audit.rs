@@ -6,6 +6,7 @@ pub mod record;
 pub mod recorder;
 pub mod references;
 pub(crate) mod refusal_counts;
+pub mod remote;
 pub mod rollups;
 pub mod token_name;
 pub mod write_recorder;

@@ -5,6 +5,7 @@
 
 pub mod failure;
 pub mod held;
+mod no_decision;
 mod problem;
 pub mod replay;
 
@@ -16,6 +17,7 @@ use keyward_model::{Ulid, UriError};
 use keyward_providers::Fault;
 use keyward_state::StateError;
 use keyward_wire::fields::FieldError;
+pub use no_decision::NoDecision;
 pub use problem::Problem;
 use serde_json::{Value, json};
 
@@ -74,6 +76,8 @@ pub enum Refusal {
     Sealed,
     /// Temporarily unavailable: 503. The text gives the cause and whether to retry.
     Unavailable(Cow<'static, str>),
+    /// The remote decision point has given no decision: 503.
+    NoDecision(NoDecision),
     /// This node is not the leader and changed nothing: 503, unless the request is forwarded.
     NotLeader,
     /// The write was started and its outcome is unknown: 503.
@@ -264,6 +268,9 @@ impl Refusal {
             Self::Unavailable(text) => {
                 ErrorParts { retry_after: Some(1), ..errors(503, "UNAVAILABLE", vec![text.to_string()]) }
             }
+            Self::NoDecision(cause) => {
+                ErrorParts { retry_after: Some(1), ..errors(503, cause.code(), vec![cause.text().into()]) }
+            }
             Self::NotLeader => {
                 Self::Unavailable("there is no leader at the moment: nothing was changed; try again".into()).parts()
             }
@@ -356,6 +363,7 @@ impl Refusal {
             Self::TooLarge | Self::EntryTooLarge { .. } => Problem::PAYLOAD_TOO_LARGE,
             Self::TooMany(_) => Problem::RATE_LIMITED,
             Self::Sealed => Problem::SEALED,
+            Self::NoDecision(_) => Problem::PDP_UNAVAILABLE,
             Self::Unavailable(_) | Self::NotLeader | Self::OutcomeUnknown => Problem::UNAVAILABLE,
             Self::Repeated(_) => Problem::ALREADY_DONE,
             Self::Held(_) => Problem::APPROVAL_REQUIRED,

@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use keyward_node::metrics::Counter;
 
 pub use self::audit::AuditEvents;
-pub use self::decisions::{DecisionCounts, DecisionSource, DenyCause, RefusedMounts};
+pub use self::decisions::{DecisionCounts, DecisionSource, DenyCause, RefusedMounts, RemoteError};
 pub use self::instruments::{
     ByName, Distribution, Histogram, Label, Microseconds, Milliseconds, Per, RuleCounts, Scale,
 };

@@ -4,6 +4,7 @@
 //! module does no lookups.
 
 pub mod access;
+pub mod consultation;
 pub mod error_response;
 pub mod evidence;
 pub mod idempotency_key;
@@ -15,6 +16,7 @@ use std::cell::{Cell, OnceCell};
 use std::net::IpAddr;
 use std::pin::Pin;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -32,6 +34,7 @@ use percent_encoding::percent_decode_str;
 pub use self::progress::Progress;
 pub use self::strict::is_strict_object;
 use crate::error::Refusal;
+use crate::request::consultation::Consultation;
 use crate::request::evidence::DpopContext;
 use crate::request::idempotency_key::IdempotencyKey;
 use crate::request::ticket::CheckedTicket;
@@ -157,6 +160,8 @@ pub struct Request {
     pub presents_grant: bool,
     /// Its ticket, once the caller is authenticated and the ticket is checked.
     pub(crate) ticket: OnceCell<Rc<CheckedTicket>>,
+    /// Its questions for the remote decision point, from the first one on.
+    consultation: OnceCell<Arc<Consultation>>,
     /// The name of the endpoint that it was last routed to, for the metrics.
     pub endpoint: Cell<Option<&'static str>>,
     /// The body's reservation in the memory budget for bodies.
@@ -381,6 +386,7 @@ impl Head {
             idempotency_key: None,
             presents_grant: false,
             ticket: OnceCell::new(),
+            consultation: OnceCell::new(),
             endpoint: Cell::new(None),
             _reservation: None,
         };
@@ -488,6 +494,7 @@ impl Request {
             via: None,
             idempotency_key: None,
             ticket: self.ticket.clone(),
+            consultation: self.consultation.get().map_or_else(OnceCell::new, |own| Arc::new(own.renewed()).into()),
             endpoint: self.endpoint.clone(),
             _reservation: None,
             ..*self
@@ -497,6 +504,19 @@ impl Request {
     /// The tenant that its `X-Vault-Namespace` names.
     pub fn namespace(&self) -> Option<&str> {
         named_tenant(&self.headers)
+    }
+
+    /// Its questions for the remote decision point.
+    pub fn consultation(&self) -> &Arc<Consultation> {
+        self.consultation.get_or_init(Arc::default)
+    }
+
+    /// Checks that no decision about it lacks the answer of the remote decision point.
+    ///
+    /// # Errors
+    /// [`Refusal::NoDecision`].
+    pub fn check_answered(&self) -> Result<(), Refusal> {
+        self.consultation.get().map_or(Ok(()), |consultation| consultation.check_answered())
     }
 
     /// The token that the request presents.

@@ -12,6 +12,7 @@ pub mod keyring;
 pub mod node_call;
 pub mod observer;
 pub mod pause;
+pub mod remote;
 pub mod rollups;
 pub mod row_cache;
 pub mod state;

@@ -14,12 +14,14 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use arc_swap::ArcSwapOption;
 use keyward_model::Table;
+use keyward_node::config::PdpMode;
 use keyward_policy::Policy;
 
 use self::mounts::MountTable;
 use self::quotas::Quotas;
 use self::rules::active::ActiveRules;
 use self::rules::rows::RulesView;
+use self::rules::shadow::ShadowRules;
 use crate::error::Refusal;
 use crate::formats;
 use crate::runtime::app::App;
@@ -35,6 +37,8 @@ pub struct Tables {
     pub policies: Arc<HashMap<String, Arc<Policy>>>,
     /// The active rules.
     pub rules: Arc<ActiveRules>,
+    /// The draft in shadow mode.
+    pub shadow: Option<Arc<ShadowRules>>,
     /// The rate-limit quotas.
     pub quotas: Arc<Quotas>,
     /// Whether anything besides ACL policies controls access to secrets.
@@ -115,6 +119,9 @@ impl Worker {
             before.as_ref().map(|before| &before.rules),
             (*app.tenant(), enforcement.strict),
         )?;
+        let shadow = before.as_ref().and_then(|before| before.shadow.as_ref());
+        let shadow = ShadowRules::load(&mut view, shadow, (&rules, &mounts), enforcement.strict)?;
+        let has_other_engine = shadow.is_some() || enforcement.effective_pdp_mode() != PdpMode::Embedded;
         let quotas = match before.as_ref().filter(|before| before.tenants_generation == tenants_generation) {
             Some(before) => Arc::clone(&before.quotas),
             None => Arc::new(Quotas::load(&keyring, reader, before.as_ref().map(|before| &*before.quotas))?),
@@ -124,7 +131,8 @@ impl Worker {
             format,
             mounts,
             policies,
-            guarded: !rules.is_silent() || enforcement.tenant_allowed_mounts.is_some(),
+            shadow,
+            guarded: !rules.is_silent() || has_other_engine || enforcement.tenant_allowed_mounts.is_some(),
             rules,
             mounts_generation,
             policies_generation,

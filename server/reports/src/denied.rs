@@ -1,6 +1,8 @@
-//! `denied`: the requests of the period that were denied.
+//! `denied`: the requests of the period that were denied, or that shadow mode would have denied.
 
 use keyward_api::reports::Denials;
+use keyward_core::audit::remote::SHADOW;
+use keyward_core::authorization::decision::shadow;
 use keyward_core::error::Refusal;
 use keyward_rotation::schedules;
 use keyward_usage::{Counted, Coverage, Name, OTHERS, Subjects, Target};
@@ -9,14 +11,15 @@ use tokio::task::yield_now;
 use crate::output::{Encoded, Head, time};
 use crate::selection::{BATCH, DYNAMIC_ROLES, STATIC_ROLES, Selection};
 
-pub(crate) async fn report(selection: &Selection<'_>) -> Result<Encoded, Refusal> {
+pub(crate) async fn report(selection: &Selection<'_>, is_shadow: bool) -> Result<Encoded, Refusal> {
     let Counted { rows: counts, coverage } = if selection.is_empty() {
         Counted { rows: Vec::new(), coverage: Coverage::default() }
     } else {
         keyward_usage::denials(selection.worker, selection.query(Subjects::All)).await?
     };
     let (mut rows, mut dropped) = (Vec::new(), 0);
-    for (index, denials) in counts.into_iter().enumerate() {
+    let counts = counts.into_iter().filter(|denials| denials.reason.starts_with(SHADOW) == is_shadow);
+    for (index, denials) in counts.enumerate() {
         let (secret, route) = match &denials.target {
             Target::Secret(name) => (show(selection, name, &denials.action)?, None),
             Target::Route(route) => (None, selection.has_routes.then(|| str::to_owned(route))),
@@ -45,6 +48,12 @@ pub(crate) async fn report(selection: &Selection<'_>) -> Result<Encoded, Refusal
         head.summary
             .gaps
             .push(format!("details of {dropped} denials were dropped at a limit, and are shown as {OTHERS}"));
+    }
+    if is_shadow {
+        let parts = shadow::parts(selection.worker)?;
+        // An empty report must not read as "nothing would be refused" if nothing is tried.
+        let parts = if parts.is_empty() { "nothing".to_owned() } else { parts.join(", ") };
+        head.note(format!("these requests were served; in shadow mode now: {parts}"));
     }
     if !selection.has_routes {
         head.note(

@@ -62,7 +62,7 @@ async fn respond(context: &Context<'_>, name: &'static str, kind: Kind) -> Resul
         (Kind::Reads, _) => reads::by_secret(&selection).await,
         (Kind::Controls, _) => reads::controls(&selection).await,
         (Kind::BreakGlass, _) => Box::pin(break_glass::report(context, &selection)).await,
-        (Kind::Denied, _) => denied::report(&selection).await,
+        (Kind::Denied, _) => denied::report(&selection, input.shadow).await,
         (Kind::Unread, _) => unread::report(&selection).await,
         (Kind::Stale, _) => ages::stale(&selection).await,
         (Kind::Unowned, _) => ages::unowned(&selection).await,
@@ -70,5 +70,7 @@ async fn respond(context: &Context<'_>, name: &'static str, kind: Kind) -> Resul
         (Kind::Rotations, _) => ages::by_owner(&selection).await,
         (Kind::Exposure, _) => Box::pin(exposure::report(&selection, &input.principal)).await,
     };
+    // Pages are kept only of a report that has all its decisions.
+    context.request.check_answered()?;
     pages::first(worker, (owner, session, basis), report?, input.limit).map(ApiResponse::json)
 }

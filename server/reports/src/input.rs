@@ -44,6 +44,8 @@ pub(crate) struct Input {
     pub(crate) by: By,
     /// Empty for reports other than `exposure`.
     pub(crate) principal: String,
+    /// Whether `denied` lists the refusals of shadow mode instead.
+    pub(crate) shadow: bool,
     pub(crate) after: Option<String>,
     pub(crate) limit: usize,
 }
@@ -53,7 +55,8 @@ impl Input {
         let own: &[&str] = match kind {
             Kind::Reads | Kind::Rotations => &["by", "since", "owner"],
             Kind::Exposure => &["principal", "since", "owner"],
-            Kind::Denied | Kind::Unread | Kind::Stale | Kind::Controls | Kind::BreakGlass => &["since", "owner"],
+            Kind::Denied => &["since", "owner", "shadow"],
+            Kind::Unread | Kind::Stale | Kind::Controls | Kind::BreakGlass => &["since", "owner"],
             Kind::Unowned => &[],
         };
         let known = [own, &["prefix", "limit", "after"][..]].concat();
@@ -82,6 +85,11 @@ impl Input {
         if kind == Kind::Exposure && after.is_none() && !(1..=PRINCIPAL_BYTES_MAX).contains(&principal.len()) {
             return Err(Refusal::malformed(format!("`principal` must have 1 to {PRINCIPAL_BYTES_MAX} bytes")));
         }
+        let shadow = match text("shadow")?.as_deref().map(pasted) {
+            None | Some("false") => false,
+            Some("true") => true,
+            Some(_) => return Err(Refusal::malformed("`shadow` must be true or false")),
+        };
         let limit = text("limit")?.map_or(Some(DEFAULT_PAGE_ROWS), |limit| limit.parse().ok());
         let limit = limit.filter(|limit| (1..=PAGE_ROWS_MAX).contains(limit));
         Ok(Self {
@@ -90,6 +98,7 @@ impl Input {
             owner: text("owner")?,
             by,
             principal,
+            shadow,
             after,
             limit: limit.ok_or_else(|| Refusal::malformed(format!("`limit` must be from 1 to {PAGE_ROWS_MAX}")))?,
         })

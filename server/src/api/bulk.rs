@@ -14,7 +14,7 @@ mod run;
 use std::cell::{Cell, RefCell};
 
 use keyward_core::error::held::{approval_required, change_id};
-use keyward_core::error::{Detail, Problem, Refusal, rotation_active, rotation_id};
+use keyward_core::error::{Detail, NoDecision, Problem, Refusal, rotation_active, rotation_id};
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::endpoint::{AuditSpec, Endpoint, Engine, Guard, Handler};
 use keyward_core::runtime::idempotency::RequestFingerprint;
@@ -63,6 +63,8 @@ async fn bulk(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
                 Problem::PROVIDER_NOT_SUPPORTED,
                 "`atomic` is for secrets stored in this server",
             )),
+            // The other operations add their questions to the same batch.
+            Err(Refusal::NoDecision(NoDecision::Pending)) => continue,
             Err(refusal) if !refusal.is_item_error() => return Err(refusal),
             decided => decided,
         };
@@ -70,6 +72,7 @@ async fn bulk(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
         proofs.push(proof);
         tokio::task::yield_now().await;
     }
+    context.request.check_answered()?;
     if let Some(first) = refused.first().filter(|_| batch.atomic || !batch.continue_on_error) {
         let denied = refused.iter().any(|item| item.problem.is_denial());
         return Err(Refusal::Items(if denied { Problem::ACCESS_DENIED } else { first.problem }, refused));
@@ -205,6 +208,7 @@ fn is_operation_error(refusal: &Refusal) -> bool {
             | Refusal::NotLeader
             | Refusal::OutcomeUnknown
             | Refusal::AuditUnavailable
+            | Refusal::NoDecision(_)
             | Refusal::Repeated(_)
             | Refusal::Internal(_)
             | Refusal::Integrity(_)

@@ -10,7 +10,7 @@ pub(super) mod output;
 use std::borrow::Cow;
 
 use keyward_core::authorization::lease::Requester;
-use keyward_core::error::{Problem, Refusal};
+use keyward_core::error::{NoDecision, Problem, Refusal};
 use keyward_core::identity::scopes::Scope;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::endpoint::{AuditSpec, Endpoint, Engine, Guard, Handler};
@@ -138,6 +138,8 @@ async fn batch(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
                     Some(refusal.parts().code),
                 ));
             }
+            // The other items add their questions to the same batch.
+            Err(Refusal::NoDecision(NoDecision::Pending)) => {}
             Err(refusal) => return Err(refusal),
         }
     }
@@ -145,6 +147,7 @@ async fn batch(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     for record in denial_records {
         record.await?;
     }
+    context.request.check_answered()?;
     if missing || authorized.is_empty() {
         return Err(Refusal::Items(Problem::ACCESS_DENIED, denied));
     }

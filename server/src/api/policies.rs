@@ -20,6 +20,8 @@ mod review;
 
 mod rollback;
 
+mod shadow;
+
 pub(super) mod subject;
 
 mod who_can;
@@ -166,6 +168,21 @@ const ENDPOINTS: &[Endpoint] = &[
         ..WRITE
     },
     Endpoint {
+        name: "policies.drafts.shadow",
+        pattern: "drafts/*/shadow",
+        audit: SHADOW_AUDIT,
+        handler: Handler::Async(|context, id| Box::pin(shadow::start(context, id))),
+        ..WRITE
+    },
+    Endpoint {
+        name: "policies.drafts.shadow.end",
+        pattern: "drafts/*/shadow",
+        verbs: &[Operation::Delete],
+        audit: SHADOW_AUDIT,
+        handler: Handler::Async(|context, id| Box::pin(shadow::end(context, id))),
+        ..WRITE
+    },
+    Endpoint {
         name: "policies.rollback",
         pattern: "rollback",
         audit: audit_spec(EventKind::PolicyRolledBack, "policy_activate"),
@@ -181,6 +198,9 @@ const WRITE: Endpoint = Endpoint {
     audit: audit_spec(EventKind::PolicyActivated, "policy_activate"),
     ..Endpoint::WRITE
 };
+
+const SHADOW_AUDIT: AuditSpec =
+    AuditSpec { object: Some("shadow rules"), ..audit_spec(EventKind::SysConfig, "policy_write") };
 
 const fn audit_spec(kind: EventKind, action: &'static str) -> AuditSpec {
     AuditSpec { object: Some("rules"), ..AuditSpec::new(kind, action, "system") }

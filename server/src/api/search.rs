@@ -61,13 +61,21 @@ async fn search(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
         };
         let start = || SearchPosition { mount: mount.path.clone(), folder: search.query.folder.clone(), name: None };
         if mount.ensure_readable().is_err() {
-            unavailable.extend(may_know(authorizer, mount)?.then_some(&mount.path));
+            unavailable.extend(authorizer.consult(|| may_know(authorizer, mount)).await?.then_some(&mount.path));
             continue;
         }
         if search.prefix.is_none() {
             record_mount(context, authorizer, mount).await?;
         }
-        match SecretStore::search(authorizer, &search.query, mount, position.unwrap_or_else(start), &mut page).await {
+        // Only this mount is repeated with the answers of the remote decision point, so that it has one record.
+        let (found, limit) = (page.secrets.len(), page.limit);
+        let search_mount = async || {
+            page.secrets.truncate(found);
+            page.limit = limit;
+            SecretStore::search(authorizer, &search.query, mount, position.clone().unwrap_or_else(start), &mut page)
+                .await
+        };
+        match context.worker.consult(context.request, search_mount).await {
             Err(refusal) if search.prefix.is_none() && refusal.problem().code.starts_with("PROVIDER_") => {
                 unavailable.push(&mount.path);
             }

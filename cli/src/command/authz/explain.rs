@@ -78,6 +78,12 @@ fn lines(response: &Explanation) -> Vec<String> {
     let uri = uri.map_or_else(|| "the secret".to_owned(), secret::format_server_uri);
     let (verdict, may) = if is_allowed { ("allowed", "may") } else { ("denied", "may not") };
     let mut lines = vec![format!("{verdict}: {subject} {may} {action} {uri}")];
+    if response.engine.as_deref() == Some("remote") {
+        lines.push(format!("the local policies permit it, but {}", hint.unwrap_or_default()));
+        lines.extend(response.remote.reason.as_deref().map(|reason| format!("its reason: {}", printable(reason))));
+        lines.extend(response.remote.evaluation_id.as_deref().map(|id| format!("its evaluation: {}", printable(id))));
+        return lines;
+    }
     for rule in &response.determining {
         let effect = if rule.effect == "forbid" { "forbids" } else { "permits" };
         lines.push(format!("rule `{}` {effect} it", printable(&rule.id)));
@@ -95,6 +101,7 @@ fn lines(response: &Explanation) -> Vec<String> {
     if !is_allowed {
         lines.extend(response.needs.as_deref().map(|rule| format!("it would need: {}", printable(rule))));
         lines.extend(hint.filter(|_| lines.len() == 1));
+        lines.extend(response.engine.as_ref().map(|_| "the remote decision point was not asked".to_owned()));
     }
     lines
 }

@@ -26,6 +26,8 @@ pub(crate) enum Command {
     Check(change::Check),
     /// Show which requests of the last days a draft would decide differently
     Replay(replay::Arguments),
+    /// Record what a draft would refuse, while the active rules decide
+    Shadow(draft::Shadow),
     /// Activate the rules in a file, after showing the permissions gained and lost
     Write(change::Write),
     /// Remove an active document
@@ -51,6 +53,7 @@ pub(super) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
         Command::Read(arguments) => view::read(session, arguments),
         Command::Check(arguments) => change::check(session, arguments),
         Command::Replay(arguments) => replay::run(session, arguments),
+        Command::Shadow(arguments) => draft::shadow(session, arguments),
         Command::Write(arguments) => change::write(session, arguments),
         Command::Delete(arguments) => change::delete(session, arguments),
         Command::Show(arguments) => draft::show(session, arguments),

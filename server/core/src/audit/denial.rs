@@ -5,8 +5,10 @@ use std::fmt;
 use keyward_model::{Id, Timestamp};
 use keyward_policy::Operation;
 
-use crate::error::{Problem, Refusal};
+use crate::error::{NoDecision, Problem, Refusal};
 use crate::request::Api;
+use crate::request::consultation::RemoteDenial;
+
 /// The outcome of an authorization decision.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Outcome {
@@ -20,6 +22,12 @@ pub enum Outcome {
     Unfulfillable,
     /// The tenant may not use the mount.
     OtherMount,
+    /// Local policies allow it, and the remote decision point does not.
+    Remote,
+    /// The remote decision point permits it only with a proof of the caller's key.
+    Unbound,
+    /// The remote decision point is yet to be asked, and the decision will be repeated.
+    Unanswered,
 }
 
 impl Outcome {
@@ -31,6 +39,8 @@ impl Outcome {
                 Some(Refusal::Problem(Problem::OBLIGATION_UNSUPPORTED))
             }
             (Self::OtherMount, Api::Native | Api::Translated) => Some(Refusal::Problem(Problem::TENANT_MOUNT_MISMATCH)),
+            (Self::Unbound, Api::Native | Api::Translated) => Some(Refusal::Problem(Problem::BINDING_REQUIRED)),
+            (Self::Unanswered, _) => Some(Refusal::NoDecision(NoDecision::Pending)),
             _ => Some(Refusal::Denied),
         }
     }
@@ -72,6 +82,8 @@ pub struct DenialDetails {
     pub hint_visible: bool,
     /// The error for the caller, if a second factor or a ticket would permit the request.
     pub missing: Option<Refusal>,
+    /// Set if the remote decision point has refused it.
+    pub remote: Option<RemoteDenial>,
     /// The version of the rules.
     pub rules_version: u64,
 }

@@ -16,11 +16,13 @@ use keyward_trace::Context as TraceContext;
 
 use crate::audit::denial::Denial;
 use crate::audit::references::References;
+use crate::audit::remote;
 use crate::audit::token_name::TokenAuditId;
-use crate::error::Refusal;
+use crate::error::{Problem, Refusal};
 use crate::formats;
 use crate::request::Progress;
 use crate::request::access::{AccessRequest, ReadTarget};
+use crate::request::consultation::Consultation;
 
 /// The audit fields of a request, filled in as it is handled. Holds keyed references and constants, never a path.
 #[derive(Debug, Clone)]
@@ -81,6 +83,8 @@ pub struct AuditContext {
     pub denied_secret: Option<Arc<(String, String)>>,
     /// Set if the value goes into an outgoing call, and not to the caller.
     pub egress_use: Option<EgressUse>,
+    /// Set if the request has a remote decision point to ask. Nothing is written or recorded while an answer is missing.
+    pub consultation: Option<Arc<Consultation>>,
     /// Further records of the same command.
     pub extra_records: ExtraRecords,
 }
@@ -112,6 +116,9 @@ pub enum Principal {
     /// See [`LOGINS`](crate::audit::references::LOGINS).
     Alias(String),
 }
+
+/// The codes of a request for which the remote decision point gave no decision.
+const NO_DECISION: [&str; 2] = [Problem::PDP_UNAVAILABLE.code, Problem::PDP_BAD_RESPONSE.code];
 
 /// The first data format in which a command can carry several records.
 const RECORDS_FORMAT: u32 = 2;
@@ -152,6 +159,7 @@ impl AuditContext {
             denied_access: None,
             denied_secret: None,
             egress_use: None,
+            consultation: None,
             extra_records: ExtraRecords::default(),
         }
     }
@@ -244,6 +252,9 @@ impl AuditContext {
             (EventOutcome::Deny | EventOutcome::Error, EventKind::AuthSuccess) => EventKind::AuthFailure,
             (EventOutcome::Deny, EventKind::TenantViolation) => EventKind::TenantViolation,
             (EventOutcome::Deny, _) if self.resource_ref.is_some() => EventKind::SecretDeny,
+            (EventOutcome::Error, _) if code.is_some_and(|code| NO_DECISION.contains(&code)) => {
+                EventKind::PdpUnavailable
+            }
             (EventOutcome::Error, EventKind::SecretPermit) => EventKind::SecretError,
             (_, kind) => kind,
         };
@@ -258,6 +269,7 @@ impl AuditContext {
         event.resource_ref = self.resource_ref.as_deref().map(Cow::Borrowed);
         event.pointer_ref = self.pointer_ref.as_deref().map(Cow::Borrowed);
         event.details.clone_from(&self.details);
+        event.decision_source = self.details.as_ref().and_then(|details| remote::decision_source(&details.determining));
         if let Some(ids) = self.trace.as_ref().map(TraceContext::ids) {
             let details = event.details.get_or_insert_default();
             details.trace_id = Some(ids.trace.to_string().into());

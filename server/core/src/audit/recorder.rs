@@ -20,7 +20,8 @@ use crate::metrics::Shard;
 
 /// Proof that the audit record of a response is durable.
 ///
-/// Created only by a [`Recorder`], from a committed command, from a rollup, or by [`Receipt::for_public_status`].
+/// Created only by a [`Recorder`], from a committed command, from a rollup, for a denial that is already recorded, or
+/// by [`Receipt::for_public_status`].
 /// Anything else that requires a receipt therefore has a record.
 #[derive(Debug)]
 pub struct Receipt(());
@@ -29,6 +30,11 @@ impl Receipt {
     /// Unauthenticated status that reveals no secret and that load balancers poll every second
     /// (`sys/health`, `sys/seal-status`, `sys/leader`, reading `sys/init` and `sys/generate-root`).
     pub(crate) fn for_public_status() -> Self {
+        Self(())
+    }
+
+    /// An earlier run of the same handler has written the record of this denial.
+    pub(crate) fn for_repeated_denial() -> Self {
         Self(())
     }
 

@@ -6,6 +6,7 @@ use keyward_model::event::{EventKind, EventOutcome};
 
 use crate::audit::denial::Outcome;
 use crate::audit::record::AuditContext;
+use crate::audit::remote::CACHED;
 use crate::error::Problem;
 use crate::metrics::{DecisionSource, DenyCause, ReadFailure, Replay, Shard};
 
@@ -80,6 +81,9 @@ fn deny_reason(audit: &AuditContext, code: &str) -> DenyCause {
         _ if code.starts_with("GRANT_") => DenyCause::Grant,
         _ if code.starts_with("EGRESS_") => DenyCause::Egress,
         _ if audit.details.as_ref().is_some_and(|details| by_guard(details.determining.as_slice())) => DenyCause::Guard,
+        _ if audit.details.as_ref().is_some_and(|it| it.determining.iter().any(|id| id == CACHED)) => {
+            DenyCause::NegativeCache
+        }
         _ => DenyCause::Pdp,
     }
 }

@@ -122,6 +122,12 @@ impl Worker {
         if terms.approvals == 1 && wanted.uris.len() > SECRETS_FOR_ONE_APPROVAL_MAX {
             terms.approvals = 2;
         }
+        let ask = |uri| evaluator.permits_remotely(request, &question(uri, terms.approvals));
+        let answers = wanted.uris.iter().map(ask).collect::<Result<Vec<_>, _>>()?;
+        request.check_answered()?;
+        if answers.contains(&false) {
+            return Err(Refusal::Denied);
+        }
         terms.approvals += u8::from(matches!(wanted.ticket, Some(CheckedTicket::Syntactic(_))));
         Ok(terms)
     }

@@ -3,7 +3,7 @@
 //! An ACL policy allows a request or does not; a rule permits it, forbids it or does not apply. A [`AccessRequest`] is
 //! allowed if the tenant may use the mount, no rule forbids it, no ACL policy has `deny`, and at least one of the two
 //! sources permits it. A rule permits an action on every route, so a `deny` on the action's usual route overrides the
-//! rule on all routes.
+//! rule on all routes. A [remote decision point](remote), if there is one, must permit it too.
 //!
 //! The [`Ruling`] also contains the obligations of the permitting rules. Without rules, ACL policies decide alone.
 
@@ -15,9 +15,9 @@ mod obligations;
 
 mod principal;
 
-mod remote;
+pub(crate) mod remote;
 
-mod shadow;
+pub mod shadow;
 
 pub mod explain;
 
@@ -27,6 +27,7 @@ pub mod observer;
 
 pub mod variants;
 
+use std::sync::Arc;
 use std::time::Instant;
 
 pub use circumstances::Circumstances;
@@ -42,13 +43,14 @@ pub(crate) use missing::{can_step_up, step_up_refusal};
 pub(crate) use obligations::{demands_full_audit, response_mode};
 pub(crate) use principal::principal;
 
-use self::observer::DecisionObserver;
+use self::remote::Narrowed;
 use crate::audit::denial::Outcome;
 use crate::authorization::{database, egress};
 use crate::error::Refusal;
 use crate::identity::token::Session;
 use crate::metrics::DecisionSource;
 use crate::request::access::AccessRequest;
+use crate::request::consultation::RemotePermit;
 use crate::request::{Api, Request};
 use crate::runtime::worker::Worker;
 use crate::tables::mounts::{Mount, MountTable};
@@ -68,6 +70,8 @@ pub struct Ruling {
     pub outcome: Outcome,
     /// The decision of the rules; `None` if they were not evaluated.
     pub rules: Option<Box<Decision>>,
+    /// The permit of the remote decision point.
+    pub(crate) remote: Option<Arc<RemotePermit>>,
     /// The version of the rule set; 0 before the first one.
     pub rules_version: u64,
     /// The id and arrival time of the request.
@@ -148,14 +152,10 @@ impl<'a> AccessRequest<'a> {
 
     /// Returns the Cedar resource; `None` if no secret can exist at the path, so there is nothing to decide.
     fn resource<'r>(&self, location: SecretLocation<'r>, attributes: &'r Attributes) -> Option<Resource<'r>> {
-        let is_folder = self.path.is_empty() || self.path.ends_with('/');
-        match self.action {
-            Action::List => Some(Resource::Folder(location)),
-            Action::ReadMetadata | Action::Administer | Action::OwnerUpdate if is_folder => {
-                Some(Resource::Folder(location))
-            }
-            _ => (!location.path.is_empty()).then_some(Resource::Secret(location, attributes)),
+        if self.is_about_folder() {
+            return Some(Resource::Folder(location));
         }
+        (!location.path.is_empty()).then_some(Resource::Secret(location, attributes))
     }
 }
 
@@ -205,7 +205,13 @@ impl Ruling {
         self.rules.as_ref().filter(|rules| rules.effect == Effect::Permit).map(|rules| rules.terms)
     }
 
-    /// The obligations of the permitting rules. All can be met, since the request is denied otherwise.
+    /// The limits that rules and the remote decision point put on a grant.
+    pub(crate) fn limits(&self) -> Terms {
+        let terms = self.terms().unwrap_or_default();
+        self.remote.as_ref().map_or(terms, |permit| permit.limit(terms))
+    }
+
+    /// The obligations of the permitting rules and of the remote decision point. All can be met, since the request is denied otherwise.
     pub fn obligations(&self) -> &[Obligation] {
         self.rules.as_ref().map_or(&[], |rules| &rules.obligations)
     }
@@ -233,7 +239,7 @@ impl Worker {
     /// Decides whether a session may perform an action on a secret.
     ///
     /// # Errors
-    /// The server is sealed, or a row cannot be read. A denial is not an error.
+    /// The server is sealed, a row cannot be read, or the remote decision is missing. A denial is not an error.
     pub fn decide_secret(
         &self,
         session: &Session,
@@ -248,20 +254,25 @@ impl Worker {
                 .as_ref()
                 .is_some_and(|named| !tables.mounts.accepts_scheme(named, &question.mount)) =>
             {
-                Some((Outcome::OtherMount, None))
+                Some(Narrowed { outcome: Outcome::OtherMount, rules: None, remote: None })
             }
             Some(evaluator) => {
-                DecisionObserver::notify(self, session, request, question, (verdict.allowed, verdict.denied));
-                Some(evaluator.evaluate(&verdict, Some(request), question)?)
+                let (decided, acl) = (
+                    evaluator.evaluate_with_permit(&verdict, Some(request), question)?,
+                    (verdict.allowed, verdict.denied),
+                );
+                evaluator.observe((session, request), question, acl, (decided.outcome, decided.rules.as_ref()));
+                Some(decided.answered()?)
             }
             None => None,
         };
         let outcome = if verdict.allowed { Outcome::Allowed } else { Outcome::NotPermitted };
-        let (outcome, rules) = evaluated.unwrap_or((outcome, None));
+        let Narrowed { outcome, rules, remote } = evaluated.unwrap_or(Narrowed { outcome, rules: None, remote: None });
         self.count_decision(question.action, outcome, rules.as_ref());
         Ok(Ruling {
             outcome,
             rules: rules.map(Box::new),
+            remote,
             rules_version: tables.rules.version,
             request: (request.id, request.received),
         })
@@ -269,6 +280,9 @@ impl Worker {
 
     /// Counts a decision that an endpoint makes for itself.
     pub(crate) fn count_decision(&self, action: Action, outcome: Outcome, rules: Option<&Decision>) {
+        if outcome == Outcome::Unanswered {
+            return;
+        }
         let forbidding = rules.filter(|_| outcome == Outcome::Forbidden);
         let source =
             forbidding.map_or(DecisionSource::Pdp, |rules| DecisionSource::of_denial(rules.determining.as_slice()));
@@ -292,28 +306,39 @@ pub struct RuleEvaluator<'a> {
 }
 
 impl RuleEvaluator<'_> {
-    /// Combines the ACL verdict with the rules and updates the metrics. Returns the outcome, and the decision of the
-    /// rules if they were evaluated.
+    /// Combines the ACL verdict with the rules and the remote decision point, and updates the metrics. Returns the
+    /// outcome, and the decision of the rules if they were evaluated.
     ///
     /// # Errors
-    /// The server is sealed, or the secret's row cannot be read.
+    /// The server is sealed, the secret's row cannot be read, or the remote decision point has failed.
     pub fn evaluate(
         &self,
         acl: &Verdict<'_>,
         request: Option<&Request>,
         question: &AccessRequest<'_>,
     ) -> Result<(Outcome, Option<Decision>), Refusal> {
+        self.evaluate_with_permit(acl, request, question).map(|decided| (decided.outcome, decided.rules))
+    }
+
+    fn evaluate_with_permit(
+        &self,
+        acl: &Verdict<'_>,
+        request: Option<&Request>,
+        question: &AccessRequest<'_>,
+    ) -> Result<Narrowed, Refusal> {
         let began = Instant::now();
-        let (outcome, decision) = self.simulate(acl, request, question)?;
+        let local = self.simulate(acl, request, question)?;
+        let took = began.elapsed();
+        let Narrowed { outcome, rules: decision, remote } = self.narrow(request, question, local)?;
         let counts = &self.worker.app.decisions;
         match outcome {
             Outcome::Forbidden => counts.forbidden.increment(),
             Outcome::OtherMount => counts.other_mounts.increment(),
-            Outcome::Allowed | Outcome::NotPermitted | Outcome::Unfulfillable => {}
+            _ => {}
         }
-        if let Some(decision) = &decision {
+        if let Some(decision) = decision.as_ref().filter(|_| outcome != Outcome::Unanswered) {
             let own = &self.worker.metrics.decisions;
-            own.rules.observe_time(began.elapsed());
+            own.rules.observe_time(took);
             own.candidates.observe(decision.candidates);
             match decision.effect {
                 Effect::PolicyError => own.policy_errors.increment(),
@@ -326,10 +351,10 @@ impl RuleEvaluator<'_> {
                 tracing::error!(rules = ?decision.errors, "rule evaluation failed, so the request is denied: fix the rules");
             }
         }
-        Ok((outcome, decision))
+        Ok(Narrowed { outcome, rules: decision, remote })
     }
 
-    /// Like [`RuleEvaluator::evaluate`], but for a hypothetical request: no metrics are updated.
+    /// Like [`RuleEvaluator::evaluate`], but for a hypothetical request: it stays local, and no metrics are updated.
     ///
     /// # Errors
     /// See [`RuleEvaluator::evaluate`].

@@ -76,6 +76,7 @@ problems! {
     GRANT_NOT_FOUND, "GRANT_NOT_FOUND", 401, false, "There is no such grant";
     GRANT_EXPIRED, "GRANT_EXPIRED", 401, false, "The grant has expired";
     GRANT_REVOKED, "GRANT_REVOKED", 401, false, "The grant was revoked";
+    GRANT_SUSPENDED, "GRANT_SUSPENDED", 409, true, "The grant is being re-evaluated";
     GRANT_EXHAUSTED, "GRANT_EXHAUSTED", 403, false, "The grant is used up";
     GRANT_MISMATCH, "GRANT_MISMATCH", 403, false, "The grant is for another secret, action, purpose or audience";
     GRANT_CONTEXT_MISMATCH, "GRANT_CONTEXT_MISMATCH", 403, false, "The grant is for another run or step of a workflow";
@@ -146,6 +147,7 @@ problems! {
     METHOD_NOT_ALLOWED, "METHOD_NOT_ALLOWED", 405, false, "The endpoint does not support this method";
     RATE_LIMITED, "RATE_LIMITED", 429, true, "Too many requests from this source";
     SEALED, "SEALED", 503, true, "The server is sealed";
+    PDP_UNAVAILABLE, "PDP_UNAVAILABLE", 503, true, "No decision could be made";
     REPLAY_STORE_FULL, "REPLAY_STORE_FULL", 503, true, "The replay cache is full";
     AUDIT_UNAVAILABLE, "AUDIT_UNAVAILABLE", 503, true, "The audit record could not be written, so nothing was done";
     UNAVAILABLE, "UNAVAILABLE", 503, true, "The server is temporarily unavailable";
@@ -159,8 +161,6 @@ problems! {
     TENANT_UNRESOLVED, "TENANT_UNRESOLVED", 403, false, "There is no tenant whose mounts are known";
     AUTH_FAILED, "AUTH_FAILED", 401, false, "The credentials are wrong";
     WRAP_CONSUMED, "WRAP_CONSUMED", 400, false, "The response was already unwrapped";
-    GRANT_SUSPENDED, "GRANT_SUSPENDED", 409, true, "The grant is being re-evaluated";
-    PDP_UNAVAILABLE, "PDP_UNAVAILABLE", 503, true, "No decision could be made";
     PDP_BAD_RESPONSE, "PDP_BAD_RESPONSE", 503, true, "The decision could not be read";
     NO_QUORUM, "NO_QUORUM", 503, true, "The cluster has no quorum";
 }

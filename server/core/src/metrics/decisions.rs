@@ -6,7 +6,7 @@ use keyward_cedar::Action;
 use keyward_model::Timestamp;
 use keyward_node::metrics::Counter;
 
-use super::instruments::{Histogram, Label, Microseconds, Per, RuleCounts, label};
+use super::instruments::{Histogram, Label, Microseconds, Milliseconds, Per, RuleCounts, label};
 
 /// Seconds for which a refused mount is remembered.
 const REFUSED_MOUNTS_S: i64 = 600;
@@ -22,7 +22,15 @@ label! {
     /// Why a request was denied.
     DenyCause {
         Token = "token", Pdp = "pdp", Guard = "guard", Scope = "scope", Binding = "binding", Replay = "replay",
-        Grant = "grant", Egress = "egress",
+        Grant = "grant", Egress = "egress", NegativeCache = "negative_cache",
+    }
+}
+
+label! {
+    /// Why the remote decision point gave no decision, or its metadata was not used.
+    RemoteError {
+        Timeout = "timeout", Connect = "connect", Status = "status", BadResponse = "bad_response", Breaker = "breaker",
+        Overload = "overload", Metadata = "metadata",
     }
 }
 
@@ -59,6 +67,12 @@ pub struct DecisionCounts {
     pub policy_errors: Counter,
     /// Evaluations whose input did not match the schema.
     pub schema_errors: Counter,
+    /// The time of a call of the remote decision point.
+    pub remote: Histogram<Milliseconds>,
+    /// Its failures.
+    pub remote_errors: Per<RemoteError, Counter>,
+    /// Its denials that were taken from the cache.
+    pub negative_cache_hits: Counter,
 }
 
 impl DecisionCounts {

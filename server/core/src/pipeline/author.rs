@@ -17,6 +17,7 @@ use crate::authorization::secret::Authorizer;
 use crate::error::Refusal;
 use crate::identity::token::{Session, Token};
 use crate::pipeline::context::Context;
+use crate::request::consultation::Mode;
 use crate::request::{Head, Request};
 use crate::runtime::worker::Worker;
 
@@ -75,11 +76,20 @@ impl Author {
         matches!((serde_json::to_vec(self), serde_json::to_vec(other)), (Ok(one), Ok(other)) if one == other)
     }
 
-    /// The author as the caller of a request that arrives now.
+    /// The author as the caller of a request that arrives now, to find out where the setting applies. Only local
+    /// policies decide.
     ///
     /// # Errors
     /// None in practice: the request is a constant.
     pub fn caller(&self, worker: &Worker) -> Result<Caller, Refusal> {
+        self.acting_caller(worker).inspect(|caller| caller.request.consultation().set_mode(Mode::Local))
+    }
+
+    /// The same for an access in the author's name, which needs the remote decision point too: see [`Caller::consult`].
+    ///
+    /// # Errors
+    /// As [`Author::caller`].
+    pub fn acting_caller(&self, worker: &Worker) -> Result<Caller, Refusal> {
         let barrier = &worker.app.barrier;
         let head = Head::read(&Method::GET, &Uri::from_static("/v1/rotations"));
         let head = head.map_err(|_| Refusal::internal("the request of an author is malformed"))?;
@@ -94,6 +104,19 @@ impl Caller {
     /// Decides in the author's name. Also names the author in `audit`.
     pub fn authorizer<'a>(&'a self, worker: &'a Worker, audit: &'a RefCell<AuditContext>) -> Authorizer<'a> {
         audit.borrow_mut().token = Some(Arc::clone(&self.session.audit_id));
+        audit.borrow_mut().consultation = worker.needs_remote_permit().then(|| Arc::clone(self.request.consultation()));
         Authorizer::new(worker, &self.session, &self.request, self.sender, audit)
+    }
+
+    /// Runs `attempt` until the remote decision point has answered its questions: see [`Worker::consult`].
+    ///
+    /// # Errors
+    /// There is no decision, or the error of `attempt`.
+    pub async fn consult<T>(
+        &self,
+        worker: &Worker,
+        attempt: impl AsyncFnMut() -> Result<T, Refusal>,
+    ) -> Result<T, Refusal> {
+        worker.consult(&self.request, attempt).await
     }
 }

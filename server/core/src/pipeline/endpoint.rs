@@ -27,7 +27,7 @@ use crate::pipeline::provider::{ExternalStore, ProviderOf};
 use crate::request::access::ReadTarget;
 use crate::request::{Reply, Request};
 use crate::runtime::worker::Worker;
-use crate::tables::engine::{AttributesOf, EngineType, MountPoint};
+use crate::tables::engine::{AttributesOf, EngineType, MountPoint, VersionOf};
 use crate::tables::mounts::Mount;
 
 /// The declaration of one endpoint.
@@ -314,6 +314,8 @@ pub struct Engine {
     pub names_table: Option<Table>,
     /// Reads the attributes of a secret for rule evaluation. If `None`, every secret has the default attributes.
     pub attributes: Option<AttributesOf>,
+    /// Resolves the version of a grant, if this server stores the versions.
+    pub version_of: Option<VersionOf>,
     /// The provider of the engine's external store, if that store has versions.
     pub provider: Option<ProviderOf>,
     /// For an engine whose secrets are stored externally: how its mounts are configured.
@@ -340,6 +342,7 @@ impl Engine {
         excludes_path: None,
         names_table: None,
         attributes: None,
+        version_of: None,
         provider: None,
         external_store: None,
         importers: &[],
@@ -420,6 +423,10 @@ impl EngineType for Engine {
 
     fn attributes(&self) -> Option<AttributesOf> {
         self.attributes
+    }
+
+    fn version_of(&self) -> Option<VersionOf> {
+        self.version_of
     }
 
     fn secret_action<'a>(&self, path: &'a str, operation: Operation) -> Option<(Action, &'a str)> {

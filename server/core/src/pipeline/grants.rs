@@ -4,7 +4,7 @@
 //! [`keyward_policy::grant`] defines a grant and its states. This module stores grants ([`rows`], [`handle`]), issues
 //! them ([`issue`]), checks the grant that a request presents ([`present`], with [`cache`] and [`inputs`]), commits its
 //! use ([`settle`]), and revokes and removes grants ([`revoke`]). [`approved`] decides about grants that another
-//! person approved.
+//! person approved, and `remote` about the permit of a remote decision point.
 
 pub mod handle;
 
@@ -21,6 +21,8 @@ pub mod issue;
 pub mod approved;
 
 pub mod present;
+
+pub(crate) mod remote;
 
 pub mod settle;
 

@@ -29,6 +29,8 @@ mod permit;
 
 mod denial_details;
 
+mod remote;
+
 mod sampling;
 
 pub mod scopes;
@@ -79,7 +81,7 @@ const GRANT_NOT_ACCEPTED: &str = "Keyward-Grant is accepted only for reading a v
 const ENROLMENT_ONLY: &str = "permission denied: this token can only set up a second factor; run `keyward mfa enrol`";
 
 /// The proof of step 1: the authenticated caller.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Caller {
     session: Option<Arc<Session>>,
     /// Whether this request must consume a use of a limited-use token.
@@ -152,8 +154,15 @@ async fn run_steps(
     let caller = if caller.consumes_use { Box::pin(uses::consume(worker, caller, audit)).await? } else { caller };
     let spent = caller.last_use.then(|| caller.session.clone()).flatten();
     let began = Instant::now();
-    let permit = canonicalise(worker, request, params, route, audit)
-        .and_then(|target| decide(worker, request, params, caller, target, audit));
+    if worker.app.config.enforcement.pdp_url.is_some() {
+        remote::introduce(worker, request, &caller);
+    }
+    let permit = if worker.needs_remote_permit() {
+        Box::pin(remote::decide(worker, request, params, (caller, route), audit)).await
+    } else {
+        canonicalise(worker, request, params, route, audit)
+            .and_then(|target| decide(worker, request, params, caller, target, audit))
+    };
     if cancellation == lifecycle::Cancellation::OnDisconnect && permit.as_ref().is_ok_and(Permit::has_pending_write) {
         return Ok(None); // so is consuming a grant use
     }
@@ -178,7 +187,14 @@ async fn finish(
     permit: &Permit,
     audit: &RefCell<AuditContext>,
 ) -> Result<ApiResponse, Refusal> {
-    let effect = execute(worker, request, params, permit, audit).await?;
+    if let Some(call) = &permit.target.call {
+        worker.count_native_request(request, call.path())?;
+    }
+    let effect = if worker.needs_remote_permit() {
+        Box::pin(remote::execute(worker, request, params, permit, audit)).await?
+    } else {
+        execute(worker, request, params, permit, audit).await?
+    };
     confirm_leadership(worker, audit).await?;
     let (receipt, response) = record(worker, request, effect, audit, permit).await?;
     Ok(respond(response, receipt))
@@ -378,9 +394,6 @@ async fn execute(
     permit: &Permit,
     audit: &RefCell<AuditContext>,
 ) -> Result<Undisclosed, Refusal> {
-    if let Some(call) = &permit.target.call {
-        worker.count_native_request(request, call.path())?;
-    }
     let context = Context::new(worker, request, params, permit, audit);
     let route = &permit.target.route;
     // Synchronous reads are handled inline. Handlers that may wait are boxed: their futures are large, and would be

@@ -34,6 +34,33 @@ pub struct AccessRequest<'a> {
     pub acl: (Operation, Cow<'a, str>),
 }
 
+impl AccessRequest<'_> {
+    /// Whether it is about a folder or a whole mount, and not about a secret.
+    pub(crate) fn is_about_folder(&self) -> bool {
+        let is_folder = self.path.is_empty() || self.path.ends_with('/');
+        self.action == Action::List
+            || (is_folder && matches!(self.action, Action::ReadMetadata | Action::Administer | Action::OwnerUpdate))
+    }
+
+    /// A copy that borrows nothing, without the purpose.
+    pub(crate) fn to_static(&self) -> AccessRequest<'static> {
+        let owned = |text: &str| Cow::Owned(text.to_owned());
+        AccessRequest {
+            action: self.action,
+            scheme: self.scheme.as_deref().map(owned),
+            mount: owned(&self.mount),
+            path: owned(&self.path),
+            key: self.key.as_deref().map(owned),
+            selector: self.selector.clone(),
+            purpose: None,
+            destination: self.destination.clone(),
+            emergency: self.emergency.clone(),
+            sender: self.sender,
+            acl: (self.acl.0, owned(&self.acl.1)),
+        }
+    }
+}
+
 /// An emergency, as rules see it.
 #[derive(Clone, Debug)]
 pub struct DeclaredEmergency {

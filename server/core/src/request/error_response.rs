@@ -80,6 +80,7 @@ pub fn problem(request: Id, presented: bool, refusal: &Refusal) -> ApiResponse {
         }
         // Constant server messages, including the one for an unknown outcome.
         Refusal::Unavailable(text) => body["detail"] = json!(text),
+        Refusal::NoDecision(cause) => body["detail"] = json!(cause.text()),
         Refusal::OutcomeUnknown => body["detail"] = json!(OUTCOME_UNKNOWN),
         _ => {}
     }

@@ -2,11 +2,13 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::future::ready;
 use std::pin::Pin;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::Instant;
 
+use futures_util::future::Either;
 use keyward_model::event::{EventKind, EventOutcome};
 use keyward_peers::leader_link::LeaderLink;
 use keyward_state::{Committed, Draft, ThreadReader};
@@ -17,11 +19,13 @@ use crate::audit::record::{AuditContext, ExtraRecords, tenant_id};
 use crate::audit::recorder::{Receipt, Recorder};
 use crate::audit::refusal_counts;
 use crate::error::held::{Held, change_id};
-use crate::error::{Detail, Problem, Refusal};
+use crate::error::{Detail, NoDecision, Problem, Refusal};
 use crate::metrics::Shard;
+use crate::request::consultation::Consultation;
 use crate::runtime::app::App;
 use crate::runtime::denial_observer::DenialObserver;
 use crate::runtime::detached::TaskTracker;
+use crate::runtime::remote::RUNS_MAX;
 
 /// The state of one thread, including its reader and audit recorder. Never shared, so it needs no locks. A worker for
 /// another tenant has the same parts, with that tenant's application and rows.
@@ -120,15 +124,38 @@ impl Worker {
         self.app.audit_ready()?;
         let barrier = &self.app.barrier;
         let (request, term) = (audit.borrow().request, audit.borrow().progress.term);
+        let consultation = audit.borrow().consultation.clone();
+        if let Some(consultation) = consultation.as_ref().filter(|_| !audit.borrow().progress.has_effect) {
+            consultation.check_answered()?;
+        }
         // The token and policies were checked against the state of that term, and another leader may have changed them.
-        let decide = |draft: &mut Draft<'_>| {
+        let mut decide = |draft: &mut Draft<'_>| {
             audit.borrow_mut().extra_records = ExtraRecords::default();
             let is_same_term = term.is_none() || barrier.node().settled_term() == term;
-            if is_same_term { decide(draft) } else { Err(Refusal::NotLeader) }
+            if !is_same_term {
+                return Err(Refusal::NotLeader);
+            }
+            let misses = || consultation.as_ref().map(|consultation| consultation.misses());
+            let (before, decided) = (misses(), decide(draft));
+            if misses() == before { decided } else { Err(Refusal::NoDecision(NoDecision::Pending)) }
         };
         let intent = || audit.borrow().intent_in(barrier.tenant(), barrier.entropy(), barrier.now());
         let (began, span) = (Instant::now(), Span::start("raft.commit"));
-        let written = barrier.write(&self.reader, request, &intent, decide).await;
+        let mut runs = 0;
+        let written = loop {
+            runs += 1;
+            // The remote decision point is asked outside the barrier's lock.
+            let asked = match (barrier.write(&self.reader, request, &intent, &mut decide).await, &consultation) {
+                (Err(Refusal::NoDecision(NoDecision::Pending)), Some(asked)) if runs < RUNS_MAX => asked,
+                (written, _) => break written,
+            };
+            Box::pin(self.ask_pending(asked)).await;
+        };
+        if let Some(consultation) = &consultation
+            && matches!(written, Ok((_, Some(_))) | Err(Refusal::OutcomeUnknown))
+        {
+            consultation.note_effect();
+        }
         let written = match written {
             Err(Refusal::Held(held)) => return Err(self.request_approval(audit, held).await),
             written => written?,
@@ -179,6 +206,32 @@ impl Worker {
         outcome: EventOutcome,
         code: Option<&'static str>,
     ) -> impl Future<Output = Result<Receipt, Refusal>> + use<> {
+        match audit.consultation.as_deref().and_then(|consultation| hold_back(consultation, audit, outcome, code)) {
+            Some(result) => Either::Left(ready(result)),
+            None => Either::Right(self.record_now(audit, outcome, code)),
+        }
+    }
+
+    /// Records and counts a refusal that shadow mode does not enforce. Nobody waits for the record.
+    pub(crate) fn record_in_shadow(&self, audit: &AuditContext, reason: &'static str, code: &'static str) {
+        self.count_in_shadow(audit, reason);
+        let (text, barrier) = (audit.request.to_uuid(), &self.app.barrier);
+        let mut event = audit.event(&text, barrier.entropy(), barrier.now(), EventOutcome::Deny, Some(code));
+        (event.tenant_id, event.decision_source) = (tenant_id(self.app.tenant()), Some("shadow"));
+        drop(self.recorder.record(&event));
+    }
+
+    /// Counts such a refusal for the reports. One that names no secret is counted for its endpoint.
+    pub(crate) fn count_in_shadow(&self, audit: &AuditContext, reason: &'static str) {
+        DenialObserver::notify(self, &AuditContext { engine: audit.object, ..audit.clone() }, Some(reason));
+    }
+
+    fn record_now(
+        &self,
+        audit: &AuditContext,
+        outcome: EventOutcome,
+        code: Option<&'static str>,
+    ) -> impl Future<Output = Result<Receipt, Refusal>> + use<> {
         if let Some(code) = code {
             self.count_refusal(audit, outcome, code);
         }
@@ -199,4 +252,23 @@ impl Worker {
             self.app.metrics.refused_mounts.add(keys.accessor_hash(mount.as_bytes()), self.app.barrier.now());
         }
     }
+}
+
+/// The result of a record that is not written now: its work will be repeated with the answers of the remote decision
+/// point, or an earlier run has written it.
+fn hold_back(
+    consultation: &Consultation,
+    audit: &AuditContext,
+    outcome: EventOutcome,
+    code: Option<&'static str>,
+) -> Option<Result<Receipt, Refusal>> {
+    let is_refusal = matches!(outcome, EventOutcome::Deny | EventOutcome::Error);
+    if let Err(missing) = consultation.check_answered()
+        && !audit.progress.has_effect
+        && (!is_refusal || missing == Refusal::NoDecision(NoDecision::Pending))
+    {
+        return Some(Err(missing));
+    }
+    let record = || format!("{:?}", (code, audit.action, &audit.pointer_ref));
+    (outcome == EventOutcome::Deny && consultation.repeats_denial(record())).then(|| Ok(Receipt::for_repeated_denial()))
 }

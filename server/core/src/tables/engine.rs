@@ -5,6 +5,7 @@ use std::fmt;
 
 use keyward_cedar::{Action, Attributes};
 use keyward_model::Table;
+use keyward_model::secret_uri::Selector;
 use keyward_policy::Operation;
 
 use crate::error::Refusal;
@@ -26,6 +27,9 @@ pub enum MountPoint {
 /// Looks up the rule attributes of the secret at a path below a mount.
 pub type AttributesOf = fn(&Worker, &Mount, &str) -> Result<Attributes, Refusal>;
 
+/// Looks up the number and the status of the version that a selector names now.
+pub type VersionOf = fn(&Worker, &Mount, &str, Option<&Selector>) -> Result<Option<(u64, &'static str)>, Refusal>;
+
 /// The engine behind a mount, without its handlers. [`Engine`](crate::pipeline::endpoint::Engine) implements it.
 pub trait EngineType: Any + Sync + fmt::Debug {
     /// The engine's name in the mount table.
@@ -40,6 +44,8 @@ pub trait EngineType: Any + Sync + fmt::Debug {
     fn has_provider(&self) -> bool;
     /// Looks up the attributes of a secret; without it every secret has the default ones.
     fn attributes(&self) -> Option<AttributesOf>;
+    /// Looks up a version, whose change ends the permit of a remote decision point.
+    fn version_of(&self) -> Option<VersionOf>;
     /// The action that `operation` on `path` below the mount performs, with the path of the secret.
     fn secret_action<'a>(&self, path: &'a str, operation: Operation) -> Option<(Action, &'a str)>;
 }

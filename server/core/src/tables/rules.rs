@@ -4,7 +4,8 @@
 //! independent of the number of documents. The newest version applies, together with the built-in guards.
 //!
 //! [`rows`] has the layout, [`drafts`] the pending changes, [`change`] creates versions, and [`active`] holds the
-//! compiled rules. [`compiler`] queues compilation, and [`schemes`] checks URI schemes against mounts.
+//! compiled rules. [`compiler`] queues compilation, [`schemes`] checks URI schemes against mounts, and [`shadow`] holds
+//! the draft in shadow mode.
 
 pub mod rows;
 
@@ -17,6 +18,8 @@ pub mod active;
 pub mod compiler;
 
 pub mod schemes;
+
+pub mod shadow;
 
 /// The first data format with rules. From then on, every member enforces them.
 pub const FORMAT: u32 = 3;

@@ -137,8 +137,9 @@ async fn attempt_start(
     audit.borrow_mut().set(EventKind::RotationStarted, "rotate", "kv2");
     let mut request = settings::start_request(&loaded.schedule.settings);
     request.expected_version = Some(attempt.version);
-    let started = async {
-        let scope = Scope::for_caller(loaded.author.authorizer(worker, &audit), mount, &entry.path)?;
+    let author = loaded.schedule.author.acting_caller(worker)?;
+    let started = async || {
+        let scope = Scope::for_caller(author.authorizer(worker, &audit), mount, &entry.path)?;
         let start = Start::authorize(scope, &request)?.within(loaded.periods());
         let prepared = start.prepare().await?;
         let decide = |draft: &mut Draft<'_>| {
@@ -148,7 +149,7 @@ async fn attempt_start(
         };
         worker.write(&audit, decide).await
     };
-    let refusal = match started.await {
+    let refusal = match Box::pin(author.consult(worker, started)).await {
         Ok((rotation, _)) => {
             transition::committed(worker, &rotation, 0);
             return Ok(true);

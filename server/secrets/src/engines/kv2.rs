@@ -40,6 +40,7 @@ pub static ENGINE: Engine = Engine {
     fallback: &OTHER,
     names_table: Some(Table::Secrets),
     attributes: Some(store::lookup::attributes),
+    version_of: Some(store::lookup::version),
     importers: &[import::SECRET],
     ..Engine::SECRETS
 };

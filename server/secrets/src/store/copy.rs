@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use keyward_core::authorization::secret::{Authorization, Change, Read, ReadMetadata, VersionSelector, Versions};
-use keyward_core::error::{Problem, Refusal};
+use keyward_core::error::{NoDecision, Problem, Refusal};
 use keyward_core::tables::mounts::Mount;
 use keyward_kv::{
     Attributes, CustomMetadata, DESCRIPTION, MetadataChange, Operation, Resolution, SecretRecord, Selector, Status,
@@ -138,14 +138,17 @@ impl SecretStore {
         read: &Authorization<'a, Read>,
         numbers: impl Iterator<Item = u64>,
     ) -> Result<BTreeMap<u64, Authorization<'a, Read>>, Refusal> {
-        let mut all: BTreeMap<u64, Authorization<'a, Read>> = BTreeMap::new();
+        let (mut all, mut pending) = (BTreeMap::<u64, Authorization<'a, Read>>::new(), None);
         for number in numbers {
             // Deriving from an already pinned authorization avoids evaluating the rules again.
             let basis = all.values().next().unwrap_or(read);
-            let pinned = basis.reauthorize(Read::new(VersionSelector::Number(number), read.operation().reason))?;
-            all.insert(number, pinned);
+            match basis.reauthorize(Read::new(VersionSelector::Number(number), read.operation().reason)) {
+                // The remote decision point gets all versions in one batch.
+                Err(refusal @ Refusal::NoDecision(NoDecision::Pending)) => pending = Some(refusal),
+                pinned => drop(all.insert(number, pinned?)),
+            }
         }
-        Ok(all)
+        pending.map_or(Ok(all), Err)
     }
 
     /// Opens the version that `read` names, including the effects of all earlier commands. With `metadata` the labels

@@ -6,7 +6,8 @@ use keyward_core::error::Refusal;
 use keyward_core::identity::token::Session;
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::Mount;
-use keyward_kv::SecretRecord;
+use keyward_kv::{Resolution, SecretRecord};
+use keyward_model::secret_uri::Selector;
 use keyward_model::{Id, Table};
 
 use super::rows;
@@ -31,6 +32,34 @@ pub fn attributes(worker: &Worker, mount: &Mount, path: &str) -> Result<Attribut
         ..rows::for_rules(&record.attributes)
     };
     Ok(record.map_or(Attributes::ABSENT, attributes))
+}
+
+/// The number and the status of the version that a selector names; `None` if there is none, or it is disabled.
+///
+/// # Errors
+/// Sealed, or the row cannot be read.
+pub fn version(
+    worker: &Worker,
+    mount: &Mount,
+    path: &str,
+    selector: Option<&Selector>,
+) -> Result<Option<(u64, &'static str)>, Refusal> {
+    let Some(record) = rows::record(worker, mount.id, path, SecretRecord::decode_unattributed)? else {
+        return Ok(None);
+    };
+    let selector = match selector {
+        None => keyward_kv::Selector::Current,
+        Some(Selector::Version(number)) => keyward_kv::Selector::Version((*number).into()),
+        Some(Selector::Alias(name)) => keyward_kv::Selector::Alias(name),
+    };
+    let now = worker.app.barrier.effective_now();
+    Ok(match record.resolve(selector, now) {
+        Resolution::Live(version) | Resolution::Destroyed(version) => {
+            Some((version.number, version.status_at(now).name()))
+        }
+        Resolution::Deleted(version) => Some((version.number, "deleted")),
+        Resolution::Disabled | Resolution::Absent => None,
+    })
 }
 
 /// The mount id and the path of the secret with this id. Policies decide about the path.

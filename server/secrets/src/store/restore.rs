@@ -130,13 +130,12 @@ impl Restore<'_> {
     /// `is_named` is false for a secret that is restored because it is in a folder.
     async fn secret(&self, path: &str, row: &Row, is_named: bool, report: &mut RestoreReport) -> Result<(), Refusal> {
         let audit_context = self.audit_context(EventKind::SecretPermit, "read");
-        let read = Read::new(VersionSelector::Current, Reason::Copy);
-        let read = self.unless_denied(
-            &audit_context,
-            self.authorizer.with_record(&audit_context).authorize(self.mount, path, read),
-        );
-        let Some(read) = read.await? else {
-            if self.may_know_of(path)? {
+        // A restore cannot be repeated as a whole, so each decision waits for the remote decision point by itself.
+        self.authorizer.forget_answers();
+        let current = || Read::new(VersionSelector::Current, Reason::Copy);
+        let read = || self.authorizer.with_record(&audit_context).authorize(self.mount, path, current());
+        let Some(read) = self.unless_denied(&audit_context, read).await? else {
+            if self.authorizer.consult(|| self.may_know_of(path)).await? {
                 *report.counts.entry("denied").or_default() += 1;
             }
             return Ok(());
@@ -182,14 +181,16 @@ impl Restore<'_> {
         earlier: Option<&Versioned>,
         value: SecretBytes,
     ) -> Result<Outcome, Refusal> {
-        let change = match earlier {
+        if let Some((_, source)) = earlier {
+            // The old version becomes the current one, so the right to read only the current one is not enough.
+            let pinned = || read.reauthorize(Read::new(VersionSelector::Number(source.number), Reason::Copy));
+            if self.unless_denied(read.audit(), pinned).await?.is_none() {
+                return Ok(Outcome::Denied("the token may not read that version"));
+            }
+        }
+        let change = |value| match earlier {
             None => Change::write(value, None),
             Some((record, source)) => {
-                // The old version becomes the current one, so the right to read only the current one is not enough.
-                let pinned = read.reauthorize(Read::new(VersionSelector::Number(source.number), Reason::Copy));
-                if self.unless_denied(read.audit(), pinned).await?.is_none() {
-                    return Ok(Outcome::Denied("the token may not read that version"));
-                }
                 let current = if source.becomes_current() { source.number } else { 0 };
                 let (values, classification) = (vec![(source.number, value)], record.attributes.classification);
                 let versions = Versions {
@@ -208,13 +209,16 @@ impl Restore<'_> {
         let (worker, audit_context) =
             (self.authorizer.worker(), self.audit_context(EventKind::VersionCreated, "write"));
         let exists = rows::exists(worker, self.tree, read.path())?;
-        let write = self.authorizer.with_record(&audit_context).authorize(self.mount, read.path(), change);
-        let write = write.and_then(|write| write.check_existence(exists).map(|()| write));
+        let write = || {
+            let change = change(SecretBytes::new(value.expose().clone()));
+            let write = self.authorizer.with_record(&audit_context).authorize(self.mount, read.path(), change)?;
+            write.check_existence(exists).map(|()| write)
+        };
         let Some(write) = self.unless_denied(&audit_context, write).await? else {
             return Ok(Outcome::Denied("the token may not write it"));
         };
         if let Some(settings) = earlier.filter(|_| !exists).and_then(|(record, _)| settings(record))
-            && self.unless_denied(&audit_context, write.check_not_denied(&settings)).await?.is_none()
+            && self.unless_denied(&audit_context, || write.check_not_denied(&settings)).await?.is_none()
         {
             return Ok(Outcome::Denied("a policy refuses to write its metadata"));
         }
@@ -225,7 +229,7 @@ impl Restore<'_> {
             _ => None,
         };
         if let Some((_, source)) = earlier.filter(|_| expires.is_some()) {
-            let deletion = match source.becomes_current() {
+            let deletion = || match source.becomes_current() {
                 true => write.reauthorize(Change::DeleteAll).map(drop),
                 false => write.check_not_denied(&Change::DeleteAll),
             };
@@ -368,13 +372,13 @@ impl Restore<'_> {
         RefCell::new(audit_context)
     }
 
-    /// Records a denial, and turns it into `None`.
+    /// Makes a decision. A denial is recorded, and turned into `None`.
     async fn unless_denied<T>(
         &self,
         audit_context: &RefCell<AuditContext>,
-        decided: Result<T, Refusal>,
+        decide: impl FnMut() -> Result<T, Refusal>,
     ) -> Result<Option<T>, Refusal> {
-        match decided {
+        match self.authorizer.consult(decide).await {
             Err(refusal) if refusal.is_denial() => {
                 let worker = self.authorizer.worker();
                 let recorded = worker.record(&audit_context.borrow(), EventOutcome::Deny, Some(refusal.parts().code));

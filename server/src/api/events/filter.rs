@@ -42,6 +42,7 @@ pub(super) enum Message<'a> {
 ///
 /// A client may lose the connection within a chunk. So if a change has several events, only the last has its position,
 /// and the others have the one before.
+#[derive(Clone)]
 pub(super) struct Chunk<'a> {
     params: &'a WatchParams,
     /// The encoded messages.

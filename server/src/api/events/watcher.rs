@@ -142,7 +142,12 @@ impl Watcher {
                 chunk.resync(batch.upto);
             }
             let differs = has_expiry || now.differs_from(&earlier);
-            self.add_batch(&batch, &now, (&earlier, baseline), differs, &mut chunk)?;
+            self.request.consultation().forget();
+            let with_batch = async || {
+                let mut chunk = chunk.clone();
+                self.add_batch(&batch, &now, (&earlier, baseline), differs, &mut chunk).map(|()| chunk)
+            };
+            let mut chunk = self.worker.consult(&self.request, with_batch).await?;
             (at, earlier, is_unknown, has_expiry) = (batch.upto, now, false, false);
             // The last position spares the next stream the changes that this one has passed over.
             if chunk.text.is_empty() && next_heartbeat.min(end) <= polled_at {

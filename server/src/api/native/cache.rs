@@ -70,8 +70,9 @@ impl Bounds {
         version: &VersionSelector,
         has_key_or_purpose: bool,
     ) -> Result<Guidance, Refusal> {
-        // A grant counts its uses, and `audit_full` demands a record of each read.
-        if context.grant().is_some() || context.audit().borrow().is_full_audit {
+        // A grant counts its uses, `audit_full` demands a record of each read, and no event tells that the remote
+        // decision point has changed its policies.
+        if context.grant().is_some() || context.audit().borrow().is_full_audit || context.worker.needs_remote_permit() {
             return Ok(Guidance::NEVER);
         }
         let (rights, mut guidance) = (context.rights()?, self.guidance);

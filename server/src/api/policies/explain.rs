@@ -13,6 +13,7 @@ use keyward_core::identity::token::Session;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::login::Logins;
 use keyward_core::request::access::{AccessRequest, DeclaredEmergency};
+use keyward_core::request::consultation::RemoteDenial;
 use keyward_core::tables::policies;
 use keyward_model::secret_uri::{Form, SecretUri};
 use keyward_policy::{AclRequest, Destination, Operation, SkipCause, SkippedRule};
@@ -53,9 +54,15 @@ pub(super) fn explain(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     if let Some(emergency) = &mut question.emergency {
         emergency.ticket = request.and_then(|request| request.ticket()?.for_emergency()).cloned();
     }
-    let why = context.worker.explain_decision(&subject_session, request, &question, ExplainDepth::Full(&changes))?;
+    let mut why =
+        context.worker.explain_decision(&subject_session, request, &question, ExplainDepth::Full(&changes))?;
     if why.rules.as_ref().is_some_and(|rules| rules.schema_error.is_some()) {
         return Err(invalid("`context` has an unknown member, or the action does not apply to this resource"));
+    }
+    let mut remote = None;
+    if why.outcome == Outcome::Allowed && why.rules.is_some() {
+        remote = context.worker.explain_remote(&subject_session, (context.request, is_own), &question)?;
+        why.outcome = if remote.is_some() { Outcome::Remote } else { Outcome::Allowed };
     }
     let is_allowed = why.outcome == Outcome::Allowed;
     let mut response = json!({
@@ -66,6 +73,10 @@ pub(super) fn explain(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     });
     if !can_read_rules && !context.worker.may_read_metadata(session, &question)? {
         response["hint"] = json!((!is_allowed).then_some(REDACTED_HINT));
+        // The response to a real request tells as much.
+        if remote.is_some() && context.rights()?.acl_for(&question, request)?.allowed {
+            name_engine(&mut response, remote.as_ref(), false);
+        }
         return Ok(ApiResponse::bare(200, &response));
     }
     let near = why.rules.as_ref().filter(|_| why.outcome == Outcome::NotPermitted);
@@ -75,6 +86,9 @@ pub(super) fn explain(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     response["determining"] = determining.collect();
     response["near_misses"] = near.collect();
     response["hint"] = json!(why.hint(&question));
+    if !is_allowed && context.worker.needs_remote_permit() {
+        name_engine(&mut response, remote.as_ref(), can_read_rules);
+    }
     if let Some(cause) = why.other_route.as_ref().filter(|_| why.outcome == Outcome::NotPermitted) {
         response["other_route"] = json!(cause);
     }
@@ -88,6 +102,17 @@ pub(super) fn explain(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
         response["needs"] = json!(missing(context, &subject_session, why.outcome, operation, path)?);
     }
     Ok(ApiResponse::bare(200, &response))
+}
+
+/// Says which engine has refused. The words of the remote one are shown only to callers who may read rules.
+fn name_engine(response: &mut Value, remote: Option<&RemoteDenial>, can_read_rules: bool) {
+    response["engine"] = json!(if remote.is_some() { "remote" } else { "local" });
+    let Some(remote) = remote else { return };
+    response["hint"] = json!(remote.hint());
+    if can_read_rules {
+        response["remote"] =
+            json!({ "reason": remote.reason.as_deref(), "evaluation_id": remote.evaluation_id.as_deref() });
+    }
 }
 
 /// A rule that almost permits the request. Its failed conditions are shown only to callers who may read rules.
@@ -272,6 +297,9 @@ fn explain_decision(context: &Context<'_>, id: &str) -> Result<Value, Refusal> {
     let near = near.iter().map(|(id, wants)| json!({ "id": id, "effect": "permit", "wants": wants, "failed": [] }));
     response["near_misses"] = near.collect();
     response["hint"] = json!(hint);
+    if worker.needs_remote_permit() {
+        name_engine(&mut response, matter.remote.as_ref(), can_read_rules);
+    }
     if let Some(subject_session) = worker.session_by_key(&refused.token)? {
         response["acl"] = acl(context, &subject_session, *operation, path)?;
         response["needs"] = json!(missing(context, &subject_session, *outcome, *operation, path)?);

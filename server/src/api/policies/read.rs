@@ -29,7 +29,11 @@ pub(super) fn active(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     });
     let documents: Vec<Value> = documents.collect();
     let version = version_name(tables.rules.version);
-    let mut response = ApiResponse::bare(200, &json!({ "version": version, "documents": documents }));
+    let mut body = json!({ "version": version, "documents": documents });
+    if let Some(shadow) = &tables.shadow {
+        body["shadow"] = json!(shadow.draft);
+    }
+    let mut response = ApiResponse::bare(200, &body);
     response.headers.extend(HeaderValue::try_from(format!("\"{version}\"")).ok().map(|tag| (header::ETAG, tag)));
     Ok(response)
 }

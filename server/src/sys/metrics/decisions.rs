@@ -2,9 +2,11 @@
 
 use keyward_cedar::Action;
 use keyward_core::identity::sender::proofs::Proofs;
-use keyward_core::metrics::{DecisionSource, DenyCause, Label, Totals};
+use keyward_core::metrics::{DecisionSource, DenyCause, Label, RemoteError, Totals};
 use keyward_core::runtime::app::App;
+use keyward_core::runtime::remote::RemoteEngine;
 use keyward_core::runtime::worker::Worker;
+use keyward_node::config::PdpMode;
 use keyward_state::tenant::Tenant;
 
 use super::Collector;
@@ -57,14 +59,34 @@ impl Collector {
         self.gauge("tenant_refused_mounts", help, app.metrics.refused_mounts.count(app.barrier.now()));
 
         let durations = totals.distribution(|shard| Some(&shard.decisions.rules));
-        self.histograms("pdp_duration_seconds", "Time to evaluate the rules", [([("mode", "embedded")], durations)]);
+        let has_remote = app.config.enforcement.effective_pdp_mode() != PdpMode::Embedded;
+        let remote =
+            has_remote.then(|| ([("mode", "remote")], totals.distribution(|shard| Some(&shard.decisions.remote))));
+        let durations = std::iter::once(([("mode", "embedded")], durations)).chain(remote);
+        self.histograms(
+            "pdp_duration_seconds",
+            "Time to evaluate the rules, or to ask the remote decision point",
+            durations,
+        );
         let candidates = totals.distribution(|shard| Some(&shard.decisions.candidates));
         self.histogram("policy_slice_size", "Rules that an evaluation had to consider", candidates);
         let errors = [
             ([("kind", "policy_error")], totals.count(|shard| Some(&shard.decisions.policy_errors))),
             ([("kind", "schema")], totals.count(|shard| Some(&shard.decisions.schema_errors))),
         ];
-        self.counters("pdp_errors", "Evaluations of the rules that failed", errors);
+        let remote = RemoteError::ALL
+            .iter()
+            .filter(|_| has_remote)
+            .map(|&kind| ([("kind", kind.name())], totals.count(|shard| Some(&shard.decisions.remote_errors[kind]))));
+        self.counters("pdp_errors", "Evaluations that failed", errors.into_iter().chain(remote));
+        let state = if has_remote { app.state::<RemoteEngine>().circuit_state(app) } else { 0 };
+        self.gauge(
+            "pdp_circuit_state",
+            "The circuit of the remote decision point: 0 closed, 1 half-open, 2 open",
+            state,
+        );
+        let hits = totals.count(|shard| Some(&shard.decisions.negative_cache_hits));
+        self.counter("negative_cache_hits", "Denials of the remote decision point that came from the cache", hits);
     }
 
     pub(super) fn proofs(&mut self, app: &App) {

@@ -48,6 +48,8 @@ fn policies() {
     });
     let replay = api.call("simulateDraft", &with(&approved, &json!({ "body": { "days": 1 } })));
     assert!(replay["changes"][0].is_object(), "{replay}");
+    api.call("startShadow", &withdrawn);
+    api.call("endShadow", &withdrawn);
     api.call("withdrawDraft", &withdrawn);
 
     api.token = bob;

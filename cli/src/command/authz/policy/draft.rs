@@ -1,10 +1,10 @@
-//! `authz policy show`, `edit`, `submit` and `withdraw`. Approvers use `keyward approvals`.
+//! `authz policy show`, `edit`, `submit`, `shadow` and `withdraw`. Approvers use `keyward approvals`.
 
 use clap::Args;
 use keyward_api::decode;
 use keyward_api::policies::{Draft, Drafts, Validation};
 use keyward_model::text::printable;
-use keyward_sdk::{Client, Error, Response};
+use keyward_sdk::{Client, Error, Method, Response};
 use serde_json::{Value, json};
 
 use super::change::explain;
@@ -43,6 +43,18 @@ pub(crate) struct Submit {
     /// Reason to show to the approvers
     #[arg(long, value_name = "TEXT")]
     reason: Option<String>,
+    /// The draft's id (`pd_…`)
+    id: String,
+}
+
+/// Arguments of `authz policy shadow`.
+#[derive(Args, Debug)]
+#[command(after_help = "One draft is in shadow mode at a time, until it is activated or withdrawn.\n\
+                        `keyward report denied -shadow` lists what it would refuse.")]
+pub(crate) struct Shadow {
+    /// End shadow mode, and keep the draft
+    #[arg(long)]
+    stop: bool,
     /// The draft's id (`pd_…`)
     id: String,
 }
@@ -114,6 +126,20 @@ pub(super) fn submit(session: &mut Session, arguments: &Submit) -> Result<(), Cl
     let submitted = send_for_review(&client, id, arguments.reason.as_deref())?;
     session.output.hint(&next_steps(id));
     print(session, &submitted.body, &waiting(id, &submitted.decode()))
+}
+
+/// `authz policy shadow`.
+pub(super) fn shadow(session: &mut Session, arguments: &Shadow) -> Result<(), CliError> {
+    let (id, client) = (&arguments.id, session.client()?.plain());
+    open(&client, id)?;
+    let (path, result) = (format!("policies/drafts/{id}/shadow"), json!({ "id": id, "shadow": !arguments.stop }));
+    if arguments.stop {
+        client.send(Method::Delete, &path, &[], None)?;
+        return print(session, &result, &format!("draft {id} is not in shadow mode"));
+    }
+    client.post(&path, &json!({}))?;
+    session.output.hint("list what it would refuse: `keyward report denied -shadow`");
+    print(session, &result, &format!("draft {id} is in shadow mode; the active rules still decide"))
 }
 
 /// `authz policy withdraw`.

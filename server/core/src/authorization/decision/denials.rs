@@ -122,15 +122,24 @@ impl Worker {
         question: &AccessRequest<'_>,
         by_id: bool,
     ) -> Result<DenialDetails, Refusal> {
-        let explanation = self.explain_decision(session, Some(request), question, ExplainDepth::Brief)?;
-        let hint = explanation.hint(question).unwrap_or_else(|| {
-            "an ACL policy permits it under conditions that do not hold: on parameters, or on wrapping".to_owned()
-        });
+        let mut explanation = self.explain_decision(session, Some(request), question, ExplainDepth::Brief)?;
+        let remote = self.remote_refusal(request, question);
+        if remote.is_some() {
+            explanation.outcome = Outcome::Remote;
+        }
+        let hint = remote
+            .as_ref()
+            .map(|denial| denial.hint().to_owned())
+            .or_else(|| explanation.hint(question))
+            .unwrap_or_else(|| {
+                "an ACL policy permits it under conditions that do not hold: on parameters, or on wrapping".to_owned()
+            });
         let near = explanation.rules.as_ref().filter(|_| explanation.outcome == Outcome::NotPermitted);
         let near = near.map_or(&[][..], |rules| &rules.near_misses).iter().take(RULES_MAX);
         let knows_secret = self.may_read_metadata(session, question)?;
         // For an unknown id there is no path to ask the rules about.
-        let is_asked = explanation.outcome != Outcome::OtherMount && (knows_secret || !by_id);
+        let is_asked =
+            !matches!(explanation.outcome, Outcome::OtherMount | Outcome::Remote) && (knows_secret || !by_id);
         let missing = if is_asked { self.missing_condition(session, request, question, knows_secret)? } else { None };
         Ok(DenialDetails {
             uri: question.uri(self.tables()?.mounts.scheme_of(&question.mount)),
@@ -148,6 +157,7 @@ impl Worker {
             hint_visible: knows_secret
                 || (!by_id && missing.is_none() && self.rights(session)?.acl_for(question, Some(request))?.allowed),
             missing,
+            remote,
             rules_version: self.tables()?.rules.version,
         })
     }

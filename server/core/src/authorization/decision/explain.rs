@@ -12,6 +12,7 @@ use crate::error::Refusal;
 use crate::identity::token::Session;
 use crate::request::Request;
 use crate::request::access::AccessRequest;
+use crate::request::consultation::RemoteDenial;
 use crate::runtime::worker::Worker;
 
 /// How thoroughly rules are examined for an explanation.
@@ -184,6 +185,7 @@ impl ExplainedDecision {
             Outcome::Forbidden => "a rule forbids it".to_owned(),
             Outcome::Unfulfillable => "a rule has an obligation that this server cannot meet".to_owned(),
             Outcome::OtherMount => "the tenant may not use this mount".to_owned(),
+            Outcome::Remote | Outcome::Unbound | Outcome::Unanswered => RemoteDenial::default().hint().to_owned(),
         })
     }
 
@@ -193,7 +195,7 @@ impl ExplainedDecision {
         let effect = match self.outcome {
             Outcome::Allowed | Outcome::Unfulfillable => "permit",
             Outcome::Forbidden => "forbid",
-            Outcome::NotPermitted | Outcome::OtherMount => return Vec::new(),
+            _ => return Vec::new(),
         };
         // A rule that fails to evaluate also denies the request.
         let failed = if effect == "forbid" { &rules.decision.errors[..] } else { &[] };

@@ -15,7 +15,6 @@ use super::{Authorization, Change, KvRequest, KvRoute, Read, Reason, SecretOpera
 use crate::audit::denial::Outcome;
 use crate::audit::record::AuditContext;
 use crate::audit::references;
-use crate::authorization::decision::observer::DecisionObserver;
 use crate::authorization::decision::variants::ReadVariant;
 use crate::authorization::rights::Rights;
 use crate::authorization::{database, decision, egress};
@@ -23,6 +22,7 @@ use crate::error::{Problem, Refusal};
 use crate::identity::scopes::Scope;
 use crate::identity::token::Session;
 use crate::request::access::AccessRequest;
+use crate::request::consultation::Mode;
 use crate::request::{Api, Request};
 use crate::runtime::worker::Worker;
 use crate::tables::mounts::Mount;
@@ -157,6 +157,19 @@ impl<'a> Authorizer<'a> {
         Ok(self.worker.rights(self.session)?.for_request(self.request, self.sender))
     }
 
+    /// Runs `decide` until the remote decision point has answered its questions: see [`Worker::consult`].
+    ///
+    /// # Errors
+    /// There is no decision, or the error of `decide`.
+    pub async fn consult<T>(self, mut decide: impl FnMut() -> Result<T, Refusal>) -> Result<T, Refusal> {
+        self.worker.consult(self.request, async || decide()).await
+    }
+
+    /// Drops the answers of the remote decision point, between the steps of long work.
+    pub fn forget_answers(self) {
+        self.request.consultation().forget();
+    }
+
     /// Authorizes an operation on the secret that a URI names, and adds the secret and the decision to the audit
     /// record.
     ///
@@ -216,8 +229,8 @@ impl<'a> Authorizer<'a> {
         Ok((outcome == Outcome::Allowed).then(|| self.authorization(mount, path.to_owned(), operation, terms)))
     }
 
-    /// Whether a `deny`, a parameter rule or a forbidding rule denies the operation. False if it is merely not
-    /// permitted.
+    /// Whether a `deny`, a parameter rule or a forbidding rule denies the operation, or the remote decision point does
+    /// not permit it. False if local policies merely do not permit it.
     ///
     /// # Errors
     /// The server is sealed, or a row cannot be read.
@@ -227,7 +240,14 @@ impl<'a> Authorizer<'a> {
         path: &str,
         operation: &impl SecretOperation,
     ) -> Result<bool, Refusal> {
-        Ok(self.decide(Resource::new(mount, path), operation, None)?.explicitly_denied)
+        let resource = Resource::new(mount, path);
+        let AccessDecision { explicitly_denied, route, .. } = self.decide(resource, operation, None)?;
+        let rights = self.rights()?;
+        let Some(evaluator) = rights.rule_evaluator().filter(|_| !explicitly_denied) else {
+            return Ok(explicitly_denied);
+        };
+        let question = AccessRequest { purpose: self.purpose, sender: self.sender, ..resource.question(operation, route) };
+        Ok(!evaluator.permits_remotely(self.request, &question)?)
     }
 
     /// Whether ACL policies and rules would permit this read; with `attributes`, if the secret had those. It changes
@@ -253,7 +273,8 @@ impl<'a> Authorizer<'a> {
         let verdict = rights.acl_for(&question, Some(self.request))?;
         let Some(evaluator) = rights.rule_evaluator() else { return Ok(verdict.allowed) };
         let circumstances = evaluator.circumstances(Some(self.request), &question);
-        Ok(evaluator.simulate_in(&verdict, &circumstances, &question, attributes)?.0 == Outcome::Allowed)
+        Ok(evaluator.simulate_in(&verdict, &circumstances, &question, attributes)?.0 == Outcome::Allowed
+            && evaluator.permits_remotely(self.request, &question)?)
     }
 
     /// The API of the request.
@@ -266,7 +287,8 @@ impl<'a> Authorizer<'a> {
         let (rights, question) = (self.rights()?, AccessRequest { sender: self.sender, ..question });
         let verdict = rights.acl_for(&question, Some(self.request))?;
         let Some(evaluator) = rights.rule_evaluator() else { return Ok(verdict.allowed) };
-        Ok(evaluator.simulate(&verdict, Some(self.request), &question)?.0 == Outcome::Allowed)
+        Ok(evaluator.simulate(&verdict, Some(self.request), &question)?.0 == Outcome::Allowed
+            && evaluator.permits_remotely(self.request, &question)?)
     }
 
     /// Combines an ACL verdict with the rules about `question`, and adds the decision to the audit record.
@@ -281,8 +303,9 @@ impl<'a> Authorizer<'a> {
             Some(evaluator) => {
                 let (question, acl) =
                     (AccessRequest { purpose, ..question.clone() }, (verdict.allowed, verdict.denied));
-                DecisionObserver::notify(self.worker, self.session, self.request, &question, acl);
-                evaluator.evaluate(verdict, Some(self.request), &question)?
+                let (outcome, rules) = evaluator.evaluate(verdict, Some(self.request), &question)?;
+                evaluator.observe((self.session, self.request), &question, acl, (outcome, rules.as_ref()));
+                (outcome, rules)
             }
             None => (if verdict.allowed { Outcome::Allowed } else { Outcome::NotPermitted }, None),
         };
@@ -319,10 +342,12 @@ impl<'a> Authorizer<'a> {
         if access.outcome == Outcome::Allowed && self.worker.unbound_class_limit(&self.session.token).is_some() {
             self.worker.check_binding(self.session, &resource.question(operation, access.route))?;
         }
-        if access.rules.is_some() {
+        if access.rules.is_some()
+            && let Some(evaluator) = self.rights()?.rule_evaluator()
+        {
             let question = resource.question(operation, access.route);
             let question = AccessRequest { purpose: self.purpose, sender: self.sender, ..question };
-            DecisionObserver::notify(self.worker, self.session, self.request, &question, access.acl);
+            evaluator.observe((self.session, self.request), &question, access.acl, (access.outcome, access.rules.as_ref()));
         }
         self.worker.count_decision(operation.action(), access.outcome, access.rules.as_ref());
         self.audit_decision(&access)?;
@@ -425,7 +450,7 @@ impl<'a> Authorizer<'a> {
         let explicitly_denied = match outcome {
             Outcome::Allowed => veto.is_some(),
             Outcome::NotPermitted => routes.iter().any(is_limited),
-            Outcome::Forbidden | Outcome::Unfulfillable | Outcome::OtherMount => true,
+            _ => true,
         };
         let (creates, updates) =
             (may(&verdicts, Operation::Create), may(&verdicts, Operation::Update) || may(&verdicts, Operation::Patch));
@@ -518,7 +543,7 @@ impl<'a, O: SecretOperation> Authorization<'a, O> {
             if operation.action() != self.operation.action() {
                 authorizer.check_scope(self.resource(), &operation)?;
             }
-            let by_rule = self.terms.by_rule.filter(|_| is_same_question(&self.operation, &operation));
+            let by_rule = self.terms.by_rule.filter(|_| is_same_question(self.worker, &self.operation, &operation));
             terms = authorizer.into_terms(
                 self.resource(),
                 &operation,
@@ -543,7 +568,9 @@ impl<'a, O: SecretOperation> Authorization<'a, O> {
     /// [`Refusal::Denied`]: see [`Authorizer::is_explicitly_denied`].
     pub fn check_not_denied(&self, operation: &impl SecretOperation) -> Result<(), Refusal> {
         let Some(authorizer) = self.authorizer else { return Ok(()) };
-        let access = authorizer.decide(self.resource(), operation, None)?;
+        // The remote decision point has permitted the operation itself, and has no explicit denials.
+        let decide = || authorizer.decide(self.resource(), operation, None);
+        let access = authorizer.request.consultation().with_mode(Mode::Local, decide)?;
         if access.explicitly_denied {
             authorizer.into_terms(self.resource(), operation, access).map(drop)
         } else {
@@ -601,11 +628,11 @@ impl Authorization<'_, Read> {
     }
 }
 
-/// Rules see whether a version is pinned, but not its number.
-fn is_same_question(one: &impl SecretOperation, other: &impl SecretOperation) -> bool {
+/// Rules see whether a version is pinned, but not its number. The remote decision point sees that too.
+fn is_same_question(worker: &Worker, one: &impl SecretOperation, other: &impl SecretOperation) -> bool {
     use keyward_model::secret_uri::Selector::Version;
     let same_version = match (one.selector(), other.selector()) {
-        (Some(Version(_)), Some(Version(_))) => true,
+        (Some(Version(_)), Some(Version(_))) if !worker.needs_remote_permit() => true,
         (one, other) => one == other,
     };
     same_version && one.action() == other.action() && one.key() == other.key()

@@ -1,7 +1,8 @@
 //! Decides about grants that another person approved.
 //!
 //! The approver's rights replace a missing permit of the holder, and nothing else: a `forbid`, a guard or an ACL `deny`
-//! that applies to either of them denies the access. Both are checked again at each use.
+//! that applies to either of them denies the access, and a remote decision point must permit both. Both are checked
+//! again at each use.
 
 use std::sync::Arc;
 
@@ -11,6 +12,7 @@ use keyward_policy::grant::Approval;
 use keyward_policy::{Operation, Verdict};
 
 use crate::audit::denial::Outcome;
+use crate::authorization::decision::remote::Narrowed;
 use crate::authorization::decision::{Ruling, can_step_up, step_up_refusal};
 use crate::error::{Problem, Refusal};
 use crate::identity::token::Session;
@@ -39,9 +41,12 @@ impl Worker {
         let verdict = rights.acl_for(question, Some(request))?;
         let reads = if question.action == Action::Use { question.disclosing_reads(&tables.mounts) } else { Vec::new() };
         let is_denied = verdict.denied || reads.iter().any(|read| rights.is_denied(read.acl.0, &read.acl.1));
-        let (outcome, own) = match rights.rule_evaluator() {
-            Some(evaluator) => evaluator.simulate(&Verdict { allowed: true, ..verdict }, Some(request), question)?,
-            None => (Outcome::Allowed, None),
+        let Narrowed { outcome, rules: own, remote } = match rights.rule_evaluator() {
+            Some(evaluator) => {
+                let local = evaluator.simulate(&Verdict { allowed: true, ..verdict }, Some(request), question)?;
+                evaluator.narrow(Some(request).filter(|_| !is_denied), question, local)?.answered()?
+            }
+            None => Narrowed { outcome: Outcome::Allowed, rules: None, remote: None },
         };
         let Some(approver) = self.approver(approval)?.filter(|_| !is_denied && outcome == Outcome::Allowed) else {
             let mut ruling = self.decide_secret(session, request, question)?;
@@ -62,6 +67,15 @@ impl Worker {
                 }
                 None => ruling.rules = Some(Box::new(own)),
             }
+        }
+        if let Some(holders) = remote.filter(|_| ruling.is_allowed()) {
+            let both = ruling.remote.as_ref().map_or_else(|| (*holders).clone(), |approvers| approvers.and(&holders));
+            if let Some(rules) = &mut ruling.rules {
+                rules.obligations.extend(both.obligations.iter().cloned());
+                rules.obligations.sort_unstable();
+                rules.obligations.dedup();
+            }
+            ruling.remote = Some(Arc::new(both));
         }
         Ok(ruling)
     }

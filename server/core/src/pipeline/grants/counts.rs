@@ -18,6 +18,8 @@ pub struct Counts {
     pub expired: Counter,
     /// Grants presented after revocation, or revoked by a new decision.
     pub revoked: Counter,
+    /// Uses that found their grant suspended, or suspended it.
+    pub suspended: Counter,
 }
 
 impl Counts {
@@ -25,13 +27,14 @@ impl Counts {
     pub fn count_inactive(&self, status: GrantStatus) {
         match status {
             GrantStatus::Active | GrantStatus::Exhausted => self.exhausted.increment(),
+            GrantStatus::Suspended => self.suspended.increment(),
             GrantStatus::Revoked => self.revoked.increment(),
             GrantStatus::Expired => self.expired.increment(),
         }
     }
 
     /// Returns each counter with its name.
-    pub fn all(&self) -> [(&'static str, u64); 6] {
+    pub fn all(&self) -> [(&'static str, u64); 7] {
         [
             ("issued", self.issued.get()),
             ("hit", self.hit.get()),
@@ -39,6 +42,7 @@ impl Counts {
             ("exhausted", self.exhausted.get()),
             ("expired", self.expired.get()),
             ("revoked", self.revoked.get()),
+            ("suspended", self.suspended.get()),
         ]
     }
 }

@@ -12,7 +12,7 @@ use keyward_policy::grant::{Approval, Bounds, Grant, Revalidate};
 use keyward_state::{Columns, Draft};
 
 use super::handle::{self, Handle};
-use super::{FORMAT, USE_FORMAT, audit, rows};
+use super::{FORMAT, USE_FORMAT, audit, remote, rows};
 use crate::audit::denial::Outcome;
 use crate::audit::record::AuditContext;
 use crate::audit::references;
@@ -102,21 +102,25 @@ pub fn approve(
     record.details.get_or_insert_default().purpose_of_use = params.purpose.clone().map(Cow::Owned);
     let access = AccessRequest::from_uri(&params.uri, params.action);
     context.worker.check_scope_of(session, context.request, &access)?;
-    let ruling = decide(context, &params)?;
+    // Taken before the decision, so that the grant needs a new one after a change in between.
+    let basis = context.worker.needs_remote_permit().then(|| context.worker.remote_basis(session, &question(context, &params)));
+    let (basis, ruling) = (basis.transpose()?, decide(context, &params)?);
     record.details.get_or_insert_default().decision_id = Some(Cow::Owned(ruling.id()));
     if let Some(decision) = &ruling.rules {
         record.set_decision(decision, ruling.rules_version, ruling.id());
     }
     let ruling = ruling.require_allowed()?;
     context.worker.check_binding(session, &access)?;
-    let terms = ruling.terms().unwrap_or_default();
+    let terms = ruling.limits();
     let ttl_s = params.ttl_s.unwrap_or(enforcement.grant_ttl_default).min(terms.ttl_s.unwrap_or(GRANT_TTL_S_MAX));
-    let max_uses = match (params.uses, terms.max_uses) {
+    let max_uses = match (params.uses, ruling.terms().and_then(|terms| terms.max_uses)) {
         (Uses::Unlimited, None) => None,
         (Uses::Unlimited | Uses::Unspecified, Some(bound)) => Some(bound),
         (Uses::Unspecified, None) => Some(enforcement.grant_max_uses_default),
         (Uses::Count(count), bound) => Some(count.min(bound.unwrap_or(GRANT_USES_MAX))),
     };
+    // The remote decision point can only lower the number, whereas that of a rule replaces the default.
+    let max_uses = max_uses.into_iter().chain(terms.max_uses).min();
     let grant = Grant {
         id: Ulid(0),
         holder: rows::holder(session),
@@ -142,13 +146,13 @@ pub fn approve(
         workflow_node: params.workflow_node,
         revoked: false,
         approval: params.approval,
+        remote: basis.map(|basis| Box::new(remote::with_obligations(basis, None, &ruling))),
+        suspended: None,
     };
     Ok(ApprovedGrant { grant, ttl_s, ruling, record: record.clone() })
 }
 
-/// Makes the same decision as for a request without a grant. The first denial of a request is cached for `authz explain`.
-fn decide(context: &Context<'_>, params: &GrantParams) -> Result<Ruling, Refusal> {
-    let (worker, session, request) = (context.worker, context.session()?, context.request);
+fn question<'p>(context: &Context<'_>, params: &'p GrantParams) -> AccessRequest<'p> {
     let mut question = AccessRequest {
         purpose: params.purpose.as_deref(),
         sender: context.permit.sender().proof(),
@@ -157,7 +161,13 @@ fn decide(context: &Context<'_>, params: &GrantParams) -> Result<Ruling, Refusal
     if params.action == Action::Use {
         question = question.with_destination(params.destination.clone().unwrap_or(Destination::UNSPECIFIED));
     }
-    let approval = params.approval.as_deref();
+    question
+}
+
+/// Makes the same decision as for a request without a grant. The first denial of a request is cached for `authz explain`.
+fn decide(context: &Context<'_>, params: &GrantParams) -> Result<Ruling, Refusal> {
+    let (worker, session, request) = (context.worker, context.session()?, context.request);
+    let (mut question, approval) = (question(context, params), params.approval.as_deref());
     let mut ruling = worker.decide_for_grant(session, request, &question, approval)?;
     if ruling.outcome == Outcome::OtherMount {
         // A scheme mismatch reveals whether the mount exists, so it is reported only to a caller with rights on the

@@ -4,16 +4,16 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use keyward_cedar::Action;
 use keyward_model::SecretUri;
 use keyward_model::secret_uri::Form;
 use keyward_policy::Destination;
-use keyward_policy::grant::{Bounds, Grant, GrantStatus};
+use keyward_policy::grant::{Bounds, Grant, GrantStatus, RemoteBasis};
 
 use super::cache::{CacheKey, CachedDecision};
 use super::counts::Counts;
 use super::handle::Handle;
 use super::inputs::Inputs;
+use super::remote::Standing;
 use super::{OpenedGrant, issue, rows};
 use crate::authorization::decision::{Ruling, demands_full_audit};
 use crate::error::{Problem, Refusal};
@@ -39,6 +39,14 @@ pub struct PresentedGrant {
     pub opened: Arc<OpenedGrant>,
     /// The write required before the request proceeds.
     pub pending_write: PendingWrite,
+    /// A new permit of the remote decision point, which [`PendingWrite::Use`] stores.
+    pub(crate) confirmation: Option<RemoteBasis>,
+}
+
+impl PresentedGrant {
+    const fn new(opened: Arc<OpenedGrant>, pending_write: PendingWrite) -> Self {
+        Self { opened, pending_write, confirmation: None }
+    }
 }
 
 /// The write required before a request that presents a grant can proceed.
@@ -52,6 +60,8 @@ pub enum PendingWrite {
     SenderMismatch,
     /// Revoke the grant, because a new decision denies its action.
     Revocation,
+    /// Suspend the grant, because it needs a new permit and the remote decision point gives no decision.
+    Suspension,
 }
 
 impl Worker {
@@ -68,31 +78,46 @@ impl Worker {
         wanted: &ReadTarget<'_>,
     ) -> Result<PresentedGrant, Refusal> {
         let handle = request.headers.get(GRANT_HEADER).and_then(|value| value.to_str().ok());
-        let PresentedGrant { opened, pending_write } =
+        let PresentedGrant { opened, pending_write, .. } =
             self.match_grant(handle, request, session, sender, wanted, None)?;
         if pending_write == PendingWrite::SenderMismatch {
-            return Ok(PresentedGrant { opened, pending_write });
+            return Ok(PresentedGrant::new(opened, pending_write));
         }
         let (grant, now) = (&opened.grant, self.app.barrier.effective_now());
         let key = CacheKey::new(self, request, session, sender, grant)?;
         let (inputs, cached) = (key.inputs, opened.cached_decision.load_full());
-        let mut bounds = None;
-        let is_covered = cached.as_ref().is_some_and(|cached| cached.covers(&key, now, grant.revalidate));
+        let (mut bounds, mut confirmation) = (None, None);
+        // A remote permit has inputs of its own, which are compared at each use.
+        let is_cacheable = !self.needs_remote_permit() && grant.suspended.is_none();
+        let is_covered =
+            is_cacheable && cached.as_ref().is_some_and(|cached| cached.covers(&key, now, grant.revalidate));
         self.metrics.count_lookup(Cache::GrantDecision, is_covered);
         if !is_covered {
             let uri = SecretUri::parse(&grant.uri, Form::Secret)?;
-            let ruling = self.decide_granted(request, session, sender, grant, (&uri, wanted.action))?;
+            let question =
+                AccessRequest { purpose: grant.purpose.as_deref(), ..AccessRequest::from_uri(&uri, wanted.action) };
+            let standing = if is_cacheable { Standing::Local } else { self.standing(session, &opened, &question)? };
+            standing.check_node(self)?;
+            let ruling =
+                match standing.decide(request, || self.decide_granted(request, session, sender, grant, &question)) {
+                    Ok(ruling) => ruling,
+                    Err(refusal) => {
+                        standing.suspension(self, session, &opened, refusal)?;
+                        return Ok(PresentedGrant::new(Arc::clone(&opened), PendingWrite::Suspension));
+                    }
+                };
             if !ruling.is_allowed() && session.key != grant.made_with {
                 return Err(Refusal::Denied); // the grant stays valid for the entity's other tokens
             }
             if !ruling.is_allowed() {
-                return Ok(PresentedGrant { opened, pending_write: PendingWrite::Revocation });
+                return Ok(PresentedGrant::new(Arc::clone(&opened), PendingWrite::Revocation));
             }
             opened.is_full_audit.fetch_or(demands_full_audit(ruling.obligations()), Ordering::SeqCst);
-            let found = issue::bounds(&ruling.terms().unwrap_or_default());
+            confirmation = standing.confirm(self, session, &opened, (&question, &ruling))?;
+            let found = issue::bounds(&ruling.limits());
             bounds = Some(found).filter(|bounds| grant.exceeds(bounds));
             // A cache hit would skip new bounds that are not written yet, and a counted use drops the cache with its row.
-            if bounds.is_none() && grant.max_uses.is_none() {
+            if is_cacheable && bounds.is_none() && grant.max_uses.is_none() {
                 let decision = CachedDecision::new(self, session, (&uri, wanted.action), key, now, cached.as_deref())?;
                 opened.cached_decision.store(Some(Arc::new(decision)));
             }
@@ -106,9 +131,9 @@ impl Worker {
             }
             return Err(inactive_error(counts, GrantStatus::Exhausted));
         }
-        let writes = grant.max_uses.is_some() || bounds.is_some();
+        let writes = grant.max_uses.is_some() || bounds.is_some() || confirmation.is_some();
         let pending_write = if writes { PendingWrite::Use(inputs, bounds) } else { PendingWrite::None };
-        Ok(PresentedGrant { opened, pending_write })
+        Ok(PresentedGrant { opened, pending_write, confirmation })
     }
 
     /// The checks that need no decision: the grant exists, is the caller's, has not ended, and is for what is wanted.
@@ -136,7 +161,7 @@ impl Worker {
             return reject(Problem::GRANT_SUBJECT_MISMATCH);
         }
         if !sender.satisfies_binding(grant) {
-            return Ok(PresentedGrant { opened, pending_write: PendingWrite::SenderMismatch });
+            return Ok(PresentedGrant::new(opened, PendingWrite::SenderMismatch));
         }
         let status = grant.status(self.app.barrier.effective_now());
         if matches!(status, GrantStatus::Revoked | GrantStatus::Expired) {
@@ -155,7 +180,7 @@ impl Worker {
         if mismatches(&grant.workflow_run, WORKFLOW_RUN) || mismatches(&grant.workflow_node, WORKFLOW_NODE) {
             return reject(Problem::GRANT_CONTEXT_MISMATCH);
         }
-        Ok(PresentedGrant { opened, pending_write: PendingWrite::None })
+        Ok(PresentedGrant::new(opened, PendingWrite::None))
     }
 
     /// Whether a request presents a limited-use grant, according to this node's state. Only the leader counts uses.
@@ -175,11 +200,10 @@ impl Worker {
         session: &Session,
         sender: &Sender,
         grant: &Grant,
-        (uri, action): (&SecretUri, Action),
+        question: &AccessRequest<'_>,
     ) -> Result<Ruling, Refusal> {
         let decide = |sender| -> Result<Ruling, Refusal> {
-            let purpose = grant.purpose.as_deref();
-            let question = AccessRequest { purpose, sender, ..AccessRequest::from_uri(uri, action) };
+            let question = AccessRequest { sender, ..question.clone() };
             let approval = grant.approval.as_deref();
             let ruling = self.decide_for_grant(session, request, &question, approval)?;
             // The grant is not revoked: its holder can repeat the request with what is missing.
@@ -203,6 +227,7 @@ pub(crate) fn inactive_error(counts: &Counts, status: GrantStatus) -> Refusal {
     counts.count_inactive(status);
     Refusal::Problem(match status {
         GrantStatus::Active | GrantStatus::Exhausted => Problem::GRANT_EXHAUSTED,
+        GrantStatus::Suspended => Problem::GRANT_SUSPENDED,
         GrantStatus::Revoked => Problem::GRANT_REVOKED,
         GrantStatus::Expired => Problem::GRANT_EXPIRED,
     })

@@ -95,8 +95,8 @@ pub async fn revoke_rows(context: &Context<'_>, row_keys: &[[u8; 32]]) -> Result
         .await
 }
 
-/// Removes, in one command, the rows of grants that expired long enough ago. Returns their number: 0 if none is due or
-/// the server is sealed.
+/// Removes, in one command, the rows of grants that expired long enough ago, and revokes those that were suspended for too
+/// long. Returns their number: 0 if none is due or the server is sealed.
 ///
 /// # Errors
 /// The audit record cannot be written, a row cannot be read, or the write fails.
@@ -113,15 +113,28 @@ pub async fn reap(worker: &Worker) -> Result<usize, Refusal> {
     record.set(EventKind::SysConfig, "administer", "system");
     record.object = Some("expired grants");
     let is_due = |row: Option<i64>, now: Timestamp| row.is_some_and(|due| due <= now.0);
+    let (keys, command) = (barrier.keyring()?, RefCell::new(record.clone()));
     let (removed, _) = worker
-        .write(&RefCell::new(record), |draft| {
+        .write(&command, |draft| {
             let mut removed = 0;
             for row in &due {
                 let now = draft.now();
-                if draft.get(Table::Grants, &row.key)?.is_some_and(|row| is_due(row.due, now)) {
-                    draft.remove(Table::Grants, &row.key)?;
-                    removed += 1;
+                let Some(found) = draft.get(Table::Grants, &row.key)?.filter(|row| is_due(row.due, now)) else {
+                    continue;
+                };
+                // A row that does not decode must not stop the removal of the others.
+                let grant = rows::decode(found.body.expose()).ok().filter(|grant| grant.suspension_end().is_some());
+                match grant.zip(<[u8; 32]>::try_from(row.key.as_slice()).ok()) {
+                    Some((mut grant, key)) => {
+                        if grant.close_suspension(now) {
+                            let revocation = AuditContext { object: None, ..audit::revocation(&record, &keys, &grant) };
+                            command.borrow_mut().add_record(draft, revocation)?;
+                        }
+                        rows::put(draft, &key, &grant)?;
+                    }
+                    None => draft.remove(Table::Grants, &row.key)?,
                 }
+                removed += 1;
             }
             Ok(removed)
         })

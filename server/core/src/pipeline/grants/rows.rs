@@ -1,7 +1,7 @@
 //! Grant storage: rows keyed by the hash of the handle and grouped by holder.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicI64};
 
 use arc_swap::ArcSwapOption;
 use keyward_model::event::Ulid;
@@ -15,6 +15,7 @@ use super::cache::CachedDecision;
 use super::handle;
 use crate::authorization::lease::holder_of;
 use crate::error::Refusal;
+use crate::formats;
 use crate::identity::token::Session;
 use crate::metrics::Cache;
 use crate::pipeline::grants::GrantState;
@@ -36,6 +37,8 @@ pub struct OpenedGrant {
     pub(crate) has_recorded_use: AtomicBool,
     /// Whether a decision about this copy had the obligation `audit_full`.
     pub(crate) is_full_audit: AtomicBool,
+    /// The time of the last remote permit that this process got and did not write.
+    pub(crate) revalidated_at: AtomicI64,
 }
 
 /// A page of grants with their row keys, and the key after which the next page starts, if there may be one.
@@ -60,7 +63,10 @@ pub fn get(draft: &mut Draft<'_>, key: &[u8; 32]) -> Result<Option<Grant>, Refus
 /// The previous row cannot be read.
 pub fn put(draft: &mut Draft<'_>, key: &[u8; 32], grant: &Grant) -> Result<(), Refusal> {
     let body = serde_json::to_vec(grant).map_err(|error| Refusal::internal(format!("grant: {error}")))?;
-    let due = Some(grant.expires.plus_seconds(RETENTION_S).0);
+    if grant.remote.is_some() || grant.suspended.is_some() {
+        formats::require(draft, formats::TENANTS)?;
+    }
+    let due = Some(grant.suspension_end().unwrap_or_else(|| grant.expires.plus_seconds(RETENTION_S)).0);
     Ok(draft.put(Table::Grants, key, Columns { group: grant.holder.group().to_vec(), due, head: None }, &body)?)
 }
 
@@ -78,7 +84,7 @@ pub fn put_jti(draft: &mut Draft<'_>, key: &[u8; 32], grant: &Grant) -> Result<(
     Ok(draft.put(Table::Grants, key, Columns { due, ..Columns::default() }, b"")?)
 }
 
-fn decode(body: &[u8]) -> Result<Grant, Refusal> {
+pub(super) fn decode(body: &[u8]) -> Result<Grant, Refusal> {
     serde_json::from_slice(body).map_err(|error| Refusal::damaged("grant row", error))
 }
 
@@ -103,6 +109,7 @@ impl Worker {
             cached_decision: ArcSwapOption::empty(),
             has_recorded_use: AtomicBool::new(false),
             is_full_audit: AtomicBool::new(false),
+            revalidated_at: AtomicI64::new(0),
         });
         cache.put(*key, Arc::clone(&opened), generation);
         Ok(Some(opened))

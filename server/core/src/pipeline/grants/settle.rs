@@ -7,7 +7,7 @@
 use std::cell::RefCell;
 
 use keyward_model::event::EventKind;
-use keyward_policy::grant::Grant;
+use keyward_policy::grant::{Grant, GrantStatus};
 
 use super::present::{PendingWrite, inactive_error};
 use super::{PresentedGrant, audit, rows};
@@ -40,12 +40,15 @@ pub async fn settle(
                 counts.hit.increment();
                 return Ok(opened.grant.clone());
             }
-            PendingWrite::SenderMismatch | PendingWrite::Revocation => {
+            PendingWrite::SenderMismatch | PendingWrite::Revocation | PendingWrite::Suspension => {
                 context.update_audit(|audit_context| audit_context.set_grant(&opened.grant));
                 let record = context.audit().borrow().clone();
                 penalize(context, &presented, record).await?;
-                let is_revoked = presented.pending_write == PendingWrite::Revocation;
-                return Err(if is_revoked { Refusal::Denied } else { Refusal::Problem(Problem::BINDING_DRIFT) });
+                return Err(match presented.pending_write {
+                    PendingWrite::Revocation => Refusal::Denied,
+                    PendingWrite::Suspension => inactive_error(counts, GrantStatus::Suspended),
+                    _ => Refusal::Problem(Problem::BINDING_DRIFT),
+                });
             }
             PendingWrite::Use(inputs, bounds) => {
                 let used = context
@@ -58,9 +61,16 @@ pub async fn settle(
                         if let Some(bounds) = &bounds {
                             grant.narrow(bounds);
                         }
+                        let is_resumed =
+                            presented.confirmation.clone().is_some_and(|basis| grant.resume(draft.now(), basis));
                         grant.consume_use(draft.now()).map_err(|status| inactive_error(counts, status))?;
                         rows::put(draft, &opened.key, &grant)?;
                         audit_use(context, &grant);
+                        if is_resumed {
+                            let record =
+                                AuditContext { kind: EventKind::GrantResumed, ..context.audit().borrow().clone() };
+                            context.add_audit_record(draft, record)?;
+                        }
                         Ok(Some(grant))
                     })
                     .await?;
@@ -79,7 +89,7 @@ pub async fn settle(
     Err(Refusal::Unavailable("the policies for this grant changed too often; try again".into()))
 }
 
-/// Commits a pending sender mismatch or revocation, with an audit record made from `record`. Ignores other writes.
+/// Commits a pending sender mismatch, revocation or suspension, with an audit record made from `record`. Ignores other writes.
 pub(crate) async fn penalize(
     context: &Context<'_>,
     presented: &PresentedGrant,
@@ -98,6 +108,16 @@ pub(crate) async fn penalize(
             .await?;
             context.worker.app.state::<GrantState>().counts.revoked.increment();
             Ok(())
+        }
+        PendingWrite::Suspension => {
+            let record = AuditContext { kind: EventKind::GrantSuspended, ..record };
+            // Another request may have got a new permit meanwhile.
+            let suspend = |grant: &mut Grant, now| {
+                if grant.remote == presented.opened.grant.remote {
+                    grant.suspend(now);
+                }
+            };
+            update(context, presented, record, suspend).await
         }
         PendingWrite::None | PendingWrite::Use(..) => Ok(()),
     }

@@ -11,7 +11,6 @@ use super::Target;
 use crate::audit::denial::Outcome;
 use crate::audit::record::AuditContext;
 use crate::authorization::decision;
-use crate::authorization::decision::observer::DecisionObserver;
 use crate::authorization::rights::Rights;
 use crate::authorization::secret::VersionSelector;
 use crate::error::Refusal;
@@ -43,8 +42,8 @@ pub(super) fn apply_rules(
         return if verdict.allowed { Ok(false) } else { Err(Refusal::Denied) };
     };
     let question = AccessRequest { sender, ..question };
-    DecisionObserver::notify(evaluator.worker, session, request, &question, (verdict.allowed, verdict.denied));
     let (outcome, decision) = evaluator.evaluate(verdict, Some(request), &question)?;
+    evaluator.observe((session, request), &question, (verdict.allowed, verdict.denied), (outcome, decision.as_ref()));
     if let Some(decision) = &decision {
         audit.set_decision(decision, evaluator.rules.version, decision::id(request.id, request.received));
         audit.is_full_audit = decision::demands_full_audit(&decision.obligations);

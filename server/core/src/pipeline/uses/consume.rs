@@ -148,6 +148,13 @@ impl UseBatch<'_> {
                     command.borrow_mut().add_record(draft, record)?;
                 }
             }
+            for (entry, grant) in &used {
+                if entry.grant.as_ref().is_some_and(|presented| presented.opened.grant.suspended.is_some()) {
+                    let mut record = AuditContext { kind: EventKind::GrantResumed, ..self.record_of(context, entry) };
+                    record.set_grant(grant);
+                    command.borrow_mut().add_record(draft, record)?;
+                }
+            }
             Ok(Some(used.into_iter().map(|(_, grant)| grant).collect::<Vec<_>>()))
         });
         let (grants, committed) = written.await?;
@@ -169,6 +176,9 @@ impl UseBatch<'_> {
                 if let PendingWrite::Use(_, Some(bounds)) = &same.pending_write {
                     grant.narrow(bounds);
                 }
+            }
+            if let Some(basis) = presented.confirmation.clone() {
+                grant.resume(draft.now(), basis);
             }
             for _ in 0..self.calls_with(key) {
                 grant.consume_use(draft.now()).map_err(|status| inactive_error(counts, status))?;

@@ -18,6 +18,7 @@ use crate::identity::token::Session;
 use crate::pipeline::context::Context;
 use crate::pipeline::grants::inputs::Inputs;
 use crate::pipeline::grants::present::{PendingWrite, sender_for};
+use crate::pipeline::grants::remote::kept_obligations;
 use crate::pipeline::grants::{GrantState, PresentedGrant, issue};
 use crate::request::Request;
 use crate::request::access::{AccessRequest, ReadTarget};
@@ -45,8 +46,9 @@ impl<'a> UseBatch<'a> {
             }
             places.push(place);
         }
-        let entries = distinct.into_iter().map(|item| Entry::decide(context, purpose, item));
-        let entries = entries.collect::<Result<_, _>>()?;
+        // All are tried before an error is returned, so that the remote decision point gets them in one batch.
+        let entries: Vec<_> = distinct.into_iter().map(|item| Entry::decide(context, purpose, item)).collect();
+        let entries = entries.into_iter().collect::<Result<_, _>>()?;
         let decision_id = decision::id(context.request.id, context.request.received);
         let mut batch = Self { purpose, items: items.to_vec(), places, entries, decision_id };
         batch.deny_exhausted(context);
@@ -127,17 +129,40 @@ impl Entry {
         entry.question.purpose.clone_from(&grant.purpose);
         entry.question.approval.clone_from(&grant.approval);
         // As for a read, the rules must permit the sender of the request and also the one that the grant demands.
-        entry = entry.ask_policies(context)?;
-        if entry.result.is_ok() && sender_for(grant, sender) != sender.proof() {
+        let (question, references) = (entry.question.clone(), entry.references.clone());
+        let standing = worker.standing(session, &presented.opened, &question.access())?;
+        standing.check_node(worker)?;
+        let decided = standing.decide(request, || {
+            let mut entry = entry.ask_policies(context)?;
+            if entry.result.is_err() || sender_for(grant, sender) == sender.proof() {
+                return Ok(entry);
+            }
             entry.question.access.sender = sender_for(grant, sender);
-            entry = entry.ask_policies(context)?;
-        }
+            entry.ask_policies(context)
+        });
+        let mut entry = match decided {
+            Ok(entry) => entry,
+            Err(refusal) => {
+                let (pending_write, refusal) = match standing.suspension(worker, session, &presented.opened, refusal) {
+                    Ok(()) => (PendingWrite::Suspension, Refusal::Problem(Problem::GRANT_SUSPENDED)),
+                    Err(refusal) if refusal.is_item_error() => (PendingWrite::None, refusal),
+                    Err(refusal) => return Err(refusal),
+                };
+                let grant = Some(PresentedGrant { pending_write, ..presented });
+                return Ok(Self { question, references, ruling: None, grant, result: Err(refusal) });
+            }
+        };
+        let ruling = entry.ruling.as_ref().filter(|_| entry.result.is_ok());
+        let confirm = |ruling| standing.confirm(worker, session, &presented.opened, (&question.access(), ruling));
+        let confirmation = ruling.map(confirm).transpose()?.flatten();
         let pending_write = match &mut entry.result {
             Ok(permitted) => {
                 (permitted.grant, permitted.grant_key) = (Some(grant.clone()), Some(presented.opened.key));
-                let terms = entry.ruling.as_ref().and_then(Ruling::terms).unwrap_or_default();
+                permitted.response_mode =
+                    permitted.response_mode.max(decision::response_mode(&kept_obligations(grant)));
+                let terms = entry.ruling.as_ref().map(Ruling::limits).unwrap_or_default();
                 let bounds = Some(issue::bounds(&terms)).filter(|bounds| grant.exceeds(bounds));
-                let writes = grant.max_uses.is_some() || bounds.is_some();
+                let writes = grant.max_uses.is_some() || bounds.is_some() || confirmation.is_some();
                 if writes { PendingWrite::Use(inputs, bounds) } else { PendingWrite::None }
             }
             // The grant stays valid for the entity's other tokens, and for other destinations.
@@ -153,7 +178,7 @@ impl Entry {
                 if still_holds { PendingWrite::None } else { PendingWrite::Revocation }
             }
         };
-        Ok(Self { grant: Some(PresentedGrant { pending_write, ..presented }), ..entry })
+        Ok(Self { grant: Some(PresentedGrant { pending_write, confirmation, ..presented }), ..entry })
     }
 
     /// Sets the ruling and the result.

@@ -5,12 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use keyward_policy::grant::GrantStatus;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{PermittedUse, Uses};
 use crate::error::{Problem, Refusal};
 use crate::identity::token::Session;
 use crate::pipeline::context::Context;
+use crate::pipeline::grants::remote::Standing;
 use crate::request::Request;
 use crate::runtime::worker::Worker;
 
@@ -18,6 +19,8 @@ use crate::runtime::worker::Worker;
 const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(100);
 /// Maximum wait for a change. Expiry, rules about the time and changes of an entity are not announced.
 const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(1);
+/// The time for which a stream relies on a permit of the remote decision point.
+const REMOTE_PERMIT_AGE_MAX: Duration = Duration::from_secs(5);
 /// The least time without a leader that ends a stream, so that an election does not.
 const CUT_OFF_MIN: Duration = Duration::from_secs(5);
 
@@ -74,7 +77,7 @@ impl UseWatch {
     }
 
     async fn refused(&self, mut also: impl FnMut(&Worker) -> Result<(), Refusal>) -> Refusal {
-        let mut notifier = self.worker.app.events.notifier();
+        let (mut notifier, mut asked_at) = (self.worker.app.events.notifier(), Instant::now());
         loop {
             sleep(CHECK_INTERVAL_MIN).await;
             if *notifier.borrow_and_update() {
@@ -84,7 +87,13 @@ impl UseWatch {
                 return refusal;
             }
             let confirm = |permitted: &PermittedUse| permitted.confirm(&self.worker, &self.session, &self.request);
-            if let Err(refusal) = self.permitted.iter().try_for_each(confirm).and_then(|()| also(&self.worker)) {
+            if asked_at.elapsed() >= REMOTE_PERMIT_AGE_MAX {
+                self.request.consultation().forget();
+                asked_at = Instant::now();
+            }
+            let confirmed =
+                self.worker.consult(&self.request, async || self.permitted.iter().try_for_each(confirm)).await;
+            if let Err(refusal) = confirmed.and_then(|()| also(&self.worker)) {
                 return refusal;
             }
             let _is_announced = timeout(CHECK_INTERVAL_MAX, notifier.changed()).await.is_ok();
@@ -106,16 +115,21 @@ impl PermittedUse {
         if worker.identity(&session)?.is_some_and(|identity| !identity.enabled) {
             return Err(Refusal::Denied);
         }
+        let mut standing = Standing::Local;
         if let Some(key) = &self.grant_key {
-            match worker.grant(key)?.map(|opened| opened.grant.status(now)) {
-                Some(GrantStatus::Active | GrantStatus::Exhausted) => {}
-                Some(GrantStatus::Revoked) => return Err(Refusal::Problem(Problem::GRANT_REVOKED)),
-                Some(GrantStatus::Expired) | None => return Err(Refusal::Problem(Problem::GRANT_EXPIRED)),
-            }
+            let opened = worker.grant(key)?.ok_or(Refusal::Problem(Problem::GRANT_EXPIRED))?;
+            standing = match opened.grant.status(now) {
+                GrantStatus::Active | GrantStatus::Exhausted => {
+                    worker.standing(&session, &opened, &self.question.access())?
+                }
+                GrantStatus::Suspended => return Err(Refusal::Problem(Problem::GRANT_SUSPENDED)),
+                GrantStatus::Revoked => return Err(Refusal::Problem(Problem::GRANT_REVOKED)),
+                GrantStatus::Expired => return Err(Refusal::Problem(Problem::GRANT_EXPIRED)),
+            };
         }
         let approval = self.question.approval.as_deref();
-        let ruling =
-            worker.decide_for_grant(&session, request, &self.question.access(), approval)?.require_allowed()?;
+        let decide = || worker.decide_for_grant(&session, request, &self.question.access(), approval);
+        let ruling = standing.decide(request, decide)?.require_allowed()?;
         let again = Self::new(worker, &session, request, &self.question, &self.references, &ruling)?;
         if again.is_some_and(|again| again.covers(self)) { Ok(()) } else { Err(Refusal::Denied) }
     }

@@ -7,7 +7,7 @@ use keyward_state::Draft;
 use serde::{Deserialize, Serialize};
 
 use super::rows::{self, DRAFTS, Rows};
-use super::{FORMAT, change};
+use super::{FORMAT, change, shadow};
 use crate::error::{Problem, Refusal};
 use crate::formats;
 
@@ -124,6 +124,7 @@ pub fn find(rows: &mut impl Rows, id: &str) -> Result<Proposal, Refusal> {
 /// # Errors
 /// The row cannot be read.
 pub fn remove(draft: &mut Draft<'_>, id: &str) -> Result<(), Refusal> {
+    shadow::end(draft, id)?;
     Ok(draft.remove(Table::PolicySets, &key(id))?)
 }
 

@@ -5,6 +5,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use keyward_cedar::{Action, Dependencies};
+use keyward_core::audit::remote::SHADOW;
 use keyward_core::authorization::decision::Circumstances;
 use keyward_core::authorization::rights::Rights;
 use keyward_core::error::{Problem, Refusal};
@@ -97,7 +98,8 @@ impl Replayer<'_> {
     async fn rows(&mut self, since: Timestamp) -> Result<Vec<Row>, Refusal> {
         let (worker, query) = (self.context.worker, Query { since, within: None, subjects: Subjects::All });
         let reads = keyward_usage::reads(worker, query.clone()).await?;
-        let denials = keyward_usage::denials(worker, query).await?;
+        let mut denials = keyward_usage::denials(worker, query).await?;
+        denials.rows.retain(|row| !row.reason.starts_with(SHADOW));
         self.tally.warn(reads.coverage.warnings(since).into_iter().chain(denials.coverage.warnings(since)));
         let mut rows = Vec::new();
         for secret in reads.rows {

@@ -1,0 +1,176 @@
+//! The client of a remote AuthZEN decision point.
+//!
+//! | module | content |
+//! |---|---|
+//! | `consult` | repeats a request's work until its questions are answered |
+//! | `batches`, [`answer`] | the bodies of calls, and what counts as an answer |
+//! | `call` | one call: its place among the others, its deadlines and its retry |
+//! | `endpoints`, `credentials` | addresses, metadata and certificates; the OAuth token |
+//! | `breaker`, `negative` | the circuit breaker of an origin; the cache of denials |
+
+pub mod answer;
+mod batches;
+mod breaker;
+mod call;
+mod consult;
+mod credentials;
+mod endpoints;
+mod negative;
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use keyward_model::Entropy;
+use keyward_node::config::PdpMode;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use self::call::Bulkhead;
+pub(super) use self::consult::RUNS_MAX;
+use self::credentials::Credentials;
+use self::endpoints::Endpoints;
+use self::negative::NegativeCache;
+use crate::error::NoDecision;
+use crate::request::consultation::{Answer, Question, QuestionKey, RemoteDenial};
+use crate::runtime::app::App;
+use crate::runtime::job::{JOB_INTERVAL, Job, RunsOn, repeat};
+use crate::runtime::state::NodeState;
+use crate::runtime::worker::Worker;
+
+/// Most calls that one request has under way.
+const REQUEST_CALLS_MAX: usize = 8;
+/// Most questions of shadow mode that wait for their answers.
+const SHADOW_QUESTIONS_MAX: usize = 256;
+
+/// Refreshes the metadata, the certificates and the token, and probes a decision point that has failed.
+pub const JOB: Job = Job {
+    name: "remote decision point",
+    run: |worker, stop| {
+        let run_once = async |worker: &Worker| {
+            maintain(worker).await;
+            Ok(())
+        };
+        Box::pin(async move {
+            if worker.app.config.enforcement.effective_pdp_mode() != PdpMode::Embedded {
+                repeat(worker, stop, "remote decision point", (RunsOn::EveryNode, JOB_INTERVAL), run_once).await;
+            }
+        })
+    },
+};
+
+/// The connection of a node to the remote decision point, which all tenants share.
+pub struct RemoteEngine {
+    endpoints: Endpoints,
+    credentials: Credentials,
+    bulkhead: Bulkhead,
+    denials: NegativeCache,
+    shadow_places: Arc<Semaphore>,
+}
+
+impl NodeState for RemoteEngine {
+    fn new(_: &App) -> Self {
+        Self {
+            endpoints: Endpoints::default(),
+            credentials: Credentials::default(),
+            bulkhead: Bulkhead::default(),
+            denials: NegativeCache::default(),
+            shadow_places: Arc::new(Semaphore::new(SHADOW_QUESTIONS_MAX)),
+        }
+    }
+
+    fn is_shared() -> bool {
+        true
+    }
+
+    fn on_seal(&self) {
+        self.denials.clear();
+    }
+}
+
+/// Checks at startup that the files in the settings can be used.
+///
+/// # Errors
+/// One cannot; the message names it.
+pub fn check_settings(app: &App) -> Result<(), String> {
+    let settings = &app.config.enforcement;
+    if settings.effective_pdp_mode() == PdpMode::Embedded {
+        return Ok(());
+    }
+    app.state::<RemoteEngine>().endpoints.routes(app)?;
+    credentials::check(app)
+}
+
+/// One run of [`JOB`].
+pub async fn maintain(worker: &Worker) {
+    let engine = worker.app.state::<RemoteEngine>();
+    engine.endpoints.refresh(worker, &engine.credentials).await;
+    engine.credentials.renew(&worker.app).await;
+    engine.probe(worker).await;
+}
+
+impl RemoteEngine {
+    /// The state of the circuit: 0 is closed, 1 half-open, 2 open.
+    pub fn circuit_state(&self, app: &App) -> u64 {
+        let Ok(routes) = self.endpoints.routes(app) else { return 2 };
+        routes.origins().map(|origin| origin.breaker.state(app.barrier.now())).max().unwrap_or_default()
+    }
+
+    /// The cached denial of a question.
+    pub(crate) fn cached_denial(&self, app: &App, question: &Question) -> Option<RemoteDenial> {
+        self.denials.get(&question.cache_key, app.barrier.now())
+    }
+
+    /// A place for a question of shadow mode, unless too many wait.
+    pub(crate) fn shadow_place(&self) -> Option<OwnedSemaphorePermit> {
+        Arc::clone(&self.shadow_places).try_acquire_owned().ok()
+    }
+
+    /// Asks the questions. Returns the answers that arrived, and the failure that left the others without one.
+    pub(crate) async fn ask(
+        &self,
+        worker: &Worker,
+        questions: &[Question],
+    ) -> (Vec<(QuestionKey, Answer)>, Option<NoDecision>) {
+        let app = &worker.app;
+        let Ok(routes) = self.endpoints.routes(app) else { return (Vec::new(), Some(NoDecision::Unavailable)) };
+        let (mut answers, mut failure) = (Vec::with_capacity(questions.len()), None);
+        for calls in batches::split(questions, routes.evaluations.is_some()).chunks(REQUEST_CALLS_MAX) {
+            let results = join_all(calls.iter().map(|batch| self.call(worker, &routes, batch))).await;
+            for (batch, result) in calls.iter().zip(results) {
+                failure = failure.or(result.as_ref().err().copied());
+                for (question, answer) in batch.iter().zip(result.unwrap_or_default()) {
+                    if let Answer::Deny(denial) = &answer {
+                        self.cache_denial(app, question, denial);
+                    }
+                    answers.push((question.key, answer));
+                }
+            }
+            if failure.is_some() {
+                break;
+            }
+        }
+        (answers, failure)
+    }
+
+    fn cache_denial(&self, app: &App, question: &Question, denial: &RemoteDenial) {
+        let ttl = Duration::from_secs(app.config.enforcement.negative_cache_ttl_s.into());
+        if !denial.is_error && !ttl.is_zero() {
+            let ttl = between(app.barrier.entropy(), ttl * 4 / 5, ttl * 6 / 5);
+            self.denials.put(question.cache_key, denial, app.barrier.now(), ttl);
+        }
+    }
+}
+
+/// A random time in a range.
+fn between(entropy: &dyn Entropy, least: Duration, most: Duration) -> Duration {
+    let mut random = [0];
+    entropy.fill(&mut random);
+    least + most.saturating_sub(least) * u32::from(random[0]) / u32::from(u8::MAX)
+}
+
+impl fmt::Debug for RemoteEngine {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("RemoteEngine").finish_non_exhaustive()
+    }
+}

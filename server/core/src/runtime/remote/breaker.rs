@@ -1,0 +1,131 @@
+//! The circuit breaker of one origin of the decision point. Only probes close it.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use keyward_model::Timestamp;
+
+/// The seconds whose calls are counted.
+const WINDOW_S: usize = 10;
+/// The circuit stays closed with fewer calls in the window.
+const CALLS_MIN: u32 = 20;
+/// The share of failed calls that opens it, in percent.
+const FAILED_PERCENT: u32 = 50;
+/// The share of slow calls that opens it, in percent.
+const SLOW_PERCENT: u32 = 80;
+/// A call that takes longer is slow.
+pub(super) const SLOW: Duration = Duration::from_millis(400);
+/// Seconds until the first probe. Each failed one doubles them.
+const OPEN_S_MIN: i64 = 5;
+/// The longest time between probes, in seconds.
+const OPEN_S_MAX: i64 = 60;
+
+#[derive(Default)]
+pub(super) struct Breaker(Mutex<State>);
+
+#[derive(Default)]
+struct State {
+    window: [Second; WINDOW_S],
+    /// The time at which the circuit opened or was last probed, and the seconds until the next probe.
+    open: Option<(Timestamp, i64)>,
+}
+
+#[derive(Clone, Copy, Default)]
+struct Second {
+    at: i64,
+    calls: u32,
+    failed: u32,
+    slow: u32,
+}
+
+impl Breaker {
+    pub(super) fn is_closed(&self) -> bool {
+        self.lock().open.is_none()
+    }
+
+    /// Whether the circuit is open and its pause is over. A clock that was set back does not make the pause longer.
+    pub(super) fn is_half_open(&self, now: Timestamp) -> bool {
+        self.lock().open.is_some_and(|(since, seconds)| !(since..since.plus_seconds(seconds)).contains(&now))
+    }
+
+    /// 0 is closed, 1 half-open, 2 open.
+    pub(super) fn state(&self, now: Timestamp) -> u64 {
+        if self.is_closed() { 0 } else { 2 - u64::from(self.is_half_open(now)) }
+    }
+
+    /// Counts a call. Returns whether that opened the circuit.
+    pub(super) fn count(&self, now: Timestamp, has_failed: bool, took: Duration) -> bool {
+        let (mut state, at) = (self.lock(), now.seconds());
+        if state.open.is_some() {
+            return false;
+        }
+        let second = &mut state.window[at.unsigned_abs() as usize % WINDOW_S];
+        if second.at != at {
+            *second = Second { at, ..Second::default() };
+        }
+        second.calls += 1;
+        second.failed += u32::from(has_failed);
+        second.slow += u32::from(took > SLOW);
+        let recent = || state.window.iter().filter(|second| (0..WINDOW_S as i64).contains(&(at - second.at)));
+        let sum = |of: fn(&Second) -> u32| recent().map(of).sum::<u32>();
+        let (calls, failed, slow) = (sum(|it| it.calls), sum(|it| it.failed), sum(|it| it.slow));
+        let opens =
+            calls >= CALLS_MIN && (failed * 100 >= calls * FAILED_PERCENT || slow * 100 >= calls * SLOW_PERCENT);
+        if opens {
+            *state = State { open: Some((now, OPEN_S_MIN)), ..State::default() };
+        }
+        opens
+    }
+
+    /// Closes the circuit if the probes succeeded, and otherwise waits longer.
+    pub(super) fn end_probes(&self, now: Timestamp, have_succeeded: bool) {
+        let mut state = self.lock();
+        state.open = state.open.filter(|_| !have_succeeded).map(|(_, seconds)| (now, (seconds * 2).min(OPEN_S_MAX)));
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(seconds: i64) -> Timestamp {
+        Timestamp(0).plus_seconds(1000 + seconds)
+    }
+
+    #[test]
+    fn opens_by_the_shares_of_the_last_ten_seconds() {
+        let opens = |calls: &[(i64, u32, bool, u64)]| {
+            let breaker = Breaker::default();
+            for &(second, count, has_failed, ms) in calls {
+                for _ in 0..count {
+                    breaker.count(at(second), has_failed, Duration::from_millis(ms));
+                }
+            }
+            !breaker.is_closed()
+        };
+        assert!(!opens(&[(0, 19, true, 1)]));
+        assert!(opens(&[(0, 10, false, 1), (9, 10, true, 1)]));
+        assert!(!opens(&[(0, 11, false, 1), (9, 10, true, 1)]));
+        assert!(!opens(&[(0, 19, true, 1), (10, 19, true, 1)]));
+        assert!(opens(&[(0, 4, false, 400), (1, 16, false, 401)]));
+        assert!(!opens(&[(0, 5, false, 400), (1, 15, false, 401)]));
+    }
+
+    #[test]
+    fn failed_probes_double_the_pause() {
+        let (breaker, mut now) = (Breaker::default(), 0);
+        while !breaker.count(at(0), true, Duration::ZERO) {}
+        for pause in [5, 10, 20, 40, 60, 60] {
+            assert_eq!([breaker.state(at(now + pause - 1)), breaker.state(at(now + pause))], [2, 1]);
+            now += pause;
+            breaker.end_probes(at(now), false);
+        }
+        assert!(breaker.is_half_open(at(0)), "the clock was set back");
+        breaker.end_probes(at(now), true);
+        assert_eq!(breaker.state(at(now)), 0);
+    }
+}

@@ -1,0 +1,66 @@
+//! Repeats work until the remote decision point has answered its questions.
+
+use std::time::Instant;
+
+use keyward_node::config::PdpMode;
+
+use super::RemoteEngine;
+use crate::error::{NoDecision, Refusal};
+use crate::request::Request;
+use crate::request::consultation::Consultation;
+use crate::runtime::worker::Worker;
+
+/// Most runs of one piece of work. An answer can lead to further questions, such as those about the next folder down.
+pub(in crate::runtime) const RUNS_MAX: usize = 32;
+
+impl Worker {
+    /// Whether an access to a secret needs the permit of a remote decision point.
+    pub fn needs_remote_permit(&self) -> bool {
+        self.app.config.enforcement.effective_pdp_mode() == PdpMode::RemoteGuarded
+    }
+
+    /// Runs `attempt` until the remote decision point has answered all its questions, or it has had an effect. The
+    /// enforcement point does this with each handler; a handler needs it only for a part that follows an effect, or
+    /// to keep the rest from being repeated.
+    ///
+    /// # Errors
+    /// [`Refusal::NoDecision`], or the error of the last run.
+    pub async fn consult<T>(
+        &self,
+        request: &Request,
+        mut attempt: impl AsyncFnMut() -> Result<T, Refusal>,
+    ) -> Result<T, Refusal> {
+        if !self.needs_remote_permit() {
+            return attempt().await;
+        }
+        let consultation = request.consultation();
+        // An earlier question must lead to a repetition of the earlier work.
+        consultation.check_answered()?;
+        for _ in 0..RUNS_MAX {
+            let (effects, misses) = (consultation.effects(), consultation.misses());
+            let result = attempt().await;
+            if consultation.effects() != effects || matches!(result, Err(Refusal::AuditUnavailable)) {
+                return result;
+            }
+            if let Some(failure) = consultation.failure() {
+                return Err(Refusal::NoDecision(failure));
+            }
+            if consultation.misses() == misses || !Box::pin(self.ask_pending(consultation)).await {
+                return result;
+            }
+        }
+        consultation.fail(NoDecision::TooManyQuestions);
+        Err(Refusal::NoDecision(NoDecision::TooManyQuestions))
+    }
+
+    /// Sends the questions that wait, and stores their answers or the failure. Returns whether there were any.
+    pub(crate) async fn ask_pending(&self, consultation: &Consultation) -> bool {
+        let (questions, began) = (consultation.take_pending(), Instant::now());
+        if questions.is_empty() {
+            return false;
+        }
+        let (answers, outage) = self.app.state::<RemoteEngine>().ask(self, &questions).await;
+        consultation.add_answers(answers, outage, began.elapsed());
+        true
+    }
+}

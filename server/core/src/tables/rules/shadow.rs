@@ -1,0 +1,88 @@
+//! The draft in shadow mode: its rules are evaluated beside the active ones, and decide nothing.
+//!
+//! One row names the draft. Shadow mode follows its edits, and ends with it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use keyward_model::Table;
+use keyward_state::Draft;
+
+use super::active::{ActiveRules, LoadedDocument};
+use super::drafts::{self, ProposedChange};
+use super::rows::{self, RulesView, Text, TextLocation};
+use crate::error::{Problem, Refusal};
+use crate::formats;
+use crate::tables::mounts::MountTable;
+
+/// The key of the row with the draft's id.
+const SHADOW: &[u8; 16] = b"cedar-rule-shade";
+
+/// The rules as they would be with the draft.
+#[derive(Debug)]
+pub struct ShadowRules {
+    /// The id of the draft.
+    pub draft: String,
+    /// The active rules with its changes. They deny everything if one of its documents no longer compiles.
+    pub rules: ActiveRules,
+    base: Arc<ActiveRules>,
+    changes: Vec<ProposedChange>,
+}
+
+/// Puts a draft into shadow mode, in the place of any other.
+///
+/// # Errors
+/// There is no such draft, or a member runs a release without shadow mode.
+pub fn start(draft: &mut Draft<'_>, id: &str) -> Result<(), Refusal> {
+    drafts::find(draft, id)?;
+    formats::require(draft, formats::TENANTS)?;
+    rows::put(draft, SHADOW, &id, None)
+}
+
+/// Ends the shadow mode of a draft, if it is in it.
+///
+/// # Errors
+/// The row cannot be read.
+pub fn end(draft: &mut Draft<'_>, id: &str) -> Result<(), Refusal> {
+    if rows::get::<String>(draft, SHADOW)?.is_some_and(|named| named == id) {
+        draft.remove(Table::PolicySets, SHADOW)?;
+    }
+    Ok(())
+}
+
+impl ShadowRules {
+    /// Loads the draft in shadow mode, if there is one. It is compiled only if it or the active rules have changed.
+    ///
+    /// # Errors
+    /// A row cannot be read.
+    pub(in crate::tables) fn load(
+        view: &mut RulesView<'_>,
+        before: Option<&Arc<Self>>,
+        (base, mounts): (&Arc<ActiveRules>, &MountTable),
+        strict: bool,
+    ) -> Result<Option<Arc<Self>>, Refusal> {
+        let Some(draft) = rows::get::<String>(view, SHADOW)? else { return Ok(None) };
+        let changes = match drafts::find(view, &draft) {
+            Err(Refusal::Problem(Problem::POLICY_NOT_FOUND)) => return Ok(None),
+            found => found?.changes,
+        };
+        let is_same = |it: &&Arc<Self>| it.draft == draft && it.changes == changes && Arc::ptr_eq(&it.base, base);
+        if let Some(same) = before.filter(is_same) {
+            return Ok(Some(Arc::clone(same)));
+        }
+        let version = base.version + 1;
+        let scheme_of = |name: &str| {
+            let mount = mounts.get(&format!("{name}/"))?;
+            (mount.has_secrets() || mount.is_database()).then(|| mount.scheme().to_owned())
+        };
+        let compile = |change: &ProposedChange| {
+            let ProposedChange::Write(document) = change else { return None };
+            let compiled = Text::of(&base.tenant, document.clone(), version, &scheme_of);
+            let location = TextLocation { version, at: 0, sha256: String::new() };
+            let rules = compiled.ok().map(|(_, rules)| Arc::new(rules));
+            Some(LoadedDocument { location, language: document.language, rules })
+        };
+        let edits: BTreeMap<_, _> = changes.iter().map(|change| (change.name().to_owned(), compile(change))).collect();
+        Ok(Some(Arc::new(Self { draft, rules: base.changed(edits, strict), base: Arc::clone(base), changes })))
+    }
+}
