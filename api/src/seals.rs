@@ -229,6 +229,9 @@ pub struct RootGeneration {
     /// The kind of key that is needed.
     #[serde(deserialize_with = "lenient")]
     pub keyward_key: Option<String>,
+    /// The tenant of the token, unless that is `default`.
+    #[serde(deserialize_with = "lenient")]
+    pub tenant: Option<String>,
 }
 
 /// The `data` of `GET sys/key-status`.

@@ -97,6 +97,11 @@ impl Call {
         Ok(self)
     }
 
+    /// Names the tenant of the call; `default` is empty.
+    pub(crate) fn in_tenant(self, tenant: &str) -> Result<Self, Failure> {
+        self.header("x-vault-namespace", tenant)
+    }
+
     pub(crate) fn body(self, body: impl Into<Value>) -> Self {
         self.raw_body(body.into().to_string())
     }
@@ -183,6 +188,11 @@ impl Failure {
 
     pub(crate) fn is_absent(&self) -> bool {
         self.status == StatusCode::NOT_FOUND
+    }
+
+    /// The tenant of the call does not exist, or its token belongs to another.
+    pub(crate) fn is_unknown_tenant(&self) -> bool {
+        self.is_absent() && self.message.starts_with("namespace not found")
     }
 
     pub(crate) fn is_invalid_token(&self) -> bool {

@@ -83,6 +83,11 @@ impl Context {
         others.fold(Link::to(&self.path), |link, (key, value)| link.with(key, value.expose())).with(name, value)
     }
 
+    /// The tenant of the session; empty for `default`.
+    pub(crate) fn tenant(&self) -> &str {
+        self.session.as_ref().map_or("", |session| &session.tenant)
+    }
+
     pub(crate) fn now(&self) -> Timestamp {
         self.server.now()
     }
@@ -102,7 +107,7 @@ impl Context {
     /// Like [`Self::send`], but returns the body as it came.
     pub(crate) async fn send_raw(&self, call: Call) -> Result<Bytes, Failure> {
         let token = self.session.as_ref().map(Session::token);
-        let result = self.exchange(token, call).await;
+        let result = self.exchange(token, call.in_tenant(self.tenant())?).await;
         if token.is_some() && result.as_ref().is_err_and(Failure::is_invalid_token) {
             self.session_ended.store(true, Ordering::Relaxed);
         }

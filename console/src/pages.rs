@@ -12,6 +12,7 @@ mod rotations;
 mod secret;
 mod today;
 
+use crate::context::Context;
 use crate::routes::Route;
 
 pub(crate) const ROUTES: &[&[Route]] = &[
@@ -53,7 +54,20 @@ impl Section {
     }
 }
 
-pub(crate) const SECTIONS: &[Section] = &[
+/// The main navigation. A tenant has mounts, but nothing else of the cluster.
+pub(crate) fn sections(context: &Context) -> Vec<&'static Section> {
+    SECTIONS.iter().chain([if context.tenant().is_empty() { &CLUSTER } else { &MOUNTS }]).collect()
+}
+
+const CLUSTER: Section = Section {
+    label: "Cluster",
+    icon: "M2 3h12v4H2zM2 9h12v4H2zM4.5 5h.5M4.5 11h.5",
+    tabs: &[("Members", "cluster"), ("Backups", "backups"), ("Mounts and stores", "mounts")],
+    others: &["mount"],
+};
+const MOUNTS: Section = Section { label: "Mounts", tabs: &[("Mounts", "mounts")], ..CLUSTER };
+
+const SECTIONS: &[Section] = &[
     Section { label: "Today", icon: "M2 8h3l2-5 2 10 2-5h3", tabs: &[("Today", "today")], others: &[] },
     Section {
         label: "Secrets",
@@ -99,11 +113,5 @@ pub(crate) const SECTIONS: &[Section] = &[
         icon: "M3 2h10v12H3zM6 5.5h4M6 8h4M6 10.5h2",
         tabs: &[("Audit", "audit")],
         others: &["audit"],
-    },
-    Section {
-        label: "Cluster",
-        icon: "M2 3h12v4H2zM2 9h12v4H2zM4.5 5h.5M4.5 11h.5",
-        tabs: &[("Members", "cluster"), ("Backups", "backups"), ("Mounts and stores", "mounts")],
-        others: &["mount"],
     },
 ];

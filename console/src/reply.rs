@@ -8,7 +8,7 @@ use crate::assets;
 use crate::call::Failure;
 use crate::context::Context;
 use crate::cookies::Cookie;
-use crate::pages::{SECTIONS, Section};
+use crate::pages::{self, Section};
 use crate::session::Session;
 use crate::view::{Command, Link};
 
@@ -118,11 +118,13 @@ impl Page {
         if notice.is_some() {
             NOTICE.clear(context);
         }
+        let sections = pages::sections(context);
         let layout = Layout {
             page: &self,
             session: shown_session(context),
             renew_in_s: context.session.as_ref().and_then(|session| session.renew_in_s(context)),
-            section: SECTIONS.iter().find(|section| section.contains(&context.path)),
+            section: sections.iter().copied().find(|section| section.contains(&context.path)),
+            sections,
             path: &context.path,
             query: if context.path == "search" { context.param("q") } else { "" },
             base: base(context),
@@ -140,6 +142,7 @@ struct Layout<'a> {
     session: Option<&'a Session>,
     renew_in_s: Option<i64>,
     section: Option<&'a Section>,
+    sections: Vec<&'static Section>,
     path: &'a str,
     query: &'a str,
     base: String,

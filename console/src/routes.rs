@@ -42,12 +42,14 @@ pub(crate) struct Route {
     is_post: bool,
     /// Whether it needs no session.
     is_public: bool,
+    /// Whether it is about the cluster, and so only for `default`.
+    is_of_cluster: bool,
     handler: Handler,
 }
 
 impl Route {
     pub(crate) const fn get(name: &'static str, handler: Handler) -> Self {
-        Self { name, is_post: false, is_public: false, handler }
+        Self { name, is_post: false, is_public: false, is_of_cluster: false, handler }
     }
 
     pub(crate) const fn post(name: &'static str, handler: Handler) -> Self {
@@ -56,6 +58,10 @@ impl Route {
 
     pub(crate) const fn public(self) -> Self {
         Self { is_public: true, ..self }
+    }
+
+    pub(crate) const fn of_cluster(self) -> Self {
+        Self { is_of_cluster: true, ..self }
     }
 }
 
@@ -110,6 +116,10 @@ async fn serve(route: Route, request: Request) -> Response {
             if route.is_post && !session.has_csrf_token(context.header(CSRF_HEADER)) {
                 return Err(session_ended());
             }
+        }
+        if route.is_of_cluster && !context.tenant().is_empty() {
+            let failure = Failure::new(StatusCode::FORBIDDEN, "This page is about the cluster, which tenants share.");
+            return Err(failure.with_hint("Its operators see it when they log in without a tenant."));
         }
         if route.is_post {
             let form = axum::body::to_bytes(body, FORM_BYTES_MAX).await;

@@ -23,6 +23,9 @@ pub(crate) struct Session {
     token: Hidden,
     /// The person, as the header shows them.
     pub(crate) name: String,
+    /// Empty for `default`.
+    #[serde(default)]
+    pub(crate) tenant: String,
     /// Every POST must present this, which other sites cannot read.
     pub(crate) csrf_token: String,
     /// Whether the console created the token. A pasted one may be in use elsewhere, so it is neither renewed nor revoked.
@@ -47,13 +50,14 @@ impl Session {
     pub(crate) async fn start(
         context: &Context,
         token: Hidden,
-        name: String,
+        (name, tenant): (String, String),
         created: Option<&Auth>,
     ) -> Result<(), Failure> {
         let now = context.now().seconds();
         let session = Self {
             token,
             name,
+            tenant,
             csrf_token: context.random_text(),
             is_own_token: created.is_some(),
             ends_at: now + SESSION_S_MAX,
@@ -98,6 +102,11 @@ impl Session {
         let renewed = Self { renew_at, ..self.clone() };
         renewed.store(context)?;
         Ok(renewed.renew_in_s(context))
+    }
+
+    /// Tells apart the people of the same name in different tenants.
+    pub(crate) fn person(&self) -> String {
+        if self.tenant.is_empty() { self.name.clone() } else { format!("{}\t{}", self.tenant, self.name) }
     }
 
     pub(crate) fn token(&self) -> &str {

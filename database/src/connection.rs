@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use keyward_model::Secret;
+use keyward_outbound::{Outage, Restriction};
 use tokio::time::{Instant, timeout};
 
 use crate::error::Failure;
@@ -38,6 +39,7 @@ pub(crate) struct Endpoint<'a> {
 pub(crate) struct Connector {
     pub(crate) url: Url,
     pub(crate) tls: tls::Config,
+    pub(crate) restriction: Option<Restriction>,
     /// The index of the host that was writable last.
     pub(crate) preferred: AtomicUsize,
 }
@@ -103,8 +105,8 @@ impl Connector {
         until: Instant,
         deadline: Instant,
     ) -> Result<Connection, Failure> {
-        let addresses = tokio::time::timeout_at(until, keyward_outbound::resolve(&host.name, host.port)).await;
-        let addresses = addresses.unwrap_or(Err(keyward_outbound::Outage::ResolverTimeout));
+        let addresses = tokio::time::timeout_at(until, self.resolve(host)).await;
+        let addresses = addresses.unwrap_or(Err(Outage::ResolverTimeout));
         let addresses = addresses.map_err(|outage| Failure::unreachable(outage.text()))?;
         let mut failures = Vec::new();
         for (tried, address) in addresses.iter().enumerate() {
@@ -116,6 +118,14 @@ impl Connector {
             }
         }
         Err(combine(failures))
+    }
+
+    async fn resolve(&self, host: &Host) -> Result<Vec<SocketAddr>, Outage> {
+        let addresses = keyward_outbound::resolve(&host.name, host.port).await?;
+        if let Some(restriction) = &self.restriction {
+            restriction.check(&host.name, &addresses).await?;
+        }
+        Ok(addresses)
     }
 
     async fn open_address(

@@ -62,7 +62,12 @@ impl Pool {
         };
         let tls = tls::Config::new(settings, &url)?;
         Ok(Self {
-            connector: Connector { url, tls, preferred: AtomicUsize::new(0) },
+            connector: Connector {
+                url,
+                tls,
+                restriction: settings.restriction.clone(),
+                preferred: AtomicUsize::new(0),
+            },
             admin,
             database,
             serial: tokio::sync::Mutex::new(()),

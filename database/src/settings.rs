@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use keyward_model::Secret;
+use keyward_outbound::Restriction;
 use serde::{Deserialize, Serialize};
 
 /// The most connections of one pool. A larger `max_open_connections`, or a negative one, means this many.
@@ -93,6 +94,8 @@ pub struct Settings {
     pub password_authentication: PasswordAuthentication,
     /// The node's `strict`: only TLS with a verified certificate is allowed.
     pub strict: bool,
+    /// Limits the hosts, for a connection of a tenant.
+    pub restriction: Option<Restriction>,
 }
 
 impl Settings {
@@ -109,6 +112,7 @@ impl Settings {
             max_connection_lifetime: Duration::ZERO,
             password_authentication: PasswordAuthentication::default(),
             strict: false,
+            restriction: None,
         }
     }
 

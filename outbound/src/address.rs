@@ -108,11 +108,13 @@ impl Address {
         self.https
     }
 
-    pub(crate) fn host(&self) -> &str {
+    /// The name or IP address, without brackets.
+    pub fn host(&self) -> &str {
         &self.host
     }
 
-    pub(crate) fn port(&self) -> u16 {
+    /// The port.
+    pub fn port(&self) -> u16 {
         self.port
     }
 

@@ -12,7 +12,7 @@ use crate::address::{Address, is_loopback, may_connect};
 use crate::connection::{Connection, Stream};
 use crate::proxy::{Proxy, ProxyFault};
 use crate::resolver::Resolver;
-use crate::{Destinations, Outage, happy_eyeballs, tls};
+use crate::{Destinations, Outage, Restriction, happy_eyeballs, tls};
 
 /// Timeout for resolving a name. The system's resolver waits five seconds for each name server that is down.
 pub const RESOLVE_MAX: Duration = Duration::from_secs(15);
@@ -31,6 +31,7 @@ pub(crate) struct Connector {
     pub(crate) proxy: Option<Arc<Proxy>>,
     /// If set, nothing else is connected to.
     pub(crate) destinations: Option<Arc<Destinations>>,
+    pub(crate) restriction: Option<Restriction>,
 }
 
 /// The step that an attempt to connect has reached, as the error to report if the caller stops waiting.
@@ -99,7 +100,7 @@ impl Connector {
             return self.resolve(host, port).await.map(Route::Direct);
         };
         // The addresses that a proxy finds could not be compared with the destinations.
-        if proxy.resolves(host) && self.destinations.is_none() {
+        if proxy.resolves(host) && self.destinations.is_none() && self.restriction.is_none() {
             let known = timeout(NAME_CHECK_MAX, self.resolver.lookup(host)).await;
             let known = known.ok().and_then(Result::ok).unwrap_or_default();
             // The proxy may choose any of them.
@@ -124,6 +125,9 @@ impl Connector {
 
     async fn resolve(&self, host: &str, port: u16) -> Result<Vec<SocketAddr>, Outage> {
         let addresses = self.resolver.resolve(host, port).await?;
+        if let Some(restriction) = &self.restriction {
+            restriction.check_with(&self.resolver, host, &addresses).await?;
+        }
         let is_allowed = |only: &Arc<Destinations>| addresses.iter().all(|to| only.allows(host, *to));
         if self.destinations.as_ref().is_none_or(is_allowed) { Ok(addresses) } else { Err(Outage::ForbiddenAddress) }
     }

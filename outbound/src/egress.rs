@@ -19,6 +19,7 @@ mod vetted;
 pub use self::bodies::{BodyError, RequestBody, ResponseBody, full_body};
 pub use self::client::{Call, Client, FIRST_BYTE_MAX, Response};
 pub use self::failure::{Failure, FailureKind};
+pub(crate) use self::filter::is_same_endpoint;
 pub use self::filter::{AddressClass, Blocked, Filter, Network, classify};
 pub use self::trust::{Alpn, HANDSHAKE_MAX, TlsConfig, Trust};
 pub use self::vetted::{CONNECT_MAX, Destination, Vetted};

@@ -17,6 +17,7 @@ mod outage;
 mod pool;
 mod proxy;
 mod resolver;
+mod restriction;
 pub mod s3;
 mod service;
 #[cfg(test)]
@@ -30,4 +31,5 @@ pub use destinations::Destinations;
 pub use outage::{Outage, from_handshake_error};
 pub use proxy::{Proxy, ProxyException, ProxyFault, ProxyUrl};
 pub use resolver::resolve;
+pub use restriction::{ClusterAddresses, InternalAddresses, Restriction};
 pub use service::{Request, Response, Service, method_name};

@@ -24,6 +24,8 @@ pub enum Outage {
     HandshakeClosed,
     /// The host name resolves only to forbidden addresses.
     ForbiddenAddress,
+    /// A [`Restriction`](crate::Restriction) refuses the host.
+    Restricted,
     /// The certificate is not signed by a trusted authority.
     Untrusted,
     /// The certificate cannot be a server's.
@@ -61,6 +63,10 @@ impl Outage {
             Self::HandshakeTimeout => "it did not answer in time during the TLS handshake",
             Self::HandshakeClosed => "it closed the connection during the TLS handshake",
             Self::ForbiddenAddress => "its host name resolves to a forbidden address",
+            Self::Restricted => {
+                "a tenant may not reach it: it is part of this cluster, or its address is neither public nor in \
+                 `tenants.destinations` in the server's configuration"
+            }
             Self::Untrusted => "its certificate is not trusted",
             Self::Unsuitable(defect) => defect.text(),
             Self::WrongName => "its certificate is for another name",

@@ -31,6 +31,7 @@ use crate::outage::Outage;
 use crate::pool::Pool;
 use crate::proxy::Proxy;
 use crate::resolver::Resolver;
+use crate::restriction::Restriction;
 use crate::tls;
 
 /// Timeout for probing one address.
@@ -198,6 +199,13 @@ impl Service {
         self
     }
 
+    /// Connects only to hosts that `restriction` allows, if there is one.
+    #[must_use]
+    pub fn with_restriction(mut self, restriction: Option<Restriction>) -> Self {
+        self.connector.restriction = restriction;
+        self
+    }
+
     /// Creates a service with the caller's TLS configuration, such as one with a client certificate.
     pub fn with_tls(addresses: Vec<Address>, tls: ClientConfig, clock: Arc<dyn Clock>) -> Self {
         let connector = Connector {
@@ -205,6 +213,7 @@ impl Service {
             resolver: Resolver::system(),
             proxy: Proxy::installed(),
             destinations: None,
+            restriction: None,
         };
         Self::with_connector(addresses, connector, clock)
     }

@@ -17,7 +17,7 @@ use crate::view::{Command, Link};
 pub(super) const ROUTES: &[Route] = &[
     Route::get("audit", |context| Box::pin(page(context))),
     Route::get("audit-records", |context| Box::pin(records::fragment(context))),
-    Route::get("audit-chain", |context| Box::pin(chain::fragment(context))),
+    Route::get("audit-chain", |context| Box::pin(chain::fragment(context))).of_cluster(),
 ];
 
 const SEARCH: &str = "sys/audit-search";
@@ -31,6 +31,7 @@ struct Search<'a> {
     records: Link,
     may_search: bool,
     may_check: bool,
+    has_cluster: bool,
 }
 
 /// A member that did not answer.
@@ -63,6 +64,8 @@ async fn page(context: &Context) -> Outcome {
     let [may_search, may_check] = context.permits([("update", SEARCH), ("read", CHAIN)]).await;
     let search = Filters::read(context);
     let records = search.link("audit-records").with("after", context.param("after"));
-    let page = Page::new("Audit", &Search { search: &search, records, may_search, may_check })?;
-    Ok(page.command(search.command()).command(Command::new("audit verify -cluster").arg("DIRECTORY")).reply())
+    let has_cluster = context.tenant().is_empty();
+    let page = Page::new("Audit", &Search { search: &search, records, may_search, may_check, has_cluster })?;
+    let verify = has_cluster.then(|| Command::new("audit verify -cluster").arg("DIRECTORY"));
+    Ok(verify.into_iter().fold(page.command(search.command()), Page::command).reply())
 }

@@ -13,11 +13,11 @@ use crate::context::Context;
 use crate::routes::Route;
 
 pub(super) const ROUTES: &[Route] = &[
-    Route::get("cluster", |context| Box::pin(members::page(context))),
-    Route::get("cluster-findings", |context| Box::pin(doctor::fragment(context))),
-    Route::get("backups", |context| Box::pin(backups::page(context))),
+    Route::get("cluster", |context| Box::pin(members::page(context))).of_cluster(),
+    Route::get("cluster-findings", |context| Box::pin(doctor::fragment(context))).of_cluster(),
+    Route::get("backups", |context| Box::pin(backups::page(context))).of_cluster(),
     Route::get("mounts", |context| Box::pin(mounts::page(context))),
-    Route::get("mount-stores", |context| Box::pin(mounts::stores(context))),
+    Route::get("mount-stores", |context| Box::pin(mounts::stores(context))).of_cluster(),
     Route::post("mount-enable", |context| Box::pin(mounts::enable(context))),
 ];
 

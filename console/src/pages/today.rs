@@ -27,7 +27,8 @@ pub(super) const ROUTES: &[Route] = &[
     }),
     Route::get("today-health", |context| {
         Box::pin(async { Reply::fragment(&Part::or_failed("The cluster", health::part(context).await)) })
-    }),
+    })
+    .of_cluster(),
 ];
 
 /// Items that one part shows.
@@ -102,11 +103,13 @@ fn strict<T: DeserializeOwned>(value: &Value) -> Result<T, Failure> {
 struct Today {
     approvals: Part,
     start: start::Start,
+    has_cluster: bool,
 }
 
 async fn page(context: &Context) -> Outcome {
     let approvals = Part::or_failed("Approvals", approvals::part(context).await);
-    let view = Today { approvals, start: start::find(context).await };
-    let commands = ["approvals list", "rotate overdue", "report denied -since=1d", "doctor"].map(Command::new);
-    Ok(commands.into_iter().fold(Page::new("Today", &view)?, Page::command).reply())
+    let view = Today { approvals, start: start::find(context).await, has_cluster: context.tenant().is_empty() };
+    let commands = ["approvals list", "rotate overdue", "report denied -since=1d"].into_iter();
+    let commands = commands.chain(view.has_cluster.then_some("doctor")).map(Command::new);
+    Ok(commands.fold(Page::new("Today", &view)?, Page::command).reply())
 }

@@ -53,7 +53,7 @@ impl From<Outage> for Failure {
     fn from(outage: Outage) -> Self {
         use Outage as O;
         let kind = match outage {
-            O::ForbiddenAddress => FailureKind::Blocked,
+            O::ForbiddenAddress | O::Restricted => FailureKind::Blocked,
             O::ResolverTimeout | O::HandshakeTimeout | O::Timeout | O::Proxy(ProxyFault::Timeout) => {
                 FailureKind::Timeout
             }

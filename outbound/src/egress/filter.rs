@@ -7,6 +7,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 
+use crate::InternalAddresses;
 use crate::address::{embedded_ipv4, is_loopback, may_connect};
 
 /// Metadata and credential services of clouds. Those in link-local networks are refused with their network.
@@ -52,6 +53,8 @@ pub struct Filter {
     pub own_addresses: Vec<SocketAddr>,
     /// The same for those that are known by a name, in lower case, and a port.
     pub own_names: Vec<(String, u16)>,
+    /// `tenants.destinations`, for the calls of a tenant other than `default`.
+    pub for_tenant: Option<InternalAddresses>,
 }
 
 /// The addresses that a rule allows.
@@ -83,6 +86,8 @@ pub enum Blocked {
     Metadata,
     /// A node, store or backup destination of this server.
     Own,
+    /// Not public, and outside `tenants.destinations`.
+    Tenant,
     /// Not public, and the rule allows only public addresses.
     RuleIsPublic,
     /// Outside the networks of the rule.
@@ -104,6 +109,9 @@ impl Filter {
         let class = classify(to.ip())?;
         if self.own_addresses.iter().any(|own| is_same_endpoint(*own, to)) {
             return Err(Blocked::Own);
+        }
+        if self.for_tenant.as_ref().is_some_and(|internal| !internal.allows(to)) {
+            return Err(Blocked::Tenant);
         }
         if self.is_development && class == AddressClass::Loopback {
             return Ok(class);
@@ -168,7 +176,7 @@ pub fn classify(ip: IpAddr) -> Result<AddressClass, Blocked> {
 }
 
 /// Whether a connection to `to` reaches the listener at `own`.
-pub(super) fn is_same_endpoint(own: SocketAddr, to: SocketAddr) -> bool {
+pub(crate) fn is_same_endpoint(own: SocketAddr, to: SocketAddr) -> bool {
     own.port() == to.port()
         && (embedded_ipv4(own.ip()) == embedded_ipv4(to.ip()) || (own.ip().is_unspecified() && is_loopback(to.ip())))
 }
@@ -187,6 +195,10 @@ impl Blocked {
             Self::Reserved => "its address is link-local, multicast or otherwise reserved, and is never allowed",
             Self::Metadata => "its address is that of a cloud's metadata service, and is never allowed",
             Self::Own => "it is a node, store or backup destination of this server, and is never allowed",
+            Self::Tenant => {
+                "its address is not public: a tenant reaches it only if `tenants.destinations` in the server's \
+                 configuration has it"
+            }
             Self::RuleIsPublic => {
                 "its address is not public: name its network in the rule, with `keyward egress allow -network=CIDR`"
             }

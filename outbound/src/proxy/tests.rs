@@ -63,8 +63,13 @@ async fn start_proxy(tls: Option<TlsAcceptor>, response: String, to: u16) -> (u1
 fn service_behind(url: &str, proxy_authority: Option<&str>, authority: &str) -> Service {
     let proxy = Proxy::new(ProxyUrl::parse(url).unwrap(), proxy_authority, Vec::new(), true).unwrap();
     let tls = Arc::new(tls::pinned(authority).unwrap());
-    let connector =
-        Connector { tls, resolver: Resolver::fixed(&[], 0), proxy: Some(Arc::new(proxy)), destinations: None };
+    let connector = Connector {
+        tls,
+        resolver: Resolver::fixed(&[], 0),
+        proxy: Some(Arc::new(proxy)),
+        destinations: None,
+        restriction: None,
+    };
     let address = Address::parse("https://bao.test", true).unwrap();
     Service::with_connector(vec![address], connector, Arc::new(ManualClock::new(Timestamp::default())))
 }
@@ -145,7 +150,8 @@ async fn address_rules_hold_through_the_proxy() {
             let exceptions = vec![ProxyException::parse("internal.test").unwrap()];
             let proxy = Proxy::new(ProxyUrl::parse("127.0.0.1:3128").unwrap(), None, exceptions, resolves_names);
             let (tls, proxy) = (Arc::new(tls::without_roots().unwrap()), Some(Arc::new(proxy.unwrap())));
-            let connector = Connector { tls, resolver: Resolver::fixed(found, 0), proxy, destinations: None };
+            let connector =
+                Connector { tls, resolver: Resolver::fixed(found, 0), proxy, destinations: None, restriction: None };
             let route = match connector.route(&Address::parse(address, false).unwrap()).await {
                 Ok(Route::Direct(to)) => format!("direct {to:?}"),
                 Ok(Route::ProxyByAddress(_, to)) => format!("proxy {to:?}"),

@@ -151,7 +151,11 @@ fn slowly_resolved(server: &Server, delay_ms: u64) -> Service {
     let (tls, resolver) = (Arc::new(tls::without_roots().unwrap()), Resolver::fixed(&["127.0.0.1"], delay_ms));
     let address = Address::parse(&format!("http://localhost:{}", server.port), false).unwrap();
     let clock = Arc::new(ManualClock::new(Timestamp::default()));
-    Service::with_connector(vec![address], Connector { tls, resolver, proxy: None, destinations: None }, clock)
+    Service::with_connector(
+        vec![address],
+        Connector { tls, resolver, proxy: None, destinations: None, restriction: None },
+        clock,
+    )
 }
 
 #[tokio::test]

@@ -1,18 +1,17 @@
 //! Calls the other members, and limits the work that a member does on its files.
 
 use std::io;
-use std::sync::Arc;
 use std::time::Duration;
 
 use keyward_core::error::Refusal;
 use keyward_core::runtime::app::App;
 use keyward_core::runtime::node_call::{self, NodeCall, NodeResponse};
+use keyward_core::runtime::shared_limit::Permits;
 use keyward_core::runtime::state::NodeState;
 use keyward_core::runtime::worker::Worker;
 use keyward_peers::rows;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 /// Searches and checks that a node runs at a time.
@@ -69,11 +68,11 @@ pub(crate) fn response<T: Serialize>(answer: &Result<T, Cause>) -> NodeResponse 
     }
 }
 
-struct Turns(Arc<Semaphore>);
+struct Turns(Permits);
 
 impl NodeState for Turns {
-    fn new(_: &App) -> Self {
-        Self(Arc::new(Semaphore::new(AUDIT_READERS_MAX)))
+    fn new(app: &App) -> Self {
+        Self(Permits::new(app, "audit readers", AUDIT_READERS_MAX))
     }
 }
 
@@ -82,8 +81,7 @@ pub(crate) async fn read_files<T: Send + 'static>(
     app: &App,
     read: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> Result<T, Cause> {
-    let turn = timeout(AUDIT_WAIT_MAX, Arc::clone(&app.state::<Turns>().0).acquire_owned()).await;
-    let turn = turn.ok().and_then(Result::ok).ok_or(Cause::Busy)?;
+    let turn = timeout(AUDIT_WAIT_MAX, app.state::<Turns>().0.acquire()).await.map_err(|_| Cause::Busy)?;
     // The thread holds the turn, since it goes on if the caller goes away.
     let result = tokio::task::spawn_blocking(move || {
         let _turn = turn;

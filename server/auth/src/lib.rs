@@ -31,4 +31,5 @@ pub mod identity;
 pub mod leases;
 pub mod locked_users;
 pub mod mfa;
+mod namespace;
 pub mod password_policies;

@@ -11,6 +11,8 @@ use keyward_wire::fields::Field;
 use keyward_wire::response::ApiResponse;
 use serde_json::json;
 
+use crate::namespace;
+
 /// The object type in audit records.
 const OBJECT: &str = "locked user";
 const ACCESSOR: Field = Field::text("mount_accessor");
@@ -51,8 +53,9 @@ fn list(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
         |(accessor, names)| json!({ "mount_accessor": accessor, "counts": names.len(), "alias_identifiers": names }),
     );
     let mounts: Vec<_> = mounts.collect();
-    let root = json!({ "namespace_id": "root", "namespace_path": "", "counts": total, "mount_accessors": mounts });
-    let by_namespace = if total == 0 { json!([]) } else { json!([root]) };
+    let tenant = context.worker.app.tenant();
+    let own = json!({ "namespace_id": namespace::id(tenant), "namespace_path": namespace::path(tenant), "counts": total, "mount_accessors": mounts });
+    let by_namespace = if total == 0 { json!([]) } else { json!([own]) };
     Ok(context.with_parameter_warnings(
         ApiResponse::data(&json!({ "by_namespace": by_namespace, "total": total })),
         &[ACCESSOR],

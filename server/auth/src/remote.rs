@@ -6,13 +6,14 @@ use std::time::Duration;
 
 use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use keyward_model::{Clock, Secret, SecretBytes};
-use keyward_outbound::{Address, Outage, Request, Service};
+use keyward_outbound::{Address, Outage, Request, Restriction, Service};
 use serde_json::Value;
 use tokio::time::Instant;
 use url::{Position, Url};
 
 use super::text::{self, quoted};
 use keyward_core::runtime::app::App;
+use keyward_core::runtime::destinations;
 
 /// Timeout of one request, without the time to resolve names.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
@@ -26,6 +27,7 @@ pub(super) struct Trust {
     /// The only trusted CAs, as PEM; empty to use the system roots.
     authorities: String,
     strict: bool,
+    restriction: Option<Restriction>,
     clock: Arc<dyn Clock>,
 }
 
@@ -47,12 +49,12 @@ pub(super) struct Reply {
 impl Trust {
     pub(super) fn new(app: &App, authorities: &str) -> Self {
         let (strict, clock) = (app.config.enforcement.strict, Arc::clone(app.barrier.clock()));
-        Self { authorities: text::pem(authorities), strict, clock }
+        Self { authorities: text::pem(authorities), strict, restriction: destinations::restriction(app), clock }
     }
 
     #[cfg(test)]
     pub(super) fn at(clock: Arc<dyn Clock>) -> Self {
-        Self { authorities: String::new(), strict: false, clock }
+        Self { authorities: String::new(), strict: false, restriction: None, clock }
     }
 
     pub(super) fn now_s(&self) -> i64 {
@@ -63,6 +65,7 @@ impl Trust {
     pub(super) fn check(&self, url: &str) -> Result<(Url, Address), String> {
         let url = Url::parse(url).map_err(|error| format!("it is not a URL: {error}"))?;
         let address = Address::parse(&url[..Position::BeforePath], self.strict)?;
+        destinations::check(self.restriction.as_ref(), &address)?;
         Ok((url, address))
     }
 
@@ -74,7 +77,7 @@ impl Trust {
         } else {
             Service::pinned(address, &self.authorities, clock)
         };
-        let service = service.map_err(|why| format!("{url}: {why}"))?;
+        let service = service.map_err(|why| format!("{url}: {why}"))?.with_restriction(self.restriction.clone());
         Ok(Remote { url, service, running: tokio::sync::Semaphore::new(CONCURRENT_REQUESTS_MAX) })
     }
 }

@@ -92,6 +92,8 @@ pub struct RootCeremony {
 #[derive(Debug)]
 struct Generation {
     seal: SealName,
+    /// The name of the token's tenant, unless that is `default`.
+    tenant: Option<String>,
     nonce: String,
     otp: Secret<String>,
     started_at: Timestamp,
@@ -137,6 +139,11 @@ impl RootCeremony {
         self.current(now).as_ref().map(|generation| generation.seal)
     }
 
+    /// The tenant of the generation in progress, unless that is `default`.
+    pub fn tenant(&self, now: Timestamp) -> Option<String> {
+        self.current(now).as_ref()?.tenant.clone()
+    }
+
     /// Starts a generation authorised by `seal`. The token will be encoded with `otp`.
     ///
     /// # Errors
@@ -144,6 +151,7 @@ impl RootCeremony {
     pub fn begin(
         &self,
         seal: SealName,
+        tenant: Option<String>,
         otp: Secret<String>,
         now: Timestamp,
         entropy: &dyn Entropy,
@@ -153,7 +161,7 @@ impl RootCeremony {
             return Err(Refusal::malformed("root generation already in progress"));
         }
         let nonce = Id::random(entropy).to_uuid();
-        *current = Some(Generation { seal, nonce, otp, started_at: now, shares: Vec::new() });
+        *current = Some(Generation { seal, tenant, nonce, otp, started_at: now, shares: Vec::new() });
         Ok(())
     }
 
@@ -189,13 +197,13 @@ impl RootCeremony {
         Ok(is_last.then(|| std::mem::take(&mut generation.shares)))
     }
 
-    /// Ends the generation with this nonce after its shares were verified, and returns its one-time password.
+    /// Ends the generation with this nonce after its shares were verified, and returns its one-time password and tenant.
     ///
     /// # Errors
     /// The generation has already ended.
-    pub fn finish(&self, nonce: &str, now: Timestamp) -> Result<Secret<String>, Refusal> {
+    pub fn finish(&self, nonce: &str, now: Timestamp) -> Result<(Secret<String>, Option<String>), Refusal> {
         let finished = self.current(now).take_if(|generation| generation.nonce == nonce);
-        finished.map(|generation| generation.otp).ok_or_else(not_in_progress)
+        finished.map(|generation| (generation.otp, generation.tenant)).ok_or_else(not_in_progress)
     }
 }
 
@@ -237,8 +245,8 @@ mod tests {
     fn generation_rejects_duplicate_shares_and_survives_invalid_ones() {
         let (generating, entropy, now) = (RootCeremony::default(), SeededEntropy::new(1), Timestamp(0));
         assert!(generating.add("", share(1), 2, now).is_err(), "no generation is in progress");
-        generating.begin(SealName::Shamir, Secret::new("otp".into()), now, &entropy).unwrap();
-        assert!(generating.begin(SealName::Shamir, Secret::new("mine".into()), now, &entropy).is_err());
+        generating.begin(SealName::Shamir, None, Secret::new("otp".into()), now, &entropy).unwrap();
+        assert!(generating.begin(SealName::Shamir, None, Secret::new("mine".into()), now, &entropy).is_err());
         let nonce = generating.progress(now).unwrap().0;
         assert!(generating.add("other", share(1), 2, now).is_err());
         for _ in 0..2 {
@@ -249,14 +257,14 @@ mod tests {
             assert_eq!(generating.progress(now), Some((nonce.clone(), 0)));
         }
         assert!(generating.finish("other", now).is_err());
-        assert_eq!(generating.finish(&nonce, now).unwrap().expose(), "otp");
+        assert_eq!(generating.finish(&nonce, now).unwrap().0.expose(), "otp");
         assert!(generating.finish(&nonce, now).is_err(), "once");
     }
 
     #[test]
     fn unfinished_generation_expires() {
         let (generating, entropy, now) = (RootCeremony::default(), SeededEntropy::new(1), Timestamp(0));
-        generating.begin(SealName::Shamir, Secret::new("otp".into()), now, &entropy).unwrap();
+        generating.begin(SealName::Shamir, None, Secret::new("otp".into()), now, &entropy).unwrap();
         assert!(generating.progress(now.plus_seconds(GENERATION_TTL_S - 1)).is_some());
         assert!(generating.progress(now.plus_seconds(GENERATION_TTL_S)).is_none());
     }

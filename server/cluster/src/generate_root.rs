@@ -2,6 +2,7 @@
 //!
 //! No token is required, since there may be none left. The keys of one seal are the proof; a key file is accepted only
 //! if there are no recovery shares, and a key service never.
+//! With `tenant`, it is a root token of that tenant. Only the holders of the keys learn whether the tenant exists.
 //! The new token is encoded with a one-time password known only to the initiator.
 //! Responses under `sys/generate-root` have no envelope; those under `sys/generate-root-token` are wrapped in `data`.
 
@@ -15,6 +16,7 @@ use keyward_model::Secret;
 use keyward_model::event::EventKind;
 use keyward_policy::Operation;
 use keyward_state::seal::{SealName, Seals};
+use keyward_state::tenant::Tenant;
 use keyward_wire::response::ApiResponse;
 use serde_json::{Value, json};
 
@@ -104,7 +106,8 @@ fn status(context: &Context<'_>) -> Result<Value, Refusal> {
     let progress = app.state::<RootCeremony>().progress(app.barrier.now());
     let started = progress.is_some();
     let (nonce, progress) = progress.unwrap_or_default();
-    Ok(json!({
+    let tenant = app.state::<RootCeremony>().tenant(app.barrier.now());
+    let mut body = json!({
         "nonce": nonce,
         "started": started,
         "progress": progress,
@@ -114,13 +117,18 @@ fn status(context: &Context<'_>) -> Result<Value, Refusal> {
         "encoded_root_token": "",
         "pgp_fingerprint": "",
         "otp": "",
-        "otp_length": otp_length(PREFIXES[0]),
+        "otp_length": otp_length(PREFIXES[0], tenant.as_deref()),
         "keyward_key": approving_seal.key(),
-    }))
+    });
+    if let Some(tenant) = tenant {
+        body["tenant"] = tenant.into();
+    }
+    Ok(body)
 }
 
-fn otp_length(prefix: &str) -> usize {
-    prefix.len() + token::RANDOM_CHARS
+/// The length of a token. That of a tenant ends in a dot and its name.
+fn otp_length(prefix: &str, tenant: Option<&str>) -> usize {
+    prefix.len() + token::RANDOM_CHARS + tenant.map_or(0, |name| name.len() + 1)
 }
 
 /// Starts a generation with the caller's one-time password, or with a generated one that is returned only once.
@@ -132,17 +140,24 @@ fn begin(context: &Context<'_>) -> Result<Value, Refusal> {
             "a root token is not encrypted to a PGP key here: leave pgp_key out, and read the token with the one-time password",
         ));
     }
+    let tenant = context.params.string("tenant")?.filter(|name| !["", Tenant::DEFAULT.name()].contains(&&**name));
+    let tenant = tenant.as_deref();
+    if tenant.is_some_and(|name| !Tenant::is_name(name)) {
+        return Err(Refusal::malformed("`tenant` is not the name of a tenant"));
+    }
+    // The tokens of tenants have only Keyward's own prefix.
+    let prefixes = if tenant.is_some() { &PREFIXES[..1] } else { &PREFIXES[..] };
     let entropy = app.barrier.entropy();
     let (otp, rendered) = match given {
-        Some(otp) if PREFIXES.iter().all(|prefix| otp_length(prefix) != otp.len()) => {
+        Some(otp) if prefixes.iter().all(|prefix| otp_length(prefix, tenant) != otp.len()) => {
             return Err(Refusal::malformed(format!(
                 "OTP string has incorrect length: {} characters are needed",
-                otp_length(PREFIXES[0])
+                otp_length(PREFIXES[0], tenant)
             )));
         }
         Some(otp) => (Secret::new(otp.into_owned()), String::new()),
         None => {
-            let otp = token::random_text(otp_length(PREFIXES[0]), entropy);
+            let otp = token::random_text(otp_length(PREFIXES[0], tenant), entropy);
             let rendered = otp.expose().clone();
             (otp, rendered)
         }
@@ -155,7 +170,7 @@ fn begin(context: &Context<'_>) -> Result<Value, Refusal> {
             "the seal `{with}` is not enough for a root token: use `{default_seal}`"
         )));
     }
-    app.state::<RootCeremony>().begin(with, otp, app.barrier.now(), entropy)?;
+    app.state::<RootCeremony>().begin(with, tenant.map(str::to_owned), otp, app.barrier.now(), entropy)?;
     let mut body = status(context)?;
     body["otp"] = rendered.into();
     Ok(body)
@@ -185,8 +200,8 @@ async fn update(context: &Context<'_>) -> Result<Value, Refusal> {
             seal_keys::INVALID_KEY
         )));
     }
-    let otp = app.state::<RootCeremony>().finish(&nonce, app.barrier.now())?;
-    let encoded = issue(context, &otp).await?;
+    let (otp, tenant) = app.state::<RootCeremony>().finish(&nonce, app.barrier.now())?;
+    let encoded = issue(context, &otp, tenant.as_deref()).await?;
     let mut body = status(context)?;
     body["nonce"] = nonce.into();
     body["started"] = true.into();
@@ -196,19 +211,31 @@ async fn update(context: &Context<'_>) -> Result<Value, Refusal> {
     body["encoded_token"] = encoded.as_str().into();
     body["encoded_root_token"] = encoded.into();
     body["otp_length"] = 0.into();
+    if let Some(tenant) = tenant {
+        body["tenant"] = tenant.into();
+    }
     Ok(body)
 }
 
 /// Issues a root token and returns it XORed with the one-time password, in base64.
-async fn issue(context: &Context<'_>, otp: &Secret<String>) -> Result<String, Refusal> {
-    let prefix = PREFIXES.into_iter().find(|prefix| otp_length(prefix) == otp.expose().len()).unwrap_or(PREFIXES[0]);
-    let token = token::generate_with_prefix(prefix, context.worker.app.barrier.entropy());
+async fn issue(context: &Context<'_>, otp: &Secret<String>, tenant: Option<&str>) -> Result<String, Refusal> {
+    let prefix = PREFIXES.into_iter().find(|prefix| otp_length(prefix, tenant) == otp.expose().len());
+    let mut token = token::generate_with_prefix(prefix.unwrap_or(PREFIXES[0]), context.worker.app.barrier.entropy());
     context.update_audit(|audit_context| {
         audit_context.set(EventKind::TokenIssued, "create", "token");
         audit_context.object = Some("root token");
     });
     #[expect(clippy::disallowed_methods, reason = "the ceremony has verified the seal's keys")]
-    context.write(|draft| token::put_root_token(draft, &token, false)).await?;
+    if let Some(name) = tenant {
+        let worker = context.worker.for_tenant(name)?.filter(|worker| worker.ensure_tenant_active().is_ok());
+        let worker =
+            worker.ok_or_else(|| Refusal::malformed(format!("the tenant `{name}` does not exist or is not active")))?;
+        token = token::with_tenant(token, worker.app.tenant());
+        // The tenant gets the record of the command, and `default` that of the request.
+        worker.write(context.audit(), |draft| token::put_root_token(draft, &token, false)).await?;
+    } else {
+        context.write(|draft| token::put_root_token(draft, &token, false)).await?;
+    }
     let bytes = token.expose().bytes().zip(otp.expose().bytes());
     Ok(STANDARD_NO_PAD.encode(bytes.map(|(of_token, of_otp)| of_token ^ of_otp).collect::<Vec<_>>()))
 }

@@ -3,6 +3,7 @@
 pub mod app;
 pub mod cron;
 pub mod denial_observer;
+pub mod destinations;
 pub mod detached;
 mod development;
 pub mod events;
@@ -15,6 +16,7 @@ pub mod pause;
 pub mod remote;
 pub mod rollups;
 pub mod row_cache;
+pub mod shared_limit;
 pub mod state;
 pub mod subject_keys;
 pub mod tenants;

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::login::parsed::Parsed;
 use keyward_core::runtime::app::App;
+use keyward_core::runtime::destinations;
 use keyward_core::runtime::pause;
 use keyward_core::runtime::state::NodeState;
 use keyward_core::runtime::worker::Worker;
@@ -134,8 +135,8 @@ pub(crate) async fn log_in<'a>(worker: &Worker, connection: &'a Connection) -> R
 }
 
 fn client(worker: &Worker, connection: &Connection, password: &str) -> Result<Database, Error> {
-    let strict = worker.app.config.enforcement.strict;
-    connection.client(password, strict).map_err(|message| Error { kind: ErrorKind::Invalid, message })
+    let (strict, restriction) = (worker.app.config.enforcement.strict, destinations::restriction(&worker.app));
+    connection.client(password, strict, restriction).map_err(|message| Error { kind: ErrorKind::Invalid, message })
 }
 
 impl std::fmt::Debug for Connected {

@@ -38,6 +38,10 @@ impl NodeState for Metrics {
     fn new(_: &App) -> Self {
         Self::default()
     }
+
+    fn is_shared() -> bool {
+        true
+    }
 }
 
 impl Metrics {

@@ -1,26 +1,22 @@
 //! This node's address filter and client for outgoing calls.
 
-use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
 
-use http::Uri;
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::runtime::app::App;
+use keyward_core::runtime::destinations::{INTERFACES_TTL, host_and_port, listeners};
 use keyward_core::runtime::state::NodeState;
 use keyward_core::runtime::worker::Worker;
 use keyward_model::Table;
 use keyward_outbound::egress::{Client, Destination, Failure, FailureKind, Filter, Vetted};
-use keyward_peers::{node, rows};
+use keyward_peers::rows;
 use keyward_secrets::engines::external;
 use tokio::time::Instant;
 
-/// Time after which the machine's own addresses are listed again.
-const INTERFACES_TTL: Duration = Duration::from_secs(30);
-
 #[derive(Default)]
 struct State {
+    /// Each tenant has its own connections.
     client: Client,
     /// Counts changes of the rows that the filter is built from.
     generation: AtomicU64,
@@ -28,12 +24,13 @@ struct State {
 }
 
 struct CachedFilter {
-    filter: Arc<Filter>,
+    /// For the tenant `default`, and for all others.
+    filters: [Arc<Filter>; 2],
     generation: u64,
     expiry: Instant,
 }
 
-/// Returns the node's client.
+/// Returns the tenant's client.
 pub fn client(app: &App) -> &Client {
     &app.state::<State>().client
 }
@@ -43,14 +40,17 @@ pub fn client(app: &App) -> &Client {
 /// # Errors
 /// The node is sealed, or its members, stores or interfaces cannot be listed.
 pub fn filter(worker: &Worker) -> Result<Arc<Filter>, Refusal> {
-    let state = worker.app.state::<State>();
+    let (state, index) = (worker.app.default_tenant().state::<State>(), usize::from(!worker.app.tenant().is_default()));
     // Read first: a concurrent change then makes the new filter stale, never wrongly current.
     let (generation, now) = (state.generation.load(Ordering::Acquire), Instant::now());
     if let Some(cached) = state.cached().as_ref().filter(|it| it.generation == generation && now < it.expiry) {
-        return Ok(Arc::clone(&cached.filter));
+        return Ok(Arc::clone(&cached.filters[index]));
     }
-    let filter = Arc::new(build(worker)?);
-    *state.cached() = Some(CachedFilter { filter: Arc::clone(&filter), generation, expiry: now + INTERFACES_TTL });
+    let own = build(&worker.for_default())?;
+    let of_tenants = Filter { for_tenant: Some(worker.app.config.tenants.internal_addresses()), ..own.clone() };
+    let filters = [own, of_tenants].map(Arc::new);
+    let filter = Arc::clone(&filters[index]);
+    *state.cached() = Some(CachedFilter { filters, generation, expiry: now + INTERFACES_TTL });
     Ok(filter)
 }
 
@@ -81,16 +81,9 @@ fn build(worker: &Worker) -> Result<Filter, Refusal> {
     let mut filter = Filter {
         is_development: app.is_development(),
         private_networks: config.egress.networks(),
+        own_addresses: listeners(config)?,
         ..Filter::default()
     };
-    for listener in [config.listen.address, node::address_from_config(config)] {
-        filter.own_addresses.push(listener);
-        if listener.ip().is_unspecified() {
-            let interfaces = if_addrs::get_if_addrs()
-                .map_err(|error| Refusal::internal(format!("cannot list the network interfaces: {error}")))?;
-            filter.own_addresses.extend(interfaces.iter().map(|found| SocketAddr::new(found.ip(), listener.port())));
-        }
-    }
     let cluster = &config.cluster;
     let mut own: Vec<String> = [&cluster.advertise, &cluster.api_address, &config.backup.s3_endpoint]
         .into_iter()
@@ -109,13 +102,6 @@ fn build(worker: &Worker) -> Result<Filter, Refusal> {
         filter.add_own(&host, port);
     }
     Ok(filter)
-}
-
-/// Reads a URL or `host:port`.
-fn host_and_port(address: &str) -> Option<(String, u16)> {
-    let uri: Uri = address.parse().ok()?;
-    let default_port = if uri.scheme_str() == Some("http") { 80 } else { 443 };
-    Some((uri.host()?.to_owned(), uri.port_u16().unwrap_or(default_port)))
 }
 
 impl State {
@@ -147,24 +133,5 @@ impl NodeState for State {
 
     fn on_snapshot(&self) {
         self.invalidate();
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn own_addresses_are_urls_or_hosts_with_ports() {
-        for (address, host, port) in [
-            ("https://node1.example:8200", "node1.example", 8200),
-            ("https://keyward.example/prefix/", "keyward.example", 443),
-            ("http://localhost", "localhost", 80),
-            ("node1.example:8201", "node1.example", 8201),
-            ("10.0.0.7:8201", "10.0.0.7", 8201),
-            ("[fd00::7]:8201", "[fd00::7]", 8201),
-        ] {
-            assert_eq!(host_and_port(address), Some((host.to_owned(), port)), "{address}");
-        }
     }
 }

@@ -44,7 +44,7 @@ pub(crate) async fn revoke(worker: &Worker, lease: &Lease) -> Result<(), RevokeE
         Err(refusal) => Err(RevokeError::Unreachable(refusal.to_string())),
     };
     if result.is_err() {
-        *Node::of(worker).failures().entry(lease.backend.clone()).or_default() += 1;
+        *Node::failures(worker).entry(lease.backend.clone()).or_default() += 1;
     }
     result
 }

@@ -58,8 +58,9 @@ impl Node {
         worker.app.state()
     }
 
-    pub(crate) fn failures(&self) -> MutexGuard<'_, BTreeMap<String, u64>> {
-        self.failures.lock().unwrap_or_else(PoisonError::into_inner)
+    /// The failed revocations of all tenants.
+    pub(crate) fn failures(worker: &Worker) -> MutexGuard<'_, BTreeMap<String, u64>> {
+        worker.app.default_tenant().state::<Self>().failures.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn locked(&self) -> MutexGuard<'_, BTreeSet<Vec<u8>>> {

@@ -20,6 +20,7 @@ mod rotation;
 mod seal;
 mod settings;
 mod telemetry;
+mod tenants;
 mod tickets;
 mod units;
 
@@ -32,6 +33,7 @@ pub use self::pdp::PdpMode;
 pub use self::rotation::Rotation;
 pub use self::seal::{Seal, SealKind};
 pub use self::telemetry::Telemetry;
+pub use self::tenants::Tenants;
 pub use self::tickets::TicketHookMode;
 pub use self::units::{Age, ByteSize};
 
@@ -79,6 +81,8 @@ pub struct Config {
     pub rotation: Rotation,
     /// Notifications by webhook.
     pub notifications: Notifications,
+    /// Restrictions of tenants.
+    pub tenants: Tenants,
     /// Read counts.
     pub usage: Usage,
     /// Request and connection limits.
@@ -297,6 +301,7 @@ impl Default for Config {
             lifecycle: Lifecycle::default(),
             rotation: Rotation::default(),
             notifications: Notifications::default(),
+            tenants: Tenants::default(),
             usage: Usage::default(),
             limits: Limits::default(),
             enforcement: Enforcement::default(),
@@ -479,6 +484,7 @@ impl Config {
         self.egress.check().map_err(ConfigError::Value)?;
         self.rotation.check().map_err(ConfigError::Value)?;
         self.notifications.check().map_err(ConfigError::Value)?;
+        self.tenants.check().map_err(ConfigError::Value)?;
         self.telemetry.check().map_err(ConfigError::Value)?;
         self.enforcement.check().map_err(ConfigError::Value)?;
         if let Some(folder) = &self.enforcement.file_mount_path {

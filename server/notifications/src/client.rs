@@ -7,6 +7,7 @@ use http::header::RETRY_AFTER;
 use http::{Method, StatusCode};
 use keyward_core::error::Refusal;
 use keyward_core::runtime::app::App;
+use keyward_core::runtime::destinations;
 use keyward_model::{Secret, SecretBytes};
 use keyward_outbound::{Address, Destinations, Outage, Request, Service};
 use tokio::time::Instant;
@@ -58,12 +59,14 @@ impl Client {
         let destinations = destinations.ok().filter(|destinations| destinations.may_allow(&address));
         let destinations = destinations
             .ok_or_else(|| unusable("`notifications.destinations` in the configuration does not allow it"))?;
+        let restriction = destinations::restriction(app);
+        destinations::check(restriction.as_ref(), &address).map_err(unusable)?;
         let (usual_format, clock) = (Format::of_url(url), Arc::clone(app.barrier.clock()));
         let service = match ca_cert {
             Some(pem) => Service::pinned(address, pem, clock),
             None => Service::new(vec![address], None, clock),
         };
-        let service = service.map_err(unusable)?.restricted_to(destinations);
+        let service = service.map_err(unusable)?.restricted_to(destinations).with_restriction(restriction);
         let settings = (Secret::new(url.to_owned()), ca_cert.map(str::to_owned));
         Ok(Self { service, path: Secret::new(path), settings, usual_format })
     }

@@ -47,6 +47,7 @@ pub const JOB: Job = Job {
 pub(crate) struct Deliveries {
     by_channel: Mutex<HashMap<u64, Calls>>,
     running: Mutex<HashSet<u64>>,
+    /// Those of the tenant `default` count for all.
     pub(crate) succeeded: Counter,
     pub(crate) failed: Counter,
 }
@@ -149,7 +150,8 @@ pub(crate) async fn send(worker: &Worker, id: u64, message: &Message) -> Result<
         let channel = channel::load(worker, id)?;
         deliveries.client(&worker.app, id, &channel)?.send(&worker.app, &channel, message).await
     };
-    call.await.inspect(|_| deliveries.succeeded.increment()).inspect_err(|_| deliveries.failed.increment())
+    let counters = worker.app.default_tenant().state::<Deliveries>();
+    call.await.inspect(|_| counters.succeeded.increment()).inspect_err(|_| counters.failed.increment())
 }
 
 async fn write(

@@ -13,6 +13,7 @@ use keyward_core::error::Refusal;
 use keyward_core::identity::token::Session;
 use keyward_core::runtime::app::App;
 use keyward_core::runtime::node_call::{self, NodeCall, NodeResponse};
+use keyward_core::runtime::shared_limit::Share;
 use keyward_core::runtime::state::NodeState;
 use keyward_core::runtime::worker::Worker;
 use keyward_model::{Id, Timestamp};
@@ -66,17 +67,24 @@ struct Kept {
     report: Encoded,
 }
 
-/// The oldest first.
-#[derive(Default)]
-struct Results(Mutex<VecDeque<Arc<Kept>>>);
+struct Results {
+    /// The oldest first.
+    kept: Mutex<VecDeque<Arc<Kept>>>,
+    bytes: Share,
+}
 
 impl NodeState for Results {
-    fn new(_: &App) -> Self {
-        Self::default()
+    fn new(app: &App) -> Self {
+        Self { kept: Mutex::default(), bytes: Share::new(app, "results of reports", KEPT_BYTES_MAX) }
     }
 
     fn on_seal(&self) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clear();
+        self.kept.lock().unwrap_or_else(PoisonError::into_inner).clear();
+    }
+
+    fn is_in_use(&self, app: &App) -> bool {
+        let kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
+        kept.back().is_some_and(|newest| app.barrier.now() < newest.until)
     }
 }
 
@@ -105,8 +113,9 @@ pub(crate) fn first(
         results.remove(oldest);
     }
     let subject = Subject::of(worker, session).id();
-    while results.len() >= KEPT_MAX || results.iter().map(|kept| kept.report.rows.len()).sum::<usize>() > KEPT_BYTES_MAX
-    {
+    let bytes = |results: &VecDeque<Arc<Kept>>| results.iter().map(|kept| kept.report.rows.len()).sum::<usize>();
+    let bytes_max = worker.app.state::<Results>().bytes.limit(bytes(&results) + report.rows.len());
+    while results.len() >= KEPT_MAX || bytes(&results) > bytes_max {
         // A subject with many tokens displaces its own results first.
         let own = results.iter().position(|kept| Subject::of(worker, &kept.session).id() == subject);
         results.remove(own.unwrap_or(0));
@@ -146,7 +155,7 @@ fn find(worker: &Worker, wanted: &Wanted) -> Result<Vec<u8>, Refusal> {
 
 /// The results that have not expired.
 fn results(worker: &Worker) -> MutexGuard<'_, VecDeque<Arc<Kept>>> {
-    let mut results = worker.app.state::<Results>().0.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut results = worker.app.state::<Results>().kept.lock().unwrap_or_else(PoisonError::into_inner);
     let now = worker.app.barrier.now();
     results.retain(|kept| kept.until > now);
     results

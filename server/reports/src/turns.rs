@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use keyward_core::error::Refusal;
 use keyward_core::runtime::app::App;
+use keyward_core::runtime::shared_limit::{Permit, Permits};
 use keyward_core::runtime::state::NodeState;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
 /// Reports that a node makes at a time.
@@ -16,34 +17,28 @@ const RUNNING_MAX: usize = 2;
 const WAIT_MAX: Duration = Duration::from_secs(10);
 
 pub(crate) struct Turns {
-    node: Semaphore,
+    node: Permits,
     /// By the id of each subject that has a turn or waits for one.
     subjects: Mutex<HashMap<u64, Weak<Semaphore>>>,
 }
 
 /// Ends when it is dropped.
-pub(crate) type Turn<'a> = (OwnedSemaphorePermit, SemaphorePermit<'a>);
-
-impl Default for Turns {
-    fn default() -> Self {
-        Self { node: Semaphore::new(RUNNING_MAX), subjects: Mutex::default() }
-    }
-}
+pub(crate) type Turn = (OwnedSemaphorePermit, Permit);
 
 impl NodeState for Turns {
-    fn new(_: &App) -> Self {
-        Self::default()
+    fn new(app: &App) -> Self {
+        Self { node: Permits::new(app, "reports", RUNNING_MAX), subjects: Mutex::default() }
     }
 }
 
 impl Turns {
-    pub(crate) async fn take(&self, subject: u64) -> Result<Turn<'_>, Refusal> {
+    pub(crate) async fn take(&self, subject: u64) -> Result<Turn, Refusal> {
         timeout(WAIT_MAX, self.wait(subject)).await.ok().flatten().ok_or(Refusal::TooMany(1))
     }
 
-    async fn wait(&self, subject: u64) -> Option<Turn<'_>> {
+    async fn wait(&self, subject: u64) -> Option<Turn> {
         let own = self.of_subject(subject).acquire_owned().await.ok()?;
-        Some((own, self.node.acquire().await.ok()?))
+        Some((own, self.node.acquire().await))
     }
 
     fn of_subject(&self, subject: u64) -> Arc<Semaphore> {
@@ -66,7 +61,7 @@ mod tests {
 
     #[test]
     fn one_subject_cannot_take_every_turn() {
-        let turns = Turns::default();
+        let turns = Turns { node: Permits::whole(RUNNING_MAX), subjects: Mutex::default() };
         let first = turns.wait(1).now_or_never().unwrap();
         let mut second = Box::pin(turns.wait(1));
         assert!(second.as_mut().now_or_never().is_none());

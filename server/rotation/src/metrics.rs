@@ -36,6 +36,10 @@ impl NodeState for Counts {
     fn new(_: &App) -> Self {
         Self::default()
     }
+
+    fn is_shared() -> bool {
+        true
+    }
 }
 
 /// Returns the counts.

@@ -294,6 +294,7 @@ impl Collector {
     }
 
     fn limits(&mut self, app: &App) {
+        self.gauge("tenants_loaded", "Tenants other than default that are in memory", app.loaded_tenants().len());
         self.gauge("connections", "Open client connections", app.gate.connections());
         let refused = &app.gate.rejected;
         self.counter("connections_refused", "Connections rejected by the connection limit", refused.connections.get());

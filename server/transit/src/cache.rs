@@ -6,6 +6,7 @@ use std::sync::{Arc, PoisonError, RwLock, RwLockWriteGuard};
 
 use keyward_core::error::Refusal;
 use keyward_core::runtime::app::App;
+use keyward_core::runtime::shared_limit::Share;
 use keyward_core::runtime::state::NodeState;
 use keyward_core::runtime::worker::Worker;
 use keyward_model::{Id, Table};
@@ -26,8 +27,10 @@ pub(crate) struct CachedKey {
     versions: RwLock<HashMap<u32, Arc<KeyVersion>>>,
 }
 
-#[derive(Default)]
-struct Cache(RwLock<Entries>);
+struct Cache {
+    entries: RwLock<Entries>,
+    share: Share,
+}
 
 #[derive(Default)]
 struct Entries {
@@ -41,7 +44,7 @@ struct Entries {
 pub(crate) fn find(worker: &Worker, mount: Id, name: &str) -> Result<Option<Arc<CachedKey>>, Refusal> {
     let cache = worker.app.state::<Cache>();
     let generation = {
-        let entries = cache.0.read().unwrap_or_else(PoisonError::into_inner);
+        let entries = cache.entries.read().unwrap_or_else(PoisonError::into_inner);
         if let Some(found) = entries.by_name.get(&mount).and_then(|keys| keys.get(name)) {
             return Ok(Some(Arc::clone(found)));
         }
@@ -53,7 +56,7 @@ pub(crate) fn find(worker: &Worker, mount: Id, name: &str) -> Result<Option<Arc<
     let row_key = rows::tree(mount).key(&*worker.app.barrier.keyring()?, &path);
     let mut entries = cache.write();
     if entries.generation == generation {
-        if entries.by_row.len() >= CACHED_KEYS_MAX {
+        if cache.share.is_full(entries.by_row.len()) {
             entries.clear();
         }
         entries.by_name.entry(mount).or_default().insert(name.to_owned(), Arc::clone(&found));
@@ -88,8 +91,8 @@ impl Deref for CachedKey {
 }
 
 impl NodeState for Cache {
-    fn new(_: &App) -> Self {
-        Self::default()
+    fn new(app: &App) -> Self {
+        Self { entries: RwLock::default(), share: Share::new(app, "transit keys", CACHED_KEYS_MAX) }
     }
 
     fn on_seal(&self) {
@@ -117,7 +120,7 @@ impl NodeState for Cache {
 
 impl Cache {
     fn write(&self) -> RwLockWriteGuard<'_, Entries> {
-        self.0.write().unwrap_or_else(PoisonError::into_inner)
+        self.entries.write().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

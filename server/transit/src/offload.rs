@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use keyward_core::error::Refusal;
 use keyward_core::runtime::app::App;
+use keyward_core::runtime::shared_limit::Permits;
 use keyward_core::runtime::state::NodeState;
 use keyward_core::runtime::worker::Worker;
 use keyward_model::Entropy;
@@ -29,7 +30,7 @@ struct Queues {
 
 struct Queue {
     admitted: Semaphore,
-    running: Arc<Semaphore>,
+    running: Permits,
 }
 
 /// Runs `work`: on a blocking thread if it `is_slow`, otherwise at once.
@@ -58,18 +59,18 @@ pub(crate) async fn generate(worker: &Worker, parameters: Parameters) -> Result<
 }
 
 impl NodeState for Queues {
-    fn new(_: &App) -> Self {
+    fn new(app: &App) -> Self {
         let cores = std::thread::available_parallelism().map_or(1, NonZero::get);
         Self {
-            operations: Queue::new(SLOW_OPERATIONS_MAX, cores),
-            generations: Queue::new(RSA_GENERATIONS_MAX, cores.div_ceil(2)),
+            operations: Queue::new(SLOW_OPERATIONS_MAX, Permits::new(app, "transit operations", cores)),
+            generations: Queue::new(RSA_GENERATIONS_MAX, Permits::new(app, "transit keys", cores.div_ceil(2))),
         }
     }
 }
 
 impl Queue {
-    fn new(admitted: usize, running: usize) -> Self {
-        Self { admitted: Semaphore::new(admitted), running: Arc::new(Semaphore::new(running)) }
+    fn new(admitted: usize, running: Permits) -> Self {
+        Self { admitted: Semaphore::new(admitted), running }
     }
 
     async fn run<T: Send + 'static>(
@@ -80,7 +81,7 @@ impl Queue {
         let _admitted = self.admitted.try_acquire().map_err(|_| {
             Refusal::Unavailable("too many slow transit operations are waiting; try again in a moment".into())
         })?;
-        let running = Arc::clone(&self.running).acquire_owned().await;
+        let running = self.running.acquire().await;
         let barrier = Arc::clone(&worker.app.barrier);
         let done = tokio::task::spawn_blocking(move || {
             // Held by the thread, which continues if the caller disconnects.

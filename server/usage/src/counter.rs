@@ -26,6 +26,10 @@ use crate::table::{HashMap, TABLES, Table, table_of};
 const BUFFERED_MAX: usize = 1024;
 /// Most bytes of their paths.
 const BUFFERED_BYTES_MAX: usize = 256 * 1024;
+/// The tables of reads of a tenant other than `default`, which thus has a sixteenth of the limits. Part of its file.
+const TENANT_TABLES: usize = 16;
+/// The same for denials.
+const TENANT_DENIAL_TABLES: usize = 4;
 
 static THREADS: AtomicUsize = AtomicUsize::new(0);
 
@@ -33,7 +37,7 @@ thread_local! {
     static THREAD: usize = THREADS.fetch_add(1, Ordering::Relaxed);
 }
 
-/// The counts of a node.
+/// The counts of one tenant on a node.
 pub struct Counter {
     buffers: Box<[Aligned]>,
     pub(crate) tables: Box<[Mutex<Table>]>,
@@ -97,16 +101,29 @@ impl Hash for Key {
 impl Counter {
     /// Creates a counter for this many threads. Further threads share their buffers.
     pub fn new(threads: usize) -> Self {
+        Self::with_tables(threads, TABLES, DENIAL_TABLES)
+    }
+
+    /// Like [`Counter::new`], with the limits of a tenant other than `default`.
+    pub(crate) fn for_tenant(threads: usize) -> Self {
+        Self::with_tables(threads, TENANT_TABLES, TENANT_DENIAL_TABLES)
+    }
+
+    fn with_tables(threads: usize, tables: usize, denial_tables: usize) -> Self {
         Self {
             buffers: (0..threads.max(1)).map(|_| Aligned::default()).collect(),
-            tables: (0..TABLES).map(|_| Mutex::default()).collect(),
-            denials: (0..DENIAL_TABLES).map(|_| Mutex::default()).collect(),
+            tables: (0..tables).map(|_| Mutex::default()).collect(),
+            denials: (0..denial_tables).map(|_| Mutex::default()).collect(),
             lifetimes: Mutex::default(),
             history: Mutex::default(),
             hasher: RandomState::default(),
             has_unsaved_reads: AtomicBool::new(false),
             has_unsaved_denials: AtomicBool::new(false),
         }
+    }
+
+    pub(crate) fn threads(&self) -> usize {
+        self.buffers.len()
     }
 
     /// Counts one read.
@@ -138,7 +155,7 @@ impl Counter {
     }
 
     pub(crate) fn add_denials(&self, denied: Denied, times: &Times) {
-        lock(&self.denials[self.hasher.hash_one(&denied) as usize % DENIAL_TABLES]).add(denied, times);
+        lock(&self.denials[self.hasher.hash_one(&denied) as usize % self.denials.len()]).add(denied, times);
     }
 
     /// Notes that reads of any secret up to `until` may be missing.
@@ -155,7 +172,7 @@ impl Counter {
     /// The table of a secret, with every read that was counted before this call.
     pub(crate) fn table(&self, key: SecretKey) -> MutexGuard<'_, Table> {
         self.flush();
-        lock(&self.tables[table_of(key)])
+        lock(&self.tables[table_of(key) % self.tables.len()])
     }
 
     /// The number of sensitive secrets with a surge of reads.
@@ -217,7 +234,7 @@ impl Counter {
                 flags,
                 at: count.last_read,
             };
-            lock(&self.tables[table_of(key)]).add(&read, count.reads, &self.lifetimes);
+            lock(&self.tables[table_of(key) % self.tables.len()]).add(&read, count.reads, &self.lifetimes);
         }
         text.clear();
         self.has_unsaved_reads.store(true, Ordering::SeqCst);

@@ -3,7 +3,7 @@
 
 mod first_layout;
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::{fs, io};
 
 use keyward_crypto::Keyring;
@@ -14,10 +14,10 @@ use serde::de::DeserializeOwned;
 
 use crate::counter::{Counter, lock};
 use crate::decisions::Log;
-use crate::denied::{DENIAL_TABLES, DenialTable};
+use crate::denied::DenialTable;
 use crate::eviction::Lifetimes;
 use crate::history::History;
-use crate::table::{TABLES, Table};
+use crate::table::Table;
 
 /// The table and key that the ciphertext is bound to. No row has them. A new layout needs a new key.
 const TABLE: keyward_model::Table = keyward_model::Table::Config;
@@ -42,8 +42,7 @@ pub(crate) struct CountsFile {
 }
 
 impl CountsFile {
-    pub(crate) fn new(data: &Path) -> Self {
-        let folder = data.join("usage");
+    pub(crate) fn new(folder: PathBuf) -> Self {
         Self { running: folder.join("counts"), stopped: folder.join("counts.final"), folder }
     }
 
@@ -70,7 +69,7 @@ impl CountsFile {
         let body = fs::read(&self.running)?;
         let mut row = Row { key: KEY.to_vec(), rev: 0, group: Vec::new(), due: None, head: None, body };
         let saved = if let Ok(plain) = keyring.open_row(TABLE, &row) {
-            Saved::decode(plain.expose())
+            Saved::decode(plain.expose(), counter)
         } else {
             row.key = first_layout::KEY.to_vec();
             let since = lock(&counter.history).since;
@@ -135,7 +134,7 @@ fn encode(counter: &Counter, now: Timestamp) -> postcard::Result<SecretBytes> {
 }
 
 impl Saved {
-    fn decode(mut plain: &[u8]) -> postcard::Result<Self> {
+    fn decode(mut plain: &[u8], counter: &Counter) -> postcard::Result<Self> {
         fn next<T: DeserializeOwned>(plain: &mut &[u8]) -> postcard::Result<T> {
             let (value, rest) = postcard::take_from_bytes(plain)?;
             *plain = rest;
@@ -144,8 +143,8 @@ impl Saved {
         Ok(Self {
             history: next(&mut plain)?,
             lifetimes: next(&mut plain)?,
-            tables: (0..TABLES).map(|_| next(&mut plain)).collect::<postcard::Result<_>>()?,
-            denials: (0..DENIAL_TABLES).map(|_| next(&mut plain)).collect::<postcard::Result<_>>()?,
+            tables: counter.tables.iter().map(|_| next(&mut plain)).collect::<postcard::Result<_>>()?,
+            denials: counter.denials.iter().map(|_| next(&mut plain)).collect::<postcard::Result<_>>()?,
         })
     }
 

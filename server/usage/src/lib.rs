@@ -10,6 +10,7 @@
 //! | `table`, `denied`, `days`, `surge` | the reads and denials of a node, by day; their recent rate |
 //! | `eviction`, `history` | the choice of counts to drop at a limit; the periods without counts |
 //! | `node`, `file` | start, seal and stop; the encrypted file |
+//! | `tenants` | the files of the tenants other than `default` |
 //! | `members` | the calls to other members |
 //! | `cluster`, `readers` | the readers of one secret |
 //! | `query`, `scan`, `gather` | the counts of all secrets: their types, the part of one node, the sum of all |
@@ -36,6 +37,7 @@ mod readers;
 mod scan;
 mod surge;
 mod table;
+mod tenants;
 
 pub use keyward_core::audit::caller_name::Subject;
 
@@ -52,3 +54,4 @@ pub use self::query::{
 pub use self::read::{Flags, Read, Way};
 pub use self::readers::{Cause, MissingNode, Reader, Readers};
 pub use self::scan::NodeReads;
+pub use self::tenants::remove_deleted;

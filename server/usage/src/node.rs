@@ -1,4 +1,7 @@
 //! The counts of this node through its start, seal and stop.
+//!
+//! Each tenant has its own counts and files. A loss in any of them is noted in the history of `default`, from which a
+//! tenant learns of it when it is loaded. Loading and unloading therefore need not mark a file.
 
 use std::io;
 use std::rc::Rc;
@@ -15,29 +18,35 @@ use keyward_core::runtime::state::NodeState;
 use keyward_core::runtime::worker::Worker;
 use keyward_crypto::Keyring;
 use keyward_model::Clock;
+use keyward_state::Barrier;
 use tokio::task::spawn_blocking;
 
 use crate::counter::{Counter, lock};
 use crate::decisions::{self, Log};
 use crate::events;
 use crate::file::CountsFile;
+use crate::history::History;
 use crate::holders;
 use crate::members::FORMAT;
 use crate::readers::Cause;
+use crate::tenants;
 
 /// Shortest time between two writes of the file.
-const SAVE_INTERVAL: Duration = Duration::from_secs(5);
+pub(crate) const SAVE_INTERVAL: Duration = Duration::from_secs(5);
 /// Longest time between two writes of changed counts.
-const SAVE_INTERVAL_MAX: Duration = Duration::from_secs(300);
+pub(crate) const SAVE_INTERVAL_MAX: Duration = Duration::from_secs(300);
 /// A larger file is written less often: this many bytes per second.
-const SAVED_BYTES_PER_SECOND: usize = 256 * 1024;
+pub(crate) const SAVED_BYTES_PER_SECOND: usize = 256 * 1024;
 
 /// The jobs that save the counts, and expire the reports of clients.
-pub const JOBS: &[Job] =
-    &[Job { name: "read counts", run: |worker, stop| Box::pin(save_regularly(worker, stop)) }, holders::JOB];
+pub const JOBS: &[Job] = &[
+    Job { name: "read counts", run: |worker, stop| Box::pin(save_regularly(worker, stop)) },
+    tenants::JOB,
+    holders::JOB,
+];
 
 struct Usage {
-    counter: Counter,
+    counter: Arc<Counter>,
     decisions: Log,
     /// Locked during every use of the file.
     file: Mutex<CountsFile>,
@@ -46,11 +55,22 @@ struct Usage {
     /// The number of seals, each of which empties the counter.
     seals: AtomicU64,
     clock: Arc<dyn Clock>,
+    /// `None` for the tenant `default`.
+    guest: Option<Guest>,
+}
+
+/// The parts that only a tenant other than `default` has.
+struct Guest {
+    /// The counter of `default`.
+    of_node: Arc<Counter>,
+    barrier: Arc<Barrier>,
+    /// Whether the tenant was about to be unloaded, as opposed to deleted.
+    was_idle: AtomicBool,
 }
 
 /// The counter of a node that counts.
 pub(crate) fn counter(app: &App) -> Option<&Counter> {
-    app.config.usage.enabled.then(|| &app.state::<Usage>().counter)
+    app.config.usage.enabled.then(|| &*app.state::<Usage>().counter)
 }
 
 /// The log of decisions of a node that counts.
@@ -60,9 +80,22 @@ pub(crate) fn decision_log(app: &App) -> Option<&Log> {
 
 /// The number of secrets of class 3 or 4 that this node serves far more often than it usually does.
 pub fn surges(app: &App) -> usize {
-    // The averages are in the file.
-    let counter = counter(app).filter(|_| app.state::<Usage>().is_loaded.load(Ordering::SeqCst));
-    counter.map_or(0, |counter| counter.surges(app.barrier.now()))
+    let of = |app: &App| {
+        // The averages are in the file.
+        let usage = app.existing_state::<Usage>().filter(|usage| usage.is_loaded.load(Ordering::SeqCst));
+        usage.map_or(0, |usage| usage.counter.surges(app.barrier.now()))
+    };
+    of(app) + app.loaded_tenants().iter().map(|tenant| of(tenant)).sum::<usize>()
+}
+
+/// Whether a tenant has counts that its files lack.
+pub(crate) fn is_changed(app: &App) -> bool {
+    app.existing_state::<Usage>().is_some_and(Usage::is_changed)
+}
+
+/// Writes the files of a tenant that have changed, and returns their size. Blocks.
+pub(crate) fn save(app: &App) -> io::Result<usize> {
+    if is_changed(app) { app.state::<Usage>().save(app, false) } else { Ok(0) }
 }
 
 /// Notes whether reads before this start are missing. Must be called before the node serves a request.
@@ -95,6 +128,12 @@ pub fn stop(app: &App) {
     }
     holders::stop(app);
     let usage = app.state::<Usage>();
+    for tenant in app.loaded_tenants() {
+        save_or_warn(&tenant);
+        if is_changed(&tenant) {
+            usage.counter.add_gap(app.barrier.now());
+        }
+    }
     let closed = usage.save(app, true).and_then(|_| {
         let file = lock(&usage.file);
         // A sealed node cannot save.
@@ -103,6 +142,12 @@ pub fn stop(app: &App) {
     });
     if let Err(error) = closed {
         tracing::warn!(error = %error, "cannot save the read counts");
+    }
+}
+
+fn save_or_warn(app: &App) {
+    if let Err(error) = save(app) {
+        tracing::warn!(tenant = app.tenant().name(), error = %error, "cannot save the read counts");
     }
 }
 
@@ -140,7 +185,7 @@ async fn load(app: &Arc<App>) -> Result<(), Cause> {
         let usage = app.state::<Usage>();
         let file = lock(&usage.file);
         if let Ok(keys) = app.barrier.keyring() {
-            usage.load(&file, &keys);
+            usage.load(&app, &file, &keys);
         }
     };
     spawn_blocking(load).await.map_err(|_| Cause::NoAnswer)
@@ -170,6 +215,16 @@ async fn save_regularly(worker: Rc<Worker>, mut stop: Stop) {
     }
 }
 
+/// The history of the tenant `default`, including its file.
+fn node_history(app: &App) -> History {
+    let usage = app.state::<Usage>();
+    let file = lock(&usage.file);
+    if let Ok(keys) = app.barrier.keyring() {
+        usage.load(app, &file, &keys);
+    }
+    lock(&usage.counter.history).clone()
+}
+
 impl Usage {
     fn is_changed(&self) -> bool {
         self.counter.is_changed() || self.decisions.is_changed()
@@ -181,9 +236,14 @@ impl Usage {
         found.filter(|_| self.seals.load(Ordering::SeqCst) == seals).ok_or(Cause::Sealed)
     }
 
-    fn load(&self, file: &CountsFile, keyring: &Keyring) {
+    fn load(&self, app: &App, file: &CountsFile, keyring: &Keyring) {
         if self.is_loaded.load(Ordering::SeqCst) {
             return;
+        }
+        let of_node = self.guest.as_ref().map(|_| node_history(app.default_tenant()));
+        if let Some(of_node) = &of_node {
+            let mut history = lock(&self.counter.history);
+            (history.since, history.is_from_start) = (of_node.since, of_node.is_from_start);
         }
         match file.load(keyring, &self.counter) {
             Ok(()) => {}
@@ -192,6 +252,12 @@ impl Usage {
             Err(error) => {
                 tracing::warn!(error = %error, "cannot read the saved read counts; counting starts again");
                 self.counter.add_gap(self.clock.now());
+            }
+        }
+        if let Some(until) = of_node.and_then(|history| history.lost_until()) {
+            let own = lock(&self.counter.history).clone();
+            if own.saved <= Some(until) && own.lost_until() < Some(until) && tenants::existed_at(app, until) {
+                self.counter.add_gap(until);
             }
         }
         match file.load_decisions(keyring, &self.decisions) {
@@ -209,7 +275,7 @@ impl Usage {
     fn save(&self, app: &App, create: bool) -> io::Result<usize> {
         let file = lock(&self.file);
         let Ok(keys) = app.barrier.keyring() else { return Ok(0) };
-        self.load(&file, &keys);
+        self.load(app, &file, &keys);
         let is_wanted = self.counter.is_changed() || (create && !file.exists());
         let entropy = app.barrier.entropy();
         let counts = if is_wanted { file.save(&self.counter, self.clock.now(), &keys, entropy)? } else { 0 };
@@ -221,15 +287,31 @@ impl Usage {
 
 impl NodeState for Usage {
     fn new(app: &App) -> Self {
-        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        let (counter, decisions, guest) = if app.tenant().is_default() {
+            let cores = std::thread::available_parallelism().map_or(1, usize::from);
+            (Counter::new(cores.max(app.config.listen.workers)), Log::default(), None)
+        } else {
+            let (default, was_idle) = (app.default_tenant(), AtomicBool::new(false));
+            let of_node = Arc::clone(&default.state::<Self>().counter);
+            let counter = Counter::for_tenant(of_node.threads());
+            (counter, Log::for_tenant(), Some(Guest { of_node, barrier: Arc::clone(&default.barrier), was_idle }))
+        };
         Self {
-            counter: Counter::new(cores.max(app.config.listen.workers)),
-            decisions: Log::default(),
-            file: Mutex::new(CountsFile::new(&app.config.data)),
+            counter: Arc::new(counter),
+            decisions,
+            guest,
+            file: Mutex::new(CountsFile::new(tenants::folder(app))),
             is_loaded: AtomicBool::new(false),
             seals: AtomicU64::new(0),
             clock: Arc::clone(app.barrier.clock()),
         }
+    }
+
+    fn on_unload(&self, app: &App) {
+        if let Some(guest) = &self.guest {
+            guest.was_idle.store(true, Ordering::SeqCst);
+        }
+        save_or_warn(app);
     }
 
     /// Names were decrypted, so they are dropped. The keys are gone, so unsaved counts become a gap.
@@ -240,5 +322,12 @@ impl NodeState for Usage {
         self.seals.fetch_add(1, Ordering::SeqCst);
         self.counter.clear(self.clock.now());
         self.decisions.clear(self.clock.now());
+        // The counts of a deleted tenant are no loss.
+        if let Some(guest) =
+            self.guest.as_ref().filter(|it| it.barrier.is_sealed() || it.was_idle.load(Ordering::SeqCst))
+            && self.counter.is_changed()
+        {
+            guest.of_node.add_gap(self.clock.now());
+        }
     }
 }

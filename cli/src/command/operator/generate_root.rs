@@ -36,7 +36,9 @@ On the machine of a server with a key file seal:
 Each holder at their own terminal; the last one gets the encoded token:
   keyward operator generate-root -init
   keyward operator generate-root -nonce=NONCE -
-  keyward operator generate-root -decode=- -otp=OTP")]
+  keyward operator generate-root -decode=- -otp=OTP
+For a tenant whose administrators have lost their tokens:
+  keyward operator generate-root -tenant=shop")]
 pub(crate) struct GenerateRoot {
     /// With -nonce: the share, or `-` to prompt for it or read it from standard input
     share: Option<String>,
@@ -67,15 +69,31 @@ pub(crate) struct GenerateRoot {
     /// The seal whose keys are entered, if the server has several
     #[arg(long, value_name = "SEAL")]
     with: Option<Seal>,
+    /// Generate a root token of this tenant; give it when the attempt starts
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["nonce", "decode", "status", "cancel"])]
+    tenant: Option<String>,
 }
 
 impl GenerateRoot {
-    /// Adds the chosen seal to the request that begins a generation.
-    fn add_seal(&self, mut body: Value) -> Value {
+    /// Begins a generation with the chosen seal and tenant.
+    fn begin(&self, client: &Client, mut body: Value) -> Result<Response, CliError> {
         if let Some(seal) = self.with {
             body["with"] = seal.name().into();
         }
-        body
+        if let Some(tenant) = self.tenant() {
+            body["tenant"] = tenant.into();
+        }
+        let attempt = client.put(ATTEMPT, &body)?;
+        // An older release ignores the parameter, and would issue a root token of the whole cluster.
+        if attempt.decode::<RootGeneration>().tenant.as_deref() != self.tenant() {
+            client.send(Method::Delete, ATTEMPT, &[], None)?;
+            return Err(CliError::Server("this server does not generate root tokens of tenants".into()));
+        }
+        Ok(attempt)
+    }
+
+    fn tenant(&self) -> Option<&str> {
+        self.tenant.as_deref().filter(|name| *name != "default")
     }
 }
 
@@ -108,14 +126,17 @@ pub(crate) fn run(session: &mut Session, arguments: &GenerateRoot) -> Result<(),
         return show(session, &status(&client)?);
     }
     if arguments.generate_otp {
-        let length =
-            status(&client)?.decode::<RootGeneration>().otp_length.and_then(|length| usize::try_from(length).ok());
-        let otp = random_text(length.unwrap_or_default(), &OsEntropy);
+        let status: RootGeneration = status(&client)?.decode();
+        let length = status.otp_length.and_then(|length| usize::try_from(length).ok()).unwrap_or_default();
+        // The token of a tenant ends in a dot and its name.
+        let suffix = |tenant: Option<&str>| tenant.map_or(0, |name| name.len() + 1);
+        let length = length.saturating_sub(suffix(status.tenant.as_deref())) + suffix(arguments.tenant());
+        let otp = random_text(length, &OsEntropy);
         return session.output.text(&format!("{}\n", otp.expose()));
     }
     if arguments.init {
         let body = arguments.otp.as_ref().map_or_else(|| json!({}), |otp| json!({ "otp": otp }));
-        let attempt = client.put(ATTEMPT, &arguments.add_seal(body))?;
+        let attempt = arguments.begin(&client, body)?;
         show(session, &attempt)?;
         session.output.hint(
             "\nEach holder gives a share: keyward operator generate-root -nonce=NONCE -\n\
@@ -191,7 +212,7 @@ fn run_all_steps(session: &mut Session, client: &Client, arguments: &GenerateRoo
     };
     let kind = Seal::kind_of(&what);
     let mut lines = given.map(|text| keys::parse(&text, kind).into_iter());
-    let attempt: RootGeneration = client.put(ATTEMPT, &arguments.add_seal(json!({})))?.decode();
+    let attempt: RootGeneration = arguments.begin(client, json!({}))?.decode();
     let otp = Secret::new(cell_of(&attempt.otp));
     let required = attempt.required.unwrap_or(1);
     let mut progress = 0;
@@ -249,6 +270,7 @@ fn show(session: &mut Session, response: &Response) -> Result<(), CliError> {
     let status: RootGeneration = response.decode();
     let rows = [
         ("Nonce", cell_of(&status.nonce)),
+        ("Tenant", cell_of(&status.tenant)),
         ("Started", cell_of(&status.started)),
         ("Progress", format!("{}/{}", number(status.progress), number(status.required))),
         ("Complete", cell_of(&status.complete)),

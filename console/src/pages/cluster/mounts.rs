@@ -25,7 +25,8 @@ struct Mounts {
     /// Whether these are all mounts, and not only those in which the person has a right.
     is_complete: bool,
     may_enable: bool,
-    stores: Link,
+    /// `None` in a tenant, which can have no external store.
+    stores: Option<Link>,
     next: Option<Link>,
 }
 
@@ -69,8 +70,10 @@ pub(super) async fn page(context: &Context) -> Outcome {
     let next = rows.last().filter(|_| has_more).map(|last| context.link_with("after", &last.path));
     let [may_enable] = context.permits([("update", "sys/mounts/secret")]).await;
     let stores = Link::to("mount-stores").with("after", context.param("after"));
+    let stores = context.tenant().is_empty().then_some(stores);
+    let title = if stores.is_some() { "Mounts and stores" } else { "Mounts" };
     let view = Mounts { rows, is_complete, may_enable, stores, next };
-    Ok(Page::new("Mounts and stores", &view)?.command(Command::new("secrets list")).reply())
+    Ok(Page::new(title, &view)?.command(Command::new("secrets list")).reply())
 }
 
 pub(super) async fn enable(context: &Context) -> Outcome {

@@ -113,7 +113,7 @@ pub(super) async fn show(context: &Context) -> Outcome {
 
 /// Lets a page continue after its person logged in again in another tab.
 pub(super) async fn session(context: &Context) -> Outcome {
-    Ok(Reply::Json(json!(context.session.as_ref().map(|session| [&session.name, &session.csrf_token]))))
+    Ok(Reply::Json(json!(context.session.as_ref().map(|session| [session.person(), session.csrf_token.clone()]))))
 }
 
 pub(super) async fn renew(context: &Context) -> Outcome {

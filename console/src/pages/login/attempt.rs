@@ -58,6 +58,9 @@ pub(super) struct Choice {
     /// Without `auth/` and outer slashes.
     pub(super) mount: String,
     pub(super) role: String,
+    /// Empty for `default`.
+    #[serde(default)]
+    pub(super) tenant: String,
 }
 
 impl Choice {
@@ -69,7 +72,19 @@ impl Choice {
     pub(super) fn new(method: Method, mount: &str, role: &str) -> Self {
         let mount = mount.trim_matches('/');
         let mount = if mount.is_empty() { method.name() } else { mount.strip_prefix("auth/").unwrap_or(mount) };
-        Self { method, mount: mount.to_owned(), role: role.to_owned() }
+        Self { method, mount: mount.to_owned(), role: role.to_owned(), tenant: String::new() }
+    }
+
+    /// Sets the tenant, as people write it or as Vault writes a namespace.
+    pub(super) fn in_tenant(self, tenant: &str) -> Self {
+        Self { tenant: tenant_name(tenant).to_owned(), ..self }
+    }
+
+    /// Makes a call without a token in the chosen tenant.
+    pub(super) async fn send(&self, context: &Context, call: Call) -> Result<Value, Failure> {
+        context.send_as(None, call.in_tenant(&self.tenant)?).await.map_err(|failure| {
+            if failure.is_unknown_tenant() { Failure::invalid("This server has no such tenant.") } else { failure }
+        })
     }
 }
 
@@ -92,8 +107,9 @@ impl Attempt {
 
     /// The login form as it was.
     pub(super) fn again(&self) -> Link {
-        let Choice { method, mount, role } = &self.choice;
-        Link::to("login").with("method", method.name()).with("mount", mount).with("role", role).with("next", &self.next)
+        let Choice { method, mount, role, tenant } = &self.choice;
+        let link = Link::to("login").with("tenant", tenant).with("method", method.name());
+        link.with("mount", mount).with("role", role).with("next", &self.next)
     }
 
     /// Continues with the response of an auth method: to the second factor, or to the page.
@@ -116,7 +132,7 @@ impl Attempt {
             Err(limited_uses().with_hint("Ask an administrator to remove token_num_uses from your user or role."))
         } else {
             let name = self.name(context, auth, &token).await;
-            self.start(context, token.clone(), name, Some(auth)).await
+            self.start(context, token.clone(), (name, self.choice.tenant.clone()), Some(auth)).await
         };
         if started.is_err() {
             session::revoke(context, token.expose()).await;
@@ -128,11 +144,11 @@ impl Attempt {
         &self,
         context: &Context,
         token: Hidden,
-        name: String,
+        (name, tenant): (String, String),
         created: Option<&Auth>,
     ) -> Result<(), Failure> {
         LAST_CHOICE.set_lasting(context, &self.choice, LAST_CHOICE_S)?;
-        Session::start(context, token, name, created).await
+        Session::start(context, token, (name, tenant), created).await
     }
 
     async fn name(&self, context: &Context, auth: &Auth, token: &Hidden) -> String {
@@ -145,6 +161,11 @@ impl Attempt {
         let name = found["data"]["display_name"].as_str().or(auth.entity_id.as_deref()).unwrap_or("Account");
         name.strip_prefix(&format!("{}-", self.choice.mount.replace('/', "-"))).unwrap_or(name).to_owned()
     }
+}
+
+/// The name of a tenant without slashes; empty for `default`.
+pub(super) fn tenant_name(text: &str) -> &str {
+    Some(text.trim_matches('/')).filter(|name| !["default", "root"].contains(name)).unwrap_or_default()
 }
 
 /// The token in a response, if it has one.

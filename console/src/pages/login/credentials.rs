@@ -5,7 +5,7 @@ use keyward_api::mfa::ENROLMENT_METADATA;
 use keyward_api::token::TokenInfo;
 use serde_json::{Value, json};
 
-use super::attempt::{Attempt, limited_uses};
+use super::attempt::{Attempt, limited_uses, tenant_name};
 use super::form::VISIBLE_MOUNTS;
 use crate::call::{Call, Failure};
 use crate::context::Context;
@@ -21,16 +21,18 @@ pub(super) async fn token(context: &Context, attempt: Attempt) -> Outcome {
         let failure = Failure::invalid("This is a wrapping token, which cannot log in.");
         return Err(failure.with_hint("It is still unused. Open it with `keyward unwrap`."));
     }
-    let found = match context.send_as(Some(token), Call::get("auth/token/lookup-self")).await {
+    let get = |path| Call::get(path).in_tenant(&attempt.choice.tenant);
+    let found = match context.send_as(Some(token), get("auth/token/lookup-self")?).await {
         // A token without the policy `default` may not look itself up.
         Err(failure) if failure.is_denied() && !failure.is_invalid_token() => {
-            context.send_as(Some(token), Call::get(VISIBLE_MOUNTS)).await.map(|_| Value::Null)
+            context.send_as(Some(token), get(VISIBLE_MOUNTS)?).await.map(|_| Value::Null)
         }
         found => found,
     };
     let found = found.map_err(|failure| match failure.is_denied() {
         true => Failure::new(failure.status, "The token is not valid.")
             .with_hint("It may be mistyped, expired, revoked, used up, or bound to another address."),
+        false if failure.is_unknown_tenant() => Failure::invalid("The token does not belong to this tenant."),
         false => failure,
     })?;
     let info: TokenInfo = keyward_api::decode(&found["data"]);
@@ -43,16 +45,29 @@ pub(super) async fn token(context: &Context, attempt: Attempt) -> Outcome {
     }
     let is_root = info.policies.iter().flatten().any(|policy| policy == "root");
     let name = if is_root { "root" } else { found["data"]["display_name"].as_str().unwrap_or("token") };
-    attempt.start(context, Hidden::new(token), name.to_owned(), None).await?;
+    let tenant = match found["data"]["namespace_path"].as_str() {
+        Some(path) => tenant_name(path),
+        None if found.is_null() && attempt.choice.tenant.is_empty() => suffix(token),
+        None => &attempt.choice.tenant,
+    };
+    attempt.start(context, Hidden::new(token), (name.to_owned(), tenant.to_owned()), None).await?;
     Ok(Reply::done(attempt.next(), ""))
+}
+
+/// The tenant that a service or batch token names at its end, or empty.
+fn suffix(token: &str) -> &str {
+    let rest = token.strip_prefix("s.").or_else(|| token.strip_prefix("b."));
+    rest.and_then(|rest| rest.split_once('.')).map_or("", |(_, tenant)| tenant)
 }
 
 /// Looking itself up would spend a wrapping token, and its content would be lost. These calls spend no use.
 async fn is_wrapping_token(context: &Context, token: &str) -> bool {
     // Most other tokens see this mount, which spares the audit log a failed lookup.
     let mounts = context.send_as(Some(token), Call::get(VISIBLE_MOUNTS)).await;
-    mounts.is_ok_and(|body| body["data"]["auth"]["token/"].is_null())
-        && context.send_as(None, Call::ask("sys/wrapping/lookup").body(json!({ "token": token }))).await.is_ok()
+    let Ok(lookup) = Call::ask("sys/wrapping/lookup").body(json!({ "token": token })).in_tenant(suffix(token)) else {
+        return false;
+    };
+    mounts.is_ok_and(|body| body["data"]["auth"]["token/"].is_null()) && context.send_as(None, lookup).await.is_ok()
 }
 
 pub(super) async fn password(context: &Context, attempt: Attempt) -> Outcome {
@@ -61,7 +76,7 @@ pub(super) async fn password(context: &Context, attempt: Attempt) -> Outcome {
         return Err(Failure::invalid("Enter your user name and your password."));
     }
     let call = Call::post("auth").path(mount).path("login").segment(user).body(json!({ "password": password }));
-    let response = context.send_as(None, call).await.map_err(|failure| explain(failure, mount))?;
+    let response = attempt.choice.send(context, call).await.map_err(|failure| explain(failure, mount))?;
     attempt.advance(context, &response).await
 }
 

@@ -3,7 +3,7 @@
 use askama::Template;
 use keyward_api::mounts::VisibleMounts;
 
-use super::attempt::{Attempt, Choice, Method};
+use super::attempt::{Attempt, Choice, Method, tenant_name};
 use super::{credentials, next, oidc};
 use crate::call::{Call, Failure};
 use crate::context::Context;
@@ -23,6 +23,8 @@ struct Form<'a> {
     /// The mounts of this method that are listed without a login.
     mounts: Vec<String>,
     has_options_open: bool,
+    has_tenant_field: bool,
+    with_tenant_field: Link,
     next: Link,
     /// The name in a session that is still valid.
     present: Option<&'a str>,
@@ -42,18 +44,24 @@ pub(super) async fn show(context: &Context) -> Outcome {
     if has_ended {
         Session::end(context);
     }
-    let listed = listed(context).await;
-    let choice = choose(context, &listed);
+    let tenant = asked_tenant(context);
+    let listed = listed(context, tenant.as_deref().unwrap_or_default()).await;
+    let choice = choose(context, &listed, tenant.as_deref().unwrap_or_default());
     let method = choice.method;
     let mounts: Vec<_> = listed.into_iter().filter(|one| one.method == method).map(|one| one.mount).collect();
+    // A link omits an empty parameter.
+    let in_link = tenant.as_deref().map_or("", |name| if name.is_empty() { "default" } else { name });
     let tab = |tab: Method| {
-        (tab.label(), Link::to("login").with("method", tab.name()).with("next", context.param("next")), tab == method)
+        let link = Link::to("login").with("tenant", in_link).with("method", tab.name());
+        (tab.label(), link.with("next", context.param("next")), tab == method)
     };
     let is_usual = choice.mount == mounts.first().map_or(method.name(), String::as_str);
     let form = Form {
         tabs: Method::ALL.map(tab).into(),
         choice: &choice,
         has_options_open: mounts.len() > 1 || !is_usual || !choice.role.is_empty(),
+        has_tenant_field: tenant.is_some(),
+        with_tenant_field: context.link_with("tenant", "default"),
         mounts,
         next: next::parse(context.param("next")),
         present: context.session.as_ref().filter(|_| !has_ended).map(|session| session.name.as_str()),
@@ -68,8 +76,8 @@ pub(super) async fn submit(context: &Context) -> Outcome {
         "" => Method::Token,
         name => Method::parse(name).ok_or_else(|| Failure::invalid("The console has no such login method."))?,
     };
-    let attempt =
-        Attempt::new(Choice::new(method, context.typed("mount"), context.typed("role")), context.param("next"));
+    let choice = Choice::new(method, context.typed("mount"), context.typed("role")).in_tenant(context.typed("tenant"));
+    let attempt = Attempt::new(choice, context.param("next"));
     match method {
         Method::Token => credentials::token(context, attempt).await,
         Method::Userpass => credentials::password(context, attempt).await,
@@ -77,25 +85,36 @@ pub(super) async fn submit(context: &Context) -> Outcome {
     }
 }
 
+/// The tenant in the query, where Vault's UI has `namespace`, else that of the last login. `None` hides the field.
+fn asked_tenant(context: &Context) -> Option<String> {
+    match context.all_params().find(|(name, _)| ["tenant", "namespace"].contains(name)) {
+        Some((_, tenant)) => Some(tenant_name(tenant).to_owned()),
+        None => Choice::last(context).map(|last| last.tenant).filter(|tenant| !tenant.is_empty()),
+    }
+}
+
 /// The auth methods with `listing_visibility=unauth` that the console can use.
-async fn listed(context: &Context) -> Vec<Choice> {
-    let body = context.send_as(None, Call::get(VISIBLE_MOUNTS)).await.unwrap_or_default();
+async fn listed(context: &Context, tenant: &str) -> Vec<Choice> {
+    let Ok(call) = Call::get(VISIBLE_MOUNTS).in_tenant(tenant) else { return Vec::new() };
+    let body = context.send_as(None, call).await.unwrap_or_default();
     let mounts = keyward_api::decode::<VisibleMounts>(&body["data"]).auth.0.into_iter();
     mounts.filter_map(|(path, mount)| Some(Choice::new(Method::parse(mount.kind.as_deref()?)?, &path, ""))).collect()
 }
 
 /// Takes the method and mount from the query, else from the last login, else from the listed ones.
-fn choose(context: &Context, listed: &[Choice]) -> Choice {
-    let (asked, last) = (Method::parse(context.param("method")), Choice::last(context));
+fn choose(context: &Context, listed: &[Choice], tenant: &str) -> Choice {
+    let (asked, last) =
+        (Method::parse(context.param("method")), Choice::last(context).filter(|last| last.tenant == tenant));
     let known = last.iter().chain(listed).find(|known| asked.is_none_or(|method| method == known.method));
-    match known.filter(|_| context.typed("mount").is_empty()) {
+    let choice = match known.filter(|_| context.typed("mount").is_empty()) {
         Some(known) => Choice::new(known.method, &known.mount, &known.role),
         None => Choice::new(asked.unwrap_or(Method::Token), context.typed("mount"), context.typed("role")),
-    }
+    };
+    choice.in_tenant(tenant)
 }
 
 fn command(choice: &Choice) -> Command {
-    let (login, method) = (Command::new("login"), choice.method.name());
+    let (login, method) = (Command::new("login").flag("namespace", &choice.tenant), choice.method.name());
     let path = if choice.mount == method { "" } else { choice.mount.as_str() };
     match choice.method {
         Method::Token => login,

@@ -55,7 +55,8 @@ pub(super) async fn begin(context: &Context, attempt: Attempt) -> Outcome {
     // Only the browser knows the console's address behind a proxy. The role decides whether it is allowed.
     let redirect_uri = format!("{}{}", context.param("console"), utf8_percent_encode(&callback_path(mount), PATH));
     let request = json!({ "role": attempt.choice.role, "redirect_uri": redirect_uri, "client_nonce": client_nonce });
-    let response = context.send_as(None, Call::post("auth").path(mount).path("oidc/auth_url").body(request)).await;
+    let response =
+        attempt.choice.send(context, Call::post("auth").path(mount).path("oidc/auth_url").body(request)).await;
     let response = response.map_err(|failure| match failure.is_denied() || failure.is_absent() {
         true => Failure::invalid(format!("This server has no single sign-on at auth/{mount}/."))
             .with_hint("If it is at another path, enter that under Options."),
@@ -104,7 +105,7 @@ pub(super) async fn finish(context: &Context) -> Outcome {
     FLOW.clear(context);
     let call = Call::get("auth").path(&attempt.choice.mount).path("oidc/callback").query("state", state.expose());
     let call = call.query("code", context.param("code")).query("client_nonce", client_nonce.expose());
-    let response = context.send_as(None, call).await.map_err(|failure| match failure.status.as_u16() {
+    let response = attempt.choice.send(context, call).await.map_err(|failure| match failure.status.as_u16() {
         400 => Failure::invalid("The server refused the login.").with_hint(
             "The role may not admit you. An administrator finds the cause in the server's log: \"login rejected\".",
         ),

@@ -107,7 +107,7 @@ pub(super) async fn validate(context: &Context) -> Outcome {
     let codes = context.params("app").into_iter().zip(context.params("code"));
     let payload: Map<_, _> = codes.map(|(app, code)| (app.to_owned(), json!([code.trim()]))).collect();
     let call = Call::post(mfa::VALIDATE).body(json!({ "mfa_request_id": request_id, "mfa_payload": payload }));
-    let response = context.send_as(None, call).await.map_err(explain)?;
+    let response = attempt.choice.send(context, call).await.map_err(explain)?;
     WAITING.clear(context);
     attempt.complete(context, &keyward_api::decode(&response["auth"])).await?;
     Ok(Reply::done(attempt.next(), ""))

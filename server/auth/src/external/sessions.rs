@@ -70,15 +70,14 @@ struct Verified {
     subjects: Option<u64>,
 }
 
-#[derive(Default)]
 struct Callers {
     trusted: Mutex<Option<Arc<Trusted>>>,
     verified: RowCache<Verified>,
 }
 
 impl NodeState for Callers {
-    fn new(_: &App) -> Self {
-        Self::default()
+    fn new(app: &App) -> Self {
+        Self { trusted: Mutex::default(), verified: RowCache::new(app, "access tokens") }
     }
 
     fn on_seal(&self) {

@@ -64,7 +64,7 @@ fn read(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
     let keys = context.keys()?;
     let rows = &mut rows::StateView { keyring: &keys, reader: context.reader() };
     let alias = Id::from_uuid(id).map_or(Ok(None), |id| rows::alias(rows, id))?.ok_or(Refusal::Absent)?;
-    let data = response::alias(&context.worker.tables()?.mounts, &alias);
+    let data = response::alias(context.worker.app.tenant(), &context.worker.tables()?.mounts, &alias);
     Ok(context.with_parameter_warnings(ApiResponse::data(&data), &FIELDS))
 }
 

@@ -133,7 +133,7 @@ fn read(context: &Context<'_>, key: Key<'_>) -> Result<ApiResponse, Refusal> {
     let keys = context.keys()?;
     let rows = &mut rows::StateView { keyring: &keys, reader: context.reader() };
     let entity = key.find(rows)?.ok_or(Refusal::Absent)?;
-    let data = response::entity(rows, &context.worker.tables()?.mounts, &entity)?;
+    let data = response::entity(rows, context.worker.app.tenant(), &context.worker.tables()?.mounts, &entity)?;
     Ok(context.with_parameter_warnings(ApiResponse::data(&data), &FIELDS))
 }
 

@@ -119,7 +119,7 @@ fn read(context: &Context<'_>, key: Key<'_>) -> Result<ApiResponse, Refusal> {
     let keys = context.keys()?;
     let rows = &mut rows::StateView { keyring: &keys, reader: context.reader() };
     let group = key.find(rows)?.ok_or(Refusal::Absent)?;
-    let data = response::group(rows, &context.worker.tables()?.mounts, &group)?;
+    let data = response::group(rows, context.worker.app.tenant(), &context.worker.tables()?.mounts, &group)?;
     Ok(context.with_parameter_warnings(ApiResponse::data(&data), &FIELDS))
 }
 

@@ -62,7 +62,7 @@ fn read(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
     let keys = context.keys()?;
     let rows = &mut rows::StateView { keyring: &keys, reader: context.reader() };
     let (group, alias) = find(rows, id)?.ok_or(Refusal::Absent)?;
-    let data = response::group_alias(&context.worker.tables()?.mounts, group.id, &alias);
+    let data = response::group_alias(context.worker.app.tenant(), &context.worker.tables()?.mounts, group.id, &alias);
     Ok(context.with_parameter_warnings(ApiResponse::data(&data), &FIELDS))
 }
 

@@ -93,7 +93,7 @@ fn entity(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
         }
     };
     let Some(entity) = entity else { return Ok(ApiResponse::no_content()) };
-    let data = response::entity(rows, &context.worker.tables()?.mounts, &entity)?;
+    let data = response::entity(rows, context.worker.app.tenant(), &context.worker.tables()?.mounts, &entity)?;
     Ok(context.with_parameter_warnings(ApiResponse::data(&data), &FIELDS))
 }
 
@@ -107,6 +107,6 @@ fn group(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
         LookupKey::AliasName(mount, name) => find_by_id(rows, mount, |rows, mount| rows::group_at(rows, mount, &name))?,
     };
     let Some(group) = group else { return Ok(ApiResponse::no_content()) };
-    let data = response::group(rows, &context.worker.tables()?.mounts, &group)?;
+    let data = response::group(rows, context.worker.app.tenant(), &context.worker.tables()?.mounts, &group)?;
     Ok(context.with_parameter_warnings(ApiResponse::data(&data), &FIELDS))
 }

@@ -8,22 +8,27 @@ use keyward_core::identity::subjects::rows::{Rows, StateView};
 use keyward_core::identity::subjects::{ancestors, rows};
 use keyward_core::tables::mounts::MountTable;
 use keyward_model::{Id, Timestamp};
+use keyward_state::tenant::Tenant;
 use serde_json::{Value, json};
 
-/// Vault's name for the root namespace, the only one in Keyward.
-const NAMESPACE: &str = "root";
+use crate::namespace;
 
 /// An entity, with its aliases and groups.
 ///
 /// # Errors
 /// A row cannot be read.
-pub(super) fn entity(rows: &mut impl Rows, mounts: &MountTable, entity: &Entity) -> Result<Value, Refusal> {
+pub(super) fn entity(
+    rows: &mut impl Rows,
+    tenant: &Tenant,
+    mounts: &MountTable,
+    entity: &Entity,
+) -> Result<Value, Refusal> {
     let direct = rows::relations(rows, entity.id)?.groups;
     let all = ancestors::all(entity.id, |of| Ok::<_, Refusal>(rows::relations(rows, of)?.groups))?;
     let inherited = all.iter().filter(|group| !direct.contains(group));
     let aliases = rows::aliases_of(rows, entity.id)?;
     Ok(json!({
-        "aliases": aliases.iter().map(|of| alias(mounts, of)).collect::<Vec<_>>(),
+        "aliases": aliases.iter().map(|of| alias(tenant, mounts, of)).collect::<Vec<_>>(),
         "creation_time": entity.created.rfc3339(),
         "direct_group_ids": uuids(&direct),
         "disabled": entity.disabled,
@@ -34,14 +39,14 @@ pub(super) fn entity(rows: &mut impl Rows, mounts: &MountTable, entity: &Entity)
         "merged_entity_ids": list_or_null(uuids(&entity.merged)),
         "metadata": map_or_null(&entity.metadata),
         "name": entity.name,
-        "namespace_id": NAMESPACE,
+        "namespace_id": namespace::id(tenant),
         "policies": entity.policies,
     }))
 }
 
 /// An alias, returned on its own or as part of its entity.
-pub(super) fn alias(mounts: &MountTable, alias: &Alias) -> Value {
-    let mut data = alias_fields(mounts, alias.id, alias.entity, &alias.place, (alias.created, alias.updated));
+pub(super) fn alias(tenant: &Tenant, mounts: &MountTable, alias: &Alias) -> Value {
+    let mut data = alias_fields(tenant, mounts, alias.id, alias.entity, &alias.place, (alias.created, alias.updated));
     data["custom_metadata"] = map_or_null(&alias.custom_metadata);
     data["metadata"] = map_or_null(&alias.metadata);
     data["local"] = false.into();
@@ -53,8 +58,13 @@ pub(super) fn alias(mounts: &MountTable, alias: &Alias) -> Value {
 ///
 /// # Errors
 /// A row cannot be read.
-pub(super) fn group(rows: &mut impl Rows, mounts: &MountTable, group: &Group) -> Result<Value, Refusal> {
-    let alias = group.alias.as_ref().map_or_else(|| json!({}), |alias| group_alias(mounts, group.id, alias));
+pub(super) fn group(
+    rows: &mut impl Rows,
+    tenant: &Tenant,
+    mounts: &MountTable,
+    group: &Group,
+) -> Result<Value, Refusal> {
+    let alias = group.alias.as_ref().map_or_else(|| json!({}), |alias| group_alias(tenant, mounts, group.id, alias));
     Ok(json!({
         "alias": alias,
         "creation_time": group.created.rfc3339(),
@@ -64,7 +74,7 @@ pub(super) fn group(rows: &mut impl Rows, mounts: &MountTable, group: &Group) ->
         "member_group_ids": list_or_null(uuids(&rows::members(rows, rows::GROUP_MEMBERS, group.id)?)),
         "metadata": map_or_null(&group.metadata),
         "name": group.name,
-        "namespace_id": NAMESPACE,
+        "namespace_id": namespace::id(tenant),
         "parent_group_ids": list_or_null(uuids(&rows::relations(rows, group.id)?.groups)),
         "policies": group.policies,
         "type": group.kind.name(),
@@ -72,8 +82,8 @@ pub(super) fn group(rows: &mut impl Rows, mounts: &MountTable, group: &Group) ->
 }
 
 /// The alias of a group.
-pub(super) fn group_alias(mounts: &MountTable, group: Id, alias: &GroupAlias) -> Value {
-    alias_fields(mounts, alias.id, group, &alias.place, (alias.created, alias.updated))
+pub(super) fn group_alias(tenant: &Tenant, mounts: &MountTable, group: Id, alias: &GroupAlias) -> Value {
+    alias_fields(tenant, mounts, alias.id, group, &alias.place, (alias.created, alias.updated))
 }
 
 /// The `key_info` of an entity in a list of IDs.
@@ -191,7 +201,14 @@ fn alias_summary(mounts: &MountTable, location: &AliasName) -> Value {
     })
 }
 
-fn alias_fields(mounts: &MountTable, id: Id, of: Id, location: &AliasName, times: (Timestamp, Timestamp)) -> Value {
+fn alias_fields(
+    tenant: &Tenant,
+    mounts: &MountTable,
+    id: Id,
+    of: Id,
+    location: &AliasName,
+    times: (Timestamp, Timestamp),
+) -> Value {
     let mut data = alias_summary(mounts, location);
     data["canonical_id"] = of.to_uuid().into();
     data["creation_time"] = times.0.rfc3339().into();
@@ -199,7 +216,7 @@ fn alias_fields(mounts: &MountTable, id: Id, of: Id, location: &AliasName, times
     data["last_update_time"] = times.1.rfc3339().into();
     data["merged_from_canonical_ids"] = Value::Null;
     data["metadata"] = Value::Null;
-    data["namespace_id"] = NAMESPACE.into();
+    data["namespace_id"] = namespace::id(tenant).into();
     data
 }
 

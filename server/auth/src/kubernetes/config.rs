@@ -7,6 +7,7 @@ use keyward_approvals::administration::Administrator;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::import::{ImportInput, ImportTarget, Prepared};
+use keyward_core::runtime::app::App;
 use keyward_model::Secret;
 use keyward_peers::secret_text;
 use keyward_wire::fields::{Field, Params};
@@ -71,7 +72,7 @@ impl entries::Stored for Config {
 impl Config {
     /// Returns the cluster client. It is made on first use, and again when the pod's `ca.crt` has changed.
     pub(super) fn cluster(&self, context: &Context<'_>) -> Result<Arc<Cluster>, String> {
-        let pod_authority = self.public.pod_authority();
+        let pod_authority = self.public.pod_authority(&context.worker.app);
         let mut cached = self.cluster.lock().unwrap_or_else(PoisonError::into_inner);
         // A file that is being replaced may be missing or empty for a moment.
         let is_current = |cluster: &&Arc<Cluster>| pod_authority.is_none() || cluster.pod_authority == pod_authority;
@@ -108,7 +109,7 @@ impl Config {
         if public.kubernetes_host.is_empty() {
             return Err("no host provided".into());
         }
-        let trust = Trust::new(&context.worker.app, &public.authority(None)?);
+        let trust = Trust::new(&context.worker.app, &public.authority(&context.worker.app, None)?);
         trust.check(&public.url()).map_err(|why| format!("invalid kubernetes_host: {why}"))?;
         KeySet::from_pem(&public.pem_keys)?;
         if public.local_validation && public.pem_keys.is_empty() {
@@ -128,15 +129,20 @@ impl PublicConfig {
     }
 
     /// Reads the pod's `ca.crt`, if there is one and the mount may use it.
-    fn pod_authority(&self) -> Option<String> {
-        if self.disable_local_ca_jwt { None } else { pod::authority().ok() }
+    fn pod_authority(&self, app: &App) -> Option<String> {
+        if self.may_use_pod(app) { pod::authority().ok() } else { None }
+    }
+
+    /// The pod's service account belongs to the cluster's operator, so no other tenant uses it.
+    fn may_use_pod(&self, app: &App) -> bool {
+        !self.disable_local_ca_jwt && app.tenant().is_default()
     }
 
     /// The API server's certificate authorities, as PEM; empty for those of the system. `of_pod` is the pod's `ca.crt`,
     /// if the caller has read it.
-    pub(super) fn authority(&self, of_pod: Option<&str>) -> Result<String, String> {
+    pub(super) fn authority(&self, app: &App, of_pod: Option<&str>) -> Result<String, String> {
         match self.kubernetes_ca_cert.trim() {
-            "" if self.disable_local_ca_jwt => Ok(String::new()),
+            "" if !self.may_use_pod(app) => Ok(String::new()),
             "" => of_pod.map_or_else(pod::authority, |text| Ok(text.to_owned())).map_err(|why| {
                 format!(
                     "{why}; outside a pod, give kubernetes_ca_cert, or disable_local_ca_jwt=true for the system's CAs"
@@ -171,7 +177,7 @@ pub(super) fn import<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result
     let config = Config::from_params(&params)?;
     let missing_ca = config
         .public
-        .authority(None)
+        .authority(&at.worker.app, None)
         .err()
         .map(|why| format!("logins fail until the configuration is rewritten: {why}"));
     prepared(at, config, missing_ca.or(note))

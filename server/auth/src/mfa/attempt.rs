@@ -33,6 +33,10 @@ impl NodeState for Counts {
     fn new(_: &App) -> Self {
         Self::default()
     }
+
+    fn is_shared() -> bool {
+        true
+    }
 }
 
 /// The number of attempts that this node decided, by outcome.

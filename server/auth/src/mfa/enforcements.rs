@@ -9,12 +9,14 @@ use keyward_core::pipeline::login::is_valid_name;
 use keyward_model::Id;
 use keyward_policy::Operation;
 use keyward_state::Draft;
+use keyward_state::tenant::Tenant;
 use keyward_wire::fields::Field;
 use keyward_wire::response::ApiResponse;
 use serde_json::{Value, json};
 
 use super::config::{Config, Enforcement};
 use super::methods::list_response;
+use crate::namespace;
 
 /// Most login enforcements.
 const ENFORCEMENTS_MAX: usize = 128;
@@ -60,14 +62,24 @@ const WRITE: Endpoint = Endpoint { pattern: PATTERN, audit: AuditSpec::config(OB
 
 fn list(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
     let enforcements = Config::load(context)?.enforcements;
-    list_response(context, enforcements.iter().map(|(name, found)| (name.clone(), describe(name, found))).collect())
+    list_response(
+        context,
+        enforcements
+            .iter()
+            .map(|(name, found)| (name.clone(), describe(context.worker.app.tenant(), name, found)))
+            .collect(),
+    )
 }
 
 fn read(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
-    Ok(ApiResponse::data(&describe(name, Config::load(context)?.enforcements.get(name).ok_or(Refusal::Absent)?)))
+    Ok(ApiResponse::data(&describe(
+        context.worker.app.tenant(),
+        name,
+        Config::load(context)?.enforcements.get(name).ok_or(Refusal::Absent)?,
+    )))
 }
 
-fn describe(name: &str, enforcement: &Enforcement) -> Value {
+fn describe(tenant: &Tenant, name: &str, enforcement: &Enforcement) -> Value {
     let texts = |ids: &[Id]| ids.iter().map(|id| id.to_uuid()).collect::<Vec<_>>();
     json!({
         "auth_method_accessors": enforcement.accessors,
@@ -77,8 +89,8 @@ fn describe(name: &str, enforcement: &Enforcement) -> Value {
         "identity_group_ids": texts(&enforcement.groups),
         "mfa_method_ids": texts(&enforcement.methods),
         "name": name,
-        "namespace_id": "root",
-        "namespace_path": "",
+        "namespace_id": namespace::id(tenant),
+        "namespace_path": namespace::path(tenant),
     })
 }
 
@@ -129,7 +141,7 @@ async fn write(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal
         }
         if let Some(before) = before.filter(|before| !after.is_as_strict_as(before)) {
             let change = Change::new(OBJECT, format!("weaken the login enforcement {name:?}"));
-            let texts = |enforcement| format!("{:#}\n", describe(name, enforcement));
+            let texts = |enforcement| format!("{:#}\n", describe(context.worker.app.tenant(), name, enforcement));
             changes::gate(draft, context.authorizer()?, &change.with_texts(texts(before), texts(&after)))?;
         }
         config.enforcements.insert(name.to_owned(), after);
@@ -168,7 +180,7 @@ async fn delete(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusa
         changes::gate(
             draft,
             context.authorizer()?,
-            &change.with_texts(format!("{:#}\n", describe(name, &before)), ""),
+            &change.with_texts(format!("{:#}\n", describe(context.worker.app.tenant(), name, &before)), ""),
         )?;
         config.put(draft)
     };

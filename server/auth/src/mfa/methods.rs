@@ -11,12 +11,14 @@ use keyward_core::pipeline::login::is_valid_name;
 use keyward_model::Id;
 use keyward_policy::Operation;
 use keyward_state::Draft;
+use keyward_state::tenant::Tenant;
 use keyward_wire::fields::{Field, Params};
 use keyward_wire::response::ApiResponse;
 use serde_json::{Map, Value, json};
 
 use super::config::{Config, Method};
 use super::totp::{Algorithm, Parameters};
+use crate::namespace;
 
 /// Most methods.
 const METHODS_MAX: usize = 32;
@@ -100,13 +102,16 @@ fn check_type(path: &str) -> Result<(), Refusal> {
 
 fn list(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
     let methods = Config::load(context)?.methods;
-    list_response(context, methods.iter().map(|method| (method.id.to_uuid(), describe(method))).collect())
+    list_response(
+        context,
+        methods.iter().map(|method| (method.id.to_uuid(), describe(context.worker.app.tenant(), method))).collect(),
+    )
 }
 
 fn read(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
     check_type(id)?;
     let config = Config::load(context)?;
-    Ok(ApiResponse::data(&describe(at_path(&config, id).ok_or(Refusal::Absent)?)))
+    Ok(ApiResponse::data(&describe(context.worker.app.tenant(), at_path(&config, id).ok_or(Refusal::Absent)?)))
 }
 
 /// Finds a method by the one spelling of its id, so that a policy on the path holds.
@@ -114,7 +119,7 @@ fn at_path<'a>(config: &'a Config, id: &str) -> Option<&'a Method> {
     config.methods.iter().find(|method| method.id.to_uuid() == id)
 }
 
-fn describe(method: &Method) -> Value {
+fn describe(tenant: &Tenant, method: &Method) -> Value {
     json!({
         "algorithm": method.parameters.algorithm.name(),
         "digits": method.parameters.digits,
@@ -123,8 +128,8 @@ fn describe(method: &Method) -> Value {
         "key_size": method.key_size,
         "max_validation_attempts": method.max_validation_attempts,
         "name": method.name,
-        "namespace_id": "root",
-        "namespace_path": "",
+        "namespace_id": namespace::id(tenant),
+        "namespace_path": namespace::path(tenant),
         "period": method.parameters.period,
         "qr_size": method.qr_size,
         "skew": method.parameters.skew,
@@ -154,7 +159,7 @@ async fn write(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> 
         };
         if let Some(before) = before.filter(|before| before.max_validation_attempts < method.max_validation_attempts) {
             let change = Change::new(OBJECT, format!("allow more wrong codes for the MFA method {}", before.label()));
-            let texts = |method| format!("{:#}\n", describe(method));
+            let texts = |method| format!("{:#}\n", describe(context.worker.app.tenant(), method));
             changes::gate(draft, context.authorizer()?, &change.with_texts(texts(before), texts(&method)))?;
         }
         let id = method.id;
@@ -230,7 +235,11 @@ async fn delete(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal>
         }
         let change =
             Change::new(OBJECT, format!("delete the MFA method {}, and everybody's keys of it", before.label()));
-        changes::gate(draft, context.authorizer()?, &change.with_texts(format!("{:#}\n", describe(before)), ""))?;
+        changes::gate(
+            draft,
+            context.authorizer()?,
+            &change.with_texts(format!("{:#}\n", describe(context.worker.app.tenant(), before)), ""),
+        )?;
         config.methods.retain(|method| method.id != id);
         config.put(draft)
     };

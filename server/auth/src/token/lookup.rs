@@ -16,6 +16,7 @@ use keyward_wire::response::ApiResponse;
 use serde_json::{Map, Value, json};
 
 use super::{ACCESSOR, TOKEN, by_accessor, token_parameter};
+use crate::namespace;
 
 /// Number of rows read per page when listing accessors.
 const PAGE_ROWS: usize = 1024;
@@ -86,6 +87,9 @@ fn lookup_response(
 ) -> Result<ApiResponse, Refusal> {
     context.update_audit(|audit| audit.set(EventKind::TokenRead, "read", "token"));
     let mut data = describe(token, token_id, context.worker.app.barrier.effective_now());
+    if !context.worker.app.tenant().is_default() {
+        data["namespace_path"] = namespace::path(context.worker.app.tenant()).into();
+    }
     if let Some(entity) = token.entity {
         let policies = context.worker.identity_of(entity)?.policies;
         if !policies.is_empty() {

@@ -30,6 +30,8 @@ pub mod revoke;
 
 pub mod counts;
 
+use std::sync::Arc;
+
 use keyward_model::Table;
 pub use present::PresentedGrant;
 pub use rows::OpenedGrant;
@@ -44,16 +46,18 @@ pub const FORMAT: u32 = 2;
 const USE_FORMAT: u32 = 8;
 
 /// This node's cache of decrypted grants, and its grant counters.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct GrantState {
     opened: RowCache<OpenedGrant>,
-    /// Counters for the metrics.
-    pub counts: counts::Counts,
+    /// Counters for the metrics, the same for all tenants.
+    pub counts: Arc<counts::Counts>,
 }
 
 impl NodeState for GrantState {
-    fn new(_: &App) -> Self {
-        Self::default()
+    fn new(app: &App) -> Self {
+        let of_node = || Arc::clone(&app.default_tenant().state::<Self>().counts);
+        let counts = if app.tenant().is_default() { Arc::default() } else { of_node() };
+        Self { opened: RowCache::new(app, "grants"), counts }
     }
 
     fn on_seal(&self) {

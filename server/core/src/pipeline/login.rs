@@ -45,6 +45,7 @@ use crate::pipeline::registry::Registry;
 use crate::request::Reply;
 use crate::runtime::app::App;
 use crate::runtime::row_cache::RowCache;
+use crate::runtime::shared_limit::Share;
 use crate::runtime::state::NodeState;
 use crate::runtime::worker::Worker;
 use crate::tables::mounts;
@@ -55,7 +56,7 @@ use crate::tables::mounts::Mount;
 pub struct Logins {
     /// Counts of failed logins, for lockouts.
     pub failures: lockout::Failures,
-    /// Limits concurrent password hashing.
+    /// Limits concurrent password hashing, for all tenants together.
     pub hash_limiter: Arc<hash_limiter::HashLimiter>,
     /// The causes of recent login failures.
     pub causes: causes::Causes,
@@ -74,20 +75,6 @@ impl Logins {
         self.parsed.clear();
         self.verified.clear();
         self.entities.clear();
-    }
-}
-
-impl Default for Logins {
-    fn default() -> Self {
-        let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
-        Self {
-            failures: lockout::Failures::default(),
-            hash_limiter: hash_limiter::HashLimiter::new((cores / 2).max(1)),
-            causes: causes::Causes::default(),
-            parsed: parsed::Cache::default(),
-            verified: RowCache::default(),
-            entities: RowCache::default(),
-        }
     }
 }
 
@@ -294,11 +281,29 @@ impl std::fmt::Debug for Claim<'_> {
 }
 
 impl NodeState for Logins {
-    fn new(_: &App) -> Self {
-        Self::default()
+    fn new(app: &App) -> Self {
+        let hash_limiter = if app.tenant().is_default() {
+            let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
+            hash_limiter::HashLimiter::new((cores / 2).max(1))
+        } else {
+            Arc::clone(&app.default_tenant().state::<Self>().hash_limiter)
+        };
+        Self {
+            failures: lockout::Failures::new(Share::new(app, "failed logins", lockout::FAILING_NAMES_MAX)),
+            hash_limiter,
+            causes: causes::Causes::new(app),
+            parsed: parsed::Cache::default(),
+            verified: RowCache::new(app, "credentials"),
+            entities: RowCache::new(app, "entities"),
+        }
     }
 
     fn on_seal(&self) {
         self.clear();
+    }
+
+    /// Unloading would end a lockout early.
+    fn is_in_use(&self, app: &App) -> bool {
+        self.failures.has_current(app.barrier.now()) || self.causes.has_recent(app.barrier.now())
     }
 }

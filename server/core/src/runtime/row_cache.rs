@@ -4,6 +4,9 @@ use std::collections::HashMap;
 use std::hash::{BuildHasher, Hasher};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
+use crate::runtime::app::App;
+use crate::runtime::shared_limit::Share;
+
 /// Most entries in the cache.
 const ENTRIES_MAX: usize = 65_536;
 
@@ -16,15 +19,25 @@ struct Cache<T> {
     by_key: HashMap<[u8; 32], Arc<T>, BuildPrefix>,
     /// Incremented on every row change, so that a value read before the change is not inserted after it.
     generation: u64,
+    share: Share,
 }
 
 impl<T> Default for RowCache<T> {
     fn default() -> Self {
-        Self(RwLock::new(Cache { by_key: HashMap::default(), generation: 0 }))
+        Self::with_share(Share::whole(ENTRIES_MAX))
     }
 }
 
 impl<T> RowCache<T> {
+    /// Creates a tenant's cache, which shares its limit with the other caches of this name.
+    pub fn new(app: &App, name: &'static str) -> Self {
+        Self::with_share(Share::new(app, name, ENTRIES_MAX))
+    }
+
+    fn with_share(share: Share) -> Self {
+        Self(RwLock::new(Cache { by_key: HashMap::default(), generation: 0, share }))
+    }
+
     /// Returns the cached value, if any, and the generation to pass to [`RowCache::put`] after reading the row.
     pub fn get(&self, key: &[u8; 32]) -> (Option<Arc<T>>, u64) {
         let cache = self.read();
@@ -40,7 +53,7 @@ impl<T> RowCache<T> {
     pub fn put(&self, key: [u8; 32], value: Arc<T>, generation: u64) {
         let mut cache = self.write();
         if cache.generation == generation {
-            if cache.by_key.len() >= ENTRIES_MAX {
+            if cache.share.is_full(cache.by_key.len()) {
                 cache.by_key.clear();
             }
             cache.by_key.insert(key, value);

@@ -23,6 +23,8 @@ use crate::runtime::worker::Worker;
 
 /// Time without a request after which a tenant's keys and caches are dropped.
 const TENANT_IDLE_S: i64 = 300;
+/// Time for which a denial or a failed login keeps its tenant loaded, so that it can be explained.
+pub(crate) const TENANT_DENIAL_KEPT_S: i64 = 3600;
 
 /// The job that unloads idle and deleted tenants.
 pub const JOB: Job = Job {

@@ -183,4 +183,10 @@ impl NodeState for QuotaCache {
     fn new(_: &App) -> Self {
         Self::default()
     }
+
+    /// Unloading would end a window or a block early.
+    fn is_in_use(&self, app: &App) -> bool {
+        let (cached, now) = (self.0.load(), app.barrier.now());
+        cached.1.iter().flat_map(|quotas| &quotas.limiters).any(|limiter| limiter.has_open_window(now))
+    }
 }

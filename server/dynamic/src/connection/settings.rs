@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use keyward_database::{Database, Kind, PasswordAuthentication, Settings, Tls};
 use keyward_model::{OsEntropy, Secret};
+use keyward_outbound::Restriction;
 use keyward_wire::duration;
 use keyward_wire::fields::parse_bool;
 use serde_json::Value;
@@ -18,7 +19,12 @@ const SHORT_TEMPLATE: &str = r#"{{ printf "v-%s-%s" (.RoleName | truncate 4) (ra
 
 impl Connection {
     /// Makes a client that logs in as the admin with `password`. It does not connect yet.
-    pub(crate) fn client(&self, password: &str, strict: bool) -> Result<Database, String> {
+    pub(crate) fn client(
+        &self,
+        password: &str,
+        strict: bool,
+        restriction: Option<Restriction>,
+    ) -> Result<Database, String> {
         if self.secret(URL).is_empty() {
             return Err("connection_url cannot be empty".into());
         }
@@ -46,6 +52,7 @@ impl Connection {
             password_authentication: PasswordAuthentication::parse(&authentication)
                 .ok_or_else(|| format!("'{authentication}' is not a valid password authentication type"))?,
             strict,
+            restriction,
             ..Settings::new(self.kind(), self.secret(URL), &self.text("username")?, password)
         };
         Database::new(&settings, Arc::new(OsEntropy)).map_err(|error| error.message)

@@ -57,7 +57,7 @@ impl Connection {
             }
         }
         self.is_rotated &= !has_password;
-        self.client(self.password(), strict).map_err(invalid)?;
+        self.client(self.password(), strict, None).map_err(invalid)?;
         let fields = Fields { display_name: "token", role: "role", now: Timestamp::default() };
         let example = username::generate(self.username_template(), fields, self.kind().name_max(), entropy);
         example

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use keyward_core::error::Refusal;
 use keyward_core::runtime::app::App;
+use keyward_core::runtime::shared_limit::Share;
 use keyward_core::runtime::state::NodeState;
 use keyward_core::runtime::worker::Worker;
 use keyward_model::{Id, Table};
@@ -16,8 +17,10 @@ const BYTES_MAX: usize = 8 << 20;
 /// The assumed overhead of an entry.
 const ENTRY_BYTES: usize = 128;
 
-#[derive(Default)]
-struct Cache(Mutex<Entries>);
+struct Cache {
+    entries: Mutex<Entries>,
+    share: Share,
+}
 
 #[derive(Default)]
 struct Entries {
@@ -39,7 +42,7 @@ pub(super) fn list(worker: &Worker, mount: Id, path: &str) -> Result<Option<Arc<
     };
     let list = rows::load(worker, mount, path)?.map(Arc::new);
     let mut entries = cache.lock();
-    if entries.bytes > BYTES_MAX {
+    if cache.share.is_full(entries.bytes) {
         entries.clear();
     } else if entries.generation == generation {
         entries.bytes += ENTRY_BYTES + path.len() + list.as_ref().map_or(0, |list| list.bytes);
@@ -50,7 +53,7 @@ pub(super) fn list(worker: &Worker, mount: Id, path: &str) -> Result<Option<Arc<
 
 impl Cache {
     fn lock(&self) -> MutexGuard<'_, Entries> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -61,8 +64,8 @@ impl Entries {
 }
 
 impl NodeState for Cache {
-    fn new(_: &App) -> Self {
-        Self::default()
+    fn new(app: &App) -> Self {
+        Self { entries: Mutex::default(), share: Share::new(app, "egress rules", BYTES_MAX) }
     }
 
     fn on_row_change(&self, table: Table, key: &[u8]) {

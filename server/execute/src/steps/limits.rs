@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::runtime::app::App;
+use keyward_core::runtime::shared_limit::Share;
 use keyward_core::runtime::state::NodeState;
 use keyward_core::runtime::worker::Worker;
 use keyward_model::Id;
@@ -39,7 +40,7 @@ pub(super) enum Kind {
 /// A secret, by mount and path, with a destination or the id of a rule.
 type Key = ((Id, String), String);
 
-/// The limits of one node.
+/// The limits of one tenant on this node.
 pub(super) struct Limits(Arc<Shared>);
 
 struct Shared {
@@ -48,8 +49,9 @@ struct Shared {
     released: Notify,
 }
 
-#[derive(Default)]
 struct Counts {
+    /// By [`Kind`].
+    shares: [Share; 2],
     all: HashMap<Kind, usize>,
     by_destination: HashMap<(Kind, Key), usize>,
     /// The calls under a rule in each of the last seconds.
@@ -66,8 +68,9 @@ pub(super) struct Place {
 }
 
 impl NodeState for Limits {
-    fn new(_: &App) -> Self {
-        Self(Arc::new(Shared { began: Instant::now(), counts: Mutex::default(), released: Notify::new() }))
+    fn new(app: &App) -> Self {
+        let counts = Counts::new([Share::new(app, "calls", CALLS_MAX), Share::new(app, "relayed calls", STREAMS_MAX)]);
+        Self(Arc::new(Shared { began: Instant::now(), counts: Mutex::new(counts), released: Notify::new() }))
     }
 }
 
@@ -111,6 +114,15 @@ impl Shared {
 }
 
 impl Counts {
+    fn new(shares: [Share; 2]) -> Self {
+        Self { shares, all: HashMap::new(), by_destination: HashMap::new(), recent: HashMap::new(), cleaned: 0 }
+    }
+
+    /// Tells the other tenants the number of calls, and returns whether it is at the limit.
+    fn publish(&self, kind: Kind) -> bool {
+        self.shares[kind as usize].is_full(self.all.get(&kind).copied().unwrap_or(0))
+    }
+
     /// Counts a call in the second `now`, and returns whether there was a place for it. The error is the number of
     /// seconds until its rates allow it.
     fn enter(&mut self, kind: Kind, keys: &[Key], rates: &[(Key, u32)], now: u64) -> Result<bool, u64> {
@@ -126,13 +138,13 @@ impl Counts {
                 return Err(seconds.front().map_or(PERIOD_S, |(second, _)| second + PERIOD_S - now));
             }
         }
-        let (all_max, one_max) =
-            if kind == Kind::Buffered { (CALLS_MAX, SAME_CALLS_MAX) } else { (STREAMS_MAX, SAME_STREAMS_MAX) };
+        let one_max = if kind == Kind::Buffered { SAME_CALLS_MAX } else { SAME_STREAMS_MAX };
         let is_full = |key: &Key| self.by_destination.get(&(kind, key.clone())).is_some_and(|calls| *calls >= one_max);
-        if self.all.get(&kind).is_some_and(|calls| *calls >= all_max) || keys.iter().any(is_full) {
+        if self.publish(kind) || keys.iter().any(is_full) {
             return Ok(false);
         }
         *self.all.entry(kind).or_default() += 1;
+        self.publish(kind);
         keys.iter().for_each(|key| *self.by_destination.entry((kind, key.clone())).or_default() += 1);
         for (key, _) in rates {
             let seconds = self.recent.entry(key.clone()).or_default();
@@ -146,6 +158,7 @@ impl Counts {
 
     fn leave(&mut self, kind: Kind, keys: Vec<Key>) {
         self.all.entry(kind).and_modify(|calls| *calls -= 1);
+        self.publish(kind);
         for key in keys.into_iter().map(|key| (kind, key)) {
             if let Some(calls) = self.by_destination.remove(&key).filter(|calls| *calls > 1) {
                 self.by_destination.insert(key, calls - 1);
@@ -171,7 +184,7 @@ mod tests {
 
     #[test]
     fn one_destination_cannot_take_all_places() {
-        let mut counts = Counts::default();
+        let mut counts = Counts::new([CALLS_MAX, STREAMS_MAX].map(Share::whole));
         let mut enter = |kind, number| counts.enter(kind, &[key(number)], &[], 0).unwrap();
         for number in 0..8 {
             assert_eq!((0..9).filter(|_| enter(Kind::Buffered, number)).count(), 8);
@@ -184,7 +197,7 @@ mod tests {
 
     #[test]
     fn no_minute_has_more_calls_than_the_rate() {
-        let mut counts = Counts::default();
+        let mut counts = Counts::new([CALLS_MAX, STREAMS_MAX].map(Share::whole));
         let mut call = |now| counts.enter(Kind::Stream, &[], &[(key(0), 2)], now);
         assert_eq!([0, 50, 59, 60, 61, 110].map(&mut call), [Ok(true), Ok(true), Err(1), Ok(true), Err(49), Ok(true)]);
         counts.enter(Kind::Stream, &[], &[], 300).unwrap();

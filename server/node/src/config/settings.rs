@@ -106,6 +106,7 @@ const SETTINGS: &[(&str, &str)] = &[
         "notifications.destinations",
         "a list of names, addresses and networks, like [\"hooks.slack.com\", \"10.0.0.0/8\"]",
     ),
+    ("tenants.destinations", "a list of addresses and networks, like [\"10.0.0.7:5432\", \"10.0.0.0/8\"]"),
     ("usage.enabled", BOOLEAN),
     ("console.enabled", BOOLEAN),
     ("limits.body_bytes_max", "a number of bytes, like 33554432"),

@@ -9,6 +9,7 @@ use http::Method;
 use keyward_core::audit::record::AuditContext;
 use keyward_core::error::Refusal;
 use keyward_core::runtime::app::App;
+use keyward_core::runtime::destinations;
 use keyward_core::runtime::pause;
 use keyward_core::runtime::state::NodeState;
 use keyward_core::runtime::worker::Worker;
@@ -41,6 +42,7 @@ pub struct HookMetrics {
 #[derive(Default)]
 struct Clients {
     by_name: Mutex<HashMap<String, Client>>,
+    /// Those of the tenant `default` count for all.
     succeeded: Counter,
     failed: Counter,
 }
@@ -113,12 +115,14 @@ pub(super) fn connect(app: &App, url: &str, ca_cert: Option<&str>) -> Result<(Se
     let destinations = destinations.ok().filter(|destinations| destinations.may_allow(&address));
     let destinations =
         destinations.ok_or_else(|| unusable("`rotation.hook_destinations` in the configuration does not allow it"))?;
+    let restriction = destinations::restriction(app);
+    destinations::check(restriction.as_ref(), &address).map_err(unusable)?;
     let clock = Arc::clone(app.barrier.clock());
     let service = match ca_cert {
         Some(pem) => Service::pinned(address, pem, clock),
         None => Service::new(vec![address], None, clock),
     };
-    Ok((service.map_err(unusable)?.restricted_to(destinations), path))
+    Ok((service.map_err(unusable)?.restricted_to(destinations).with_restriction(restriction), path))
 }
 
 /// Audits, signs and sends one call. Returns the status of a 2xx response.
@@ -130,8 +134,8 @@ pub(super) async fn deliver(
     audit: &RefCell<AuditContext>,
 ) -> Result<u16, HookError> {
     pause::ensure_resumed(worker)?;
-    let clients = worker.app.state::<Clients>();
-    let (service, path) = clients.service(&worker.app, hook).inspect_err(|_| clients.failed.increment())?;
+    let (clients, counters) = (worker.app.state::<Clients>(), worker.app.default_tenant().state::<Clients>());
+    let (service, path) = clients.service(&worker.app, hook).inspect_err(|_| counters.failed.increment())?;
     let intent = worker.record(&audit.borrow(), EventOutcome::Success, None);
     intent.await?;
     let headers = signature::headers((&hook.key, &hook.previous_keys), id, worker.app.barrier.now(), body.expose())?;
@@ -155,8 +159,8 @@ pub(super) async fn deliver(
         client.last_error = result.as_ref().err().cloned();
     }
     let (counter, outcome, code) = match &result {
-        Ok(_) => (&clients.succeeded, EventOutcome::Success, None),
-        Err(_) => (&clients.failed, EventOutcome::Error, Some("HOOK_FAILED")),
+        Ok(_) => (&counters.succeeded, EventOutcome::Success, None),
+        Err(_) => (&counters.failed, EventOutcome::Error, Some("HOOK_FAILED")),
     };
     counter.increment();
     audit.borrow_mut().kind = EventKind::EgressResult;

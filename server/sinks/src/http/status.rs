@@ -53,6 +53,7 @@ pub(super) fn from_outage(outage: Outage) -> Failure {
         | Outage::ResolverTimeout
         | Outage::Proxy(_)
         | Outage::ForbiddenAddress
+        | Outage::Restricted
         | Outage::Closed => Cause::Unreachable,
         Outage::HandshakeTimeout
         | Outage::HandshakeClosed

@@ -25,12 +25,16 @@ impl NodeState for Contact {
     fn new(_: &App) -> Self {
         Self { lost: watch::Sender::new(()), started: Once::new() }
     }
+
+    fn is_shared() -> bool {
+        true
+    }
 }
 
 /// Returns a receiver that is notified when the contact is lost.
 pub(super) fn lost(worker: &Rc<Worker>) -> watch::Receiver<()> {
     let contact = worker.app.state::<Contact>();
-    contact.started.call_once(|| drop(tokio::task::spawn_local(check(Rc::clone(worker)))));
+    contact.started.call_once(|| drop(tokio::task::spawn_local(check(worker.for_default()))));
     contact.lost.subscribe()
 }
 

@@ -28,6 +28,8 @@ struct Streams {
 enum Owner {
     Token([u8; 32]),
     Entity(Id),
+    /// A tenant other than `default`.
+    Tenant(Id),
     Node,
 }
 
@@ -43,6 +45,10 @@ impl NodeState for Streams {
         let node_max = app.config.limits.connections_max / CONNECTIONS_PER_STREAM;
         Self { node_max, counts: Mutex::default() }
     }
+
+    fn is_shared() -> bool {
+        true
+    }
 }
 
 impl Streams {
@@ -56,6 +62,7 @@ impl Streams {
         match owner {
             Owner::Token(_) => (TOKEN_STREAMS_MAX.min(share), "this token has too many event streams on this node"),
             Owner::Entity(_) => (share, "this entity has too many event streams on this node"),
+            Owner::Tenant(_) => (self.node_max.div_ceil(2), "this tenant has too many event streams on this node"),
             Owner::Node => (self.node_max, "this node has too many event streams: raise `limits.connections_max`"),
         }
     }
@@ -65,9 +72,11 @@ impl StreamPermit {
     /// Counts a stream of `session`.
     ///
     /// # Errors
-    /// `RATE_LIMITED`: its token, its entity or the node is at the limit.
+    /// `RATE_LIMITED`: its token, its entity, its tenant or the node is at the limit.
     pub(super) fn acquire(worker: &Rc<Worker>, session: &Session) -> Result<Self, Refusal> {
-        let owners = [Some(Owner::Token(session.key)), session.token.entity.map(Owner::Entity), Some(Owner::Node)];
+        let tenant = Some(worker.app.tenant()).filter(|it| !it.is_default()).map(|it| Owner::Tenant(it.id()));
+        let owners =
+            [Some(Owner::Token(session.key)), session.token.entity.map(Owner::Entity), tenant, Some(Owner::Node)];
         let owners: Vec<Owner> = owners.into_iter().flatten().collect();
         let streams = worker.app.state::<Streams>();
         let mut counts = streams.counts();

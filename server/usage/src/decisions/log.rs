@@ -16,6 +16,8 @@ use crate::table::HashMap;
 pub const DAYS_KEPT: u8 = 7;
 /// Most distinct inputs of a node.
 const INPUTS_MAX: usize = 10_000;
+/// The same for a tenant other than `default`.
+const TENANT_INPUTS_MAX: usize = 2000;
 /// Most bytes of the texts of one input.
 const TEXT_BYTES_MAX: usize = 2048;
 /// The tables of a node, each with its own lock and its share of the limit.
@@ -54,9 +56,15 @@ pub(crate) struct Log {
     began: Mutex<Option<Timestamp>>,
     lost_until: Mutex<Option<Timestamp>>,
     is_changed: AtomicBool,
+    is_of_tenant: bool,
 }
 
 impl Log {
+    /// An empty log with the limit of a tenant other than `default`.
+    pub(crate) fn for_tenant() -> Self {
+        Self { is_of_tenant: true, ..Self::default() }
+    }
+
     /// Notes that the node may have served requests before this time. A saved log replaces that.
     pub(crate) fn begin_at(&self, at: Timestamp) {
         *lock(&self.began) = Some(at);
@@ -123,8 +131,9 @@ impl Log {
         let known = table.entry(inputs).or_default();
         hours.iter().for_each(|hour| merge(known, hour));
         known.drain(..known.partition_point(|hour| hour.last < expired));
-        if table.len() > INPUTS_MAX / TABLES
-            && let Some(until) = make_room(&mut table, expired)
+        let max = if self.is_of_tenant { TENANT_INPUTS_MAX / TABLES } else { INPUTS_MAX / TABLES };
+        if table.len() > max
+            && let Some(until) = make_room(&mut table, max, expired)
         {
             self.add_loss(until);
         }
@@ -145,10 +154,10 @@ fn merge(hours: &mut Vec<Hour>, added: &Hour) {
 
 /// Drops expired inputs, or else the oldest of the subject that has the most, so that no subject displaces the others.
 /// Returns the time of the latest decision that was lost.
-fn make_room(table: &mut Table, expired: Timestamp) -> Option<Timestamp> {
+fn make_room(table: &mut Table, max: usize, expired: Timestamp) -> Option<Timestamp> {
     let last = |hours: &[Hour]| hours.last().map_or(expired, |hour| hour.last);
     table.retain(|_, hours| last(hours) > expired);
-    if table.len() <= INPUTS_MAX / TABLES {
+    if table.len() <= max {
         return None;
     }
     let mut by_subject: HashMap<Arc<str>, Vec<Timestamp>> = HashMap::default();

@@ -15,7 +15,8 @@ fn reads(counter: &Counter) -> Vec<SecretReads> {
 #[test]
 fn the_file_is_encrypted_and_shows_how_the_node_stopped() {
     let (data, entropy) = (tempfile::tempdir().unwrap(), SeededEntropy::new(1));
-    let (file, keyring) = (CountsFile::new(data.path()), Keyring::generate(Id([7; 16]), Timestamp(0), &entropy));
+    let (file, keyring) =
+        (CountsFile::new(data.path().join("usage")), Keyring::generate(Id([7; 16]), Timestamp(0), &entropy));
     let (counter, subject) = (Counter::new(1), Subject::named("approle role web"));
     let read = Read::sample(9, 3, &subject, 8);
     counter.count(&read);
@@ -52,7 +53,7 @@ fn counts_stay_unsaved_if_the_file_cannot_be_written() {
     let (data, entropy) = (tempfile::NamedTempFile::new().unwrap(), SeededEntropy::new(1));
     let (counter, keyring) = (Counter::new(1), Keyring::generate(Id([7; 16]), Timestamp(0), &entropy));
     counter.count(&Read::sample(1, 1, &Subject::named("web"), 1));
-    assert!(CountsFile::new(data.path()).save(&counter, Timestamp(2), &keyring, &entropy).is_err());
+    assert!(CountsFile::new(data.path().join("usage")).save(&counter, Timestamp(2), &keyring, &entropy).is_err());
     assert!(counter.is_changed());
 }
 
@@ -62,7 +63,8 @@ fn the_first_layout_is_read_without_loss() {
     // dropped until 2, and a gap until 6.
     let plain = [&[1][..], &[9; 16], &[1, 3, 0, 3], b"web", &[5, 16, 1, 8], &[1, 1, 4, 1, 12]].concat();
     let (data, entropy) = (tempfile::tempdir().unwrap(), SeededEntropy::new(1));
-    let (file, keyring) = (CountsFile::new(data.path()), Keyring::generate(Id([7; 16]), Timestamp(0), &entropy));
+    let (file, keyring) =
+        (CountsFile::new(data.path().join("usage")), Keyring::generate(Id([7; 16]), Timestamp(0), &entropy));
     fs::create_dir(&file.folder).unwrap();
     fs::write(&file.running, keyring.seal_row(TABLE, first_layout::KEY, 0, b"", None, None, &plain, &entropy)).unwrap();
     let (counter, key, other) = (Counter::new(1), SecretKey([9; 16]), SecretKey([1; 16]));

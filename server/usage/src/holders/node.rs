@@ -2,7 +2,7 @@
 //!
 //! Reports are not saved. An empty file says that there were some, so that a restart is a gap only where clients report.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -11,16 +11,18 @@ use std::{fs, io};
 
 use keyward_core::runtime::app::App;
 use keyward_core::runtime::job::{Job, Stop};
+use keyward_core::runtime::shared_limit::Share;
 use keyward_core::runtime::state::NodeState;
 use keyward_core::runtime::worker::Worker;
 use keyward_model::{Clock, Timestamp};
 use keyward_node::files;
 use tokio::task::spawn_blocking;
 
-use super::table::Table;
+use super::table::{REPORTS_BYTES_MAX, Table};
 use super::{ClientReport, is_valid};
 use crate::counter::lock;
 use crate::readers::Cause;
+use crate::tenants;
 
 /// Time between two updates of the file. A crash before the update is a gap in the read counts anyway.
 const MARK_INTERVAL: Duration = Duration::from_secs(5);
@@ -43,11 +45,15 @@ pub struct Counters {
 
 struct Clients {
     reports: Mutex<Reports>,
+    share: Share,
+    /// Those of the tenant `default` count for all.
     stale_serves: AtomicU64,
     refresh_failures: AtomicU64,
     /// Locked during every use of the file.
     marker: Mutex<PathBuf>,
     clock: Arc<dyn Clock>,
+    /// Whether a seal drops this state, too.
+    is_of_tenant: bool,
 }
 
 #[derive(Default)]
@@ -61,10 +67,11 @@ pub(super) struct Reports {
 
 /// Keeps a report and adds its counts to the metrics.
 pub fn accept(app: &App, report: ClientReport, counts: Counters) {
-    let clients = app.state::<Clients>();
+    let clients = app.default_tenant().state::<Clients>();
     clients.stale_serves.fetch_add(counts.stale_serves.min(STALE_SERVES_MAX), Ordering::Relaxed);
     clients.refresh_failures.fetch_add(counts.refresh_failures.min(REFRESH_FAILURES_MAX), Ordering::Relaxed);
     if let Ok(mut reports) = reports(app) {
+        reports.table.bytes_max = Some(app.state::<Clients>().share.limit(reports.table.bytes()));
         reports.table.add(report, app.barrier.now());
     }
 }
@@ -88,7 +95,11 @@ pub(crate) fn start(app: &App) -> io::Result<()> {
 
 /// Tells the next run whether this one had reports.
 pub(crate) fn stop(app: &App) {
-    if let Err(error) = mark(app) {
+    warn_if_unmarked(mark_all(app));
+}
+
+fn warn_if_unmarked(marked: io::Result<()>) {
+    if let Err(error) = marked {
         tracing::warn!(error = %error, "cannot note that clients have reported; the next start may miss their copies");
     }
 }
@@ -113,7 +124,7 @@ async fn mark_regularly(worker: Rc<Worker>, mut stop: Stop) {
     let mut is_failing = false;
     while tokio::time::timeout(MARK_INTERVAL, stop.wait_for(|stop| *stop)).await.is_err() {
         let app = Arc::clone(&worker.app);
-        let marked = spawn_blocking(move || mark(&app)).await.unwrap_or_else(|error| Err(error.into()));
+        let marked = spawn_blocking(move || mark_all(&app)).await.unwrap_or_else(|error| Err(error.into()));
         if let (Err(error), false) = (&marked, is_failing) {
             tracing::warn!(error = %error, "cannot note that clients have reported");
         }
@@ -121,19 +132,32 @@ async fn mark_regularly(worker: Rc<Worker>, mut stop: Stop) {
     }
 }
 
+fn mark_all(app: &App) -> io::Result<()> {
+    let mut marked = mark(app);
+    for tenant in app.loaded_tenants().iter().filter(|tenant| tenant.existing_state::<Clients>().is_some()) {
+        marked = mark(tenant).and(marked);
+    }
+    marked
+}
+
 fn mark(app: &App) -> io::Result<()> {
     let (clients, now) = (app.state::<Clients>(), app.barrier.now());
     let marker = lock(&clients.marker);
     if let Ok(mut reports) = reports(app) {
         reports.table.sweep(now);
+        clients.share.limit(reports.table.bytes());
     }
     let is_in_use = lock(&clients.reports).is_in_use(now);
+    set_marker(&marker, is_in_use)
+}
+
+fn set_marker(marker: &Path, is_in_use: bool) -> io::Result<()> {
     match (is_in_use, marker.try_exists()?) {
         (true, false) => {
             marker.parent().map_or(Ok(()), files::create_private_dir)?;
-            files::write_private(&marker, b"")
+            files::write_private(marker, b"")
         }
-        (false, true) => fs::remove_file(&*marker),
+        (false, true) => fs::remove_file(marker),
         _ => Ok(()),
     }
 }
@@ -152,19 +176,35 @@ impl Reports {
 
 impl NodeState for Clients {
     fn new(app: &App) -> Self {
+        let (marker, is_of_tenant) = (tenants::folder(app).join("clients"), !app.tenant().is_default());
+        let is_lost = is_of_tenant && marker.try_exists().unwrap_or(true);
         Self {
-            reports: Mutex::default(),
+            reports: Mutex::new(Reports { is_lost, ..Reports::default() }),
+            share: Share::new(app, "client reports", REPORTS_BYTES_MAX),
+            is_of_tenant,
             stale_serves: AtomicU64::new(0),
             refresh_failures: AtomicU64::new(0),
-            marker: Mutex::new(app.config.data.join("usage").join("clients")),
+            marker: Mutex::new(marker),
             clock: Arc::clone(app.barrier.clock()),
         }
     }
 
+    fn is_in_use(&self, app: &App) -> bool {
+        reports(app).is_ok_and(|reports| reports.is_in_use(app.barrier.now()))
+    }
+
+    fn on_unload(&self, app: &App) {
+        warn_if_unmarked(mark(app));
+    }
+
     /// The names of subjects were decrypted, so the reports are dropped.
     fn on_seal(&self) {
+        let marker = lock(&self.marker);
         let mut reports = lock(&self.reports);
         let is_lost = reports.is_in_use(self.clock.now());
         *reports = Reports { is_lost, ..Reports::default() };
+        if self.is_of_tenant && is_lost {
+            warn_if_unmarked(set_marker(&marker, true));
+        }
     }
 }

@@ -22,6 +22,8 @@ const SWEEP_INTERVAL_S: i64 = 10;
 
 #[derive(Debug, Default)]
 pub(super) struct Table {
+    /// The memory that the other tenants leave; `None` for all of it.
+    pub(super) bytes_max: Option<usize>,
     /// By subject and instance, so that no other subject can replace one.
     reports: HashMap<(u64, u128), Kept>,
     /// The time of the latest dropped report with each version.
@@ -94,9 +96,14 @@ impl Table {
         if let Some(earlier) = self.reports.insert(key, Kept { report, at: now }) {
             self.used.release(earlier.report.owner, size(&earlier.report));
         }
-        if self.used.total > REPORTS_BYTES_MAX || self.used.of(owner) > OWNER_BYTES_MAX {
+        if self.used.total > self.bytes_max.unwrap_or(REPORTS_BYTES_MAX) || self.used.of(owner) > OWNER_BYTES_MAX {
             self.make_room();
         }
+    }
+
+    /// The memory that it is charged for.
+    pub(super) fn bytes(&self) -> usize {
+        self.used.total
     }
 
     /// The valid reports that a query selects.
@@ -137,9 +144,9 @@ impl Table {
 
     /// Cuts the callers to their shares of seven eighths of the limits, so that this search of all reports is rare.
     fn make_room(&mut self) {
-        let Self { reports, dropped, used, .. } = self;
+        let Self { reports, dropped, used, bytes_max, .. } = self;
         let owners = used.by_owner.iter().map(|(owner, bytes)| (*owner, *bytes));
-        let shares = shares::divide(owners, REPORTS_BYTES_MAX / 8 * 7, OWNER_BYTES_MAX / 8 * 7);
+        let shares = shares::divide(owners, bytes_max.unwrap_or(REPORTS_BYTES_MAX) / 8 * 7, OWNER_BYTES_MAX / 8 * 7);
         // The clients of one caller mostly hold the same versions, so few are left out for lack of room.
         let mut noted = HashMap::<Owner, usize>::default();
         let mut may_note = |owner: Owner| {

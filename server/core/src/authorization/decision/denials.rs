@@ -15,7 +15,9 @@ use crate::identity::token::Session;
 use crate::request::Request;
 use crate::request::access::AccessRequest;
 use crate::runtime::app::App;
+use crate::runtime::shared_limit::Share;
 use crate::runtime::state::NodeState;
+use crate::runtime::tenants::TENANT_DENIAL_KEPT_S;
 use crate::runtime::worker::Worker;
 
 /// Maximum number of denials cached on a node.
@@ -26,14 +28,16 @@ const RULES_MAX: usize = 4;
 const TEXT_BYTES_MAX: usize = 512;
 
 /// The most recent policy denials of this node, oldest first.
-#[derive(Default)]
-pub struct RecentDenials(Mutex<VecDeque<Arc<Denial>>>);
+pub struct RecentDenials {
+    denials: Mutex<VecDeque<Arc<Denial>>>,
+    share: Share,
+}
 
 impl RecentDenials {
     /// Adds a denial, evicting the oldest one if the cache is full.
     fn push(&self, denial: Arc<Denial>) {
         let mut denials = self.lock();
-        if denials.len() >= DENIALS_MAX {
+        while self.share.is_full(denials.len()) {
             denials.pop_front();
         }
         denials.push_back(denial);
@@ -50,7 +54,7 @@ impl RecentDenials {
     }
 
     fn lock(&self) -> MutexGuard<'_, VecDeque<Arc<Denial>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.denials.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -209,11 +213,15 @@ impl fmt::Debug for RecentDenials {
 }
 
 impl NodeState for RecentDenials {
-    fn new(_: &App) -> Self {
-        Self::default()
+    fn new(app: &App) -> Self {
+        Self { denials: Mutex::default(), share: Share::new(app, "denials", DENIALS_MAX) }
     }
 
     fn on_seal(&self) {
         self.clear();
+    }
+
+    fn is_in_use(&self, app: &App) -> bool {
+        self.lock().back().is_some_and(|denial| app.barrier.now() < denial.at.plus_seconds(TENANT_DENIAL_KEPT_S))
     }
 }

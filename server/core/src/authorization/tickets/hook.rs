@@ -50,6 +50,10 @@ impl NodeState for TicketHook {
     fn new(app: &App) -> Self {
         Self { target: target(app), calls: Semaphore::new(CALLS_MAX), cache: Mutex::default() }
     }
+
+    fn is_shared() -> bool {
+        true
+    }
 }
 
 impl TicketHook {

@@ -204,6 +204,10 @@ impl NodeState for Proofs {
     fn new(app: &App) -> Self {
         Self::new(app.barrier.entropy())
     }
+
+    fn is_shared() -> bool {
+        true
+    }
 }
 
 #[cfg(test)]

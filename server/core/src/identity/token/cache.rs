@@ -17,7 +17,7 @@ use crate::runtime::worker::Worker;
 use crate::tables::mounts::Closed;
 
 /// The decrypted tokens of this node.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct TokenCache {
     /// Tokens that have a row.
     pub sessions: Sessions,
@@ -26,8 +26,8 @@ pub struct TokenCache {
 }
 
 impl NodeState for TokenCache {
-    fn new(_: &App) -> Self {
-        Self::default()
+    fn new(app: &App) -> Self {
+        Self { sessions: Sessions::new(app, "tokens"), batches: Sessions::new(app, "batch tokens") }
     }
 
     fn on_seal(&self) {

@@ -13,6 +13,9 @@ use crate::error::Refusal;
 use crate::pipeline::context::Context;
 use crate::pipeline::login::Logins;
 use crate::request::Request;
+use crate::runtime::app::App;
+use crate::runtime::shared_limit::Share;
+use crate::runtime::tenants::TENANT_DENIAL_KEPT_S;
 use crate::runtime::worker::Worker;
 
 /// Maximum number of causes cached on a node. They are separate from policy denials, which unauthenticated callers must
@@ -39,8 +42,11 @@ pub struct Cause {
 }
 
 /// The most recent failed logins on this node.
-#[derive(Default, Debug)]
-pub struct Causes(Mutex<State>);
+#[derive(Debug)]
+pub struct Causes {
+    state: Mutex<State>,
+    share: Share,
+}
 
 #[derive(Default, Debug)]
 struct State {
@@ -50,6 +56,15 @@ struct State {
 }
 
 impl Causes {
+    pub(super) fn new(app: &App) -> Self {
+        Self { state: Mutex::default(), share: Share::new(app, "causes", CAUSES_MAX) }
+    }
+
+    /// Whether somebody may still ask for the latest cause.
+    pub(super) fn has_recent(&self, now: Timestamp) -> bool {
+        self.lock().recent.back().is_some_and(|cause| now < cause.at.plus_seconds(TENANT_DENIAL_KEPT_S))
+    }
+
     /// Returns the cause with this decision id.
     pub fn find(&self, id: &str) -> Option<Cause> {
         self.lock().recent.iter().rev().find(|cause| cause.id == id).cloned()
@@ -63,7 +78,7 @@ impl Causes {
     /// Caches a cause and returns whether the log's rate limit allows a line for it.
     fn push(&self, cause: Cause, now: Timestamp) -> bool {
         let mut state = self.lock();
-        if state.recent.len() >= CAUSES_MAX {
+        while self.share.is_full(state.recent.len()) {
             state.recent.pop_front();
         }
         state.recent.push_back(cause);
@@ -73,7 +88,7 @@ impl Causes {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -18,6 +18,7 @@ use crate::audit::references;
 use crate::error::Refusal;
 use crate::pipeline::context::Context;
 use crate::pipeline::login::Logins;
+use crate::runtime::shared_limit::Share;
 use crate::tables::mounts::Mount;
 
 /// Maximum number of names tracked across all sources. At the limit, a new name evicts another.
@@ -26,8 +27,11 @@ pub const FAILING_NAMES_MAX: usize = 1 << 17;
 const SHOWN_BYTES_MAX: usize = 256;
 
 /// Failed login counts by source and name.
-#[derive(Debug, Default)]
-pub struct Failures(Mutex<BTreeMap<Key, Count>>);
+#[derive(Debug)]
+pub struct Failures {
+    counts: Mutex<BTreeMap<Key, Count>>,
+    share: Share,
+}
 
 /// Sorted by source first: eviction removes the next key, which is most likely another name from the same source.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -111,13 +115,22 @@ fn digest(keyring: &Keyring, mount: Id, name: &str) -> Id {
 }
 
 impl Failures {
+    pub(super) fn new(share: Share) -> Self {
+        Self { counts: Mutex::default(), share }
+    }
+
+    /// Whether a count or a lock has not expired.
+    pub(super) fn has_current(&self, now: Timestamp) -> bool {
+        self.lock().values().any(|count| now < count.expires)
+    }
+
     /// Whether no failed login is counted.
     pub fn is_empty(&self) -> bool {
         self.lock().is_empty()
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<Key, Count>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.counts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn is_locked(&self, mount: &Mount, key: Key, now: Timestamp) -> bool {
@@ -135,7 +148,7 @@ impl Failures {
             return;
         }
         let mut counts = self.lock();
-        if counts.len() >= FAILING_NAMES_MAX && !counts.contains_key(&key) {
+        if self.share.is_full(counts.len()) && !counts.contains_key(&key) {
             evict(&mut counts, key);
         }
         let count = counts.entry(key).or_insert(Count { mount: mount.id, failures: 0, expires: now, locked: None });

@@ -52,6 +52,10 @@ impl Limiter {
         Self { quota, sources: Mutex::default() }
     }
 
+    pub(super) fn has_open_window(&self, now: Timestamp) -> bool {
+        self.sources.lock().unwrap_or_else(PoisonError::into_inner).windows.values().any(|window| now < window.ends)
+    }
+
     pub(super) fn count(&self, source: IpAddr, now: Timestamp) -> Usage {
         let Quota { rate, interval_s, block_s, .. } = self.quota;
         let limit = (rate.round() as u32).max(1);

@@ -6,13 +6,14 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::error::Refusal;
 use crate::runtime::app::App;
+use crate::runtime::shared_limit::{Permit, Permits};
 use crate::runtime::state::NodeState;
 
 /// Most requests in one queue, including the one that runs. One more is refused with 429.
 const QUEUED_MAX: usize = 32;
 
-/// The queues of a node. There are two, so that callers who may only validate cannot hold up a rollback.
-#[derive(Debug, Default)]
+/// The queues of a tenant. There are two, so that callers who may only validate cannot hold up a rollback.
+#[derive(Debug)]
 pub struct Compiler {
     /// For requests that change nothing.
     pub validations: Queue,
@@ -24,28 +25,25 @@ pub struct Compiler {
 #[derive(Debug)]
 pub struct Queue {
     queued: Arc<Semaphore>,
-    running: Arc<Semaphore>,
+    running: Permits,
 }
 
 /// Permission to compile. The next request waits until this is dropped.
 #[derive(Debug)]
-pub struct CompilePermit(Arc<[OwnedSemaphorePermit; 2]>);
-
-impl Default for Queue {
-    fn default() -> Self {
-        Self { queued: Arc::new(Semaphore::new(QUEUED_MAX)), running: Arc::new(Semaphore::new(1)) }
-    }
-}
+pub struct CompilePermit(Arc<(OwnedSemaphorePermit, Permit)>);
 
 impl Queue {
+    fn new(running: Permits) -> Self {
+        Self { queued: Arc::new(Semaphore::new(QUEUED_MAX)), running }
+    }
+
     /// Waits until the requests before this one are done.
     ///
     /// # Errors
     /// [`Refusal::TooMany`] if the queue is full.
     pub async fn acquire(&self) -> Result<CompilePermit, Refusal> {
         let queued = Arc::clone(&self.queued).try_acquire_owned().map_err(|_| Refusal::TooMany(1))?;
-        let running = Arc::clone(&self.running).acquire_owned().await;
-        Ok(CompilePermit(Arc::new([queued, running.map_err(|error| Refusal::internal(error.to_string()))?])))
+        Ok(CompilePermit(Arc::new((queued, self.running.acquire().await))))
     }
 }
 
@@ -66,8 +64,9 @@ impl CompilePermit {
 }
 
 impl NodeState for Compiler {
-    fn new(_: &App) -> Self {
-        Self::default()
+    fn new(app: &App) -> Self {
+        let queue = |name| Queue::new(Permits::new(app, name, 1));
+        Self { validations: queue("validations of rules"), changes: queue("changes of rules") }
     }
 }
 
@@ -80,7 +79,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_full_queue_refuses_and_abandoned_work_keeps_its_permit() {
-        let (queue, mut context) = (Queue::default(), Context::from_waker(Waker::noop()));
+        let (queue, mut context) = (Queue::new(Permits::whole(1)), Context::from_waker(Waker::noop()));
         let (finish, finished) = mpsc::channel();
         let permit = queue.acquire().await.unwrap();
         assert!(Box::pin(permit.run(move || finished.recv())).as_mut().poll(&mut context).is_pending());

@@ -14,7 +14,7 @@ const OTHER_SOURCE: [u8; 4] = [192, 0, 2, 2];
 fn five_failures_lock_name_for_source() {
     let keyring = Keyring::generate(Id::ZERO, Timestamp(0), &SeededEntropy::new(1));
     let mount = Mount::identity(&keyring);
-    let (failures, now) = (Failures::default(), Timestamp(0).plus_seconds(1_000_000));
+    let (failures, now) = (Failures::new(Share::whole(FAILING_NAMES_MAX)), Timestamp(0).plus_seconds(1_000_000));
     let fail = |key, at: Timestamp| failures.record(&mount, key, "ann", at);
     for _ in 0..4 {
         fail(key(SOURCE, 1), now);
