@@ -246,7 +246,8 @@ impl<'a> Authorizer<'a> {
         let Some(evaluator) = rights.rule_evaluator().filter(|_| !explicitly_denied) else {
             return Ok(explicitly_denied);
         };
-        let question = AccessRequest { purpose: self.purpose, sender: self.sender, ..resource.question(operation, route) };
+        let question =
+            AccessRequest { purpose: self.purpose, sender: self.sender, ..resource.question(operation, route) };
         Ok(!evaluator.permits_remotely(self.request, &question)?)
     }
 
@@ -347,7 +348,12 @@ impl<'a> Authorizer<'a> {
         {
             let question = resource.question(operation, access.route);
             let question = AccessRequest { purpose: self.purpose, sender: self.sender, ..question };
-            evaluator.observe((self.session, self.request), &question, access.acl, (access.outcome, access.rules.as_ref()));
+            evaluator.observe(
+                (self.session, self.request),
+                &question,
+                access.acl,
+                (access.outcome, access.rules.as_ref()),
+            );
         }
         self.worker.count_decision(operation.action(), access.outcome, access.rules.as_ref());
         self.audit_decision(&access)?;
