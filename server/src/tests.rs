@@ -14,6 +14,7 @@ mod notifications;
 mod reports;
 mod schedules;
 mod secrets;
+mod tenant_features;
 mod tenants;
 mod transit;
 

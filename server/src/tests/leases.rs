@@ -1,6 +1,7 @@
 //! Leases, with an engine whose accounts are in memory. Its roles are also the names of its systems.
 
 mod ending;
+mod idle_tenant;
 mod issue;
 mod queue;
 mod tenants;
