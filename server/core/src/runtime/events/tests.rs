@@ -79,14 +79,14 @@ fn positions_match_across_nodes_and_no_change_is_missed() {
         )
     };
     started.load_from_log(11, held).unwrap();
-    assert_eq!(positions(&started.after(LogPosition::end_of(9), 9)), positions(&all));
+    assert_eq!(positions(&started.after(Scope::DEFAULT, LogPosition::end_of(9), 9)), positions(&all));
     for (after, gap) in
         [(LogPosition::end_of(8), true), (LogPosition::end_of(12), false), (LogPosition::end_of(13), true)]
     {
-        assert_eq!(started.after(after, 9).gap, gap, "{after}");
+        assert_eq!(started.after(Scope::DEFAULT, after, 9).gap, gap, "{after}");
     }
     started.skip_to(20);
-    assert!(started.after(LogPosition::end_of(12), 9).gap && !started.after(LogPosition::end_of(20), 9).gap);
+    assert!(started.after(Scope::DEFAULT, LogPosition::end_of(12), 9).gap && !started.after(Scope::DEFAULT, LogPosition::end_of(20), 9).gap);
 }
 
 #[test]
@@ -122,10 +122,10 @@ fn changes_of_rights_precede_their_entry_and_leave_out_what_is_new() {
         ("POLICY_ROLLED_BACK", vec![], vec![RightsChange::Rules]),
     ] {
         let entry = [command(&["VERSION_CREATED"]), Command { changes, ..command(&[event]) }];
-        let found = extract_changes(7, entry.iter().map(|command| (command, true)));
+        let found = extract_changes(7, entry.iter().map(|command| (command, true))).0;
         assert_eq!(found[0].rights, expected);
         assert_eq!(found[0].position.nth, u32::from(expected.is_empty()));
-        assert!(extract_changes(7, entry.iter().map(|command| (command, false))).is_empty());
+        assert!(extract_changes(7, entry.iter().map(|command| (command, false))).0.is_empty());
     }
 }
 
