@@ -86,7 +86,10 @@ fn positions_match_across_nodes_and_no_change_is_missed() {
         assert_eq!(started.after(Scope::DEFAULT, after, 9).gap, gap, "{after}");
     }
     started.skip_to(20);
-    assert!(started.after(Scope::DEFAULT, LogPosition::end_of(12), 9).gap && !started.after(Scope::DEFAULT, LogPosition::end_of(20), 9).gap);
+    assert!(
+        started.after(Scope::DEFAULT, LogPosition::end_of(12), 9).gap
+            && !started.after(Scope::DEFAULT, LogPosition::end_of(20), 9).gap
+    );
 }
 
 #[test]
