@@ -4,6 +4,8 @@ pub mod forward;
 
 pub mod serve;
 
+mod authzen;
+
 mod console;
 
 mod routes;

@@ -51,6 +51,7 @@ pub static REGISTRY: Registry = Registry {
         &rotations::API,
         &keyward_execute::API,
         &sdk::API,
+        &keyward_authzen::API,
     ],
     login_mfa: Some(keyward_auth::mfa::finish),
     external: Some(keyward_auth::external::verify),

@@ -137,7 +137,7 @@ impl PolicyOrigin<'_> {
     }
 }
 
-fn parse(source: &Source<'_>, statement: &Statement<'_>) -> Result<Policy, Vec<RuleDiagnostic>> {
+pub(crate) fn parse(source: &Source<'_>, statement: &Statement<'_>) -> Result<Policy, Vec<RuleDiagnostic>> {
     if statement.depth > DEPTH_MAX {
         return Err(vec![source.diagnostic(statement.start, format!("nested deeper than {DEPTH_MAX} levels"))]);
     }

@@ -4,6 +4,8 @@
 //! clock: all inputs are in the [`RuleRequest`]. A [`Document`] is compiled once into a [`Compiled`]. A [`RuleSet`]
 //! combines any number of these with the built-in guards and makes decisions.
 
+pub mod generic;
+
 mod request;
 
 mod decision;

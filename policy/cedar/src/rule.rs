@@ -143,16 +143,8 @@ pub(crate) struct EntityConstraint {
 
 impl Scope {
     pub(crate) fn of(builtin: &BuiltinSchema, policy: &Policy) -> Self {
-        use {PrincipalConstraint as P, ResourceConstraint as R};
-        let constraint = |kind, entity, exact| EntityConstraint { kind, entity, exact };
         Self {
-            principal: match policy.principal_constraint() {
-                P::Any => EntityConstraint::default(),
-                P::Eq(entity) => constraint(None, Some(entity), true),
-                P::In(entity) => constraint(None, Some(entity), false),
-                P::Is(kind) => constraint(Some(kind), None, false),
-                P::IsIn(kind, entity) => constraint(Some(kind), Some(entity), false),
-            },
+            principal: EntityConstraint::of_principal(policy),
             actions: match policy.action_constraint() {
                 ActionConstraint::Any => Actions::ALL,
                 ActionConstraint::Eq(action) => builtin.actions_of(&action),
@@ -160,13 +152,7 @@ impl Scope {
                     listed.iter().map(|action| builtin.actions_of(action)).fold(Actions::default(), Actions::or)
                 }
             },
-            resource: match policy.resource_constraint() {
-                R::Any => EntityConstraint::default(),
-                R::Eq(entity) => constraint(None, Some(entity), true),
-                R::In(entity) => constraint(None, Some(entity), false),
-                R::Is(kind) => constraint(Some(kind), None, false),
-                R::IsIn(kind, entity) => constraint(Some(kind), Some(entity), false),
-            },
+            resource: EntityConstraint::of_resource(policy),
         }
     }
 
@@ -198,7 +184,29 @@ impl Scope {
 }
 
 impl EntityConstraint {
-    fn matches(&self, name: &EntityPath) -> bool {
+    pub(crate) fn of_principal(policy: &Policy) -> Self {
+        let (kind, entity, exact) = match policy.principal_constraint() {
+            PrincipalConstraint::Any => (None, None, false),
+            PrincipalConstraint::Eq(entity) => (None, Some(entity), true),
+            PrincipalConstraint::In(entity) => (None, Some(entity), false),
+            PrincipalConstraint::Is(kind) => (Some(kind), None, false),
+            PrincipalConstraint::IsIn(kind, entity) => (Some(kind), Some(entity), false),
+        };
+        Self { kind, entity, exact }
+    }
+
+    pub(crate) fn of_resource(policy: &Policy) -> Self {
+        let (kind, entity, exact) = match policy.resource_constraint() {
+            ResourceConstraint::Any => (None, None, false),
+            ResourceConstraint::Eq(entity) => (None, Some(entity), true),
+            ResourceConstraint::In(entity) => (None, Some(entity), false),
+            ResourceConstraint::Is(kind) => (Some(kind), None, false),
+            ResourceConstraint::IsIn(kind, entity) => (Some(kind), Some(entity), false),
+        };
+        Self { kind, entity, exact }
+    }
+
+    pub(crate) fn matches(&self, name: &EntityPath) -> bool {
         self.kind.as_ref().is_none_or(|kind| kind == name.uid.type_name())
             && self
                 .entity

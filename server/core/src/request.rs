@@ -4,6 +4,7 @@
 //! module does no lookups.
 
 pub mod access;
+pub mod authzen;
 pub mod consultation;
 pub mod error_response;
 pub mod evidence;
@@ -106,7 +107,7 @@ pub const KV2_SEGMENTS: [&str; 9] =
 
 /// Returns whether a raw request target belongs to the native API. No mount can have these names, except `secrets`.
 pub fn is_native(target: &str) -> bool {
-    let Some(path) = target.strip_prefix("/v1/") else { return false };
+    let Some(path) = target.strip_prefix("/v1/") else { return authzen::Target::of(target).is_some() };
     let (first, below) = path.split_once('/').map_or((path, None), |(first, below)| (first, Some(below)));
     match first {
         "secrets" => below.is_none_or(|below| !KV2_SEGMENTS.contains(&below.split('/').next().unwrap_or_default())),
@@ -294,7 +295,7 @@ impl Head {
             api: Api::Native,
             operation,
             head: *method == Method::HEAD,
-            path: uri.path().strip_prefix("/v1/").unwrap_or_default().to_owned(),
+            path: uri.path().strip_prefix("/v1/").map_or_else(|| authzen::path(uri.path()), str::to_owned),
             query: uri.query().unwrap_or_default().to_owned(),
             list_flag: None,
             has_body,

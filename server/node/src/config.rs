@@ -13,6 +13,7 @@ pub use self::location::Location;
 mod audit;
 mod backup;
 mod egress;
+pub mod flags;
 mod notifications;
 mod outbound;
 mod pdp;
@@ -219,6 +220,12 @@ pub struct Enforcement {
     pub yaml_vault_path: Option<PathBuf>,
     /// Base directory for mounts of type `file`.
     pub file_mount_path: Option<PathBuf>,
+    /// Evaluations per second that one caller of the AuthZEN API may ask of this node; 0 = no limit.
+    pub authzen_rate_per_s: u32,
+    /// Evaluations that such a caller may ask at once.
+    pub authzen_burst: u32,
+    /// Whether emergency access can be requested and used.
+    pub break_glass_enabled: bool,
     /// A ticket must begin with one of these. If empty, any id or URL is well-formed.
     pub ticket_prefixes: Vec<String>,
     /// The URL that confirms tickets with `strict`.
@@ -374,6 +381,9 @@ impl Default for Enforcement {
             bearer_jti_single_use: false,
             yaml_vault_path: None,
             file_mount_path: None,
+            authzen_rate_per_s: 2000,
+            authzen_burst: 4000,
+            break_glass_enabled: true,
             ticket_prefixes: Vec::new(),
             ticket_hook: None,
             ticket_hook_mode: TicketHookMode::Strict,

@@ -54,7 +54,7 @@ use crate::http::request_meter::RequestMeter;
 use crate::http::request_timer::RequestTimer;
 use crate::http::spans::{self, RequestSpan};
 use crate::http::tenant::Selection;
-use crate::http::{console, routes, tenant};
+use crate::http::{authzen, console, routes, tenant};
 
 /// Stack size of a worker thread. Futures live on the heap, and recursion depth is bounded. Unoptimised, Cedar needs
 /// about 100 KiB for each level of an expression.
@@ -351,13 +351,15 @@ async fn connection<S>(
     let first = Rc::clone(&requested);
     let service = service_fn(move |request| {
         let (worker, permit, certificate) = (Rc::clone(&worker), Rc::clone(&permit), certificate.clone());
-        let request = if version == Version::HTTP_2 { request } else { detached(request) };
+        let mut request = if version == Version::HTTP_2 { request } else { detached(request) };
+        let exchange = authzen::Exchange::begin(&mut request);
         requested.notify_one();
         async move {
             let span = RequestSpan::from_client(&worker, &request);
             let mut meter = RequestMeter::start(&worker, request.method());
             // Pinned here, so that the large future is not moved into its scope.
             let response = span.scope(pin!(handle(&worker, request, source, certificate, &permit, &mut meter))).await;
+            let response = authzen::Exchange::finish(exchange, response);
             meter.status = response.status().as_u16();
             Ok::<_, std::convert::Infallible>(span.end(response))
         }

@@ -1,0 +1,157 @@
+//! A decision, and as much of it as the caller may see.
+
+use keyward_cedar::{Decision, Effect, Obligation, Revalidate, Terms};
+use keyward_core::authorization::decision;
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::context::Context;
+use keyward_model::Fraction;
+use serde_json::{Value, json};
+
+use crate::caller::Right;
+
+/// The guard that a second factor would satisfy.
+const STEP_UP_GUARD: &str = "guard.human_plaintext_needs_mfa";
+
+/// The result of one evaluation.
+#[derive(Default)]
+pub(crate) struct Answer {
+    /// `None` for a permit.
+    pub(crate) denial: Option<Denial>,
+    /// The decision of the Cedar policies, if they were evaluated.
+    pub(crate) rules: Option<Decision>,
+    /// The limits on a grant for a permitted access, and its purpose.
+    pub(crate) grant: Option<(Terms, Option<String>)>,
+    /// The names of the properties that had no effect.
+    pub(crate) ignored: Vec<String>,
+}
+
+/// The reason for a denial.
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) enum Denial {
+    /// The question is malformed, or names something that is not in the store.
+    Schema(String),
+    PolicyError,
+    Tenant,
+    /// The mount does not exist, or the tenant may not use it.
+    Mount,
+    StepUp,
+    Forbidden,
+    NoPermit,
+}
+
+impl Denial {
+    pub(crate) fn schema(text: &str) -> Self {
+        Self::Schema(text.to_owned())
+    }
+
+    /// The reason why Cedar policies do not permit.
+    pub(crate) fn of(rules: &Decision) -> Self {
+        match rules.effect {
+            Effect::Schema => Self::schema("the action does not apply to this subject or resource"),
+            Effect::PolicyError => Self::PolicyError,
+            Effect::Forbid if rules.determining.iter().any(|id| id.starts_with("guard.tenant_")) => Self::Tenant,
+            Effect::Forbid if rules.determining.iter().all(|id| &**id == STEP_UP_GUARD) => Self::StepUp,
+            Effect::Forbid => Self::Forbidden,
+            Effect::Permit | Effect::NotApplicable => Self::NoPermit,
+        }
+    }
+
+    const fn reason(&self) -> &'static str {
+        match self {
+            Self::Schema(_) => "schema",
+            Self::PolicyError => "policy_error",
+            Self::Tenant | Self::Mount => "tenant",
+            Self::StepUp => "step_up",
+            Self::Forbidden => "forbidden",
+            Self::NoPermit => "no_permit",
+        }
+    }
+
+    /// The member `error` of an evaluation that failed.
+    pub(crate) fn error(&self) -> Option<Value> {
+        let message = match self {
+            Self::Schema(text) => text,
+            Self::PolicyError => "a policy cannot be evaluated for this request",
+            _ => return None,
+        };
+        Some(json!({ "status": 400, "message": message }))
+    }
+}
+
+impl From<Denial> for Answer {
+    fn from(denial: Denial) -> Self {
+        Self { denial: Some(denial), ..Self::default() }
+    }
+}
+
+impl Answer {
+    pub(crate) const fn permits(&self) -> bool {
+        self.denial.is_none()
+    }
+
+    /// The answer to the item `index` of a request, by the policies of `version`.
+    pub(crate) fn render(&self, context: &Context<'_>, index: usize, version: u64) -> Result<Value, Refusal> {
+        let mut shown = json!({ "evaluation_id": id(context, index), "policy_version": format!("pv_{version}") });
+        match &self.denial {
+            None => self.render_permit(context, &mut shown),
+            Some(denial) => denial.error().into_iter().for_each(|error| shown["error"] = error),
+        }
+        let rules = self.rules.iter().flat_map(|rules| rules.determining.iter().chain(&rules.errors));
+        let rules: Vec<&str> = rules.map(|id| &**id).collect();
+        let has_details = !self.permits() || !self.ignored.is_empty() || !rules.is_empty();
+        // A reason can show the class of a secret, and whether it exists.
+        if has_details && Right::Explain.is_held(context)? {
+            self.denial.iter().for_each(|denial| shown["reason"] = json!(denial.reason()));
+            if !self.ignored.is_empty() {
+                shown["ignored_properties"] = json!(self.ignored);
+            }
+            if !rules.is_empty() && Right::ReadRules.is_held(context)? {
+                shown["reason_admin"] = json!({ "policies": rules });
+            }
+        }
+        // `json!` would copy the context.
+        let mut answer = json!({ "decision": self.permits() });
+        answer["context"] = shown;
+        Ok(answer)
+    }
+
+    fn render_permit(&self, context: &Context<'_>, shown: &mut Value) {
+        let mut at = Vec::with_capacity(24);
+        context.request.received.write_rfc3339(&mut at, Fraction::Millis);
+        shown["evaluated_at"] = String::from_utf8(at).unwrap_or_default().into();
+        shown["reason"] = json!("permit");
+        if let Some((terms, purpose)) = &self.grant {
+            let revalidate = match terms.revalidate {
+                Revalidate::OnChange => "on_change".to_owned(),
+                Revalidate::Interval(seconds) => format!("interval:{seconds}"),
+                Revalidate::EachUse => "each_use".to_owned(),
+            };
+            let mut grant = json!({
+                "ttl_seconds": terms.ttl_s,
+                "max_uses": terms.max_uses,
+                "purpose": purpose,
+                "aud": context.worker.app.config.enforcement.secrets_audience,
+                "revalidate": revalidate,
+                "renewable": terms.renewable,
+            });
+            grant.as_object_mut().into_iter().for_each(|members| members.retain(|_, value| !value.is_null()));
+            shown["keyward"] = json!({ "grant": grant });
+        }
+        if let Some(rules) = self.rules.as_ref().filter(|rules| !rules.obligations.is_empty()) {
+            shown["obligations"] = rules.obligations.iter().enumerate().map(obligation).collect();
+        }
+    }
+}
+
+/// The id of the item `index`. The first has the id of the request's audit record, and the others differ from it only
+/// in the last two characters.
+pub(crate) fn id(context: &Context<'_>, index: usize) -> String {
+    let mut request = context.request.id;
+    request.0[9] ^= index.to_le_bytes()[0];
+    decision::id(request, context.request.received)
+}
+
+fn obligation((index, Obligation { kind, properties }): (usize, &Obligation)) -> Value {
+    let properties: Value = serde_json::from_str(properties).unwrap_or_default();
+    json!({ "id": format!("ob_{}", index + 1), "type": kind, "properties": properties })
+}

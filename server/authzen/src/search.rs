@@ -1,0 +1,83 @@
+//! The Subject, Resource and Action Search APIs. A search evaluates its candidates one by one, so its results are
+//! those for which an evaluation is true.
+
+use std::time::{Duration, Instant};
+
+use keyward_cedar::generic::Question;
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::context::Context;
+use keyward_secrets::store::SearchPosition;
+use keyward_wire::response::ApiResponse;
+use serde_json::{Value, json};
+use tokio::task::yield_now;
+
+use crate::answer::Denial;
+use crate::caller::{self, Right};
+use crate::decider::{self, Candidates, Decider};
+use crate::input::{self, Role, invalid};
+use crate::page::Page;
+use crate::rate;
+
+/// The most candidates that one request examines.
+const CANDIDATES_MAX: usize = 10_000;
+/// A request examines no further candidates after this time.
+const SEARCH_TIME_MAX: Duration = Duration::from_secs(2);
+/// The evaluations that a search counts for in the caller's rate.
+const SEARCH_EVALUATIONS: usize = 10;
+
+pub(crate) async fn respond(context: &Context<'_>, searched: Role) -> Result<ApiResponse, Refusal> {
+    caller::admit(context, Right::Search)?;
+    let body = input::body(context.request)?;
+    let mut question = input::question(&body, &body, Some(searched)).map_err(invalid)?;
+    let (mut page, kind) = (Page::read(context, &body)?, searched.of(&mut question).kind);
+    rate::count(context, SEARCH_EVALUATIONS)?;
+    let decider = Decider::of(context).await?;
+    let mut response = json!({});
+    let (ids, has_more) = match decider.obstacle(searched, &question)? {
+        None => find(context, &decider, (searched, kind), &question, &mut page).await?,
+        Some(denial) => {
+            decider::record_violations(context, usize::from(denial == Denial::Mount)).await?;
+            denial.error().into_iter().for_each(|error| response["context"] = json!({ "error": error }));
+            (Vec::new(), false)
+        }
+    };
+    if has_more || input::member(&body, "page").is_some() {
+        let token = if has_more { page.token(&*context.keys()?)? } else { String::new() };
+        response["page"] = json!({ "next_token": token, "count": ids.len() });
+    }
+    let result = |id| if searched == Role::Action { json!({ "name": id }) } else { json!({ "type": kind, "id": id }) };
+    response["results"] = ids.iter().map(result).collect::<Value>();
+    Ok(ApiResponse::bare(200, &response))
+}
+
+/// Returns the ids of one page and whether more may follow, and moves `page` behind them.
+async fn find(
+    context: &Context<'_>,
+    decider: &Decider<'_>,
+    (searched, kind): (Role, &str),
+    question: &Question<'_>,
+    page: &mut Page,
+) -> Result<(Vec<String>, bool), Refusal> {
+    let finds = |(id, _): &(String, SearchPosition)| {
+        let mut question = *question;
+        searched.of(&mut question).id = id;
+        decider.finds(searched, &question)
+    };
+    let (began, mut examined, mut found) = (Instant::now(), 0, Vec::new());
+    while examined < CANDIDATES_MAX && began.elapsed() < SEARCH_TIME_MAX {
+        let Candidates { ids, next } = decider.candidates(searched, kind, &page.position)?;
+        let shown = decider::each(context, &ids, &finds).await?;
+        examined += ids.len().max(1);
+        for ((id, position), is_shown) in ids.into_iter().zip(shown) {
+            if is_shown && found.len() == page.limit {
+                return Ok((found, true));
+            }
+            found.extend(is_shown.then_some(id));
+            page.position = position;
+        }
+        let Some(next) = next else { return Ok((found, false)) };
+        page.position = next;
+        yield_now().await;
+    }
+    Ok((found, true))
+}

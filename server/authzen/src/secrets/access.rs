@@ -1,0 +1,190 @@
+//! The decision for one login: ACL policies, scopes, rules, the token's binding and the remote decision point.
+
+use keyward_cedar::{Action, Decision, Effect, guard_denying_plain_read};
+use keyward_core::audit::denial::Outcome;
+use keyward_core::authorization::decision::{Circumstances, RuleEvaluator};
+use keyward_core::authorization::rights::Rights;
+use keyward_core::error::{Problem, Refusal};
+use keyward_core::request::access::AccessRequest;
+use keyward_core::runtime::worker::Worker;
+use keyward_core::tables::mounts::Mount;
+use keyward_model::secret_uri::Selector;
+use keyward_policy::{AclRequest, Operation, Verdict};
+use keyward_secrets::store::{KV2, lookup};
+
+use super::Secrets;
+use super::facts::Facts;
+use super::subjects::Login;
+use crate::answer::{Answer, Denial};
+
+type Ruling = (Outcome, Option<Decision>);
+
+pub(super) struct Access<'a> {
+    secrets: &'a Secrets<'a>,
+    worker: &'a Worker,
+    mount: &'a Mount,
+    login: &'a Login,
+    rights: Rights<'a>,
+    circumstances: Circumstances<'a>,
+    /// Whether the question states that the sender proved a key.
+    is_bound: bool,
+}
+
+impl<'a> Access<'a> {
+    pub(super) fn new(
+        secrets: &'a Secrets<'a>,
+        mount: &'a Mount,
+        login: &'a Login,
+        facts: &Facts<'a>,
+    ) -> Result<Self, Refusal> {
+        let worker = secrets.context.worker;
+        let (rights, circumstances) = (worker.rights(&login.session)?, facts.circumstances(worker.app.barrier.now()));
+        Ok(Self { secrets, worker, mount, login, rights, circumstances, is_bound: facts.binding.is_some() })
+    }
+
+    pub(super) fn decide(&self, request: &AccessRequest<'_>) -> Result<Answer, Refusal> {
+        let verdict = self.acl(request)?;
+        let (outcome, rules) = self.with_rules(&verdict, request)?;
+        let by_rule = rules.as_ref().is_some_and(|rules| rules.effect == Effect::Permit);
+        let denial = match outcome {
+            Outcome::Allowed if self.passes_later_checks(&verdict, request, by_rule)? => None,
+            Outcome::OtherMount => Some(Denial::Mount),
+            Outcome::NotPermitted => Some(Denial::NoPermit),
+            Outcome::Forbidden => Some(rules.as_ref().map_or(Denial::PolicyError, Denial::of)),
+            _ => Some(Denial::Forbidden),
+        };
+        // A rule that permits in vain did not determine the answer.
+        Ok(Answer { rules: rules.filter(|_| denial.is_none() || !by_rule), denial, ..Answer::default() })
+    }
+
+    /// The verdict of the ACL policies and the scopes.
+    fn acl(&self, request: &AccessRequest<'_>) -> Result<Verdict<'_>, Refusal> {
+        let (verdict, (operation, path)) = (self.rights.acl_for(request, None)?, &request.acl);
+        let allowed = match request.action {
+            _ if verdict.denied => false,
+            Action::RenewLease if self.rights.is_denied(Operation::Update, "sys/leases/renew") => {
+                return Ok(Verdict { allowed: false, denied: true, ..verdict });
+            }
+            Action::Write => self.may_write(request)?,
+            Action::Use if self.rights.names_use(request) => true,
+            Action::Use => {
+                let mut allowed = false;
+                for read in request.disclosing_reads(&self.secrets.tables.mounts) {
+                    allowed = allowed || self.acl_allows_read(&read)?;
+                }
+                allowed
+            }
+            _ if *operation == Operation::Update => verdict.allowed && self.allows_any_body(*operation, path),
+            _ => verdict.allowed,
+        };
+        Ok(Verdict { allowed, ..verdict })
+    }
+
+    fn allows_any_body(&self, operation: Operation, path: &str) -> bool {
+        self.rights.acl(&AclRequest { operation, path, parameters: None, wrap_ttl: None }).allowed
+            && !self.rights.reads_parameters(operation, path)
+    }
+
+    /// Whether an ACL policy allows a read, and no rule denies it.
+    fn acl_allows_read(&self, read: &AccessRequest<'_>) -> Result<bool, Refusal> {
+        let verdict = self.rights.acl(&read.acl_request());
+        Ok(verdict.allowed && self.with_rules(&verdict, read)?.0 == Outcome::Allowed)
+    }
+
+    /// The first write needs `create` and a later one `update`. Setting one key keeps the others, as a patch does.
+    fn may_write(&self, request: &AccessRequest<'_>) -> Result<bool, Refusal> {
+        let path = &*request.acl.1;
+        let may = |operation| self.allows_any_body(operation, path);
+        let reads = || {
+            let acl = (Operation::Read, path.into());
+            let read = AccessRequest { action: Action::Read, key: None, acl, ..request.clone() };
+            Ok::<_, Refusal>(self.rights.scopes_cover(Action::Read) && self.acl_allows_read(&read)?)
+        };
+        let updates = match request.key {
+            None => may(Operation::Update),
+            Some(_) => may(Operation::Patch) || (may(Operation::Update) && reads()?),
+        };
+        let creates = may(Operation::Create);
+        // An external store is not asked.
+        if creates == updates || self.mount.kind != KV2 {
+            return Ok(creates && updates);
+        }
+        #[expect(clippy::disallowed_methods, reason = "decides between `create` and `update`, as the write would")]
+        let exists = lookup::exists(self.worker, &self.login.session, self.mount, &request.path)?;
+        Ok(if exists { updates } else { creates })
+    }
+
+    /// Adds the rules to a verdict.
+    fn with_rules(&self, verdict: &Verdict<'_>, request: &AccessRequest<'_>) -> Result<Ruling, Refusal> {
+        let (tables, principal) = (&self.secrets.tables, &self.login.principal);
+        if !tables.guarded && !(verdict.allowed && self.meets_default_guard(request)?) && !principal.disabled {
+            return Ok((if verdict.allowed { Outcome::Allowed } else { Outcome::NotPermitted }, None));
+        }
+        let (worker, acl, stated) = (self.worker, self.rights.policies(), self.circumstances);
+        let evaluator = RuleEvaluator { worker, mounts: &tables.mounts, rules: &tables.rules, principal, acl };
+        let ruling = evaluator.simulate_in(verdict, &stated, request, None)?;
+        // A real request has the cluster and the actor of its token, so a rule that forbids those must apply.
+        let source_cluster = principal.source_cluster.as_deref().or(stated.source_cluster);
+        let actor = principal.actor.as_deref().or(stated.actor);
+        if ruling.0 != Outcome::Allowed || (source_cluster, actor) == (stated.source_cluster, stated.actor) {
+            return Ok(ruling);
+        }
+        evaluator.simulate_in(verdict, &Circumstances { source_cluster, actor, ..stated }, request, None)
+    }
+
+    /// Whether a guard may deny the request although there are no rules.
+    fn meets_default_guard(&self, request: &AccessRequest<'_>) -> Result<bool, Refusal> {
+        Ok(match request.action {
+            Action::Use => request.destination.is_none(),
+            Action::Read if self.mount.kind == KV2 => {
+                #[expect(clippy::disallowed_methods, reason = "decides the guard about `egressOnly`")]
+                let attributes = lookup::attributes(self.worker, self.mount, &request.path)?;
+                guard_denying_plain_read(&attributes).is_some()
+            }
+            _ => false,
+        })
+    }
+
+    /// The checks that a real request passes after policies and rules have allowed it.
+    fn passes_later_checks(
+        &self,
+        verdict: &Verdict<'_>,
+        request: &AccessRequest<'_>,
+        by_rule: bool,
+    ) -> Result<bool, Refusal> {
+        let (worker, login) = (self.worker, self.login);
+        let passes = match (request.action, &request.selector) {
+            (Action::BreakGlass, _) => worker.app.config.enforcement.break_glass_enabled,
+            // An ACL policy allows a rotation as a write.
+            (Action::Rotate, _) if !by_rule && !self.mount.is_database() => {
+                self.with_rules(verdict, &AccessRequest { action: Action::Write, ..request.clone() })?.0
+                    == Outcome::Allowed
+            }
+            // Parameter rules also apply to the version behind an alias, so only a rule gives a certain answer.
+            (Action::Read, Some(Selector::Alias(_))) if self.has_parameter_rules(request) => {
+                let pinned = AccessRequest { selector: Some(Selector::Version(1)), ..request.clone() };
+                self.with_rules(&Verdict { allowed: false, ..*verdict }, &pinned)?.0 == Outcome::Allowed
+            }
+            (Action::Use, Some(Selector::Alias(_))) if !by_rule => {
+                let reads = request.disclosing_reads(&self.secrets.tables.mounts);
+                !reads.iter().chain([request]).any(|request| self.has_parameter_rules(request))
+            }
+            _ => true,
+        };
+        if !passes {
+            return Ok(false);
+        }
+        // A future login is bound if the question says so; an existing token is bound or not.
+        if login.is_token || !self.is_bound {
+            match worker.check_binding(&login.session, request) {
+                Err(refusal) if refusal.problem() == Problem::BINDING_REQUIRED => return Ok(false),
+                checked => checked?,
+            }
+        }
+        worker.remote_permits(self.secrets.context.request, &login.principal, request, &self.circumstances)
+    }
+
+    fn has_parameter_rules(&self, request: &AccessRequest<'_>) -> bool {
+        self.rights.reads_parameters(request.acl.0, &request.acl.1)
+    }
+}

@@ -1,0 +1,213 @@
+//! Finds the logins that a subject stands for.
+//!
+//! | id | logins |
+//! |---|---|
+//! | `token:<accessor>` | that token |
+//! | the name of an entity | one through each of its aliases, and each workload that is registered under the name |
+//! | a SPIFFE ID, or a workload's name in rules | its registration |
+//! | `<name>` or `<mount>/<name>` of a user or role | a login as that user or role |
+
+use std::collections::HashMap;
+use std::sync::{Arc, PoisonError, RwLock};
+
+use keyward_auth::external::registered_sessions;
+use keyward_cedar::generic::Party;
+use keyward_cedar::{Principal, PrincipalKind};
+use keyward_core::error::Refusal;
+use keyward_core::identity::subjects::rows::{self, StateView};
+use keyward_core::identity::token::{LoginOrigin, Session, Token, TokenKind};
+use keyward_core::pipeline::endpoint::Engine;
+use keyward_core::pipeline::login::Account;
+use keyward_core::runtime::app::App;
+use keyward_core::runtime::state::NodeState;
+use keyward_core::runtime::worker::Worker;
+use keyward_core::tables::mounts::Mount;
+use keyward_model::{Id, Table};
+use keyward_policy::sanitize_policies;
+
+use super::Stop;
+use super::facts::Facts;
+use crate::answer::Denial;
+
+/// The most logins of one subject.
+const SUBJECT_LOGINS_MAX: usize = 32;
+/// The number of cached subjects of a type at which the cache is emptied.
+const CACHED_SUBJECTS_MAX: usize = 4096;
+/// The tables with entities, auth methods, their users and roles, and registrations.
+const TABLES: [Table; 5] = [Table::Subjects, Table::Mounts, Table::Credentials, Table::Entries, Table::Tenants];
+/// The metadata of an alias that can name its role.
+const ROLE_KEYS: [&str; 3] = ["role_name", "role", "cert_name"];
+
+const UNKNOWN: &str = "there is no subject of this type with this id";
+const TOO_MANY: &str = "the subject can log in in too many ways: ask about `token:<accessor>`";
+
+/// One way in which a subject can make a request.
+pub(super) struct Login {
+    /// Unless it `is_token`, the session is not stored and cannot authenticate anybody.
+    pub(super) session: Arc<Session>,
+    pub(super) principal: Principal,
+    pub(super) is_token: bool,
+}
+
+/// The logins of a subject, with the generations of [`TABLES`] at which they were found.
+type Cached = ([u64; TABLES.len()], Arc<[Login]>);
+
+/// Users and workloads by their id.
+#[derive(Default)]
+struct Cache([RwLock<HashMap<String, Cached>>; 2]);
+
+impl NodeState for Cache {
+    fn new(_: &App) -> Self {
+        Self::default()
+    }
+
+    fn on_seal(&self) {
+        self.0.iter().for_each(|subjects| subjects.write().unwrap_or_else(PoisonError::into_inner).clear());
+    }
+}
+
+impl Login {
+    /// Checks the limits that the token puts on the sender of a request.
+    pub(super) fn check_sender(&self, facts: &Facts<'_>) -> Result<(), Denial> {
+        let token = &self.session.token;
+        let is_near = token.bound_cidrs.is_empty() || facts.source_ip.is_some_and(|ip| token.allows_source(ip));
+        let bindings = token.binding.as_ref().zip(facts.binding.as_ref()).filter(|_| self.is_token);
+        let has_key = bindings.is_none_or(|(own, stated)| own == stated);
+        if is_near && has_key && token.enrols.is_none() { Ok(()) } else { Err(Denial::NoPermit) }
+    }
+}
+
+pub(super) fn kind(name: &str) -> Option<PrincipalKind> {
+    match name {
+        "user" => Some(PrincipalKind::User),
+        "workload" => Some(PrincipalKind::Workload),
+        _ => None,
+    }
+}
+
+/// The logins of a subject; never none.
+pub(super) fn logins(worker: &Worker, subject: Party<'_>) -> Result<Arc<[Login]>, Stop> {
+    let kind = kind(subject.kind).ok_or_else(|| Denial::schema("`subject.type` must be user or workload"))?;
+    let cache = &worker.app.state::<Cache>().0[usize::from(kind == PrincipalKind::User)];
+    // Read first: a concurrent change then makes the entry stale, never wrongly current.
+    let generations = TABLES.map(|table| worker.app.barrier.generations().of(table));
+    let cached = cache.read().unwrap_or_else(PoisonError::into_inner).get(subject.id).cloned();
+    if let Some((_, logins)) = cached.filter(|(found_at, _)| *found_at == generations) {
+        return match logins.first().filter(|login| login.is_token) {
+            Some(login) if worker.session_by_key(&login.session.key)?.is_none() => Err(Denial::schema(UNKNOWN).into()),
+            _ => Ok(logins),
+        };
+    }
+    let logins: Arc<[Login]> = find(worker, kind, subject.id)?.into();
+    if logins.is_empty() {
+        return Err(Denial::schema(UNKNOWN).into());
+    }
+    let mut cache = cache.write().unwrap_or_else(PoisonError::into_inner);
+    if cache.len() >= CACHED_SUBJECTS_MAX {
+        cache.clear();
+    }
+    cache.insert(subject.id.to_owned(), (generations, Arc::clone(&logins)));
+    Ok(logins)
+}
+
+fn find(worker: &Worker, kind: PrincipalKind, id: &str) -> Result<Vec<Login>, Stop> {
+    let accessor = id.strip_prefix("token:");
+    let mut has_any_kind = false;
+    let sessions = if let Some(accessor) = accessor {
+        worker.session_by_accessor(accessor)?.into_iter().collect()
+    } else {
+        let keyring = worker.app.barrier.keyring().map_err(Refusal::from)?;
+        let mut view = StateView { keyring: &keyring, reader: worker.reader() };
+        let mut sessions = registered_sessions(worker, id)?;
+        match rows::entity_named(&mut view, id)? {
+            Some(entity) => {
+                let tokens = of_entity(worker, &mut view, entity.id)?;
+                // An entity becomes a user or a workload by its first alias.
+                has_any_kind = sessions.is_empty() && rows::relations(&mut view, entity.id)?.aliases.is_empty();
+                sessions.extend(tokens.into_iter().map(session));
+            }
+            None if sessions.is_empty() => sessions.extend(of_accounts(worker, &mut view, id)?.into_iter().map(session)),
+            None => {}
+        }
+        sessions
+    };
+    if sessions.len() > SUBJECT_LOGINS_MAX {
+        return Err(Denial::schema(TOO_MANY).into());
+    }
+    let mut logins = Vec::new();
+    for session in sessions {
+        let principal = worker.principal(&session)?;
+        if principal.kind == kind || has_any_kind {
+            logins.push(Login { session, principal: Principal { kind, ..principal }, is_token: accessor.is_some() });
+        }
+    }
+    Ok(logins)
+}
+
+/// The tokens that the entity's aliases would get now; without any, a token with only the entity's own policies.
+fn of_entity(worker: &Worker, view: &mut StateView<'_>, entity: Id) -> Result<Vec<Token>, Stop> {
+    let (tables, mut tokens) = (worker.tables()?, Vec::new());
+    for alias in rows::aliases_of(view, entity)? {
+        let Some(mount) = tables.mounts.iter().find(|mount| mount.id == alias.place.mount) else { continue };
+        let Some(accounts) = Engine::of(mount).and_then(|engine| engine.accounts) else { continue };
+        let names = match ROLE_KEYS.iter().find_map(|key| alias.metadata.get(*key)) {
+            _ if accounts.noun == "user" => vec![alias.place.name.clone()],
+            Some(role) => vec![role.clone()],
+            // It could be any role, and each one's `deny` must hold.
+            None => (accounts.names)(worker, mount)?,
+        };
+        if tokens.len() + names.len() > SUBJECT_LOGINS_MAX {
+            return Err(Denial::schema(TOO_MANY).into());
+        }
+        for name in names {
+            let account = (accounts.find)(worker, mount, &name)?;
+            let is_its_own = |it: &Account| it.alias.is_empty() || it.alias.eq_ignore_ascii_case(&alias.place.name);
+            let Some(mut account) = account.filter(is_its_own) else { continue };
+            account.alias.clone_from(&alias.place.name);
+            account.metadata.extend(alias.metadata.clone());
+            tokens.push(login_token(worker, mount, account, Some(entity)));
+        }
+    }
+    if tokens.is_empty() {
+        tokens.push(Token { entity: Some(entity), ..token(worker, Vec::new()) });
+    }
+    Ok(tokens)
+}
+
+/// The tokens of the users and roles with this name. A role whose callers each get an entity is no subject.
+fn of_accounts(worker: &Worker, view: &mut StateView<'_>, id: &str) -> Result<Vec<Token>, Refusal> {
+    let (at, name) = id.rsplit_once('/').map_or((None, id), |(at, name)| (Some(format!("auth/{at}/")), name));
+    let (tables, mut tokens) = (worker.tables()?, Vec::new());
+    if !keyward_core::pipeline::login::is_valid_name(name) {
+        return Ok(tokens);
+    }
+    for mount in tables.mounts.iter().filter(|mount| at.as_ref().is_none_or(|at| mount.path == *at)) {
+        let Some(accounts) = Engine::of(mount).and_then(|engine| engine.accounts) else { continue };
+        if let Some(account) = (accounts.find)(worker, mount, name)?.filter(|account| !account.alias.is_empty()) {
+            let entity = rows::entity_at(view, mount.id, &account.alias)?;
+            tokens.push(login_token(worker, mount, account, entity));
+        }
+    }
+    Ok(tokens)
+}
+
+fn login_token(worker: &Worker, mount: &Mount, account: Account, entity: Option<Id>) -> Token {
+    let Account { alias, metadata, settings } = account;
+    Token {
+        entity,
+        login: Some(LoginOrigin { mount: mount.id, alias }),
+        meta: Some(metadata),
+        scopes: settings.scopes,
+        bound_cidrs: settings.bound_cidrs,
+        ..token(worker, sanitize_policies(&settings.policies, !settings.no_default_policy))
+    }
+}
+
+fn token(worker: &Worker, policies: Vec<String>) -> Token {
+    let barrier = &worker.app.barrier;
+    Token::new(TokenKind::Service, "", policies, barrier.now(), barrier.entropy())
+}
+
+fn session(token: Token) -> Arc<Session> {
+    Arc::new(Session::new([0; 32], token, Vec::new()))
+}

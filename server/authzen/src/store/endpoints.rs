@@ -1,0 +1,191 @@
+//! `sys/authz/store`: the profile and the documents.
+
+use keyward_core::audit::record::ChangeHashes;
+use keyward_core::error::Refusal;
+use keyward_core::formats;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::endpoint::{AuditSpec, Endpoint, Handler};
+use keyward_core::pipeline::login::is_valid_name;
+use keyward_model::Table;
+use keyward_policy::Operation;
+use keyward_state::{Columns, Draft};
+use keyward_wire::response::ApiResponse;
+use serde_json::{Value, json};
+use sha2::{Digest as _, Sha256};
+
+use super::{
+    Contents, Document, Kind, Profile, SETTINGS_KEY, STORE_BYTES_MAX, STORE_DOCUMENT_BYTES_MAX, STORE_DOCUMENTS_MAX,
+    Settings, cache, decode, encode,
+};
+
+const OBJECT: &str = "authzen store";
+const READ: Endpoint = Endpoint { audit: AuditSpec::system(OBJECT), ..Endpoint::READ };
+const WRITE: Endpoint = Endpoint { audit: AuditSpec::config(OBJECT), ..Endpoint::WRITE };
+
+/// The endpoints below `sys/`.
+pub const ENDPOINTS: &[Endpoint] = &[
+    Endpoint {
+        name: "sys.authzen.read",
+        pattern: "authz/store",
+        handler: Handler::Sync(|context, _| describe(context)),
+        ..READ
+    },
+    Endpoint {
+        name: "sys.authzen.write",
+        pattern: "authz/store",
+        handler: Handler::Async(|context, _| Box::pin(set_profile(context))),
+        ..WRITE
+    },
+    Endpoint { name: "sys.authzen.document.read", pattern: "authz/store/**", handler: Handler::Sync(read), ..READ },
+    Endpoint {
+        name: "sys.authzen.document.write",
+        pattern: "authz/store/**",
+        handler: Handler::Async(|context, path| Box::pin(write(context, path))),
+        ..WRITE
+    },
+    Endpoint {
+        name: "sys.authzen.document.delete",
+        pattern: "authz/store/**",
+        verbs: &[Operation::Delete],
+        handler: Handler::Async(|context, path| Box::pin(delete(context, path))),
+        ..WRITE
+    },
+];
+
+fn describe(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    let Contents { settings, documents } = Contents::load(context.worker)?;
+    let names = |kind| documents.iter().filter(|it| it.kind == kind).map(|it| &it.name).collect::<Vec<_>>();
+    Ok(ApiResponse::data(&json!({
+        "profile": settings.profile,
+        "policy_version": format!("pv_{}", settings.version),
+        "policies": names(Kind::Policies),
+        "entities": names(Kind::Entities),
+    })))
+}
+
+async fn set_profile(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    require_sudo(context)?;
+    let profile = only_parameter(context, "profile")?;
+    let profile: Profile =
+        serde_json::from_value(profile).map_err(|_| Refusal::malformed("profile must be keyward or generic"))?;
+    let decide = |draft: &mut Draft<'_>| {
+        let before = settings(draft)?;
+        if before.profile == profile { Ok(()) } else { advance(draft, Settings { profile, ..before }) }
+    };
+    context.write_with_response(decide, |()| Ok(ApiResponse::no_content())).await
+}
+
+fn read(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refusal> {
+    let (kind, name) = locate(path)?;
+    let document: Document = super::read(context.worker, &kind.key(&*context.keys()?, name))?.ok_or(Refusal::Absent)?;
+    let content = match kind {
+        Kind::Policies => Value::from(document.text),
+        Kind::Entities => serde_json::from_str(&document.text).map_err(|error| Refusal::damaged(OBJECT, error))?,
+    };
+    Ok(ApiResponse::data(&json!({ "name": name, parameter(kind): content })))
+}
+
+async fn write(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refusal> {
+    require_sudo(context)?;
+    let (kind, name) = locate(path)?;
+    let text = match (only_parameter(context, parameter(kind))?, kind) {
+        (Value::String(text), _) => text,
+        (list @ Value::Array(_), Kind::Entities) => list.to_string(),
+        _ => return Err(Refusal::malformed("policy must be a Cedar text, and entities a list")),
+    };
+    if text.len() > STORE_DOCUMENT_BYTES_MAX {
+        return Err(too_large());
+    }
+    let (document, _turn) = (Document { kind, name: name.to_owned(), text }, cache::turn(context.worker).await);
+    let Contents { settings: checked, mut documents } = Contents::load(context.worker)?;
+    let replaced = documents.extract_if(.., |other| other.kind == kind && other.name == name).next();
+    audit_change(context, replaced.as_ref(), Some(&document));
+    documents.push(document.clone());
+    if documents.len() > STORE_DOCUMENTS_MAX {
+        return Err(Refusal::malformed(format!("a store has at most {STORE_DOCUMENTS_MAX} documents")));
+    }
+    if documents.iter().map(|document| document.text.len()).sum::<usize>() > STORE_BYTES_MAX {
+        return Err(Refusal::malformed(format!("the documents of a store have at most {STORE_BYTES_MAX} bytes")));
+    }
+    cache::check(context.worker, documents).await?;
+    let row = encode(&document)?;
+    let decide = |draft: &mut Draft<'_>| {
+        if settings(draft)?.version != checked.version {
+            return Err(Refusal::Unavailable("another request has changed the store; try again".into()));
+        }
+        advance(draft, checked)?;
+        let key = kind.key(draft.keyring(), name);
+        Ok(draft.put(Table::Works, &key, Columns::default(), &row)?)
+    };
+    context.write_with_response(decide, |()| Ok(ApiResponse::no_content())).await
+}
+
+/// The other documents form a store without this one, so nothing is compiled.
+async fn delete(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refusal> {
+    require_sudo(context)?;
+    let (kind, name) = locate(path)?;
+    let decide = |draft: &mut Draft<'_>| {
+        let key = kind.key(draft.keyring(), name);
+        let Some(row) = draft.get(Table::Works, &key)? else { return Ok(()) };
+        audit_change(context, Some(&decode(&row)?), None);
+        let before = settings(draft)?;
+        advance(draft, before)?;
+        Ok(draft.remove(Table::Works, &key)?)
+    };
+    context.write_with_response(decide, |()| Ok(ApiResponse::no_content())).await
+}
+
+/// Other programs enforce the answers, so a change needs as much as a change of rules.
+fn require_sudo(context: &Context<'_>) -> Result<(), Refusal> {
+    if context.permit.sudo() { Ok(()) } else { Err(Refusal::Denied) }
+}
+
+fn locate(path: &str) -> Result<(Kind, &str), Refusal> {
+    let (kind, name) = match path.split_once('/') {
+        Some(("policies", name)) => (Kind::Policies, name),
+        Some(("entities", name)) => (Kind::Entities, name),
+        _ => return Err(Refusal::UnsupportedPath),
+    };
+    if is_valid_name(name) {
+        return Ok((kind, name));
+    }
+    Err(Refusal::malformed("the name of a document has letters, digits and `_`, and within it `-` and `.`"))
+}
+
+const fn parameter(kind: Kind) -> &'static str {
+    match kind {
+        Kind::Policies => "policy",
+        Kind::Entities => "entities",
+    }
+}
+
+fn only_parameter(context: &Context<'_>, name: &str) -> Result<Value, Refusal> {
+    // An escaped character has up to six bytes.
+    if context.request.body.len() > 8 * STORE_DOCUMENT_BYTES_MAX {
+        return Err(too_large());
+    }
+    let body = context.body_text().and_then(|text| serde_json::from_str::<Value>(&text).ok());
+    let body = body.filter(|body| body.as_object().is_some_and(|members| members.len() == 1));
+    let value = body.and_then(|mut body| body.get_mut(name).map(Value::take));
+    value.ok_or_else(|| Refusal::malformed(format!("give the parameter {name}, and no other")))
+}
+
+fn too_large() -> Refusal {
+    Refusal::malformed(format!("a document has at most {STORE_DOCUMENT_BYTES_MAX} bytes: split it"))
+}
+
+fn audit_change(context: &Context<'_>, before: Option<&Document>, after: Option<&Document>) {
+    let [before, after] = [before, after].map(|document| document.map(|it| Sha256::digest(&it.text).into()));
+    context.update_audit(|audit| audit.changed = Some(Box::new(ChangeHashes { before, after })));
+}
+
+fn settings(draft: &mut Draft<'_>) -> Result<Settings, Refusal> {
+    Ok(draft.get(Table::Works, SETTINGS_KEY)?.as_ref().map(decode).transpose()?.unwrap_or_default())
+}
+
+/// Stores the settings with the next version.
+fn advance(draft: &mut Draft<'_>, settings: Settings) -> Result<(), Refusal> {
+    formats::require(draft, formats::TENANTS)?;
+    let row = encode(&Settings { version: settings.version + 1, ..settings })?;
+    Ok(draft.put(Table::Works, SETTINGS_KEY, Columns::default(), &row)?)
+}
