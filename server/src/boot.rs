@@ -16,7 +16,7 @@ use keyward_audit::{Journal, JournalError};
 use keyward_cluster::audit_heads;
 pub use keyward_cluster::unseal::automatic::seal_kind_in_directory;
 use keyward_cluster::unseal::automatic::{UnsealError, unseal_by_key_file};
-use keyward_core::audit::record::AuditContext;
+use keyward_core::audit::record::{AuditContext, ChangeHashes};
 use keyward_core::audit::write_recorder::WriteRecorder;
 use keyward_core::error::Refusal;
 use keyward_core::error::failure::Failure;
@@ -478,6 +478,14 @@ async fn audit_startup(worker: &Worker) {
         // This setting comes from the configuration file and would otherwise not appear in the audit log.
         audit_context.set(EventKind::SysConfig, "administer", "system");
         audit_context.object = Some("peer unseal");
+        recorded = worker.record(&audit_context, EventOutcome::Success, None).await;
+    }
+    if let Some((flags, hash)) = worker.app.config.effective_flags() {
+        worker.app.config.flags.warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
+        tracing::info!(sha256 = hex::encode(hash), "effective flags: {flags}");
+        audit_context.set(EventKind::SysConfig, "administer", "system");
+        audit_context.object = Some("flags");
+        audit_context.changed = Some(Box::new(ChangeHashes { before: None, after: Some(hash) }));
         recorded = worker.record(&audit_context, EventOutcome::Success, None).await;
     }
     if recorded.is_err() {

@@ -23,6 +23,7 @@ pub(super) enum Workload {
     Kubernetes,
     KubernetesBatch,
     Encrypt,
+    Evaluation,
 }
 
 impl Workload {
@@ -35,6 +36,7 @@ impl Workload {
             Self::Grant => Operation::Grant,
             Self::CountedGrant => Operation::CountedGrant,
             Self::Encrypt => Operation::Encrypt,
+            Self::Evaluation => Operation::Evaluation,
             Self::Approle
             | Self::ApproleBatch
             | Self::Jwt

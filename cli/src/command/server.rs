@@ -17,7 +17,7 @@ use std::{fs, io};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use keyward_model::{Clock as _, OsEntropy, Secret, SystemClock};
-use keyward_node::config::{Config, Durability, SealKind, Tls};
+use keyward_node::config::{Config, Durability, Flags, SealKind, Tls};
 use keyward_node::{build, config, files, telemetry};
 use keyward_peers::discovery::Discovery;
 use keyward_peers::join_client;
@@ -39,6 +39,9 @@ pub(crate) struct Arguments {
     /// A configuration file (TOML); see `keyward server check-config --print`
     #[arg(long, global = true, value_name = "FILE")]
     config: Option<PathBuf>,
+    /// Read ENVIRONMENT, PDP_URL and the other enforcement flags from the environment; they override the file
+    #[arg(long, global = true)]
+    flags_from_environment: bool,
     /// The data directory [default: ./keyward-data]
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
@@ -177,9 +180,17 @@ fn development(environment: &Environment, arguments: Arguments, memory: &Path) -
         Some(address) => address,
         None => from_variable()?.unwrap_or_else(|| Config::default().listen.address),
     };
+    let mut config = dev_config(address, memory);
+    if arguments.flags_from_environment {
+        config.apply_flags(flags()?).map_err(|error| CliError::Server(error.to_string()))?;
+    }
     let root_token = arguments.dev_root_token_id;
     let root_token = root_token.or_else(|| environment.find("DEV_ROOT_TOKEN_ID").map(|found| found.value));
-    Ok((dev_config(address, memory), Dev { root_token }))
+    Ok((config, Dev { root_token }))
+}
+
+fn flags() -> Result<Flags, CliError> {
+    Flags::from_variables(|name| std::env::var_os(name)).map_err(|error| CliError::Server(error.to_string()))
 }
 
 fn dev_config(address: SocketAddr, memory: &Path) -> Config {
@@ -256,7 +267,12 @@ pub(crate) fn configuration(file: Option<&Path>, data: Option<PathBuf>) -> Resul
 
 /// Builds the configuration: flags override the file, which overrides the defaults.
 fn build_config(arguments: Arguments) -> Result<Config, CliError> {
-    let mut config = configuration(arguments.config.as_deref(), arguments.data)?;
+    let flags = if arguments.flags_from_environment { flags()? } else { Flags::default() };
+    let mut config = match &arguments.config {
+        Some(path) => read_config_with(path, flags)?,
+        None => Config::parse_with("", flags).map_err(|error| CliError::Server(error.to_string()))?,
+    };
+    config.data = arguments.data.unwrap_or(config.data);
     if let Some(address) = arguments.listen {
         config.listen.address = address;
     }
@@ -281,9 +297,13 @@ fn build_config(arguments: Arguments) -> Result<Config, CliError> {
 }
 
 pub(crate) fn read_config(path: &Path) -> Result<Config, CliError> {
+    read_config_with(path, Flags::default())
+}
+
+fn read_config_with(path: &Path, flags: Flags) -> Result<Config, CliError> {
     let wrong = |why: String| CliError::Server(format!("{}: {why}", path.display()));
     let text = files::read_text(path).map_err(|error| wrong(error.to_string()))?;
-    Config::parse(&text).map_err(|error| wrong(error.to_string()))
+    Config::parse_with(&text, flags).map_err(|error| wrong(error.to_string()))
 }
 
 fn check_config(config: &Config, print: bool) -> Result<(), CliError> {

@@ -23,11 +23,14 @@ mod svid;
 
 mod sessions;
 
+mod registered;
+
 mod denied;
 
 pub use denied::ENDPOINTS as DENIED;
 pub(crate) use denied::deny_own;
 use keyward_core::pipeline::endpoint::Endpoint;
+pub use registered::registered_sessions;
 pub use sessions::{JOB, verify};
 pub use spiffe_id::SpiffeId;
 

@@ -70,7 +70,7 @@ pub(crate) fn admit(context: &Context<'_>, right: Right) -> Result<(), Refusal> 
     for value in headers.get_all(&NAMESPACE).iter().filter(|value| !value.is_empty()) {
         let named = value.to_str().unwrap_or("?").trim_matches('/');
         let named = if matches!(named, "" | "root") { "default" } else { named };
-        if !context.worker.app.is_tenant_named(named) {
+        if named != context.worker.app.tenant().name() {
             return Err(Refusal::Problem(Problem::TENANT_HEADER_MISMATCH));
         }
     }

@@ -13,7 +13,7 @@ pub use self::location::Location;
 mod audit;
 mod backup;
 mod egress;
-pub mod flags;
+mod flags;
 mod notifications;
 mod outbound;
 mod pdp;
@@ -28,6 +28,7 @@ mod units;
 pub use self::audit::{Audit, AuditHttp, AuditKafka, Compression, Durability, HttpFormat, Retention, SaslMechanism};
 pub use self::backup::{AddressingStyle, Backup};
 pub use self::egress::Egress;
+pub use self::flags::Flags;
 pub use self::notifications::Notifications;
 pub use self::outbound::Outbound;
 pub use self::pdp::PdpMode;
@@ -92,6 +93,9 @@ pub struct Config {
     pub enforcement: Enforcement,
     /// Cluster membership and advertised names.
     pub cluster: Cluster,
+    /// The flags that the settings above were changed by.
+    #[serde(skip)]
+    pub flags: Flags,
 }
 
 /// Address and TLS settings of the API listener.
@@ -199,6 +203,8 @@ pub struct Enforcement {
     /// Whether to reject requests that violate a guard requiring a second factor, a bound sender or a ticket. Otherwise
     /// violations are only counted.
     pub strict: bool,
+    /// A second name of the tenant `default`, for `X-Tenant-Id` and the claims of access tokens.
+    pub tenant_id: Option<String>,
     /// Mounts whose secrets may be used. Unset allows every mount; an empty list allows none.
     pub tenant_allowed_mounts: Option<Vec<String>>,
     /// Default TTL of a grant, in seconds.
@@ -313,6 +319,7 @@ impl Default for Config {
             limits: Limits::default(),
             enforcement: Enforcement::default(),
             cluster: Cluster::default(),
+            flags: Flags::default(),
         }
     }
 }
@@ -371,6 +378,7 @@ impl Default for Enforcement {
     fn default() -> Self {
         Self {
             strict: false,
+            tenant_id: None,
             tenant_allowed_mounts: None,
             grant_ttl_default: 300,
             grant_max_uses_default: 1,
@@ -440,9 +448,19 @@ impl Config {
     /// # Errors
     /// [`ConfigError`] with the location and a suggested fix.
     pub fn parse(text: &str) -> Result<Self, ConfigError> {
-        let table = DeTable::parse(text).map_err(|error| ConfigError::Text(settings::not_toml(text, &error)))?;
-        let mut config: Self =
-            toml::from_str(text).map_err(|error| ConfigError::Text(settings::explain(text, &table, &error)))?;
+        Self::parse_with(text, Flags::default())
+    }
+
+    /// Like [`Config::parse`], with flags that override the file.
+    ///
+    /// # Errors
+    /// [`ConfigError`] with the location and a suggested fix.
+    pub fn parse_with(text: &str, mut flags: Flags) -> Result<Self, ConfigError> {
+        let mut table = DeTable::parse(text).map_err(|error| ConfigError::Text(settings::not_toml(text, &error)))?;
+        flags.take_from_file(text, table.get_mut())?;
+        let mut config = Self::deserialize(toml::de::Deserializer::from(table.clone()))
+            .map_err(|error| ConfigError::Text(settings::explain(text, &table, &error)))?;
+        config.apply_flags(flags)?;
         if settings::line_of(text, &table, "limits.idle_timeout_s").is_none() {
             // `header_timeout_s` used to cover idle connections too. Operators raised it for load balancers that hold
             // connections open.
@@ -562,6 +580,7 @@ impl Enforcement {
     fn check(&self) -> Result<(), String> {
         self.check_tickets()?;
         self.check_pdp()?;
+        self.check_tenant_id()?;
         if !(1..=GRANT_TTL_S_MAX).contains(&self.grant_ttl_default) {
             return Err(format!("enforcement.grant_ttl_default must be from 1 to {GRANT_TTL_S_MAX}"));
         }

@@ -17,7 +17,7 @@ use super::BootError;
 /// # Errors
 /// Fails if a server cannot start with these files.
 pub fn inspect(config: &Config, now_s: i64) -> Result<Vec<String>, BootError> {
-    let mut warnings = Vec::new();
+    let mut warnings = config.flags.warnings().to_vec();
     if let (Tls::Files, Some(certificate), Some(key)) =
         (config.listen.tls, &config.listen.certificate, &config.listen.key)
     {

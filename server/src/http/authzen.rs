@@ -5,7 +5,6 @@ use http::{HeaderValue, Request, Response, StatusCode, header};
 use keyward_authzen::{REQUEST_ID, request_id};
 use keyward_core::request::NAMESPACE;
 use keyward_core::request::authzen::Target;
-use keyward_state::tenant::Tenant;
 use keyward_wire::response::Body;
 use serde_json::Value;
 
@@ -21,10 +20,7 @@ impl Exchange {
         let target = Target::of(request.uri().path())?;
         let is_metadata = matches!(target, Target::Metadata(_));
         let added = match target {
-            Target::Call(Some(tenant), _) => {
-                let name = if tenant == Tenant::DEFAULT.name() { "root" } else { tenant };
-                HeaderValue::try_from(name).ok().map(|name| (NAMESPACE.clone(), name))
-            }
+            Target::Call(Some(tenant), _) => HeaderValue::try_from(tenant).ok().map(|name| (NAMESPACE.clone(), name)),
             Target::Call(None, _) => None,
             // HTTP/2 has the host in the target.
             Target::Metadata(_) => {

@@ -49,7 +49,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("server/execute", &["egress/connectors", "egress/redact", "server/dynamic", "server/secrets"]),
     ("server/break-glass", &["server/rotation"]),
     ("server/reports", &["server/break-glass"]),
-    ("server/authzen", &["server/secrets"]),
+    ("server/authzen", &["server/auth", "server/dynamic", "server/secrets"]),
     ("server/audit-search", &["server/core"]),
     ("server/sinks", &["server/core"]),
     ("server/telemetry", &["server/core"]),

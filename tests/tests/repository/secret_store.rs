@@ -4,7 +4,8 @@
 use crate::sources::product_sources;
 
 /// The crates below `server/` that serve requests.
-const SEARCHED: [&str; 13] = [
+const SEARCHED: [&str; 14] = [
+    "authzen/src",
     "execute/src",
     "src",
     "node/src",

@@ -134,7 +134,7 @@ fn check_tenant(worker: &Worker, claims: &Claims, issuer: &Issuer) -> Result<(),
         return Ok(());
     }
     let problem = match claims.texts(claim).ok().flatten().as_deref() {
-        Some([named]) if *named == tenant => return Ok(()),
+        Some([named]) if worker.app.is_tenant_named(named) => return Ok(()),
         Some([_]) => Problem::TENANT_HEADER_MISMATCH,
         _ => Problem::TENANT_UNRESOLVED,
     };

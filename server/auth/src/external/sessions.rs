@@ -145,6 +145,11 @@ fn fetch_due_keys(worker: &Worker) -> Result<(), Refusal> {
     Ok(())
 }
 
+/// The present settings.
+pub(super) fn trusted(worker: &Worker) -> Result<Arc<Trusted>, Refusal> {
+    worker.app.state::<Callers>().trusted(worker, worker.app.barrier.generations().of(Table::Tenants))
+}
+
 impl Callers {
     /// The settings, at least as new as `generation`. Fetched keys are kept while their location is the same.
     fn trusted(&self, worker: &Worker, generation: u64) -> Result<Arc<Trusted>, Refusal> {

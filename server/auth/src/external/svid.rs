@@ -5,6 +5,7 @@ use keyward_core::identity::external::{External, Ids, Keys, Rejection};
 use keyward_core::identity::sender::Binding;
 use keyward_core::identity::token::Token;
 use keyward_core::runtime::worker::Worker;
+use keyward_model::Timestamp;
 use keyward_node::tls::client::ClientCertificate;
 
 use super::entries::{Entry as _, Named};
@@ -35,12 +36,24 @@ pub(super) fn check(
     let Some((_, source)) = trusted.domains.iter().find(|(domain, _)| domain.name == id.domain) else {
         return Err(format!("the trust domain {} is not configured", quoted(id.domain)).into());
     };
-    let (Named { name, settings }, template) = registration(trusted, id, uri)?;
+    let registered = registration(trusted, id, uri)?;
     let (material, now) = (source.get(keys)?, worker.app.barrier.effective_now());
     let validity =
         svid::verify(chain, &material.issuer.authorities, now).map_err(|cause| source.reject(keys, cause))?;
 
-    let (keyring, issuer) = (worker.app.barrier.keyring().map_err(Refusal::from)?, settings.issuer(name));
+    let token = token(worker, registered, (id, uri), chain.thumbprint(), (validity.issued, validity.expires))?;
+    Ok(Checked { token, source: source.clone(), material, until: validity.verify_again, has_entities: false })
+}
+
+/// The token that stands for an SVID of a registration.
+pub(super) fn token(
+    worker: &Worker,
+    (Named { name, settings }, template): (&Named<Workload>, SpiffeId<'_>),
+    (id, uri): (SpiffeId<'_>, &str),
+    thumbprint: &str,
+    validity: (Timestamp, Timestamp),
+) -> Result<Token, Refusal> {
+    let (keyring, issuer) = (worker.app.barrier.keyring()?, settings.issuer(name));
     let external = External {
         ids: Ids::new(&keyring, &issuer, uri, name),
         issuer,
@@ -53,16 +66,15 @@ pub(super) fn check(
         is_user: false,
     };
     let path = format!("sys/spiffe/workloads/{name}");
-    let token = Token {
+    Ok(Token {
         scopes: settings.scopes,
-        binding: Some(Binding::Certificate(chain.thumbprint().to_owned())),
-        ..settings.access.token(worker, (&path, external), (validity.issued, validity.expires), Vec::new())
-    };
-    Ok(Checked { token, source: source.clone(), material, until: validity.verify_again, has_entities: false })
+        binding: Some(Binding::Certificate(thumbprint.to_owned())),
+        ..settings.access.token(worker, (&path, external), validity, Vec::new())
+    })
 }
 
 /// The matching registration with the fewest placeholders. A tie is refused, since the rights would depend on chance.
-fn registration<'a>(
+pub(super) fn registration<'a>(
     trusted: &'a Trusted,
     id: SpiffeId<'_>,
     uri: &str,

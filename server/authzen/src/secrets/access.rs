@@ -98,7 +98,7 @@ impl<'a> Access<'a> {
         let reads = || {
             let acl = (Operation::Read, path.into());
             let read = AccessRequest { action: Action::Read, key: None, acl, ..request.clone() };
-            Ok::<_, Refusal>(self.rights.scopes_cover(Action::Read) && self.acl_allows_read(&read)?)
+            self.decide(&read).map(|answer| answer.permits())
         };
         let updates = match request.key {
             None => may(Operation::Update),

@@ -17,7 +17,7 @@ use keyward_core::error::Refusal;
 use keyward_core::identity::subjects::rows::{self, StateView};
 use keyward_core::identity::token::{LoginOrigin, Session, Token, TokenKind};
 use keyward_core::pipeline::endpoint::Engine;
-use keyward_core::pipeline::login::Account;
+use keyward_core::pipeline::login::{Account, is_valid_name};
 use keyward_core::runtime::app::App;
 use keyward_core::runtime::state::NodeState;
 use keyward_core::runtime::worker::Worker;
@@ -35,8 +35,8 @@ const SUBJECT_LOGINS_MAX: usize = 32;
 const CACHED_SUBJECTS_MAX: usize = 4096;
 /// The tables with entities, auth methods, their users and roles, and registrations.
 const TABLES: [Table; 5] = [Table::Subjects, Table::Mounts, Table::Credentials, Table::Entries, Table::Tenants];
-/// The metadata of an alias that can name its role.
-const ROLE_KEYS: [&str; 3] = ["role_name", "role", "cert_name"];
+/// The metadata in which an auth method notes the role of an alias's last login.
+const ROLE_KEYS: [(&str, &str); 4] = [("approle", "role_name"), ("jwt", "role"), ("oidc", "role"), ("cert", "cert_name")];
 
 const UNKNOWN: &str = "there is no subject of this type with this id";
 const TOO_MANY: &str = "the subject can log in in too many ways: ask about `token:<accessor>`";
@@ -150,7 +150,8 @@ fn of_entity(worker: &Worker, view: &mut StateView<'_>, entity: Id) -> Result<Ve
     for alias in rows::aliases_of(view, entity)? {
         let Some(mount) = tables.mounts.iter().find(|mount| mount.id == alias.place.mount) else { continue };
         let Some(accounts) = Engine::of(mount).and_then(|engine| engine.accounts) else { continue };
-        let names = match ROLE_KEYS.iter().find_map(|key| alias.metadata.get(*key)) {
+        let key = ROLE_KEYS.iter().find(|(kind, _)| mount.kind == *kind);
+        let names = match key.and_then(|(_, key)| alias.metadata.get(*key)) {
             _ if accounts.noun == "user" => vec![alias.place.name.clone()],
             Some(role) => vec![role.clone()],
             // It could be any role, and each one's `deny` must hold.
@@ -178,7 +179,7 @@ fn of_entity(worker: &Worker, view: &mut StateView<'_>, entity: Id) -> Result<Ve
 fn of_accounts(worker: &Worker, view: &mut StateView<'_>, id: &str) -> Result<Vec<Token>, Refusal> {
     let (at, name) = id.rsplit_once('/').map_or((None, id), |(at, name)| (Some(format!("auth/{at}/")), name));
     let (tables, mut tokens) = (worker.tables()?, Vec::new());
-    if !keyward_core::pipeline::login::is_valid_name(name) {
+    if !is_valid_name(name) {
         return Ok(tokens);
     }
     for mount in tables.mounts.iter().filter(|mount| at.as_ref().is_none_or(|at| mount.path == *at)) {

@@ -6,7 +6,7 @@ use keyward_model::SecretUri;
 
 use crate::audit::denial::Outcome;
 use crate::authorization::decision::{Circumstances, Ruling, step_up_refusal};
-use crate::error::Refusal;
+use crate::error::{Problem, Refusal};
 use crate::identity::token::Session;
 use crate::request::Request;
 use crate::request::access::{AccessRequest, DeclaredEmergency};
@@ -59,6 +59,7 @@ impl Worker {
         if question.action != Action::BreakGlass || question.emergency.is_none() {
             return Err(Refusal::internal("the question is not about an emergency"));
         }
+        self.check_break_glass_enabled()?;
         let ruling = self.decide_secret(session, request, question)?;
         if !ruling.is_allowed()
             && let Some(missing) = self.missing_condition(session, request, question, true)?
@@ -82,6 +83,7 @@ impl Worker {
         sender: Sender,
         wanted: &EmergencyRequest<'_>,
     ) -> Result<EmergencyTerms, Refusal> {
+        self.check_break_glass_enabled()?;
         let rights = self.rights(session)?;
         let evaluator = rights.rule_evaluator().filter(|_| !wanted.uris.is_empty()).ok_or(Refusal::Denied)?;
         let question = |uri, approvals: u8| {
@@ -130,6 +132,13 @@ impl Worker {
         }
         terms.approvals += u8::from(matches!(wanted.ticket, Some(CheckedTicket::Syntactic(_))));
         Ok(terms)
+    }
+
+    fn check_break_glass_enabled(&self) -> Result<(), Refusal> {
+        if self.app.config.enforcement.break_glass_enabled {
+            return Ok(());
+        }
+        Err(Refusal::explained(Problem::ACCESS_DENIED, "break-glass is turned off by enforcement.break_glass_enabled"))
     }
 
     /// Whether a rule would let this person break glass on a secret, given a second factor, a ticket, a proof of a key

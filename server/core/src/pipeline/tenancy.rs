@@ -97,7 +97,8 @@ pub(super) fn check(worker: &Worker, request: &Request) -> Result<(), Refusal> {
         }
     }
     let claimed = request.token().and_then(token::tenant_of).unwrap_or(own);
-    if request.headers.get_all(&TENANT_ID).iter().any(|named| named != claimed) {
+    let is_own = |named: &str| named == claimed || (claimed == own && worker.app.is_tenant_named(named));
+    if !request.headers.get_all(&TENANT_ID).iter().all(|named| named.to_str().is_ok_and(is_own)) {
         return Err(Refusal::Problem(Problem::TENANT_HEADER_MISMATCH));
     }
     worker.ensure_tenant_active()

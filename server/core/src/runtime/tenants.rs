@@ -134,6 +134,12 @@ impl App {
         self.barrier.tenant()
     }
 
+    /// Whether a claim or an `X-Tenant-Id` means this tenant. The configuration can give `default` a second name.
+    pub fn is_tenant_named(&self, name: &str) -> bool {
+        let tenant = self.tenant();
+        name == tenant.name() || (tenant.is_default() && self.config.enforcement.tenant_id.as_deref() == Some(name))
+    }
+
     /// The application of the tenant `default`.
     pub fn default_tenant(&self) -> &Self {
         self.guest.as_ref().map_or(self, |guest| &guest.default)

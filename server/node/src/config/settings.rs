@@ -119,6 +119,7 @@ const SETTINGS: &[(&str, &str)] = &[
     ("limits.source_rate_per_s", "a number of requests per second, like 2000; 0 is no limit"),
     ("limits.source_burst", "a number of requests, like 1000"),
     ("enforcement.strict", BOOLEAN),
+    ("enforcement.tenant_id", "a name, like \"acme\""),
     ("enforcement.tenant_allowed_mounts", "a list of mounts, like [\"secret\"]"),
     ("enforcement.grant_ttl_default", "a number of seconds, like 300"),
     ("enforcement.grant_max_uses_default", "a number of uses, like 1"),
@@ -217,7 +218,7 @@ pub(super) fn explain(text: &str, table: &Spanned<DeTable<'_>>, error: &toml::de
     }
 }
 
-fn expected(name: &str) -> Option<&'static str> {
+pub(super) fn expected(name: &str) -> Option<&'static str> {
     SETTINGS.iter().find(|(known, _)| *known == name).map(|(_, expected)| *expected)
 }
 
@@ -287,7 +288,7 @@ pub(super) fn line_of(text: &str, table: &Spanned<DeTable<'_>>, name: &str) -> O
     all.iter().find(|found| found.name == name).map(|found| line(text, found.span.start))
 }
 
-fn line(text: &str, at: usize) -> usize {
+pub(super) fn line(text: &str, at: usize) -> usize {
     text.bytes().take(at).filter(|byte| *byte == b'\n').count() + 1
 }
 
@@ -320,6 +321,7 @@ mod tests {
                     pin_file = 'p'\nhelper = 'h'";
         (config.seal, config.audit) = (toml::from_str(seal).unwrap(), toml::from_str(audit).unwrap());
         config.enforcement.require_bound_tokens_class = Some(3);
+        config.enforcement.tenant_id = Some("acme".into());
         config.enforcement.tenant_allowed_mounts = Some(vec!["secret".into()]);
         (config.enforcement.yaml_vault_path, config.enforcement.file_mount_path) = (Some("y".into()), Some("f".into()));
         config.enforcement.ticket_hook = Some("h".into());

@@ -1,0 +1,49 @@
+//! The sessions that registered workloads would get, for questions about their rights.
+
+use std::sync::Arc;
+
+use keyward_core::error::Refusal;
+use keyward_core::identity::token::Session;
+use keyward_core::runtime::worker::Worker;
+
+use super::spiffe_id::{SCHEME, SpiffeId};
+use super::{sessions, svid};
+
+/// The sessions of new SVIDs with this SPIFFE ID, or with this name in rules. They cannot authenticate anybody.
+///
+/// # Errors
+/// The server is sealed, or a row cannot be read.
+pub fn registered_sessions(worker: &Worker, name: &str) -> Result<Vec<Arc<Session>>, Refusal> {
+    let (trusted, now) = (sessions::trusted(worker)?, worker.app.barrier.effective_now());
+    let by_name = trusted.workloads.iter().filter_map(|entry| {
+        id_with_name(entry.settings.template()?, &entry.settings.principal, name)
+    });
+    let mut uris: Vec<String> = if name.starts_with(SCHEME) { vec![name.to_owned()] } else { by_name.collect() };
+    uris.sort_unstable();
+    uris.dedup();
+    let mut sessions = Vec::new();
+    for uri in &uris {
+        let is_trusted = |id: &SpiffeId<'_>| trusted.domains.iter().any(|(domain, _)| domain.name == id.domain);
+        let Some(id) = SpiffeId::parse(uri).filter(is_trusted) else { continue };
+        let Ok(registration) = svid::registration(&trusted, id, uri) else { continue };
+        let token = svid::token(worker, registration, (id, uri), "", (now, now))?;
+        // A registration with fewer placeholders may give this ID another name.
+        if uri == name || token.display_name == name {
+            sessions.push(Arc::new(Session::new([0; 32], token, Vec::new())));
+        }
+    }
+    Ok(sessions)
+}
+
+/// An ID of `template` for which `principal` becomes `name`. A placeholder ends at the first match of the text after it.
+fn id_with_name(template: SpiffeId<'_>, principal: &str, name: &str) -> Option<String> {
+    let (mut path, mut pattern, mut rest) = (template.path.to_owned(), principal, name);
+    while let Some(start) = pattern.find('{') {
+        rest = rest.strip_prefix(&pattern[..start])?;
+        let (placeholder, after) = pattern[start..].split_at(pattern[start..].find('}')? + 1);
+        let following = after.split('{').next().unwrap_or_default();
+        let (value, remainder) = rest.split_at(if following.is_empty() { rest.len() } else { rest.find(following)? });
+        (path, pattern, rest) = (path.replace(placeholder, value), after, remainder);
+    }
+    (!principal.is_empty() && pattern == rest).then(|| format!("{SCHEME}{}/{path}", template.domain))
+}
