@@ -44,6 +44,8 @@ mod response;
 
 mod endpoint;
 
+mod evaluation;
+
 mod grants;
 
 mod logins;
@@ -96,7 +98,8 @@ pub(crate) struct Arguments {
     also: Vec<String>,
     /// Workloads to run: `mix` is 90 % reads and 10 % writes; `list` lists folders of ten; `grant` reads with unlimited
     /// grants, `counted-grant` with use-limited ones; `approle`, `jwt` and `kubernetes` log in for service tokens, or
-    /// with a suffix for batch tokens, as in `jwt-batch`; `encrypt` uses a transit key; `access-token` reads with an
+    /// with a suffix for batch tokens, as in `jwt-batch`; `encrypt` uses a transit key; `evaluation` asks through
+    /// AuthZEN whether this token may read a secret; `access-token` reads with an
     /// OAuth access token
     #[arg(long, value_enum, value_delimiter = ',', default_value = "read")]
     workload: Vec<Workload>,
@@ -191,6 +194,10 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), Cl
             let grants = grants::make(client, trim(&arguments.mount), &folder, arguments.keys, counts)?;
             nodes.iter_mut().zip(&clients).for_each(|(node, client)| node.requests.add_grants(client, &grants));
         }
+    }
+    if let Some(client) = clients.first().filter(|_| arguments.workload.contains(&Workload::Evaluation)) {
+        let question = evaluation::question(client, trim(&arguments.mount), &folder)?;
+        nodes.iter_mut().zip(&clients).for_each(|(node, client)| node.requests.set_evaluation(client, &question));
     }
     let memory = || arguments.server_pid.and_then(report::memory_mib);
     let memory_before = memory();

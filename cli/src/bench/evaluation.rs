@@ -12,7 +12,7 @@ use crate::error::CliError;
 /// # Errors
 /// The token cannot be a subject, or the secret has no URI.
 pub(super) fn question(client: &Client, mount: &str, folder: &str) -> Result<Value, CliError> {
-    let token = client.get("auth/token/lookup-self")?.body;
+    let token = client.get("auth/token/lookup-self", &[])?.map(|response| response.body).unwrap_or_default();
     // The type of an entity's token depends on its login.
     let accessor = token["data"]["accessor"].as_str().filter(|it| !it.is_empty() && token["data"]["entity_id"] == "");
     let accessor = accessor

@@ -6,7 +6,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use keyward_model::Secret;
 use keyward_sdk::{Client, encode_path};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::grants::Grant;
 use super::logins::Mount;
@@ -16,6 +16,8 @@ use super::transit;
 const FOLDER_DIGITS: usize = 7;
 /// Secrets in a folder.
 const FOLDER_SIZE: u64 = 10;
+/// The path of the first secret, below the prefix.
+pub(super) const FIRST_KEY: &str = "/f0000000/k0";
 
 /// The kind of request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,6 +38,8 @@ pub(crate) enum Operation {
     Login,
     /// Encrypt with a transit key.
     Encrypt,
+    /// Ask through AuthZEN whether it may be read.
+    Evaluation,
 }
 
 /// The requests for one server, one of each kind.
@@ -52,6 +56,7 @@ pub(crate) struct Requests {
     logins: Arc<[Vec<u8>]>,
     /// The whole request.
     encrypt: Vec<u8>,
+    evaluation: Option<Template>,
 }
 
 /// A request with a key in it.
@@ -80,6 +85,7 @@ impl Requests {
             counted_grants: Vec::new(),
             logins: Arc::default(),
             encrypt: Vec::new(),
+            evaluation: None,
         }
     }
 
@@ -123,6 +129,18 @@ impl Requests {
             .into_bytes();
     }
 
+    /// Renders the evaluation of `question`, whose resource is the first secret of the benchmark.
+    pub(crate) fn set_evaluation(&mut self, client: &Client, question: &Value) {
+        let head = head(client, "POST", "evaluation").replacen("/v1/evaluation ", "/access/v1/evaluation ", 1);
+        let body = question.to_string();
+        let text = format!("{head}content-type: application/json\r\ncontent-length: {}\r\n\r\n{body}", body.len());
+        self.evaluation = text.rfind(FIRST_KEY).map(|at| Template {
+            folder: at + "/f".len(),
+            leaf: Some(at + FIRST_KEY.len() - 1),
+            bytes: text.into_bytes(),
+        });
+    }
+
     /// The bytes of one request, for the key of this number.
     pub(crate) fn bytes(&mut self, operation: Operation, key: u64) -> &[u8] {
         let number = usize::try_from(key).unwrap_or_default();
@@ -131,6 +149,10 @@ impl Requests {
             Operation::CountedGrant => return &self.counted_grants[number % self.counted_grants.len()],
             Operation::Login => return &self.logins[number % self.logins.len()],
             Operation::Encrypt => return &self.encrypt,
+            Operation::Evaluation => match &mut self.evaluation {
+                Some(template) => template,
+                None => return &[],
+            },
             Operation::Read => &mut self.read,
             Operation::Write => &mut self.write,
             Operation::List => &mut self.list,

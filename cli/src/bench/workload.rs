@@ -62,7 +62,8 @@ impl Workload {
             | Self::Grant
             | Self::CountedGrant
             | Self::AccessToken
-            | Self::Encrypt => None,
+            | Self::Encrypt
+            | Self::Evaluation => None,
         }
     }
 

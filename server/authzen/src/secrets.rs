@@ -98,7 +98,9 @@ impl<'a> Secrets<'a> {
         let (mount, uri) = match (&target, action) {
             (Target::Uri(mount, uri), _) => (*mount, uri),
             (Target::PolicySet, _) if action.is_about_rules() => return self.by_acl(&logins, action, &facts),
-            (Target::AuditLog, Action::AuditRead | Action::AuditResolve) => return self.by_acl(&logins, action, &facts),
+            (Target::AuditLog, Action::AuditRead | Action::AuditResolve) => {
+                return self.by_acl(&logins, action, &facts);
+            }
             _ => return Err(Denial::schema(NOT_APPLICABLE).into()),
         };
         let request = access_request(question, uri, action, &facts)?;
@@ -196,7 +198,9 @@ fn access_request<'q>(
         _ if uri.engine() == Some(database::URI_ENGINE) => is_secret && database::applies_to_role(action),
         Action::ReadMetadata | Action::Administer | Action::OwnerUpdate => true,
         Action::List => !is_secret,
-        Action::IssueLease | Action::RenewLease | Action::RevokeLease | Action::AuditRead | Action::AuditResolve => false,
+        Action::IssueLease | Action::RenewLease | Action::RevokeLease | Action::AuditRead | Action::AuditResolve => {
+            false
+        }
         _ => is_secret && !action.is_about_rules(),
     };
     if !applies {

@@ -95,7 +95,10 @@ pub(super) fn link(documents: &[Arc<EntityDocument>]) -> Result<HashMap<EntityUi
         if memberships > MEMBERSHIPS_MAX {
             return Err(format!("the entities of a store have at most {MEMBERSHIPS_MAX} ancestors together"));
         }
-        nodes.insert(uid.clone(), Node { path: EntityPath { uid: uid.clone(), ancestors }, declared: Arc::clone(entity) });
+        nodes.insert(
+            uid.clone(),
+            Node { path: EntityPath { uid: uid.clone(), ancestors }, declared: Arc::clone(entity) },
+        );
     }
     Ok(nodes)
 }

@@ -44,7 +44,9 @@ pub(super) fn type_name(text: &str) -> Option<EntityTypeName> {
 pub(super) fn uid(value: &Value) -> Result<EntityUid, String> {
     let text = |name: &str| value.get(name).and_then(Value::as_str);
     let parts = text("type").and_then(type_name).zip(text("id"));
-    let (kind, id) = parts.ok_or_else(|| format!("an entity needs the strings `id` and `type`, the latter of 1 to {TYPE_BYTES_MAX} bytes"))?;
+    let (kind, id) = parts.ok_or_else(|| {
+        format!("an entity needs the strings `id` and `type`, the latter of 1 to {TYPE_BYTES_MAX} bytes")
+    })?;
     Ok(EntityUid::from_type_name_and_id(kind, EntityId::new(id)))
 }
 
@@ -76,8 +78,12 @@ fn convert(value: &Value, references: &mut Vec<EntityUid>, depth: usize) -> Resu
                 references.push(uid.clone());
                 Expression::new_entity_uid(uid)
             }
-            (None, Some(call)) => extension(call).ok_or("`__extn` needs `fn` (ip, decimal, datetime or duration) and `arg`")?,
-            (None, None) => Expression::new_record(members(object, references, depth)?).map_err(|error| error.to_string())?,
+            (None, Some(call)) => {
+                extension(call).ok_or("`__extn` needs `fn` (ip, decimal, datetime or duration) and `arg`")?
+            }
+            (None, None) => {
+                Expression::new_record(members(object, references, depth)?).map_err(|error| error.to_string())?
+            }
         },
     })
 }

@@ -15,9 +15,10 @@ use super::{sessions, svid};
 /// The server is sealed, or a row cannot be read.
 pub fn registered_sessions(worker: &Worker, name: &str) -> Result<Vec<Arc<Session>>, Refusal> {
     let (trusted, now) = (sessions::trusted(worker)?, worker.app.barrier.effective_now());
-    let by_name = trusted.workloads.iter().filter_map(|entry| {
-        id_with_name(entry.settings.template()?, &entry.settings.principal, name)
-    });
+    let by_name = trusted
+        .workloads
+        .iter()
+        .filter_map(|entry| id_with_name(entry.settings.template()?, &entry.settings.principal, name));
     let mut uris: Vec<String> = if name.starts_with(SCHEME) { vec![name.to_owned()] } else { by_name.collect() };
     uris.sort_unstable();
     uris.dedup();

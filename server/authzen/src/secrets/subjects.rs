@@ -36,7 +36,8 @@ const CACHED_SUBJECTS_MAX: usize = 4096;
 /// The tables with entities, auth methods, their users and roles, and registrations.
 const TABLES: [Table; 5] = [Table::Subjects, Table::Mounts, Table::Credentials, Table::Entries, Table::Tenants];
 /// The metadata in which an auth method notes the role of an alias's last login.
-const ROLE_KEYS: [(&str, &str); 4] = [("approle", "role_name"), ("jwt", "role"), ("oidc", "role"), ("cert", "cert_name")];
+const ROLE_KEYS: [(&str, &str); 4] =
+    [("approle", "role_name"), ("jwt", "role"), ("oidc", "role"), ("cert", "cert_name")];
 
 const UNKNOWN: &str = "there is no subject of this type with this id";
 const TOO_MANY: &str = "the subject can log in in too many ways: ask about `token:<accessor>`";
@@ -126,7 +127,9 @@ fn find(worker: &Worker, kind: PrincipalKind, id: &str) -> Result<Vec<Login>, St
                 has_any_kind = sessions.is_empty() && rows::relations(&mut view, entity.id)?.aliases.is_empty();
                 sessions.extend(tokens.into_iter().map(session));
             }
-            None if sessions.is_empty() => sessions.extend(of_accounts(worker, &mut view, id)?.into_iter().map(session)),
+            None if sessions.is_empty() => {
+                sessions.extend(of_accounts(worker, &mut view, id)?.into_iter().map(session))
+            }
             None => {}
         }
         sessions

@@ -52,7 +52,8 @@ pub(crate) async fn generic(worker: &Worker) -> Result<Option<(Arc<Store>, u64)>
         None => Box::pin(load(worker)).await?,
     };
     let store = loaded.store.clone().transpose();
-    let store = store.map_err(|_| Refusal::internal("the AuthZEN store does not compile: write its documents again"))?;
+    let store =
+        store.map_err(|_| Refusal::internal("the AuthZEN store does not compile: write its documents again"))?;
     Ok(store.map(|store| (store, loaded.version)))
 }
 

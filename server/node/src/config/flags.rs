@@ -121,7 +121,11 @@ impl Flags {
                 DeValue::Boolean(value) => value.to_string(),
                 DeValue::Integer(number) => number.to_string(),
                 DeValue::String(text) if boolean(text).is_err() => text.to_string(),
-                _ => return Err(ConfigError::Text(format!("{origin} must be a text, a number, or true or false without quotes"))),
+                _ => {
+                    return Err(ConfigError::Text(format!(
+                        "{origin} must be a text, a number, or true or false without quotes"
+                    )));
+                }
             };
             self.is_used = true;
             self.given.entry(name).or_insert(Given { origin, text });
@@ -147,11 +151,13 @@ impl Config {
             note(origin, self.apply_flag(name, text))?;
         }
         for store in STORES {
-            let get = |flag: &str| given.get(&format!("{store}_{flag}")).or_else(|| given.get(&format!("VAULT_{flag}")));
+            let get =
+                |flag: &str| given.get(&format!("{store}_{flag}")).or_else(|| given.get(&format!("VAULT_{flag}")));
             let flags = STORE_FLAGS.map(get);
             let own = STORE_FLAGS.iter().find_map(|flag| given.get(&format!("{store}_{flag}")));
             if let Some(own) = own {
-                let (origin, applied) = check_store(flags, self.enforcement.strict).unwrap_or((own, Ok(Some(STORE_IS_A_MOUNT))));
+                let (origin, applied) =
+                    check_store(flags, self.enforcement.strict).unwrap_or((own, Ok(Some(STORE_IS_A_MOUNT))));
                 note(&origin.origin, applied)?;
             }
         }
@@ -184,7 +190,9 @@ impl Config {
                     if enforcement.effective_pdp_mode() != PdpMode::Embedded {
                         enforcement.pdp_mode = Some(PdpMode::Shadow);
                     }
-                    return Ok(Some("shadows scopes and the remote decision point; ACL policies and rules still decide"));
+                    return Ok(Some(
+                        "shadows scopes and the remote decision point; ACL policies and rules still decide",
+                    ));
                 }
                 "false" => {
                     enforcement.pdp_mode = Some(PdpMode::Embedded);
@@ -192,7 +200,9 @@ impl Config {
                 }
                 _ => return Err("must be true, false or shadow"),
             },
-            "SECRETS_API_REQUIRE_AUTH" if !boolean(text)? => return loosens("has no effect: every request needs a token"),
+            "SECRETS_API_REQUIRE_AUTH" if !boolean(text)? => {
+                return loosens("has no effect: every request needs a token");
+            }
             "SECRETS_ENFORCE_SCOPES" if strict && !boolean(text)? => return Err(NOT_WITH_STRICT),
             "SECRETS_ENFORCE_SCOPES" => enforcement.enforce_scopes = boolean(text)?,
             "TENANT_ID" => enforcement.tenant_id = Some(text.to_owned()),
@@ -200,7 +210,9 @@ impl Config {
             "TENANT_SALT" | "SECRET_TENANT_SALT" => return check_salt(text),
             "YAML_VAULT_PATH" => enforcement.yaml_vault_path = Some(text.into()),
             "FILE_MOUNT_PATH" => enforcement.file_mount_path = Some(text.into()),
-            "SECRET_URI_ACCEPT_LEGACY" if boolean(text)? => return loosens("has no effect: only whole URIs are accepted"),
+            "SECRET_URI_ACCEPT_LEGACY" if boolean(text)? => {
+                return loosens("has no effect: only whole URIs are accepted");
+            }
             "SECRETS_AUDIENCE" => enforcement.secrets_audience = text.to_owned(),
             "GRANT_TTL_DEFAULT" => enforcement.grant_ttl_default = number(text)?,
             "GRANT_MAX_USES_DEFAULT" => enforcement.grant_max_uses_default = number(text)?,
@@ -212,7 +224,9 @@ impl Config {
             },
             "DPOP_REQUIRE_NONCE" if !boolean(text)? => return Ok(Some("has no effect: every proof needs a nonce")),
             "SECRETS_REQUIRE_BOUND_TOKENS_CLASS" => match number::<u8>(text)? {
-                4 if strict => return Err("above 3 needs a reviewed change: set enforcement.require_bound_tokens_class"),
+                4 if strict => {
+                    return Err("above 3 needs a reviewed change: set enforcement.require_bound_tokens_class");
+                }
                 class @ 0..=4 => enforcement.require_bound_tokens_class = Some(class),
                 _ => return Err("must be from 0 to 4"),
             },
@@ -246,9 +260,9 @@ impl Config {
     pub fn effective_flags(&self) -> Option<(String, [u8; 32])> {
         let mut enforcement = json!(self.flags.is_used.then_some(&self.enforcement)?);
         // Their paths may hold a key.
-        enforcement.as_object_mut()?.retain(|name, value| {
-            !value.is_null() && !["ticket_hook", "pdp_token_url"].contains(&name.as_str())
-        });
+        enforcement
+            .as_object_mut()?
+            .retain(|name, value| !value.is_null() && !["ticket_hook", "pdp_token_url"].contains(&name.as_str()));
         let audit = &self.audit;
         let text = json!({
             "enforcement": enforcement,
@@ -284,7 +298,10 @@ impl Enforcement {
 const STORE_IS_A_MOUNT: &str = "has no effect: mount the store with `keyward secrets enable`";
 
 /// The first flag of an external store that is refused or deserves its own warning.
-fn check_store([url, token, role_id, secret_id, verify]: [Option<&Given>; 5], strict: bool) -> Option<(&Given, Applied)> {
+fn check_store(
+    [url, token, role_id, secret_id, verify]: [Option<&Given>; 5],
+    strict: bool,
+) -> Option<(&Given, Applied)> {
     let verifies = verify.map_or(Ok(true), |verify| boolean(&verify.text));
     match (token, role_id, secret_id) {
         (Some(token), Some(_), _) | (Some(token), _, Some(_)) => {
@@ -297,9 +314,10 @@ fn check_store([url, token, role_id, secret_id, verify]: [Option<&Given>; 5], st
         _ if strict && url.is_some_and(|url| !url.text.starts_with("https://")) => {
             Some((url?, Err("must begin with https:// in production")))
         }
-        (Some(token), None, None) => {
-            Some((token, Ok(Some("has no effect: mount the store with `keyward secrets enable`, and prefer an AppRole"))))
-        }
+        (Some(token), None, None) => Some((
+            token,
+            Ok(Some("has no effect: mount the store with `keyward secrets enable`, and prefer an AppRole")),
+        )),
         _ => None,
     }
 }
