@@ -189,7 +189,9 @@ fn of_accounts(worker: &Worker, view: &mut StateView<'_>, id: &str) -> Result<Ve
         let Some(accounts) = Engine::of(mount).and_then(|engine| engine.accounts) else { continue };
         if let Some(account) = (accounts.find)(worker, mount, name)?.filter(|account| !account.alias.is_empty()) {
             let entity = rows::entity_at(view, mount.id, &account.alias)?;
-            tokens.push(login_token(worker, mount, account, entity));
+            // Without an entity this is its name in rules, which a remote decision point must get each time.
+            let accessor = format!("{}{name}", mount.path);
+            tokens.push(Token { accessor, ..login_token(worker, mount, account, entity) });
         }
     }
     Ok(tokens)
