@@ -91,7 +91,8 @@ fn exercised() -> Names {
 }
 
 fn endpoint_of(request: &Request, (mount, engine): (&str, &str)) -> Option<String> {
-    let Some(path) = request.path().strip_prefix("/v1/") else {
+    let authzen = request.path().strip_prefix('/').filter(|path| path.starts_with("access/v1/"));
+    let Some(path) = request.path().strip_prefix("/v1/").or(authzen) else {
         return Some(format!("{} {}", request.verb, request.path()));
     };
     let operation = match request.verb {

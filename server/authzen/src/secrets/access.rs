@@ -117,7 +117,9 @@ impl<'a> Access<'a> {
     /// Adds the rules to a verdict.
     fn with_rules(&self, verdict: &Verdict<'_>, request: &AccessRequest<'_>) -> Result<Ruling, Refusal> {
         let (tables, principal) = (&self.secrets.tables, &self.login.principal);
-        if !tables.guarded && !(verdict.allowed && self.meets_default_guard(request)?) && !principal.disabled {
+        let needs_rules =
+            tables.guarded || principal.disabled || (verdict.allowed && self.meets_default_guard(request)?);
+        if !needs_rules {
             return Ok((if verdict.allowed { Outcome::Allowed } else { Outcome::NotPermitted }, None));
         }
         let (worker, acl, stated) = (self.worker, self.rights.policies(), self.circumstances);

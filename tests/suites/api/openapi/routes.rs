@@ -56,7 +56,8 @@ fn served() -> Routes {
         .iter()
         .filter(|engine| matches!(engine.mount_point, MountPoint::Fixed(prefix) if prefix.starts_with("audit/")));
     let mut routes = routes_of_secrets();
-    for engine in REGISTRY.native.iter().chain(audit) {
+    // AuthZEN lies outside `/v1`, and its standard describes it.
+    for engine in REGISTRY.native.iter().filter(|engine| engine.kind != "authzen").chain(audit) {
         let MountPoint::Fixed(prefix) = engine.mount_point else { panic!("{} has no fixed path", engine.kind) };
         for endpoint in engine.endpoints.iter().copied().flatten() {
             if (prefix, endpoint.pattern) != ("secrets/", "**") {

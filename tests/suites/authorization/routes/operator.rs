@@ -44,6 +44,11 @@ pub(super) fn routes() -> Vec<Route> {
         let route = refused("POST", "sys/mounts/<mount>/migration", STORES, Some(json!({ "step": step })));
         routes.push(Route { name: format!("migration step {step}"), ..route });
     }
+    let question = json!({ "subject": { "type": "workload", "id": "any" }, "action": { "name": "read" },
+        "resource": { "type": "secret", "id": "keyward+kv2://secret/dev/a" } });
+    for call in ["evaluation", "evaluations", "search/subject", "search/resource", "search/action"] {
+        routes.push(refused("POST", &format!("/access/v1/{call}"), OWN_KV2, Some(question.clone())));
+    }
     routes
 }
 
