@@ -362,7 +362,7 @@ groups:
           runbook: docs/reference/policies.md#documents-and-versions
 
       - alert: KeywardPdpDown
-        expr: sum by (job) (rate(keyward_pdp_errors_total[5m])) > 0.05 * sum by (job) (rate(keyward_pdp_duration_seconds_count[5m]))
+        expr: sum by (job) (rate(keyward_pdp_errors_total{kind!="metadata"}[5m])) > 0.05 * sum by (job) (rate(keyward_pdp_duration_seconds_count[5m]))
         labels: {severity: critical}
         annotations:
           summary: "over 5 % of the evaluations of rules in {{ $labels.job }} fail"
