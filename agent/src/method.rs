@@ -59,7 +59,13 @@ impl Method {
         let name = method.kind()?;
         let mount =
             method.text("mount_path")?.map_or_else(|| format!("auth/{name}"), |path| path.trim_matches('/').to_owned());
-        let mount = if mount.starts_with("auth/") { mount } else { format!("auth/{mount}") };
+        // It may begin with a namespace.
+        let mount =
+            if mount.starts_with("auth/") || mount.split_once('/').is_some_and(|(_, path)| path.starts_with("auth/")) {
+                mount
+            } else {
+                format!("auth/{mount}")
+            };
         let config = &mut method.block("config")?;
         let kind = match name.as_str() {
             "approle" => {

@@ -192,7 +192,7 @@ impl Failure {
 
     /// The tenant of the call does not exist, or its token belongs to another.
     pub(crate) fn is_unknown_tenant(&self) -> bool {
-        self.is_absent() && self.message.starts_with("namespace not found")
+        (self.is_absent() || self.is_denied()) && self.message.contains("namespace not found")
     }
 
     pub(crate) fn is_invalid_token(&self) -> bool {

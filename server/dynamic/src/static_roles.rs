@@ -28,7 +28,7 @@ pub use self::credentials::{Credentials, credentials};
 pub(crate) use self::endpoints::ENDPOINTS;
 pub(crate) use self::import::IMPORTER;
 pub(crate) use self::job::JOB;
-pub use self::lifecycle::delete_with_created_users;
+pub use self::lifecycle::{delete_with_created_users, try_all_with_created_users};
 pub use self::locked::{Halt, Locked};
 pub use self::standing::{Standing, standings};
 pub(crate) use self::users::check_admin;

@@ -127,11 +127,9 @@ async fn invite(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusa
     require_sudo(context, name)?;
     let ttl_s = invitation::ttl_s(context.params)?;
     let invite = |draft: &mut Draft<'_>| {
-        let record = existing(draft, name)?;
-        let admin = draft.in_tenant(&record, |draft| {
-            invitation::revoke_earlier(draft)?;
-            invitation::issue(draft, context.request, ttl_s)
-        })?;
+        let earlier = existing(draft, name)?;
+        let record = invitation::renew(draft, &earlier)?;
+        let admin = draft.in_tenant(&record, |draft| invitation::issue(draft, context.request, ttl_s))?;
         Ok((record, admin))
     };
     let (record, admin) = context.write(invite).await?;

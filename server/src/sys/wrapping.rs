@@ -98,6 +98,14 @@ pub fn check(worker: &Worker, request: &Request, params: &Params<'_>) -> Result<
     if wraps(text.expose())? {
         return Ok(());
     }
+    // Its holder would otherwise think that it was stolen. The message depends only on the token's text.
+    let presented = request.token() == Some(text.expose());
+    if let Some(name) = token::tenant_of(text.expose()).filter(|name| !presented && *name != worker.app.tenant().name())
+    {
+        return Err(Refusal::malformed(format!(
+            "this wrapping token belongs to the namespace {name}: send it as the request's token"
+        )));
+    }
     // A request with an idempotency key may be a retry and must get its earlier result. But if the caller is itself a
     // wrapping token, fail here to preserve its single use.
     let may_be_retry = request.idempotency_key.is_some() && !request.token().map(wraps).transpose()?.unwrap_or(false);

@@ -78,11 +78,13 @@ fn the_token_fixes_the_tenant_and_a_foreign_name_is_like_an_unknown_one() {
         }
         for token in [&*shop, "root"] {
             let foreign = read((token, "bank"), "secret/data/db").await;
-            assert_eq!((foreign.0, &foreign), (404, &read((token, "none"), "secret/data/db").await));
+            assert_eq!((foreign.0, &foreign), (403, &read((token, "none"), "secret/data/db").await));
             let foreign = read((token, ""), "bank/secret/data/db").await;
             assert_eq!((foreign.0, read((token, ""), "none/secret/data/db").await.0), (404, 404));
         }
-        assert_eq!(read((&shop, "root"), "secret/data/db").await.0, 404);
+        assert_eq!(read((&shop, "root"), "secret/data/db").await.0, 403);
+        let preflight = read((&shop, ""), "sys/internal/ui/mounts/shop/secret/db").await;
+        assert_eq!(preflight.1["data"]["path"], "shop/secret/");
         let forged = shop.replace(".shop", ".bank");
         let unknown = shop.replace(".shop", ".none");
         let refused = read((&forged, ""), "secret/data/db").await;
@@ -125,7 +127,7 @@ fn the_header_or_the_prefix_selects_where_to_log_in() {
                 );
             }
         }
-        assert_eq!(send(worker, (&bank, "shop"), "GET", "auth/userpass/users/ada", Value::Null).await.0, 404);
+        assert_eq!(send(worker, (&bank, "shop"), "GET", "auth/userpass/users/ada", Value::Null).await.0, 403);
     });
 }
 
@@ -155,9 +157,18 @@ fn names_of_tenants_and_mounts_exclude_each_other() {
 fn the_operator_gets_a_token_only_for_an_empty_tenant() {
     on_a_node(async |worker, _| {
         let (_, first) = tenant(worker, "shop").await;
+        let batch = json!({ "type": "batch", "policies": ["default"] });
+        let batch = ok(worker, &first, "POST", "auth/token/create-orphan", batch).await["auth"]["client_token"].take();
+        let batch = batch.as_str().unwrap();
+        ok(worker, batch, "GET", "auth/token/lookup-self", Value::Null).await;
         let invited = as_root(worker, "POST", "sys/tenants/shop/invite", json!({})).await;
-        assert_eq!(send(worker, (&first, ""), "GET", "sys/mounts", Value::Null).await.0, 403);
+        for earlier in [&first, batch] {
+            assert_eq!(send(worker, (earlier, ""), "GET", "auth/token/lookup-self", Value::Null).await.0, 403);
+        }
         let invitation = invited["data"]["admin"]["token"].as_str().unwrap();
+        let (_, elsewhere) =
+            send(worker, ("root", ""), "POST", "sys/wrapping/unwrap", json!({ "token": invitation })).await;
+        assert!(elsewhere["errors"][0].as_str().unwrap().contains("belongs to the namespace shop"), "{elsewhere}");
         let unwrapped = ok(worker, invitation, "POST", "sys/wrapping/unwrap", Value::Null).await;
         let admin = unwrapped["auth"]["client_token"].as_str().unwrap();
         ok(worker, admin, "POST", "sys/mounts/secret", json!({ "type": "kv" })).await;
@@ -295,5 +306,32 @@ fn jobs_run_for_a_tenant_only_while_it_has_work() {
         }
         clock.advance(3);
         assert_eq!(running(), 0);
+    });
+}
+
+#[test]
+fn a_wrapped_write_at_the_limit_of_tokens_has_no_effect() {
+    on_a_node(async |worker, _| {
+        let admin = with_secret(worker, "shop").await;
+        as_root(worker, "POST", "sys/tenants/shop/tune", json!({ "tokens_max": 2 })).await;
+        let shop = worker.for_tenant("shop").unwrap().unwrap();
+        for (value, status) in [("first", 200), ("second", 400)] {
+            let (fields, body) =
+                ([("x-vault-token", &*admin), ("x-vault-wrap-ttl", "60")], json!({ "data": { "of": value } }));
+            let wrapped = request_with(&shop, &fields, "POST", "secret/data/db", &body.to_string());
+            assert_eq!(execute_request(&shop, wrapped).await.0, status);
+            assert_eq!(owner(worker, &admin).await, "first");
+        }
+    });
+}
+
+#[test]
+fn a_cluster_without_tenants_ignores_the_tenant_header_of_a_gateway() {
+    on_a_node(async |worker, _| {
+        let fields = [("x-vault-token", "root"), ("x-tenant-id", "acme")];
+        let status = async || execute_request(worker, request_with(worker, &fields, "GET", "sys/mounts", "")).await.0;
+        assert_eq!(status().await, 200);
+        tenant(worker, "shop").await;
+        assert_eq!(status().await, 403);
     });
 }

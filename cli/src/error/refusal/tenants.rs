@@ -8,7 +8,7 @@ const NAMESPACE_SOURCES: &str = "check -namespace, and KEYWARD_NAMESPACE, BAO_NA
 pub(super) fn explain(refusal: &Refusal) -> Option<(String, Vec<String>)> {
     let mentions = |status: u16, text: &str| refusal.status == status && refusal.mentions(text);
     let (message, hints): (String, &[&str]) =
-        if refusal.is("TENANT_HEADER_MISMATCH") || mentions(404, "namespace not found") {
+        if refusal.is("TENANT_HEADER_MISMATCH") || refusal.mentions("namespace not found") {
             let own = "a token works only in its own tenant, and needs no namespace";
             ("namespace not found, or the token belongs to another".into(), &[NAMESPACE_SOURCES, own])
         } else if refusal.is("TENANT_SUSPENDED") {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use http::HeaderName;
 use keyward_model::Timestamp;
+use keyward_state::tenant::counts::{Counts, over_limit};
 use keyward_state::tenant::{Tenant, directory};
 
 use crate::error::{Problem, Refusal};
@@ -88,20 +89,38 @@ pub(super) fn check(worker: &Worker, request: &Request) -> Result<(), Refusal> {
         if request.token().and_then(token::tenant_of) == Some(named) {
             return Err(Refusal::Unauthenticated); // as for an invalid token of a tenant that exists
         }
-        if request.api == Api::Vault {
-            return Err(Refusal::AbsentBecause("namespace not found".into()));
-        }
-        // Keyward's own APIs ignored the header before there were tenants.
-        if directory::has_tenants(worker.reader())? {
-            return Err(Refusal::Problem(Problem::TENANT_HEADER_MISMATCH));
+        match (request.api == Api::Vault, directory::has_tenants(worker.reader())?) {
+            // Not 404: Terraform would take it to mean that the resource is gone.
+            (true, true) if request.token().is_some() => {
+                return Err(Refusal::Forbidden("namespace not found, or the token belongs to another".into()));
+            }
+            (true, _) => return Err(Refusal::AbsentBecause("namespace not found".into())),
+            (false, true) => return Err(Refusal::Problem(Problem::TENANT_HEADER_MISMATCH)),
+            // Keyward's own APIs ignored the header before there were tenants.
+            (false, false) => {}
         }
     }
     let claimed = request.token().and_then(token::tenant_of).unwrap_or(own);
     let is_own = |named: &str| named == claimed || (claimed == own && worker.app.is_tenant_named(named));
-    if !request.headers.get_all(&TENANT_ID).iter().all(|named| named.to_str().is_ok_and(is_own)) {
+    // Gateways add this header for their own purposes, and releases without tenants ignored it.
+    if !request.headers.get_all(&TENANT_ID).iter().all(|named| named.to_str().is_ok_and(is_own))
+        && (request.token().is_some_and(crate::request::is_jwt)
+            || worker.app.config.enforcement.tenant_id.is_some()
+            || directory::has_tenants(worker.reader())?)
+    {
         return Err(Refusal::Problem(Problem::TENANT_HEADER_MISMATCH));
     }
-    worker.ensure_tenant_active()
+    worker.ensure_tenant_active()?;
+    if request.wrap_ttl.is_some() { check_room_for_token(worker) } else { Ok(()) }
+}
+
+/// A response is wrapped after its request has taken effect, which is too late to refuse it.
+fn check_room_for_token(worker: &Worker) -> Result<(), Refusal> {
+    let limit = worker.tenant_settings()?.map_or(0, |settings| settings.limits.tokens);
+    if limit > 0 && Counts::load(&*worker.app.barrier.keyring()?, worker.reader())?.tokens >= limit {
+        return Err(over_limit("tokens", limit).into());
+    }
+    Ok(())
 }
 
 /// Whether a name is taken by Vault's or Keyward's own paths.

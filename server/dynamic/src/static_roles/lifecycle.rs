@@ -161,15 +161,36 @@ pub async fn delete_with_created_users(
     audit: &RefCell<AuditContext>,
 ) -> Result<(), Refusal> {
     for name in rows::names::<StaticRole>(worker, mount)? {
-        let Some(mut locked) = Locked::open(worker, mount, &name, audit).await? else { continue };
-        if !locked.role.created_users.is_empty() {
-            locked
-                .delete()
-                .await
-                .map_err(|halt| halt.into_refusal(&format!("cannot drop the users of role {name:?}")))?;
-        }
+        delete_if_it_created_users(worker, mount, &name, audit).await?;
     }
     Ok(())
+}
+
+/// Like [`delete_with_created_users`], but a role that fails does not keep the users of the others.
+///
+/// # Errors
+/// The first failure, after all roles were tried.
+pub async fn try_all_with_created_users(
+    worker: &Worker,
+    mount: Id,
+    audit: &RefCell<AuditContext>,
+) -> Result<(), Refusal> {
+    let mut result = Ok(());
+    for name in rows::names::<StaticRole>(worker, mount)? {
+        result = result.and(delete_if_it_created_users(worker, mount, &name, audit).await);
+    }
+    result
+}
+
+async fn delete_if_it_created_users(
+    worker: &Worker,
+    mount: Id,
+    name: &str,
+    audit: &RefCell<AuditContext>,
+) -> Result<(), Refusal> {
+    let locked = Locked::open(worker, mount, name, audit).await?;
+    let Some(mut locked) = locked.filter(|locked| !locked.role.created_users.is_empty()) else { return Ok(()) };
+    locked.delete().await.map_err(|halt| halt.into_refusal(&format!("cannot drop the users of role {name:?}")))
 }
 
 pub(super) fn remove(draft: &mut Draft<'_>, mount: Id, role: &StaticRole) -> Result<(), Refusal> {

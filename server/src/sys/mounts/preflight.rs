@@ -30,7 +30,11 @@ pub(super) fn read_mount(context: &Context<'_>, path: &str) -> Result<ApiRespons
         )
     };
     let tables = context.worker.tables()?;
-    let (mount, rest) = tables.mounts.resolve(&path).ok_or_else(refused)?;
+    // A path may begin with the tenant's name, below which it has no mount. Clients expect it in the answer, too.
+    let tenant = context.worker.app.tenant();
+    let own = path.strip_prefix(tenant.name()).and_then(|path| path.strip_prefix('/')).filter(|_| !tenant.is_default());
+    let (prefix, own) = path.split_at(own.map_or(0, |own| path.len() - own.len()));
+    let (mount, rest) = tables.mounts.resolve(own).ok_or_else(refused)?;
     let rights = context.worker.rights(session)?;
     // Rules can grant access where no ACL policy does.
     let may_read = |below: &str| {
@@ -54,7 +58,7 @@ pub(super) fn read_mount(context: &Context<'_>, path: &str) -> Result<ApiRespons
     } else {
         return Err(refused());
     };
-    info["path"] = json!(mount.path.strip_prefix("auth/").unwrap_or(&mount.path));
+    info["path"] = json!([prefix, mount.path.strip_prefix("auth/").unwrap_or(&mount.path)].concat());
     Ok(context.with_parameter_warnings(ApiResponse::data(&info), &[PATH]))
 }
 

@@ -12,6 +12,7 @@ use keyward_core::runtime::job::{COMMANDS_PER_RUN, Job, RunsOn};
 use keyward_core::runtime::worker::Worker;
 use keyward_core::runtime::workflow::{Runner, StepResult, Steps, Workflow};
 use keyward_core::tables::mounts::{self, background_audit_context};
+use keyward_dynamic::static_roles;
 use keyward_leases::Selector;
 use keyward_leases::status::totals;
 use keyward_model::{Id, Table};
@@ -91,7 +92,7 @@ impl Steps for Resumed {
                 let audit = RefCell::new(audit);
                 return Ok(worker.write(&audit, |draft| self.erase(draft, deletion.force, &audit)).await?.0);
             }
-            let Some(cause) = self.release(&tenant).await? else {
+            let Some(cause) = self.release(&tenant, deletion.force).await? else {
                 self.is_released = true;
                 return Ok(StepResult::Continue);
             };
@@ -114,7 +115,7 @@ impl Steps for Resumed {
 impl Resumed {
     /// Revokes the tenant's leases and drops the users of its static roles. Returns what is left. The text is for the
     /// operator, so it names nothing of the tenant.
-    async fn release(&mut self, tenant: &Rc<Worker>) -> Result<Option<String>, Refusal> {
+    async fn release(&mut self, tenant: &Rc<Worker>, force: bool) -> Result<Option<String>, Refusal> {
         let count = || {
             Ok::<_, Refusal>(
                 totals(tenant)?.values().fold((0, 0), |sum, one| (sum.0 + one.active, sum.1 + one.revoking)),
@@ -129,20 +130,24 @@ impl Resumed {
         self.leases.turn(tenant).await?;
         self.leases.join().await;
         let after = count()?;
+        let mut left = None;
         if after != (0, 0) {
             self.failures = if after == before { self.failures.saturating_add(1) } else { 0 };
-            return Ok(Some(format!("the revocation of {} leases", after.0 + after.1)));
-        }
-        for mount in tenant.tables()?.mounts.iter().filter(|mount| mount.kind == keyward_dynamic::KIND) {
-            if let Err(refusal) =
-                keyward_dynamic::static_roles::delete_with_created_users(tenant, mount.id, &audit).await
-            {
-                tracing::warn!(tenant = tenant.app.tenant().name(), error = %refusal, "cannot drop the users of a static role");
-                self.failures = self.failures.saturating_add(1);
-                return Ok(Some("the removal of database users that static roles have created".to_owned()));
+            left = Some(format!("the revocation of {} leases", after.0 + after.1));
+            if !force || self.failures < ATTEMPTS {
+                return Ok(left);
             }
         }
-        Ok(None)
+        // Each role is tried, so that one database that is down does not keep the users in the others.
+        let mut has_failed = false;
+        for mount in tenant.tables()?.mounts.iter().filter(|mount| mount.kind == keyward_dynamic::KIND) {
+            if let Err(refusal) = static_roles::try_all_with_created_users(tenant, mount.id, &audit).await {
+                tracing::warn!(tenant = tenant.app.tenant().name(), error = %refusal, "cannot drop the users of a static role");
+                has_failed = true;
+            }
+        }
+        self.failures = self.failures.saturating_add(has_failed.into());
+        Ok(left.or(has_failed.then(|| "the removal of database users that static roles have created".to_owned())))
     }
 
     /// Removes a batch of rows, and the tenant once it has none.

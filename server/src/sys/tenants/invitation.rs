@@ -2,21 +2,24 @@
 
 use keyward_core::error::Refusal;
 use keyward_core::identity::token;
-use keyward_core::identity::token::reaper::REAP_ROWS_MAX;
 use keyward_core::pipeline::wrapping::{self, WrapParams};
 use keyward_core::request::Request;
 use keyward_core::tables::mounts;
 use keyward_model::Table;
 use keyward_state::Draft;
+use keyward_state::tenant::directory::{self, Record};
 use keyward_wire::fields::Params;
 use keyward_wire::response::ResponseBody;
 use serde_json::Value;
 
-use crate::sys::initialise::FIRST_MOUNTS;
+use crate::sys::initialise::{FIRST_MOUNTS, put_first_rows};
 
 /// The default and the maximum of `wrap_ttl`.
 const INVITATION_TTL_S: i64 = 86_400;
 const INVITATION_TTL_MAX_S: i64 = 30 * 86_400;
+
+/// A tenant with more rows than this in one table is in use.
+const CLEARED_ROWS: usize = 256;
 
 /// The requested lifetime of the wrapping token.
 pub(super) fn ttl_s(params: &Params<'_>) -> Result<i64, Refusal> {
@@ -44,29 +47,34 @@ pub(super) fn issue(draft: &mut Draft<'_>, request: &Request, ttl_s: i64) -> Res
     wrapping::store(draft, &WrapParams { status: 200, body, path, ttl_nanos: ttl_s * 1_000_000_000, wrapped_accessor })
 }
 
-/// Revokes all tokens of the draft's tenant, if it is still empty. The operator must not get a token for a tenant's data,
-/// and an administrator who loses a token notices the new one.
-pub(super) fn revoke_earlier(draft: &mut Draft<'_>) -> Result<(), Refusal> {
-    let in_use = || {
-        Refusal::malformed(
+/// Replaces a tenant that is still empty by one with the same settings and a new id and key. Nothing that an earlier
+/// holder made, such as a batch token, works afterwards. The operator must not get a token for a tenant's data.
+pub(super) fn renew(draft: &mut Draft<'_>, earlier: &Record) -> Result<Record, Refusal> {
+    if !(draft.in_tenant(earlier, clear_if_empty)? && directory::remove(draft, earlier.tenant)?) {
+        return Err(Refusal::malformed(
             "this tenant is in use, and the operator cannot give out its tokens: ask its administrator, or the holders \
              of the key shares (`keyward operator generate-root -tenant`)",
-        )
-    };
-    if mounts::current(draft)?.iter().any(|mount| !FIRST_MOUNTS.contains(&mount.path.as_str())) {
-        return Err(in_use());
+        ));
     }
-    // Rules, entities and issuers need no mount.
-    for table in [Table::Entries, Table::Subjects, Table::PolicySets, Table::Works] {
-        if !draft.keys_below(table, &[], None, 1)?.is_empty() {
-            return Err(in_use());
+    let mut record = Record::generate(draft, earlier.tenant.name())
+        .ok_or_else(|| Refusal::internal("a tenant has an invalid name"))?;
+    record.settings = earlier.settings.clone();
+    directory::put(draft, &record)?;
+    draft.in_tenant(&record, |draft| put_first_rows(draft, false))?;
+    Ok(record)
+}
+
+/// Removes the rows that a tenant has before it stores anything. Returns `false` if it has mounts or policies of its own.
+fn clear_if_empty(draft: &mut Draft<'_>) -> Result<bool, Refusal> {
+    if mounts::current(draft)?.iter().any(|mount| !FIRST_MOUNTS.contains(&mount.path.as_str()))
+        || draft.keys_below(Table::Policies, &[], None, 2)?.len() > 1
+    {
+        return Ok(false);
+    }
+    for table in [Table::Mounts, Table::Policies, Table::Tokens, Table::Accessors, Table::Wrapped, Table::Repeats] {
+        for key in draft.keys_below(table, &[], None, CLEARED_ROWS)? {
+            draft.remove(table, &key)?;
         }
     }
-    let mut left = REAP_ROWS_MAX;
-    while let Some(key) = draft.keys_below(Table::Tokens, &[], None, 1)?.pop() {
-        if !token::revoke_some(draft, &key, &mut left)? {
-            return Err(in_use());
-        }
-    }
-    Ok(())
+    Ok(true)
 }

@@ -65,6 +65,9 @@ async fn write(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal
     if require_children(context).is_err() {
         return Err(Refusal::malformed("a namespace cannot contain another: create it in the root namespace"));
     }
+    if name.starts_with("api-lock/") {
+        return Err(Refusal::malformed("a namespace cannot be locked: use `keyward tenant suspend` and `resume`"));
+    }
     if name.contains('/') {
         return Err(Refusal::malformed("namespace name cannot contain /"));
     }

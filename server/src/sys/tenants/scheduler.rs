@@ -61,8 +61,8 @@ pub struct Scheduler {
 struct Planned {
     is_queued: bool,
     timer: Option<Timestamp>,
-    /// The time at which its jobs were last started.
-    started: Option<Timestamp>,
+    /// The time at which its jobs last ran.
+    ran: Option<Timestamp>,
     running: Option<Running>,
     /// Tasks that were told to stop. They end before others start.
     stopping: Vec<JoinHandle<()>>,
@@ -148,7 +148,10 @@ impl Scheduler {
 impl Planned {
     /// Starts or stops the jobs, and returns the time of the next examination.
     fn update(&mut self, worker: &Worker, id: Id, now: Timestamp) -> Result<Option<Timestamp>, Refusal> {
-        let work = next_work(worker, id, self.started)?;
+        if self.running.is_some() {
+            self.ran = Some(now);
+        }
+        let work = next_work(worker, id, self.ran)?;
         let has_work = work.is_some_and(|at| at <= now);
         // A seal has dropped the keys of the application that the jobs hold.
         let is_outdated = |running: &Running| running.worker.app.barrier.keyring().is_err();
@@ -167,14 +170,14 @@ impl Planned {
         {
             let (stop, stopped) = watch::channel(false);
             let tasks = Registry::of(&worker.app).start_tenant_jobs(&tenant, &stopped);
-            (self.running, self.started) = (Some(Running { worker: tenant, _stop: stop, tasks }), Some(now));
+            self.running = Some(Running { worker: tenant, _stop: stop, tasks });
         }
         Ok(Some(now.plus_seconds(RUN_S)))
     }
 }
 
 /// The time at which a job of the tenant next has work. Reads a few rows, and does not load the tenant.
-fn next_work(worker: &Worker, id: Id, started: Option<Timestamp>) -> Result<Option<Timestamp>, Refusal> {
+fn next_work(worker: &Worker, id: Id, ran: Option<Timestamp>) -> Result<Option<Timestamp>, Refusal> {
     let cluster = worker.app.barrier.keyring()?;
     let record = directory::by_id(&cluster, worker.reader(), id)?;
     let Some(record) = record.filter(|record| record.settings.status != Status::Deleting) else { return Ok(None) };
@@ -189,7 +192,7 @@ fn next_work(worker: &Worker, id: Id, started: Option<Timestamp>) -> Result<Opti
             return Ok(Some(at_once));
         }
         if mount.kind == keyward_transit::KIND {
-            times.push(started.map_or(at_once, |started| started.plus_seconds(TRANSIT_INTERVAL_S)));
+            times.push(ran.map_or(at_once, |ran| ran.plus_seconds(TRANSIT_INTERVAL_S)));
         }
     }
     for table in EXPIRING {

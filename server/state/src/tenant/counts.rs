@@ -64,6 +64,13 @@ impl Counts {
     }
 }
 
+/// The error for one more of the rows with this name.
+pub fn over_limit(name: &str, limit: u64) -> StateError {
+    StateError::invalid(format!(
+        "this tenant may have at most {limit} {name} ({name}_max): remove some, or ask the cluster's operator"
+    ))
+}
+
 /// Adds the changes of the draft's tenant, from the change `first` on, to its counts.
 ///
 /// # Errors
@@ -73,6 +80,7 @@ pub(crate) fn settle(draft: &mut Draft<'_>, first: usize) -> Result<(), StateErr
     if draft.changes.len() == first {
         return Ok(());
     }
+    let mut wraps = false;
     for change in &draft.changes[first..] {
         let (key, difference) = match change {
             Change::Put { table: Table::TenantRows, row } if row.rev == 1 => (&row.key, 1),
@@ -80,6 +88,7 @@ pub(crate) fn settle(draft: &mut Draft<'_>, first: usize) -> Result<(), StateErr
             _ => continue,
         };
         let own = Scope::split(key).filter(|(scope, ..)| *scope == tenant.scope());
+        wraps |= difference > 0 && own.is_some_and(|(_, table, _)| table == Table::Wrapped);
         if let Some(index) = own.and_then(|(_, table, _)| Counts::index(table)) {
             differences[index] += difference;
         }
@@ -89,13 +98,15 @@ pub(crate) fn settle(draft: &mut Draft<'_>, first: usize) -> Result<(), StateErr
         return if directory::exists(draft, tenant.id())? { Ok(()) } else { Err(deleted()) };
     }
     let mut limits = directory::get(draft, tenant.id())?.ok_or_else(deleted)?.settings.limits;
+    if wraps {
+        // The wrapped request has taken effect. Its limit was checked before.
+        limits.tokens = 0;
+    }
     let mut counts = Counts::decode(draft.get(TABLE, KEY)?)?;
     for (((name, count), (_, limit)), difference) in counts.named().into_iter().zip(limits.named()).zip(differences) {
         *count = count.saturating_add_signed(difference);
         if difference > 0 && *limit > 0 && *count > *limit {
-            return Err(StateError::invalid(format!(
-                "this tenant may have at most {limit} {name} ({name}_max): remove some, or ask the cluster's operator"
-            )));
+            return Err(over_limit(name, *limit));
         }
     }
     let body = serde_json::to_vec(&counts).map_err(|error| StateError::internal(error.to_string()))?;
