@@ -2,6 +2,7 @@
 
 mod access_requests;
 mod auth;
+mod authzen;
 mod backup;
 mod changes;
 pub(crate) mod cluster;

@@ -6,6 +6,7 @@
 
 mod audit_dump;
 mod audit_record;
+mod authzen;
 mod certificate;
 mod destructions;
 mod egress_request;
@@ -23,6 +24,7 @@ use std::sync::{Arc, OnceLock};
 
 pub use audit_dump::audit_dump;
 pub use audit_record::audit_record;
+pub use authzen::authzen;
 use bytes::Bytes;
 pub use certificate::certificate;
 pub use destructions::destructions;
@@ -82,6 +84,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "jwt", run: jwt, corpus: jwts },
     Target { name: "certificate", run: certificate, corpus: certificate::corpus },
     Target { name: "rules", run: rules, corpus: rule_texts },
+    Target { name: "authzen", run: authzen, corpus: authzen::corpus },
     Target { name: "ticket", run: ticket, corpus: tickets },
     Target { name: "template", run: template, corpus: template_texts },
     Target { name: "yaml", run: yaml, corpus: yaml::corpus },

@@ -4,6 +4,7 @@
 #![expect(clippy::print_stderr, reason = "tests print their measurements")]
 
 mod approle;
+mod authzen;
 mod canary;
 mod conformance;
 mod descriptors;
