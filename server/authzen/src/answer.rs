@@ -5,6 +5,7 @@ use keyward_core::authorization::decision;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_model::Fraction;
+use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::caller::Right;
@@ -37,6 +38,33 @@ pub(crate) enum Denial {
     StepUp,
     Forbidden,
     NoPermit,
+}
+
+/// An answer as it is sent. Evaluations are frequent, so it is not built as a JSON value.
+#[derive(Serialize)]
+pub(crate) struct Rendered<'a> {
+    decision: bool,
+    pub(crate) context: Shown<'a>,
+}
+
+#[derive(Default, Serialize)]
+pub(crate) struct Shown<'a> {
+    pub(crate) evaluation_id: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    evaluated_at: Option<String>,
+    policy_version: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reason: Option<&'static str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reason_admin: Option<Value>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    error: Option<Value>,
+    #[serde(skip_serializing_if = "<[String]>::is_empty")]
+    ignored_properties: &'a [String],
+    #[serde(skip_serializing_if = "Option::is_none")]
+    keyward: Option<Value>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    obligations: Vec<Value>,
 }
 
 impl Denial {
@@ -90,36 +118,35 @@ impl Answer {
     }
 
     /// The answer to the item `index` of a request, by the policies of `version`.
-    pub(crate) fn render(&self, context: &Context<'_>, index: usize, version: u64) -> Result<Value, Refusal> {
-        let mut shown = json!({ "evaluation_id": id(context, index), "policy_version": format!("pv_{version}") });
+    pub(crate) fn render<'a>(
+        &'a self,
+        context: &Context<'_>,
+        index: usize,
+        version: &'a str,
+    ) -> Result<Rendered<'a>, Refusal> {
+        let mut shown = Shown { evaluation_id: id(context, index), policy_version: version, ..Shown::default() };
         match &self.denial {
             None => self.render_permit(context, &mut shown),
-            Some(denial) => denial.error().into_iter().for_each(|error| shown["error"] = error),
+            Some(denial) => shown.error = denial.error(),
         }
         let rules = self.rules.iter().flat_map(|rules| rules.determining.iter().chain(&rules.errors));
-        let rules: Vec<&str> = rules.map(|id| &**id).collect();
-        let has_details = !self.permits() || !self.ignored.is_empty() || !rules.is_empty();
+        let policies: Vec<&str> = rules.map(|id| &**id).collect();
+        let has_details = !self.permits() || !self.ignored.is_empty() || !policies.is_empty();
         // A reason can show the class of a secret, and whether it exists.
         if has_details && Right::Explain.is_held(context)? {
-            self.denial.iter().for_each(|denial| shown["reason"] = json!(denial.reason()));
-            if !self.ignored.is_empty() {
-                shown["ignored_properties"] = json!(self.ignored);
-            }
-            if !rules.is_empty() && Right::ReadRules.is_held(context)? {
-                shown["reason_admin"] = json!({ "policies": rules });
+            shown.reason = self.denial.as_ref().map(Denial::reason).or(shown.reason);
+            shown.ignored_properties = &self.ignored;
+            if !policies.is_empty() && Right::ReadRules.is_held(context)? {
+                shown.reason_admin = Some(json!({ "policies": policies }));
             }
         }
-        // `json!` would copy the context.
-        let mut answer = json!({ "decision": self.permits() });
-        answer["context"] = shown;
-        Ok(answer)
+        Ok(Rendered { decision: self.permits(), context: shown })
     }
 
-    fn render_permit(&self, context: &Context<'_>, shown: &mut Value) {
+    fn render_permit(&self, context: &Context<'_>, shown: &mut Shown<'_>) {
         let mut at = Vec::with_capacity(24);
         context.request.received.write_rfc3339(&mut at, Fraction::Millis);
-        shown["evaluated_at"] = String::from_utf8(at).unwrap_or_default().into();
-        shown["reason"] = json!("permit");
+        (shown.evaluated_at, shown.reason) = (String::from_utf8(at).ok(), Some("permit"));
         if let Some((terms, purpose)) = &self.grant {
             let revalidate = match terms.revalidate {
                 Revalidate::OnChange => "on_change".to_owned(),
@@ -135,17 +162,16 @@ impl Answer {
                 "renewable": terms.renewable,
             });
             grant.as_object_mut().into_iter().for_each(|members| members.retain(|_, value| !value.is_null()));
-            shown["keyward"] = json!({ "grant": grant });
+            shown.keyward = Some(json!({ "grant": grant }));
         }
-        if let Some(rules) = self.rules.as_ref().filter(|rules| !rules.obligations.is_empty()) {
-            shown["obligations"] = rules.obligations.iter().enumerate().map(obligation).collect();
-        }
+        shown.obligations =
+            self.rules.iter().flat_map(|rules| &rules.obligations).enumerate().map(obligation).collect();
     }
 }
 
 /// The id of the item `index`. The first has the id of the request's audit record, and the others differ from it only
 /// in the last two characters.
-pub(crate) fn id(context: &Context<'_>, index: usize) -> String {
+fn id(context: &Context<'_>, index: usize) -> String {
     let mut request = context.request.id;
     request.0[9] ^= index.to_le_bytes()[0];
     decision::id(request, context.request.received)

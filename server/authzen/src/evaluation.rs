@@ -3,13 +3,13 @@
 use std::borrow::Cow;
 
 use keyward_cedar::generic::Question;
-use keyward_core::audit::references;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
-use keyward_wire::response::ApiResponse;
-use serde_json::{Value, json};
+use keyward_wire::response::{ApiResponse, ResponseBody};
+use serde::Serialize;
+use serde_json::Value;
 
-use crate::answer::{self, Answer, Denial};
+use crate::answer::{Answer, Denial, Rendered};
 use crate::caller::{self, Right};
 use crate::decider::{self, Decider};
 use crate::input::{self, Object, invalid};
@@ -20,6 +20,11 @@ const EVALUATIONS_MAX: usize = 100;
 
 /// A question, or the reason why an item is none.
 type Item<'a> = Result<Question<'a>, String>;
+
+#[derive(Serialize)]
+struct Batch<'a> {
+    evaluations: &'a [Rendered<'a>],
+}
 
 pub(crate) async fn single(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     caller::admit(context, Right::Evaluate)?;
@@ -42,16 +47,13 @@ pub(crate) async fn batch(context: &Context<'_>) -> Result<ApiResponse, Refusal>
     rate::count(context, items.len())?;
     let items = items.iter().map(|item| item.as_object().ok_or("an evaluation must be an object"));
     let items: Vec<Item<'_>> = items.map(|item| input::question(item?, &body, None)).collect();
-    let mut response = json!({});
-    response["evaluations"] = evaluate(context, &items, stop_at).await?.into();
-    Ok(ApiResponse::bare(200, &response))
+    evaluate(context, &items, stop_at, |evaluations| serde_json::to_vec(&Batch { evaluations })).await
 }
 
 async fn respond_to_one(context: &Context<'_>, body: &Object) -> Result<ApiResponse, Refusal> {
     let question = input::question(body, body, None).map_err(invalid)?;
     rate::count(context, 1)?;
-    let answer = evaluate(context, &[Ok(question)], None).await?.pop();
-    Ok(ApiResponse::bare(200, &answer.ok_or_else(|| Refusal::internal("an evaluation has no answer"))?))
+    evaluate(context, &[Ok(question)], None, |answers| serde_json::to_vec(&answers.first())).await
 }
 
 /// The decision with which the answers end, by `options.evaluations_semantic`.
@@ -68,7 +70,12 @@ fn terminating_decision(body: &Object) -> Result<Option<bool>, Refusal> {
 }
 
 /// All items are decided even if the answers end early, so that a remote decision point is asked only once.
-async fn evaluate(context: &Context<'_>, items: &[Item<'_>], stop_at: Option<bool>) -> Result<Vec<Value>, Refusal> {
+async fn evaluate(
+    context: &Context<'_>,
+    items: &[Item<'_>],
+    stop_at: Option<bool>,
+    encode: fn(&[Rendered<'_>]) -> serde_json::Result<Vec<u8>>,
+) -> Result<ApiResponse, Refusal> {
     let decider = Decider::of(context).await?;
     let decide = |item: &Item<'_>| match item {
         Ok(question) => decider.decide(question),
@@ -78,20 +85,23 @@ async fn evaluate(context: &Context<'_>, items: &[Item<'_>], stop_at: Option<boo
     if let Some(last) = answers.iter().position(|answer| Some(answer.permits()) == stop_at) {
         answers.truncate(last + 1);
     }
-    let version = decider.version();
+    let version = format!("pv_{}", decider.version());
+    let rendered = answers.iter().enumerate().map(|(index, answer)| answer.render(context, index, &version));
+    let rendered = rendered.collect::<Result<Vec<_>, _>>()?;
+    let body = encode(&rendered).map_err(|error| Refusal::internal(error.to_string()))?;
+    let first_id = rendered.into_iter().next().map(|first| Cow::Owned(first.context.evaluation_id));
     let secret = match (&decider, items) {
         (Decider::Keyward(_), [Ok(Question { resource, .. })]) if resource.id.contains("://") => {
-            Some(references::of_uri(&*context.keys()?, resource.id).resource)
+            Some(context.keys()?.references.resource_ref(resource.id))
         }
         _ => None,
     };
     context.update_audit(|audit| {
         audit.resource_ref = secret;
         let details = audit.details.get_or_insert_default();
-        details.decision_id = Some(Cow::Owned(answer::id(context, 0)));
-        details.policy_version = Some(Cow::Owned(format!("pv_{version}")));
+        (details.decision_id, details.policy_version) = (first_id, Some(Cow::Owned(version.clone())));
     });
     let violations = answers.iter().filter(|answer| answer.denial == Some(Denial::Mount)).count();
     decider::record_violations(context, violations).await?;
-    answers.iter().enumerate().map(|(index, answer)| answer.render(context, index, version)).collect()
+    Ok(ApiResponse::new(200, ResponseBody::Bare(body)))
 }

@@ -67,6 +67,8 @@ async fn find(
     while examined < CANDIDATES_MAX && began.elapsed() < SEARCH_TIME_MAX {
         let Candidates { ids, next } = decider.candidates(searched, kind, &page.position)?;
         let shown = decider::each(context, &ids, &finds).await?;
+        // A request can hold only so many answers of a remote decision point.
+        context.authorizer()?.forget_answers();
         examined += ids.len().max(1);
         for ((id, position), is_shown) in ids.into_iter().zip(shown) {
             if is_shown && found.len() == page.limit {
