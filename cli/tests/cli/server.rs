@@ -263,6 +263,18 @@ fn init_reports_keys_lost_to_a_closed_stdout() {
 }
 
 #[test]
+fn generate_root_gives_a_tenant_a_new_administrator() {
+    let home = tempfile::tempdir().unwrap();
+    let home = home.path();
+    let _server = Server::start(home, &["--data=kept", "--listen=127.0.0.1:0"], "kv get");
+    run_ok(home, &["login", "-no-print"], &run_ok(home, &["operator", "init", "-field=root_token"], ""));
+    run_ok(home, &["tenant", "create", "shop"], "");
+    let generate = ["operator", "generate-root", "-tenant=shop", "-key-file=kept/seal/key", "-field=token"];
+    run_ok(home, &["login", "-no-print"], &run_ok(home, &generate, ""));
+    assert_eq!(run_ok(home, &["token", "lookup", "-field=namespace_path"], ""), "shop/");
+}
+
+#[test]
 fn passphrase_banner_omits_the_unseal_step() {
     let home = tempfile::tempdir().unwrap();
     let home = home.path();

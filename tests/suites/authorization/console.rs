@@ -47,8 +47,12 @@ struct Browser {
 
 impl Browser {
     fn log_in(node: &mut Client, token: &str) -> Self {
+        Self::log_in_with(node, &format!("method=token&token={token}"))
+    }
+
+    fn log_in_with(node: &mut Client, form: &str) -> Self {
         let mut browser = Self { csrf_token: "none".into(), ..Self::default() };
-        let response = browser.send(node, "POST /ui/login", &format!("method=token&token={token}")).expect(204);
+        let response = browser.send(node, "POST /ui/login", form).expect(204);
         let cookies = response.headers.iter().filter(|(name, _)| name.eq_ignore_ascii_case("set-cookie"));
         let session = cookies.map(|(_, value)| value).find(|value| value.starts_with("keyward-session=")).unwrap();
         assert!(session.contains("; HttpOnly; SameSite=Strict") && !session.contains("Domain"), "{session}");
@@ -237,4 +241,55 @@ fn a_transit_mount_is_not_a_folder_of_secrets() {
         let text = page(name, "path=vaultkeys/keys/orders").text();
         assert!(text.contains("no stored secrets") || text.contains("keys and no secrets"), "{name}: {text}");
     }
+}
+
+#[test]
+fn a_session_of_a_tenant_stays_in_it() {
+    let server = Server::dev();
+    let mut root = server.client();
+    reset(&mut root, "closed");
+    let created = root.post("sys/tenants/shop", &json!({})).expect(200).json();
+    let mut invited = root.with_token(created["data"]["admin"]["token"].as_str().unwrap());
+    let unwrapped = invited.post("sys/wrapping/unwrap", &json!({})).expect(200).json();
+    let token = unwrapped["auth"]["client_token"].as_str().unwrap();
+    let mut admin = root.with_token(token);
+    admin.post("sys/mounts/secret", &json!({ "type": "kv-v2" })).expect(204);
+    admin.post("sys/auth/userpass", &json!({ "type": "userpass" })).expect(204);
+    admin.post("auth/userpass/users/ann", &json!({ "password": "long-enough" })).expect(204);
+    reset(&mut admin, "open");
+
+    let anonymous = Browser { csrf_token: "none".into(), ..Browser::default() };
+    let form = anonymous.send(&mut root, "GET /ui/login", "tenant=shop").expect(200).text();
+    assert!(form.contains(r#"name="tenant" value="shop""#), "{form}");
+    assert!(anonymous.send(&mut root, "GET /ui/login", "").expect(200).text().contains("Choose a tenant"));
+    let password = "method=userpass&username=ann&password=long-enough";
+    for (form, error) in [
+        (format!("{password}&tenant=bank"), "no such tenant"),
+        (format!("method=token&token={ROOT}&tenant=shop"), "does not belong to this tenant"),
+    ] {
+        let refused = anonymous.send(&mut root, "POST /ui/login", &form).text();
+        assert!(refused.contains(error), "{refused}");
+    }
+    let ann = Browser::log_in_with(&mut root, &format!("{password}&tenant=shop"));
+    assert!(ann.send(&mut root, "GET /ui/account", "").expect(200).text().contains("Tenant </span>shop"));
+    ann.send(&mut root, "POST /ui/logout", "").expect(204);
+
+    let (browser, before, mut faults) = (Browser::log_in(&mut root, token), state(&mut root, "closed"), Vec::new());
+    assert!(browser.send(&mut root, "GET /ui/secrets", "path=secret/open/").text().contains(&marker("open", "name")));
+    browser.send(&mut root, "GET /ui/cluster", "").expect(403);
+    for route in routes() {
+        for folder in FOLDERS {
+            let parameters = parameters(&route, &name(folder));
+            let response = browser.send(&mut root, &route, &parameters);
+            let shown = &markers(&response.text()) - &markers(&parameters);
+            // The tenant's own audit records have the names that it has asked for.
+            let is_foreign = |found: &String| found.ends_with("closed") && *found != marker("closed", "name");
+            let needs_cluster = route.starts_with("GET") && response.text().contains("root namespace");
+            if response.status == 500 || shown.iter().any(is_foreign) || needs_cluster {
+                faults.push(format!("{route} on {folder} gives {} with {shown:?}", response.status));
+            }
+        }
+    }
+    assert!(faults.is_empty(), "{}", faults.join("\n"));
+    assert_eq!(state(&mut root, "closed"), before);
 }

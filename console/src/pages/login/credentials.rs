@@ -30,9 +30,9 @@ pub(super) async fn token(context: &Context, attempt: Attempt) -> Outcome {
         found => found,
     };
     let found = found.map_err(|failure| match failure.is_denied() {
+        _ if failure.is_unknown_tenant() => Failure::invalid("The token does not belong to this tenant."),
         true => Failure::new(failure.status, "The token is not valid.")
             .with_hint("It may be mistyped, expired, revoked, used up, or bound to another address."),
-        false if failure.is_unknown_tenant() => Failure::invalid("The token does not belong to this tenant."),
         false => failure,
     })?;
     let info: TokenInfo = keyward_api::decode(&found["data"]);
