@@ -13,6 +13,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 use keyward_auth::external::registered_sessions;
 use keyward_cedar::generic::Party;
 use keyward_cedar::{Principal, PrincipalKind};
+use keyward_core::runtime::shared_limit::Share;
 use keyward_core::error::Refusal;
 use keyward_core::identity::subjects::rows::{self, StateView};
 use keyward_core::identity::token::{LoginOrigin, Session, Token, TokenKind};
@@ -53,17 +54,16 @@ pub(super) struct Login {
 /// The logins of a subject, with the generations of [`TABLES`] at which they were found.
 type Cached = ([u64; TABLES.len()], Arc<[Login]>);
 
-/// Users and workloads by their id.
-#[derive(Default)]
-struct Cache([RwLock<HashMap<String, Cached>>; 2]);
+/// Workloads and users by their id.
+struct Cache([(RwLock<HashMap<String, Cached>>, Share); 2]);
 
 impl NodeState for Cache {
-    fn new(_: &App) -> Self {
-        Self::default()
+    fn new(app: &App) -> Self {
+        Self(["AuthZEN workloads", "AuthZEN users"].map(|name| (RwLock::default(), Share::new(app, name, CACHED_SUBJECTS_MAX))))
     }
 
     fn on_seal(&self) {
-        self.0.iter().for_each(|subjects| subjects.write().unwrap_or_else(PoisonError::into_inner).clear());
+        self.0.iter().for_each(|(subjects, _)| subjects.write().unwrap_or_else(PoisonError::into_inner).clear());
     }
 }
 
@@ -89,7 +89,7 @@ pub(super) fn kind(name: &str) -> Option<PrincipalKind> {
 /// The logins of a subject; never none.
 pub(super) fn logins(worker: &Worker, subject: Party<'_>) -> Result<Arc<[Login]>, Stop> {
     let kind = kind(subject.kind).ok_or_else(|| Denial::schema("`subject.type` must be user or workload"))?;
-    let cache = &worker.app.state::<Cache>().0[usize::from(kind == PrincipalKind::User)];
+    let (cache, share) = &worker.app.state::<Cache>().0[usize::from(kind == PrincipalKind::User)];
     // Read first: a concurrent change then makes the entry stale, never wrongly current.
     let generations = TABLES.map(|table| worker.app.barrier.generations().of(table));
     let cached = cache.read().unwrap_or_else(PoisonError::into_inner).get(subject.id).cloned();
@@ -104,7 +104,7 @@ pub(super) fn logins(worker: &Worker, subject: Party<'_>) -> Result<Arc<[Login]>
         return Err(Denial::schema(UNKNOWN).into());
     }
     let mut cache = cache.write().unwrap_or_else(PoisonError::into_inner);
-    if cache.len() >= CACHED_SUBJECTS_MAX {
+    if share.is_full(cache.len()) {
         cache.clear();
     }
     cache.insert(subject.id.to_owned(), (generations, Arc::clone(&logins)));

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use arc_swap::ArcSwapOption;
 use keyward_cedar::generic::{EntityDocument, PolicyDocument, Store};
+use keyward_core::runtime::shared_limit::Permits;
 use keyward_core::error::Refusal;
 use keyward_core::runtime::app::App;
 use keyward_core::runtime::state::NodeState;
@@ -18,13 +19,14 @@ use tokio::task::spawn_blocking;
 
 use super::{Contents, Document, Kind, PREFIX, Profile, SETTINGS_KEY, Settings};
 
-#[derive(Default)]
 struct Cache {
     /// Increases when a row changes, so that rows which were read before are known to be stale.
     generation: AtomicU64,
     current: ArcSwapOption<Loaded>,
     /// Held while compiling.
     turn: Arc<Mutex<()>>,
+    /// Held, too, so that not all tenants compile at once.
+    compiler: Permits,
 }
 
 struct Loaded {
@@ -64,7 +66,11 @@ pub(super) async fn turn(worker: &Worker) -> Turn {
 /// Checks that these documents form a store.
 pub(super) async fn check(worker: &Worker, documents: Vec<Document>) -> Result<(), Refusal> {
     let before = worker.app.state::<Cache>().current.load_full();
-    let checked = spawn_blocking(move || compile(&documents, before.as_deref(), &mut Parsed::default()).map(drop));
+    let permit = worker.app.state::<Cache>().compiler.acquire().await;
+    let checked = spawn_blocking(move || {
+        let _permit = permit;
+        compile(&documents, before.as_deref(), &mut Parsed::default()).map(drop)
+    });
     checked.await.map_err(|error| Refusal::internal(error.to_string()))?.map_err(Refusal::malformed)
 }
 
@@ -80,7 +86,7 @@ async fn load(worker: &Worker) -> Result<Arc<Loaded>, Refusal> {
         return Ok(cache.keep(Loaded { generation, version: 0, store: None, parsed: Parsed::default() }));
     };
     // The thread holds the turn and keeps the result, so a caller that disconnects wastes no work.
-    let app = Arc::clone(&worker.app);
+    let (app, turn) = (Arc::clone(&worker.app), (turn, cache.compiler.acquire().await));
     let compiled = spawn_blocking(move || {
         let (cache, _turn, mut parsed) = (app.state::<Cache>(), turn, Parsed::default());
         let store = compile(&contents.documents, cache.current.load_full().as_deref(), &mut parsed).map(Arc::new);
@@ -136,8 +142,9 @@ impl Cache {
 }
 
 impl NodeState for Cache {
-    fn new(_: &App) -> Self {
-        Self::default()
+    fn new(app: &App) -> Self {
+        let compiler = Permits::new(app, "AuthZEN stores", 1);
+        Self { generation: AtomicU64::new(0), current: ArcSwapOption::empty(), turn: Arc::default(), compiler }
     }
 
     fn on_row_change(&self, table: Table, key: &[u8]) {
