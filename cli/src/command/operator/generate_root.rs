@@ -270,7 +270,7 @@ fn show(session: &mut Session, response: &Response) -> Result<(), CliError> {
     let status: RootGeneration = response.decode();
     let rows = [
         ("Nonce", cell_of(&status.nonce)),
-        ("Tenant", cell_of(&status.tenant)),
+        ("Tenant", status.tenant.clone().unwrap_or_default()),
         ("Started", cell_of(&status.started)),
         ("Progress", format!("{}/{}", number(status.progress), number(status.required))),
         ("Complete", cell_of(&status.complete)),

@@ -13,13 +13,13 @@ use std::sync::{Arc, PoisonError, RwLock};
 use keyward_auth::external::registered_sessions;
 use keyward_cedar::generic::Party;
 use keyward_cedar::{Principal, PrincipalKind};
-use keyward_core::runtime::shared_limit::Share;
 use keyward_core::error::Refusal;
 use keyward_core::identity::subjects::rows::{self, StateView};
 use keyward_core::identity::token::{LoginOrigin, Session, Token, TokenKind};
 use keyward_core::pipeline::endpoint::Engine;
 use keyward_core::pipeline::login::{Account, is_valid_name};
 use keyward_core::runtime::app::App;
+use keyward_core::runtime::shared_limit::Share;
 use keyward_core::runtime::state::NodeState;
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::Mount;
@@ -59,7 +59,10 @@ struct Cache([(RwLock<HashMap<String, Cached>>, Share); 2]);
 
 impl NodeState for Cache {
     fn new(app: &App) -> Self {
-        Self(["AuthZEN workloads", "AuthZEN users"].map(|name| (RwLock::default(), Share::new(app, name, CACHED_SUBJECTS_MAX))))
+        Self(
+            ["AuthZEN workloads", "AuthZEN users"]
+                .map(|name| (RwLock::default(), Share::new(app, name, CACHED_SUBJECTS_MAX))),
+        )
     }
 
     fn on_seal(&self) {

@@ -7,9 +7,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use arc_swap::ArcSwapOption;
 use keyward_cedar::generic::{EntityDocument, PolicyDocument, Store};
-use keyward_core::runtime::shared_limit::Permits;
 use keyward_core::error::Refusal;
 use keyward_core::runtime::app::App;
+use keyward_core::runtime::shared_limit::Permits;
 use keyward_core::runtime::state::NodeState;
 use keyward_core::runtime::worker::Worker;
 use keyward_model::Table;
