@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use hyper::header::{HeaderMap, HeaderName};
+use hyper::header::{HeaderMap, HeaderName, HeaderValue};
 use hyper::http::request::Parts;
 use keyward_api::mounts::MOUNT_LOOKUP;
 use keyward_api::token::TokenLimits;
@@ -68,12 +68,15 @@ pub(super) struct Reservation {
 }
 
 impl Key {
-    /// Returns `None` unless the request is a plain read of a secret.
-    pub(super) fn from_request(head: &Parts, path: &str, headers: &HeaderMap) -> Option<Self> {
-        // Grants, proofs, wrapping, namespaces, and any other header that changes the meaning of a request.
-        let is_special = |name: &HeaderName| {
+    /// Returns `None` unless the request is a plain read of a secret. `tenant` is that of its token.
+    pub(super) fn from_request(head: &Parts, path: &str, headers: &HeaderMap, tenant: Option<&str>) -> Option<Self> {
+        // Grants, proofs, wrapping, other namespaces, and any other header that changes the meaning of a request.
+        let is_special = |(name, value): (&HeaderName, &HeaderValue)| {
             let name = name.as_str();
-            !["x-vault-token", "x-vault-request"].contains(&name)
+            let is_own = |tenant: &str| value.to_str().is_ok_and(|named| named.trim_matches('/') == tenant);
+            let is_neutral = ["x-vault-token", "x-vault-request"].contains(&name)
+                || (name == "x-vault-namespace" && tenant.is_some_and(is_own));
+            !is_neutral
                 && (name == "dpop"
                     || ["keyward-", "x-keyward-", "x-vault-"].iter().any(|start| name.starts_with(start)))
         };
@@ -87,7 +90,7 @@ impl Key {
         let is_short = path.len() + query.len() <= TARGET_BYTES_MAX
             && (is_list || !path.ends_with('/') || path.starts_with(MOUNT_LOOKUP));
         let path = if is_list { format!("{}/", path.trim_end_matches('/')) } else { path.to_owned() };
-        (is_read && is_secret && is_short && tokens == 1 && !headers.keys().any(is_special))
+        (is_read && is_secret && is_short && tokens == 1 && !headers.iter().any(is_special))
             .then(|| Self { path, query: query.to_owned() })
     }
 }
@@ -322,7 +325,10 @@ mod tests {
         ] {
             let request = hyper::Request::builder().method(method).header("x-vault-token", "t").header(header, "1");
             let (head, ()) = request.body(()).unwrap().into_parts();
-            assert_eq!(Key::from_request(&head, path, &head.headers).is_some(), has_key, "{method} {path} {header}");
+            let key = |tenant| Key::from_request(&head, path, &head.headers, tenant);
+            assert_eq!(key(None).is_some(), has_key, "{method} {path} {header}");
+            assert_eq!(key(Some("2")).is_some(), has_key, "{method} {path} {header}");
+            assert_eq!(key(Some("1")).is_some(), has_key || header == "x-vault-namespace", "{method} {path} {header}");
         }
     }
 }

@@ -17,7 +17,7 @@ use hyper::{Method, Request, StatusCode};
 use keyward_api::auth::Auth;
 use keyward_api::error::ErrorBody;
 use keyward_api::token::TokenInfo;
-use keyward_api::{Envelope, decode};
+use keyward_api::{Envelope, decode, tenants};
 use keyward_model::{Clock as _, Secret, SystemClock};
 use keyward_sdk::time::now;
 use serde_json::{Value, json};
@@ -133,7 +133,8 @@ impl Proxy {
         let bearer = || text(&headers, "authorization")?.strip_prefix("Bearer ");
         let token = Secret::new(text(&headers, "x-vault-token").or_else(bearer).unwrap_or_default().to_owned());
         let sent_at = now();
-        let key = Key::from_request(head, path, &headers).filter(|_| body.is_empty() && !shows_token);
+        let (path, tenant) = (within_tenant(path, &token), tenants::of_token(token.expose()));
+        let key = Key::from_request(head, path, &headers, tenant).filter(|_| body.is_empty() && !shows_token);
         let reservation =
             key.and_then(|key| self.state.with_cache(|cache| cache.reserve(&token, key, sent_at)).flatten());
         Exchange { proxy: self, head, path, token, uses_agent_token, shows_token, reservation, sent_at }
@@ -144,7 +145,7 @@ impl Proxy {
 struct Exchange<'a> {
     proxy: &'a Proxy,
     head: &'a Parts,
-    /// Below `/v1/`, decoded; empty for other APIs.
+    /// Below `/v1/` and the name of the token's tenant, decoded; empty for other APIs.
     path: &'a str,
     token: Secret<String>,
     uses_agent_token: bool,
@@ -268,8 +269,8 @@ impl Exchange<'_> {
             if !status.is_success() {
                 return;
             }
-            if let Some(auth @ Auth { client_token: Some(token), .. }) =
-                auth.as_ref().filter(|_| path.starts_with("auth/"))
+            if let Some(auth @ Auth { client_token: Some(token), .. }) = &auth
+                && within_tenant(path, &token.0).starts_with("auth/")
             {
                 cache.admit(&token.0, auth.limits(), self.sent_at);
             } else if path == "auth/token/lookup-self" {
@@ -284,6 +285,11 @@ impl Exchange<'_> {
             }
         });
     }
+}
+
+/// A path may begin with the tenant's name. Events and checks of rights use the form without it.
+fn within_tenant<'a>(path: &'a str, token: &Secret<String>) -> &'a str {
+    tenants::of_token(token.expose()).and_then(|tenant| path.strip_prefix(tenant)?.strip_prefix('/')).unwrap_or(path)
 }
 
 fn quit(checks: RequestChecks, head: &Parts) -> Response {

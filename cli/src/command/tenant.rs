@@ -37,7 +37,7 @@ pub(crate) enum Command {
     Suspend(Name),
     /// End a suspension
     Resume(Name),
-    /// Revoke the tokens of a tenant that has no mount yet, and show a new wrapped administrator's token
+    /// Revoke the tokens of a tenant that is still empty, and show a new wrapped administrator's token
     Invite(Name),
     /// Revoke a tenant's leases, destroy its data and keys, and wait until it is gone
     Delete(delete::Arguments),

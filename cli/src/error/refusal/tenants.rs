@@ -11,9 +11,9 @@ pub(super) fn explain(refusal: &Refusal) -> Option<(String, Vec<String>)> {
         if refusal.is("TENANT_HEADER_MISMATCH") || refusal.mentions("namespace not found") {
             let own = "a token works only in its own tenant, and needs no namespace";
             ("namespace not found, or the token belongs to another".into(), &[NAMESPACE_SOURCES, own])
-        } else if refusal.is("TENANT_SUSPENDED") {
+        } else if refusal.is("TENANT_SUSPENDED") || mentions(403, "tenant is suspended") {
             let resume = "the cluster's operator can end a suspension: `keyward tenant resume NAME`";
-            ("the tenant is suspended, or is being deleted".into(), &[resume])
+            ("the tenant is suspended".into(), &[resume])
         } else if mentions(400, "only available in root namespace") || mentions(400, "unavailable in namespaces") {
             let operator = "it needs a token of the tenant `default`, and no namespace";
             (format!("`{}` belongs to the cluster, not to a tenant", refusal.path), &[operator, NAMESPACE_SOURCES])

@@ -58,7 +58,7 @@ class BaseClient(Opaque):
             tls_server_name: The name in the servers' certificates, if it is not their host.
             client_cert: The file with the client's certificate.
             client_key: The file with its key.
-            namespace: The namespace of a Vault or OpenBao.
+            namespace: The tenant to log in to, or a namespace of Vault or OpenBao.
             timeout_seconds: The time for a whole request to one address; 5 by default.
             retry_seconds: The time for all attempts of one call.
             cache_ttl_seconds: For how long a value is fresh. 0 turns the cache off.
