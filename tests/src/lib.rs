@@ -1,7 +1,7 @@
 //! The harness of the black-box suites in `tests/suites`.
 //!
 //! - Nodes: [`server`] starts and kills `keyward` processes, if needed on a small [`disk`] or a [`slow_disk`]. [`client`] sends
-//!   them raw HTTP.
+//!   them raw HTTP, and [`tenant`] creates tenants.
 //! - Clusters: [`cluster`] runs several nodes and injects faults, [`network`] partitions them and [`proxy`] delays their
 //!   links. [`load`] runs clients and records a [`history`], which [`order`] and [`linearizable`] check with the help of
 //!   [`owners`]. [`uses`] is a load on grants.
@@ -21,6 +21,8 @@ pub mod server;
 pub mod disk;
 
 pub mod slow_disk;
+
+pub mod tenant;
 
 pub mod archive;
 

@@ -5,6 +5,7 @@ so nothing that Keyward verifies was produced by its own code.
 """
 
 import atexit
+import copy
 import datetime
 import http.server
 import ipaddress
@@ -133,6 +134,8 @@ def http_call(verb, url, **more):
 class Node:
     """A Keyward node with TLS: a new one with the secret `secret/app` and the policy `app`, or one that joins another."""
 
+    namespace = None
+
     def __init__(self, joins=None, listen="", **variables):
         address, name = f"127.0.0.1:{port()}", f"node{next(NUMBERS)}"
         self.url, self.data = f"https://{address}", FOLDER / name
@@ -147,12 +150,25 @@ class Node:
         self.root = self.client(joins.root.token if joins else self.call("PUT", "sys/init").json()["root_token"])
         wait_for(self.root.is_authenticated)
         if not joins:
-            self.write("sys/mounts/secret", type="kv-v2")
-            self.write("secret/data/app", data={"word": "one"})
-            self.write("sys/policies/acl/app", policy='path "secret/data/app" { capabilities = ["read"] }')
+            self.fill("one")
+
+    def fill(self, word):
+        self.write("sys/mounts/secret", type="kv-v2")
+        self.write("secret/data/app", data={"word": word})
+        self.write("sys/policies/acl/app", policy='path "secret/data/app" { capabilities = ["read"] }')
+
+    def tenant(self, name):
+        """This node as seen by a new tenant, whose name is in its `secret/app` and in the header of every request."""
+        view = copy.copy(self)
+        view.namespace = name
+        invitation = self.write(f"sys/tenants/{name}")["data"]["admin"]["token"]
+        view.root = view.client(view.client(invitation).sys.unwrap()["auth"]["client_token"])
+        view.fill(name)
+        return view
 
     def client(self, token="", certificate=None):
-        return hvac.Client(self.url, token, cert=certificate and certificate.files, verify=CA.files[0])
+        cert = certificate and certificate.files
+        return hvac.Client(self.url, token, cert=cert, verify=CA.files[0], namespace=self.namespace)
 
     def write(self, path, **data):
         return self.root.write_data(path, data=data)
@@ -164,7 +180,8 @@ class Node:
         self.run(KEYWARD, "authz", "policy", "write", "-yes", secret, file(text), VAULT_TOKEN=self.root.token)
 
     def call(self, verb, path, body=None, token="", certificate=None, headers=None, **more):
-        headers, cert = {"X-Vault-Token": token, **(headers or {})}, certificate and certificate.files
+        headers = {"X-Vault-Token": token, "X-Vault-Namespace": self.namespace, **(headers or {})}
+        cert = certificate and certificate.files
         return http_call(verb, f"{self.url}/v1/{path}", json=body, headers=headers, cert=cert, **more)
 
     def start(self, *words, **variables):

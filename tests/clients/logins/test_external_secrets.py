@@ -20,3 +20,11 @@ class ExternalSecrets(Case):
         secret_id = self.node.write(f"{self.at}/role/controller/secret-id")["data"]["secret_id"]
         login = self.node.call("PUT", f"{self.at}/login", {"role_id": "controller", "secret_id": secret_id})
         reconcile(self, self.token(login))
+
+
+class InATenant(ExternalSecrets):
+    """The store has `namespace`."""
+
+    @classmethod
+    def setUpClass(cls):
+        cls.node = Node().tenant("team")

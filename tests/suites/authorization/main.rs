@@ -37,6 +37,8 @@ mod transit;
 
 mod console;
 
+mod tenants;
+
 use keyward_tests::suite::{self, SeededRng};
 
 use crate::fixture::{KV2, MOUNTS};

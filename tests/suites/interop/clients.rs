@@ -64,6 +64,11 @@ fn logins_with_a_second_factor() {
 }
 
 #[test]
+fn hvac_with_tenants() {
+    unittest("logins", "test_tenants");
+}
+
+#[test]
 fn external_secrets() {
     unittest("logins", "test_external_secrets");
 }
@@ -71,6 +76,11 @@ fn external_secrets() {
 #[test]
 fn terraform() {
     unittest("terraform", "test_terraform");
+}
+
+#[test]
+fn terraform_with_a_tenant() {
+    unittest("terraform", "test_tenant");
 }
 
 #[test]

@@ -20,6 +20,7 @@ mod run_use;
 mod static_roles;
 mod store_leases;
 mod stores;
+mod tenants;
 mod transit;
 mod vault_name;
 mod vault_operator;

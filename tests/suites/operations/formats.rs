@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::Command;
 
 use keyward_tests::server::{Server, binary};
-use keyward_tests::{prerequisite, suite};
+use keyward_tests::{prerequisite, suite, tenant};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -57,7 +57,13 @@ fn assert_opens_intact(format: &Path) {
         let mut root = server.client().with_token(recorded["root_token"].as_str().unwrap());
         let written = root.post("deep/er/data/new", &json!({"data": {"start": start}}));
         assert_eq!(written.json()["data"]["version"], json!(start), "the server accepts writes");
-        if start == 2 {
+        if start == 1 {
+            // The data belongs to `default`, and stays the same beside a tenant with the same mount.
+            let mut admin = tenant::create(&mut root, "later", &json!({}));
+            admin.post("sys/mounts/deep/er", &json!({"type": "kv-v2"})).expect(204);
+            admin.list("deep/er/metadata").expect(404);
+            admin.post("deep/er/data/new", &json!({"data": {}})).expect(200);
+        } else {
             compare(&server, std::slice::from_ref(wrapped));
         }
         assert!(server.stop().success());

@@ -31,7 +31,7 @@ macro_rules! group {
 
 pub(crate) const OPERATIONS: &[Scenario] = group! {
     settings: [first_use, refused_settings, tls],
-    logins: [token_file, approle, jwt_and_kubernetes, refused_login, given_token_renewal, renewal_and_new_login],
+    logins: [token_file, approle, namespace, jwt_and_kubernetes, refused_login, given_token_renewal, renewal_and_new_login],
     secrets: [values, errors, versions_and_aliases, writes, version_1_mount, lost_write, closed_client],
     grants: [grants, execute],
     rotations: [canary, reports],

@@ -5,6 +5,7 @@ use std::os::unix::net::UnixStream;
 
 use keyward_tests::client::Client;
 use keyward_tests::server::ROOT;
+use keyward_tests::tenant;
 
 use super::*;
 
@@ -71,6 +72,37 @@ fn listeners_use_the_auto_auth_token_without_revealing_it() {
     third.signal("-TERM");
     third.expect_exit(0);
     assert!(!third.path("sock").exists());
+}
+
+#[test]
+fn cache_treats_all_ways_to_name_a_tenant_alike() {
+    let mut server = server();
+    let mut admin = tenant::create(&mut server.client(), "shop", &json!({}));
+    admin.post("sys/mounts/secret", &json!({"type": "kv-v2"})).expect(204);
+    let (_agent, anonymous) = agent(&server, "cache { use_auto_auth_token = true }");
+    let mut own = anonymous.with_token(admin.token());
+    let mut revoked = anonymous.with_token(&token(&mut admin, &json!({})));
+    for name in ["db", "deleted"] {
+        admin.post(&format!("secret/data/{name}"), &json!({"data": {"password": "of shop"}})).expect(200);
+    }
+    for client in [&mut own, &mut revoked] {
+        client.get("shop/auth/token/lookup-self").expect(200);
+        client.get("shop/secret/data/db").expect(200);
+    }
+    own.get("secret/data/deleted").expect(200);
+    own.delete("shop/secret/data/deleted").expect(204);
+    own.get("shop/sys/mounts").expect(200);
+
+    server.kill();
+    revoked.get(DB).expect(200);
+    revoked.post("shop/auth/token/revoke-self", &json!({})).expect(502);
+    revoked.get("shop/secret/data/db").expect(502);
+    let named = |client: &mut Client, name| client.call_with("GET", DB, &[("X-Vault-Namespace", name)], None);
+    assert!(named(&mut own, "shop/").expect(200).text().contains("of shop"));
+    named(&mut own, "bank").expect(502);
+    for path in ["secret/data/deleted", "shop/sys/mounts"] {
+        own.get(path).expect(502);
+    }
 }
 
 #[test]

@@ -7,9 +7,10 @@ use aws_lc_rs::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use keyward_tests::target::Target;
+use keyward_tests::tenant;
 use serde_json::json;
 
-use crate::proxy::{Fault, READ};
+use crate::proxy::{EVENTS, Fault, READ};
 use crate::world::{MARKER, World, eventually, patient, value, with};
 
 const LOGIN: &str = "/login";
@@ -41,6 +42,27 @@ pub(super) fn approle(world: &mut World) {
     app.advance(601);
     app.get(&world.write("after-expiry", 1));
     assert_ne!(last_token(), expired);
+}
+
+/// The tenant has the same role id and path as `default`, and its own events.
+pub(super) fn namespace(world: &mut World) {
+    let [role_id, _] = world.approle("10m", "10m");
+    let (db, path) = (world.reference("db"), world.path("data", "db"));
+    let mut admin = tenant::create(&mut world.cluster.client(0), "shop", &json!({}));
+    admin.post("sys/mounts/secret", &json!({ "type": "kv-v2" })).expect(204);
+    admin.post(&path, &json!({ "data": { "password": value(7) } })).expect(200);
+    let policy = format!("path \"{path}\" {{ capabilities = [\"read\"] }}");
+    admin.post("sys/policies/acl/app", &json!({ "policy": policy })).expect(204);
+    admin.post("sys/auth/approle", &json!({ "type": "approle" })).expect(204);
+    admin.post("auth/approle/role/app", &json!({ "role_id": role_id.1, "token_policies": "app" })).expect(204);
+    let issued = admin.post("auth/approle/role/app/secret-id", &json!({})).expect(200).json();
+    let secret_id = ("KEYWARD_SECRET_ID", issued["data"]["secret_id"].as_str().unwrap().to_owned());
+
+    let mut app = world.open(&[role_id, secret_id, ("VAULT_NAMESPACE", "shop".to_owned())], patient());
+    assert_eq!(app.get(&db)["value"], value(7));
+    eventually("the event stream opens", || (world.proxy.successes(EVENTS) > 0).then_some(()));
+    admin.post(&path, &json!({ "data": { "password": value(2) } })).expect(200);
+    app.await_version(&db, 2);
 }
 
 pub(super) fn jwt_and_kubernetes(world: &mut World) {
