@@ -68,7 +68,7 @@ impl World {
 
     /// The id of this kind. Without PostgreSQL there is no lease.
     pub(super) fn id(&self, kind: &str) -> &str {
-        self.ids.get(kind).map_or_else(|| if kind.contains("lease") { "none" } else { panic!("no {kind}") }, |id| id)
+        self.ids.get(kind).map_or_else(|| if kind.contains("lease") { "none" } else { panic!("no {kind}") }, String::as_str)
     }
 
     /// The kinds and ids that a reading request can find.
@@ -177,7 +177,10 @@ impl World {
             ("sys/policies/acl", json!({ "policy": policy })),
             ("sys/policies/password", json!({ "policy": passwords })),
             ("sys/quotas/rate-limit", json!({ "rate": 100_000, "path": "plain/" })),
-            ("sys/authz/store/policies", json!({ "policy": format!("// {HIDDEN}\npermit(principal, action, resource);") })),
+            (
+                "sys/authz/store/policies",
+                json!({ "policy": format!("// {HIDDEN}\npermit(principal, action, resource);") }),
+            ),
             ("auth/token/roles", json!({ "allowed_policies": policies })),
             ("auth/userpass/users", json!({ "password": PASSWORD, "token_policies": policies })),
             ("auth/approle/role", json!({ "token_policies": policies })),
