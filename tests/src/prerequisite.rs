@@ -12,8 +12,12 @@ use crate::suite;
 const PREREQUISITES: &str = include_str!("../prerequisites.txt");
 const OLDER_RELEASES: &str = include_str!("../older-releases.txt");
 /// Programs whose path can be set by an environment variable.
-const VARIABLES: [(&str, &str); 3] =
-    [("vault", "KEYWARD_VAULT"), ("minio", "KEYWARD_MINIO"), ("terraform", "KEYWARD_TERRAFORM")];
+const VARIABLES: [(&str, &str); 4] = [
+    ("vault", "KEYWARD_VAULT"),
+    ("minio", "KEYWARD_MINIO"),
+    ("cerbos", "KEYWARD_CERBOS"),
+    ("terraform", "KEYWARD_TERRAFORM"),
+];
 
 /// Records that the current test, or a part of it, does not run because `prerequisite` is missing.
 ///

@@ -3,6 +3,7 @@
 mod answers;
 mod deadlines;
 mod reads;
+mod remote;
 mod strict;
 
 use std::net::TcpListener;

@@ -1,5 +1,6 @@
 //! The conditions of rules on second factors, tickets and clusters, through the enforcement point.
 
+pub(super) mod remote;
 mod replay;
 mod strict;
 mod tickets;

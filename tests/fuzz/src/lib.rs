@@ -86,6 +86,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "rules", run: rules, corpus: rule_texts },
     Target { name: "authzen", run: authzen, corpus: authzen::corpus },
     Target { name: "ticket", run: ticket, corpus: tickets },
+    Target { name: "remote_answer", run: remote_answer, corpus: remote_answers },
     Target { name: "template", run: template, corpus: template_texts },
     Target { name: "yaml", run: yaml, corpus: yaml::corpus },
     Target { name: "yaml_edit", run: yaml_edit, corpus: yaml::corpus },
@@ -176,6 +177,30 @@ fn destination_texts() -> Vec<Vec<u8>> {
     let credentials = "[default]\naws_access_key_id = a\naws_secret_access_key = 'b'\n";
     let listing = "<?xml version='1.0'?><L xmlns='x'><C><Key>a&amp;&#34;<![CDATA[b]]></Key><Size/></C></L>";
     ["s3://bucket/a/b", "/var/backups", &name, credentials, listing].map(Vec::from).into()
+}
+
+/// Fuzzes the answers of a remote decision point. Only `true` permits, and a batch is answered in full.
+pub fn remote_answer(bytes: &[u8]) {
+    for count in 1..=2 {
+        let Ok(answers) = keyward_core::runtime::remote::answer::parse(bytes, count) else { continue };
+        let body: serde_json::Value = serde_json::from_slice(bytes).unwrap_or_default();
+        assert_eq!(answers.len(), count);
+        for (index, answer) in answers.iter().enumerate() {
+            let item = if count == 1 { &body } else { &body["evaluations"][index] };
+            let is_permit = matches!(answer, keyward_core::request::consultation::Answer::Permit(_));
+            assert_eq!(item["decision"], is_permit);
+        }
+    }
+}
+
+fn remote_answers() -> Vec<Vec<u8>> {
+    [
+        r#"{"decision":true,"context":{"keyward":{"grant":{"ttl_seconds":60,"revalidate":"interval:5"}}}}"#,
+        r#"{"decision":true,"context":{"obligations":[{"type":"custom","properties":{"vendor":"keyward","name":"grant"}}]}}"#,
+        r#"{"evaluations":[{"decision":true},{"decision":false,"context":{"error":{"message":"no"}}}]}"#,
+    ]
+    .map(Vec::from)
+    .into()
 }
 
 /// Fuzzes tickets, which go into audit records, notifications and terminals.

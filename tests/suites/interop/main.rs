@@ -5,6 +5,7 @@
 
 mod agent;
 mod aws_credentials;
+mod cerbos;
 mod clients;
 mod console;
 mod database;
