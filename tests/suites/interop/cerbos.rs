@@ -1,5 +1,6 @@
 //! A real Cerbos as the remote decision point, with the policy of the guide.
 
+use std::net::TcpStream;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -56,6 +57,7 @@ impl Cerbos {
         command.arg("server").args(settings.map(|setting| format!("--set={setting}")));
         command.current_dir(&self.folder).env("CERBOS_NO_TELEMETRY", "1").stdout(Stdio::null());
         self.child = Some(command.spawn().unwrap());
+        suite::wait_for("Cerbos listens", LIMIT, || TcpStream::connect(http).ok());
     }
 
     fn kill(&mut self) {

@@ -138,7 +138,7 @@ impl<'a> Viewer<'a> {
         };
         let tables = self.context.worker.tables()?;
         let Some(mount) = tables.mounts.iter().find(|found| found.id == *mount) else { return Ok(false) };
-        Ok(self.context.authorizer()?.try_authorize(mount, path, ReadMetadata)?.is_some())
+        Ok(self.context.authorizer()?.try_authorize_detail(mount, path, ReadMetadata)?.is_some())
     }
 
     fn find(&mut self, id: &str) -> Result<ChangeRequest, Refusal> {

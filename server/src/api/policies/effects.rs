@@ -167,7 +167,7 @@ async fn resource_uris(
         // them.
         if mount.is_local()
             && mount.has_secrets()
-            && let Some(listing) = context.authorizer()?.try_authorize(mount, "", List::Folder)?
+            && let Some(listing) = context.authorizer()?.try_authorize_detail(mount, "", List::Folder)?
         {
             let names = SecretStore::list(&listing).await?;
             for folder in names.iter().filter(|name| name.ends_with('/')).take(FOLDERS_MAX) {

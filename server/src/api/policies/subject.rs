@@ -52,7 +52,9 @@ pub(super) fn login_session(worker: &Worker, mount: &Mount, holder: Account) -> 
 
 fn token(worker: &Worker, policies: Vec<String>) -> Token {
     let barrier = &worker.app.barrier;
-    Token::new(TokenKind::Service, "", policies, barrier.now(), barrier.entropy())
+    let token = Token::new(TokenKind::Service, "", policies, barrier.now(), barrier.entropy());
+    // A random name would make each run of the request a new question for the remote decision point.
+    Token { accessor: "hypothetical".into(), ..token }
 }
 
 /// A synthetic session. It is not stored, so it cannot be used to authenticate.

@@ -72,7 +72,7 @@ fn it_narrows_local_policies_and_never_widens_them() {
         assert_eq!([bob.get(DB).await.status, bob.read(URI).await.status], [403; 2]);
         assert_eq!(engine.calls().len(), 0);
 
-        let read = json!({ "uri": format!("{URI}?version=1#password"), "purpose": "charge" });
+        let read = json!({ "uri": format!("{URI}#password?version=1"), "purpose": "charge" });
         ann.post("secrets/read", read).await.ok();
         let [call] = &engine.calls()[..] else { panic!("a read is one call") };
         assert!(call.path() == "/access/v1/evaluation" && call.head.contains("x-request-id: "), "{call:?}");
@@ -176,7 +176,7 @@ fn many_questions_go_in_batches_and_each_gets_its_own_answer() {
     with_engine(async |Scene { engine, ann, .. }| {
         let uri = |number: usize| format!("{FOLDER}n{number}");
         let sets: Vec<_> =
-            (0..120).map(|number| json!({ "op": "set", "uri": uri(number), "value": { "a": "b" } })).collect();
+            (0..120).map(|number| json!({ "op": "set", "uri": uri(number), "expected_version": 0, "value": { "a": "b" } })).collect();
         engine.decide(|question| !resource(question).ends_with('7'));
         let done = ann.post("bulk", json!({ "operations": sets, "continue_on_error": true })).await.ok();
         for (number, result) in done["results"].as_array().unwrap().iter().enumerate() {

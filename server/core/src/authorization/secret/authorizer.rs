@@ -18,7 +18,7 @@ use crate::audit::references;
 use crate::authorization::decision::variants::ReadVariant;
 use crate::authorization::rights::Rights;
 use crate::authorization::{database, decision, egress};
-use crate::error::{Problem, Refusal};
+use crate::error::{NoDecision, Problem, Refusal};
 use crate::identity::scopes::Scope;
 use crate::identity::token::Session;
 use crate::request::access::AccessRequest;
@@ -227,6 +227,27 @@ impl<'a> Authorizer<'a> {
     ) -> Result<Option<Authorization<'a, O>>, Refusal> {
         let AccessDecision { outcome, terms, .. } = self.decide(Resource::new(mount, path), &operation, None)?;
         Ok((outcome == Outcome::Allowed).then(|| self.authorization(mount, path.to_owned(), operation, terms)))
+    }
+
+    /// Like [`Authorizer::try_authorize`], for a detail that is left out while the remote decision point gives no answer.
+    ///
+    /// # Errors
+    /// The server is sealed, or a row cannot be read.
+    pub fn try_authorize_detail<O: SecretOperation>(
+        self,
+        mount: &Arc<Mount>,
+        path: &str,
+        operation: O,
+    ) -> Result<Option<Authorization<'a, O>>, Refusal> {
+        let consultation = self.request.consultation();
+        let mode = match consultation.mode() {
+            Mode::Require => Mode::Tolerate,
+            other => other,
+        };
+        match consultation.with_mode(mode, || self.try_authorize(mount, path, operation)) {
+            Err(Refusal::NoDecision(NoDecision::Unavailable | NoDecision::BadResponse)) => Ok(None),
+            decided => decided,
+        }
     }
 
     /// Whether a `deny`, a parameter rule or a forbidding rule denies the operation, or the remote decision point does

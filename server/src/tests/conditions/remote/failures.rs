@@ -46,8 +46,8 @@ fn nothing_but_a_plain_true_permits() {
             clock.advance(10);
             let (native, vault) = (ann.read(URI).await, ann.get(DB).await);
             assert_eq!(
-                (native.code(), native.header("retry-after"), vault.status),
-                (UNAVAILABLE, Some("1"), 503),
+                (native.code(), native.body["retry_after_ms"].as_u64(), vault.status),
+                (UNAVAILABLE, Some(1000), 503),
                 "{shown}"
             );
             assert!(engine.calls().iter().all(|call| call.path() == "/access/v1/evaluation"), "{shown}");
