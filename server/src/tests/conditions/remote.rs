@@ -175,8 +175,9 @@ fn every_path_to_a_secret_needs_its_permit() {
 fn many_questions_go_in_batches_and_each_gets_its_own_answer() {
     with_engine(async |Scene { engine, ann, .. }| {
         let uri = |number: usize| format!("{FOLDER}n{number}");
-        let sets: Vec<_> =
-            (0..120).map(|number| json!({ "op": "set", "uri": uri(number), "expected_version": 0, "value": { "a": "b" } })).collect();
+        let sets: Vec<_> = (0..120)
+            .map(|number| json!({ "op": "set", "uri": uri(number), "expected_version": 0, "value": { "a": "b" } }))
+            .collect();
         engine.decide(|question| !resource(question).ends_with('7'));
         let done = ann.post("bulk", json!({ "operations": sets, "continue_on_error": true })).await.ok();
         for (number, result) in done["results"].as_array().unwrap().iter().enumerate() {
