@@ -5,6 +5,7 @@ use keyward_node::config::Config;
 use super::*;
 use crate::testing::activate_rules;
 use crate::testing::people::person;
+use crate::tests::conditions::remote::engine::{Engine, Reply};
 
 const ALL: &str = r#"path "secret/*" { capabilities = ["create", "read", "update", "delete", "list"] }"#;
 
@@ -78,6 +79,28 @@ fn policies_rules_and_scopes_decide_as_for_the_real_request() {
             );
             activate_rules(worker, &rules).await;
         }
+    });
+}
+
+#[test]
+fn the_remote_decision_point_narrows_evaluations_and_searches() {
+    let engine = &Engine::start();
+    let set = |config: &mut Config| {
+        engine.configure(config);
+        config.enforcement.negative_cache_ttl_s = 0;
+    };
+    on_a_node_with(set, async |worker, _| {
+        prepare(worker).await;
+        let caller = token(worker, "all", ALL, json!({})).await;
+        engine.decide(|asked| asked["resource"]["id"] != DB);
+        assert_eq!(compare(worker, "all", &caller).await, 5);
+        let asked = question(&caller.1, "read", DB);
+        let found = ask(worker, "search/resource", &asked).await;
+        assert_eq!(ids(&found), ["keyward+kv2://secret/dev/db", "keyward+kv2://secret/prod/new-all"]);
+
+        engine.reply(Reply::status(500));
+        let (status, problem) = call(worker, "root", "evaluation", &asked).await;
+        assert_eq!((status, &problem["code"]), (503, &json!("PDP_UNAVAILABLE")));
     });
 }
 
