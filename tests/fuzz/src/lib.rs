@@ -32,6 +32,7 @@ pub use egress_request::egress_request;
 pub use egress_rule::egress_rule;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Uri};
 pub use kafka::kafka;
+use keyward_auth::external::SpiffeId;
 use keyward_auth::jose::{Jwt, KeySet, Leeway};
 use keyward_backup::destination::Name;
 use keyward_cedar as cedar;
@@ -82,6 +83,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "kafka", run: kafka, corpus: kafka::corpus },
     Target { name: "dpop", run: dpop, corpus: proofs },
     Target { name: "jwt", run: jwt, corpus: jwts },
+    Target { name: "spiffe_id", run: spiffe_id, corpus: spiffe_ids },
     Target { name: "certificate", run: certificate, corpus: certificate::corpus },
     Target { name: "rules", run: rules, corpus: rule_texts },
     Target { name: "authzen", run: authzen, corpus: authzen::corpus },
@@ -201,6 +203,21 @@ fn remote_answers() -> Vec<Vec<u8>> {
     ]
     .map(Vec::from)
     .into()
+}
+
+/// Fuzzes SPIFFE IDs: each has one spelling, and as a template it matches itself and no longer ID.
+pub fn spiffe_id(bytes: &[u8]) {
+    let text = String::from_utf8_lossy(bytes);
+    let template = SpiffeId::parse_template(&text);
+    let Some(id) = SpiffeId::parse(&text) else { return };
+    assert_eq!((format!("spiffe://{}/{}", id.domain, id.path), template), (text.to_string(), Some(id)));
+    assert!(!text.contains(['%', '?', '#', '@', '{']) && !text.ends_with('/') && !text.contains("/../"), "{text}");
+    let longer = format!("{text}/a");
+    assert!(id.matches(id) && SpiffeId::parse(&longer).is_none_or(|longer| !id.matches(longer)), "{text}");
+}
+
+fn spiffe_ids() -> Vec<Vec<u8>> {
+    ["spiffe://example.org/ns/prod/sa/web", "spiffe://a_b-c/{ns}/x.y"].map(Vec::from).into()
 }
 
 /// Fuzzes tickets, which go into audit records, notifications and terminals.

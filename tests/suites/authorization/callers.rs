@@ -3,11 +3,14 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use keyward_dpop::Key;
 use keyward_model::{Clock as _, OsEntropy, SystemClock};
 use keyward_tests::client::Response;
 use keyward_tests::cluster::SETTLE_MAX;
 use keyward_tests::suite;
+use rcgen::{KeyPair, PKCS_ED25519, SigningKey as _};
 use serde_json::{Value, json};
 
 use crate::fixture::Root;
@@ -30,6 +33,8 @@ pub(crate) enum Credential {
     ProvenToken,
     /// A token of an entity. Its ACL policy names [`PROJECT`] by an identity template.
     Entity,
+    /// An OAuth access token with these scopes, each without `secrets.`.
+    AccessToken(&'static [&'static str]),
     /// A token with only the `default` policy.
     NoPolicy,
     NoToken,
@@ -129,6 +134,9 @@ pub(crate) fn kinds() -> Vec<Kind> {
     let others = [
         ("sender binding with a proof", by_rule(Some(Condition::SenderBinding)), Credential::ProvenToken),
         ("templated deny", none().path("data/", &["read"]).deny(&format!("data/{PROJECT}/")), Credential::Entity),
+        // Each scope is held by one of the two.
+        ("scopes beside an ACL", all(), Credential::AccessToken(&["read", "write", "promote", "rotate", "set_owner"])),
+        ("scopes beside a rule", by_rule(None), Credential::AccessToken(&["read_metadata", "use", "delete", "destroy", "admin"])),
         ("no policy", none(), Credential::NoPolicy),
         ("no token", none(), Credential::NoToken),
         ("revoked", all().rule(Permit, ACTIONS, "", None), Credential::Revoked),
@@ -193,6 +201,7 @@ fn log_in(root: &Root<'_>, name: &str, policy: &Policy, credential: Credential) 
     };
     let issued = match credential {
         Credential::NoToken => return Login::bearer(""),
+        Credential::AccessToken(scopes) => return Login::bearer(&access_token(root, name, scopes)),
         Credential::NoPolicy => create("default", "1h"),
         Credential::Expired => create(name, "1s"),
         Credential::Token | Credential::ProvenToken | Credential::Revoked => create(name, "1h"),
@@ -216,7 +225,34 @@ fn log_in(root: &Root<'_>, name: &str, policy: &Policy, credential: Credential) 
     Login { key, ..Login::bearer(token) }
 }
 
+/// A token of a new issuer, whose callers have the policy `name`.
+fn access_token(root: &Root<'_>, name: &str, scopes: &[&str]) -> String {
+    let (key, issuer) = (KeyPair::generate_for(&PKCS_ED25519).unwrap(), format!("https://{name}.invalid"));
+    let settings = json!({ "issuer": issuer, "public_keys": [key.public_key_pem()], "policies": [name] });
+    root.post(&format!("sys/oauth/issuers/{name}"), &settings);
+    let (now, scopes) = (SystemClock.now().seconds(), scopes.iter().map(|scope| format!("secrets.{scope}")));
+    let claims = json!({
+        "iss": issuer, "aud": "keyward.secrets", "sub": name, "client_id": name, "jti": name,
+        "iat": now, "exp": now + 3600, "scp": scopes.collect::<Vec<_>>(),
+    });
+    let header = json!({ "alg": "EdDSA", "typ": "at+jwt" });
+    let signed = [header, claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
+    format!("{signed}.{}", URL_SAFE_NO_PAD.encode(key.sign(signed.as_bytes()).unwrap()))
+}
+
 impl Credential {
+    /// Whether its scopes cover an action of the rules, by the table in docs/reference/scopes.md.
+    pub(crate) fn covers(self, action: &str) -> bool {
+        let Self::AccessToken(scopes) = self else { return true };
+        scopes.contains(&match action {
+            "read-metadata" | "list" => "read_metadata",
+            "undelete" => "delete",
+            "owner-update" => "set_owner",
+            "administer" => "admin",
+            same => same,
+        })
+    }
+
     /// Whether the server can identify the caller.
     pub(crate) fn is_known(self) -> bool {
         !matches!(self, Self::NoToken | Self::Revoked | Self::Expired)

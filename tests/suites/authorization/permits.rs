@@ -17,7 +17,7 @@
 //! | use | send a value by `update` on `execute/`, also beside a `deny` on `data/`, or by the rule action | [`Oracle::usage`] |
 //! | egress rules | show and change them by a right on `sys/egress/`, or by the rule action `administer` | [`Oracle::by_policy`] |
 //!
-//! An ACL `deny` on the route's own path and a forbidding rule override each of them.
+//! An ACL `deny` on the route's own path, a forbidding rule and a missing scope override each of them.
 
 use crate::callers::Credential;
 use crate::fixture::{EGRESS, Target};
@@ -77,7 +77,10 @@ impl Oracle<'_> {
         selector: Selector,
     ) -> Verdict {
         let is_egress_read = target.stem == EGRESS && action == "read";
-        if !self.caller.kind.credential.is_valid()
+        let credential = self.caller.kind.credential;
+        let has_scope = credential.covers(action) || (family == "subkeys" && credential.covers("read-metadata"));
+        if !credential.is_valid()
+            || !has_scope
             || is_egress_read
             || self.is_denied(target, family)
             || self.has_rule(Effect::Forbid, action, target, selector)
@@ -123,6 +126,7 @@ impl Oracle<'_> {
     /// Whether the caller may have the value sent: by a right to use, or because an ACL policy lets it read the value.
     pub(crate) fn usage(&self, target: &Target, selector: Selector) -> Verdict {
         if !self.caller.kind.credential.is_valid()
+            || !self.caller.kind.credential.covers("use")
             || self.is_denied(target, "execute")
             || self.has_rule(Effect::Forbid, "use", target, selector)
         {

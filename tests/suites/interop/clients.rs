@@ -69,6 +69,11 @@ fn hvac_with_tenants() {
 }
 
 #[test]
+fn callers_without_a_login() {
+    unittest("logins", "test_oauth");
+}
+
+#[test]
 fn external_secrets() {
     unittest("logins", "test_external_secrets");
 }

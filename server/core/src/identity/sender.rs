@@ -47,7 +47,7 @@ pub fn prove(
     audit: &RefCell<AuditContext>,
 ) -> Result<Sender, Refusal> {
     if let Some(binding) = binding {
-        binding.check(request).map_err(|why| Refusal::explained(Problem::INVALID_TOKEN, why))?;
+        binding.check(request).map_err(|why| Refusal::Described(Problem::INVALID_TOKEN, why.into()))?;
     }
     let x5t = request.certificate.as_ref().map(|certificate| certificate.thumbprint());
     let sender = match (&request.dpop, x5t) {

@@ -70,5 +70,5 @@ pub(super) fn check_same_subject(worker: &Worker, request: &Request, session: &S
     let is_same = token.external.as_ref().is_some_and(|own| own.subject == workload.subject)
         || token.login.as_ref().is_some_and(|login| login.alias == workload.subject)
         || worker.principal(session)?.name == workload.principal;
-    if is_same { Ok(()) } else { Err(Refusal::explained(Problem::IDENTITY_CONFLICT, OTHER_SUBJECT)) }
+    if is_same { Ok(()) } else { Err(Refusal::Described(Problem::IDENTITY_CONFLICT, OTHER_SUBJECT.into())) }
 }

@@ -1,0 +1,235 @@
+//! Access tokens where time or a node's settings matter. `tests/clients/logins/test_oauth.py` has the other cases.
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use keyward_core::identity::scopes::{Scope, Scopes};
+use keyward_core::pipeline::pep::scopes::needed;
+use keyward_core::runtime::worker::Worker;
+use keyward_node::config::Config;
+use rcgen::{KeyPair, PKCS_ED25519, SigningKey as _};
+use serde_json::{Value, json};
+use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::net::TcpListener;
+
+use crate::plugins::REGISTRY;
+use crate::testing::{activate_rules, on_a_node, on_a_node_with, records, send_request};
+
+const DATA: &str = "secret/data/app";
+const URI: &str = "keyward+kv2://secret/app";
+const ISSUER: &str = "https://issuer.invalid";
+
+struct Key(&'static str, KeyPair);
+
+/// A server of JWK sets.
+#[derive(Default)]
+struct Published {
+    /// `None` during an outage.
+    keys: RefCell<Option<Value>>,
+    fetches: Cell<usize>,
+}
+
+impl Key {
+    fn new(id: &'static str) -> Self {
+        Self(id, KeyPair::generate_for(&PKCS_ED25519).unwrap())
+    }
+
+    fn jwk(&self) -> Value {
+        json!({ "kty": "OKP", "crv": "Ed25519", "kid": self.0, "x": URL_SAFE_NO_PAD.encode(self.1.public_key_raw()) })
+    }
+
+    /// A token for an hour, in which `more` replaces claims.
+    fn token(&self, worker: &Worker, more: &Value) -> String {
+        let now = worker.app.barrier.now().seconds();
+        let mut claims = json!({
+            "iss": ISSUER, "aud": "keyward.secrets", "sub": "job", "client_id": "job", "jti": "one",
+            "iat": now, "exp": now + 3600, "scope": "secrets.read",
+        });
+        claims.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
+        let header = json!({ "alg": "EdDSA", "typ": "at+jwt", "kid": self.0 });
+        let signed = [header, claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
+        format!("{signed}.{}", URL_SAFE_NO_PAD.encode(self.1.sign(signed.as_bytes()).unwrap()))
+    }
+}
+
+impl Published {
+    /// Serves `keys` with a `max-age` of ten minutes, and returns the URL.
+    async fn start(keys: &[&Key]) -> (Rc<Self>, String) {
+        let (published, listener) = (Rc::new(Self::default()), TcpListener::bind("127.0.0.1:0").await.unwrap());
+        published.set(keys);
+        let (own, url) = (Rc::clone(&published), format!("http://{}/keys", listener.local_addr().unwrap()));
+        tokio::task::spawn_local(async move {
+            loop {
+                let mut lines = BufReader::new(listener.accept().await.unwrap().0).lines();
+                while lines.next_line().await.unwrap().is_some_and(|line| !line.is_empty()) {}
+                own.fetches.set(own.fetches.get() + 1);
+                let (status, body) = own.keys.borrow().as_ref().map_or((404, String::new()), |it| (200, it.to_string()));
+                let fields = format!("cache-control: max-age=600\r\nconnection: close\r\ncontent-length: {}", body.len());
+                let response = format!("HTTP/1.1 {status} X\r\n{fields}\r\n\r\n{body}");
+                lines.get_mut().write_all(response.as_bytes()).await.unwrap();
+            }
+        });
+        (published, url)
+    }
+
+    fn set(&self, keys: &[&Key]) {
+        *self.keys.borrow_mut() = Some(json!({ "keys": keys.iter().map(|key| key.jwk()).collect::<Vec<_>>() }));
+    }
+}
+
+async fn write(worker: &Rc<Worker>, path: &str, body: Value) -> Value {
+    let (status, answer) = send_request(worker, "root", "POST", path, &body.to_string()).await;
+    assert!(status < 300, "{path}: {answer}");
+    answer
+}
+
+/// Writes the secret, and an issuer whose callers may read and write it.
+async fn set_up(worker: &Rc<Worker>, mut issuer: Value) {
+    write(worker, DATA, json!({ "data": { "word": "one" } })).await;
+    let policy = r#"path "secret/*" { capabilities = ["read", "update"] }"#;
+    write(worker, "sys/policies/acl/app", json!({ "policy": policy })).await;
+    (issuer["issuer"], issuer["policies"]) = (ISSUER.into(), "app".into());
+    write(worker, "sys/oauth/issuers/sso", issuer).await;
+}
+
+async fn with_key(worker: &Rc<Worker>) -> Key {
+    let key = Key::new("one");
+    set_up(worker, json!({ "public_keys": [key.1.public_key_pem()] })).await;
+    key
+}
+
+async fn reads(worker: &Rc<Worker>, token: &str) -> bool {
+    let (status, answer) = send_request(worker, token, "GET", DATA, "").await;
+    assert!([200, 403].contains(&status), "{status}: {answer}");
+    status == 200
+}
+
+/// The code of a native request about the secret; null if it succeeds.
+async fn code(worker: &Rc<Worker>, token: &str, path: &str) -> Value {
+    send_request(worker, token, "POST", path, &json!({ "uri": URI }).to_string()).await.1["code"].take()
+}
+
+#[test]
+fn cached_token_ends_after_the_leeway() {
+    on_a_node(async |worker, clock| {
+        let token = with_key(worker).await.token(worker, &json!({}));
+        for (seconds, is_valid) in [(0, true), (3629, true), (2, false)] {
+            clock.advance(seconds);
+            assert_eq!(reads(worker, &token).await, is_valid, "{seconds}");
+        }
+    });
+}
+
+#[test]
+fn keys_follow_the_issuer_without_a_flood_of_fetches() {
+    on_a_node(async |worker, clock| {
+        let (old, new) = (Key::new("old"), Key::new("new"));
+        let (published, url) = Published::start(&[&old]).await;
+        set_up(worker, json!({ "jwks_url": url })).await;
+        let [by_old, by_new] = [&old, &new].map(|key| key.token(worker, &json!({})));
+        assert!(reads(worker, &by_old).await);
+
+        published.set(&[&old, &new]);
+        published.fetches.set(0);
+        assert!(!reads(worker, &by_new).await, "the last fetch is too recent");
+        clock.advance(30);
+        assert!(reads(worker, &by_new).await);
+        for id in ["a", "b", "c"] {
+            assert!(!reads(worker, &Key::new(id).token(worker, &json!({}))).await);
+        }
+        assert_eq!(published.fetches.get(), 1);
+
+        published.set(&[&new]);
+        clock.advance(599);
+        assert!(reads(worker, &by_old).await, "max-age has not passed");
+        clock.advance(1);
+        assert!(!reads(worker, &by_old).await, "a cached token ends with its key");
+
+        *published.keys.borrow_mut() = None;
+        for (seconds, is_valid) in [(24 * 3600 - 1, true), (1, false), (60, false)] {
+            clock.advance(seconds);
+            assert_eq!(reads(worker, &new.token(worker, &json!({}))).await, is_valid, "{seconds}");
+        }
+        published.set(&[&new]);
+        clock.advance(30);
+        assert!(reads(worker, &new.token(worker, &json!({}))).await);
+    });
+}
+
+#[test]
+fn class_needs_a_bound_token_only_after_a_permit() {
+    let set = |config: &mut Config| config.enforcement.require_bound_tokens_class = Some(2);
+    on_a_node_with(set, async |worker, _| {
+        let token = with_key(worker).await.token(worker, &json!({}));
+        let id = write(worker, "secrets/read", json!({ "uri": URI })).await["secretId"].take();
+        let path = format!("secrets/{}/classification", id.as_str().unwrap());
+        for (class, expected) in [(1, Value::Null), (2, json!("BINDING_REQUIRED"))] {
+            write(worker, &path, json!({ "classification": class })).await;
+            assert_eq!(code(worker, &token, "secrets/read").await, expected);
+            assert_eq!(code(worker, &token, "grants").await, expected);
+        }
+        assert_eq!(send_request(worker, &token, "GET", DATA, "").await.0, 401);
+        write(worker, "sys/oauth/issuers/sso", json!({ "policies": "" })).await;
+        assert_eq!(code(worker, &token, "secrets/read").await, "ACCESS_DENIED");
+    });
+}
+
+#[test]
+fn single_use_bearer_token_gets_one_grant() {
+    let set = |config: &mut Config| config.enforcement.bearer_jti_single_use = true;
+    on_a_node_with(set, async |worker, _| {
+        let key = with_key(worker).await;
+        for (jti, expected) in [("one", Value::Null), ("one", json!("JTI_REPLAYED")), ("two", Value::Null)] {
+            assert_eq!(code(worker, &key.token(worker, &json!({ "jti": jti })), "grants").await, expected);
+        }
+    });
+}
+
+#[test]
+fn scopes_limit_nothing_if_they_are_off_or_in_shadow_mode() {
+    for (enforced, shadowed, may_read) in [(true, false, false), (false, false, true), (true, true, true)] {
+        let set = |config: &mut Config| {
+            (config.enforcement.enforce_scopes, config.enforcement.shadow_scopes) = (enforced, shadowed);
+        };
+        on_a_node_with(set, async |worker, _| {
+            let token = with_key(worker).await.token(worker, &json!({ "scope": "secrets.write" }));
+            assert_eq!(reads(worker, &token).await, may_read);
+            assert_eq!(code(worker, &token, "grants").await.is_null(), may_read);
+            let is_refusal = |record: &&Value| record["code"] == "INSUFFICIENT_SCOPE" && record["outcome"] == "deny";
+            let records = records(worker);
+            let refusals: Vec<_> = records.iter().filter(is_refusal).collect();
+            assert_eq!(refusals.len(), if may_read { 0 } else { 2 });
+            assert!(refusals.iter().all(|record| record["action"] == "read" && record["resource_ref"].is_string()));
+        });
+    }
+}
+
+#[test]
+fn rules_see_the_actor() {
+    on_a_node(async |worker, _| {
+        let key = with_key(worker).await;
+        activate_rules(worker, r#"@id("no-agents") forbid (principal, action == Keyward::Action::"read", resource) when { context has actor };"#).await;
+        assert!(reads(worker, &key.token(worker, &json!({}))).await);
+        assert!(!reads(worker, &key.token(worker, &json!({ "act": { "sub": "agent" } }))).await);
+    });
+}
+
+/// A token could otherwise give itself rights that its scopes do not cover.
+#[test]
+fn no_scope_opens_the_endpoints_that_hand_out_identities() {
+    let endpoints = REGISTRY.engines.iter().flat_map(|engine| engine.endpoints.iter().copied().flatten());
+    let closed = ["identity.", "approle.", "userpass.", "jwt.", "cert.", "kubernetes.", "token.role", "sys.auth."];
+    let closed = [&closed[..], &["sys.oauth.", "sys.spiffe.", "sys.tenants", "sys.namespaces", "sys.policies.acl.write"]].concat();
+    let mut count = 0;
+    for endpoint in endpoints {
+        if closed.iter().any(|prefix| endpoint.name.starts_with(prefix)) {
+            assert_eq!(needed(endpoint), Some(Scopes::NONE), "{}", endpoint.name);
+            count += 1;
+        } else if endpoint.audit.secret {
+            assert!(needed(endpoint).is_some_and(|any_of| !any_of.contains(Scope::SysOperate)), "{}", endpoint.name);
+        }
+    }
+    assert!(count > 100, "{count}");
+}
