@@ -31,7 +31,7 @@ pub use denied::ENDPOINTS as DENIED;
 pub(crate) use denied::deny_own;
 use keyward_core::pipeline::endpoint::Endpoint;
 pub use registered::registered_sessions;
-pub use sessions::{JOB, verify};
+pub use sessions::{JOB, failing_sources, verify};
 pub use spiffe_id::SpiffeId;
 
 /// `sys/oauth/issuers`.

@@ -136,7 +136,11 @@ pub(crate) fn kinds() -> Vec<Kind> {
         ("templated deny", none().path("data/", &["read"]).deny(&format!("data/{PROJECT}/")), Credential::Entity),
         // Each scope is held by one of the two.
         ("scopes beside an ACL", all(), Credential::AccessToken(&["read", "write", "promote", "rotate", "set_owner"])),
-        ("scopes beside a rule", by_rule(None), Credential::AccessToken(&["read_metadata", "use", "delete", "destroy", "admin"])),
+        (
+            "scopes beside a rule",
+            by_rule(None),
+            Credential::AccessToken(&["read_metadata", "use", "delete", "destroy", "admin"]),
+        ),
         ("no policy", none(), Credential::NoPolicy),
         ("no token", none(), Credential::NoToken),
         ("revoked", all().rule(Permit, ACTIONS, "", None), Credential::Revoked),

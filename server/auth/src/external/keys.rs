@@ -106,6 +106,11 @@ impl KeySource {
         }
     }
 
+    /// Whether the last fetch failed.
+    pub(super) fn is_failing(&self) -> bool {
+        matches!(&self.supply, Supply::Published(published) if published.failure().is_some())
+    }
+
     /// The rejection of a credential that the present keys do not verify. The issuer may have new ones.
     pub(super) fn reject(self: &Arc<Self>, keys: Keys, cause: String) -> Rejection {
         match &self.supply {

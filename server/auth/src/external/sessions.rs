@@ -131,14 +131,23 @@ pub fn verify(worker: &Worker, credential: Credential<'_>, keys: Keys) -> Result
     Ok(session)
 }
 
+/// The number of issuers and trust domains whose last fetch failed on this node, in `default` and the loaded tenants.
+pub fn failing_sources(app: &App) -> usize {
+    let of = |app: &App| {
+        let trusted =
+            app.existing_state::<Callers>()?.trusted.lock().unwrap_or_else(PoisonError::into_inner).clone()?;
+        Some(trusted.sources().filter(|source| source.is_failing()).count())
+    };
+    app.loaded_tenants().iter().map(|tenant| &**tenant).chain([app]).filter_map(of).sum()
+}
+
 fn fetch_due_keys(worker: &Worker) -> Result<(), Refusal> {
     let barrier = &worker.app.barrier;
     if barrier.is_sealed() {
         return Ok(());
     }
     let trusted = worker.app.state::<Callers>().trusted(worker, barrier.generations().of(Table::Tenants))?;
-    let of_issuers = trusted.issuers.iter().map(|(_, source)| source);
-    for source in of_issuers.chain(trusted.domains.iter().map(|(_, source)| source)) {
+    for source in trusted.sources() {
         // The fetch logs its own failure.
         drop(source.get(Keys::Cached));
     }
@@ -148,6 +157,12 @@ fn fetch_due_keys(worker: &Worker) -> Result<(), Refusal> {
 /// The present settings.
 pub(super) fn trusted(worker: &Worker) -> Result<Arc<Trusted>, Refusal> {
     worker.app.state::<Callers>().trusted(worker, worker.app.barrier.generations().of(Table::Tenants))
+}
+
+impl Trusted {
+    fn sources(&self) -> impl Iterator<Item = &Arc<KeySource>> {
+        self.issuers.iter().map(|(_, source)| source).chain(self.domains.iter().map(|(_, source)| source))
+    }
 }
 
 impl Callers {

@@ -85,7 +85,10 @@ impl Worker {
         if attributes(self, &self.tables()?.mounts, question)?.classification < limit {
             return Ok(());
         }
-        Err(Refusal::Described(Problem::BINDING_REQUIRED, "a secret of this class needs a token that is bound to a key".into()))
+        Err(Refusal::Described(
+            Problem::BINDING_REQUIRED,
+            "a secret of this class needs a token that is bound to a key".into(),
+        ))
     }
 }
 

@@ -70,6 +70,7 @@ problems! {
     USE_DPOP_NONCE, "USE_DPOP_NONCE", 401, true, "The DPoP proof needs the nonce from this response";
     ACCESS_DENIED, "ACCESS_DENIED", 403, false, "Policy does not permit this";
     INSUFFICIENT_SCOPE, "INSUFFICIENT_SCOPE", 403, false, "The token is not meant for this";
+    TENANT_UNRESOLVED, "TENANT_UNRESOLVED", 403, false, "There is no tenant whose mounts are known";
     IDENTITY_CONFLICT, "IDENTITY_CONFLICT", 401, false, "The credentials match two identities";
     BINDING_DRIFT, "BINDING_DRIFT", 401, false, "The credential is bound to another key";
     BINDING_MISMATCH, "BINDING_MISMATCH", 400, false, "The requested binding does not match the proven key";
@@ -158,7 +159,6 @@ problems! {
     /// Problems with reserved codes that are not returned yet. Once one is, it moves to the list above and to the page.
     RESERVED:
     INVALID_ARN, "INVALID_ARN", 400, false, "The resource name does not map to a secret URI";
-    TENANT_UNRESOLVED, "TENANT_UNRESOLVED", 403, false, "There is no tenant whose mounts are known";
     AUTH_FAILED, "AUTH_FAILED", 401, false, "The credentials are wrong";
     WRAP_CONSUMED, "WRAP_CONSUMED", 400, false, "The response was already unwrapped";
     PDP_BAD_RESPONSE, "PDP_BAD_RESPONSE", 503, true, "The decision could not be read";

@@ -96,5 +96,7 @@ impl Collector {
         // Alert rules of earlier releases take any increase of this metric for a replayed proof.
         self.counters("replay_detected", "Replayed DPoP proofs", [([("kind", "dpop")], proofs.replayed.get())]);
         self.gauge("replay_store_entries", "DPoP proofs in the replay cache", proofs.cached_count());
+        let failing = keyward_auth::external::failing_sources(app);
+        self.gauge("issuers_failing", "Issuers and trust domains whose keys cannot be fetched", failing);
     }
 }

@@ -65,8 +65,10 @@ impl Published {
                 let mut lines = BufReader::new(listener.accept().await.unwrap().0).lines();
                 while lines.next_line().await.unwrap().is_some_and(|line| !line.is_empty()) {}
                 own.fetches.set(own.fetches.get() + 1);
-                let (status, body) = own.keys.borrow().as_ref().map_or((404, String::new()), |it| (200, it.to_string()));
-                let fields = format!("cache-control: max-age=600\r\nconnection: close\r\ncontent-length: {}", body.len());
+                let (status, body) =
+                    own.keys.borrow().as_ref().map_or((404, String::new()), |it| (200, it.to_string()));
+                let fields =
+                    format!("cache-control: max-age=600\r\nconnection: close\r\ncontent-length: {}", body.len());
                 let response = format!("HTTP/1.1 {status} X\r\n{fields}\r\n\r\n{body}");
                 lines.get_mut().write_all(response.as_bytes()).await.unwrap();
             }
@@ -152,6 +154,7 @@ fn keys_follow_the_issuer_without_a_flood_of_fetches() {
             clock.advance(seconds);
             assert_eq!(reads(worker, &new.token(worker, &json!({}))).await, is_valid, "{seconds}");
         }
+        assert_eq!(keyward_auth::external::failing_sources(&worker.app), 1);
         published.set(&[&new]);
         clock.advance(30);
         assert!(reads(worker, &new.token(worker, &json!({}))).await);
@@ -221,7 +224,9 @@ fn rules_see_the_actor() {
 fn no_scope_opens_the_endpoints_that_hand_out_identities() {
     let endpoints = REGISTRY.engines.iter().flat_map(|engine| engine.endpoints.iter().copied().flatten());
     let closed = ["identity.", "approle.", "userpass.", "jwt.", "cert.", "kubernetes.", "token.role", "sys.auth."];
-    let closed = [&closed[..], &["sys.oauth.", "sys.spiffe.", "sys.tenants", "sys.namespaces", "sys.policies.acl.write"]].concat();
+    let closed =
+        [&closed[..], &["sys.oauth.", "sys.spiffe.", "sys.tenants", "sys.namespaces", "sys.policies.acl.write"]]
+            .concat();
     let mut count = 0;
     for endpoint in endpoints {
         if closed.iter().any(|prefix| endpoint.name.starts_with(prefix)) {
