@@ -163,12 +163,12 @@ fn keys_follow_the_issuer_without_a_flood_of_fetches() {
 
 #[test]
 fn class_needs_a_bound_token_only_after_a_permit() {
-    let set = |config: &mut Config| config.enforcement.require_bound_tokens_class = Some(2);
+    let set = |config: &mut Config| config.enforcement.require_bound_tokens_class = Some(3);
     on_a_node_with(set, async |worker, _| {
         let token = with_key(worker).await.token(worker, &json!({}));
         let id = write(worker, "secrets/read", json!({ "uri": URI })).await["secretId"].take();
         let path = format!("secrets/{}/classification", id.as_str().unwrap());
-        for (class, expected) in [(1, Value::Null), (2, json!("BINDING_REQUIRED"))] {
+        for (class, expected) in [(2, Value::Null), (3, json!("BINDING_REQUIRED"))] {
             write(worker, &path, json!({ "classification": class })).await;
             assert_eq!(code(worker, &token, "secrets/read").await, expected);
             assert_eq!(code(worker, &token, "grants").await, expected);
