@@ -1,6 +1,6 @@
 //! Tests of `keyward-auth` that need a running node.
 
-mod access_tokens;
+pub(super) mod access_tokens;
 mod approle;
 mod identity;
 mod last_root;

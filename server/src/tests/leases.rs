@@ -92,7 +92,8 @@ async fn remove_account(lease: &Lease) -> Result<(), RevokeError> {
 static ENGINE: Engine = Engine {
     kind: "accounts",
     endpoints: &[&[Endpoint {
-        name: "accounts.creds",
+        // The name selects its scope.
+        name: "database.creds",
         pattern: "creds/*",
         verbs: &[Operation::Read],
         handler: Handler::Async(|context, role| Box::pin(create_account(context, role))),

@@ -21,7 +21,7 @@ const DATA: &str = "secret/data/app";
 const URI: &str = "keyward+kv2://secret/app";
 const ISSUER: &str = "https://issuer.invalid";
 
-struct Key(&'static str, KeyPair);
+pub(in crate::tests) struct Key(&'static str, KeyPair);
 
 /// A server of JWK sets.
 #[derive(Default)]
@@ -41,7 +41,7 @@ impl Key {
     }
 
     /// A token for an hour, in which `more` replaces claims.
-    fn token(&self, worker: &Worker, more: &Value) -> String {
+    pub(in crate::tests) fn token(&self, worker: &Worker, more: &Value) -> String {
         let now = worker.app.barrier.now().seconds();
         let mut claims = json!({
             "iss": ISSUER, "aud": "keyward.secrets", "sub": "job", "client_id": "job", "jti": "one",
@@ -87,19 +87,24 @@ async fn write(worker: &Rc<Worker>, path: &str, body: Value) -> Value {
     answer
 }
 
-/// Writes the secret, and an issuer whose callers may read and write it.
-async fn set_up(worker: &Rc<Worker>, mut issuer: Value) {
+/// Writes the secret, and the policy `app` that may read and write it.
+async fn set_up(worker: &Rc<Worker>) {
     write(worker, DATA, json!({ "data": { "word": "one" } })).await;
     let policy = r#"path "secret/*" { capabilities = ["read", "update"] }"#;
     write(worker, "sys/policies/acl/app", json!({ "policy": policy })).await;
-    (issuer["issuer"], issuer["policies"]) = (ISSUER.into(), "app".into());
-    write(worker, "sys/oauth/issuers/sso", issuer).await;
+}
+
+/// Writes the issuer `sso`, whose callers have the policy `app`, and returns its key.
+pub(in crate::tests) async fn trust(worker: &Rc<Worker>) -> Key {
+    let key = Key::new("one");
+    let settings = json!({ "issuer": ISSUER, "policies": "app", "public_keys": [key.1.public_key_pem()] });
+    write(worker, "sys/oauth/issuers/sso", settings).await;
+    key
 }
 
 async fn with_key(worker: &Rc<Worker>) -> Key {
-    let key = Key::new("one");
-    set_up(worker, json!({ "public_keys": [key.1.public_key_pem()] })).await;
-    key
+    set_up(worker).await;
+    trust(worker).await
 }
 
 async fn reads(worker: &Rc<Worker>, token: &str) -> bool {
@@ -129,7 +134,8 @@ fn keys_follow_the_issuer_without_a_flood_of_fetches() {
     on_a_node(async |worker, clock| {
         let (old, new) = (Key::new("old"), Key::new("new"));
         let (published, url) = Published::start(&[&old]).await;
-        set_up(worker, json!({ "jwks_url": url })).await;
+        set_up(worker).await;
+        write(worker, "sys/oauth/issuers/sso", json!({ "issuer": ISSUER, "policies": "app", "jwks_url": url })).await;
         let [by_old, by_new] = [&old, &new].map(|key| key.token(worker, &json!({})));
         assert!(reads(worker, &by_old).await);
 

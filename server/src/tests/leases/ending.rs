@@ -29,6 +29,24 @@ fn a_lease_ends_with_its_token() {
 }
 
 #[test]
+fn a_lease_ends_with_its_access_token() {
+    with_engine(async |worker, _| {
+        let key = crate::tests::auth::access_tokens::trust(worker).await;
+        let token = |sub: &str, jti: &str| key.token(worker, &json!({ "scope": "secrets.lease", "sub": sub, "jti": jti }));
+        let kept = [issue(worker, &token("kept", "kept"), "a").await];
+        for (name, value) in [("jti", "one"), ("subject", "job")] {
+            issue(worker, &token("job", value), "a").await;
+            root(worker, "POST", "sys/oauth/denied", json!({ "issuer": "sso", name: value })).await;
+            run_job(worker).await;
+            assert_eq!(accounts(), kept, "{name}");
+        }
+        root(worker, "DELETE", "sys/oauth/issuers/sso", Value::Null).await;
+        run_job(worker).await;
+        assert_nothing_is_left(worker);
+    });
+}
+
+#[test]
 fn a_token_with_more_leases_than_one_command_ends_them_all() {
     with_engine(async |worker, _| {
         let (token, _) = create_token(worker, "root", json!({})).await;
