@@ -1,5 +1,7 @@
 //! `sys/approvals`: one inbox for all kinds of requests.
 
+mod scopes;
+
 use std::cmp::Reverse;
 
 use keyward_api::approvals::{Answer, Request, RequestPage};
@@ -13,6 +15,7 @@ use keyward_model::event::EventKind;
 use keyward_wire::response::ApiResponse;
 use serde::Serialize;
 
+use self::scopes::Step;
 use crate::kind::{self, Kind, REASON_CHARS_MAX};
 use crate::rows::{ID_BYTES_MAX, not_found};
 use crate::{config, confirmation};
@@ -97,7 +100,9 @@ fn list(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
         .ok_or_else(|| Refusal::malformed(format!("`limit` must be from 1 to {PAGE_REQUESTS_MAX}")))?;
     let after = params.string("after")?.filter(|after| !after.is_empty());
     let mut requests = Vec::new();
-    for kind in kinds.iter().filter(is_wanted) {
+    let held = context.rights()?.scopes();
+    let is_covered = |kind: &&&Kind| held.is_none_or(|held| held.intersects(scopes::needed(kind, Step::Show)));
+    for kind in kinds.iter().filter(is_wanted).filter(is_covered) {
         requests.extend((kind.list)(context, all)?);
     }
     requests.retain(|request| after.as_deref().is_none_or(|after| position(request).as_str() < after));
@@ -115,7 +120,7 @@ fn position(request: &Request) -> String {
 
 async fn show(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
     admit(context, &[])?;
-    respond(&(kind_of(context, id)?.show)(context, id).await?)
+    respond(&(kind_of(context, id, Step::Show)?.show)(context, id).await?)
 }
 
 async fn approve(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
@@ -123,7 +128,7 @@ async fn approve(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal
     if answer.sha256.is_empty() {
         return Err(Refusal::malformed("`sha256` is missing: give the value that the request was shown with"));
     }
-    respond(&(kind_of(context, id)?.approve)(context, id, &answer).await?)
+    respond(&(kind_of(context, id, Step::Answer)?.approve)(context, id, &answer).await?)
 }
 
 async fn reject(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
@@ -131,12 +136,12 @@ async fn reject(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal>
     if answer.reason.is_empty() {
         return Err(Refusal::Described(Problem::REASON_REQUIRED, "a rejection needs a `reason`".into()));
     }
-    respond(&(kind_of(context, id)?.reject)(context, id, &answer).await?)
+    respond(&(kind_of(context, id, Step::Answer)?.reject)(context, id, &answer).await?)
 }
 
 async fn withdraw(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
     let answer = answer(context)?;
-    respond(&(kind_of(context, id)?.withdraw)(context, id, &answer).await?)
+    respond(&(kind_of(context, id, Step::Withdraw)?.withdraw)(context, id, &answer).await?)
 }
 
 fn answer(context: &Context<'_>) -> Result<Answer, Refusal> {
@@ -167,12 +172,13 @@ pub(crate) fn check_parameters(context: &Context<'_>, known: &[&str]) -> Result<
     Err(Refusal::malformed(format!("unknown parameter: this endpoint takes [{}]", known.join(", "))))
 }
 
-/// Finds the kind of an id, and names the id in the audit record.
-fn kind_of(context: &Context<'_>, id: &str) -> Result<&'static Kind, Refusal> {
+/// Finds the kind of an id, names the id in the audit record, and checks the caller's scopes.
+fn kind_of(context: &Context<'_>, id: &str, step: Step) -> Result<&'static Kind, Refusal> {
     let is_id = id.len() <= ID_BYTES_MAX && id.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
     let mut kinds = kind::installed(&context.worker.app).iter().copied();
     let found = kinds.find(|kind| is_id && id.starts_with(kind.prefix)).ok_or_else(not_found)?;
     context.update_audit(|audit| kind::set_audit_id(audit, id));
+    context.worker.check_scope(context.session()?, context.request, scopes::needed(found, step), None)?;
     Ok(found)
 }
 

@@ -32,7 +32,8 @@ fn a_lease_ends_with_its_token() {
 fn a_lease_ends_with_its_access_token() {
     with_engine(async |worker, _| {
         let key = crate::tests::auth::access_tokens::trust(worker).await;
-        let token = |sub: &str, jti: &str| key.token(worker, &json!({ "scope": "secrets.lease", "sub": sub, "jti": jti }));
+        let token =
+            |sub: &str, jti: &str| key.token(worker, &json!({ "scope": "secrets.lease", "sub": sub, "jti": jti }));
         let kept = [issue(worker, &token("kept", "kept"), "a").await];
         for (name, value) in [("jti", "one"), ("subject", "job")] {
             issue(worker, &token("job", value), "a").await;

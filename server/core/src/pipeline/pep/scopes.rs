@@ -36,6 +36,11 @@ pub fn needed(endpoint: &Endpoint) -> Option<Scopes> {
     let any_of: &[Scope] = match endpoint.name.split_once('.').unwrap_or((endpoint.name, "")) {
         // These only report an error, after the policy check.
         ("no mount" | "no such path" | "unknown engine", _) => return None,
+        // The inbox checks the scope of each kind of request.
+        (
+            "sys",
+            "approvals.list" | "approvals.read" | "approvals.approve" | "approvals.reject" | "approvals.withdraw",
+        ) => return None,
         // A token's own affairs. Its children inherit its scopes.
         ("token", "lookup-self" | "renew-self" | "revoke-self" | "create" | "create-orphan" | "create.role")
         | ("sys", "capabilities-self" | "wrapping.lookup" | "wrapping.unwrap" | "mfa.status" | "mfa.verify")
