@@ -204,12 +204,12 @@ fn scopes_limit_nothing_if_they_are_off_or_in_shadow_mode() {
         };
         on_a_node_with(set, async |worker, _| {
             let token = with_key(worker).await.token(worker, &json!({ "scope": "secrets.write" }));
-            assert_eq!(reads(worker, &token).await, may_read);
             assert_eq!(code(worker, &token, "grants").await.is_null(), may_read);
+            assert_eq!(reads(worker, &token).await, may_read);
             let is_refusal = |record: &&Value| record["code"] == "INSUFFICIENT_SCOPE" && record["outcome"] == "deny";
             let records = records(worker);
             let refusals: Vec<_> = records.iter().filter(is_refusal).collect();
-            assert_eq!(refusals.len(), if may_read { 0 } else { 2 });
+            assert_eq!(refusals.len(), if enforced { 2 } else { 0 });
             assert!(refusals.iter().all(|record| record["action"] == "read" && record["resource_ref"].is_string()));
         });
     }

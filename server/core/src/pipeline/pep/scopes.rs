@@ -124,7 +124,12 @@ pub(super) fn check(
     if held.intersects(any_of) {
         return Ok(());
     }
-    let question = AccessRequest::from_path(&worker.tables()?.mounts, request.operation, &request.path);
+    // The handler names the same secret, so that shadow mode records one refusal.
+    let first = endpoint.first_secret.and_then(|first| first(params));
+    let question = match &first {
+        Some((uri, action)) => Some(AccessRequest::from_uri(uri, *action)),
+        None => AccessRequest::from_path(&worker.tables()?.mounts, request.operation, &request.path),
+    };
     worker.check_scope(session, request, any_of, question.as_ref())
 }
 
