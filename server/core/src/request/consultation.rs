@@ -84,7 +84,7 @@ pub enum Mode {
     /// A missing decision fails the request, even if the code that asked ignores the error.
     #[default]
     Require,
-    /// The code that asks handles a missing decision.
+    /// The code that asks handles a missing decision. A failed evaluation counts as one, so that it revokes no grant.
     Tolerate,
     /// It is not asked: an earlier permit holds.
     Assume(Arc<RemotePermit>),

@@ -135,8 +135,12 @@ impl RemoteEngine {
         let app = &worker.app;
         let Ok(routes) = self.endpoints.routes(app) else { return (Vec::new(), Some(NoDecision::Unavailable)) };
         let (mut answers, mut failure) = (Vec::with_capacity(questions.len()), None);
+        // Only one call counts for the circuit, so that one request cannot open it for everybody.
+        let mut is_first = true;
         for calls in batches::split(questions, routes.evaluations.is_some()).chunks(REQUEST_CALLS_MAX) {
-            let results = join_all(calls.iter().map(|batch| self.call(worker, &routes, batch))).await;
+            let results =
+                join_all(calls.iter().map(|batch| self.call(worker, &routes, batch, std::mem::take(&mut is_first))))
+                    .await;
             for (batch, result) in calls.iter().zip(results) {
                 failure = failure.or(result.as_ref().err().copied());
                 for (question, answer) in batch.iter().zip(result.unwrap_or_default()) {

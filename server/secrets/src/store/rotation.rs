@@ -242,11 +242,15 @@ impl Rotate {
     /// # Errors
     /// A rule forbids the write.
     pub fn check_write(authorization: &Authorization<'_, Self>) -> Result<(), Refusal> {
-        if authorization.is_by_rule() || authorization.mount().is_database() {
+        if authorization.mount().is_database() {
             return Ok(());
         }
-        let key = authorization.operation().key.as_deref();
-        authorization.check_not_denied(&Self { action: Action::Write, ..Self::key(key) })
+        let write = Self { action: Action::Write, ..Self::key(authorization.operation().key.as_deref()) };
+        if authorization.is_by_rule() {
+            authorization.check_remotely(&write)
+        } else {
+            authorization.check_not_denied(&write)
+        }
     }
 }
 

@@ -328,3 +328,36 @@ fn a_question_names_its_tenant_and_a_denial_stays_there() {
         assert_eq!(tenants, ["shop", "lab"]);
     });
 }
+
+#[test]
+fn a_refused_write_is_not_made_by_a_rotation() {
+    with_engine(async |Scene { engine, root, .. }| {
+        let set = json!({ "op": "set", "uri": format!("{URI}2#password"), "value": "new" });
+        let rotate = json!({ "op": "rotate", "uri": URI, "value": { "password": "new" } });
+        let body = json!({ "operations": [set, rotate], "continue_on_error": true });
+        let done = root.post("bulk", body.clone()).await.ok();
+        assert_eq!(done["results"][1]["status"], "done", "{done}");
+
+        root.write("other").await;
+        let other = format!("{FOLDER}other");
+        engine.decide(|question| question["action"]["name"] != "write");
+        let rotate = json!({ "op": "rotate", "uri": other, "value": { "password": "new" } });
+        root.post("bulk", json!({ "operations": [rotate] })).await;
+        assert_eq!(root.post("rotations", json!({ "uri": other, "value": { "password": "new" } })).await.status, 403);
+        assert_eq!(root.read(&other).await.ok()["data"]["password"], "s3cr3t");
+    });
+}
+
+#[test]
+fn an_alias_needs_the_permit_for_its_version() {
+    with_engine(async |Scene { engine, root, .. }| {
+        root.write("db").await;
+        let previous = format!("{URI}?alias=previous");
+        assert_eq!(root.read(&previous).await.ok()["version"], 1);
+        let grant = root.post("grants", json!({ "uri": previous })).await.ok();
+        root.with(("keyward-grant", grant["handle"].as_str().unwrap())).read(&previous).await.ok();
+        engine.decide(|question| question["resource"]["properties"]["version"] != 1);
+        assert_eq!([root.read(&previous).await.status, root.read(URI).await.status], [403, 200]);
+        assert_eq!(root.post("grants", json!({ "uri": previous })).await.status, 403);
+    });
+}

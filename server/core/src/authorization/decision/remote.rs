@@ -138,17 +138,42 @@ impl Worker {
             Ok((Outcome::Allowed, _)) => Ok(None),
             Ok((Outcome::Unanswered, _)) => Err(Refusal::NoDecision(NoDecision::Pending)),
             Ok(_) => Ok(Some(self.remote_refusal(request, question).unwrap_or_default())),
-            Err(Refusal::NoDecision(_)) => Ok(Some(RemoteDenial {
-                reason: Some("it gives no decision".into()),
-                is_error: true,
-                ..Default::default()
+            Err(Refusal::NoDecision(_)) => Ok(self.remote_refusal(request, question).or_else(|| {
+                Some(RemoteDenial { reason: Some("it gives no decision".into()), is_error: true, ..Default::default() })
             })),
             Err(refusal) => Err(refusal),
         }
     }
 
-    /// Adds the decision point's part to `determining`.
+    /// Adds the decision point's part to `determining`. An alias also needs the permit for the version that it names.
     pub(super) fn remote_outcome(
+        &self,
+        request: &Request,
+        access: Access<'_>,
+        determining: &mut Vec<Arc<str>>,
+    ) -> Result<(Outcome, Option<Arc<RemotePermit>>), Refusal> {
+        let (named, question) = (self.one_remote_outcome(request, access, determining)?, access.question);
+        let is_aliased = matches!(question.action, Action::Read | Action::Use)
+            && matches!(&question.selector, Some(Selector::Alias(alias)) if alias != "current");
+        let (Outcome::Allowed, Some(permit), true) = (named.0, &named.1, is_aliased) else { return Ok(named) };
+        let Some(number) = self.selected_version(question)?.and_then(|(number, _)| u32::try_from(number).ok()) else {
+            return Ok(named);
+        };
+        let pinned = &AccessRequest { selector: Some(Selector::Version(number)), ..question.clone() };
+        determining.retain(|entry| &**entry != PERMITTED);
+        let (outcome, other) = self.one_remote_outcome(request, Access { question: pinned, ..access }, determining)?;
+        Ok((outcome, other.map(|other| Arc::new(permit.and(&other)))))
+    }
+
+    /// The version that a question selects now, and its status, if its mount can tell without a call.
+    fn selected_version(&self, question: &AccessRequest<'_>) -> Result<Option<(u64, &'static str)>, Refusal> {
+        let tables = self.tables()?;
+        let mount = tables.mounts.get(&format!("{}/", question.mount));
+        let resolve = mount.and_then(|mount| Some((mount, mount.engine?.version_of()?)));
+        resolve.map_or(Ok(None), |(mount, of)| of(self, mount, &question.path, question.selector.as_ref()))
+    }
+
+    fn one_remote_outcome(
         &self,
         request: &Request,
         access: Access<'_>,
@@ -183,6 +208,10 @@ impl Worker {
                     (outcome, RemoteDenial { reason: reason.map(Arc::from), ..RemoteDenial::default() })
                 }
             },
+            Some(Answer::Deny(denial)) if denial.is_error && matches!(mode, Mode::Tolerate) => {
+                consultation.note_refusal(action, resource, denial);
+                return Err(Refusal::NoDecision(NoDecision::Unavailable));
+            }
             Some(Answer::Deny(denial)) => (Outcome::Remote, denial),
             None => {
                 return match consultation.add(asked) {
@@ -213,7 +242,7 @@ impl Worker {
         permit: &RemotePermit,
         question: &AccessRequest<'_>,
     ) -> (Outcome, Option<&'static str>) {
-        let is_other_purpose = |named: &String| question.purpose.is_some_and(|purpose| purpose != named);
+        let is_other_purpose = |named: &String| question.purpose != Some(named.as_str());
         if !obligations::can_be_met(&permit.obligations, question) {
             (Outcome::Unfulfillable, Some("its permit has an obligation that cannot be met"))
         } else if permit.purposes.iter().any(is_other_purpose) {
@@ -264,14 +293,12 @@ impl Worker {
         let tables = self.tables()?;
         let secret = attributes(self, &tables.mounts, question)?;
         let mount = tables.mounts.get(&format!("{}/", question.mount));
-        let resolve = mount.and_then(|mount| Some((mount, mount.engine?.version_of()?)));
-        let version = resolve.map(|(mount, of)| of(self, mount, &question.path, question.selector.as_ref()));
         Ok(hash(&json!([
             tables.rules.version,
             [json!(principal.disabled), json!(principal.groups), json!(principal.teams)],
             [json!(secret.classification), json!(secret.owner_team), json!(secret.egress_only)],
             mount.map(|mount| mount.id.0),
-            version.transpose()?,
+            self.selected_version(question)?,
         ])))
     }
 }

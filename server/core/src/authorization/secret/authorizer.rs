@@ -599,14 +599,32 @@ impl<'a, O: SecretOperation> Authorization<'a, O> {
     /// [`Refusal::Denied`]: see [`Authorizer::is_explicitly_denied`].
     pub fn check_not_denied(&self, operation: &impl SecretOperation) -> Result<(), Refusal> {
         let Some(authorizer) = self.authorizer else { return Ok(()) };
-        // The remote decision point has permitted the operation itself, and has no explicit denials.
         let decide = || authorizer.decide(self.resource(), operation, None);
         let access = authorizer.request.consultation().with_mode(Mode::Local, decide)?;
         if access.explicitly_denied {
             authorizer.into_terms(self.resource(), operation, access).map(drop)
         } else {
-            Ok(())
+            self.check_remotely(operation)
         }
+    }
+
+    /// Checks a side effect with the remote decision point alone, whose every refusal is explicit.
+    ///
+    /// # Errors
+    /// [`Refusal::Denied`], or [`Refusal::NoDecision`].
+    pub fn check_remotely(&self, operation: &impl SecretOperation) -> Result<(), Refusal> {
+        let Some(authorizer) = self.authorizer.filter(|_| self.worker.needs_remote_permit()) else { return Ok(()) };
+        let decide = || authorizer.decide(self.resource(), operation, None);
+        let route = authorizer.request.consultation().with_mode(Mode::Local, decide)?.route;
+        let rights = authorizer.rights()?;
+        let Some(evaluator) = rights.rule_evaluator() else { return Ok(()) };
+        let (purpose, sender) = (authorizer.purpose, authorizer.sender);
+        let question = AccessRequest { purpose, sender, ..self.resource().question(operation, route) };
+        if evaluator.permits_remotely(authorizer.request, &question)? {
+            return Ok(());
+        }
+        authorizer.request.check_answered()?;
+        Err(Refusal::Denied)
     }
 
     fn resource(&self) -> Resource<'_> {

@@ -103,8 +103,10 @@ pub fn approve(
     let access = AccessRequest::from_uri(&params.uri, params.action);
     context.worker.check_scope_of(session, context.request, &access)?;
     // Taken before the decision, so that the grant needs a new one after a change in between.
-    let basis =
-        context.worker.needs_remote_permit().then(|| context.worker.remote_basis(session, &question(context, &params)));
+    let basis = context
+        .worker
+        .needs_remote_permit()
+        .then(|| context.worker.remote_basis((session, context.request), &question(context, &params)));
     let (basis, ruling) = (basis.transpose()?, decide(context, &params)?);
     record.details.get_or_insert_default().decision_id = Some(Cow::Owned(ruling.id()));
     if let Some(decision) = &ruling.rules {

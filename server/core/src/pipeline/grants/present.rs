@@ -96,7 +96,8 @@ impl Worker {
             let uri = SecretUri::parse(&grant.uri, Form::Secret)?;
             let question =
                 AccessRequest { purpose: grant.purpose.as_deref(), ..AccessRequest::from_uri(&uri, wanted.action) };
-            let standing = if is_cacheable { Standing::Local } else { self.standing(session, &opened, &question)? };
+            let standing =
+                if is_cacheable { Standing::Local } else { self.standing((session, request), &opened, &question)? };
             standing.check_node(self)?;
             let ruling =
                 match standing.decide(request, || self.decide_granted(request, session, sender, grant, &question)) {
@@ -113,7 +114,7 @@ impl Worker {
                 return Ok(PresentedGrant::new(Arc::clone(&opened), PendingWrite::Revocation));
             }
             opened.is_full_audit.fetch_or(demands_full_audit(ruling.obligations()), Ordering::SeqCst);
-            confirmation = standing.confirm(self, session, &opened, (&question, &ruling))?;
+            confirmation = standing.confirm(self, (session, request), &opened, (&question, &ruling))?;
             let found = issue::bounds(&ruling.limits());
             bounds = Some(found).filter(|bounds| grant.exceeds(bounds));
             // A cache hit would skip new bounds that are not written yet, and a counted use drops the cache with its row.

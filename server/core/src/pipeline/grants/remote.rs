@@ -36,10 +36,18 @@ pub(crate) enum Standing {
 
 impl Worker {
     /// The basis of a permit that is given now, without its obligations.
-    pub(crate) fn remote_basis(&self, session: &Session, question: &AccessRequest<'_>) -> Result<RemoteBasis, Refusal> {
+    pub(crate) fn remote_basis(
+        &self,
+        (session, request): (&Session, &Request),
+        question: &AccessRequest<'_>,
+    ) -> Result<RemoteBasis, Refusal> {
         let settings = &self.app.config.enforcement;
-        let asked = json!([resource(&self.tables()?.mounts, question), question.destination, question.purpose]);
-        let inputs = json!([settings.pdp_url, self.grant_inputs(&self.principal(session)?, question)?]);
+        let principal = self.principal(session)?;
+        let ticket = request.ticket().and_then(|ticket| ticket.verified()).map(|ticket| ticket.id());
+        let (source, has_mfa) = (request.source.to_canonical().to_string(), principal.mfa_at.is_some());
+        let caller = json!([source, principal.source_cluster, has_mfa, ticket, principal.actor]);
+        let asked = json!([resource(&self.tables()?.mounts, question), question.destination, question.purpose, caller]);
+        let inputs = json!([settings.pdp_url, self.grant_inputs(&principal, question)?]);
         Ok(RemoteBasis {
             question: hex::encode(hash(&asked)),
             inputs: hex::encode(hash(&inputs)),
@@ -51,7 +59,7 @@ impl Worker {
     /// Compares the permit of a grant with a use that asks `question`.
     pub(crate) fn standing(
         &self,
-        session: &Session,
+        caller: (&Session, &Request),
         opened: &OpenedGrant,
         question: &AccessRequest<'_>,
     ) -> Result<Standing, Refusal> {
@@ -64,7 +72,7 @@ impl Worker {
                 Standing::Local
             });
         }
-        let present = self.remote_basis(session, question)?;
+        let present = self.remote_basis(caller, question)?;
         let kept = grant.remote.as_deref().filter(|kept| kept.inputs == present.inputs && grant.suspended.is_none());
         let Some(kept) = kept else { return Ok(Standing::Dirty(present)) };
         let last = kept.at.max(Timestamp(opened.revalidated_at.load(Ordering::Relaxed)));
@@ -73,7 +81,7 @@ impl Worker {
             Revalidate::Interval(seconds) => present.at >= last.plus_seconds(i64::from(seconds)),
             Revalidate::EachUse => true,
         };
-        // A grant for any destination has no permit for this one.
+        // A grant for any destination has no permit for this one, and no grant has one for another address.
         if is_due || kept.question != present.question {
             return Ok(Standing::Due);
         }
@@ -88,9 +96,9 @@ impl Standing {
     /// Runs the decisions about a use.
     pub(crate) fn decide<T>(&self, request: &Request, decide: impl FnOnce() -> T) -> T {
         match self {
-            Self::Local | Self::Due => decide(),
+            Self::Local => decide(),
             Self::Covered(permit) => request.consultation().with_mode(Mode::Assume(Arc::clone(permit)), decide),
-            Self::Dirty(_) => request.consultation().with_mode(Mode::Tolerate, decide),
+            Self::Due | Self::Dirty(_) => request.consultation().with_mode(Mode::Tolerate, decide),
         }
     }
 
@@ -127,7 +135,7 @@ impl Standing {
     pub(crate) fn confirm(
         self,
         worker: &Worker,
-        session: &Session,
+        caller: (&Session, &Request),
         opened: &OpenedGrant,
         (question, ruling): (&AccessRequest<'_>, &Ruling),
     ) -> Result<Option<RemoteBasis>, Refusal> {
@@ -136,7 +144,7 @@ impl Standing {
             Self::Local | Self::Covered(_) => return Ok(None),
             Self::Dirty(present) => present,
             Self::Due => {
-                let present = worker.remote_basis(session, question)?;
+                let present = worker.remote_basis(caller, question)?;
                 let Some(kept) = kept.filter(|kept| kept.question == present.question) else { return Ok(None) };
                 let present = with_obligations(present, Some(kept), ruling);
                 // Only the time is new. A counted use writes its row anyway.

@@ -130,7 +130,7 @@ impl Entry {
         entry.question.approval.clone_from(&grant.approval);
         // As for a read, the rules must permit the sender of the request and also the one that the grant demands.
         let (question, references) = (entry.question.clone(), entry.references.clone());
-        let standing = worker.standing(session, &presented.opened, &question.access())?;
+        let standing = worker.standing((session, request), &presented.opened, &question.access())?;
         standing.check_node(worker)?;
         let decided = standing.decide(request, || {
             let mut entry = entry.ask_policies(context)?;
@@ -153,7 +153,8 @@ impl Entry {
             }
         };
         let ruling = entry.ruling.as_ref().filter(|_| entry.result.is_ok());
-        let confirm = |ruling| standing.confirm(worker, session, &presented.opened, (&question.access(), ruling));
+        let confirm =
+            |ruling| standing.confirm(worker, (session, request), &presented.opened, (&question.access(), ruling));
         let confirmation = ruling.map(confirm).transpose()?.flatten();
         let pending_write = match &mut entry.result {
             Ok(permitted) => {

@@ -120,7 +120,7 @@ impl PermittedUse {
             let opened = worker.grant(key)?.ok_or(Refusal::Problem(Problem::GRANT_EXPIRED))?;
             standing = match opened.grant.status(now) {
                 GrantStatus::Active | GrantStatus::Exhausted => {
-                    worker.standing(&session, &opened, &self.question.access())?
+                    worker.standing((&session, request), &opened, &self.question.access())?
                 }
                 GrantStatus::Suspended => return Err(Refusal::Problem(Problem::GRANT_SUSPENDED)),
                 GrantStatus::Revoked => return Err(Refusal::Problem(Problem::GRANT_REVOKED)),

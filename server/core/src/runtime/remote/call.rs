@@ -82,6 +82,7 @@ impl RemoteEngine {
         worker: &Worker,
         routes: &Routes,
         batch: &[&Question],
+        is_counted: bool,
     ) -> Result<Vec<Answer>, NoDecision> {
         let (barrier, counts, deadline) = (&worker.app.barrier, &worker.metrics.decisions, Instant::now() + CALL_MAX);
         let target = routes.evaluations.as_ref().filter(|_| batch.len() > 1).unwrap_or(&routes.evaluation);
@@ -104,7 +105,7 @@ impl RemoteEngine {
         }
         counts.remote.observe_time(began.elapsed());
         let has_failed = result.as_ref().is_err_and(|failure| !failure.is_about_the_question());
-        if target.origin.breaker.count(barrier.now(), has_failed, began.elapsed()) {
+        if is_counted && target.origin.breaker.count(barrier.now(), has_failed, began.elapsed()) {
             tracing::error!("the remote decision point fails or is slow, and is not asked until it answers probes");
         }
         result.map_err(|failure| {

@@ -204,3 +204,17 @@ fn its_access_token_is_fetched_once_and_replaced_when_refused() {
         assert_eq!([root.read(URI).await.status, root.read(URI).await.status], [503, 200]);
     });
 }
+
+#[test]
+fn one_request_does_not_open_the_circuit() {
+    with_engine(async |Scene { engine, ann, clock, .. }| {
+        clock.advance(10);
+        engine.reply(Reply::status(500));
+        let items: Value = (0..24).map(|key| json!({ "uri": format!("{URI}#k{key}") })).collect();
+        for _ in 0..3 {
+            assert_eq!(ann.post("grants/batch", json!({ "items": items })).await.code(), UNAVAILABLE);
+        }
+        engine.decide(|_| true);
+        ann.read(URI).await.ok();
+    });
+}

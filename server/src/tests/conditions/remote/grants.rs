@@ -86,12 +86,35 @@ fn its_terms_narrow_a_grant_and_say_when_to_ask_again() {
         let (holder, issued) = grant(ann).await;
         engine.reply(Reply::status(500));
         assert_eq!(holder.read(URI).await.code(), (503, "PDP_UNAVAILABLE"));
+        engine.reply(Reply::json(json!({ "decision": false, "context": { "error": { "status": 500 } } })));
+        assert_eq!(holder.read(URI).await.code(), (503, "PDP_UNAVAILABLE"));
         assert_eq!(state(ann, &issued).await, "active");
+
+        permit_with(engine, &json!({ "purpose": "charge" }));
+        assert_eq!(ann.read(URI).await.status, 403);
+        ann.post("grants", json!({ "uri": URI, "purpose": "charge" })).await.ok();
 
         for terms in [json!({ "binding": "required" }), json!({ "aud": "other" }), json!({ "purpose": "other" })] {
             permit_with(engine, &terms);
             let answer = ann.post("grants", json!({ "uri": URI, "purpose": "charge" })).await;
             assert!([401, 403].contains(&answer.status), "{terms}: {}", answer.body);
         }
+    });
+}
+
+#[test]
+fn a_use_in_other_circumstances_needs_its_own_permit() {
+    with_engine(async |Scene { engine, ann, .. }| {
+        engine.decide(|it| it["context"]["source_ip"] == "127.0.0.1" && it["context"]["ticket"].is_object());
+        let (holder, _) = grant(&ann.with(TICKET)).await;
+        holder.read(URI).await.ok();
+        let handle = holder.headers[1].1.as_str();
+        let fields = [("x-vault-token", ann.token.as_str()), ("keyward-grant", handle), TICKET];
+        let mut moved = request_with(ann.worker, &fields, "POST", "secrets/read", &json!({ "uri": URI }).to_string());
+        moved.source = [127, 0, 0, 2].into();
+        assert_eq!(crate::testing::execute_request(ann.worker, moved).await.0, 403);
+
+        let (holder, _) = grant(&ann.with(TICKET)).await;
+        assert_eq!(ann.with(("keyward-grant", &holder.headers[1].1)).read(URI).await.status, 403);
     });
 }
