@@ -111,6 +111,14 @@ impl Store {
     /// # Errors
     /// A type or a value has no form in Cedar.
     pub fn decide(&self, question: &Question<'_>) -> Result<Decision, String> {
+        self.decide_until(question, &|| false)
+    }
+
+    /// Like [`Store::decide`], but the next policy fails to evaluate once `is_late` is true.
+    ///
+    /// # Errors
+    /// A type or a value has no form in Cedar.
+    pub fn decide_until(&self, question: &Question<'_>, is_late: &dyn Fn() -> bool) -> Result<Decision, String> {
         let path = |party: Party<'_>| {
             let kind = self.type_of(party.kind).ok_or("a `type` is empty or too long")?;
             let uid = EntityUid::from_type_name_and_id(kind, EntityId::new(party.id));
@@ -133,7 +141,7 @@ impl Store {
         };
         let context = Context::from_pairs(context.members).map_err(|_| "`context` has an invalid extension value")?;
         let request = Request::new(subject.uid.clone(), action.uid.clone(), resource.uid.clone(), context, None);
-        Ok(evaluate(&rules, &request.map_err(|error| error.to_string())?, entities))
+        Ok(evaluate(&rules, &request.map_err(|error| error.to_string())?, entities, is_late))
     }
 
     fn type_of(&self, kind: &str) -> Option<EntityTypeName> {
@@ -184,10 +192,14 @@ fn entity(path: &EntityPath, record: Record) -> Result<Entity, String> {
         .map_err(|_| format!("a property of {} has an invalid extension value", path.uid))
 }
 
-fn evaluate(rules: &[&Rule], request: &Request, entities: &Entities) -> Decision {
+fn evaluate(rules: &[&Rule], request: &Request, entities: &Entities, is_late: &dyn Fn() -> bool) -> Decision {
     let (authorizer, mut decision) = (Authorizer::new(), Decision::without_rules(Effect::NotApplicable));
     let mut applying = Vec::new();
     for rule in rules {
+        if is_late() {
+            decision.errors.push(Arc::clone(&rule.id));
+            break;
+        }
         let response = authorizer.is_authorized(request, &rule.alone, entities);
         if response.diagnostics().errors().next().is_some() {
             decision.errors.push(Arc::clone(&rule.id));

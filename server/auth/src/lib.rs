@@ -33,3 +33,9 @@ pub mod locked_users;
 pub mod mfa;
 mod namespace;
 pub mod password_policies;
+
+/// The tables that decide the rights of a login: entities, auth methods, their users and roles, and registrations.
+pub const LOGIN_TABLES: [keyward_model::Table; 5] = {
+    use keyward_model::Table;
+    [Table::Subjects, Table::Mounts, Table::Credentials, Table::Entries, Table::Tenants]
+};

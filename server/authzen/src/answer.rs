@@ -1,9 +1,12 @@
 //! A decision, and as much of it as the caller may see.
 
+use std::sync::Arc;
+
 use keyward_cedar::{Decision, Effect, Obligation, Revalidate, Terms};
 use keyward_core::authorization::decision;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
+use keyward_core::request::consultation::RemotePermit;
 use keyward_model::Fraction;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -20,6 +23,8 @@ pub(crate) struct Answer {
     pub(crate) denial: Option<Denial>,
     /// The decision of the Cedar policies, if they were evaluated.
     pub(crate) rules: Option<Decision>,
+    /// The permits of the remote decision point.
+    pub(crate) remote: Vec<Arc<RemotePermit>>,
     /// The limits on a grant for a permitted access, and its purpose.
     pub(crate) grant: Option<(Terms, Option<String>)>,
     /// The names of the properties that had no effect.
@@ -117,6 +122,29 @@ impl Answer {
         self.denial.is_none()
     }
 
+    /// Adds a further decision to a permit. Both must permit, and the limits and obligations of both hold.
+    pub(crate) fn and(mut self, other: Self) -> Self {
+        if !other.permits() {
+            return other;
+        }
+        self.remote.extend(other.remote);
+        match (&mut self.rules, other.rules.filter(|rules| rules.effect == Effect::Permit)) {
+            (Some(all), Some(rules)) => {
+                all.terms = all.terms.and(rules.terms);
+                all.obligations.extend(rules.obligations);
+            }
+            (all @ None, rules) => *all = rules,
+            (Some(_), None) => {}
+        }
+        self
+    }
+
+    /// The limits that the rules and the remote decision point put on a grant.
+    pub(crate) fn terms(&self) -> Option<Terms> {
+        let remote = self.remote.iter().filter_map(|permit| permit.terms);
+        remote.fold(self.rules.as_ref().map(|rules| rules.terms), |all, terms| Some(terms.and(all.unwrap_or_default())))
+    }
+
     /// The answer to the item `index` of a request, by the policies of `version`.
     pub(crate) fn render<'a>(
         &'a self,
@@ -164,8 +192,11 @@ impl Answer {
             grant.as_object_mut().into_iter().for_each(|members| members.retain(|_, value| !value.is_null()));
             shown.keyward = Some(json!({ "grant": grant }));
         }
-        shown.obligations =
-            self.rules.iter().flat_map(|rules| &rules.obligations).enumerate().map(obligation).collect();
+        let local = self.rules.iter().flat_map(|rules| &rules.obligations);
+        let mut all: Vec<_> = local.chain(self.remote.iter().flat_map(|permit| &permit.obligations)).collect();
+        all.sort_unstable();
+        all.dedup();
+        shown.obligations = all.into_iter().enumerate().map(obligation).collect();
     }
 }
 

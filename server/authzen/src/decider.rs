@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use keyward_cedar::Effect;
 use keyward_cedar::generic::{Question, Store};
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::pipeline::context::Context;
@@ -13,12 +12,15 @@ use tokio::task::yield_now;
 use crate::answer::{Answer, Denial};
 use crate::input::Role;
 use crate::secrets::Secrets;
-use crate::store;
+use crate::store::{self, decisions};
 
 /// The candidates of a search that are read and decided at a time.
 pub(crate) const BATCH: usize = 50;
 /// Other requests of the thread run after this many decisions.
 const DECISIONS_PER_YIELD: usize = 10;
+
+/// A question, or the reason why an item is none.
+pub(crate) type Item<'a> = Result<Question<'a>, String>;
 
 pub(crate) enum Decider<'a> {
     Keyward(Secrets<'a>),
@@ -51,19 +53,21 @@ impl<'a> Decider<'a> {
         }
     }
 
-    pub(crate) fn decide(&self, question: &Question<'_>) -> Result<Answer, Refusal> {
-        let store = match self {
-            Self::Keyward(secrets) => return secrets.decide(question),
-            Self::Generic(store, _) => store,
-        };
-        let question = Question { context: question.context.filter(|_| store.reads_context()), ..*question };
-        Ok(match store.decide(&question) {
-            Ok(rules) => {
-                let denial = (rules.effect != Effect::Permit).then(|| Denial::of(&rules));
-                Answer { denial, rules: Some(rules), ..Answer::default() }
+    /// Decides all items.
+    pub(crate) async fn decide(&self, context: &Context<'_>, items: &[Item<'_>]) -> Result<Vec<Answer>, Refusal> {
+        match self {
+            Self::Keyward(secrets) => {
+                let decide = |item: &Item<'_>| match item {
+                    Ok(question) => secrets.decide(question),
+                    Err(why) => Ok(Answer::from(Denial::schema(why))),
+                };
+                each(context, items, decide).await
             }
-            Err(why) => Denial::Schema(why).into(),
-        })
+            Self::Generic(store, _) => {
+                let answers = decisions::decide(context.worker, store, items).await?;
+                if answers.len() == items.len() { Ok(answers) } else { Err(decisions::too_slow()) }
+            }
+        }
     }
 
     /// The reason why a search can find nothing, if that is known without a candidate.
@@ -82,14 +86,30 @@ impl<'a> Decider<'a> {
         }
     }
 
-    /// Whether a search shows the candidate in this question.
-    pub(crate) fn finds(&self, searched: Role, question: &Question<'_>) -> Result<bool, Refusal> {
-        if let (Self::Keyward(secrets), Role::Resource) = (self, searched)
-            && !secrets.may_know(question)?
-        {
-            return Ok(false);
+    /// Whether a search shows the candidates in these questions. If time runs out, it decides only the first ones.
+    pub(crate) async fn finds(
+        &self,
+        context: &Context<'_>,
+        searched: Role,
+        questions: &[Question<'_>],
+    ) -> Result<Vec<bool>, Refusal> {
+        match self {
+            Self::Keyward(secrets) => {
+                let finds = |question: &Question<'_>| {
+                    Ok((searched != Role::Resource || secrets.may_know(question)?)
+                        && secrets.decide(question)?.permits())
+                };
+                each(context, questions, finds).await
+            }
+            Self::Generic(store, _) => {
+                let items: Vec<_> = questions.iter().copied().map(Ok).collect();
+                let answers = decisions::decide(context.worker, store, &items).await?;
+                if answers.is_empty() && !items.is_empty() {
+                    return Err(decisions::too_slow());
+                }
+                Ok(answers.iter().map(Answer::permits).collect())
+            }
         }
-        Ok(self.decide(question)?.permits())
     }
 }
 
@@ -107,7 +127,7 @@ pub(crate) const fn after(name: Option<String>) -> SearchPosition {
 }
 
 /// Decides all items. A remote decision point gets their questions together, so `decide` may run again.
-pub(crate) async fn each<I, T>(
+async fn each<I, T>(
     context: &Context<'_>,
     items: &[I],
     decide: impl Fn(&I) -> Result<T, Refusal>,

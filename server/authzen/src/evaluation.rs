@@ -9,17 +9,14 @@ use keyward_wire::response::{ApiResponse, ResponseBody};
 use serde::Serialize;
 use serde_json::Value;
 
-use crate::answer::{Answer, Denial, Rendered};
+use crate::answer::{Denial, Rendered};
 use crate::caller::{self, Right};
-use crate::decider::{self, Decider};
+use crate::decider::{self, Decider, Item};
 use crate::input::{self, Object, invalid};
 use crate::rate;
 
 /// The most items of a batch.
 const EVALUATIONS_MAX: usize = 100;
-
-/// A question, or the reason why an item is none.
-type Item<'a> = Result<Question<'a>, String>;
 
 #[derive(Serialize)]
 struct Batch<'a> {
@@ -77,11 +74,7 @@ async fn evaluate(
     encode: fn(&[Rendered<'_>]) -> serde_json::Result<Vec<u8>>,
 ) -> Result<ApiResponse, Refusal> {
     let decider = Decider::of(context).await?;
-    let decide = |item: &Item<'_>| match item {
-        Ok(question) => decider.decide(question),
-        Err(why) => Ok(Answer::from(Denial::schema(why))),
-    };
-    let mut answers = decider::each(context, items, decide).await?;
+    let mut answers = decider.decide(context, items).await?;
     if let Some(last) = answers.iter().position(|answer| Some(answer.permits()) == stop_at) {
         answers.truncate(last + 1);
     }

@@ -45,7 +45,7 @@ impl Page {
             let limit = limit.as_u64().ok_or_else(|| invalid("`page.limit` must be a whole number, not below 0"))?;
             Ok::<_, Refusal>(usize::try_from(limit).unwrap_or(RESULTS_MAX).min(RESULTS_MAX))
         });
-        let (limit, now) = (limit.transpose()?, context.request.received);
+        let (limit, now) = (limit.transpose()?.filter(|limit| *limit > 0), context.request.received);
         let mut hash = Sha256::new_with_prefix(&context.request.path);
         for value in input::MEMBERS.iter().map(|name| body.get(*name)).chain([given.get("properties")]) {
             add(&mut hash, value.unwrap_or(&Value::Null));

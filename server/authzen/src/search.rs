@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 use keyward_cedar::generic::Question;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
-use keyward_secrets::store::SearchPosition;
 use keyward_wire::response::ApiResponse;
 use serde_json::{Value, json};
 use tokio::task::yield_now;
@@ -58,15 +57,15 @@ async fn find(
     question: &Question<'_>,
     page: &mut Page,
 ) -> Result<(Vec<String>, bool), Refusal> {
-    let finds = |(id, _): &(String, SearchPosition)| {
-        let mut question = *question;
-        searched.of(&mut question).id = id;
-        decider.finds(searched, &question)
-    };
     let (began, mut examined, mut found) = (Instant::now(), 0, Vec::new());
     while examined < CANDIDATES_MAX && began.elapsed() < SEARCH_TIME_MAX {
         let Candidates { ids, next } = decider.candidates(searched, kind, &page.position)?;
-        let shown = decider::each(context, &ids, &finds).await?;
+        let mut questions = vec![*question; ids.len()];
+        for (question, (id, _)) in questions.iter_mut().zip(&ids) {
+            searched.of(question).id = id;
+        }
+        let shown = decider.finds(context, searched, &questions).await?;
+        let is_cut = shown.len() < ids.len();
         // A request can hold only so many answers of a remote decision point.
         context.authorizer()?.forget_answers();
         examined += ids.len().max(1);
@@ -76,6 +75,9 @@ async fn find(
             }
             found.extend(is_shown.then_some(id));
             page.position = position;
+        }
+        if is_cut {
+            break;
         }
         let Some(next) = next else { return Ok((found, false)) };
         page.position = next;

@@ -11,8 +11,8 @@ mod subjects;
 use std::sync::Arc;
 
 use keyward_approvals::approver::CHANGES_PATH;
+use keyward_cedar::Action;
 use keyward_cedar::generic::{ACTION, Party, Question};
-use keyward_cedar::{Action, Effect};
 use keyward_core::authorization::database;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
@@ -29,6 +29,8 @@ use crate::answer::{Answer, Denial};
 use crate::caller::{RULES_PATH, Right};
 use crate::input::Role;
 
+const RESOURCE_TYPES: [&str; 5] = ["secret", "folder", "mount", "policy_set", "audit_log"];
+const UNKNOWN_TYPE: &str = "`resource.type` must be secret, folder, mount, policy_set or audit_log";
 const NOT_APPLICABLE: &str = "the action does not apply to this resource";
 
 /// Decides the questions of one request.
@@ -76,7 +78,9 @@ impl<'a> Secrets<'a> {
     pub(crate) fn obstacle(&self, searched: Role, question: &Question<'_>) -> Result<Option<Denial>, Refusal> {
         let check = || -> Result<(), Stop> {
             self.facts(question)?;
-            if searched != Role::Subject {
+            if searched == Role::Subject {
+                subjects::kind(question.subject.kind)?;
+            } else {
                 subjects::logins(self.context.worker, question.subject)?;
             }
             if searched != Role::Action {
@@ -84,44 +88,48 @@ impl<'a> Secrets<'a> {
             }
             if searched != Role::Resource {
                 self.target(question.resource)?;
+            } else if !RESOURCE_TYPES.contains(&question.resource.kind) {
+                return Err(Denial::schema(UNKNOWN_TYPE).into());
             }
             Ok(())
         };
         check().err().map(Stop::denial).transpose()
     }
 
-    /// All logins of the subject must be permitted, since the question does not say which one asks.
+    /// Statements that the caller may not attest can only narrow: a rule that forbids them still applies.
     fn try_decide(&self, question: &Question<'_>) -> Result<Answer, Stop> {
         let (facts, action) = (self.facts(question)?, action(question)?);
+        let mut answer = self.decide_with(question, action, &facts)?;
+        if let Some(context) = question.context.filter(|_| facts.is_partial && answer.permits()) {
+            let stated = Facts::read(context, true).map_err(Denial::Schema)?;
+            answer = answer.and(self.decide_with(question, action, &stated)?);
+        }
+        if answer.permits() && matches!(action, Action::Read | Action::Use | Action::IssueLease) {
+            answer.grant = answer.terms().map(|terms| (terms, facts.purpose.map(str::to_owned)));
+        }
+        Ok(answer)
+    }
+
+    /// All logins of the subject must be permitted, since the question does not say which one asks.
+    fn decide_with<'q>(&self, question: &Question<'q>, action: Action, facts: &Facts<'q>) -> Result<Answer, Stop> {
         let logins = subjects::logins(self.context.worker, question.subject)?;
         let target = self.target(question.resource)?;
         let (mount, uri) = match (&target, action) {
             (Target::Uri(mount, uri), _) => (*mount, uri),
-            (Target::PolicySet, _) if action.is_about_rules() => return self.by_acl(&logins, action, &facts),
+            (Target::PolicySet, _) if action.is_about_rules() => return self.by_acl(&logins, action, facts),
             (Target::AuditLog, Action::AuditRead | Action::AuditResolve) => {
-                return self.by_acl(&logins, action, &facts);
+                return self.by_acl(&logins, action, facts);
             }
             _ => return Err(Denial::schema(NOT_APPLICABLE).into()),
         };
-        let request = access_request(question, uri, action, &facts)?;
+        let request = access_request(question, uri, action, facts)?;
         let mut combined = Answer::default();
         for login in logins.iter() {
-            login.check_sender(&facts)?;
-            let answer = Access::new(self, mount, login, &facts)?.decide(&request)?;
-            match (&mut combined.rules, answer.rules) {
-                (_, rules) if answer.denial.is_some() => return Ok(Answer { rules, ..answer }),
-                (Some(all), Some(rules)) if all.effect == Effect::Permit && rules.effect == Effect::Permit => {
-                    all.terms = all.terms.and(rules.terms);
-                    all.obligations.extend(rules.obligations);
-                    all.obligations.sort();
-                    all.obligations.dedup();
-                }
-                (all, Some(rules)) if rules.effect == Effect::Permit => *all = Some(rules),
-                _ => {}
+            login.check_sender(facts)?;
+            combined = combined.and(Access::new(self, mount, login, facts)?.decide(&request)?);
+            if !combined.permits() {
+                break;
             }
-        }
-        if matches!(action, Action::Read | Action::Use | Action::IssueLease) {
-            combined.grant = combined.rules.as_ref().map(|rules| (rules.terms, facts.purpose.map(str::to_owned)));
         }
         Ok(combined)
     }
@@ -143,7 +151,7 @@ impl<'a> Secrets<'a> {
             "policy_set" | "audit_log" if !app.is_tenant_named(id) => return Err(Denial::Tenant),
             "policy_set" => return Ok(Target::PolicySet),
             "audit_log" => return Ok(Target::AuditLog),
-            _ => return Err(Denial::schema("`resource.type` must be secret, folder, mount, policy_set or audit_log")),
+            _ => return Err(Denial::schema(UNKNOWN_TYPE)),
         };
         let uri = SecretUri::parse(id, form).map_err(|error| Denial::Schema(format!("`resource.id`: {error}")))?;
         if uri.key().is_some() || uri.selector().is_some() {

@@ -3,6 +3,7 @@
 //! The rows are in `Table::Works`, below [`PREFIX`]: the settings, and each document under a keyed hash of its name.
 
 pub(crate) mod cache;
+pub(crate) mod decisions;
 pub(crate) mod endpoints;
 
 use keyward_core::error::Refusal;

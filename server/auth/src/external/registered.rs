@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use keyward_core::error::Refusal;
+use keyward_core::identity::external::denied;
 use keyward_core::identity::token::Session;
 use keyward_core::runtime::worker::Worker;
 
@@ -29,7 +30,7 @@ pub fn registered_sessions(worker: &Worker, name: &str) -> Result<Vec<Arc<Sessio
         let Ok(registration) = svid::registration(&trusted, id, uri) else { continue };
         let token = svid::token(worker, registration, (id, uri), "", (now, now))?;
         // A registration with fewer placeholders may give this ID another name.
-        if uri == name || token.display_name == name {
+        if (uri == name || token.display_name == name) && denied::cause(worker, &token)?.is_none() {
             sessions.push(Arc::new(Session::new([0; 32], token, Vec::new())));
         }
     }

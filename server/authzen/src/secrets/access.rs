@@ -13,9 +13,10 @@ use keyward_policy::{AclRequest, Operation, Verdict};
 use keyward_secrets::store::{KV2, lookup};
 
 use super::Secrets;
-use super::facts::Facts;
+use super::facts::{Facts, RULE_CHANNELS};
 use super::subjects::Login;
 use crate::answer::{Answer, Denial};
+use crate::caller::Right;
 
 type Ruling = (Outcome, Option<Decision>);
 
@@ -46,15 +47,21 @@ impl<'a> Access<'a> {
         let verdict = self.acl(request)?;
         let (outcome, rules) = self.with_rules(&verdict, request)?;
         let by_rule = rules.as_ref().is_some_and(|rules| rules.effect == Effect::Permit);
+        let mut remote = Vec::new();
         let denial = match outcome {
-            Outcome::Allowed if self.passes_later_checks(&verdict, request, by_rule)? => None,
+            Outcome::Allowed if self.passes_later_checks(&verdict, request, by_rule)? => {
+                let (asking, principal) = (self.secrets.context.request, &self.login.principal);
+                let (permits, permit) = self.worker.remote_permits(asking, principal, request, &self.circumstances)?;
+                remote.extend(permit);
+                (!permits).then_some(Denial::Forbidden)
+            }
             Outcome::OtherMount => Some(Denial::Mount),
             Outcome::NotPermitted => Some(Denial::NoPermit),
             Outcome::Forbidden => Some(rules.as_ref().map_or(Denial::PolicyError, Denial::of)),
             _ => Some(Denial::Forbidden),
         };
         // A rule that permits in vain did not determine the answer.
-        Ok(Answer { rules: rules.filter(|_| denial.is_none() || !by_rule), denial, ..Answer::default() })
+        Ok(Answer { rules: rules.filter(|_| denial.is_none() || !by_rule), denial, remote, ..Answer::default() })
     }
 
     /// The verdict of the ACL policies and the scopes.
@@ -105,8 +112,8 @@ impl<'a> Access<'a> {
             Some(_) => may(Operation::Patch) || (may(Operation::Update) && reads()?),
         };
         let creates = may(Operation::Create);
-        // An external store is not asked.
-        if creates == updates || self.mount.kind != KV2 {
+        // An external store is not asked, and only a caller with the right to reasons learns whether a secret exists.
+        if creates == updates || self.mount.kind != KV2 || !Right::Explain.is_held(self.secrets.context)? {
             return Ok(creates && updates);
         }
         #[expect(clippy::disallowed_methods, reason = "decides between `create` and `update`, as the write would")]
@@ -114,15 +121,33 @@ impl<'a> Access<'a> {
         Ok(if exists { updates } else { creates })
     }
 
-    /// Adds the rules to a verdict.
+    /// Adds the rules to a verdict. A channel that names no API must be allowed on both.
     fn with_rules(&self, verdict: &Verdict<'_>, request: &AccessRequest<'_>) -> Result<Ruling, Refusal> {
+        let stated = self.circumstances;
+        if stated.channel.is_none_or(|channel| RULE_CHANNELS.contains(&channel)) {
+            return self.with_rules_in(stated, verdict, request);
+        }
+        let [first, second] = RULE_CHANNELS.map(|channel| Circumstances { channel: Some(channel), ..stated });
+        let first = self.with_rules_in(first, verdict, request)?;
+        if first.0 != Outcome::Allowed {
+            return Ok(first);
+        }
+        Ok(both(first, self.with_rules_in(second, verdict, request)?))
+    }
+
+    fn with_rules_in(
+        &self,
+        stated: Circumstances<'a>,
+        verdict: &Verdict<'_>,
+        request: &AccessRequest<'_>,
+    ) -> Result<Ruling, Refusal> {
         let (tables, principal) = (&self.secrets.tables, &self.login.principal);
         let needs_rules =
             tables.guarded || principal.disabled || (verdict.allowed && self.meets_default_guard(request)?);
         if !needs_rules {
             return Ok((if verdict.allowed { Outcome::Allowed } else { Outcome::NotPermitted }, None));
         }
-        let (worker, acl, stated) = (self.worker, self.rights.policies(), self.circumstances);
+        let (worker, acl) = (self.worker, self.rights.policies());
         let evaluator = RuleEvaluator { worker, mounts: &tables.mounts, rules: &tables.rules, principal, acl };
         let ruling = evaluator.simulate_in(verdict, &stated, request, None)?;
         // A real request has the cluster and the actor of its token, so a rule that forbids those must apply.
@@ -131,7 +156,10 @@ impl<'a> Access<'a> {
         if ruling.0 != Outcome::Allowed || (source_cluster, actor) == (stated.source_cluster, stated.actor) {
             return Ok(ruling);
         }
-        evaluator.simulate_in(verdict, &Circumstances { source_cluster, actor, ..stated }, request, None)
+        Ok(both(
+            ruling,
+            evaluator.simulate_in(verdict, &Circumstances { source_cluster, actor, ..stated }, request, None)?,
+        ))
     }
 
     /// Whether a guard may deny the request although there are no rules.
@@ -183,10 +211,19 @@ impl<'a> Access<'a> {
                 checked => checked?,
             }
         }
-        worker.remote_permits(self.secrets.context.request, &login.principal, request, &self.circumstances)
+        Ok(true)
     }
 
     fn has_parameter_rules(&self, request: &AccessRequest<'_>) -> bool {
         self.rights.reads_parameters(request.acl.0, &request.acl.1)
     }
+}
+
+/// Adds a further ruling to one that allows.
+fn both(allowed: Ruling, other: Ruling) -> Ruling {
+    if other.0 != Outcome::Allowed {
+        return other;
+    }
+    let [first, second] = [allowed.1, other.1].map(|rules| Answer { rules, ..Answer::default() });
+    (Outcome::Allowed, Answer::default().and(first).and(second).rules)
 }

@@ -28,7 +28,7 @@ impl Secrets<'_> {
         };
         Ok(match (searched, kind) {
             (Role::Action, _) => sorted(Action::ALL.iter().map(|action| action.name().to_owned()).collect()),
-            (Role::Subject, _) if subjects::kind(kind).is_some() => self.entities(at)?,
+            (Role::Subject, _) if subjects::kind(kind).is_ok() => self.entities(at)?,
             (Role::Resource, "policy_set" | "audit_log") => {
                 sorted(vec![self.context.worker.app.tenant().name().to_owned()])
             }

@@ -18,6 +18,10 @@ use crate::input::{self, Object};
 const UNKNOWN_MFA_AGE_S: i64 = 999_999;
 /// The properties of a resource that a caller may state.
 const POINTER: [&str; 3] = ["key", "version", "alias"];
+/// The channels that rules see in real requests.
+pub(super) const RULE_CHANNELS: [&str; 2] = ["vault", "native"];
+/// The channels that an enforcement point names. Each may use either API.
+const CALLER_CHANNELS: [&str; 6] = ["api", "execute", "workflow", "agent", "sync", "bulk"];
 
 /// The members of `context` that count.
 #[derive(Default)]
@@ -28,6 +32,8 @@ pub(super) struct Facts<'a> {
     pub(super) binding: Option<Binding>,
     pub(super) destination: Option<Box<Destination>>,
     pub(super) emergency: Option<Box<DeclaredEmergency>>,
+    /// Whether members were left out because the caller may not attest them.
+    pub(super) is_partial: bool,
     time: Option<Timestamp>,
     channel: Option<&'a str>,
     mfa: bool,
@@ -60,10 +66,11 @@ impl<'a> Facts<'a> {
                 | "actor" | "destination" | "emergency"
                     if !attests =>
                 {
+                    facts.is_partial = true;
                     Some(())
                 }
                 "time" => set(&mut facts.time, value.as_str().and_then(Timestamp::parse_rfc3339)),
-                "channel" => set(&mut facts.channel, value.as_str()),
+                "channel" => set(&mut facts.channel, value.as_str().filter(|text| is_channel(text))),
                 "mfa" => value.as_bool().map(|mfa| facts.mfa = mfa),
                 "mfa_age_s" => set(&mut facts.mfa_age_s, value.as_i64().filter(|age| *age >= 0)),
                 "source_ip" => set(&mut facts.source_ip, address(value)),
@@ -139,6 +146,10 @@ pub(super) fn ignored_properties(question: &Question<'_>) -> Vec<String> {
 fn set<T>(fact: &mut Option<T>, value: Option<T>) -> Option<()> {
     *fact = Some(value?);
     Some(())
+}
+
+fn is_channel(text: &str) -> bool {
+    RULE_CHANNELS.contains(&text) || CALLER_CHANNELS.contains(&text)
 }
 
 fn is_purpose(text: &str) -> bool {

@@ -10,6 +10,7 @@
 use std::collections::HashMap;
 use std::sync::{Arc, PoisonError, RwLock};
 
+use keyward_auth::LOGIN_TABLES;
 use keyward_auth::external::registered_sessions;
 use keyward_cedar::generic::Party;
 use keyward_cedar::{Principal, PrincipalKind};
@@ -23,7 +24,7 @@ use keyward_core::runtime::shared_limit::Share;
 use keyward_core::runtime::state::NodeState;
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::Mount;
-use keyward_model::{Id, Table};
+use keyward_model::Id;
 use keyward_policy::sanitize_policies;
 
 use super::Stop;
@@ -34,8 +35,6 @@ use crate::answer::Denial;
 const SUBJECT_LOGINS_MAX: usize = 32;
 /// The number of cached subjects of a type at which the cache is emptied.
 const CACHED_SUBJECTS_MAX: usize = 4096;
-/// The tables with entities, auth methods, their users and roles, and registrations.
-const TABLES: [Table; 5] = [Table::Subjects, Table::Mounts, Table::Credentials, Table::Entries, Table::Tenants];
 /// The metadata in which an auth method notes the role of an alias's last login.
 const ROLE_KEYS: [(&str, &str); 4] =
     [("approle", "role_name"), ("jwt", "role"), ("oidc", "role"), ("cert", "cert_name")];
@@ -51,8 +50,8 @@ pub(super) struct Login {
     pub(super) is_token: bool,
 }
 
-/// The logins of a subject, with the generations of [`TABLES`] at which they were found.
-type Cached = ([u64; TABLES.len()], Arc<[Login]>);
+/// The logins of a subject, with the generations of [`LOGIN_TABLES`] at which they were found.
+type Cached = ([u64; LOGIN_TABLES.len()], Arc<[Login]>);
 
 /// Workloads and users by their id.
 struct Cache([(RwLock<HashMap<String, Cached>>, Share); 2]);
@@ -81,20 +80,20 @@ impl Login {
     }
 }
 
-pub(super) fn kind(name: &str) -> Option<PrincipalKind> {
+pub(super) fn kind(name: &str) -> Result<PrincipalKind, Denial> {
     match name {
-        "user" => Some(PrincipalKind::User),
-        "workload" => Some(PrincipalKind::Workload),
-        _ => None,
+        "user" => Ok(PrincipalKind::User),
+        "workload" => Ok(PrincipalKind::Workload),
+        _ => Err(Denial::schema("`subject.type` must be user or workload")),
     }
 }
 
 /// The logins of a subject; never none.
 pub(super) fn logins(worker: &Worker, subject: Party<'_>) -> Result<Arc<[Login]>, Stop> {
-    let kind = kind(subject.kind).ok_or_else(|| Denial::schema("`subject.type` must be user or workload"))?;
+    let kind = kind(subject.kind)?;
     let (cache, share) = &worker.app.state::<Cache>().0[usize::from(kind == PrincipalKind::User)];
     // Read first: a concurrent change then makes the entry stale, never wrongly current.
-    let generations = TABLES.map(|table| worker.app.barrier.generations().of(table));
+    let generations = LOGIN_TABLES.map(|table| worker.app.barrier.generations().of(table));
     let cached = cache.read().unwrap_or_else(PoisonError::into_inner).get(subject.id).cloned();
     if let Some((_, logins)) = cached.filter(|(found_at, _)| *found_at == generations) {
         return match logins.first().filter(|login| login.is_token) {
@@ -150,12 +149,15 @@ fn find(worker: &Worker, kind: PrincipalKind, id: &str) -> Result<Vec<Login>, St
     Ok(logins)
 }
 
-/// The tokens that the entity's aliases would get now; without any, a token with only the entity's own policies.
+/// The tokens that the entity's aliases would get now. Without an alias at a method with users or roles, it is a token
+/// with only the entity's own policies.
 fn of_entity(worker: &Worker, view: &mut StateView<'_>, entity: Id) -> Result<Vec<Token>, Stop> {
     let (tables, mut tokens) = (worker.tables()?, Vec::new());
+    let mut needs_account = false;
     for alias in rows::aliases_of(view, entity)? {
         let Some(mount) = tables.mounts.iter().find(|mount| mount.id == alias.place.mount) else { continue };
         let Some(accounts) = Engine::of(mount).and_then(|engine| engine.accounts) else { continue };
+        needs_account = true;
         let key = ROLE_KEYS.iter().find(|(kind, _)| mount.kind == *kind);
         let names = match key.and_then(|(_, key)| alias.metadata.get(*key)) {
             _ if accounts.noun == "user" => vec![alias.place.name.clone()],
@@ -175,7 +177,7 @@ fn of_entity(worker: &Worker, view: &mut StateView<'_>, entity: Id) -> Result<Ve
             tokens.push(login_token(worker, mount, account, Some(entity)));
         }
     }
-    if tokens.is_empty() {
+    if !needs_account {
         tokens.push(Token { entity: Some(entity), ..token(worker, Vec::new()) });
     }
     Ok(tokens)

@@ -1,5 +1,6 @@
 //! `sys/authz/store`: the profile and the documents.
 
+use keyward_approvals::changes::{self, Change};
 use keyward_core::audit::record::ChangeHashes;
 use keyward_core::error::Refusal;
 use keyward_core::formats;
@@ -70,7 +71,14 @@ async fn set_profile(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
         serde_json::from_value(profile).map_err(|_| Refusal::malformed("profile must be keyward or generic"))?;
     let decide = |draft: &mut Draft<'_>| {
         let before = settings(draft)?;
-        if before.profile == profile { Ok(()) } else { advance(draft, Settings { profile, ..before }) }
+        if before.profile == profile {
+            return Ok(());
+        }
+        let summary = format!("set the profile of the AuthZEN store to {}", json!(profile));
+        // The approval is for the documents that are then in force.
+        let change = Change::new(OBJECT, summary).bound_to(&before.version.to_be_bytes());
+        changes::gate(draft, context.authorizer()?, &change)?;
+        advance(draft, Settings { profile, ..before })
     };
     context.write_with_response(decide, |()| Ok(ApiResponse::no_content())).await
 }
@@ -100,6 +108,9 @@ async fn write(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refusal
     let Contents { settings: checked, mut documents } = Contents::load(context.worker)?;
     let replaced = documents.extract_if(.., |other| other.kind == kind && other.name == name).next();
     audit_change(context, replaced.as_ref(), Some(&document));
+    let before = replaced.map(|replaced| replaced.text);
+    let change = (before.as_ref() != Some(&document.text))
+        .then(|| change("write", &document).with_texts(before.unwrap_or_default(), document.text.as_str()));
     documents.push(document.clone());
     if documents.len() > STORE_DOCUMENTS_MAX {
         return Err(Refusal::malformed(format!("a store has at most {STORE_DOCUMENTS_MAX} documents")));
@@ -112,6 +123,9 @@ async fn write(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refusal
     let decide = |draft: &mut Draft<'_>| {
         if settings(draft)?.version != checked.version {
             return Err(Refusal::Unavailable("another request has changed the store; try again".into()));
+        }
+        if let Some(change) = &change {
+            changes::gate(draft, context.authorizer()?, change)?;
         }
         advance(draft, checked)?;
         let key = kind.key(draft.keyring(), name);
@@ -127,7 +141,10 @@ async fn delete(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refusa
     let decide = |draft: &mut Draft<'_>| {
         let key = kind.key(draft.keyring(), name);
         let Some(row) = draft.get(Table::Works, &key)? else { return Ok(()) };
-        audit_change(context, Some(&decode(&row)?), None);
+        let document: Document = decode(&row)?;
+        audit_change(context, Some(&document), None);
+        let change = change("delete", &document).with_texts(document.text, "");
+        changes::gate(draft, context.authorizer()?, &change)?;
         let before = settings(draft)?;
         advance(draft, before)?;
         Ok(draft.remove(Table::Works, &key)?)
@@ -138,6 +155,10 @@ async fn delete(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refusa
 /// Other programs enforce the answers, so a change needs as much as a change of rules.
 fn require_sudo(context: &Context<'_>) -> Result<(), Refusal> {
     if context.permit.sudo() { Ok(()) } else { Err(Refusal::Denied) }
+}
+
+fn change(verb: &str, Document { kind, name, .. }: &Document) -> Change {
+    Change::new(OBJECT, format!("{verb} the {} \"{name}\" of the AuthZEN store", parameter(*kind)))
 }
 
 fn locate(path: &str) -> Result<(Kind, &str), Refusal> {

@@ -65,6 +65,7 @@ pub struct Flags {
     given: BTreeMap<String, Given>,
     /// Whether the variables were read, or the file has a flag that is no setting.
     is_used: bool,
+    has_variables: bool,
     warnings: Vec<String>,
 }
 
@@ -89,7 +90,7 @@ impl Flags {
     /// # Errors
     /// A value is not UTF-8.
     pub fn from_variables(variable: impl Fn(&str) -> Option<OsString>) -> Result<Self, ConfigError> {
-        let mut flags = Self { is_used: true, ..Self::default() };
+        let mut flags = Self { is_used: true, has_variables: true, ..Self::default() };
         for name in names() {
             let Some(value) = variable(&name) else { continue };
             let text = value.into_string().map_err(|_| ConfigError::Value(format!("{name} is not UTF-8")))?;
@@ -128,6 +129,11 @@ impl Flags {
                 }
             };
             self.is_used = true;
+            let is_lowered = |variable: &Given| ["dev", "test"].contains(&variable.text.as_str());
+            if name == "ENVIRONMENT" && text == "prod" && self.given.get(&name).is_some_and(is_lowered) {
+                self.warnings.push(format!("ENVIRONMENT has no effect: {origin} is prod"));
+                self.given.remove(&name);
+            }
             self.given.entry(name).or_insert(Given { origin, text });
         }
         Ok(())
@@ -150,6 +156,12 @@ impl Config {
             let Some(Given { origin, text }) = given.get(name) else { continue };
             note(origin, self.apply_flag(name, text))?;
         }
+        // `PDP_MODE` is always a variable, so it overrides a flag of the file.
+        let of_file = given.get("ENABLE_AUTHORIZATION").filter(|it| it.origin != "ENABLE_AUTHORIZATION");
+        if let (Some(of_file), Some(mode)) = (of_file.filter(|it| it.text != "true"), given.get("PDP_MODE")) {
+            note(&mode.origin, self.apply_flag("PDP_MODE", &mode.text))?;
+            note(&of_file.origin, Ok(Some("yields to PDP_MODE for the remote decision point")))?;
+        }
         for store in STORES {
             let get =
                 |flag: &str| given.get(&format!("{store}_{flag}")).or_else(|| given.get(&format!("VAULT_{flag}")));
@@ -166,6 +178,11 @@ impl Config {
             if urls.is_empty() || urls.iter().any(|url| !url.starts_with("https://")) {
                 note(origin, Err("is prod, which needs PUBLIC_BASE_URLS, all with https://"))?;
             }
+        }
+        if flags.has_variables && !self.enforcement.strict && !given.contains_key("ENVIRONMENT") {
+            flags
+                .warnings
+                .push("ENVIRONMENT is not set, so this server is not strict: set it to prod, dev or test".into());
         }
         self.flags = flags;
         Ok(())

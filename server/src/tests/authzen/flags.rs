@@ -99,3 +99,18 @@ fn the_tenant_can_have_a_second_name_and_no_break_glass() {
         assert!(status == 403 && refusal.to_string().contains("break_glass_enabled"), "{refusal}");
     });
 }
+
+#[test]
+fn neither_production_nor_the_remote_decision_point_is_lost_silently() {
+    let prod = "environment = 'prod'\npublic_base_urls = ['https://keyward.test']";
+    let config = parse(prod, "ENVIRONMENT=dev").unwrap();
+    assert!(config.enforcement.strict && config.flags.warnings()[0].starts_with("ENVIRONMENT has no effect"));
+    assert!(parse(prod, "ENVIRONMENT=dev SECRETS_ENFORCE_SCOPES=false").unwrap_err().contains("in production"));
+    assert!(parse("secrets_enforce_scopes = false", PROD).unwrap_err().contains("in production"));
+    assert!(parse("", "").unwrap().flags.warnings()[0].starts_with("ENVIRONMENT is not set"));
+    assert!(Config::parse("").unwrap().flags.warnings().is_empty());
+
+    let remote = "PDP_MODE=remote_guarded PDP_URL=https://pdp.test";
+    let mode = |file| parse(file, remote).unwrap().enforcement.pdp_mode;
+    assert_eq!(mode("enable_authorization = false"), mode(""));
+}

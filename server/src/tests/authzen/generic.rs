@@ -1,6 +1,7 @@
 //! The generic store: a lending library.
 
 use super::*;
+use crate::tests::changes::Team;
 
 const POLICIES: &str = r#"
     @id("members") permit (principal in team::"members", action == Action::"borrow", resource is book)
@@ -101,5 +102,51 @@ fn only_a_valid_change_with_sudo_takes_effect() {
         assert_eq!(reason(worker, &borrow).await, "no_permit");
         as_root(worker, "POST", "sys/authz/store", json!({ "profile": "keyward" })).await;
         assert_eq!(reason(worker, &borrow).await, "schema");
+    });
+}
+
+#[test]
+fn every_change_needs_an_approval() {
+    on_a_node(async |worker, _| {
+        let (team, path) = (Team::new(worker).await, "sys/authz/store/policies/p");
+        team.require(1).await;
+        let all = json!({ "policy": "permit (principal, action, resource);" });
+        let shown = team.needs_approval("POST", path, &all, r#"write the policy "p" of the AuthZEN store"#).await;
+        assert_eq!(shown["diff"], "+permit (principal, action, resource);\n");
+        team.passes("POST", path, &all).await;
+        let (entities, summary) = (json!({ "entities": [] }), r#"write the entities "e" of the AuthZEN store"#);
+        team.needs_approval("POST", "sys/authz/store/entities/e", &entities, summary).await;
+        let summary = r#"set the profile of the AuthZEN store to "generic""#;
+        team.needs_approval("POST", "sys/authz/store", &json!({ "profile": "generic" }), summary).await;
+        assert_eq!(reason(worker, &about("ann", "borrow", "atlas")).await, "permit");
+        team.needs_approval("DELETE", path, &Value::Null, r#"delete the policy "p" of the AuthZEN store"#).await;
+        assert_eq!(reason(worker, &about("ann", "borrow", "atlas")).await, "no_permit");
+    });
+}
+
+#[test]
+fn slow_policies_end_at_the_time_limit_and_delay_no_other_request() {
+    on_a_node(async |worker, _| {
+        let condition = ["context.a.containsAll(context.a)"; 10].join(" && ");
+        let text = format!("permit (principal, action, resource) when {{ {condition} }};").repeat(100);
+        as_root(worker, "POST", "sys/authz/store/policies/slow", json!({ "policy": text })).await;
+        as_root(worker, "POST", "sys/authz/store", json!({ "profile": "generic" })).await;
+        let asked =
+            |count| with(&about("ann", "read", "a"), "context", json!({ "a": (0..count).collect::<Vec<u32>>() }));
+        assert_eq!(reason(worker, &asked(1)).await, "permit");
+
+        let batch = with(&asked(3900), "evaluations", json!(vec![json!({}); 100]));
+        let has_ended = std::cell::Cell::new(false);
+        let slow = async {
+            let answer = call(worker, "root", "evaluations", &batch).await;
+            has_ended.set(true);
+            answer
+        };
+        let other = async {
+            write(worker, "prod/db").await;
+            assert!(!has_ended.get());
+        };
+        let ((status, problem), ()) = tokio::join!(slow, other);
+        assert!(status == 503 && problem.to_string().contains("take too long"), "{status} {problem}");
     });
 }

@@ -37,6 +37,13 @@ fn a_search_shows_only_what_the_subject_may_know() {
         ] {
             assert_eq!(ask(worker, name, &with(&read, member, value)).await["results"], json!([]), "{name} {member}");
         }
+        for (name, member, kind) in [("search/subject", "subject", "User"), ("search/resource", "resource", "secrets")]
+        {
+            let answer = ask(worker, name, &with(&read, member, json!({ "type": kind }))).await;
+            assert_eq!(answer["context"]["error"]["status"], 400, "{answer}");
+        }
+        let unlimited = ask(worker, "search/resource", &with(&read, "page", json!({ "limit": 0 }))).await;
+        assert_eq!(unlimited["page"], json!({ "next_token": "", "count": 2 }));
         for (name, member, value) in [
             ("search/subject", "resource", json!({ "type": "secret" })),
             ("search/subject", "action", Value::Null),

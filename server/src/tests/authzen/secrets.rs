@@ -98,6 +98,14 @@ fn the_remote_decision_point_narrows_evaluations_and_searches() {
         let found = ask(worker, "search/resource", &asked).await;
         assert_eq!(ids(&found), ["keyward+kv2://secret/dev/db", "keyward+kv2://secret/prod/new-all"]);
 
+        let full =
+            json!({ "id": "ob_1", "type": "custom", "properties": { "vendor": "keyward", "name": "audit_full" } });
+        let context = json!({ "keyward": { "grant": { "ttl_seconds": 5, "max_uses": 1 } }, "obligations": [full] });
+        engine.reply(Reply::json(json!({ "decision": true, "context": context })));
+        let shown = ask(worker, "evaluation", &asked).await["context"].take();
+        assert_eq!([&shown["keyward"]["grant"]["ttl_seconds"], &shown["keyward"]["grant"]["max_uses"]], [5, 1]);
+        assert_eq!(shown["obligations"], context["obligations"]);
+
         engine.reply(Reply::status(500));
         let (status, problem) = call(worker, "root", "evaluation", &asked).await;
         assert_eq!((status, &problem["code"]), (503, &json!("PDP_UNAVAILABLE")));
@@ -126,6 +134,12 @@ fn a_subject_has_the_rights_of_its_logins_as_they_are_now() {
         }
         as_root(worker, "POST", &format!("identity/entity/id/{}", ann.entity), json!({ "disabled": true })).await;
         assert_eq!(reason(worker, &of("user", "ann")).await, "forbidden");
+
+        let cy = person(worker, "cy", &["never"], &[], false).await;
+        as_root(worker, "POST", &format!("identity/entity/id/{}", cy.entity), json!({ "policies": ["reader"] })).await;
+        assert_eq!(reason(worker, &of("user", "cy")).await, "no_permit");
+        as_root(worker, "DELETE", "auth/userpass/users/cy", json!({})).await;
+        assert_eq!(reason(worker, &of("user", "cy")).await, "schema");
 
         let bob =
             json!({ "password": "correct horse", "token_policies": ["reader"], "token_bound_cidrs": ["10.0.0.0/8"] });
@@ -156,6 +170,10 @@ fn a_subject_has_the_rights_of_its_logins_as_they_are_now() {
             ("spiffe://b.test/ns/dev/sa/web", "schema"),
         ] {
             assert_eq!(reason(worker, &of("workload", id)).await, expected, "{id}");
+        }
+        as_root(worker, "POST", "sys/oauth/denied", json!({ "spiffe_id": "spiffe://a.test/ns/dev/sa/web" })).await;
+        for id in ["spiffe://a.test/ns/dev/sa/web", "service:dev:web"] {
+            assert_eq!(reason(worker, &of("workload", id)).await, "schema", "{id}");
         }
     });
 }
@@ -247,6 +265,40 @@ fn a_permit_has_the_limits_and_obligations_of_its_rules() {
         ] {
             let asked = with(&question(&subject, action, ""), "resource", json!({ "type": kind, "id": id }));
             assert_eq!(reason(worker, &asked).await, expected, "{asked}");
+        }
+    });
+}
+
+#[test]
+fn no_channel_or_unattested_statement_evades_a_rule() {
+    on_a_node(async |worker, _| {
+        write(worker, "prod/db").await;
+        let (_, reader) = token(worker, "reader", READER, json!({})).await;
+        let (_, creator) =
+            token(worker, "creator", r#"path "secret/*" { capabilities = ["create"] }"#, json!({})).await;
+        let text = r#"path "sys/authz/evaluate" { capabilities = ["update"] }"#;
+        let (gateway, _) = token(worker, "gateway", text, json!({})).await;
+        let rules = r#"
+            @id("near") forbid (principal, action, resource)
+            when { context has source_ip && context.source_ip.isInRange(ip("10.0.0.0/8")) };
+            @id("native") forbid (principal, action, resource in Keyward::Folder::"default|keyward+kv2://secret/prod/")
+            when { context has channel && context.channel == "native" };"#;
+        activate_rules(worker, rules).await;
+        let (read, gateway) = (question(&reader, "read", DB), gateway.as_str());
+        let create = question(&creator, "write", "keyward+kv2://secret/dev/new");
+        for (caller, asked, context, expected) in [
+            ("root", &read, json!({ "channel": "vault" }), true),
+            ("root", &read, json!({ "channel": "native" }), false),
+            ("root", &read, json!({ "channel": "api" }), false),
+            ("root", &create, json!({ "channel": "api" }), true),
+            ("root", &create, json!({ "channel": "web" }), false),
+            (gateway, &read, json!({ "source_ip": "192.0.2.1" }), true),
+            (gateway, &read, json!({ "source_ip": "10.1.2.3" }), false),
+            // True would show that the secret does not exist.
+            (gateway, &create, json!({}), false),
+        ] {
+            let asked = with(asked, "context", context);
+            assert_eq!(call(worker, caller, "evaluation", &asked).await.1["decision"], expected, "{asked}");
         }
     });
 }

@@ -95,7 +95,7 @@ impl RuleEvaluator<'_> {
 
 impl Worker {
     /// Whether the remote decision point permits an access that local policies allow. True if none is enforced. False
-    /// until the question is answered; see [`Worker::consult`].
+    /// until the question is answered; see [`Worker::consult`]. The caller must pass on the permit's conditions.
     ///
     /// # Errors
     /// [`Refusal::NoDecision`].
@@ -105,12 +105,13 @@ impl Worker {
         principal: &Principal,
         question: &AccessRequest<'_>,
         circumstances: &Circumstances<'_>,
-    ) -> Result<bool, Refusal> {
+    ) -> Result<(bool, Option<Arc<RemotePermit>>), Refusal> {
         if !self.needs_remote_permit() {
-            return Ok(true);
+            return Ok((true, None));
         }
         let access = Access { principal, question, circumstances, is_own: false };
-        Ok(self.remote_outcome(request, access, &mut Vec::new())?.0 == Outcome::Allowed)
+        let (outcome, permit) = self.remote_outcome(request, access, &mut Vec::new())?;
+        Ok((outcome == Outcome::Allowed, permit))
     }
 
     /// The reason why the remote decision point has refused this action on this secret in this request.
