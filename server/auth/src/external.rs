@@ -27,9 +27,12 @@ mod registered;
 
 mod denied;
 
+mod logins;
+
 pub use denied::ENDPOINTS as DENIED;
 pub(crate) use denied::deny_own;
 use keyward_core::pipeline::endpoint::Endpoint;
+pub(crate) use logins::{jwt_obstacle, svid_obstacle};
 pub use registered::registered_sessions;
 pub use sessions::{JOB, failing_sources, verify};
 pub use spiffe_id::SpiffeId;

@@ -17,7 +17,9 @@ use super::chain::PresentedChain;
 use super::config::{self, Config};
 use super::crl::RevocationLists;
 use super::role::Role;
+use super::svid;
 use crate::entries;
+use crate::external::svid_obstacle;
 use crate::text::{quoted, string_or_empty};
 
 /// The error for every invalid certificate or role.
@@ -33,6 +35,11 @@ pub(super) async fn login<'a>(context: &'a Context<'a>) -> Result<Claim<'a>, Ref
     let (name, role) = select_role(context, &presented).await?;
     entries::check_source(context, &name, &role.token)?;
     let leaf = &presented.leaf;
+    for uri in svid::uris(&leaf.certificate) {
+        if let Some(cause) = svid_obstacle(worker, uri, svid::issued(&leaf.certificate))? {
+            return Err(causes::reject(context, INVALID_CERTIFICATE, &format!("the SVID is refused: {cause}")));
+        }
+    }
     let alias = leaf
         .alias()
         .ok_or_else(|| causes::reject(context, INVALID_CERTIFICATE, "the certificate has no name"))?

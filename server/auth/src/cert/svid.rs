@@ -27,12 +27,21 @@ pub(crate) fn uri<'a>(leaf: &Certificate<'a>) -> Result<&'a str, String> {
     if !leaf.parsed.extended_key_usage().is_ok_and(|usages| usages.is_none_or(|usages| usages.value.client_auth)) {
         return Err("the extended key usage of the SVID lacks clientAuth".into());
     }
-    let mut uris =
-        leaf.extensions.names.iter().filter_map(|name| if let Name::Uri(uri) = *name { Some(uri) } else { None });
+    let mut uris = uris(leaf).into_iter();
     match (uris.next(), uris.next()) {
         (Some(uri), None) => Ok(uri),
         _ => Err("an SVID has exactly one URI among its names".into()),
     }
+}
+
+/// The URIs among the names of a certificate.
+pub(super) fn uris<'a>(leaf: &Certificate<'a>) -> Vec<&'a str> {
+    leaf.extensions.names.iter().filter_map(|name| if let Name::Uri(uri) = *name { Some(uri) } else { None }).collect()
+}
+
+/// The start of a certificate's validity, by which the deny list judges it.
+pub(super) fn issued(leaf: &Certificate<'_>) -> Timestamp {
+    Timestamp(0).plus_seconds(leaf.parsed.validity().not_before.timestamp())
 }
 
 /// Checks that a certificate can be part of a trust bundle.
@@ -50,9 +59,5 @@ pub(crate) fn verify(chain: &ClientCertificate, authorities: &[Vec<u8>], now: Ti
     // A certificate is valid throughout its last second.
     let end = |of: &Certificate<'_>| Timestamp(0).plus_seconds(of.parsed.validity().not_after.timestamp() + 1);
     let ends = intermediates.iter().chain(&trusted).map(end).filter(|end| now < *end);
-    Ok(Validity {
-        issued: Timestamp(0).plus_seconds(leaf.parsed.validity().not_before.timestamp()),
-        expires: end(&leaf),
-        verify_again: ends.fold(end(&leaf), Timestamp::min),
-    })
+    Ok(Validity { issued: issued(&leaf), expires: end(&leaf), verify_again: ends.fold(end(&leaf), Timestamp::min) })
 }

@@ -15,6 +15,7 @@ use super::config::Config;
 use super::issuer;
 use super::role::{Kind, Matching, Role, items};
 use crate::entries;
+use crate::external::jwt_obstacle;
 use crate::jose::{Claims, Leeway};
 use crate::text::{credential, glob, quoted, string_or_empty};
 
@@ -76,6 +77,9 @@ pub(super) fn authorize<'a>(
 ) -> Result<Claim<'a>, Refusal> {
     let checked = check_bounds(context, &role, claims).and_then(|()| identity_from_claims(name, &role, claims));
     let (alias, asserted) = checked.map_err(|cause| refuse(context, name, &cause))?;
+    if let Some(cause) = jwt_obstacle(context.worker, claims)? {
+        return Err(refuse(context, name, &format!("the token is refused: {cause}")));
+    }
     entries::check_source(context, name, &role.token)?;
     let mfa_at = role.second_factor.proved_at(claims, context.worker.app.barrier.now()).unwrap_or_else(|cause| {
         tracing::warn!(role = name, cause, "the issuer's second factor does not count for this login");

@@ -154,6 +154,10 @@ pub(super) async fn create(context: &Context<'_>, parentage: Parentage<'_>) -> R
         binding: binding(context.params)?.or_else(|| parent.binding.clone()),
         ..Token::new(kind, &path, policies, context.request.received, entropy)
     };
+    // Otherwise the thief of an unbound token could bind a child to a key of their own.
+    if template.binding.is_some() && !sudo && context.worker.unbound_class_limit(parent).is_some() {
+        return Err(Refusal::malformed("root or sudo privileges required to create a bound token with an unbound one"));
+    }
     let has_creators = context.worker.tables()?.format >= formats::APPROVALS;
     context.update_audit(|audit| audit.set(EventKind::TokenIssued, "create", "token"));
     let (fresh, text, warning) = context

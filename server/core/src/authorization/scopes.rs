@@ -8,6 +8,7 @@ use keyward_policy::AclRequest;
 
 use super::decision::attributes;
 use super::rights::Rights;
+use super::secret::{Authorization, Change};
 use crate::error::{Problem, Refusal};
 use crate::identity::scopes::{Scope, Scopes};
 use crate::identity::token::{Session, Token};
@@ -65,7 +66,7 @@ impl Worker {
     }
 
     /// The class from which this token gets no value, because it is not bound to a key.
-    pub(crate) fn unbound_class_limit(&self, token: &Token) -> Option<u8> {
+    pub fn unbound_class_limit(&self, token: &Token) -> Option<u8> {
         let enforcement = &self.app.config.enforcement;
         let by_default = (enforcement.strict && token.external.is_some()).then_some(BOUND_CLASS_DEFAULT);
         enforcement.require_bound_tokens_class.or(by_default).filter(|_| token.binding.is_none())
@@ -85,10 +86,22 @@ impl Worker {
         if attributes(self, &self.tables()?.mounts, question)?.classification < limit {
             return Ok(());
         }
-        Err(Refusal::Described(
-            Problem::BINDING_REQUIRED,
-            "a secret of this class needs a token that is bound to a key".into(),
-        ))
+        Err(binding_required())
+    }
+}
+
+fn binding_required() -> Refusal {
+    Refusal::Described(Problem::BINDING_REQUIRED, "a secret of this class needs a token that is bound to a key".into())
+}
+
+impl Authorization<'_, Change> {
+    /// Checks a change of the class. A token that gets no value of the old class must not lower it and then read.
+    ///
+    /// # Errors
+    /// `BINDING_REQUIRED`.
+    pub fn check_class_change(&self, old: u8, new: u8) -> Result<(), Refusal> {
+        let limit = self.session().and_then(|session| self.worker().unbound_class_limit(&session.token));
+        if new < old && limit.is_some_and(|limit| old >= limit) { Err(binding_required()) } else { Ok(()) }
     }
 }
 

@@ -21,6 +21,7 @@ use keyward_providers::Fault;
 use keyward_providers::kv::{self, ChangeResult, Metadata, RequestedVersion, Value};
 use keyward_state::Draft;
 use keyward_trace::Span;
+use keyward_wire::json::Raw;
 
 use super::write::with_key;
 use super::{SecretStore, approval, canonical_folder};
@@ -41,6 +42,12 @@ impl SecretStore {
         let (provider, worker) = (provider(authorization)?, authorization.worker());
         provider.check_writable()?;
         let _in_flight = register(authorization)?;
+        // Only the store knows the present values, so naming a setting counts as changing it.
+        if let Change::ForwardMetadata(settings, _) = authorization.operation()
+            && ["max_versions", "delete_version_after"].iter().any(|name| Raw::trusted(settings).get(name).is_some())
+        {
+            authorization.check_retention_scope()?;
+        }
         Self::check_existence(authorization).await?;
         Box::pin(approval::consume(authorization, &*provider)).await?;
         let cas = |cas: &Option<i64>| match *cas {

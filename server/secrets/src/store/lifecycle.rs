@@ -76,6 +76,7 @@ impl Writer<'_> {
                 record.apply_metadata(&MetadataChange { custom_metadata, ..MetadataChange::default() }, config, now)?;
             }
             Lifecycle::Classify { classification, egress_only } => {
+                self.authorization.check_class_change(record.attributes.classification, classification)?;
                 let egress_only = egress_only.unwrap_or(record.attributes.egress_only);
                 let attributes = Attributes { classification, egress_only, ..record.attributes.clone() };
                 set_attributes(draft, record, attributes)?;

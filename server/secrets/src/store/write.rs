@@ -335,7 +335,10 @@ impl Writer<'_> {
         change: &MetadataChange,
         verb: Verb,
     ) -> Result<ChangeOutcome, ChangeError> {
-        let (key, record) = match self.current(draft)? {
+        let retention = |record: &SecretRecord| (record.max_versions, record.delete_version_after);
+        let current = self.current(draft)?;
+        let before = current.as_ref().map(|(_, record)| retention(record)).unwrap_or_default();
+        let (key, record) = match current {
             None if verb == Verb::Patch => return Err(ChangeError::Missing),
             None => {
                 let record = self.new_record(draft, change)?;
@@ -348,6 +351,9 @@ impl Writer<'_> {
                 (key, record)
             }
         };
+        if retention(&record) != before {
+            self.authorization.check_retention_scope()?;
+        }
         save(draft, &key, record, Vec::new())
     }
 

@@ -9,13 +9,14 @@ use keyward_core::identity::scopes::{Scope, Scopes};
 use keyward_core::pipeline::pep::scopes::needed;
 use keyward_core::runtime::worker::Worker;
 use keyward_node::config::Config;
-use rcgen::{KeyPair, PKCS_ED25519, SigningKey as _};
+use keyward_node::tls::client::ClientCertificate;
+use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair, PKCS_ED25519, SanType, SigningKey as _};
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpListener;
 
 use crate::plugins::REGISTRY;
-use crate::testing::{activate_rules, on_a_node, on_a_node_with, records, send_request};
+use crate::testing::{activate_rules, execute_request, on_a_node, on_a_node_with, records, request_with, send_request};
 
 const DATA: &str = "secret/data/app";
 const URI: &str = "keyward+kv2://secret/app";
@@ -182,6 +183,122 @@ fn class_needs_a_bound_token_only_after_a_permit() {
         assert_eq!(send_request(worker, &token, "GET", DATA, "").await.0, 401);
         write(worker, "sys/oauth/issuers/sso", json!({ "policies": "" })).await;
         assert_eq!(code(worker, &token, "secrets/read").await, "ACCESS_DENIED");
+    });
+}
+
+#[test]
+fn unbound_token_cannot_lower_a_class_that_it_cannot_read() {
+    let set = |config: &mut Config| config.enforcement.require_bound_tokens_class = Some(3);
+    on_a_node_with(set, async |worker, _| {
+        let token = with_key(worker).await.token(worker, &json!({ "scope": "secrets.read secrets.admin" }));
+        let id = write(worker, "secrets/read", json!({ "uri": URI })).await["secretId"].take();
+        let path = format!("secrets/{}/classification", id.as_str().unwrap());
+        for (class, status) in [(2, 200), (1, 200), (3, 200), (0, 401), (4, 200)] {
+            let body = json!({ "classification": class }).to_string();
+            let answer = send_request(worker, &token, "POST", &path, &body).await;
+            assert_eq!(answer.0, status, "{class}: {}", answer.1);
+            assert_eq!(reads_natively(worker, &token).await, matches!(class, 1 | 2), "{class}");
+        }
+    });
+}
+
+async fn reads_natively(worker: &Rc<Worker>, token: &str) -> bool {
+    code(worker, token, "secrets/read").await.is_null()
+}
+
+#[test]
+fn unbound_token_needs_sudo_for_a_bound_child() {
+    for (class, status) in [(None, 200), (Some(3), 400)] {
+        let set = |config: &mut Config| config.enforcement.require_bound_tokens_class = class;
+        on_a_node_with(set, async |worker, _| {
+            let policy = r#"path "auth/token/create" { capabilities = ["update"] }"#;
+            write(worker, "sys/policies/acl/maker", json!({ "policy": policy })).await;
+            let created = write(worker, "auth/token/create", json!({ "policies": ["maker"] })).await;
+            let parent = created["auth"]["client_token"].as_str().unwrap();
+            let bound = json!({ "bound_jkt": URL_SAFE_NO_PAD.encode([1; 32]) });
+            assert_eq!(send_request(worker, parent, "POST", "auth/token/create", &bound.to_string()).await.0, status);
+            assert_eq!(send_request(worker, parent, "POST", "auth/token/create", "{}").await.0, 200);
+            write(worker, "auth/token/create", bound).await;
+        });
+    }
+}
+
+#[test]
+fn jwt_login_refuses_denied_and_bound_access_tokens() {
+    on_a_node(async |worker, _| {
+        let key = with_key(worker).await;
+        write(worker, "sys/auth/jwt", json!({ "type": "jwt" })).await;
+        let config = json!({ "jwt_validation_pubkeys": [key.1.public_key_pem()], "jwt_supported_algs": ["EdDSA"] });
+        write(worker, "auth/jwt/config", config).await;
+        let role = json!({ "role_type": "jwt", "user_claim": "sub", "bound_audiences": ["keyward.secrets"] });
+        write(worker, "auth/jwt/role/app", role).await;
+        write(worker, "sys/oauth/denied", json!({ "issuer": "sso", "jti": "lost" })).await;
+        write(worker, "sys/oauth/denied", json!({ "issuer": "sso", "subject": "gone" })).await;
+        let cnf = json!({ "jkt": URL_SAFE_NO_PAD.encode([1; 32]) });
+        for (claims, logs_in) in [
+            (json!({}), true),
+            (json!({ "jti": "lost" }), false),
+            (json!({ "sub": "gone" }), false),
+            (json!({ "cnf": cnf }), false),
+            (json!({ "iss": "https://other.invalid", "jti": "lost", "sub": "gone", "cnf": cnf }), true),
+        ] {
+            let body = json!({ "role": "app", "jwt": key.token(worker, &claims) }).to_string();
+            let (_, answer) = execute_request(worker, request_with(worker, &[], "POST", "auth/jwt/login", &body)).await;
+            assert_eq!(answer["auth"]["client_token"].is_string(), logs_in, "{claims}: {answer}");
+        }
+    });
+}
+
+#[test]
+fn certificate_login_refuses_a_denied_svid() {
+    const ID: &str = "spiffe://example.org/job";
+    let certificate = |is_ca, subject_alt_names| {
+        let mut params = CertificateParams::default();
+        (params.is_ca, params.subject_alt_names) = (is_ca, subject_alt_names);
+        params.not_after = rcgen::date_time_ymd(2100, 1, 1);
+        params.self_signed(&KeyPair::generate().unwrap()).unwrap()
+    };
+    let authority = certificate(IsCa::Ca(BasicConstraints::Unconstrained), Vec::new());
+    let leaf = certificate(IsCa::ExplicitNoCa, vec![SanType::URI(ID.try_into().unwrap())]);
+    on_a_node(async |worker, _| {
+        write(worker, "sys/spiffe/trust-domains/example.org", json!({ "bundle_pem": authority.pem() })).await;
+        write(worker, "sys/auth/cert", json!({ "type": "cert" })).await;
+        write(worker, "auth/cert/certs/job", json!({ "certificate": leaf.pem() })).await;
+        for (denied, logs_in) in [("spiffe://example.org/other", true), (ID, false)] {
+            write(worker, "sys/oauth/denied", json!({ "spiffe_id": denied })).await;
+            let mut request = request_with(worker, &[], "POST", "auth/cert/login", "{}");
+            request.certificate = ClientCertificate::new(std::slice::from_ref(leaf.der())).map(Rc::new);
+            let (_, answer) = execute_request(worker, request).await;
+            assert_eq!(answer["auth"]["client_token"].is_string(), logs_in, "{answer}");
+        }
+    });
+}
+
+#[test]
+fn change_of_retention_needs_the_admin_scope() {
+    const METADATA: &str = "secret/metadata/app";
+    on_a_node(async |worker, _| {
+        let key = with_key(worker).await;
+        let [writer, admin] =
+            ["secrets.write", "secrets.write secrets.admin"].map(|scope| key.token(worker, &json!({ "scope": scope })));
+        for body in [r#"{"max_versions":1}"#, r#"{"delete_version_after":"1h"}"#] {
+            let before = send_request(worker, "root", "GET", METADATA, "").await.1["data"].take();
+            let (status, answer) = send_request(worker, &writer, "POST", METADATA, body).await;
+            assert!(status == 403 && answer.to_string().contains("secrets.admin"), "{status}: {answer}");
+            assert_eq!(send_request(worker, "root", "GET", METADATA, "").await.1["data"], before);
+            assert_eq!(send_request(worker, &admin, "POST", METADATA, body).await.0, 204);
+            assert_eq!(send_request(worker, &writer, "POST", METADATA, body).await.0, 204, "it changes nothing");
+        }
+    });
+}
+
+#[test]
+fn token_role_refuses_scopes() {
+    const ROLE: &str = "auth/token/roles/job";
+    on_a_node(async |worker, _| {
+        assert_eq!(send_request(worker, "root", "POST", ROLE, r#"{"token_scopes":"secrets.read"}"#).await.0, 400);
+        assert_eq!(send_request(worker, "root", "GET", ROLE, "").await.0, 404);
+        write(worker, ROLE, json!({ "token_scopes": [] })).await;
     });
 }
 

@@ -142,6 +142,10 @@ impl Role {
     /// # Errors
     /// A parameter is invalid, or the parameters conflict.
     pub(super) fn update(&mut self, params: &Params<'_>, max_s: i64) -> Result<Vec<String>, Refusal> {
+        // Ignoring it would give tokens more rights than the role's author expects.
+        if params.strings("token_scopes")?.is_some_and(|names| names.iter().any(|name| !name.is_empty())) {
+            return Err(Refusal::malformed("a token role has no 'token_scopes': give 'scopes' when creating a token"));
+        }
         let mut warnings = Vec::new();
         let names = |field| Ok::<_, Refusal>(params.strings(field)?.map(|names| sanitize_policies(&names, false)));
         set(&mut self.allowed_policies, names("allowed_policies")?);

@@ -633,6 +633,16 @@ impl<'a, O: SecretOperation> Authorization<'a, O> {
 }
 
 impl Authorization<'_, Change> {
+    /// Checks the scope for a change of `max_versions` or `delete_version_after`, by which versions are lost. Policies
+    /// and rules see such a change as a write.
+    ///
+    /// # Errors
+    /// `INSUFFICIENT_SCOPE`.
+    pub fn check_retention_scope(&self) -> Result<(), Refusal> {
+        let Some(Authorizer { worker, session, request, .. }) = self.authorizer else { return Ok(()) };
+        worker.check_scope_of(session, request, &AccessRequest::for_secret(&self.mount, &self.path, Action::Administer))
+    }
+
     /// Checks `create` against `update`.
     ///
     /// # Errors

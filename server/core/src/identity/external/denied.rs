@@ -76,16 +76,44 @@ pub fn is_denied(draft: &mut Draft<'_>, token: &Token) -> Result<bool, Refusal> 
 
 fn find(
     token: &Token,
-    mut read: impl FnMut(&[u8]) -> Result<Option<Opened>, StateError>,
+    read: impl FnMut(&[u8]) -> Result<Option<Opened>, StateError>,
 ) -> Result<Option<&'static str>, Refusal> {
     let Some(external) = &token.external else { return Ok(None) };
-    if read(&key(TOKENS, external.ids.credential))?.is_some() {
+    find_ids(Some(external.ids.credential), Some(external.ids.subject), token.created, read)
+}
+
+/// Like [`cause`], for a credential that is presented at a login.
+///
+/// # Errors
+/// Sealed, or a row cannot be read.
+pub fn cause_at_login(
+    worker: &Worker,
+    issuer: &str,
+    jti: Option<&str>,
+    subject: Option<&str>,
+    issued: Timestamp,
+) -> Result<Option<&'static str>, Refusal> {
+    let keys = worker.app.barrier.keyring()?;
+    let credential = jti.map(|jti| Ids::of_credential(&keys, issuer, jti));
+    let subject = subject.map(|name| Ids::of_subject(&keys, issuer, name));
+    find_ids(credential, subject, issued, |key| worker.app.barrier.read(worker.reader(), Table::Tenants, key))
+}
+
+fn find_ids(
+    credential: Option<Id>,
+    subject: Option<Id>,
+    issued: Timestamp,
+    mut read: impl FnMut(&[u8]) -> Result<Option<Opened>, StateError>,
+) -> Result<Option<&'static str>, Refusal> {
+    if let Some(id) = credential
+        && read(&key(TOKENS, id))?.is_some()
+    {
         return Ok(Some("its jti is on the deny list"));
     }
-    let entry = read(&key(SUBJECTS, external.ids.subject))?.as_ref().map(decode).transpose()?;
-    let is_denied = entry.is_some_and(
-        |entry| matches!(entry.target, Target::Subject { issued_before, .. } if token.created < issued_before),
-    );
+    let Some(subject) = subject else { return Ok(None) };
+    let entry = read(&key(SUBJECTS, subject))?.as_ref().map(decode).transpose()?;
+    let is_denied = entry
+        .is_some_and(|entry| matches!(entry.target, Target::Subject { issued_before, .. } if issued < issued_before));
     Ok(is_denied.then_some("its subject is on the deny list"))
 }
 

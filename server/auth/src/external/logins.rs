@@ -1,0 +1,38 @@
+//! Keeps a login from turning a denied or bound credential into a token that is neither.
+
+use keyward_core::error::Refusal;
+use keyward_core::identity::external::denied::cause_at_login;
+use keyward_core::runtime::worker::Worker;
+use keyward_model::Timestamp;
+use serde_json::Value;
+
+use super::sessions;
+use super::spiffe_id::{SCHEME, SpiffeId};
+use crate::jose::Claims;
+
+/// Returns why a JWT with these verified claims must not log in, if there is a reason.
+pub(crate) fn jwt_obstacle(worker: &Worker, claims: &Claims) -> Result<Option<&'static str>, Refusal> {
+    let text = |name: &str| claims.named(name).and_then(Value::as_str);
+    // Without `iat` it may be older than any entry.
+    let issued = Timestamp(0).plus_seconds(claims.time("iat").ok().flatten().unwrap_or(0));
+    let trusted = sessions::trusted(worker)?;
+    let is_configured = |name: &&str| trusted.issuers.iter().any(|(entry, _)| entry.settings.issuer == *name);
+    if let Some(issuer) = text("iss").filter(is_configured) {
+        if claims.named("cnf").is_some() {
+            return Ok(Some("it is bound by the claim \"cnf\", which a login does not prove"));
+        }
+        if let Some(cause) = cause_at_login(worker, issuer, text("jti"), text("sub"), issued)? {
+            return Ok(Some(cause));
+        }
+    }
+    text("sub").map_or(Ok(None), |subject| svid_obstacle(worker, subject, issued))
+}
+
+/// Returns why a credential with this name must not log in, if the name is a denied SPIFFE ID.
+pub(crate) fn svid_obstacle(worker: &Worker, uri: &str, issued: Timestamp) -> Result<Option<&'static str>, Refusal> {
+    let Some(id) = SpiffeId::parse(uri) else { return Ok(None) };
+    if !sessions::trusted(worker)?.domains.iter().any(|(domain, _)| domain.name == id.domain) {
+        return Ok(None);
+    }
+    cause_at_login(worker, &format!("{SCHEME}{}", id.domain), None, Some(uri), issued)
+}
