@@ -186,7 +186,7 @@ spec:
                   matchLabels: {app.kubernetes.io/name: keyward}
       containers:
         - name: keyward
-          image: registry.example/keyward:0.14.0
+          image: registry.example/keyward:0.15.0
           command: [keyward]
           args:
             - server
