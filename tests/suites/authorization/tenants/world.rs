@@ -68,7 +68,9 @@ impl World {
 
     /// The id of this kind. Without PostgreSQL there is no lease.
     pub(super) fn id(&self, kind: &str) -> &str {
-        self.ids.get(kind).map_or_else(|| if kind.contains("lease") { "none" } else { panic!("no {kind}") }, String::as_str)
+        self.ids
+            .get(kind)
+            .map_or_else(|| if kind.contains("lease") { "none" } else { panic!("no {kind}") }, String::as_str)
     }
 
     /// The kinds and ids that a reading request can find.
