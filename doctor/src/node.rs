@@ -32,6 +32,16 @@ pub(crate) fn check(node: &Node, report: &mut Report) {
         disk(node, report);
         data(node, report);
         certificates(node, report);
+        decision_point(node, report);
+    }
+}
+
+fn decision_point(node: &Node, report: &mut Report) {
+    if node.metric("pdp_circuit_state").is_some_and(|state| state > 0.0) {
+        let what = "the remote decision point did not answer the last questions";
+        let why = "except in shadow mode, requests for secrets get 503";
+        let fix = format!("{LOG}    # the cause; then check the engine at enforcement.pdp_url");
+        report.fail(Check::Server, what, why, &fix).on(node.name.as_deref());
     }
 }
 

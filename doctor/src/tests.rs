@@ -51,6 +51,14 @@ fn free_space_thresholds_depend_on_disk_size() {
 }
 
 #[test]
+fn an_open_circuit_to_the_decision_point_is_a_failure() {
+    for (state, status) in [(0, Status::Ok), (1, Status::Fail), (2, Status::Fail)] {
+        let gauges = json!([{"Name": "keyward_pdp_circuit_state", "Value": state}]);
+        assert_eq!(verdict(&with_gauges(&gauges), Check::Server), status, "{state}");
+    }
+}
+
+#[test]
 fn an_old_unrevoked_lease_is_a_failure() {
     for (oldest_s, status) in [(120, Status::Ok), (121, Status::Warn), (901, Status::Fail)] {
         let gauges = json!([

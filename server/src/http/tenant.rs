@@ -7,6 +7,7 @@
 use std::rc::Rc;
 
 use http::{HeaderMap, HeaderValue, Uri};
+use keyward_api::mounts::MOUNT_LOOKUP;
 use keyward_core::error::Refusal;
 use keyward_core::identity::token;
 use keyward_core::pipeline::endpoint::Guard;
@@ -78,15 +79,15 @@ fn find(worker: &Worker, target: &str, headers: &HeaderMap) -> Result<Selection,
     if worker.app.barrier.is_sealed() || is_public(worker, path) {
         return Ok(Selection::default());
     }
-    let is_prefix = || {
-        let is_mount = || worker.tables().is_ok_and(|tables| tables.mounts.resolve(path).is_some());
-        own == Some(first) || (Tenant::is_name(first) && !is_reserved_name(first) && !is_mount())
-    };
-    let prefix = (header.is_none() && is_prefix()).then_some(first);
+    let prefix = (header.is_none() && (own == Some(first) || leading_name(worker, path).is_some())).then_some(first);
     let (named, path) = (header.or(prefix), if prefix.is_some() { below } else { path });
     let mut selection = Selection::default();
     let name = match (own, named) {
-        (None, named) => named.unwrap_or(default.name()),
+        (None, Some(named)) => named,
+        // Clients ask for the mount of a path first, and that path has the prefix.
+        (None, None) => {
+            path.strip_prefix(MOUNT_LOOKUP).and_then(|path| leading_name(worker, path)).unwrap_or(default.name())
+        }
         (Some(own), Some(named)) if own != named && may_be_login(path) => {
             let is_login = worker.for_tenant(named)?.is_some_and(|tenant| is_login(&tenant, path));
             selection.may_be_outdated = !is_login;
@@ -106,6 +107,13 @@ fn find(worker: &Worker, target: &str, headers: &HeaderMap) -> Result<Selection,
     selection.prefix = prefix.filter(|prefix| *prefix == name).map(str::to_owned);
     selection.worker = (selection.prefix.is_none() || !is_public(worker, path)).then_some(tenant);
     Ok(selection)
+}
+
+/// The first segment of a path, if it can be the name of a tenant.
+fn leading_name<'a>(worker: &Worker, path: &'a str) -> Option<&'a str> {
+    let is_mount = || worker.tables().is_ok_and(|tables| tables.mounts.resolve(path).is_some());
+    let (first, _) = path.split_once('/')?;
+    (Tenant::is_name(first) && !is_reserved_name(first) && !is_mount()).then_some(first)
 }
 
 fn may_be_login(path: &str) -> bool {

@@ -335,3 +335,16 @@ fn a_cluster_without_tenants_ignores_the_tenant_header_of_a_gateway() {
         assert_eq!(status().await, 403);
     });
 }
+
+#[test]
+fn the_lookup_of_a_mount_selects_the_tenant_for_a_caller_without_a_keyward_token() {
+    on_a_node(async |worker, _| {
+        tenant(worker, "shop").await;
+        for (path, selected) in [("shop/secret/db", Some("shop")), ("secret/shop/db", None), ("none/secret/db", None)] {
+            let mut uri = format!("/v1/sys/internal/ui/mounts/{path}").parse().unwrap();
+            let selection = select(worker, &mut uri, &mut HeaderMap::new()).await.unwrap();
+            assert_eq!(selection.worker.as_ref().map(|worker| worker.app.tenant().name()), selected, "{path}");
+            assert!(uri.path().ends_with(path));
+        }
+    });
+}

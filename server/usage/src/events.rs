@@ -4,6 +4,7 @@ use std::fmt;
 
 use keyward_core::audit::record::AuditContext;
 use keyward_core::authorization::secret::{self, Authorization, Reason};
+use keyward_core::error::Problem;
 use keyward_core::identity::token::Session;
 use keyward_core::pipeline::context::Context;
 use keyward_core::runtime::worker::Worker;
@@ -91,6 +92,10 @@ fn count_read(worker: &Worker, session: &Session, audit: &AuditContext, obtained
 
 /// Counts an audit record with the outcome `deny`.
 pub(crate) fn count_denial(worker: &Worker, audit: &AuditContext, code: &'static str) {
+    // Every DPoP client is asked for a nonce once.
+    if code == Problem::USE_DPOP_NONCE.code {
+        return;
+    }
     let app = &worker.app;
     // A sealed node cannot save counts.
     let Some(counter) = node::counter(app).filter(|_| !app.barrier.is_sealed()) else { return };

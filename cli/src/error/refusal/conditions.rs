@@ -16,6 +16,7 @@ pub(super) fn explain(refusal: &Refusal) -> Option<(String, Vec<String>)> {
                 "run `keyward mfa verify`, then this command again".into(),
                 "if you have none yet: `keyward mfa enrol`".into(),
                 "if your identity provider checks it, log in again: `keyward login -method=oidc`".into(),
+                "an access token counts only if its issuer has `mfa_amr` or `mfa_acr`".into(),
             ],
         )),
         Some(Missing::Ticket) => {

@@ -135,7 +135,7 @@ pub(super) fn shadow(session: &mut Session, arguments: &Shadow) -> Result<(), Cl
     let (path, result) = (format!("policies/drafts/{id}/shadow"), json!({ "id": id, "shadow": !arguments.stop }));
     if arguments.stop {
         client.send(Method::Delete, &path, &[], None)?;
-        return print(session, &result, &format!("draft {id} is not in shadow mode"));
+        return print(session, &result, &format!("draft {id} is no longer in shadow mode"));
     }
     client.post(&path, &json!({}))?;
     session.output.hint("list what it would refuse: `keyward report denied -shadow`");
