@@ -1,5 +1,7 @@
 //! Crash recovery: a node is repeatedly dropped mid-work, and acknowledged commands must survive, once and in order.
 
+use std::time::{Duration, Instant};
+
 use keyward_model::Outcome;
 use keyward_raft::{InitMode, Node, StartError, SubmitError};
 use keyward_storage::Store;
@@ -92,8 +94,13 @@ async fn log_stays_bounded_and_node_restarts_after_purge() {
                 assert_eq!(submission.await, Ok(Outcome::Done));
             }
         }
+        // A purge runs beside the writes and may still be behind them. Only a write starts the next one.
+        let until = Instant::now() + Duration::from_secs(10);
+        while node.status().log_bytes >= 600 << 10 {
+            assert!(Instant::now() < until, "{:?}", node.status());
+            assert_eq!(node.submit(leader.add()).await, Ok(Outcome::Done));
+        }
         let status = node.status();
-        assert!(status.log_bytes < 600 << 10, "{status:?}");
         assert!(status.purged.is_some() && status.purged <= status.durable, "{status:?}");
     }
     let store = store(dir.path());
