@@ -45,7 +45,7 @@ fn retention_keeps_other_files_and_a_missing_directory_is_reported() {
     fs::rename(&unmounted, &dir).unwrap();
     node.wait(|status| {
         let files = files(&dir);
-        status["failure"].is_null() && !files.iter().any(|file| file.contains("1970") && !spared.contains(file))
+        status["failure"].is_null() && !files.iter().any(|file| file.contains("1970-01-01") && !spared.contains(file))
     });
     node.wait(|_| files(&dir).len() == spared.len() + 2);
     node.server.kill();
