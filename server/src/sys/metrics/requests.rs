@@ -35,8 +35,11 @@ impl Collector {
             }
         }
         self.counters("http_requests", "Requests that clients sent to this node", counts);
-        let durations = RouteFamily::ALL.iter().map(|&route| {
-            ([("route", route.name())], totals.distribution(|shard| Some(&shard.requests.durations[route])))
+        let durations = RouteFamily::ALL.iter().filter_map(|&route| {
+            let times = totals.distribution(|shard| Some(&shard.requests.durations[route]));
+            // Few installations use AuthZEN, so its series appear with its first request.
+            let is_shown = route != RouteFamily::Authzen || times.buckets.iter().any(|(_, count)| *count > 0);
+            is_shown.then_some(([("route", route.name())], times))
         });
         self.histograms("http_request_duration_seconds", "Time from a request to the head of its response", durations);
 
