@@ -43,6 +43,8 @@ pub(crate) struct AppliedState {
     state: Mutex<State>,
     /// Index after the last applied entry.
     applied_next: watch::Sender<u64>,
+    /// The index of the last applied entry; 0 before the first.
+    applied_index: AtomicU64,
     /// The term of the last applied entry; 0 before the first.
     applied_term: AtomicU64,
 }
@@ -84,7 +86,8 @@ impl AppliedState {
         let applied_next = watch::Sender::new(applied.map_or(0, |at| at.index + 1));
         let sums = applied.iter().map(|at| (at.index, writer.sum())).collect();
         let state = Mutex::new(State { applied, membership, snapshot: None, store, sums });
-        Ok(Self { state, applied_next, applied_term: AtomicU64::new(term_of(applied)) })
+        let applied_index = AtomicU64::new(applied.map_or(0, |at| at.index));
+        Ok(Self { state, applied_next, applied_index, applied_term: AtomicU64::new(term_of(applied)) })
     }
 
     /// Waits until entry `index` is applied and visible to readers.
@@ -98,6 +101,11 @@ impl AppliedState {
         (state.applied, state.membership.clone())
     }
 
+    /// Returns the index of the last applied entry visible to readers, or 0 before the first. Cheap.
+    pub(crate) fn applied_index(&self) -> u64 {
+        self.applied_index.load(Ordering::Acquire)
+    }
+
     /// Returns the term of the last applied entry visible to readers, or 0 before the first. Cheap.
     pub(crate) fn applied_term(&self) -> u64 {
         self.applied_term.load(Ordering::Acquire)
@@ -105,6 +113,7 @@ impl AppliedState {
 
     /// Announces that all entries up to `last` are visible to readers and reflected in the observer's caches.
     fn publish(&self, last: Option<LogId>) {
+        self.applied_index.store(last.map_or(0, |at| at.index), Ordering::Release);
         self.applied_term.store(term_of(last), Ordering::Release);
         self.applied_next.send_replace(last.map_or(0, |at| at.index + 1));
     }

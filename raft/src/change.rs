@@ -300,7 +300,8 @@ impl Changes {
     pub(crate) async fn candidacy(&self, node: u64) -> Option<Candidacy> {
         // Use the heartbeat lane: a leader with a large replication backlog may still have to transfer leadership.
         let link = self.connections.link(node, Lane::Heartbeat, None)?;
-        Candidacy::decode(&link.call(Kind::Candidacy, Vec::new(), self.take_over_max()).await.ok()?)
+        let wait_max = TAKE_OVER_MAX + self.roster.timeouts().margin_to(node);
+        Candidacy::decode(&link.call(Kind::Candidacy, Vec::new(), wait_max).await.ok()?)
     }
 
     /// Returns the transfer targets, most up to date first: `to`, or the voters that lag by at most `lag_max` entries.

@@ -16,6 +16,7 @@ use crate::applier::AppliedState;
 use crate::candidacy::Candidacy;
 use crate::change::{ChangeError, Changes};
 use crate::compare::compare;
+use crate::confirmation::Prober;
 use crate::jobs::Job;
 use crate::leader_loss::LeaderLossDetector;
 use crate::link::{CommitThrottle, ConnectionTable, Dialer, LinkServer, ping_members};
@@ -122,6 +123,8 @@ impl Core {
             roster: Arc::clone(&self.roster),
             applied_state: Arc::clone(&self.applied_state),
             connections: Arc::clone(&connections),
+            prober: Prober::new(Arc::clone(&connections)),
+            log: self.log.clone(),
         };
         let (roster, alone, handing_over) = (Arc::clone(&self.roster), Arc::clone(&self.roster), Arc::clone(&changes));
         let observer = Arc::clone(&self.observer);
@@ -185,7 +188,8 @@ impl Core {
         let machine = Machine::new(self.jobs.clone(), Arc::clone(&self.applied_state));
         transfer::remove_leftovers(&self.applied_state.directory()).map_err(|error| start_error(&error))?;
         let (connections, roster) = (Arc::clone(connections), Arc::clone(&self.roster));
-        let network = Network { connections, roster, outgoing: Arc::new(Outgoing::new(self.log.clone())) };
+        let (applied_state, outgoing) = (Arc::clone(&self.applied_state), Arc::new(Outgoing::new(self.log.clone())));
+        let network = Network { connections, roster, applied_state, outgoing };
         let raft = Raft::new(self.node_id, Arc::new(config), network, store, machine)
             .await
             .map_err(|error| start_error(&error))?;

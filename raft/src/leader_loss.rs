@@ -24,8 +24,8 @@ use crate::link::ConnectionTable;
 use crate::link::frame::Kind;
 use crate::link::message::{Lane, decode_vote_response, encode_vote};
 use crate::machine::Machine;
-use crate::roster::Roster;
-use crate::types::{LogId, Membership, Types, Vote};
+use crate::roster::{Roster, is_majority};
+use crate::types::{LogId, Types, Vote};
 
 /// Delay before probing or polling again. A process is torn down in stages, and the other nodes notice at slightly
 /// different times.
@@ -70,7 +70,10 @@ impl LeaderLossDetector {
     pub(crate) fn on_link_broken(self: &Arc<Self>, node: u64) {
         let vote = self.vote_and_last_log().0;
         let follows = vote.committed && vote.leader_id.node_id == node && node != self.roster.node_id();
-        if follows && !self.probing.swap(true, Ordering::AcqRel) {
+        if follows
+            && self.roster.timeouts().is_voter(self.roster.node_id())
+            && !self.probing.swap(true, Ordering::AcqRel)
+        {
             let detector = Arc::clone(self);
             drop(tokio::spawn(async move {
                 // After this deadline, a normal election is just as fast.
@@ -154,9 +157,4 @@ impl LeaderLossDetector {
         let vote = self.vote_and_last_log().0;
         request.leadership_transfer && *self.lost() == Some(vote)
     }
-}
-
-/// Returns whether `nodes` are a majority of the voters, in both configurations during joint consensus.
-fn is_majority(membership: &Membership, nodes: &BTreeSet<u64>) -> bool {
-    membership.get_joint_config().iter().all(|voters| voters.intersection(nodes).count() > voters.len() / 2)
 }

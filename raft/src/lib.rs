@@ -5,9 +5,9 @@
 //! - [`node`]: the public handle, configured by [`options`] and [`observer`].
 //! - `core`: the raft thread.
 //! - [`submit`], `batch_handle`, [`completion`]: the path of a command and its outcome.
-//! - [`reads`]: linearizable reads.
+//! - [`reads`], `confirmation`: linearizable reads.
 //! - [`roster`], [`candidacy`], [`change`]: membership and leadership.
-//! - `timeouts`, `election`: round trips, and the heartbeat and election timers that follow them.
+//! - `timeouts`, `stalls`, `election`: round trips and delays, and the heartbeat and election timers that follow them.
 //! - [`fs`], [`log`]: the file system interface and the log.
 //! - [`types`], [`store`], [`machine`]: openraft's type configuration and storage traits.
 //! - `jobs`, `applier`, `checkpointer`: the threads that write the state.
@@ -34,9 +34,13 @@ pub mod change;
 
 mod timeouts;
 
+mod stalls;
+
 mod election;
 
 pub mod reads;
+
+mod confirmation;
 
 pub mod submit;
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::Either;
-use futures_util::stream::FuturesUnordered;
+use futures_util::stream::{FuturesUnordered, unfold};
 use futures_util::{Stream, StreamExt};
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
@@ -18,7 +18,9 @@ use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError, StreamAppendResult,
     TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
+use tokio::time::{Instant, sleep_until};
 
+use crate::applier::AppliedState;
 use crate::election::denial;
 use crate::link::ConnectionTable;
 use crate::link::call::{CallError, Link, ResponseFuture};
@@ -33,14 +35,18 @@ use crate::timeouts::Timeouts;
 use crate::transfer::{Outgoing, SnapshotFile, check_reachable};
 use crate::types::{LogId, Types, Vote};
 
+type Append = AppendEntriesRequest<Types>;
 type Snapshot = openraft::type_config::alias::SnapshotOf<Types, SnapshotData>;
 
 /// Timeout for an append. It is long because a follower's disk may be slow.
 const APPEND_MAX: Duration = Duration::from_secs(10);
 /// Timeout for a heartbeat.
-const HEARTBEAT_MAX: Duration = Duration::from_secs(5);
+pub(crate) const HEARTBEAT_MAX: Duration = Duration::from_secs(5);
 /// Maximum number of in-flight appends per node.
 const APPENDS_MAX: usize = 64;
+/// Maximum number of appends to a learner per round trip. A far learner then never reaches [`APPENDS_MAX`], at which
+/// entries and commit index would wait for a response, and it gets few, large appends.
+const LEARNER_APPENDS_PER_TRIP: u32 = 32;
 /// Maximum bytes of in-flight appends per node, unless a single append is larger.
 const APPENDS_BYTES_MAX: usize = 8 << 20;
 
@@ -48,6 +54,7 @@ const APPENDS_BYTES_MAX: usize = 8 << 20;
 pub(crate) struct Network {
     pub(crate) connections: Arc<ConnectionTable>,
     pub(crate) roster: Arc<Roster>,
+    pub(crate) applied_state: Arc<AppliedState>,
     pub(crate) outgoing: Arc<Outgoing>,
 }
 
@@ -55,6 +62,7 @@ pub(crate) struct Network {
 pub(crate) struct Client {
     connections: Arc<ConnectionTable>,
     roster: Arc<Roster>,
+    applied_state: Arc<AppliedState>,
     outgoing: Arc<Outgoing>,
     node: u64,
     address: String,
@@ -66,8 +74,8 @@ pub(crate) struct Client {
 impl Network {
     fn client(&self, node: u64, address: &str, lane: Lane) -> Client {
         let (connections, roster) = (Arc::clone(&self.connections), Arc::clone(&self.roster));
-        let outgoing = Arc::clone(&self.outgoing);
-        Client { connections, roster, outgoing, node, address: address.to_owned(), lane, unsent: None }
+        let (applied_state, outgoing) = (Arc::clone(&self.applied_state), Arc::clone(&self.outgoing));
+        Client { connections, roster, applied_state, outgoing, node, address: address.to_owned(), lane, unsent: None }
     }
 }
 
@@ -91,6 +99,37 @@ impl Client {
     fn link(&self) -> Result<Link, CallError> {
         let link = self.connections.link(self.node, self.lane, Some(&self.address));
         link.ok_or_else(|| CallError::Unreachable("the peer was removed".to_owned()))
+    }
+
+    /// Returns the appends of `input` as they may be sent. Those to a voter are not delayed.
+    ///
+    /// A sole voter reads without a read index, so a learner must not apply an entry before it does.
+    fn paced<S: Stream<Item = Append> + Send + Unpin + 'static>(&self, input: S) -> BoxStream<'static, Append> {
+        let (roster, applied_state) = (Arc::clone(&self.roster), Arc::clone(&self.applied_state));
+        let (node, lane) = (self.node, self.lane);
+        let next = move |(mut input, not_before): (S, Option<Instant>)| {
+            let (roster, applied_state) = (Arc::clone(&roster), Arc::clone(&applied_state));
+            async move {
+                if let Some(at) = not_before.filter(|at| *at > Instant::now()) {
+                    sleep_until(at).await;
+                }
+                let mut request = input.next().await?;
+                if roster.is_sole_voter()
+                    && let Some(commit) = request.leader_commit.filter(|id| id.index >= applied_state.applied_next())
+                {
+                    if lane == Lane::Heartbeat {
+                        request.leader_commit = None;
+                    } else {
+                        applied_state.wait_applied(commit.index).await;
+                    }
+                }
+                let timeouts = roster.timeouts();
+                let not_before = (lane == Lane::Log && !timeouts.is_voter(node))
+                    .then(|| Instant::now() + timeouts.round_trip(node) / LEARNER_APPENDS_PER_TRIP);
+                Some((request, (input, not_before)))
+            }
+        };
+        Box::pin(unfold((input, None), next))
     }
 
     async fn request_and_decode<T>(
@@ -156,7 +195,7 @@ impl RaftNetworkV2<Types> for Client {
                 connections,
                 roster,
                 node,
-                input: Some(input),
+                input: Some(self.paced(input)),
                 link,
                 lane: self.lane,
                 in_flight,
@@ -288,10 +327,10 @@ type Reply = Either<ResponseFuture, BoxFuture<'static, Result<Bytes, CallError>>
 
 /// Sends a heartbeat, and repeats it at the heartbeat interval until any copy gets a response.
 ///
-/// openraft sends no heartbeat while one is outstanding, so a slow link or disk would look like a silent leader. All
-/// copies leave after openraft asked for the heartbeat, so any response confirms the leadership for waiting reads.
-fn heartbeat(link: &Link, request: AppendEntriesRequest<Types>, body: Vec<u8>, timeouts: &Timeouts) -> Reply {
-    let (link, interval, wait_max) = (link.clone(), timeouts.heartbeat_interval(), HEARTBEAT_MAX + timeouts.margin());
+/// openraft sends no heartbeat while one is outstanding, so a slow link or disk would look like a silent leader.
+fn heartbeat(link: &Link, node: u64, request: Append, body: Vec<u8>, timeouts: &Timeouts) -> Reply {
+    let (link, interval) = (link.clone(), timeouts.heartbeat_interval());
+    let wait_max = HEARTBEAT_MAX + timeouts.margin_to(node);
     let mut copies = FuturesUnordered::from_iter([link.call(Kind::Append, body, wait_max)]);
     Either::Right(Box::pin(async move {
         loop {
@@ -326,12 +365,14 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> AppendPipeline<S> {
                 Poll::Ready(None) => self.input = None,
                 Poll::Ready(Some(request)) => {
                     let (vote, prev) = (request.vote, request.prev_log_id);
-                    let body = encode_append(&request, self.roster.is_leader());
+                    // A heartbeat whose commit index is withheld must not make the receiver's state seem fresh.
+                    let body = encode_append(&request, self.roster.is_leader() && request.leader_commit.is_some());
                     let (last, bytes) = (request.entries.last().map(|entry| entry.log_id).or(prev), body.len());
                     let reply = if self.lane == Lane::Heartbeat {
-                        heartbeat(&self.link, request, body, self.roster.timeouts())
+                        heartbeat(&self.link, self.node, request, body, self.roster.timeouts())
                     } else {
-                        Either::Left(self.link.call(Kind::Append, body, APPEND_MAX + self.roster.timeouts().margin()))
+                        let wait_max = APPEND_MAX + self.roster.timeouts().margin_to(self.node);
+                        Either::Left(self.link.call(Kind::Append, body, wait_max))
                     };
                     self.in_flight.push_back(InFlightAppend { reply, vote, prev, last, bytes });
                     self.bytes += bytes;

@@ -427,12 +427,31 @@ impl Node {
         self.roster.retire();
     }
 
-    /// Returns the time that a timeout needs on the slowest link, in addition to its value on a fast network. Cheap.
+    /// Returns the time that a timeout needs on the slowest link to a voter, in addition to its value on a fast
+    /// network. Cheap.
     pub fn margin(&self) -> Duration {
         self.roster.timeouts().margin()
     }
 
-    /// Returns the silence after which a leader on the slowest link is considered lost. Cheap.
+    /// Like [`Node::margin`], for a wait that also depends on `member`, which need not be a voter.
+    pub fn margin_to(&self, member: u64) -> Duration {
+        self.roster.timeouts().margin_to(member)
+    }
+
+    /// Returns the silence after which this follower would now give up its leader, if that is sooner than usual because
+    /// the link is fast and neither node has been delayed lately.
+    pub fn early_timeout(&self) -> Option<Duration> {
+        self.roster.early_timeout(self.roster.leader().filter(|leader| *leader != self.node_id)?)
+    }
+
+    /// Waits until `leader` has been replaced because it fell silent, so that no response is to be expected from it.
+    /// Never completes after a hand-over. It may be awaited on any runtime.
+    pub fn wait_lost(&self, leader: u64) -> impl Future<Output = ()> + Send + 'static {
+        let roster = Arc::clone(&self.roster);
+        async move { roster.wait_lost(leader).await }
+    }
+
+    /// Returns the silence after which a leader on the slowest link to a voter is considered lost. Cheap.
     pub fn leader_timeout(&self) -> Duration {
         self.roster.timeouts().silence_max(None)
     }
@@ -443,10 +462,11 @@ impl Node {
     }
 
     /// Returns the candidacy reported by each member, including this node. Members that do not respond are omitted.
+    /// A learner does not ask other learners.
     pub async fn candidacies(&self) -> BTreeMap<u64, Candidacy> {
         let mut queries = JoinSet::new();
-        for node in self.members().into_iter().map(|member| member.node).filter(|node| *node != self.node_id) {
-            let (changes, wait_max) = (Arc::clone(&self.changes), CANDIDACY_QUERY_MAX + self.margin());
+        for node in self.link_server.connections.peers() {
+            let (changes, wait_max) = (Arc::clone(&self.changes), CANDIDACY_QUERY_MAX + self.margin_to(node));
             let query =
                 async move { Some((node, tokio::time::timeout(wait_max, changes.candidacy(node)).await.ok()??)) };
             queries.spawn_on(query, &self.runtime);
@@ -482,7 +502,8 @@ impl Node {
         self.roster.led_for().filter(|_| self.settled_term().is_none())
     }
 
-    /// Returns whether this node is the only voter and the leader, with no membership change in progress. Cheap.
+    /// Returns whether this node is the only voter and the leader, with no membership change in progress. Its state then
+    /// includes every write that any member has seen, even if there are learners. Cheap.
     pub fn is_alone(&self) -> bool {
         self.roster.is_alone()
     }
@@ -491,6 +512,18 @@ impl Node {
     /// index that it has fully applied. Returns `None` if that is not known yet. Cheap.
     pub fn staleness(&self) -> Option<Duration> {
         self.roster.staleness(self.link_server.applied_state.applied_next())
+    }
+
+    /// Returns the index of the last applied entry, or 0 before the first. It includes a command before its outcome is
+    /// delivered. Readers may see an entry's rows slightly earlier. Cheap.
+    pub fn applied_index(&self) -> u64 {
+        self.link_server.applied_state.applied_index()
+    }
+
+    /// Waits until entry `index` is applied. It has no timeout, and may be awaited on any runtime.
+    pub fn wait_applied(&self, index: u64) -> impl Future<Output = ()> + Send + 'static {
+        let applied_state = Arc::clone(&self.link_server.applied_state);
+        async move { applied_state.wait_applied(index).await }
     }
 
     /// Waits until this node's state includes every write acknowledged before the call.

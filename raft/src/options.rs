@@ -61,7 +61,7 @@ pub struct Timing {
     /// Maximum election timeout, and the silence after which a leader is considered lost.
     pub election_max_ms: u64,
     /// The silence after which a leader is considered lost on any link, whatever its round trip. It is limited to the
-    /// range from `election_max_ms` to ten seconds.
+    /// range from `election_max_ms` to ten seconds. If it is set, no leader is given up early.
     pub leader_timeout_ms: Option<u64>,
 }
 

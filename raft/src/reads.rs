@@ -7,24 +7,29 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use openraft::Raft;
-use openraft::errors::RaftError;
-use openraft::raft::linearizable_read::LinearizerOption;
 use tokio::sync::{Notify, oneshot};
+use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::applier::AppliedState;
 use crate::completion::{CompletionQueue, Waiter, complete_all};
+use crate::confirmation::{Claim, Prober};
 use crate::link::ConnectionTable;
 use crate::link::frame::Kind;
-use crate::link::message::{Lane, decode_read_point};
+use crate::link::message::{Lane, decode_read_point, encode_read_request};
+use crate::log::Log;
 use crate::machine::Machine;
 use crate::roster::Roster;
 use crate::types::Types;
 
 /// Timeout for reaching a read point on a fast network.
 const WAIT_MAX: Duration = Duration::from_secs(2);
-/// Time after which the next round starts beside an unfinished one, so that reads on a slow link do not wait for two.
-const OVERLAP_AFTER: Duration = Duration::from_millis(25);
+/// Time after which the next round starts beside an unfinished one, so that a read does not wait for two rounds.
+const OVERLAP_AFTER: Duration = Duration::from_millis(1);
+/// Number of unfinished rounds that add [`OVERLAP_AFTER`] once more, so that few pile up while nobody responds.
+const ROUNDS_PER_STEP: usize = 8;
+/// The longest time before the next round starts.
+const OVERLAP_AFTER_MAX: Duration = Duration::from_millis(25);
 /// Delay before checking for a leader again if no change is announced.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 
@@ -145,11 +150,14 @@ pub(crate) struct Rounds {
     pub(crate) roster: Arc<Roster>,
     pub(crate) applied_state: Arc<AppliedState>,
     pub(crate) connections: Arc<ConnectionTable>,
+    pub(crate) prober: Prober,
+    pub(crate) log: Log,
 }
 
 impl Rounds {
     /// Runs a round whenever requests are queued.
     pub(crate) async fn run(self: Arc<Self>) {
+        let mut unfinished = JoinSet::new();
         loop {
             self.reads.wake.notified().await;
             let waiting = self.reads.take();
@@ -157,8 +165,10 @@ impl Rounds {
                 continue;
             }
             let mut round = Box::pin(Arc::clone(&self).round(waiting));
-            if timeout(OVERLAP_AFTER, &mut round).await.is_err() {
-                tokio::spawn(round);
+            while unfinished.try_join_next().is_some() {}
+            let steps = u32::try_from(1 + unfinished.len() / ROUNDS_PER_STEP).unwrap_or(u32::MAX);
+            if timeout((OVERLAP_AFTER * steps).min(OVERLAP_AFTER_MAX), &mut round).await.is_err() {
+                unfinished.spawn(round);
             }
         }
     }
@@ -241,18 +251,15 @@ impl Rounds {
     /// Confirms this node's leadership and returns its read index, or `None` if it is not the leader.
     async fn own_index(&self) -> Result<Option<u64>, ReadError> {
         // No lease reads: a lease relies on a clock, and a suspended process cannot tell how long it was suspended.
-        let option = LinearizerOption::new(Some(Duration::ZERO), true).with_wait_timeout(self.wait_max());
-        match self.raft.get_read_linearizer(option).await {
-            Ok(linearizer) => Ok(Some(linearizer.read_log_id().index())),
-            Err(RaftError::Fatal(_)) => Err(ReadError::Stopped),
-            Err(RaftError::APIError(_)) => Ok(None),
-        }
+        let Some(claim) = Claim::current(&self.raft).await? else { return Ok(None) };
+        Ok(Some(self.prober.confirm(claim).await))
     }
 
     /// Requests the read index from `leader`. Returns `None` if it is unreachable or no longer the leader.
     async fn leaders_index(&self, leader: u64) -> Result<Option<u64>, ReadError> {
         let Some(link) = self.connections.link(leader, Lane::Log, None) else { return Ok(None) };
-        match link.call(Kind::ReadPoint, Vec::new(), self.wait_max()).await {
+        // Read after the round's requests arrived, the vote counts towards the leader's majority.
+        match link.call(Kind::ReadPoint, encode_read_request(self.log.vote()), self.wait_max()).await {
             Ok(response) => Ok(decode_read_point(&response).and_then(Result::ok)),
             Err(_) => Ok(None),
         }

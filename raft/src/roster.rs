@@ -1,7 +1,8 @@
 //! A shared view of membership and leadership, updated by a task on the raft thread and readable from any thread.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
@@ -12,8 +13,9 @@ use tokio::time::Instant;
 use crate::candidacy::Candidacy;
 use crate::link::ConnectionTable;
 use crate::machine::Machine;
+use crate::stalls::Stalls;
 use crate::timeouts::{LinkStatus, Timeouts, millis};
-use crate::types::Types;
+use crate::types::{Membership, Types};
 
 /// The error message of a node that has been removed.
 pub const REMOVED: &str = "this node was removed from the cluster and is no longer a member\n\
@@ -92,6 +94,9 @@ pub(crate) struct Roster {
     sole_voter: AtomicBool,
     started_at: Instant,
     contact: Mutex<LeaderContact>,
+    stalls: Mutex<Stalls>,
+    /// When this node last granted a vote or a pre-vote.
+    supported_at: Mutex<Option<Instant>>,
     freshness: Mutex<Freshness>,
     timeouts: Arc<Timeouts>,
     woken: Notify,
@@ -134,6 +139,8 @@ impl Roster {
             sole_voter: AtomicBool::new(false),
             started_at: Instant::now(),
             contact: Mutex::new(LeaderContact { at: Instant::now(), leader: None }),
+            stalls: Mutex::new(Stalls::new(Instant::now())),
+            supported_at: Mutex::default(),
             freshness: Mutex::default(),
             timeouts,
             woken: Notify::new(),
@@ -163,6 +170,11 @@ impl Roster {
     /// Returns whether this node is the only voter and the leader, with no membership change in progress.
     pub(crate) fn is_alone(&self) -> bool {
         self.alone.load(Ordering::Acquire)
+    }
+
+    /// Returns whether this node is the only voter.
+    pub(crate) fn is_sole_voter(&self) -> bool {
+        self.sole_voter.load(Ordering::Acquire)
     }
 
     /// Returns whether this node is the leader.
@@ -248,7 +260,13 @@ impl Roster {
     /// or `None` if the sender cannot be sure of it. This node has applied all entries before `applied_next`.
     pub(crate) fn record_leader_contact(&self, leader: u64, commit_next: Option<u64>, applied_next: u64) {
         let at = Instant::now();
-        *self.contact.lock().unwrap_or_else(PoisonError::into_inner) = LeaderContact { at, leader: Some(leader) };
+        let contact = LeaderContact { at, leader: Some(leader) };
+        let before = std::mem::replace(&mut *self.contact.lock().unwrap_or_else(PoisonError::into_inner), contact);
+        if before.leader == contact.leader
+            && let Some(delay) = (at - before.at).checked_sub(self.timeouts.heartbeat_interval())
+        {
+            self.stalls().record(at, delay);
+        }
         let now = millis(at - self.started_at);
         let mut freshness = self.freshness.lock().unwrap_or_else(PoisonError::into_inner);
         freshness.advance(applied_next);
@@ -267,6 +285,46 @@ impl Roster {
         *self.contact.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Returns the recent delays of this node and its leader.
+    pub(crate) fn stalls(&self) -> MutexGuard<'_, Stalls> {
+        self.stalls.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the silence after which `leader` may be given up early, if the link and the recent delays allow that.
+    pub(crate) fn early_timeout(&self, leader: u64) -> Option<Duration> {
+        let delay = self.stalls().expected(Instant::now())?;
+        self.timeouts.early_timeout(leader, delay)
+    }
+
+    /// Returns when the last leader is given up early, unless it is heard before.
+    ///
+    /// Pings count too: a leader that hands over, or waits for its disk, sends no heartbeats but is not silent.
+    pub(crate) fn early_deadline(&self) -> Option<Instant> {
+        let contact = self.leader_contact();
+        let leader = contact.leader?;
+        Some(contact.at.max(self.timeouts.heard_at(leader)?) + self.early_timeout(leader)?)
+    }
+
+    /// Waits until another node leads, and then forever unless `leader` is silent.
+    pub(crate) async fn wait_lost(&self, leader: u64) {
+        // This fails only if the sender is dropped, and `self` owns it.
+        drop(self.leadership().wait_for(|now| now.leader.is_some_and(|other| other != leader)).await);
+        let silence_max = self.early_timeout(leader).unwrap_or_else(|| self.timeouts.silence_max(Some(leader)));
+        if self.timeouts.heard_at(leader).is_none_or(|at| at.elapsed() < silence_max) {
+            std::future::pending().await
+        }
+    }
+
+    /// Records that this node granted a vote or a pre-vote.
+    pub(crate) fn record_support(&self) {
+        *self.supported_at.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+    }
+
+    /// Returns when this node last granted a vote or a pre-vote.
+    pub(crate) fn supported_at(&self) -> Option<Instant> {
+        *self.supported_at.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn is_silent(&self) -> bool {
         let contact = self.leader_contact();
         contact.at.elapsed() > self.timeouts.silence_max(contact.leader)
@@ -276,7 +334,8 @@ impl Roster {
     /// A leader that campaigns has stepped down.
     pub(crate) fn has_lease_against(&self, candidate: u64) -> bool {
         let follows_another = self.leader_contact().leader.is_some_and(|leader| leader != candidate);
-        self.is_leader() || (follows_another && !self.is_silent())
+        let is_lost = || self.is_silent() || self.early_deadline().is_some_and(|at| at <= Instant::now());
+        self.is_leader() || (follows_another && !is_lost())
     }
 
     /// Returns an upper bound on the staleness of this follower's state, given that it has applied all entries before
@@ -334,6 +393,7 @@ impl Roster {
         // An uncommitted membership may be rolled back.
         let is_committed = members.log_id() == committed.log_id();
         connections.set_membership(addresses, members.log_id().as_ref().map_or(0, |id| id.index), is_committed);
+        self.timeouts.set_voters(members.voter_ids().collect());
         self.sole_voter.store(is_committed && members.voter_ids().eq([self.node_id]), Ordering::Release);
         let is_leader = metrics.current_leader == Some(self.node_id) && has_quorum;
         self.is_leader.store(is_leader, Ordering::Release);
@@ -346,10 +406,14 @@ impl Roster {
 
     fn update_alone(&self) {
         let _guard = self.update_lock.lock().unwrap_or_else(PoisonError::into_inner);
-        let sole_voter = self.sole_voter.load(Ordering::Acquire);
-        let alone = sole_voter && self.is_leader() && self.changes.load(Ordering::Acquire) == 0;
+        let alone = self.is_sole_voter() && self.is_leader() && self.changes.load(Ordering::Acquire) == 0;
         self.alone.store(alone, Ordering::Release);
     }
+}
+
+/// Returns whether `nodes` are a majority of the voters, in both configurations during joint consensus.
+pub(crate) fn is_majority(membership: &Membership, nodes: &BTreeSet<u64>) -> bool {
+    membership.get_joint_config().iter().all(|voters| voters.intersection(nodes).count() > voters.len() / 2)
 }
 
 /// A guard for a membership change in progress.

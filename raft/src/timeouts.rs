@@ -3,7 +3,7 @@
 //! Every timeout has a value for a fast network. A slow link adds a margin to it. Timeouts affect only availability:
 //! neither commits nor reads rely on a clock.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -22,6 +22,10 @@ const SPIKE: Duration = Duration::from_secs(1);
 const MARGIN_ROUND_TRIPS: u32 = 3;
 /// The longest leader timeout, measured or configured.
 pub(crate) const LEADER_TIMEOUT_MAX: Duration = Duration::from_secs(10);
+/// Heartbeat intervals in the shortest early timeout.
+const EARLY_HEARTBEATS: u32 = 4;
+/// Factor by which a silence must exceed the recent delays to count as more than another delay.
+const DELAY_FACTOR: u32 = 8;
 /// A round trip is the median of this many samples, so that a spike or a busy processor does not change it.
 const SAMPLES: usize = 5;
 /// Number of remembered log lengths, one per heartbeat.
@@ -31,7 +35,9 @@ const LOG_ENDS_MAX: usize = 64;
 pub(crate) struct Timeouts {
     timing: Timing,
     peers: Mutex<BTreeMap<u64, Peer>>,
-    /// The margin of the slowest link in milliseconds. Requests read it, so it needs no lock.
+    /// The voters, which may include this node. Locked after `peers`.
+    voters: Mutex<BTreeSet<u64>>,
+    /// The margin of the slowest link to a voter in milliseconds. Requests read it, so it needs no lock.
     margin_ms: AtomicU64,
     /// Recent last indexes of the leader's log, oldest first.
     log_ends: Mutex<VecDeque<(Instant, u64)>>,
@@ -42,6 +48,8 @@ struct Peer {
     samples: VecDeque<Duration>,
     /// The median of `samples`.
     round_trip: Option<Duration>,
+    /// When the node last answered a ping, or sent a ping or a heartbeat.
+    heard_at: Option<Instant>,
     /// Whether the link was last logged as slow.
     is_slow: bool,
     /// Why the last ping failed.
@@ -66,8 +74,13 @@ pub struct LinkStatus {
 impl Timeouts {
     /// Creates the timeouts of a fast network.
     pub(crate) fn new(timing: Timing) -> Self {
-        let timeouts =
-            Self { timing, peers: Mutex::default(), margin_ms: AtomicU64::new(0), log_ends: Mutex::default() };
+        let timeouts = Self {
+            timing,
+            peers: Mutex::default(),
+            voters: Mutex::default(),
+            margin_ms: AtomicU64::new(0),
+            log_ends: Mutex::default(),
+        };
         timeouts.update_margin(&BTreeMap::new());
         timeouts
     }
@@ -76,14 +89,58 @@ impl Timeouts {
         self.peers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    fn voters(&self) -> MutexGuard<'_, BTreeSet<u64>> {
+        self.voters.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Sets the voters. Only their links count towards [`Timeouts::margin`].
+    pub(crate) fn set_voters(&self, voters: BTreeSet<u64>) {
+        *self.voters() = voters;
+        self.update_margin(&self.peers());
+    }
+
+    /// Returns whether `node` is a voter.
+    pub(crate) fn is_voter(&self, node: u64) -> bool {
+        self.voters().contains(&node)
+    }
+
     /// Returns the interval between a leader's heartbeats.
     pub(crate) fn heartbeat_interval(&self) -> Duration {
         Duration::from_millis(self.timing.heartbeat_ms)
     }
 
-    /// Returns the margin of the slowest link.
+    /// Returns the margin of the slowest link to a voter.
     pub(crate) fn margin(&self) -> Duration {
         Duration::from_millis(self.margin_ms.load(Ordering::Relaxed))
+    }
+
+    /// Returns the margin for a wait that depends on `node` as well as on the voters.
+    pub(crate) fn margin_to(&self, node: u64) -> Duration {
+        self.margin().max(self.margin_for(self.round_trip(node)))
+    }
+
+    /// Returns the longest of the last round trips to `node`.
+    pub(crate) fn longest_round_trip(&self, node: u64) -> Duration {
+        self.peers().get(&node).and_then(|peer| peer.samples.iter().max().copied()).unwrap_or_default()
+    }
+
+    /// Returns when `node` last showed that it runs and is reachable.
+    pub(crate) fn heard_at(&self, node: u64) -> Option<Instant> {
+        self.peers().get(&node)?.heard_at
+    }
+
+    /// Records a request of `node` on the heartbeat lane.
+    pub(crate) fn record_heard(&self, node: u64) {
+        self.peers().entry(node).or_default().heard_at = Some(Instant::now());
+    }
+
+    /// Returns the silence after which `leader` may be given up early, when delays of `delay` must be expected. Returns
+    /// `None` if that gains nothing, the link is not known to be fast, or the leader timeout is configured.
+    pub(crate) fn early_timeout(&self, leader: u64, delay: Duration) -> Option<Duration> {
+        let (round_trip, interval) = (self.peers().get(&leader)?.round_trip?, self.heartbeat_interval());
+        let timeout = (interval + delay * DELAY_FACTOR).max(interval * EARLY_HEARTBEATS);
+        let usual = self.fast_silence_max() + self.election_timeout(0);
+        (self.timing.leader_timeout_ms.is_none() && round_trip <= FAST_MAX && timeout < usual).then_some(timeout)
     }
 
     /// Returns the round trip to `node`, as last measured, or else zero.
@@ -91,7 +148,7 @@ impl Timeouts {
         self.peers().get(&node).and_then(|peer| peer.round_trip).unwrap_or_default()
     }
 
-    /// Returns the silence after which `node` is considered lost; for `None`, the longest of any node.
+    /// Returns the silence after which `node` is considered lost; for `None`, the longest of any voter.
     pub(crate) fn silence_max(&self, node: Option<u64>) -> Duration {
         self.fast_silence_max() + node.map_or_else(|| self.margin(), |node| self.margin_for(self.round_trip(node)))
     }
@@ -119,7 +176,7 @@ impl Timeouts {
     }
 
     fn update_margin(&self, peers: &BTreeMap<u64, Peer>) {
-        let slowest = peers.values().filter_map(|peer| peer.round_trip).max().unwrap_or_default();
+        let slowest = self.voters().iter().filter_map(|node| peers.get(node)?.round_trip).max().unwrap_or_default();
         self.margin_ms.store(millis(self.margin_for(slowest)), Ordering::Relaxed);
     }
 
@@ -134,7 +191,7 @@ impl Timeouts {
         let mut sorted = Vec::from(peer.samples.clone());
         sorted.sort_unstable();
         let round_trip = sorted.get((sorted.len() - 1) / 2).copied().unwrap_or(sample);
-        (peer.round_trip, peer.failure) = (Some(round_trip), None);
+        (peer.round_trip, peer.failure, peer.heard_at) = (Some(round_trip), None, Some(Instant::now()));
         let is_slow = if peer.is_slow { round_trip > FAST_MAX } else { round_trip >= SLOW_MIN };
         let changed = peer.samples.len() == SAMPLES && std::mem::replace(&mut peer.is_slow, is_slow) != is_slow;
         self.update_margin(&peers);
@@ -220,6 +277,7 @@ mod tests {
 
     fn measured(timing: Timing, samples_ms: &[u64]) -> Timeouts {
         let timeouts = Timeouts::new(timing);
+        timeouts.set_voters(BTreeSet::from([1, 2, 3]));
         samples_ms.iter().for_each(|ms| timeouts.record_round_trip(2, Duration::from_millis(*ms)));
         timeouts
     }
@@ -251,6 +309,26 @@ mod tests {
             let timeouts = measured(Timing { leader_timeout_ms: Some(2000), ..Timing::default() }, samples_ms);
             assert_eq!([Some(2), None].map(|node| millis(timeouts.silence_max(node))), [2000, 2000]);
         }
+    }
+
+    #[test]
+    fn learner_has_a_margin_only_on_its_own_link() {
+        let timeouts = measured(Timing::default(), &[300]);
+        timeouts.set_voters(BTreeSet::from([1, 3]));
+        assert_eq!([timeouts.margin(), timeouts.margin_to(3), timeouts.margin_to(2)].map(millis), [0, 0, 1900]);
+        timeouts.set_voters(BTreeSet::from([1, 2, 3]));
+        assert_eq!(millis(timeouts.margin()), 1900);
+    }
+
+    #[test]
+    fn early_timeout_grows_with_the_delays_and_needs_a_fast_link() {
+        let early_ms = |timing, samples_ms: &[u64], delay_ms| {
+            measured(timing, samples_ms).early_timeout(2, Duration::from_millis(delay_ms)).map(millis)
+        };
+        let by_delay = [0, 20, 50, 90].map(|delay_ms| early_ms(Timing::default(), &[1], delay_ms));
+        assert_eq!(by_delay, [Some(240), Some(240), Some(460), None]);
+        assert_eq!([&[][..], &[11]].map(|samples_ms| early_ms(Timing::default(), samples_ms, 0)), [None, None]);
+        assert_eq!(early_ms(Timing { leader_timeout_ms: Some(500), ..Timing::default() }, &[1], 0), None);
     }
 
     #[test]

@@ -84,6 +84,13 @@ impl ConnectionTable {
         self.state().addresses.keys().copied().filter(|node| *node != self.node_id).collect()
     }
 
+    /// Returns the members that this node needs links to: all others for a voter, and the voters for a learner.
+    pub(crate) fn peers(&self) -> Vec<u64> {
+        let (mut members, is_voter) = (self.other_members(), self.timeouts.is_voter(self.node_id));
+        members.retain(|node| is_voter || self.timeouts.is_voter(*node));
+        members
+    }
+
     /// Builds the handshake message for node `to`.
     pub(crate) fn hello(&self, to: u64, lane: Lane) -> Hello {
         let state = self.state();

@@ -305,6 +305,20 @@ pub(crate) fn decode_transfer_response(body: &[u8]) -> Option<Option<TransferLea
     finish(&fields, response)
 }
 
+/// Encodes a request for the read index, with the caller's vote. Older releases send no vote, and ignore it.
+pub(crate) fn encode_read_request(vote: Option<Vote>) -> Vec<u8> {
+    let mut out = Vec::new();
+    vote.iter().for_each(|vote| put_vote(&mut out, vote));
+    out
+}
+
+/// Returns the caller's vote, if the request has one.
+pub(crate) fn decode_read_request(body: &[u8]) -> Option<Vote> {
+    let mut fields = Fields(body);
+    let vote = fields.vote()?;
+    finish(&fields, vote)
+}
+
 pub(crate) fn encode_read_point(result: Result<u64, ReadError>) -> Vec<u8> {
     let mut out = Vec::new();
     match result {

@@ -1,4 +1,4 @@
-//! Pings every other member, to measure round trips and to know why a member is unreachable.
+//! Pings the other members, to measure round trips and to know why one is unreachable. Learners ping only voters.
 //!
 //! The pings also tell a removed node of its removal, even if it neither campaigns nor hears from a leader.
 
@@ -20,10 +20,9 @@ const PING_INTERVAL: Duration = Duration::from_millis(200);
 pub(crate) async fn ping_members(connections: Arc<ConnectionTable>) {
     let mut pings: BTreeMap<u64, JoinHandle<()>> = BTreeMap::new();
     loop {
-        let members = connections.other_members();
-        connections.timeouts().retain(&members);
+        connections.timeouts().retain(&connections.other_members());
         pings.retain(|_, ping| !ping.is_finished());
-        for node in members {
+        for node in connections.peers() {
             pings.entry(node).or_insert_with(|| tokio::spawn(ping(Arc::clone(&connections), node)));
         }
         tokio::time::sleep(PING_INTERVAL).await;

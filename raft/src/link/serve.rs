@@ -19,11 +19,13 @@ use super::connect::HANDSHAKE_MAX;
 use super::connection_table::ConnectionTable;
 use super::frame::{Frame, Kind, Wire};
 use super::message::{
-    Hello, HelloResponse, Lane, VERSION, VERSION_MIN, decode_append, decode_sums, decode_transfer, decode_vote,
-    encode_append_response, encode_mismatch, encode_read_point, encode_transfer_response, encode_vote_response,
+    Hello, HelloResponse, Lane, VERSION, VERSION_MIN, decode_append, decode_read_request, decode_sums, decode_transfer,
+    decode_vote, encode_append_response, encode_mismatch, encode_read_point, encode_transfer_response,
+    encode_vote_response,
 };
 use crate::applier::AppliedState;
 use crate::candidacy::Candidacy;
+use crate::confirmation::{Claim, is_probe};
 use crate::election;
 use crate::leader_loss::LeaderLossDetector;
 use crate::log::Log;
@@ -84,7 +86,7 @@ impl LinkServer {
         let (connections, leader_loss) = (Arc::clone(&self.connections), Arc::clone(&self.leader_loss));
         let serving = tokio::spawn(async move {
             match hello.lane {
-                Lane::Log | Lane::Heartbeat => self.serve_requests(wire, hello.lane).await,
+                Lane::Log | Lane::Heartbeat => self.serve_requests(wire, peer, hello.lane).await,
                 Lane::Snapshot => self.receiver.receive(&self.raft, wire).await,
             }
         });
@@ -113,7 +115,7 @@ impl LinkServer {
         }
     }
 
-    async fn serve_requests(&self, mut wire: Wire, lane: Lane) -> io::Result<()> {
+    async fn serve_requests(&self, mut wire: Wire, peer: u64, lane: Lane) -> io::Result<()> {
         let mut in_progress = FuturesUnordered::new();
         loop {
             tokio::select! {
@@ -121,7 +123,7 @@ impl LinkServer {
                 biased;
                 Some(done) = in_progress.next(), if !in_progress.is_empty() => respond(&mut wire, done?)?,
                 frame = wire.next() => {
-                    let mut work = self.handle_request(frame?, lane)?;
+                    let mut work = self.handle_request(frame?, peer, lane)?;
                     // Poll once immediately, ignoring the task's cooperative budget, so that requests reach the core in
                     // arrival order.
                     match poll!(tokio::task::unconstrained(&mut work)) {
@@ -134,10 +136,13 @@ impl LinkServer {
         }
     }
 
-    fn handle_request(&self, frame: Frame, lane: Lane) -> io::Result<ResponseFuture> {
+    fn handle_request(&self, frame: Frame, peer: u64, lane: Lane) -> io::Result<ResponseFuture> {
         let Frame { kind, is_response, id, body } = frame;
         if is_response {
             return Err(protocol_error());
+        }
+        if lane == Lane::Heartbeat {
+            self.roster.timeouts().record_heard(peer);
         }
         let raft = self.raft.clone();
         let stopped = |error: &dyn std::fmt::Display| io::Error::other(error.to_string());
@@ -150,6 +155,11 @@ impl LinkServer {
                 // A deposed leader must not delay an election.
                 if self.log.vote().is_none_or(|own| request.vote >= own) {
                     self.roster.record_leader_contact(request.vote.leader_id.node_id, commit_next, applied_next);
+                }
+                if lane == Lane::Heartbeat && is_probe(&request) && self.log.has_saved(request.vote) {
+                    // It changes nothing, and openraft would first wait for the disk.
+                    let response = encode_append_response(&AppendEntriesResponse::Success);
+                    return Ok(Box::pin(async move { Ok((kind, id, response)) }));
                 }
                 request.leader_commit = self.commits.limit(request.leader_commit, applied_next);
                 let (log, vote) = (self.log.clone(), request.vote);
@@ -184,12 +194,16 @@ impl LinkServer {
                 // of the term. openraft ignores it for a leadership transfer.
                 let has_lease = !overrides_lease && self.roster.has_lease_against(request.vote.leader_id.node_id);
                 request.leadership_transfer = true;
+                let roster = Arc::clone(&self.roster);
                 Box::pin(async move {
                     let response = if is_vote && !has_lease {
                         raft.vote(request).await.map_err(|error| stopped(&error))?
                     } else {
                         election::response_without_voting(&raft, &request, has_lease)
                     };
+                    if response.vote_granted {
+                        roster.record_support();
+                    }
                     Ok((kind, id, encode_vote_response(&response)))
                 })
             }
@@ -213,11 +227,8 @@ impl LinkServer {
                 Box::pin(async move { Ok((kind, id, vec![candidacy.encode()])) })
             }
             Kind::ReadPoint => {
-                let index = self.reads.index();
-                Box::pin(async move {
-                    let index = index.await.unwrap_or(Err(ReadError::Stopped));
-                    Ok((kind, id, encode_read_point(index)))
-                })
+                let (reads, vote) = (Arc::clone(&self.reads), decode_read_request(&body));
+                Box::pin(async move { Ok((kind, id, encode_read_point(read_index(&raft, &reads, peer, vote).await))) })
             }
             Kind::Sums => {
                 let sums = decode_sums(&body).ok_or_else(protocol_error)?;
@@ -227,6 +238,21 @@ impl LinkServer {
             Kind::Hello | Kind::Offer | Kind::Chunk | Kind::Finish => return Err(protocol_error()),
         })
     }
+}
+
+/// Returns the read index for `peer`, which sent `vote`. No round is needed if the two nodes are a majority.
+async fn read_index(
+    raft: &Raft<Types, Machine>,
+    reads: &Reads,
+    peer: u64,
+    vote: Option<Vote>,
+) -> Result<u64, ReadError> {
+    if let Some(vote) = vote
+        && let Some(index) = Claim::current(raft).await?.and_then(|claim| claim.confirmed_by(peer, vote))
+    {
+        return Ok(index);
+    }
+    reads.index().await.unwrap_or(Err(ReadError::Stopped))
 }
 
 /// Completes when a heartbeat from the leader of `vote` can be acknowledged although openraft has not responded within

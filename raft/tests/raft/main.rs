@@ -5,5 +5,8 @@
 mod cluster;
 mod common;
 mod crash;
+mod failover;
 mod latency;
 mod leadership;
+mod non_voters;
+mod reads;

@@ -46,6 +46,8 @@ pub struct Net {
     latency: Option<Arc<Latency>>,
     pub bytes: AtomicU64,
     pub dials: AtomicUsize,
+    /// The callers and targets of all connection attempts.
+    pub dialled: Mutex<BTreeSet<(u64, u64)>>,
 }
 
 impl Net {
@@ -135,6 +137,7 @@ impl Dialer for NodeDialer {
         Box::pin(async move {
             let net = &self.1;
             net.dials.fetch_add(1, Ordering::Relaxed);
+            net.dialled.lock().unwrap().insert((self.0, node));
             if net.is_cut(self.0, node) {
                 std::future::pending::<()>().await;
             }
@@ -293,6 +296,11 @@ impl Cluster {
     /// A cluster of voters `1..=count`.
     pub async fn of(count: u64) -> Self {
         Self::alone(u64::MAX).grow(count).await
+    }
+
+    /// A cluster of voters `1..=count` with this timing.
+    pub async fn with_timing(count: u64, timing: Timing) -> Self {
+        Self::found(Net::default(), timing, u64::MAX).grow(count).await
     }
 
     /// A cluster of three voters that forms on links with `latency`.

@@ -73,7 +73,7 @@ pub async fn call_member(
     body: Bytes,
     (time_max, bytes_max): (Duration, usize),
 ) -> Option<NodeResponse> {
-    let margin = worker.app.barrier.node().margin();
+    let margin = worker.app.barrier.node().margin_to(member);
     let link = {
         let mut links = worker.member_links.borrow_mut();
         if !links.contains_key(&member) {
@@ -108,7 +108,12 @@ pub fn continue_trace(span: &Span, headers: &mut HeaderMap) {
 async fn open(worker: &Worker, link: &LeaderLink, leader: u64) -> Option<Sender> {
     let is_leader = || worker.app.barrier.node().leadership().borrow().leader == Some(leader);
     let margin = worker.app.barrier.node().margin();
-    link.sender_for(leader, margin, is_leader, || endpoint(worker, leader)).await
+    tokio::select! {
+        biased;
+        sender = link.sender_for(leader, margin, is_leader, || endpoint(worker, leader)) => sender,
+        // Connecting to a silent leader takes longer than replacing it.
+        () = worker.app.barrier.node().wait_lost(leader) => None,
+    }
 }
 
 fn endpoint(worker: &Worker, member: u64) -> Option<(Arc<Trust>, String)> {

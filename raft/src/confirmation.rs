@@ -1,0 +1,130 @@
+//! The leader's read index, and the proof by a majority that it still leads.
+//!
+//! openraft confirms leadership with its heartbeats, of which only one per node is outstanding, so a read would first
+//! wait for the running one. The probes here overlap, and go only to voters. `docs/internals/raft.md` has the safety
+//! argument.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use openraft::raft::AppendEntriesRequest;
+use openraft::{Raft, RaftState, ServerState};
+use tokio::sync::Semaphore;
+
+use crate::link::ConnectionTable;
+use crate::link::frame::Kind;
+use crate::link::message::{AppendResult, Lane, decode_append_response, encode_append};
+use crate::machine::Machine;
+use crate::network::HEARTBEAT_MAX;
+use crate::reads::ReadError;
+use crate::roster::is_majority;
+use crate::types::{StoredMembership, Types, Vote};
+
+/// Maximum number of unanswered probes per voter. A near majority would otherwise fill the link to a far voter.
+const PROBES_MAX: usize = 64;
+/// Delay before a voter that has not confirmed is asked again.
+const RETRY_DELAY: Duration = Duration::from_millis(20);
+
+/// A leader's read index, which is valid only once a majority has confirmed the leader's vote.
+pub(crate) struct Claim {
+    vote: Vote,
+    index: u64,
+    membership: Arc<StoredMembership>,
+}
+
+impl Claim {
+    /// Returns this node's claim, or `None` if it is not the leader. It covers the reads that arrived before the call.
+    ///
+    /// # Errors
+    /// The node is stopping.
+    pub(crate) async fn current(raft: &Raft<Types, Machine>) -> Result<Option<Self>, ReadError> {
+        raft.with_raft_state(Self::of).await.map_err(|_| ReadError::Stopped)
+    }
+
+    fn of(state: &RaftState<Types>) -> Option<Self> {
+        let vote = *state.vote_ref();
+        if state.server_state != ServerState::Leader || !vote.committed {
+            return None;
+        }
+        let index = match state.local_committed() {
+            Some(committed) if committed.leader_id == vote.leader_id => committed.index,
+            // Until the first entry of its term is committed, a leader does not know how far its predecessors got.
+            _ => {
+                let is_own = |index: &u64| state.log_ids.get(*index).is_some_and(|id| id.leader_id == vote.leader_id);
+                (0..=state.log_ids.last()?.index).rev().take_while(is_own).last()?
+            }
+        };
+        Some(Self { vote, index, membership: Arc::clone(state.membership_state.effective()) })
+    }
+
+    /// Returns the read index if the leader and `peer`, which had `vote` after the reads arrived, are a majority.
+    pub(crate) fn confirmed_by(&self, peer: u64, vote: Vote) -> Option<u64> {
+        let nodes = BTreeSet::from([self.vote.leader_id.node_id, peer]);
+        (vote == self.vote && is_majority(self.membership.membership(), &nodes)).then_some(self.index)
+    }
+}
+
+/// Returns whether `request` only asks whether the receiver still follows its sender.
+pub(crate) fn is_probe(request: &AppendEntriesRequest<Types>) -> bool {
+    request.prev_log_id.is_none() && request.leader_commit.is_none() && request.entries.is_empty()
+}
+
+/// Asks the voters to confirm claims.
+pub(crate) struct Prober {
+    connections: Arc<ConnectionTable>,
+    /// The probes that may still be sent to each voter.
+    slots: Mutex<BTreeMap<u64, Arc<Semaphore>>>,
+}
+
+impl Prober {
+    pub(crate) fn new(connections: Arc<ConnectionTable>) -> Self {
+        Self { connections, slots: Mutex::default() }
+    }
+
+    /// Returns the read index of `claim` once a majority has confirmed it. Without a majority it never completes.
+    pub(crate) async fn confirm(&self, claim: Claim) -> u64 {
+        let (own, membership) = (claim.vote.leader_id.node_id, claim.membership.membership());
+        let voters: BTreeSet<u64> = membership.voter_ids().filter(|node| *node != own).collect();
+        let mut asking: FuturesUnordered<_> = {
+            let mut slots = self.slots.lock().unwrap_or_else(PoisonError::into_inner);
+            slots.retain(|node, _| voters.contains(node));
+            let ask = |node: &u64| {
+                let slots = slots.entry(*node).or_insert_with(|| Arc::new(Semaphore::new(PROBES_MAX)));
+                self.ask(*node, claim.vote, Arc::clone(slots))
+            };
+            voters.iter().map(ask).collect()
+        };
+        let mut confirmed = BTreeSet::from([own]);
+        while !is_majority(membership, &confirmed) {
+            let Some(node) = asking.next().await else { return std::future::pending().await };
+            confirmed.insert(node);
+        }
+        claim.index
+    }
+
+    /// Probes `node` until it confirms `vote`, and returns `node`.
+    async fn ask(&self, node: u64, vote: Vote, slots: Arc<Semaphore>) -> u64 {
+        // openraft learns of a higher vote from its next heartbeat, and the caller then gives up.
+        while self.probe(node, vote, &slots).await != Some(AppendResult::All) {
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
+        node
+    }
+
+    async fn probe(&self, node: u64, vote: Vote, slots: &Arc<Semaphore>) -> Option<AppendResult> {
+        let slot = Arc::clone(slots).acquire_owned().await.ok()?;
+        let link = self.connections.link(node, Lane::Heartbeat, None)?;
+        let request = AppendEntriesRequest { vote, prev_log_id: None, leader_commit: None, entries: Vec::new() };
+        let wait_max = HEARTBEAT_MAX + self.connections.timeouts().margin();
+        let response = link.call(Kind::Append, encode_append(&request, false), wait_max);
+        // The slot stays taken until the response, even if the round has its majority before.
+        let waiting = tokio::spawn(async move {
+            let _slot = slot;
+            response.await
+        });
+        decode_append_response(&waiting.await.ok()?.ok()?)
+    }
+}
