@@ -258,6 +258,7 @@ async fn admit(
                 )));
             }
             let unseals = seal::add_key_file(draft, (&keys.root, keys.domain()), node, seal_key.as_ref())?;
+            let region = ticket.region.clone();
             rows::put_token(draft, token, &TokenRow { used: Some(number), ..ticket })?;
             let NodeInfo { name, node_address, api_address, version, format } = params.place.clone();
             let row = NodeRow {
@@ -274,13 +275,14 @@ async fn admit(
                 trusts: fingerprints_of(authority.certificate(), &trusted),
                 version,
                 format,
+                region: region.clone(),
             };
             rows::put_node(draft, number, &row)?;
-            Ok::<_, Refusal>(Ok(unseals))
+            Ok::<_, Refusal>(Ok((unseals, region)))
         })
         .await?;
-    let unseals = match outcome {
-        Ok(unseals) => unseals,
+    let (unseals, region) = match outcome {
+        Ok(admitted) => admitted,
         Err(response) => return Ok(response),
     };
     app.cluster.nudge();
@@ -292,6 +294,7 @@ async fn admit(
         incarnation: params.incarnation,
         unseals,
         api_authority: api_authority(worker),
+        region,
     })))
 }
 
@@ -389,6 +392,7 @@ async fn renew(worker: &Worker, peer: u64, body: &SecretBytes) -> JoinResponse {
             incarnation,
             unseals: false,
             api_authority: None,
+            region: None,
         })),
         Ok(IssueOutcome::NotMember) => {
             JoinResponse::refused(RejectReason::Stranger, "this node is not a member (any more)")

@@ -110,6 +110,7 @@ pub async fn form_cluster(worker: &Worker) -> Result<(), Refusal> {
                 trusts: fingerprints_of(authority.certificate(), &trusted),
                 version,
                 format,
+                region: None,
             };
             rows::put_node(draft, number, &row)
         })

@@ -15,6 +15,7 @@
 //! 9. Second factors and the source cluster of tokens; approvals, break-glass and access requests; notifications.
 //! 10. Seals by a key service; rotated root keys; transit mounts; the list of destroyed versions.
 //! 11. Tenants; issuers of access tokens, SPIFFE identities, and tokens with scopes or a key; AuthZEN stores.
+//! 12. Read replicas and their seals; mounts that are limited to regions.
 //!
 //! Each member publishes its supported format next to its version (`peers::rows`). The tenant row holds the format in
 //! use; without that row it is 1. A command that writes newer data calls [`require`] first. After that, no node can be
@@ -27,8 +28,8 @@ use keyward_peers::rows;
 use keyward_state::draft::open;
 use keyward_state::error::storage;
 use keyward_state::tenant::Tenant;
-use keyward_state::{Columns, Draft};
-use keyward_storage::Reader;
+use keyward_state::{Barrier, Columns, Draft};
+use keyward_storage::{Reader, Scope};
 use serde::{Deserialize, Serialize};
 
 use crate::error::Refusal;
@@ -41,9 +42,11 @@ pub const APPROVALS: u32 = 9;
 pub const KEYS: u32 = 10;
 /// The format of tenants, access tokens, scopes and AuthZEN stores.
 pub const TENANTS: u32 = 11;
+/// The format of read replicas and of mounts that are limited to regions.
+pub const REPLICAS: u32 = 12;
 
 /// The key of the row with the format: the id of the tenant `default`.
-const ROW: &[u8] = &[0; 16];
+pub(crate) const ROW: &[u8] = &[0; 16];
 
 /// The row of the tenant `default`.
 #[derive(Debug, Serialize, Deserialize)]
@@ -88,8 +91,16 @@ pub fn in_use(draft: &mut Draft<'_>) -> Result<u32, Refusal> {
     row.map_or(Ok(FIRST), |opened| decode(opened.body.expose()))
 }
 
-/// Returns the format in use in the applied state. For the reader of a tenant other than `default` it is the format that
-/// its existence proves.
+/// Returns the format in use in the applied state, for any tenant.
+///
+/// # Errors
+/// The node is sealed, or the row cannot be read.
+pub fn current(barrier: &Barrier, reader: &Reader) -> Result<u32, Refusal> {
+    load(&*barrier.cluster_keyring()?, &reader.with_scope(Scope::DEFAULT))
+}
+
+/// Like [`current`], with given keys. A tenant's keys do not open the row, so for the reader of a tenant other than
+/// `default` this is only the format that its existence proves: do not compare it with a newer one.
 ///
 /// # Errors
 /// The row cannot be read.

@@ -99,7 +99,7 @@ impl Worker {
         let (rules_generation, tenants_generation) =
             (generations.of(Table::PolicySets), generations.of(Table::Tenants));
         let (reader, enforcement) = (self.reader(), &app.config.enforcement);
-        let format = formats::load(&keyring, reader)?;
+        let format = formats::current(&app.barrier, reader)?;
         formats::check(format)
             .inspect_err(|reason| app.fail(reason))
             .map_err(|reason| Refusal::Unavailable(reason.into()))?;

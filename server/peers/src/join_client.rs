@@ -201,7 +201,8 @@ fn save_membership(
     certificate::save(&folder, &file)?;
     let port = node_info.node_address.rsplit_once(':').and_then(|(_, port)| port.parse().ok());
     let port = port.filter(|_| config.cluster.advertise.is_none());
-    node::write_state(&folder, (token.cluster, identity::FIRST_INCARNATION), port, Some(token.id))?;
+    let (member, region) = ((token.cluster, identity::FIRST_INCARNATION), welcome.region.clone());
+    node::write_state(&folder, member, region, port, Some(token.id))?;
     pending::remove(&config.data).map_err(at(&folder))?;
     if let (Some(seal_key), false) = (seal_key, welcome.unseals) {
         seal_key.discard(config);

@@ -56,6 +56,8 @@ const LOG_INTERVAL: Duration = Duration::from_secs(60);
 pub struct Cluster {
     subject: NodeIds,
     name: String,
+    /// Set for a read replica.
+    region: Option<String>,
     folder: PathBuf,
     configured_address: SocketAddr,
     /// The thread that serves the node port, while that is open.
@@ -125,6 +127,9 @@ struct File {
     joined_with: Option<String>,
     /// The ephemeral port that was assigned, stored because other nodes use it.
     port: Option<u16>,
+    /// The region that the cluster named when it admitted the node as a read replica.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    region: Option<String>,
 }
 
 /// An error loading or storing the node's cluster state.
@@ -183,6 +188,8 @@ impl Cluster {
             nonce: Some(hex::encode(random)),
             before: file.as_ref().map(|file| file.starts.clone()).unwrap_or_default(),
         };
+        // A recovery makes a replica the only voter of a new cluster.
+        let region = file.as_ref().filter(|_| recovery.is_none()).and_then(|file| file.region.clone());
         let mut wanted = address_from_config(config);
         if let (0, Some(port)) = (wanted.port(), file.and_then(|file| file.port)) {
             wanted.set_port(port);
@@ -191,6 +198,7 @@ impl Cluster {
         Ok(Self {
             subject,
             name: node_name(config),
+            region,
             manual_seal: ManualSeal::load(&folder),
             leader_since: LeaderSince::default(),
             peer_unseal_done: AtomicBool::new(false),
@@ -278,6 +286,11 @@ impl Cluster {
     /// The node's display name.
     pub fn name(&self) -> &str {
         &self.name
+    }
+
+    /// The region of a read replica, empty if it has no named one; `None` for any other node.
+    pub fn region(&self) -> Option<&str> {
+        self.region.as_deref()
     }
 
     /// The subject of its certificates in `cluster`.
@@ -442,7 +455,7 @@ impl Cluster {
         create_dir(&self.folder)?;
         certificate::replace_all(&self.folder, self.trust().map(|trust| trust.issuer()), trusted, file)?;
         let port = self.bound.lock().unwrap_or_else(PoisonError::into_inner).map(|address| address.port());
-        write_state(&self.folder, (trust.cluster(), self.incarnation()), port, None)?;
+        write_state(&self.folder, (trust.cluster(), self.incarnation()), self.region.clone(), port, None)?;
         self.trust.store(Some(Arc::new(trust)));
         Ok(())
     }
@@ -602,7 +615,7 @@ pub fn check_join_finished(data: &Path) -> Result<(), ClusterError> {
     )))
 }
 
-/// Stores the node's cluster, incarnation and join token ID. Nonces of unconfirmed starts are preserved, because the
+/// Stores the node's cluster, incarnation, region and join token ID. Nonces of unconfirmed starts are preserved, because the
 /// next start must send them.
 ///
 /// # Errors
@@ -610,12 +623,14 @@ pub fn check_join_finished(data: &Path) -> Result<(), ClusterError> {
 pub(crate) fn write_state(
     folder: &Path,
     (cluster, incarnation): (Id, u64),
+    region: Option<String>,
     port: Option<u16>,
     token: Option<Id>,
 ) -> Result<(), ClusterError> {
     let joined_with = token.map(|token| hex::encode(token.0));
     let starts = File::read(folder)?.map(|before| before.starts).unwrap_or_default();
-    let file = File { format: document::FORMAT, cluster: cluster.to_uuid(), incarnation, starts, joined_with, port };
+    let file =
+        File { format: document::FORMAT, cluster: cluster.to_uuid(), incarnation, starts, joined_with, port, region };
     file.write(folder)
 }
 
@@ -729,10 +744,10 @@ mod tests {
     fn nonces_persist_until_incarnation_is_assigned() {
         let folder = tempfile::tempdir().unwrap();
         let cluster = Id([7; 16]);
-        write_state(folder.path(), (cluster, 4), None, None).unwrap();
+        write_state(folder.path(), (cluster, 4), None, None, None).unwrap();
         File::change(folder.path(), |file| file.starts = vec!["drawn".into()]).unwrap();
         // A certificate from another authority arrives, and the node stops before storing the incarnation.
-        write_state(folder.path(), (cluster, 4), Some(8201), None).unwrap();
+        write_state(folder.path(), (cluster, 4), None, Some(8201), None).unwrap();
         let file = File::read(folder.path()).unwrap().unwrap();
         assert_eq!((file.incarnation, file.port, file.starts), (4, Some(8201), vec!["drawn".to_owned()]));
     }

@@ -20,10 +20,22 @@ const REMOVED: &str = "cluster/gone/";
 /// Rows of join tokens: the prefix, then the token's id in hex.
 const JOIN: &str = "cluster/join/";
 
+/// Maximum number of read replicas. They do not count towards [`MEMBERS_MAX`].
+pub const REPLICAS_MAX: usize = 16;
 /// Maximum number of member rows: each member may have a pending replacement.
-const ROWS_MAX: usize = 2 * MEMBERS_MAX;
+const ROWS_MAX: usize = 2 * (MEMBERS_MAX + REPLICAS_MAX);
 /// Maximum number of pending join tokens.
 pub const TOKENS_MAX: usize = 64;
+
+/// Maximum length of a region's name.
+pub const REGION_BYTES_MAX: usize = 63;
+
+/// Whether `name` can name a region: lower-case letters, digits and `-`, with a letter or digit first.
+pub fn is_region_name(name: &str) -> bool {
+    (1..=REGION_BYTES_MAX).contains(&name.len())
+        && !name.starts_with('-')
+        && name.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-')
+}
 
 /// The certificate authority of the nodes.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -77,9 +89,17 @@ pub struct NodeRow {
     /// The newest data format it last reported supporting. Absent if it supports only the first.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub format: Option<u32>,
+    /// Set for a read replica: its region, or empty if it has no named one. It comes from the join token.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub region: Option<String>,
 }
 
 impl NodeRow {
+    /// Whether the node is a read replica, which never votes.
+    pub fn is_replica(&self) -> bool {
+        self.region.is_some()
+    }
+
     /// The newest data format the node supports.
     pub fn supported_format(&self) -> u32 {
         self.format.unwrap_or(1)
@@ -136,6 +156,9 @@ pub struct TokenRow {
     /// Raft ID of the node it admitted. The row is kept until expiry, in case the response was lost.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub used: Option<u64>,
+    /// Set if it admits a read replica: see [`NodeRow::region`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub region: Option<String>,
 }
 
 /// Reads the row of the node authority.
@@ -388,6 +411,7 @@ impl NodeRow {
             trusts: Vec::new(),
             version: None,
             format: None,
+            region: None,
         }
     }
 }

@@ -167,6 +167,7 @@ impl JoinToken {
             name: self.name.clone(),
             replaces: None,
             used: None,
+            region: None,
         }
     }
 }

@@ -161,6 +161,9 @@ pub struct Welcome {
     pub unseals: bool,
     /// The API's local CA, if any, so that clients can trust one CA for all nodes.
     pub api_authority: Option<ApiAuthority>,
+    /// The region of a node that was admitted as a read replica.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub region: Option<String>,
 }
 
 /// The local CA of the API, PEM.

@@ -141,6 +141,16 @@ impl App {
         Self { tls, ..self }
     }
 
+    /// The region of this node if it is a read replica: empty if it has no named one. `None` on a voter.
+    pub fn region(&self) -> Option<&str> {
+        self.cluster.region()
+    }
+
+    /// Whether this node is a read replica. It is known from the start, also while sealed, and does not change.
+    pub fn is_replica(&self) -> bool {
+        self.region().is_some()
+    }
+
     /// Whether there are keys and a root token.
     pub fn is_initialised(&self) -> bool {
         self.store.reader().ok().and_then(|reader| seal::installation(&reader).ok()).flatten().is_some()

@@ -14,6 +14,7 @@ use keyward_storage::{Position, Reader, Scope, Store};
 
 use crate::audit::write_recorder::WriteRecorder;
 use crate::error::Refusal;
+use crate::formats;
 use crate::runtime::events::Events;
 use crate::runtime::state::{NodeState, NodeStates};
 use crate::runtime::tenants::LoadedTenants;
@@ -92,8 +93,8 @@ impl ApplyObserver {
                 self.update_keys(&row.body);
             }
             invalidate_row(&self.generations, &self.observed.states, table, key, added);
-            if table == Table::Config {
-                // All tenants read this table.
+            if table == Table::Config || (table == Table::Tenants && key == formats::ROW) {
+                // All tenants read these rows.
                 for app in tenants.all() {
                     invalidate_row(app.barrier.generations(), &app.states, table, key, added);
                 }
