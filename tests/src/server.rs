@@ -20,9 +20,15 @@ const START_MAX: Duration = Duration::from_secs(60);
 /// The root token of every development server that this harness starts.
 pub const ROOT: &str = "root";
 
+static BINARY: OnceLock<PathBuf> = OnceLock::new();
+
+/// Chooses the [`binary`] in a program that cargo does not start. Call it first, and once.
+pub fn set_binary(path: PathBuf) {
+    BINARY.set(path).expect("the binary under test is already chosen");
+}
+
 /// The binary under test: the one that cargo built for this test run, unless `KEYWARD_BIN` names another.
 pub fn binary() -> &'static Path {
-    static BINARY: OnceLock<PathBuf> = OnceLock::new();
     BINARY.get_or_init(|| {
         let path = ["KEYWARD_BIN", "CARGO_BIN_EXE_keyward"].into_iter().find_map(std::env::var_os);
         path.expect("run this test through cargo, as a target of keyward-cli, or set KEYWARD_BIN").into()

@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
 /// The repository's root.
@@ -20,8 +21,18 @@ pub fn read(path: impl AsRef<Path>) -> String {
     std::fs::read_to_string(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
+static SCRATCH: OnceLock<PathBuf> = OnceLock::new();
+
+/// Chooses the parent of every [`scratch_dir`] in a program that cargo does not start. Call it first, and once.
+pub fn set_scratch(directory: PathBuf) {
+    SCRATCH.set(directory).expect("the scratch directory is already chosen");
+}
+
 /// A directory below cargo's build directory, for files that outlive a test. It is created if it is missing.
 pub fn scratch_dir(name: &str) -> PathBuf {
+    if let Some(parent) = SCRATCH.get() {
+        return created(parent.join(name));
+    }
     let executable = std::env::current_exe().expect("the path of the test executable");
     let build = executable.ancestors().nth(3).expect("<build directory>/<profile>/deps/<test>");
     created(build.join("suites").join(name))

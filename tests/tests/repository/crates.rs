@@ -77,6 +77,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("migrate", &["crypto/transit", "kms", "policy", "providers/snapshot", "sdk"]),
     ("cli", &["agent", "migrate", "server"]),
     ("tests", &["providers/snapshot"]),
+    ("tests/chaos", &["tests"]),
     ("tests/fuzz", &["agent", "server", "tests"]),
 ];
 /// A longer file has more than one job.

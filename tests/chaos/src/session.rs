@@ -1,0 +1,245 @@
+//! The clients of workloads, and the record of their requests.
+
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::sync::{Arc, Mutex, RwLock};
+use std::time::{Duration, Instant};
+
+use keyward_tests::client::{Client, Response};
+use keyward_tests::suite::SeededRng;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+/// The response timeout, after which the outcome is unknown. A node without a leader responds after two seconds.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// The limit on violations that are kept per cluster.
+const VIOLATIONS_MAX: usize = 20;
+/// The limit on the characters of a failure's cause.
+const CAUSE_CHARS_MAX: usize = 160;
+
+/// What a client knows about the effect of a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Outcome {
+    /// It got a status below 500.
+    Answered,
+    /// It certainly had no effect: there was no connection, or a 503 that does not say otherwise.
+    Failed,
+    /// It may take effect at any later time, or never.
+    Unknown,
+}
+
+/// One request in the history. It has no body and no token.
+#[derive(Clone, Debug, Serialize)]
+pub struct Call {
+    /// The workload.
+    pub workload: &'static str,
+    /// The client within the workload.
+    pub client: u32,
+    /// The node that it was sent to.
+    pub node: usize,
+    /// The method.
+    pub verb: String,
+    /// The path below `/v1/`.
+    pub path: String,
+    /// When it was sent, in nanoseconds on the clock of [`Recorder::now`].
+    pub called: u64,
+    /// When the response arrived or the client gave up.
+    pub returned: u64,
+    /// The status, if there was a response.
+    pub status: Option<u16>,
+    /// The outcome.
+    pub outcome: Outcome,
+    /// The cause of an outcome other than [`Outcome::Answered`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cause: Option<String>,
+}
+
+/// The result of [`Session::call`].
+pub struct Reply {
+    /// The entry in the history.
+    pub call: Call,
+    /// The response, also if its status is 500 or more.
+    pub response: Option<Response>,
+}
+
+impl Reply {
+    /// The response, if the outcome is [`Outcome::Answered`].
+    pub fn answer(&self) -> Option<&Response> {
+        self.response.as_ref().filter(|_| self.call.outcome == Outcome::Answered)
+    }
+}
+
+/// A broken guarantee.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Violation {
+    /// The workload that found it, or `run`.
+    pub workload: String,
+    /// The name of the guarantee, such as `linearizability`.
+    pub oracle: String,
+    /// The evidence.
+    pub text: String,
+}
+
+/// The state that all clients of one cluster share.
+pub struct Recorder {
+    origin: Instant,
+    root: String,
+    /// The nodes that requests go to, with their addresses.
+    targets: RwLock<Vec<(usize, String)>>,
+    calls: Mutex<Vec<Call>>,
+    violations: Mutex<Vec<Violation>>,
+}
+
+impl Recorder {
+    /// Creates a recorder whose clock starts at `origin`.
+    pub fn new(origin: Instant, root: &str, targets: Vec<(usize, String)>) -> Arc<Self> {
+        let (root, targets) = (root.to_owned(), RwLock::new(targets));
+        Arc::new(Self { origin, root, targets, calls: Mutex::default(), violations: Mutex::default() })
+    }
+
+    /// Nanoseconds since the start of the run, on a monotonic clock.
+    pub fn now(&self) -> u64 {
+        self.origin.elapsed().as_nanos() as u64
+    }
+
+    /// Replaces the nodes that requests go to.
+    pub fn set_targets(&self, targets: Vec<(usize, String)>) {
+        *self.targets.write().unwrap() = targets;
+    }
+
+    /// Removes and returns the recorded requests.
+    pub fn take_calls(&self) -> Vec<Call> {
+        std::mem::take(&mut self.calls.lock().unwrap())
+    }
+
+    /// Records a violation.
+    pub fn violation(&self, workload: &str, oracle: &str, text: String) {
+        let mut violations = self.violations.lock().unwrap();
+        if violations.len() < VIOLATIONS_MAX {
+            violations.push(Violation { workload: workload.to_owned(), oracle: oracle.to_owned(), text });
+        }
+    }
+
+    /// The violations so far.
+    pub fn violations(&self) -> Vec<Violation> {
+        self.violations.lock().unwrap().clone()
+    }
+}
+
+/// One client of a workload, for one round. It sends one request at a time and records each.
+pub struct Session {
+    /// Its number, below [`Workload::clients`](crate::workload::Workload::clients).
+    pub number: u32,
+    /// The number of the round.
+    pub round: u64,
+    /// The source of its random choices.
+    pub rng: SeededRng,
+    workload: &'static str,
+    recorder: Arc<Recorder>,
+    /// Connections by address.
+    clients: BTreeMap<String, Client>,
+}
+
+impl Session {
+    /// Creates a client whose choices follow from `seed`, its workload and its number.
+    pub fn new(recorder: &Arc<Recorder>, workload: &'static str, number: u32, round: u64, seed: u64) -> Self {
+        let mix = |seed: u64, part: u64| SeededRng::seeded(seed ^ part).next_u64();
+        let rng = SeededRng::seeded(workload.bytes().map(u64::from).fold(mix(seed, u64::from(number)), mix));
+        Self { number, round, rng, workload, recorder: Arc::clone(recorder), clients: BTreeMap::new() }
+    }
+
+    /// The current time on the clock of the history.
+    pub fn now(&self) -> u64 {
+        self.recorder.now()
+    }
+
+    /// Sends a request with the root token to a random node.
+    pub fn call(&mut self, verb: &str, path: &str, body: Option<&Value>) -> Reply {
+        let root = self.recorder.root.clone();
+        self.call_as(&root, verb, path, &[], body)
+    }
+
+    /// Sends a request to a random node, with further headers. An empty token is not sent.
+    pub fn call_as(
+        &mut self,
+        token: &str,
+        verb: &str,
+        path: &str,
+        headers: &[(&str, &str)],
+        body: Option<&Value>,
+    ) -> Reply {
+        let target = self.any_target();
+        self.call_at(&target, token, verb, path, headers, body)
+    }
+
+    /// Returns a random node and its address.
+    pub fn any_target(&mut self) -> (usize, String) {
+        let targets = self.recorder.targets.read().unwrap();
+        targets[self.rng.below(targets.len() as u64) as usize].clone()
+    }
+
+    /// The root token.
+    pub fn root(&self) -> String {
+        self.recorder.root.clone()
+    }
+
+    /// Like [`Session::call_as`], to a given node and address.
+    pub fn call_at(
+        &mut self,
+        (node, address): &(usize, String),
+        token: &str,
+        verb: &str,
+        path: &str,
+        headers: &[(&str, &str)],
+        body: Option<&Value>,
+    ) -> Reply {
+        let client = self.clients.entry(address.clone());
+        let client = client.or_insert_with(|| Client::new(address, "").with_timeout(REQUEST_TIMEOUT));
+        let token = (!token.is_empty()).then_some(("X-Vault-Token", token));
+        let headers: Vec<_> = token.into_iter().chain(headers.iter().copied()).collect();
+        let called = self.recorder.now();
+        let (response, outcome, cause) = match client.connect() {
+            Ok(()) => classify(client.try_call(verb, path, &headers, body)),
+            Err(error) => (None, Outcome::Failed, Some(format!("no connection: {}", error.kind()))),
+        };
+        let call = Call {
+            workload: self.workload,
+            client: self.number,
+            node: *node,
+            verb: verb.to_owned(),
+            path: path.to_owned(),
+            called,
+            returned: self.recorder.now(),
+            status: response.as_ref().map(|response| response.status),
+            outcome,
+            cause,
+        };
+        self.recorder.calls.lock().unwrap().push(call.clone());
+        Reply { call, response }
+    }
+
+    /// Reports that a guarantee was broken. The text must not contain a secret.
+    pub fn violation(&self, oracle: &str, text: impl Into<String>) {
+        self.recorder.violation(self.workload, oracle, text.into());
+    }
+}
+
+fn classify(result: std::io::Result<Response>) -> (Option<Response>, Outcome, Option<String>) {
+    match result {
+        Ok(response) if response.status < 500 => (Some(response), Outcome::Answered, None),
+        Ok(response) => {
+            let text = response.text();
+            // A 503 had no effect unless it says otherwise, as docs/concepts/consistency.md guarantees.
+            let failed = response.status == 503 && !text.contains("not known whether");
+            let body: Value = serde_json::from_str(&text).unwrap_or_default();
+            let message = body["errors"][0].as_str().or(body["title"].as_str()).unwrap_or(&text);
+            let cause = format!("{} {message}", response.status).chars().take(CAUSE_CHARS_MAX).collect();
+            (Some(response), if failed { Outcome::Failed } else { Outcome::Unknown }, Some(cause))
+        }
+        Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => {
+            (None, Outcome::Unknown, Some("timed out".to_owned()))
+        }
+        Err(error) => (None, Outcome::Unknown, Some(format!("disconnected: {}", error.kind()))),
+    }
+}
