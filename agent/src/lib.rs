@@ -28,4 +28,4 @@ pub use self::daemon::Agent;
 pub use self::describe::Explain;
 pub use self::log::{LogFile, LogSettings};
 pub use self::method::CertFiles;
-pub use self::template::fuzz_parsers;
+pub use self::template::{fuzz_parsers, fuzz_template};

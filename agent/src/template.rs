@@ -29,7 +29,7 @@ use keyward_sdk::time::{Backoff, now, pause};
 use keyward_sdk::{Error, describe_io};
 
 use self::command::Command;
-pub use self::fuzz::fuzz_parsers;
+pub use self::fuzz::{fuzz_parsers, fuzz_template};
 use self::render::Rendered;
 use self::secrets::{Call, Secrets};
 use self::settings::Template;

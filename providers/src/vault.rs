@@ -4,6 +4,7 @@
 //! pages, and `session` logs in.
 
 pub mod database;
+mod fuzz;
 mod listing;
 mod path;
 mod response;
@@ -22,6 +23,7 @@ use keyward_outbound::{Address, Response, Service};
 use serde::Deserialize;
 use tokio::time::Instant;
 
+pub use self::fuzz::fuzz_responses;
 pub use self::session::Login;
 use self::session::{LOGIN_WAIT_MAX, Sessions};
 use self::transport::Transport;

@@ -1,17 +1,24 @@
-//! The entry point for fuzzing.
+//! The entry points for fuzzing.
+
+use std::sync::Arc;
+
+use keyward_api::{Envelope, SecretData};
+use serde_json::json;
 
 use super::context::Context;
-use super::secrets::Call;
+use super::evaluate::evaluate;
+use super::secrets::{Call, Fetched};
 use super::text::Text;
 use super::value::{Kind, Value};
 use super::{functions, parse};
+
+const SECRET: &str = "hunter2";
 
 /// Uses arbitrary `bytes` as a format of `printf`, a regular expression, a replacement and YAML.
 ///
 /// # Panics
 /// An error shows an argument.
 pub fn fuzz_parsers(bytes: &[u8]) {
-    const SECRET: &str = "hunter2";
     let Ok(parsed) = parse::parse("fuzz", "a", "{{", "}}") else { return };
     let fetch = |_: &Call| Err(String::new());
     let mut context = Context::new(&parsed, &fetch, None);
@@ -29,4 +36,28 @@ pub fn fuzz_parsers(bytes: &[u8]) {
     }
     call("regexReplaceAll", &[&input, &input, &secret]);
     call("parseYAML", &[&input]);
+}
+
+/// Renders arbitrary `text` as a template, in which every secret is one of KV version 2.
+///
+/// # Panics
+/// An error shows a value of the secret.
+pub fn fuzz_template(text: &str) {
+    let Ok(parsed) = parse::parse("fuzz", text, "{{", "}}") else { return };
+    // Files and variables are not part of the input, and large numbers only use up the limits of a render.
+    let has_large_number = text.as_bytes().windows(3).any(|digits| digits.iter().all(u8::is_ascii_digit));
+    if has_large_number || ["file", "File", "env", "Env", SECRET].iter().any(|word| text.contains(word)) {
+        return;
+    }
+    let fetch = |_: &Call| {
+        let keys = json!({"password": SECRET, "port": 5432, "hosts": ["a", SECRET], "null": null});
+        let data = [("data".to_owned(), keys), ("metadata".to_owned(), json!({"version": 1}))];
+        let envelope = Envelope { data: Some(SecretData::new(data.into_iter().collect())), ..Envelope::default() };
+        Ok(Arc::new(Fetched { envelope, version: Some(1), ..Fetched::default() }))
+    };
+    for error_on_missing_key in [None, Some(false)] {
+        if let Err(why) = evaluate(&mut Context::new(&parsed, &fetch, error_on_missing_key)) {
+            assert!(!why.contains(SECRET), "{why}");
+        }
+    }
 }

@@ -187,7 +187,8 @@ pub(crate) fn decode_append(body: &Bytes) -> Option<(AppendEntriesRequest<Types>
         let entry = decode_entry(fields.take(length as usize)?, |batch| body.slice_ref(batch))?;
         // openraft asserts that entries are consecutive, which a correct leader guarantees.
         let before = entries.last().map_or(prev_log_id, |entry: &crate::types::Entry| Some(entry.log_id));
-        if entry.log_id.index != before.map_or(0, |before| before.index + 1) || Some(entry.log_id) <= before {
+        let next = before.map_or(Some(0), |before| before.index.checked_add(1))?;
+        if entry.log_id.index != next || Some(entry.log_id) <= before {
             return None;
         }
         entries.push(entry);

@@ -22,6 +22,8 @@ mod commits;
 
 mod serve;
 
+mod fuzz;
+
 use std::future::Future;
 use std::io;
 use std::pin::Pin;
@@ -31,6 +33,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 pub(crate) use commits::CommitThrottle;
 pub(crate) use connect::connect;
 pub(crate) use connection_table::ConnectionTable;
+pub use fuzz::fuzz_frames;
 pub(crate) use ping::ping_members;
 pub(crate) use serve::LinkServer;
 

@@ -13,6 +13,7 @@
 mod chain;
 mod cursor;
 mod filter;
+mod fuzz;
 mod input;
 mod members;
 mod merge;
@@ -23,6 +24,7 @@ use keyward_core::pipeline::endpoint::{AuditSpec, Endpoint, Handler, SYS_QUERY, 
 use keyward_model::event::EventKind;
 
 pub use self::chain::CHAIN;
+pub use self::fuzz::fuzz_parsers;
 pub use self::search::SEARCH;
 
 /// The action in the records of these endpoints.

@@ -7,6 +7,7 @@ use keyward_model::{Id, Secret, Timestamp};
 
 /// Verifies the input as a dump. A stream that passes must have every record from its first.
 pub fn audit_dump(bytes: &[u8]) {
+    drop(keyward_audit::SignedHead::read(&String::from_utf8_lossy(bytes)));
     let Ok(report) = verify_dump(bytes, &Expected::default()) else { return };
     for stream in report.streams.iter().filter(|stream| stream.ok) {
         assert_eq!((stream.first, stream.events), (1, stream.last));

@@ -23,3 +23,9 @@ fn record_with(text: &str) -> String {
 pub(crate) fn corpus() -> Vec<Vec<u8>> {
     vec![record_with("a").into_bytes(), br#"\","ts":"then","tenant_id":"x","resource_ref":"y"#.to_vec()]
 }
+
+pub(crate) fn searches() -> Vec<Vec<u8>> {
+    let cursor = r#"{"period":[1,null],"positions":{"7":["stream",1,2]},"missing":{},"writes":["0123456789"]}"#;
+    let line = |outcome| format!(r#"{{"outcome":"{outcome}","resource_ref":"r1","ts":"2030-01-02T03:04:05.678Z"}}"#);
+    vec![cursor.into(), [line("deny"), line("success"), line("deny").replace("r1", "r2r1")].join("\n").into()]
+}

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use keyward_api::execute::{Body, Header, Hmac, HttpCall, Sign, Slot};
+use keyward_api::execute::{Batch, Body, Call, Execute, Header, Hmac, HttpCall, Sign, Slot};
 use keyward_egress::{AwsKey, HttpRequest, Placeholder, Placement, SlotValue, Terms, Url, Values};
 use keyward_model::{SecretBytes, Timestamp};
 use serde_json::json;
@@ -14,6 +14,9 @@ const VALUE: &str = "the-value-of-the-slot";
 /// the body, and headers.
 pub fn egress_request(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
+    if text.contains(VALUE) {
+        return;
+    }
     let mut lines = text.split('\n');
     let [url, message, body] = [(); 3].map(|()| lines.next().unwrap_or_default());
     let headers: Vec<_> = lines.filter_map(|line| line.split_once(':')).collect();
@@ -41,6 +44,42 @@ pub fn egress_request(bytes: &[u8]) {
             check(&request);
         }
     }
+}
+
+/// Fuzzes the JSON of a call with its slots, and the names of placements.
+pub(crate) fn egress_call(bytes: &[u8]) {
+    let text = String::from_utf8_lossy(bytes);
+    if let Ok(placement) = text.parse::<Placement>() {
+        assert_eq!(placement.to_string().parse().ok(), Some(placement));
+    }
+    drop(serde_json::from_str::<Batch>(&text));
+    let Ok(execute) = serde_json::from_str::<Execute>(&text) else { return };
+    let written = serde_json::to_string(&execute).unwrap();
+    let again: Execute = serde_json::from_str(&written).expect("a call that was read can be sent on");
+    assert_eq!(again.slots, execute.slots);
+    if let Call::Http(call) = &execute.call
+        && !written.contains(VALUE)
+        && let Ok(request) = HttpRequest::parse(call, &execute.slots)
+    {
+        check(&request);
+    }
+}
+
+pub(crate) fn calls() -> Vec<Vec<u8>> {
+    let http = |body: serde_json::Value, sign: Option<Sign>| {
+        let headers = json!([{"name": "x-key", "template": "{{slot:key}}"}, {"name": "accept", "value": "*/*"}]);
+        let call = json!({"method": "PUT", "url": "https://a.example/b?c=d", "headers": headers, "body": body});
+        let slots = BTreeMap::from([("key".to_owned(), Slot { sign, ..Slot::new("keyward+kv2://secret/a#b") })]);
+        Execute::new(Call::Http(serde_json::from_value(call).unwrap()), slots)
+    };
+    let hmac = Hmac { header: Some("signature".into()), message: Some("{timestamp}.{body}".into()), ..Hmac::default() };
+    let calls = [
+        json!(http(json!({"template": "a={{slot:key|urlencode}}"}), None)),
+        json!(http(json!({"base64": "AAEC"}), Some(Sign::Hmac(hmac)))),
+        json!({"steps": [http(json!({"value": "a"}), None)], "stop_on_error": false}),
+    ];
+    let placements = ["header:X-Key", "query:k", "sign:aws-v4"].map(Vec::from);
+    calls.iter().map(|call| call.to_string().into_bytes()).chain(placements).collect()
 }
 
 /// The rendered request goes where the parsed one said, and has the value only at the reported placements.

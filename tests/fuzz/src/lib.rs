@@ -1,21 +1,28 @@
 //! The fuzz targets. Each takes arbitrary bytes, and fails by panicking or hanging.
 //!
-//! `fuzz/` runs them under cargo-fuzz. The test of this crate runs each for about a second.
+//! `fuzz/run` runs them under libFuzzer. The test of this crate runs each for about a second.
 
 #![expect(clippy::unwrap_used, clippy::expect_used, reason = "targets fail by panicking")]
 
+mod agent;
 mod audit_dump;
 mod audit_record;
 mod authzen;
 mod certificate;
+mod config;
+mod console;
 mod destructions;
 mod egress_request;
 mod egress_rule;
 mod kafka;
+mod kv;
+mod peers;
+mod redaction;
 mod relay;
 mod snapshot;
 #[cfg(test)]
 mod tests;
+mod text;
 mod transit;
 mod yaml;
 
@@ -25,6 +32,8 @@ use std::sync::{Arc, OnceLock};
 pub use audit_dump::audit_dump;
 pub use audit_record::audit_record;
 pub use authzen::authzen;
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 pub use certificate::certificate;
 pub use destructions::destructions;
@@ -52,7 +61,7 @@ pub use yaml::{yaml, yaml_edit};
 
 /// A fuzz target with its seed corpus.
 pub struct Target {
-    /// The name used in `fuzz/fuzz_targets`.
+    /// The name that `fuzz/run` takes.
     pub name: &'static str,
     /// Runs the target on arbitrary bytes.
     pub run: fn(&[u8]),
@@ -95,6 +104,27 @@ pub const TARGETS: &[Target] = &[
     Target { name: "vault_snapshot", run: vault_snapshot, corpus: snapshot::corpus },
     Target { name: "transit", run: transit, corpus: transit::corpus },
     Target { name: "long_token", run: long_token, corpus: snapshot::long_tokens },
+    Target { name: "egress_call", run: egress_request::egress_call, corpus: egress_request::calls },
+    Target { name: "redaction", run: redaction::redaction, corpus: redaction::texts },
+    Target { name: "content_coding", run: redaction::content_coding, corpus: redaction::bodies },
+    Target { name: "agent_template", run: agent::template, corpus: agent::templates },
+    Target { name: "agent_config", run: agent::config, corpus: agent::configs },
+    Target { name: "run_mapping", run: agent::mapping, corpus: agent::mappings },
+    Target { name: "event_stream", run: agent::event_stream, corpus: agent::event_streams },
+    Target { name: "config", run: config::config, corpus: config::corpus },
+    Target { name: "console", run: console::console, corpus: console::corpus },
+    Target { name: "kv_value", run: kv::value, corpus: kv::values },
+    Target { name: "store_response", run: kv::store_response, corpus: kv::store_responses },
+    Target { name: "join", run: peers::join, corpus: peers::joins },
+    Target { name: "raft_link", run: peers::link, corpus: peers::frames },
+    Target { name: "raft_snapshot", run: peers::snapshot, corpus: peers::damages },
+    Target { name: "schedule", run: text::schedule, corpus: text::schedules },
+    Target { name: "time", run: text::time, corpus: text::times },
+    Target { name: "identifier", run: text::identifier, corpus: text::identifiers },
+    Target { name: "network", run: text::network, corpus: text::networks },
+    Target { name: "text", run: text::text, corpus: text::texts },
+    Target { name: "audit_search", run: keyward_audit_search::fuzz_parsers, corpus: audit_record::searches },
+    Target { name: "jwt_claims", run: jwt_claims, corpus: claims },
 ];
 
 /// Fuzzes the backup reader: the input as a whole file, and its lines as the manifest, totals and one part of an
@@ -321,6 +351,9 @@ pub fn hcl(bytes: &[u8]) {
     }
     drop(keyward_policy::text::settings(text));
     drop(keyward_policy::text::entries(text));
+    if let Ok(formatted) = keyward_policy::text::format(text) {
+        assert_eq!(keyward_policy::parse(&formatted), keyward_policy::parse(text), "formatting changed the meaning");
+    }
     let Ok(policy) = keyward_policy::parse(text) else { return };
     let paths: Vec<String> = policy.rules.iter().take(4).map(|rule| format!("{rule:?}")).collect();
     let acl = Acl::new(&[Arc::new(policy)], Timestamp(0), &Subject::default());
@@ -429,6 +462,21 @@ pub fn jwt(bytes: &[u8]) {
     drop(token.unverified_claims().map(|claims| claims.check_times(Timestamp(0), Leeway::default())));
     let keys = KeySet::from_pem(&[ISSUER_KEY.to_owned()]).expect("a good key");
     assert!(keys.verify(&token).is_err(), "{text}: a forged token was accepted");
+}
+
+/// Fuzzes the header and the claims of a JWT, which are the first two lines of the input, without their base64.
+pub fn jwt_claims(bytes: &[u8]) {
+    let mut lines = bytes.splitn(3, |byte| *byte == b'\n');
+    jwt([(); 3].map(|()| URL_SAFE_NO_PAD.encode(lines.next().unwrap_or_default())).join(".").as_bytes());
+}
+
+fn claims() -> Vec<Vec<u8>> {
+    let headers = [r#"{"alg":"ES256","kid":"a","typ":"at+jwt"}"#, r#"{"alg":"none","crit":["b64"]}"#];
+    let claims = [
+        r#"{"iss":"https://a","sub":"b","aud":["c"],"exp":9223372036854775807,"nbf":-9223372036854775808,"iat":1.5e3}"#,
+        r#"{"aud":"c","exp":"60","a":{"b/c":[1,null]},"cnf":{"jkt":"x"}}"#,
+    ];
+    headers.iter().flat_map(|header| claims.map(|claims| format!("{header}\n{claims}\n{:64}", "").into())).collect()
 }
 
 const ISSUER_KEY: &str = "-----BEGIN PUBLIC KEY-----\nMFkwEwYHKoZIzj0CAQYIKoZIzj0DAQcDQgAEH1uKlLwvabnQPPd9ofmnB2aqO7HO\n\

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use keyward_tests::suite::SeededRng;
 
-use crate::TARGETS;
+use crate::{TARGETS, Target};
 
 /// How long each target runs, unless `KEYWARD_FUZZ_S` is set.
 const SECONDS: u64 = 1;
@@ -17,21 +17,33 @@ const INPUT_MAX: Duration = Duration::from_secs(5);
 fn targets_survive_a_second_each() {
     let seconds = std::env::var("KEYWARD_FUZZ_S").ok().and_then(|text| text.parse().ok()).unwrap_or(SECONDS);
     let mut rng = SeededRng::from_env("fuzz");
-    for target in TARGETS {
+    for target in selected() {
         let corpus = (target.corpus)();
-        corpus.iter().for_each(|input| (target.run)(input));
-        (target.run)(&[]);
+        corpus.iter().for_each(|input| run(target, input));
+        run(target, &[]);
         let end = Instant::now() + Duration::from_secs(seconds);
         let mut inputs = 0_u64;
         while Instant::now() < end {
             let input = mutated(&corpus, &mut rng);
             let start = Instant::now();
-            (target.run)(&input);
+            run(target, &input);
             assert!(start.elapsed() < INPUT_MAX, "{}: {} bytes took {:?}", target.name, input.len(), start.elapsed());
             inputs += 1;
         }
         eprintln!("{}: {inputs} inputs", target.name);
     }
+}
+
+/// The targets that `KEYWARD_FUZZ_TARGETS` names with commas between them, or all.
+fn selected() -> Vec<&'static Target> {
+    let Ok(names) = std::env::var("KEYWARD_FUZZ_TARGETS") else { return TARGETS.iter().collect() };
+    let find = |name| TARGETS.iter().find(|target| target.name == name);
+    names.split(',').map(|name| find(name).unwrap_or_else(|| panic!("there is no target `{name}`"))).collect()
+}
+
+fn run(target: &Target, input: &[u8]) {
+    let outcome = std::panic::catch_unwind(|| (target.run)(input));
+    assert!(outcome.is_ok(), "{} fails on b\"{}\"", target.name, input.escape_ascii());
 }
 
 /// Returns a corpus input with one to eight mutations.

@@ -137,3 +137,14 @@ proptest! {
         drop((decode_append(&bytes), HelloResponse::decode(&bytes)));
     }
 }
+
+#[test]
+fn no_entry_follows_the_last_index() {
+    let request = AppendEntriesRequest {
+        vote: Vote::new_committed(3, 4),
+        prev_log_id: Some(log_id(2, 4, u64::MAX)),
+        entries: vec![Entry { log_id: log_id(3, 4, 0), payload: EntryPayload::Blank }],
+        leader_commit: None,
+    };
+    assert!(decode_append(&Bytes::from(encode_append(&request, true))).is_none());
+}

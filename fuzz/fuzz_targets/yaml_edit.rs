@@ -1,4 +1,0 @@
-//! See `keyward_fuzz_targets::yaml_edit`.
-#![no_main]
-
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| keyward_fuzz_targets::yaml_edit(bytes));
