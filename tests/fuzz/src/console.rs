@@ -67,7 +67,10 @@ pub(crate) fn console(bytes: &[u8]) {
         assert!(has_session || api.calls.lock().unwrap().iter().all(|(_, has_token)| !has_token), "{path}");
     }
     let is_read = |(verb, _): &(Method, bool)| verb == Method::GET || verb == Method::POST;
-    assert!(method == Method::POST || api.calls.lock().unwrap().iter().all(is_read), "opening {path} changes something");
+    assert!(
+        method == Method::POST || api.calls.lock().unwrap().iter().all(is_read),
+        "opening {path} changes something"
+    );
 }
 
 pub(crate) fn corpus() -> Vec<Vec<u8>> {
@@ -106,7 +109,8 @@ struct Api {
 impl Server for Api {
     fn send(&self, request: Request<Bytes>) -> BoxFuture<'_, Response<Bytes>> {
         let mut calls = self.calls.lock().unwrap();
-        calls.push((request.method().clone(), request.headers().get("x-vault-token").is_some_and(|sent| sent == TOKEN)));
+        calls
+            .push((request.method().clone(), request.headers().get("x-vault-token").is_some_and(|sent| sent == TOKEN)));
         let name = self.name.as_str();
         let data = json!({
             "type": "kv", "path": "secret/", "options": {"version": "2"},

@@ -40,7 +40,8 @@ pub(crate) fn join(bytes: &[u8]) {
 
 pub(crate) fn joins() -> Vec<Vec<u8>> {
     let addresses = vec!["a.example:8201".into(), "[::1]:1".into()];
-    let token = JoinToken::generate(Id::ZERO, [1; 32], addresses, Timestamp(9), Some("b".into()), &SeededEntropy::new(1));
+    let token =
+        JoinToken::generate(Id::ZERO, [1; 32], addresses, Timestamp(9), Some("b".into()), &SeededEntropy::new(1));
     let text = token.text().unwrap().expose().clone();
     let mut content = URL_SAFE_NO_PAD.decode(text.split_once('.').unwrap().1).unwrap();
     content.truncate(content.len() - 4);

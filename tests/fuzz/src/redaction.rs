@@ -78,7 +78,8 @@ fn decode(coding: &str, body: &[u8], size: usize) -> Result<Vec<u8>, Corrupt> {
 pub(crate) fn bodies() -> Vec<Vec<u8>> {
     let text = "a body, ".repeat(6000).into_bytes();
     let level = Compression::fast();
-    let mut encoders = (GzEncoder::new(vec![0], level), ZlibEncoder::new(vec![1], level), DeflateEncoder::new(vec![1], level));
+    let mut encoders =
+        (GzEncoder::new(vec![0], level), ZlibEncoder::new(vec![1], level), DeflateEncoder::new(vec![1], level));
     encoders.0.write_all(&text).and(encoders.1.write_all(&text)).and(encoders.2.write_all(&text)).unwrap();
     let mut bodies = [encoders.0.finish(), encoders.1.finish(), encoders.2.finish()].map(Result::unwrap).to_vec();
     // Brotli: one uncompressed block, and the empty last one.

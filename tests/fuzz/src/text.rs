@@ -25,7 +25,14 @@ pub(crate) fn schedule(bytes: &[u8]) {
 }
 
 pub(crate) fn schedules() -> Vec<Vec<u8>> {
-    seeds(&["0/15 2-4,22 * * MON-FRI", "0 0 29 2 *", "*/7 * 1,15 JAN-jun/2 0", "59 23 L * ?", "0 3 * * 5#2", "0 0 15W * *"])
+    seeds(&[
+        "0/15 2-4,22 * * MON-FRI",
+        "0 0 29 2 *",
+        "*/7 * 1,15 JAN-jun/2 0",
+        "59 23 L * ?",
+        "0 3 * * 5#2",
+        "0 0 15W * *",
+    ])
 }
 
 /// Fuzzes durations and times. Each reads back from the way it is written.
@@ -63,7 +70,14 @@ pub(crate) fn identifier(bytes: &[u8]) {
 
 pub(crate) fn identifiers() -> Vec<Vec<u8>> {
     let (handle, id) = (Handle::generate(&SeededEntropy::new(1)), Id([0xab; 16]).to_uuid());
-    seeds(&[handle.expose(), &id, "7ZZZZZZZZZZZZZZZZZZZZZZZZZ", "12.3", "18446744073709551615", "secrets.read  secrets.write"])
+    seeds(&[
+        handle.expose(),
+        &id,
+        "7ZZZZZZZZZZZZZZZZZZZZZZZZZ",
+        "12.3",
+        "18446744073709551615",
+        "secrets.read  secrets.write",
+    ])
 }
 
 /// Fuzzes networks and the addresses of services and proxies. Nothing is resolved or sent.
@@ -73,7 +87,8 @@ pub(crate) fn network(bytes: &[u8]) {
         assert!(network.covers(&network) && Cidr::parse(&network.to_string()).is_ok());
         assert!(text.parse().ok().is_none_or(|address| network.contains(address)));
     }
-    let addresses = [Address::parse(&text, false).ok(), Address::parse_resource(&text, false).ok().map(|found| found.0)];
+    let addresses =
+        [Address::parse(&text, false).ok(), Address::parse_resource(&text, false).ok().map(|found| found.0)];
     for address in addresses.iter().flatten() {
         assert!(address.is_confidential() && address.port() > 0);
         assert!(address.host().parse().ok().is_none_or(|ip| may_connect(ip).is_ok()));
@@ -113,7 +128,8 @@ pub(crate) fn text(bytes: &[u8]) {
 }
 
 pub(crate) fn texts() -> Vec<Vec<u8>> {
-    let texts = ["\u{feff} a\x1b[0m\u{9b}\u{200b}\n", "a//./b/../../../c/", r#"Application/JSON; a="b\"c" ; charset=utf-8;"#];
+    let texts =
+        ["\u{feff} a\x1b[0m\u{9b}\u{200b}\n", "a//./b/../../../c/", r#"Application/JSON; a="b\"c" ; charset=utf-8;"#];
     [seeds(&texts), vec![b"\xff\xfea\0\x3d\xd8\x00\xde".to_vec()]].concat()
 }
 
