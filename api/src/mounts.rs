@@ -84,6 +84,9 @@ pub struct MountEntry {
     /// The options of the engine.
     #[serde(deserialize_with = "lenient")]
     pub options: Option<Map<String, Value>>,
+    /// The regions whose read replicas serve it; empty for all. Only Keyward sets it.
+    #[serde(deserialize_with = "lenient")]
+    pub regions: Vec<String>,
 }
 
 impl MountEntry {

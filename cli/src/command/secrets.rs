@@ -79,6 +79,9 @@ pub(crate) struct Settings {
     /// An option of the engine, `name=value`; may be repeated
     #[arg(long, value_name = "NAME=VALUE")]
     options: Vec<String>,
+    /// Serve the mount only on voters and on read replicas in these regions, such as `eu,uk`; empty for everywhere
+    #[arg(long, value_name = "NAMES")]
+    regions: Option<String>,
     /// The version of the kv engine: 1 or 2
     #[arg(long, value_name = "NUMBER")]
     version: Option<u64>,
@@ -145,6 +148,7 @@ pub(crate) fn run(session: &mut Session, command: Command) -> Result<(), CliErro
             }
             let response = client.post(&format!("sys/mounts/{path}"), &body)?;
             session.output.warnings(&response.body);
+            confirm_regions(session, &client, path, &body)?;
             session.output.print_status(&format!("enabled {} at {path}/", arguments.engine))
         }
         Command::Disable(arguments) => disable(session, &client, &arguments),
@@ -159,9 +163,31 @@ pub(crate) fn run(session: &mut Session, command: Command) -> Result<(), CliErro
             if !options.is_empty() {
                 body.insert("options".into(), Value::Object(options));
             }
-            let response = client.post(&format!("sys/mounts/{path}/tune"), &Value::Object(body))?;
+            let body = Value::Object(body);
+            let response = client.post(&format!("sys/mounts/{path}/tune"), &body)?;
             session.output.warnings(&response.body);
+            confirm_regions(session, &client, path, &body)?;
             session.output.print_status(&format!("tuned {path}/"))
+        }
+    }
+}
+
+/// Checks that the regions in a request are in effect. Vault and earlier releases store any option, and ignore this one.
+fn confirm_regions(session: &mut Session, client: &Client, path: &str, request: &Value) -> Result<(), CliError> {
+    if request["options"]["regions"].as_str().is_none_or(str::is_empty) {
+        return Ok(());
+    }
+    // The right to tune a mount need not include the right to read it.
+    let mut places = [format!("sys/mounts/{path}/tune"), format!("sys/mounts/{path}")].into_iter();
+    match places.find_map(|place| client.get(&place, &[]).ok().flatten()) {
+        Some(response) if response.body["data"]["regions"].is_array() => Ok(()),
+        Some(_) => Err(CliError::Server(format!(
+            "{path}/ is not limited to regions: the server stored the option, but its release does not enforce it\n\
+             upgrade every node to Keyward 0.16.0 or later, then set the regions again with `keyward secrets tune`"
+        ))),
+        None => {
+            session.output.hint("cannot read the mount to confirm its regions: see `keyward secrets list`");
+            Ok(())
         }
     }
 }
@@ -182,8 +208,9 @@ fn list(session: &mut Session, client: &Client, arguments: &List) -> Result<(), 
         return Ok(());
     }
     let mounts = &body["data"];
-    let rows: Vec<_> = decode::<MountTable>(mounts)
-        .0
+    let MountTable(entries) = decode(mounts);
+    let has_regions = entries.iter().any(|(_, entry)| !entry.regions.is_empty());
+    let rows: Vec<_> = entries
         .into_iter()
         .map(|(path, entry)| {
             let mut row = vec![path, kind(&entry), text_cell(entry.accessor.as_deref())];
@@ -192,16 +219,24 @@ fn list(session: &mut Session, client: &Client, arguments: &List) -> Result<(), 
                 row.push(cell(&json!(entry.options)));
                 row.push(text_cell(entry.uuid.as_deref()));
             }
+            if has_regions {
+                row.push(if entry.regions.is_empty() {
+                    "all".into()
+                } else {
+                    text_cell(Some(&entry.regions.join(",")))
+                });
+            }
             row.push(text_cell(entry.description.as_deref()));
             row
         })
         .collect();
-    let headers: &[&str] = if arguments.detailed {
-        &["Path", "Type", "Accessor", "Default TTL", "Max TTL", "Options", "UUID", "Description"]
-    } else {
-        &["Path", "Type", "Accessor", "Description"]
-    };
-    session.output.rows(mounts, headers, &rows)
+    let mut headers = vec!["Path", "Type", "Accessor"];
+    if arguments.detailed {
+        headers.extend(["Default TTL", "Max TTL", "Options", "UUID"]);
+    }
+    headers.extend(has_regions.then_some("Regions"));
+    headers.push("Description");
+    session.output.rows(mounts, &headers, &rows)
 }
 
 /// The type of a mount, with the provider of its external store if it has one.
@@ -226,6 +261,9 @@ impl Settings {
         let mut options = input::labels(&self.options)?;
         if let Some(version) = self.version {
             options.insert("version".into(), version.to_string().into());
+        }
+        if let Some(regions) = &self.regions {
+            options.insert("regions".into(), regions.as_str().into());
         }
         Ok((config, options))
     }

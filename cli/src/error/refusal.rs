@@ -2,6 +2,7 @@
 
 mod conditions;
 mod details;
+mod regions;
 mod scopes;
 mod tenants;
 
@@ -19,6 +20,7 @@ const OTHER_SEAL: &str = "if they are recovery shares or keys of a second seal, 
 pub(super) fn explain(refusal: &Refusal) -> (String, Vec<String>) {
     let (message, hints) = conditions::explain(refusal)
         .or_else(|| tenants::explain(refusal))
+        .or_else(|| regions::explain(refusal))
         .or_else(|| scopes::explain(refusal))
         .or_else(|| explain_problem(refusal))
         .unwrap_or_else(|| explain_status(refusal));

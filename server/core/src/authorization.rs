@@ -5,6 +5,7 @@ pub mod database;
 pub mod decision;
 pub mod egress;
 pub mod lease;
+pub mod regions;
 pub mod rights;
 pub mod scopes;
 pub mod secret;

@@ -159,6 +159,8 @@ pub struct Request {
     pub idempotency_key: Option<IdempotencyKey>,
     /// Whether it presents a grant.
     pub presents_grant: bool,
+    /// The region of the read replica that forwarded it to this node.
+    forwarding_region: OnceCell<Rc<str>>,
     /// Its ticket, once the caller is authenticated and the ticket is checked.
     pub(crate) ticket: OnceCell<Rc<CheckedTicket>>,
     /// Its questions for the remote decision point, from the first one on.
@@ -386,6 +388,7 @@ impl Head {
             wrap_ttl: None,
             idempotency_key: None,
             presents_grant: false,
+            forwarding_region: OnceCell::new(),
             ticket: OnceCell::new(),
             consultation: OnceCell::new(),
             endpoint: Cell::new(None),
@@ -494,12 +497,25 @@ impl Request {
             certificate: self.certificate.clone(),
             via: None,
             idempotency_key: None,
+            forwarding_region: self.forwarding_region.clone(),
             ticket: self.ticket.clone(),
             consultation: self.consultation.get().map_or_else(OnceCell::new, |own| Arc::new(own.renewed()).into()),
             endpoint: self.endpoint.clone(),
             _reservation: None,
             ..*self
         }
+    }
+
+    /// Notes the region in the member row of the node that forwarded it, which is `None` for a voter.
+    pub fn set_forwarding_region(&self, region: Option<&str>) {
+        if let Some(region) = region {
+            self.forwarding_region.get_or_init(|| region.into());
+        }
+    }
+
+    /// The region of the read replica that forwarded it, if one did.
+    pub fn forwarding_region(&self) -> Option<&str> {
+        self.forwarding_region.get().map(|region| &**region)
     }
 
     /// The tenant that its `X-Vault-Namespace` names.

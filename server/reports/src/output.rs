@@ -1,9 +1,11 @@
 //! The summary of a report, and the order and encoding of its rows.
 
 use std::cmp::Ordering;
+use std::sync::Arc;
 
 use keyward_api::reports::Summary;
 use keyward_core::error::Refusal;
+use keyward_core::tables::mounts::Mount;
 use keyward_model::Timestamp;
 use keyward_secrets::store::KV2;
 use keyward_usage::Coverage;
@@ -59,18 +61,23 @@ impl<'s, 'a> Head<'s, 'a> {
 
     /// Names the selected KV mounts whose secrets have no record on this server.
     pub(crate) fn with_skipped_mounts(mut self) -> Result<Self, Refusal> {
-        let rights = self.selection.caller.rights()?;
         let skipped = self.selection.mounts.iter().filter(|mount| mount.kind != KV2 && !mount.is_database());
+        if let Some(paths) = self.names(skipped)? {
+            self.note(format!("not examined, because they have no KV version 2 metadata here: {paths}"));
+        }
+        Ok(self)
+    }
+
+    /// The paths of the mounts that the caller may know; `None` if there is none.
+    fn names<'m>(&self, mounts: impl Iterator<Item = &'m Arc<Mount>>) -> Result<Option<String>, Refusal> {
+        let rights = self.selection.caller.rights()?;
         let mut paths: Vec<_> =
-            skipped.map(|mount| mount.path.as_str()).filter(|path| rights.has_access_under(path)).collect();
+            mounts.map(|mount| mount.path.as_str()).filter(|path| rights.has_access_under(path)).collect();
         if paths.len() > NAMED_MOUNTS_MAX {
             paths.truncate(NAMED_MOUNTS_MAX);
             paths.push("and more");
         }
-        if !paths.is_empty() {
-            self.note(format!("not examined, because they have no KV version 2 metadata here: {}", paths.join(", ")));
-        }
-        Ok(self)
+        Ok((!paths.is_empty()).then(|| paths.join(", ")))
     }
 
     pub(crate) fn note(&mut self, text: impl Into<String>) {
@@ -85,6 +92,9 @@ impl<'s, 'a> Head<'s, 'a> {
     ) -> Result<Encoded, Refusal> {
         if !self.selection.caller.rights()?.policies().is_root() {
             self.note("only secrets that this token may list, and whose metadata it may read, are included");
+        }
+        if let Some(paths) = self.names(self.selection.elsewhere.iter())? {
+            self.summary.gaps.push(format!("not examined, because they are limited to other regions: {paths}"));
         }
         let (checked, total) = (self.selection.checked.get(), rows.len() as u64);
         let summary = Summary { checked, total, incomplete: !self.summary.gaps.is_empty(), ..self.summary };

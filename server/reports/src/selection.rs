@@ -30,6 +30,8 @@ pub(crate) struct Selection<'a> {
     pub(crate) owner: Option<&'a str>,
     /// The selected mounts in which the caller may have a right.
     pub(crate) mounts: Vec<Arc<Mount>>,
+    /// The mounts that would be selected, but are limited to other regions.
+    pub(crate) elsewhere: Vec<Arc<Mount>>,
     /// The prefix below its mount, if there is a prefix. Without a slash at its end, it names a secret, too.
     pub(crate) below: Option<String>,
     /// Whether the report includes requests that name no secret.
@@ -65,17 +67,21 @@ impl<'a> Selection<'a> {
                 && (rights.rule_evaluator().is_some() || has_access(mount))
         };
         let has_routes = input.prefix.is_none() && input.owner.is_none() && rights.allows(Operation::Read, route);
+        let (mounts, elsewhere): (Vec<_>, Vec<_>) =
+            tables.mounts.iter().filter(is_selected).cloned().partition(|mount| caller.serves(mount));
+        let is_narrowed = input.prefix.is_some() || input.owner.is_some() || !elsewhere.is_empty();
         Ok(Self {
             caller,
             worker,
             now: worker.app.barrier.effective_now(),
             since: input.since,
             owner: input.owner.as_deref(),
-            mounts: tables.mounts.iter().filter(is_selected).cloned().collect(),
+            mounts,
+            elsewhere,
             below: named.map(|(_, below)| below.to_owned()),
             has_routes,
             has_orphans: has_routes && rights.capabilities(route).iter().any(|name| ["sudo", "root"].contains(name)),
-            is_partial: input.prefix.is_some() || input.owner.is_some() || !rights.policies().is_root(),
+            is_partial: is_narrowed || !rights.policies().is_root(),
             checked: Cell::new(0),
             visibility: Visibility::new(caller),
         })

@@ -60,8 +60,13 @@ async fn search(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
             _ => None,
         };
         let start = || SearchPosition { mount: mount.path.clone(), folder: search.query.folder.clone(), name: None };
-        if mount.ensure_readable().is_err() {
-            unavailable.extend(authorizer.consult(|| may_know(authorizer, mount)).await?.then_some(&mount.path));
+        if mount.ensure_readable().is_err() || !authorizer.serves(mount) {
+            if authorizer.consult(|| may_know(authorizer, mount)).await? {
+                if search.prefix.is_some() {
+                    context.worker.check_region(context.request, mount)?;
+                }
+                unavailable.push(&mount.path);
+            }
             continue;
         }
         if search.prefix.is_none() {
@@ -95,8 +100,13 @@ async fn search(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
 
 /// Whether the caller has any right in a mount, and so may know that it exists.
 fn may_know(authorizer: Authorizer<'_>, mount: &Arc<Mount>) -> Result<bool, Refusal> {
-    Ok(authorizer.rights()?.has_access_under(&mount.path)
-        || authorizer.try_authorize(mount, "", List::Folder)?.is_some())
+    let rights = authorizer.rights()?;
+    Ok(rights.has_access_under(&mount.path)
+        || if authorizer.serves(mount) {
+            authorizer.try_authorize(mount, "", List::Folder)?.is_some()
+        } else {
+            rights.allows(Operation::List, &format!("{}metadata/", mount.path))
+        })
 }
 
 /// Audits one mount of a search across all mounts, if the caller may find anything in it. The first mount uses the

@@ -244,9 +244,8 @@ async fn try_handle_forwarded(
         return Err(ForwardReason::NotLeader);
     }
     // Check the latest state: the peer may have just joined or been removed.
-    if !matches!(rows::node(worker.reader(), peer), Ok(Some(_))) {
-        return Err(ForwardReason::NotLeader);
-    }
+    let Ok(Some(member)) = rows::node(worker.reader(), peer) else { return Err(ForwardReason::NotLeader) };
+    request.set_forwarding_region(member.region.as_deref());
     pep::enforce(worker, request).await
 }
 

@@ -128,6 +128,7 @@ fn first_mounts(entropy: &dyn Entropy, dev: bool) -> Vec<Mount> {
         moves: Vec::new(),
         scheme: None,
         store_revision: 0,
+        regions: Vec::new(),
     };
     let mut out = vec![
         mount("sys/", super::ENGINE.kind, "system endpoints used for control, policy and debugging", "system", None),

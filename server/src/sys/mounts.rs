@@ -16,6 +16,8 @@ mod plugin;
 
 mod tune;
 
+mod regions;
+
 mod remount;
 
 mod store;
@@ -240,7 +242,7 @@ fn read(context: &Context<'_>, auth: bool, path: &str) -> Result<ApiResponse, Re
         let what = if auth { "No auth engine at" } else { "No secret engine mount at" };
         Refusal::malformed(format!("{what} {}", if auth { &mount_path["auth/".len()..] } else { mount_path }))
     })?;
-    Ok(context.with_parameter_warnings(ApiResponse::injected(&mount.info()), &FIELDS))
+    Ok(context.with_parameter_warnings(regions::with_warning(ApiResponse::injected(&mount.info()), mount), &FIELDS))
 }
 
 /// Lists all auth methods or all secrets engines, keyed by display path.

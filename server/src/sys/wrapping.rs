@@ -160,10 +160,13 @@ async fn unwrap(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let keys = context.keys()?;
     let key = token::key_of(&keys, target_token(context)?.expose());
     let found = content(context, &key)?;
-    let Some(nanos) = requested_ttl(context) else { return raw(consume(context, key).await?) };
-    let path = context.request.path.clone();
+    let Some(ttl_nanos) = requested_ttl(context) else {
+        found.check_region(context.worker, context.request)?;
+        return raw(consume(context, key).await?);
+    };
+    let (path, origin) = (context.request.path.clone(), found.find_origin(context.worker)?);
     let Wrapped { status, body, accessor_inside: inside, .. } = found;
-    issue(context, WrapParams { status, body, path, ttl_nanos: nanos, wrapped_accessor: inside }, Some(key)).await
+    issue(context, WrapParams { status, body, path, ttl_nanos, wrapped_accessor: inside, origin }, Some(key)).await
 }
 
 async fn consume(context: &Context<'_>, key: [u8; 32]) -> Result<Wrapped, Refusal> {
@@ -187,6 +190,7 @@ async fn rewrap(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let wrapped = content(context, &key)?;
     let nanos = requested_ttl(context).map_or(wrapped.ttl_nanos, |requested| requested.min(wrapped.ttl_nanos));
     let sealing = WrapParams {
+        origin: wrapped.find_origin(context.worker)?,
         status: wrapped.status,
         body: wrapped.body,
         path: wrapped.path,

@@ -53,7 +53,10 @@ impl Secrets<'_> {
     }
 
     fn in_mounts(&self, wants_folders: bool, at: &SearchPosition) -> Result<Candidates, Refusal> {
-        let is_searched = |mount: &Mount| mount.kind == KV2 || (mount.kind == DATABASE && !wants_folders);
+        let is_searched = |mount: &Mount| {
+            (mount.kind == KV2 || (mount.kind == DATABASE && !wants_folders))
+                && self.context.worker.serves(self.context.request, mount)
+        };
         let mut mounts = self.tables.mounts.iter().filter(|mount| mount.path >= at.mount && is_searched(mount));
         let Some(mount) = mounts.next() else { return Ok(Candidates::default()) };
         let start = |mount: &Mount| SearchPosition { mount: mount.path.clone(), ..decider::after(None) };

@@ -30,8 +30,9 @@ pub(super) async fn restore(context: &Context<'_>) -> Result<ApiResponse, Refusa
     let first_segment = path.trim_matches('/').split('/').next().unwrap_or_default();
     let mount_path = destination.as_ref().map_or_else(|_| format!("{first_segment}/"), |(mount, _)| mount.path.clone());
     let can_see_mount = context.rights()?.has_access_under(&mount_path);
-    if can_see_mount && let Err(refusal) = destination {
-        return Err(refusal);
+    if can_see_mount {
+        let (mount, _) = destination.as_ref().map_err(Refusal::clone)?;
+        context.worker.check_region(context.request, mount)?;
     }
     let given = super::keys(context)?;
     let admit = move |app: &App, manifest: &Manifest| {

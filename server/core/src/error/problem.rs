@@ -60,6 +60,7 @@ problems! {
     TENANT_MOUNT_MISMATCH, "TENANT_MOUNT_MISMATCH", 403, false, "The tenant may not use this mount";
     TENANT_HEADER_MISMATCH, "TENANT_HEADER_MISMATCH", 403, false, "The request names another tenant than its caller has";
     TENANT_SUSPENDED, "TENANT_SUSPENDED", 403, false, "The tenant is suspended";
+    REGION_NOT_ALLOWED, "REGION_NOT_ALLOWED", 403, false, "The mount is limited to other regions than this replica's";
     UNSUPPORTED_MEDIA_TYPE, "UNSUPPORTED_MEDIA_TYPE", 415, false, "The endpoint does not support this content type";
     PAYLOAD_TOO_LARGE, "PAYLOAD_TOO_LARGE", 413, false, "The body is over the limit";
     UNAUTHENTICATED, "UNAUTHENTICATED", 401, false, "No credential was presented";

@@ -341,7 +341,7 @@ fn decide(
         let wanted = wanted.ok_or(Refusal::Malformed(GRANT_NOT_ACCEPTED.into()))?;
         let grant = worker.check_presented_grant(request, session, &caller.sender, &wanted)?;
         let permit = Permit { grant: Some(Box::new(grant)), ..Permit::new(caller, target) };
-        return scopes::confirm(worker, request, params, permit);
+        return confirm(worker, request, params, permit);
     }
     let rights = worker.rights(session)?;
     let verdict::AclResult { verdict, replay_only, only_operation } =
@@ -376,7 +376,16 @@ fn decide(
         keys_filter,
         ..Permit::new(caller, target)
     };
-    scopes::confirm(worker, request, params, permit)
+    confirm(worker, request, params, permit)
+}
+
+/// The end of step 3, for a request that policies or a grant allow: checks the token's scopes and the mount's regions.
+fn confirm(worker: &Worker, request: &Request, params: &Params<'_>, permit: Permit) -> Result<Permit, Refusal> {
+    let permit = scopes::confirm(worker, request, params, permit)?;
+    if let Some(mount) = permit.mount().filter(|_| !permit.has_failed_grant()) {
+        worker.check_region(request, mount)?;
+    }
+    Ok(permit)
 }
 
 /// Whether step 3 decides about the request. Other endpoints are public or decide for themselves.

@@ -79,7 +79,7 @@ impl<'a> Context<'a> {
             mounts_generation: route.mounts_generation,
         };
         #[expect(clippy::disallowed_methods, reason = "the enforcement point issued the permit for this request")]
-        Ok(authorizer.permitted(mount, (path, secret_id), operation, terms))
+        authorizer.permitted(mount, (path, secret_id), operation, terms)
     }
 
     /// The action that policies and rules authorized. `None` for endpoints that check the token themselves.

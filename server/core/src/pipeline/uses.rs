@@ -174,15 +174,16 @@ impl UseBatch<'_> {
         required.filter_map(|(index, _)| self.entry(index)).filter_map(|it| Some((it, it.result.as_ref().err()?)))
     }
 
-    /// The error of the request; `None` if it is permitted. A problem with a grant keeps its code, so that the caller
-    /// knows that a new grant helps.
+    /// The error of the request; `None` if it is permitted. A problem with a grant or the region keeps its code, so
+    /// that the caller knows that a new grant or another node helps.
     fn refusal(&self) -> Option<Refusal> {
-        let is_about_grant = |refusal: &Refusal| {
-            refusal.problem().code.starts_with("GRANT_") || refusal.problem() == Problem::BINDING_DRIFT
+        let has_remedy = |problem: Problem| {
+            problem.code.starts_with("GRANT_")
+                || [Problem::BINDING_DRIFT, Problem::REGION_NOT_ALLOWED].contains(&problem)
         };
         let (_, first) = self.failures().next()?;
-        let only_grants = self.failures().all(|(_, refusal)| is_about_grant(refusal));
-        Some(Refusal::Items(if only_grants { first.problem() } else { Problem::ACCESS_DENIED }, self.errors()))
+        let keeps_code = self.failures().all(|(_, refusal)| has_remedy(refusal.problem()));
+        Some(Refusal::Items(if keeps_code { first.problem() } else { Problem::ACCESS_DENIED }, self.errors()))
     }
 }
 
@@ -248,7 +249,7 @@ impl PermittedUse {
             Some(EgressUse { has_purpose: self.purpose().is_some(), has_grant: self.grant.is_some() });
         let authorizer = context.authorizer()?.with_purpose(self.purpose()).with_record(audit);
         #[expect(clippy::disallowed_methods, reason = "the batch decision permitted this item, and still does")]
-        Ok(authorizer.permitted(&self.mount, (&self.path, None), operation, self.terms.clone()))
+        authorizer.permitted(&self.mount, (&self.path, None), operation, self.terms.clone())
     }
 }
 

@@ -1,17 +1,21 @@
 //! Response wrapping: the response is stored encrypted, and the client receives a single-use token that unwraps it.
 
 use keyward_model::event::EventKind;
-use keyward_model::{Secret, Table, Timestamp};
+use keyward_model::{Id, Secret, Table, Timestamp};
 use keyward_state::{Columns, Draft};
 use keyward_wire::response::{ApiResponse, Envelope, ResponseBody};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
+use crate::authorization::regions;
 use crate::error::Refusal;
 use crate::identity::token;
 use crate::identity::token::{Token, TokenKind};
 use crate::pipeline::context::Context;
 use crate::pipeline::endpoint::Guard;
+use crate::request::Request;
+use crate::runtime::worker::Worker;
+use crate::tables::mounts::Mount;
 
 /// A wrapped response, stored under the key of its wrapping token.
 #[derive(Serialize, Deserialize)]
@@ -30,6 +34,49 @@ pub struct Wrapped {
     pub accessor_inside: Option<String>,
     /// The response body.
     pub body: String,
+    /// The secrets engine that the response came from. Earlier releases do not store it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub origin: Option<Origin>,
+}
+
+/// The mount of a wrapped response, whose regions apply to unwrapping it.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Origin {
+    mount: Id,
+    /// Its regions at the time of wrapping, which apply once the mount is gone.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    regions: Vec<String>,
+}
+
+impl Origin {
+    fn of(mount: &Mount) -> Option<Self> {
+        (!mount.is_auth() && !mount.is_fixed()).then(|| Self { mount: mount.id, regions: mount.regions.clone() })
+    }
+}
+
+impl Wrapped {
+    /// The secrets engine that the response came from, if any.
+    ///
+    /// # Errors
+    /// The mounts cannot be read.
+    pub fn find_origin(&self, worker: &Worker) -> Result<Option<Origin>, Refusal> {
+        let mounts = &worker.tables()?.mounts;
+        Ok(match &self.origin {
+            Some(stored) => {
+                mounts.iter().find(|it| it.id == stored.mount).map_or_else(|| Some(stored.clone()), |it| Origin::of(it))
+            }
+            None => mounts.resolve(&self.path).and_then(|(mount, _)| Origin::of(mount)),
+        })
+    }
+
+    /// Checks that the response may be unwrapped from the region of `request`.
+    ///
+    /// # Errors
+    /// Its mount is limited to other regions.
+    pub fn check_region(&self, worker: &Worker, request: &Request) -> Result<(), Refusal> {
+        let Some(region) = worker.region_of(request) else { return Ok(()) };
+        self.find_origin(worker)?.map_or(Ok(()), |origin| regions::check(&origin.regions, Some(region)))
+    }
 }
 
 /// Wraps a response if the request asks for it. Errors, 204 responses and responses without an envelope are never
@@ -54,7 +101,8 @@ pub async fn wrap_if_requested(context: &Context<'_>, mut response: ApiResponse)
     context.update_audit(|audit_context| {
         (audit_context.kind, audit_context.engine) = (EventKind::WrapIssued, Some("wrapping"))
     });
-    issue(context, WrapParams { status: response.status, body, path, ttl_nanos, wrapped_accessor }, None).await
+    let origin = context.permit.mount().and_then(|mount| Origin::of(mount));
+    issue(context, WrapParams { status: response.status, body, path, ttl_nanos, wrapped_accessor, origin }, None).await
 }
 
 /// The requested wrapping TTL in nanoseconds.
@@ -74,6 +122,8 @@ pub struct WrapParams {
     pub ttl_nanos: i64,
     /// The accessor of a token or secret id in the response.
     pub wrapped_accessor: Option<String>,
+    /// The secrets engine that the response came from.
+    pub origin: Option<Origin>,
 }
 
 /// Issues a wrapping token. `spent` is the key of a wrapping token to revoke in the same command.
@@ -128,6 +178,7 @@ pub fn store(draft: &mut Draft<'_>, params: &WrapParams) -> Result<serde_json::V
         ttl_nanos: params.ttl_nanos,
         accessor_inside: params.wrapped_accessor.clone(),
         body: params.body.clone(),
+        origin: params.origin.clone(),
     };
     let body = Secret::new(serde_json::to_vec(&wrapped).map_err(|e| Refusal::internal(e.to_string()))?);
     draft.put(Table::Wrapped, &key, Columns { due: Some(expires.0), ..Columns::default() }, body.expose())?;
@@ -160,6 +211,22 @@ pub fn decode(body: &[u8]) -> Result<Wrapped, Refusal> {
 /// Whether the caller presents a wrapping token.
 pub fn is_wrapping(context: &Context<'_>) -> bool {
     context.permit.session().is_some_and(|session| session.token.kind == TokenKind::Wrapping)
+}
+
+/// Checks the region for [`legacy_unwrap`]. It runs before the token's only use is consumed, so that a refusal does not
+/// lose the response.
+///
+/// # Errors
+/// See [`Wrapped::check_region`].
+pub fn check_legacy_region(worker: &Worker, request: &Request) -> Result<(), Refusal> {
+    if worker.region_of(request).is_none() {
+        return Ok(());
+    }
+    let Some(session) = worker.request_session(request)? else { return Ok(()) };
+    match worker.app.barrier.read(worker.reader(), Table::Wrapped, &session.key)? {
+        Some(opened) => decode(opened.body.expose())?.check_region(worker, request),
+        None => Ok(()),
+    }
 }
 
 /// Handles `GET cubbyhole/response` with a wrapping token: returns the wrapped response as a string, for old clients.

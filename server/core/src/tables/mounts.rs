@@ -132,6 +132,9 @@ pub struct Mount {
     #[serde(default, skip_serializing_if = "is_zero")]
     #[serde(rename = "told")]
     pub store_revision: u64,
+    /// The regions whose read replicas serve it, sorted; empty for all. Voters always serve it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub regions: Vec<String>,
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "as serde calls it")]
@@ -203,6 +206,7 @@ impl Mount {
             moves: Vec::new(),
             scheme: None,
             store_revision: 0,
+            regions: Vec::new(),
         }
     }
 
@@ -368,6 +372,9 @@ impl Mount {
         }
         if let Some(name) = self.external_store() {
             info["provider"] = json!(name);
+        }
+        if !self.regions.is_empty() {
+            info["regions"] = json!(self.regions);
         }
         info
     }
@@ -553,6 +560,7 @@ mod tests {
             moves: Vec::new(),
             scheme: None,
             store_revision: 0,
+            regions: Vec::new(),
         }
     }
 

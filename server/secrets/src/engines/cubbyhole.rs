@@ -29,6 +29,7 @@ const ENDPOINTS: &[Endpoint] = &[
         pattern: "response",
         verbs: &[Operation::Read],
         audit: AuditSpec::new(EventKind::SecretPermit, "read", "cubbyhole"),
+        pre_auth_check: Some(|worker, request, _| wrapping::check_legacy_region(worker, request)),
         handler: Handler::Async(|context, path| Box::pin(response(context, path))),
         ..Endpoint::WRITE
     },

@@ -6,6 +6,7 @@
 use std::cell::OnceCell;
 use std::sync::Arc;
 
+use keyward_core::authorization::regions::is_served;
 use keyward_core::authorization::rights::Rights;
 use keyward_core::error::Refusal;
 use keyward_core::identity::subjects::identity::Identity;
@@ -70,11 +71,12 @@ impl<'a> Snapshot<'a> {
     }
 
     /// Whether the token may read other secrets than at the time of `earlier`, apart from written policies and rules.
-    pub(super) fn differs_from(&self, earlier: &Self) -> bool {
+    /// `region` is that of the stream's request.
+    pub(super) fn differs_from(&self, earlier: &Self, region: Option<&str>) -> bool {
         earlier.rights.policies().valid_until().is_some_and(|end| end < self.time)
             || self.has_other_registration(earlier)
             || self.has_other_identity(earlier)
-            || self.has_lost_mount(earlier)
+            || self.has_lost_mount(earlier, region)
     }
 
     /// Whether a change concerns the token. `earlier` is the last poll's snapshot, or `None` if the change is older
@@ -122,14 +124,15 @@ impl<'a> Snapshot<'a> {
             || (self.tables.guarded && !names(now).eq(names(then)))
     }
 
-    /// Whether a mount in which the token could read was disabled, moved or migrated.
-    fn has_lost_mount(&self, earlier: &Self) -> bool {
+    /// Whether a mount in which the token could read was disabled, moved, migrated or limited to other regions.
+    fn has_lost_mount(&self, earlier: &Self, region: Option<&str>) -> bool {
         if Arc::ptr_eq(&self.tables.mounts, &earlier.tables.mounts) {
             return false;
         }
         let is_lost = |then: &Mount| {
             let now = self.tables.mounts.get(&then.path);
-            now.is_none_or(|now| now.id != then.id || now.kind != then.kind || is_removed(now))
+            let has_left = |now: &Mount| is_served(&then.regions, region) && !is_served(&now.regions, region);
+            now.is_none_or(|now| now.id != then.id || now.kind != then.kind || is_removed(now) || has_left(now))
         };
         let mut mounts = earlier.tables.mounts.iter();
         mounts.any(|then| holds_secrets(then) && !is_removed(then) && is_lost(then) && earlier.may_read_in(then))

@@ -141,7 +141,7 @@ impl Watcher {
                 chunk.rights_changed(at, now.time);
                 chunk.resync(batch.upto);
             }
-            let differs = has_expiry || now.differs_from(&earlier);
+            let differs = has_expiry || now.differs_from(&earlier, self.worker.region_of(&self.request));
             self.request.consultation().forget();
             let with_batch = async || {
                 let mut chunk = chunk.clone();

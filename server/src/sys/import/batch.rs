@@ -69,7 +69,7 @@ pub(super) async fn run(context: &Context<'_>, source: &str) -> Result<ApiRespon
     let mount = match &batch.mount {
         None => None,
         Some(uuid) => match (super::mount(context, source, uuid)?, batch.planned.as_ref().filter(|_| batch.dry_run)) {
-            (Some(mount), _) => Some(mount),
+            (Some(mount), _) => context.worker.check_region(context.request, &mount).map(|()| Some(mount))?,
             (None, Some(mount)) => Some(Arc::new(planned(context.worker, mount)?)),
             (None, None) => return Err(Refusal::AbsentBecause("the mount of these items does not exist".into())),
         },

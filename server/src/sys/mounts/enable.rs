@@ -19,7 +19,7 @@ use keyward_secrets::engines::{kv1, kv2};
 use keyward_wire::json::Raw;
 use keyward_wire::response::ApiResponse;
 
-use super::{api_mount_path, check_mount_path, check_reachable, plugin};
+use super::{api_mount_path, check_mount_path, check_reachable, plugin, regions};
 use crate::sys::mounts::config::Config;
 
 /// Mount options as strings; `None` if null.
@@ -67,6 +67,9 @@ pub(super) async fn enable(context: &Context<'_>, auth: bool, mount_path: &str) 
                     formats::require(draft, engine.min_format)?;
                 }
                 let mut mount = mount.clone();
+                if let Some(value) = regions::option(&mount).map(str::to_owned) {
+                    regions::apply(draft, &mut mount, &value)?;
+                }
                 if let Some(settled) = &settled {
                     settled.put(draft, &mut mount)?;
                 }
@@ -145,6 +148,7 @@ fn mount_from_request(context: &Context<'_>, auth: bool, mount_path: &str) -> Re
         moves: Vec::new(),
         scheme: None,
         store_revision: 0,
+        regions: Vec::new(),
     })
 }
 

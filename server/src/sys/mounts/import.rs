@@ -107,6 +107,7 @@ pub fn planned(worker: &Worker, given: &content::Mount) -> Result<Mount, Refusal
         moves: Vec::new(),
         scheme: None,
         store_revision: 0,
+        regions: Vec::new(),
     })
 }
 
@@ -160,6 +161,7 @@ fn put(draft: &mut Draft<'_>, at: ImportTarget<'_>, desired: &Mount) -> Result<(
                 own.path
             )));
         }
+        super::regions::keep(&mut mount, &own);
         (mount.id, mount.moves) = (own.id, own.moves);
     }
     SourceProperty::Mount(at.name).put(draft, at.source, Some(&mount.id.0))?;

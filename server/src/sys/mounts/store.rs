@@ -23,6 +23,8 @@ fn mount(context: &Context<'_>, path: &str) -> Result<Option<(Arc<Mount>, &'stat
     let external = Engine::of(mount)
         .and_then(|engine| engine.external_store)
         .ok_or_else(|| Refusal::malformed(format!("mount {} has no external store", quote(&location))))?;
+    // Both verbs log in to the store.
+    context.worker.check_region(context.request, mount)?;
     mount.ensure_open()?;
     Ok(Some((Arc::clone(mount), external)))
 }

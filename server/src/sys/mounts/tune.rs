@@ -17,7 +17,7 @@ use keyward_wire::json::Raw;
 use keyward_wire::response::ApiResponse;
 use serde_json::{Map, Value, json};
 
-use super::{LIST_SETTINGS, config, enable, plugin};
+use super::{LIST_SETTINGS, config, enable, plugin, regions};
 use crate::sys::mounts::closing::Closing;
 
 /// Parameters of the tune endpoint.
@@ -60,6 +60,9 @@ pub(super) fn read(context: &Context<'_>, mount_path: &str) -> Result<ApiRespons
     if let Some(options) = mount.options.as_ref().filter(|options| !options.is_empty()) {
         out.insert("options".into(), json!(options));
     }
+    if !mount.regions.is_empty() {
+        out.insert("regions".into(), json!(mount.regions));
+    }
     if !mount.listing_visibility.is_empty() {
         out.insert("listing_visibility".into(), json!(mount.listing_visibility));
     }
@@ -73,7 +76,8 @@ pub(super) fn read(context: &Context<'_>, mount_path: &str) -> Result<ApiRespons
         out.insert("token_type".into(), json!(kind));
     }
     out.extend(mount.lockout.iter().flat_map(LockoutConfig::to_json));
-    Ok(context.with_parameter_warnings(ApiResponse::injected(&Value::Object(out)), &FIELDS))
+    let response = regions::with_warning(ApiResponse::injected(&Value::Object(out)), mount);
+    Ok(context.with_parameter_warnings(response, &FIELDS))
 }
 
 /// Parameters of a tune request. Omitted settings are unchanged.
@@ -169,6 +173,9 @@ pub(super) async fn write(context: &Context<'_>, mount_path: &str) -> Result<Api
                 let from = mount.kind.clone();
                 let engine = Registry::of(&context.worker.app).engine(&mount.kind);
                 let upgrade = change(&mut mount, &params, engine.is_some_and(|engine| engine.supports_lockout))?;
+                if let Some(value) = params.options.get(regions::OPTION) {
+                    regions::apply(draft, &mut mount, value)?;
+                }
                 let upgraded = from != mount.kind;
                 if upgraded {
                     mount.kind = from; // becomes version 2 once its entries are upgraded

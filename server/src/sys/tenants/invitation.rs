@@ -44,7 +44,8 @@ pub(super) fn issue(draft: &mut Draft<'_>, request: &Request, ttl_s: i64) -> Res
         String::from_utf8(response.body(request.id)).map_err(|_| Refusal::internal("a response is not UTF-8"))?;
     body.truncate(body.trim_end().len());
     let (path, wrapped_accessor) = (request.path.clone(), Some(root.accessor.clone()));
-    wrapping::store(draft, &WrapParams { status: 200, body, path, ttl_nanos: ttl_s * 1_000_000_000, wrapped_accessor })
+    let ttl_nanos = ttl_s * 1_000_000_000;
+    wrapping::store(draft, &WrapParams { status: 200, body, path, ttl_nanos, wrapped_accessor, origin: None })
 }
 
 /// Replaces a tenant that is still empty by one with the same settings and a new id and key. Nothing that an earlier

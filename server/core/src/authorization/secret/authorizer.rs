@@ -98,16 +98,16 @@ impl<'r> Resource<'r> {
 }
 
 impl<'a> Authorizer<'a> {
-    /// The authorization for an operation that the enforcement point has already permitted. It checks no policy.
+    /// The authorization for an operation that the enforcement point has already permitted. It checks no policy,
+    /// only the regions of the mount.
     pub(crate) fn permitted<O>(
         self,
         mount: &'a Arc<Mount>,
         (path, secret_id): (&'a str, Option<Id>),
         operation: O,
         terms: Terms,
-    ) -> Authorization<'a, O> {
-        let (worker, audit, mount, path) = (self.worker, self.audit, Cow::Borrowed(mount), Cow::Borrowed(path));
-        Authorization { worker, authorizer: Some(self), mount, path, secret_id, operation, terms, audit }
+    ) -> Result<Authorization<'a, O>, Refusal> {
+        self.create(Cow::Borrowed(mount), (Cow::Borrowed(path), secret_id), operation, terms)
     }
 
     /// Creates an authorizer for a caller that the enforcement point authenticated. `sender` is the request's sender
@@ -157,6 +157,11 @@ impl<'a> Authorizer<'a> {
         Ok(self.worker.rights(self.session)?.for_request(self.request, self.sender))
     }
 
+    /// Whether the request may use a mount from its [region](crate::authorization::regions).
+    pub fn serves(self, mount: &Mount) -> bool {
+        self.worker.serves(self.request, mount)
+    }
+
     /// Runs `decide` until the remote decision point has answered its questions: see [`Worker::consult`].
     ///
     /// # Errors
@@ -196,7 +201,7 @@ impl<'a> Authorizer<'a> {
         }
         let is_role = uri.engine() == Some(database::URI_ENGINE);
         let terms = self.require(Resource { mount: uri.mount(), versioned: true, is_role, path: &path }, &operation)?;
-        Ok(self.authorization(mount.ok_or(no_mount)?, path, operation, terms))
+        self.authorization(mount.ok_or(no_mount)?, path, operation, terms)
     }
 
     /// Like [`Authorizer::authorize_uri`], for the secret at `path` of a mount.
@@ -212,7 +217,7 @@ impl<'a> Authorizer<'a> {
         let secret_refs = mount.references(&*self.worker.app.barrier.keyring()?, path, None);
         self.audit.borrow_mut().set_secret(secret_refs);
         let terms = self.require(Resource::new(mount, path), &operation)?;
-        Ok(self.authorization(mount, path.to_owned(), operation, terms))
+        self.authorization(mount, path.to_owned(), operation, terms)
     }
 
     /// Decides whether a listing, search or event may include a secret or folder. Does not change the audit record.
@@ -225,8 +230,11 @@ impl<'a> Authorizer<'a> {
         path: &str,
         operation: O,
     ) -> Result<Option<Authorization<'a, O>>, Refusal> {
+        if !self.serves(mount) {
+            return Ok(None);
+        }
         let AccessDecision { outcome, terms, .. } = self.decide(Resource::new(mount, path), &operation, None)?;
-        Ok((outcome == Outcome::Allowed).then(|| self.authorization(mount, path.to_owned(), operation, terms)))
+        (outcome == Outcome::Allowed).then(|| self.authorization(mount, path.to_owned(), operation, terms)).transpose()
     }
 
     /// Like [`Authorizer::try_authorize`], for a detail that is left out while the remote decision point gives no answer.
@@ -284,6 +292,9 @@ impl<'a> Authorizer<'a> {
         variant: &ReadVariant,
         attributes: Option<Attributes>,
     ) -> Result<bool, Refusal> {
+        if !self.serves(mount) {
+            return Ok(false);
+        }
         let question = AccessRequest {
             sender: self.sender,
             purpose: variant.purpose.as_deref(),
@@ -349,10 +360,30 @@ impl<'a> Authorizer<'a> {
         Err(refusal)
     }
 
-    fn authorization<O>(self, mount: &Arc<Mount>, path: String, operation: O, terms: Terms) -> Authorization<'a, O> {
-        let (mount, path) = (Cow::Owned(Arc::clone(mount)), Cow::Owned(path));
-        let Self { worker, audit, .. } = self;
-        Authorization { worker, authorizer: Some(self), mount, path, secret_id: None, operation, terms, audit }
+    fn authorization<O>(
+        self,
+        mount: &Arc<Mount>,
+        path: String,
+        operation: O,
+        terms: Terms,
+    ) -> Result<Authorization<'a, O>, Refusal> {
+        self.create(Cow::Owned(Arc::clone(mount)), (Cow::Owned(path), None), operation, terms)
+    }
+
+    /// Every authorization of a caller starts here, so none exists for a mount that is limited to other regions.
+    fn create<O>(
+        self,
+        mount: Cow<'a, Arc<Mount>>,
+        (path, secret_id): (Cow<'a, str>, Option<Id>),
+        operation: O,
+        terms: Terms,
+    ) -> Result<Authorization<'a, O>, Refusal> {
+        let Self { worker, request, audit, .. } = self;
+        if let Err(refusal) = worker.check_region(request, &mount) {
+            audit.borrow_mut().set_denied_secret(&mount.path, &path);
+            return Err(refusal);
+        }
+        Ok(Authorization { worker, authorizer: Some(self), mount, path, secret_id, operation, terms, audit })
     }
 
     fn require(self, resource: Resource<'_>, operation: &impl SecretOperation) -> Result<Terms, Refusal> {

@@ -89,7 +89,7 @@ pub struct Issued {
 /// are added to `record`, the audit record of this grant or of its denial.
 ///
 /// # Errors
-/// [`Refusal::Denied`], or the caller's tenant may not use the mount.
+/// [`Refusal::Denied`], or the caller's tenant or region may not use the mount.
 pub fn approve(
     context: &Context<'_>,
     params: GrantParams,
@@ -114,6 +114,9 @@ pub fn approve(
     }
     let ruling = ruling.require_allowed()?;
     context.worker.check_binding(session, &access)?;
+    if let Some(mount) = context.worker.tables()?.mounts.get(&format!("{}/", params.uri.mount())) {
+        context.worker.check_region(context.request, mount)?;
+    }
     let terms = ruling.limits();
     let ttl_s = params.ttl_s.unwrap_or(enforcement.grant_ttl_default).min(terms.ttl_s.unwrap_or(GRANT_TTL_S_MAX));
     let max_uses = match (params.uses, ruling.terms().and_then(|terms| terms.max_uses)) {

@@ -33,6 +33,11 @@ impl Permit {
         self.grant.as_ref().is_some_and(|grant| grant.pending_write != PendingWrite::None)
     }
 
+    /// Whether the presented grant only gets its failure written, after which the request is refused.
+    pub(super) fn has_failed_grant(&self) -> bool {
+        self.grant.as_ref().is_some_and(|it| !matches!(it.pending_write, PendingWrite::None | PendingWrite::Use(..)))
+    }
+
     /// Whether the request may write.
     pub fn writes(&self) -> bool {
         self.target.route.writes || self.has_pending_write()

@@ -198,7 +198,8 @@ impl Entry {
         let allowed = ruling.clone().require_allowed();
         self.result = match allowed.and_then(|_| worker.check_binding(session, &self.question.access)) {
             Ok(()) => PermittedUse::new(worker, session, request, &self.question, &self.references, &ruling)?
-                .ok_or(Refusal::Problem(Problem::TENANT_MOUNT_MISMATCH)),
+                .ok_or(Refusal::Problem(Problem::TENANT_MOUNT_MISMATCH))
+                .and_then(|permitted| worker.check_region(request, &permitted.mount).map(|()| permitted)),
             Err(refusal) => Err(refusal),
         };
         self.ruling = Some(ruling);

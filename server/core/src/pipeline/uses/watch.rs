@@ -131,7 +131,7 @@ impl PermittedUse {
         let decide = || worker.decide_for_grant(&session, request, &self.question.access(), approval);
         let ruling = standing.decide(request, decide)?.require_allowed()?;
         let again = Self::new(worker, &session, request, &self.question, &self.references, &ruling)?;
-        if again.is_some_and(|again| again.covers(self)) { Ok(()) } else { Err(Refusal::Denied) }
+        worker.check_region(request, &again.filter(|again| again.covers(self)).ok_or(Refusal::Denied)?.mount)
     }
 }
 

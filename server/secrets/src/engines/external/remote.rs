@@ -4,6 +4,7 @@ use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use keyward_core::authorization::regions;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::provider::external::ProviderCache;
@@ -218,6 +219,7 @@ pub fn renew_sessions(worker: &Worker) -> Result<(), Refusal> {
     }
     let mut mounts = migration::previous_mounts(worker)?;
     mounts.extend(worker.tables()?.mounts.iter().filter(|mount| mount.external_store().is_some()).cloned());
+    mounts.retain(|mount| regions::is_served(&mount.regions, worker.app.region()));
     worker.app.state::<ProviderCache>().retain(&mounts);
     for mount in mounts.into_iter().filter(|mount| mount.external_store().is_some_and(|name| NAMES.contains(&name))) {
         let remote = match remote(worker, &mount) {

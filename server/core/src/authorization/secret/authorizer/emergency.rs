@@ -28,6 +28,6 @@ impl<'a> Authorizer<'a> {
         let mount = mount.ok_or(Refusal::Problem(Problem::TENANT_MOUNT_MISMATCH))?;
         let (version, key) = (VersionSelector::from_uri(uri.selector()), question.key.map(String::from));
         let terms = Terms { by_rule: Some(true), ..Terms::default() };
-        Ok(self.authorization(mount, uri.stored_path(), Read { version, key, reason: Reason::Emergency }, terms))
+        self.authorization(mount, uri.stored_path(), Read { version, key, reason: Reason::Emergency }, terms)
     }
 }

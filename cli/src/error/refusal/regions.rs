@@ -1,0 +1,16 @@
+//! Refusals by a read replica outside a mount's regions.
+
+use keyward_sdk::Refusal;
+
+/// The message and hints, if the refusal is of this kind.
+pub(super) fn explain(refusal: &Refusal) -> Option<(String, Vec<String>)> {
+    let is_regional =
+        refusal.is("REGION_NOT_ALLOWED") || (refusal.status == 403 && refusal.mentions("limited to other regions"));
+    is_regional.then(|| {
+        let hints = [
+            "use -address with a voter, or with a replica in one of the mount's regions",
+            "see the regions of each mount: `keyward secrets list`",
+        ];
+        ("the mount is limited to other regions than that of this read replica".into(), hints.map(String::from).into())
+    })
+}
