@@ -44,9 +44,18 @@ pub struct Member {
     /// The name of the node.
     #[serde(deserialize_with = "lenient")]
     pub name: Option<String>,
-    /// The role, such as `voter` or `learner`.
+    /// The role, such as `voter`, `learner` or `replica`.
     #[serde(deserialize_with = "lenient")]
     pub role: Option<String>,
+    /// Set for a read replica, also while it joins: its region, or empty if it has no named one.
+    #[serde(deserialize_with = "lenient")]
+    pub region: Option<String>,
+    /// Whether a read replica is sealed; absent if it does not answer.
+    #[serde(deserialize_with = "lenient")]
+    pub sealed: Option<bool>,
+    /// Whether the node CA was rotated without this read replica, which therefore cannot connect again.
+    #[serde(deserialize_with = "lenient")]
+    pub missed_ca_rotation: bool,
     /// Whether the node is the leader.
     #[serde(deserialize_with = "lenient")]
     pub leader: bool,
@@ -96,6 +105,20 @@ impl Member {
     pub fn is_voter(&self) -> bool {
         self.role.as_deref() == Some("voter")
     }
+
+    /// Whether the node is a read replica.
+    pub fn is_replica(&self) -> bool {
+        self.region.is_some()
+    }
+
+    /// The role for display, with the region of a read replica.
+    pub fn role_and_region(&self) -> Option<String> {
+        let role = self.role.as_deref()?;
+        Some(match self.region.as_deref() {
+            None | Some("") => role.to_owned(),
+            Some(region) => format!("{role} in {region}"),
+        })
+    }
 }
 
 /// The data formats of a cluster.
@@ -120,6 +143,9 @@ pub struct JoinToken {
     /// The node name that the token is restricted to.
     #[serde(deserialize_with = "lenient")]
     pub name: Option<String>,
+    /// Set if it admits a read replica: the region, or empty for none.
+    #[serde(deserialize_with = "lenient")]
+    pub region: Option<String>,
     /// When the token expires.
     #[serde(deserialize_with = "lenient")]
     pub expires: Option<String>,

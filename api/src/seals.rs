@@ -52,6 +52,9 @@ pub struct Seals {
     /// The configured seals.
     #[serde(deserialize_with = "lenient")]
     pub seals: Vec<SealInfo>,
+    /// The own seals of read replicas, each with the probe of its replica. The name is absent if that does not answer.
+    #[serde(deserialize_with = "lenient")]
+    pub replica_seals: Vec<SealInfo>,
     /// The nodes that have not enrolled a new key file yet.
     #[serde(deserialize_with = "lenient")]
     pub pending_key_files: Vec<String>,

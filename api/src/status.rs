@@ -70,6 +70,12 @@ pub struct SealStatus {
     /// The reason why the node is waiting.
     #[serde(deserialize_with = "lenient")]
     pub keyward_waiting: Option<String>,
+    /// Set on a read replica: its region, or empty if it has no named one.
+    #[serde(deserialize_with = "lenient")]
+    pub keyward_region: Option<String>,
+    /// The key service of a read replica's own seal.
+    #[serde(deserialize_with = "lenient")]
+    pub keyward_own_seal: Option<String>,
     /// The state of unsealing by other nodes.
     #[serde(deserialize_with = "lenient")]
     pub keyward_peer_unseal: Option<String>,

@@ -21,7 +21,11 @@ pub(crate) fn check(survey: &Survey, report: &mut Report) {
     leader(survey, report);
     if !survey.members().is_empty() {
         for member in survey.members() {
-            peer(survey, member, report);
+            if member.is_replica() && member.role.as_deref() == Some("replica") {
+                replica(survey, member, report);
+            } else {
+                peer(survey, member, report);
+            }
         }
         quorum(survey, report);
         round_trips(survey, report);
@@ -105,6 +109,11 @@ fn seals(survey: &Survey, report: &mut Report) {
             report.fail(Check::Seal, &what, error, &fix).on(probe.node.as_deref()).see("incidents/key-service");
         }
     }
+    for probe in survey.seals.replica_seals.iter().flat_map(|seal| &seal.probes) {
+        let Some(error) = &probe.error else { continue };
+        let what = "its own key service would not unseal it after a restart";
+        report.fail(Check::Seal, what, error, LOG).on(probe.node.as_deref()).see("incidents/key-service");
+    }
     if survey.seals.seals.iter().any(|seal| seal.name.as_deref() == Some("previous")) {
         let (what, why) = ("the new keys of a rekey were never entered", "the old keys still open the data");
         report.warn(Check::Seal, what, why, "keyward operator seals check").see("keys");
@@ -127,7 +136,10 @@ fn leader(survey: &Survey, report: &mut Report) {
     }
     for node in lost {
         let fix = format!("keyward doctor -address={}", informed.address);
-        let why = "it is cut off from the other nodes, and its clients get 503";
+        let why = match node.seal.keyward_region {
+            Some(_) => "it is cut off from the voters: changes get 503, and so do reads after replica.stale_max_s",
+            None => "it is cut off from the other nodes, and its clients get 503",
+        };
         report.fail(Check::Leader, "knows no leader", why, &fix).on(node.name.as_deref()).see("incidents/no-leader");
     }
 }
@@ -174,13 +186,40 @@ fn peer(survey: &Survey, member: &Member, report: &mut Report) {
     finding.on(Some(&name));
 }
 
+/// The cluster works without a replica, so one that is away is only a warning.
+fn replica(survey: &Survey, member: &Member, report: &mut Report) {
+    let (name, role) = (survey.name(member), member.role_and_region().unwrap_or_default());
+    let replace = format!("keyward operator join-token -replace={name}");
+    let node = survey.nodes.iter().find(|node| node.name.as_ref() == Some(&name));
+    let is_checked = node.is_some_and(Node::is_reachable);
+    let finding = if member.missed_ca_rotation {
+        let what = format!("{role}, missed a rotation of the node CA");
+        report.fail(Check::Peers, &what, "it cannot connect again", &replace).see("replicas")
+    } else if !is_connected(member) {
+        let since = member.last_heard_ms.map(|ms| format!("; last heard {} ago", span(ms / 1000)));
+        let what = format!("{role}, does not answer{}{}", since.unwrap_or_default(), cause(member.link_error.as_deref()));
+        let why = "if it runs, it serves old data until replica.stale_max_s, and then none";
+        let fix = format!("{LOG}    # on {name}\n{replace}    # if its machine or disk is lost");
+        report.warn(Check::Peers, &what, why, &fix).see("replicas")
+    } else if member.sealed == Some(true) && !is_checked {
+        let fix = format!("keyward status    # on {name}");
+        report.fail(Check::Seal, &format!("{role}, sealed"), "its clients get 503", &fix).see("replicas")
+    } else {
+        let lag = member.lag.map(|lag| format!(", {lag} log entries behind")).unwrap_or_default();
+        let distance = member.round_trip_ms.map(|ms| format!(", round trip {}", round_trip(ms))).unwrap_or_default();
+        report.ok(Check::Peers, &format!("{role}{lag}{distance}"))
+    };
+    finding.on(Some(&name));
+}
+
 fn cause(reason: Option<&str>) -> String {
     reason.map(|reason| format!(": {reason}")).unwrap_or_default()
 }
 
-/// Reports the longest round trip, and warns if the leader timeout is too short for it.
+/// Reports the longest round trip to a voter, and warns if the leader timeout is too short for it.
 fn round_trips(survey: &Survey, report: &mut Report) {
-    let measured = survey.members().iter().filter_map(|member| Some((member, member.round_trip_ms?)));
+    let voters = survey.members().iter().filter(|member| member.is_voter());
+    let measured = voters.filter_map(|member| Some((member, member.round_trip_ms?)));
     let slowest = measured.max_by(|(_, a), (_, b)| a.total_cmp(b));
     let Some(((member, ms), timeout_ms)) = slowest.zip(survey.cluster.leader_timeout_ms) else { return };
     if ms * ROUND_TRIPS_MIN <= timeout_ms as f64 {
@@ -199,6 +238,7 @@ fn quorum(survey: &Survey, report: &mut Report) {
     let what = format!("{connected} of {} connected", count(all as u64, "voter"));
     let why = "one more failure stops reads and writes";
     match survey.cluster.can_be_lost {
+        _ if all == 1 && survey.members().iter().any(Member::is_replica) => report.ok(Check::Peers, "a single voter"),
         _ if all == 1 => report.ok(Check::Peers, "a single node"),
         // The queried node is partitioned, so its count says nothing about the others.
         None if survey.nodes.iter().any(Node::knows_leader) => return,
@@ -224,7 +264,8 @@ fn lag(survey: &Survey, report: &mut Report) {
     let connected = survey.members().iter().filter(|member| is_connected(member) && survey.cluster.leader.is_some());
     let lags: Vec<_> = connected.filter_map(|member| Some((member, member.lag?))).collect();
     for (member, lag) in lags.iter().filter(|(_, lag)| *lag > LAG_MAX) {
-        let (name, why) = (survey.name(member), "its reads are slow, and it cannot take over at once");
+        let name = survey.name(member);
+        let why = if member.is_replica() { "it serves old data" } else { "its reads are slow, and it cannot take over at once" };
         let fix = format!("iostat -x 1    # on {name}, if the lag does not shrink");
         report.warn(Check::Lag, &format!("{lag} log entries behind"), why, &fix).on(Some(&name)).see("cluster");
     }

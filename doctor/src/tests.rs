@@ -169,3 +169,19 @@ fn a_check_that_ran_is_not_also_skipped() {
     assert!(report.has(Check::Backups));
     assert!(!report.findings.iter().any(|finding| finding.status == Status::Skipped && report.has(finding.check)));
 }
+
+#[test]
+fn a_replica_that_is_away_is_a_warning_unless_it_cannot_return() {
+    for (state, status) in [
+        (json!({"last_heard_ms": 90, "round_trip_ms": 400.0}), Status::Ok),
+        (json!({"last_heard_ms": 60_000}), Status::Warn),
+        (json!({"last_heard_ms": 60_000, "missed_ca_rotation": true}), Status::Fail),
+    ] {
+        let mut replica = state.clone();
+        (replica["name"], replica["role"], replica["region"]) = (json!("far"), json!("replica"), json!("eu"));
+        let members = json!([{"name": "one", "role": "voter", "leader": true}, replica]);
+        let cluster = decode(&json!({"members": members, "leader": "1", "leader_timeout_ms": 500}));
+        let survey = Survey { cluster, is_from_within: true, ..with_node(Node::default()) };
+        assert_eq!(verdict(&survey, Check::Peers), status, "{state}");
+    }
+}

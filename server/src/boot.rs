@@ -245,8 +245,8 @@ pub fn start(mut config: Config, dev: Option<&Dev>) -> Result<Running, BootError
         let format = formats::load(&keyring, &store.reader()?).map_err(BootError::Start)?;
         formats::check(format).map_err(ClusterError::Content)?;
     }
-    // In a cluster, a sealed node (which cannot write) or one being removed must not campaign.
-    if barrier.node().is_alone() || !(barrier.is_sealed() || is_removed) {
+    // In a cluster, a sealed node (which cannot write), a replica or one being removed must not campaign.
+    if barrier.node().is_alone() || !(barrier.is_sealed() || is_removed || cluster.region().is_some()) {
         barrier.node().campaign(Candidacy::Willing);
     }
     let tls = Acceptor::from_config(&config.listen, &config.data.join("tls"), clock.now().seconds())?;
@@ -311,7 +311,7 @@ impl Running {
     /// Whether a key service is among the seals.
     pub fn has_key_service(&self) -> bool {
         let seals = self.app.store.reader().ok().and_then(|reader| Seals::load(&reader).ok());
-        seals.is_some_and(|seals| seals.key_services().next().is_some())
+        self.app.cluster.own_seal.last().is_some() || seals.is_some_and(|seals| seals.key_services().next().is_some())
     }
 
     /// Returns a channel that fires when the node must stop because of a failure.

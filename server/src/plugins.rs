@@ -82,6 +82,7 @@ pub static REGISTRY: Registry = Registry {
     calls: &[
         audit_heads::SUBMIT,
         keyward_cluster::clock::TIME,
+        keyward_cluster::replicas::REPORT,
         key_files::ENROL,
         hand_over::OFFER,
         hand_over::DELIVER,

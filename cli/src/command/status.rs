@@ -68,6 +68,7 @@ pub(crate) fn show(session: &mut Session, status: &Value, leader: &Value) -> Res
         }
     };
     row("Seal Type", json!(seal.kind));
+    row("Own Seal", json!(seal.keyward_own_seal));
     row("Initialized", json!(seal.initialized));
     row("Sealed", json!(seal.sealed));
     row("Sealed Since", json!(seal.keyward_sealed_since));
@@ -91,6 +92,8 @@ pub(crate) fn show(session: &mut Session, status: &Value, leader: &Value) -> Res
     row("Cluster ID", json!(seal.cluster_id));
     row("HA Enabled", json!(ha.ha_enabled));
     row("HA Mode", json!(mode(&ha)));
+    row("Read Replica", json!(seal.keyward_region.as_ref().map(|_| true)));
+    row("Region", json!(seal.keyward_region));
     row("Active Node Address", json!(ha.leader_address));
     if ha.leader_address.as_deref() == Some("") {
         row("Active Node Address", json!("none known"));

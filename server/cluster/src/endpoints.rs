@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use keyward_approvals::changes::{self, Change};
 use keyward_core::error::Refusal;
+use keyward_core::formats::{REPLICAS, require};
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::endpoint::{AuditSpec, Endpoint, Guard, Handler, RunsOn, SYS_WRITE};
 use keyward_core::pipeline::pep;
@@ -18,7 +19,7 @@ use keyward_node::config::{is_loopback, is_node_name};
 use keyward_node::identity::raft_id;
 use keyward_peers::authority::Authority;
 use keyward_peers::rows;
-use keyward_peers::rows::NodeRow;
+use keyward_peers::rows::{NodeRow, REGION_BYTES_MAX, is_region_name};
 use keyward_peers::token::TTL_S_MAX;
 use keyward_policy::Operation;
 use keyward_raft::{Candidacy, ChangeError, Member, Role};
@@ -28,7 +29,7 @@ use serde_json::{Value, json};
 
 use crate::promotion::{obstacle, why_no_vote};
 use crate::rotation::Phase;
-use crate::{invitation, renewal, rotation};
+use crate::{invitation, renewal, replicas, rotation};
 
 /// A member with no contact for this long does not count towards the quorum.
 const CONTACT_TIMEOUT_MS: u64 = 2000;
@@ -127,16 +128,29 @@ async fn join_token(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     if name.as_deref().is_some_and(|name| !is_node_name(name)) {
         return Err(Refusal::malformed("`name` must be 1 to 64 of letters, digits, `.`, `-` and `_`"));
     }
+    let region = context.params.string("region")?.filter(|region| !region.is_empty()).map(|region| region.into_owned());
+    if region.as_deref().is_some_and(|region| !is_region_name(region)) {
+        return Err(Refusal::malformed(format!(
+            "`region` must be 1 to {REGION_BYTES_MAX} of lower-case letters, digits and `-`, and not begin with `-`"
+        )));
+    }
+    let is_replica = context.params.bool("replica")?;
     let worker = context.worker;
     // This creates the row of a standalone node, which may itself be the node to replace.
     renewal::form_cluster(worker).await?;
-    let replaces = match context.params.string("replace")?.filter(|node| !node.is_empty()) {
+    let replaced = match context.params.string("replace")?.filter(|node| !node.is_empty()) {
         None => None,
         Some(node) => Some(to_replace(context, &node)?),
     };
-    let change = describe_join(ttl_s, name.as_deref(), replaces);
-    let (token, row) = invitation::generate(worker, ttl_s, name, replaces)?;
+    let region = region_of_new_node(is_replica, region, replaced.as_ref().map(|(_, row)| row))?;
+    let replaces = replaced.map(|(number, _)| number);
+    let change = describe_join(ttl_s, name.as_deref(), replaces, region.as_deref());
+    let (token, row) = invitation::generate(worker, ttl_s, name, replaces, region)?;
     let decide = |draft: &mut Draft<'_>| {
+        // An older leader would give the node a vote.
+        if row.region.is_some() {
+            require(draft, REPLICAS)?;
+        }
         changes::gate(draft, context.authorizer()?, &change)?;
         invitation::put(draft, &token, &row)
     };
@@ -150,6 +164,8 @@ async fn join_token(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
         "addresses": addresses,
         "name": token.name,
         "replaces": replaces.map(hex_number),
+        "replica": row.region.is_some(),
+        "region": row.region,
     }));
     if addresses.iter().all(|address| is_loopback(address)) {
         response.warn(format!(
@@ -161,15 +177,36 @@ async fn join_token(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     Ok(response)
 }
 
+/// Returns the region if the new node is a read replica. A node has the role of the one that it replaces.
+fn region_of_new_node(
+    is_replica: Option<bool>,
+    region: Option<String>,
+    replaced: Option<&NodeRow>,
+) -> Result<Option<String>, Refusal> {
+    let (inherited, is_requested) = (replaced.and_then(|row| row.region.clone()), is_replica == Some(true));
+    match replaced {
+        Some(row) if is_replica.is_some_and(|is_replica| is_replica != row.is_replica()) => {
+            Err(Refusal::malformed(format!(
+                "a read replica and a voter cannot replace each other: add the new node without `replace`, then remove `{}`",
+                row.name
+            )))
+        }
+        _ if is_requested || inherited.is_some() => Ok(Some(region.or(inherited).unwrap_or_default())),
+        _ if region.is_some() => Err(Refusal::malformed("only a read replica has a `region`: add `replica`")),
+        _ => Ok(None),
+    }
+}
+
 /// Describes a join token to its approvers. A member's key file can generate a root token that turns approvals off.
-fn describe_join(ttl_s: i64, name: Option<&str>, replaces: Option<u64>) -> Change {
+fn describe_join(ttl_s: i64, name: Option<&str>, replaces: Option<u64>, region: Option<&str>) -> Change {
     let replaces = replaces.map(|number| format!("replaces: {}\n", hex_number(number))).unwrap_or_default();
-    let text = format!("name: {}\nttl: {ttl_s}s\n{replaces}", name.unwrap_or("(any)"));
+    let region = region.map(|region| format!("read replica in region: {}\n", if region.is_empty() { "(none)" } else { region }));
+    let text = format!("name: {}\nttl: {ttl_s}s\n{replaces}{}", name.unwrap_or("(any)"), region.unwrap_or_default());
     Change::new("join token", "admit a new node, which gets all data and the root key").with_texts("", text)
 }
 
 /// Resolves the member that a new node will replace.
-fn to_replace(context: &Context<'_>, node: &str) -> Result<u64, Refusal> {
+fn to_replace(context: &Context<'_>, node: &str) -> Result<(u64, NodeRow), Refusal> {
     let old = number(context, node)?;
     let rows = rows::nodes(context.reader())?;
     let Some((_, row)) = rows.iter().find(|(number, _)| *number == old) else {
@@ -185,7 +222,7 @@ fn to_replace(context: &Context<'_>, node: &str) -> Result<u64, Refusal> {
     if let Some((_, successor)) = rows.iter().find(|(_, row)| row.replaces == Some(old)) {
         return Err(Refusal::malformed(format!("`{}` is already replacing this member", successor.name)));
     }
-    Ok(old)
+    Ok((old, row.clone()))
 }
 
 /// Starts a rotation of the node CA. A job on the leader completes it.
@@ -203,8 +240,15 @@ async fn rotate_authority(context: &Context<'_>) -> Result<ApiResponse, Refusal>
 /// Lists the members as seen by the leader, or by this node if there is no leader.
 async fn members(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let node = context.worker.app.barrier.node();
-    let candidacies = node.candidacies().await;
-    let members = list(context.worker, &candidacies)?;
+    let (candidacies, reports) = tokio::join!(node.candidacies(), replicas::reports(context.worker));
+    let mut members = list(context.worker, &candidacies)?;
+    let trusted = rotation::trusted(context.worker)?.unwrap_or_default();
+    for (number, row, report) in reports? {
+        if let Some(entry) = members.iter_mut().find(|entry| entry["raft_id"] == hex_number(number)) {
+            entry["sealed"] = report.map(|report| report.is_sealed).into();
+            entry["missed_ca_rotation"] = rotation::has_missed_rotation(&row, &trusted).into();
+        }
+    }
     let leadership = *node.leadership().borrow();
     Ok(ApiResponse::data(&json!({
         "members": members,
@@ -271,6 +315,7 @@ fn describe(
         (Some(_), None) => "joining",
         (None, Some(_)) if !is_self => "leaving",
         (_, Some(Member { role: Role::Voter, .. })) => "voter",
+        (Some(row), Some(_)) if row.is_replica() => "replica",
         (_, Some(Member { role: Role::Learner, .. })) => "learner",
         (None, None) => "gone",
     };
@@ -290,6 +335,7 @@ fn describe(
         "replaces": row.and_then(|row| row.replaces).map(hex_number),
         "name": row.map(|row| row.name.as_str()).or(is_self.then_some(cluster.name())),
         "role": role,
+        "region": row.and_then(|row| row.region.as_deref()),
         "leader": leader == Some(number),
         "node_address": row.map(|row| row.node_address.as_str()).or(member.map(|member| member.address.as_str())),
         "api_address": row.map(|row| row.api_address.clone()).or_else(|| is_self.then(|| worker.app.address())),
@@ -354,6 +400,17 @@ async fn promote(context: &Context<'_>, number: u64) -> Result<ApiResponse, Refu
     let Some(member) = members.iter().find(|member| member.node == number) else {
         return Err(change_error(ChangeError::NotMember { node: number }));
     };
+    // A removed member has no row, but stays in Raft for a moment.
+    let row = rows::node(context.reader(), number)?;
+    if row.is_none() && member.role == Role::Learner {
+        return Err(change_error(ChangeError::NotMember { node: number }));
+    }
+    if row.as_ref().is_some_and(NodeRow::is_replica) {
+        return Err(Refusal::malformed(
+            "a read replica never votes: for a voter on that machine, remove the replica, empty its data directory, and \
+             join with a token without `replica`",
+        ));
+    }
     let force = context.params.bool("force")?.unwrap_or(false);
     if let Some(reason) = obstacle(member, committed).filter(|_| member.role == Role::Learner && !force) {
         return Err(Refusal::malformed(format!(
@@ -361,7 +418,6 @@ async fn promote(context: &Context<'_>, number: u64) -> Result<ApiResponse, Refu
              wait until it has caught up (`keyward operator members`), or give force=true"
         )));
     }
-    let row = rows::node(context.reader(), number)?;
     context.audit_before_effect().await?;
     match row.and_then(|row| row.replaces) {
         Some(old) => node.replace(old, number).await.map_err(change_error)?,

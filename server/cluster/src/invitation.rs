@@ -16,7 +16,7 @@ use keyward_peers::authority::fingerprint;
 use keyward_peers::discovery::Discovery;
 use keyward_peers::rows;
 use keyward_peers::rows::{NodeRow, TOKENS_MAX, TokenRow};
-use keyward_peers::token::{JoinToken, ProofKey};
+use keyward_peers::token::{ADDRESSES_MAX, JoinToken, ProofKey};
 use keyward_raft::{Member, Role};
 use keyward_state::{Draft, seal};
 use tokio::time::Instant;
@@ -44,7 +44,7 @@ enum Step {
 }
 
 /// Generates a token and its row. The token is valid once [`put`] has written the row. The node must have [formed a
-/// cluster](renewal::found).
+/// cluster](renewal::found). With a `region` it admits a read replica.
 ///
 /// # Errors
 /// The node is sealed, or the state cannot be read.
@@ -53,6 +53,7 @@ pub fn generate(
     ttl_s: i64,
     name: Option<String>,
     replaces: Option<u64>,
+    region: Option<String>,
 ) -> Result<(JoinToken, TokenRow), Refusal> {
     let app = &worker.app;
     let keys = app.barrier.keyring()?;
@@ -60,14 +61,14 @@ pub fn generate(
     let trust = app.cluster.trust().ok_or_else(|| Refusal::internal("a cluster without a certificate"))?;
     let mut addresses = vec![app.cluster.address()?];
     for (_, row) in rows::nodes(worker.reader())? {
-        if !addresses.contains(&row.node_address) {
+        if !row.is_replica() && !addresses.contains(&row.node_address) && addresses.len() < ADDRESSES_MAX {
             addresses.push(row.node_address);
         }
     }
     let (entropy, expires) = (app.barrier.entropy(), app.barrier.effective_now().plus_seconds(ttl_s));
     let token =
         JoinToken::generate(installation.cluster, fingerprint(&trust.issuer()), addresses, expires, name, entropy);
-    let row = TokenRow { replaces, ..token.to_row(keys.domain(), &keys.root, entropy) };
+    let row = TokenRow { replaces, region, ..token.to_row(keys.domain(), &keys.root, entropy) };
     Ok((token, row))
 }
 
@@ -156,7 +157,9 @@ async fn token_for(worker: &Worker, address: &str, number: u64) -> Result<Option
             Ok(None)
         }
         Step::Invite(replaces) => {
-            let (token, row) = generate(worker, INVITATION_TTL_S, None, replaces)?;
+            // A replica that lost its data comes back as a replica.
+            let region = rows::node(worker.reader(), replaces.unwrap_or(number))?.and_then(|row| row.region);
+            let (token, row) = generate(worker, INVITATION_TTL_S, None, replaces, region)?;
             barrier.write(&worker.reader, request, &|| intent.clone(), |draft| put(draft, &token, &row)).await?;
             let text = token.text().map_err(|error| Refusal::internal(error.to_string()))?;
             Ok(Some(SecretBytes::new(text.expose().as_bytes().to_vec())))

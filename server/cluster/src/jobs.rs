@@ -8,7 +8,7 @@ pub mod seals;
 use keyward_core::runtime::job::{JOB_INTERVAL, Job, RunsOn, repeat};
 
 use crate::unseal::peer_client;
-use crate::{clock, founding, invitation, key_services, members, root_rotation};
+use crate::{clock, founding, invitation, key_services, members, replicas, root_rotation};
 
 /// The jobs of this crate.
 pub const JOBS: &[Job] = &[
@@ -17,6 +17,7 @@ pub const JOBS: &[Job] = &[
     Job { name: "invitations", run: |worker, stop| Box::pin(invitation::run(worker, stop)) },
     Job { name: "unseal", run: |worker, stop| Box::pin(peer_client::run(worker, stop)) },
     Job { name: "key services", run: |worker, stop| Box::pin(key_services::job::run(worker, stop)) },
+    Job { name: "own seal", run: |worker, stop| Box::pin(replicas::seal::run(worker, stop)) },
     Job { name: "seals", run: |worker, stop| Box::pin(seals::run(worker, stop)) },
     Job { name: "root key", run: |worker, stop| Box::pin(root_rotation::catch_up::run(worker, stop)) },
     Job { name: "audit", run: |worker, stop| Box::pin(audit::run(worker, stop)) },

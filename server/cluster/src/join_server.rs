@@ -22,14 +22,16 @@ use keyward_node::identity::{FIRST_INCARNATION, raft_id};
 use keyward_peers::authority::{Authority, AuthorityError, Subject, fingerprints_of};
 use keyward_peers::join_client::wrong_name;
 use keyward_peers::listener::{CertificateRequester, JoiningConnection, PendingConnection};
-use keyward_peers::rows::{MEMBERS_MAX, NodeRow, TokenRow};
+use keyward_peers::rows::{MEMBERS_MAX, NodeRow, REPLICAS_MAX, TokenRow};
 use keyward_peers::token::{EXPORTER, ProofKey};
+use keyward_peers::unseal::own_seal::DatedRecord;
 use keyward_peers::wire::{
     ApiAuthority, Join, JoinResponse, NodeInfo, RejectReason, Renew, Request, Welcome, is_version,
 };
 use keyward_peers::{rows, wire};
 use keyward_state::seal::root::RootRotation;
-use keyward_state::seal::{self, Seals};
+use keyward_state::seal::{self, NewSeal, Seals};
+use keyward_state::Draft;
 use sha2::{Digest as _, Sha256};
 
 use super::rotation;
@@ -225,8 +227,15 @@ async fn admit(
             if replaces.is_some() && members.iter().any(|(other, row)| is_other(other) && row.replaces == replaces) {
                 return Ok(Err(JoinResponse::refused(RejectReason::Request, "another node is already replacing this member")));
             }
-            if replaces.is_none() && !is_retry && members.len() >= MEMBERS_MAX {
-                return Ok(Err(JoinResponse::refused(RejectReason::Full, format!("the cluster has {MEMBERS_MAX} members already"))));
+            let (region, is_replica) = (ticket.region.clone(), ticket.region.is_some());
+            let has_own_seal = is_replica && params.has_key_service;
+            if is_retry && known.is_some_and(|row| row.region != region || row.has_own_seal != has_own_seal) {
+                let text = "this node began to join with another role, region or kind of seal: remove it from the cluster, and begin with an empty data directory";
+                return Ok(Err(JoinResponse::refused(RejectReason::Request, text)));
+            }
+            let (max, kind) = if is_replica { (REPLICAS_MAX, "read replicas") } else { (MEMBERS_MAX, "members") };
+            if replaces.is_none() && !is_retry && members.iter().filter(|(_, row)| row.is_replica() == is_replica).count() >= max {
+                return Ok(Err(JoinResponse::refused(RejectReason::Full, format!("the cluster has {max} {kind} already"))));
             }
             if !is_retry && (known.is_some() || rows::draft_is_removed(draft, number)?) {
                 return Ok(Err(JoinResponse::refused(
@@ -242,23 +251,16 @@ async fn admit(
                 );
                 return Ok(Err(JoinResponse::refused(RejectReason::Request, text)));
             }
-            let seals = Seals::of(draft)?;
-            let has_opened = seals.key_services().any(|record| Some(&record.wrapped) == params.opened_record.as_ref());
-            if seals.has_only_key_services() && !has_opened {
-                let records = seals.key_services().cloned().collect();
-                return Ok(Err(JoinResponse::KeyServices { domain: keys.domain(), records }));
-            }
-            if let Some((key, rotation)) = seal_key.as_ref().zip(RootRotation::of_draft(draft)?)
-                && seals.uses_key_files()
-                && rotation.is_stale_key_file(keys.domain(), key.expose())
-            {
-                return Ok(Err(JoinResponse::refused(
-                    RejectReason::Request,
-                    "this node's key file is from before a rotation of the root key: remove it, or put a new key there",
-                )));
-            }
-            let unseals = seal::add_key_file(draft, (&keys.root, keys.domain()), node, seal_key.as_ref())?;
-            let region = ticket.region.clone();
+            let (unseals, own_seal) = match (has_own_seal, seal_key.as_ref()) {
+                (true, None) => return Ok(Err(JoinResponse::OwnSeal { domain: keys.domain() })),
+                (true, Some(key)) => (false, own_seal_record(draft, key)?),
+                (false, key) => {
+                    if let Some(response) = check_seal(draft, params.opened_record.as_ref(), key)? {
+                        return Ok(Err(response));
+                    }
+                    (seal::add_key_file(draft, (&keys.root, keys.domain()), node, key)?, None)
+                }
+            };
             rows::put_token(draft, token, &TokenRow { used: Some(number), ..ticket })?;
             let NodeInfo { name, node_address, api_address, version, format } = params.place.clone();
             let row = NodeRow {
@@ -276,17 +278,18 @@ async fn admit(
                 version,
                 format,
                 region: region.clone(),
+                has_own_seal,
             };
             rows::put_node(draft, number, &row)?;
-            Ok::<_, Refusal>(Ok((unseals, region)))
+            Ok::<_, Refusal>(Ok((unseals, region, own_seal)))
         })
         .await?;
-    let (unseals, region) = match outcome {
+    let (unseals, region, own_seal) = match outcome {
         Ok(admitted) => admitted,
         Err(response) => return Ok(response),
     };
     app.cluster.nudge();
-    tracing::info!(node = %node, name = %params.place.name, address = %params.place.node_address, "admitted a node");
+    tracing::info!(node = %node, name = %params.place.name, address = %params.place.node_address, region, "admitted a node");
     Ok(JoinResponse::Welcome(Box::new(Welcome {
         certificate: STANDARD.encode(&leaf),
         authority: STANDARD.encode(authority.certificate()),
@@ -295,7 +298,40 @@ async fn admit(
         unseals,
         api_authority: api_authority(worker),
         region,
+        own_seal,
     })))
+}
+
+/// Checks that a node which depends on the cluster's seals can use them. Returns the response if it has to do more.
+fn check_seal(
+    draft: &mut Draft<'_>,
+    opened_record: Option<&String>,
+    key: Option<&Secret<[u8; 32]>>,
+) -> Result<Option<JoinResponse>, Refusal> {
+    let (seals, domain) = (Seals::of(draft)?, draft.keyring().domain());
+    if seals.has_only_key_services() && !seals.key_services().any(|record| Some(&record.wrapped) == opened_record) {
+        return Ok(Some(JoinResponse::KeyServices { domain, records: seals.key_services().cloned().collect() }));
+    }
+    let is_stale = key
+        .zip(RootRotation::of_draft(draft)?)
+        .is_some_and(|(key, rotation)| seals.uses_key_files() && rotation.is_stale_key_file(domain, key.expose()));
+    Ok(is_stale.then(|| {
+        let text = "this node's key file is from before a rotation of the root key: remove it, or put a new key there";
+        JoinResponse::refused(RejectReason::Request, text)
+    }))
+}
+
+/// Wraps the root key for a replica's own seal, if the nodes of this cluster unseal themselves. Otherwise a join token
+/// would replace the keys that operators hold.
+fn own_seal_record(draft: &mut Draft<'_>, key: &Secret<[u8; 32]>) -> Result<Option<DatedRecord>, Refusal> {
+    let seals = Seals::of(draft)?;
+    if !seals.uses_key_files() && seals.key_services().next().is_none() {
+        return Ok(None);
+    }
+    let root_epoch = RootRotation::of_draft(draft)?.map_or(0, |rotation| rotation.epoch);
+    let seal = NewSeal::KeyFile(Secret::new(*key.expose()));
+    let (record, _) = seal.wrap(draft.root(), draft.keyring().domain(), draft.entropy())?;
+    Ok(Some(DatedRecord { root_epoch, record }))
 }
 
 /// The one response for an unknown, expired or unproven token, so that the cases cannot be distinguished.
@@ -393,6 +429,7 @@ async fn renew(worker: &Worker, peer: u64, body: &SecretBytes) -> JoinResponse {
             unseals: false,
             api_authority: None,
             region: None,
+            own_seal: None,
         })),
         Ok(IssueOutcome::NotMember) => {
             JoinResponse::refused(RejectReason::Stranger, "this node is not a member (any more)")

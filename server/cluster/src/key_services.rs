@@ -13,12 +13,15 @@ use keyward_core::error::Refusal;
 use keyward_core::metrics::{Distribution, Histogram, Milliseconds};
 use keyward_core::runtime::app::App;
 use keyward_core::runtime::state::NodeState;
+use keyward_core::runtime::worker::Worker;
 use keyward_crypto::RootKey;
 use keyward_kms::{Cause, KeyService, KmsError};
 use keyward_model::{Id, Secret, Timestamp};
 use keyward_peers::unseal::key_service;
-use keyward_state::seal::{self, SealName, SealRecord, Seals, ServiceKey};
+use keyward_state::seal::{self, SealName, SealRecord, ServiceKey};
 use tokio::time::Instant;
+
+use crate::replicas;
 
 /// Minimum time between two requests without a token that make a node call a key service.
 const ANONYMOUS_CALL_INTERVAL: Duration = Duration::from_secs(1);
@@ -60,6 +63,18 @@ pub struct Measurements {
     pub latency: Distribution,
     /// The number of failed calls for each cause.
     pub errors: Vec<(&'static str, u64)>,
+}
+
+/// The records with which key services unseal this node. A replica with its own seal uses none of the cluster's.
+///
+/// # Errors
+/// A row cannot be read.
+pub fn records(worker: &Worker) -> Result<Vec<SealRecord>, Refusal> {
+    let own = &worker.app.cluster.own_seal;
+    if own.exists() {
+        return Ok(Vec::from_iter(own.record(replicas::seal::root_epoch(worker.reader())?)));
+    }
+    Ok(seal::records(worker.reader())?.into_iter().filter(|record| record.name().is_key_service()).collect())
 }
 
 /// Wraps `root` for the key service `name` with its configured key, and verifies the record by decrypting it.
@@ -126,33 +141,33 @@ impl KeyServices {
         self.is_held.store(is_held, Ordering::Release);
     }
 
-    /// Whether a key service may unseal this node.
-    pub fn may_unseal(&self, seals: &Seals) -> bool {
-        !self.is_held() && seals.key_services().next().is_some()
+    /// Whether a key service may unseal this node, which has these [`records`].
+    pub fn may_unseal(&self, records: &[SealRecord]) -> bool {
+        !self.is_held() && !records.is_empty()
     }
 
     /// Explains why a node with a key service is sealed. Anyone may read the text, so it has the cause but not the
     /// service's message, which names accounts, keys and addresses.
-    pub fn waiting(&self, seals: &Seals) -> Option<String> {
-        seals.key_services().next()?;
+    pub fn waiting(&self, records: &[SealRecord]) -> Option<String> {
+        records.first()?;
         if self.is_held() {
             return Some("an operator sealed this node: restart it, or enter the keys of another seal".to_owned());
         }
         let each = self.services.iter().filter_map(|service| {
-            let cause = service.probe_of(seals.get(service.name)?).and_then(|probe| probe.error);
+            let cause = service.probe_of(service.record_in(records)?).and_then(|probe| probe.error);
             let state = cause.map_or("is being asked", |error| describe(error.cause));
             Some(format!("the key service {} {state}", service.name))
         });
         Some(format!("{}; the node keeps trying, and its log has details", each.collect::<Vec<_>>().join("; ")))
     }
 
-    /// The metrics of the services that are configured or among the `seals`.
-    pub fn measurements(&self, seals: &Seals) -> Vec<Measurements> {
-        let used = self.services.iter().filter(|service| service.client.is_ok() || seals.has(service.name));
+    /// The metrics of the services that are configured or among the `records`.
+    pub fn measurements(&self, records: &[SealRecord]) -> Vec<Measurements> {
+        let used = self.services.iter().filter(|service| service.client.is_ok() || service.record_in(records).is_some());
         let measure = |service: &Service| {
             let errors = lock(&service.errors);
             let count = |cause: Cause| (cause.name(), errors.get(&cause).copied().unwrap_or(0));
-            let probe = seals.get(service.name).and_then(|record| service.probe_of(record));
+            let probe = service.record_in(records).and_then(|record| service.probe_of(record));
             Measurements {
                 name: service.name,
                 is_failing: probe.is_some_and(|probe| probe.error.is_some()),
@@ -189,6 +204,10 @@ impl std::fmt::Debug for KeyServices {
 }
 
 impl Service {
+    fn record_in<'a>(&self, records: &'a [SealRecord]) -> Option<&'a SealRecord> {
+        records.iter().find(|record| record.name() == self.name)
+    }
+
     fn client(&self) -> Result<&dyn KeyService, KmsError> {
         self.client.as_deref().map_err(KmsError::clone)
     }

@@ -18,6 +18,7 @@ pub mod promotion;
 pub mod recovery;
 pub mod rekey;
 pub mod renewal;
+pub mod replicas;
 pub mod restore;
 pub mod root_rotation;
 pub mod rotation;

@@ -1,7 +1,8 @@
 //! Membership: reconciles the Raft configuration with the node rows, one change at a time.
 //!
 //! The rows define the desired members. The leader adds missing nodes as learners, promotes them once they have kept up
-//! for a while, updates changed addresses, and removes members without a row. This can be interrupted at any point and
+//! for a while unless they are read replicas, updates changed addresses, and removes members without a row.
+//! This can be interrupted at any point and
 //! is resumed by the next leader. Every node also renews its certificate here, and a node that has just joined unseals
 //! itself once its seal has been replicated.
 
@@ -26,7 +27,7 @@ use tokio::time::{Instant, MissedTickBehavior};
 use crate::promotion::{is_caught_up, obstacle};
 use crate::recovery::finish;
 use crate::unseal::automatic;
-use crate::{renewal, rotation};
+use crate::{renewal, replicas, rotation};
 
 /// Reconciliation interval. An event can trigger a run sooner.
 const RECONCILE_INTERVAL: Duration = Duration::from_millis(250);
@@ -157,6 +158,7 @@ async fn turn(worker: &Worker, state: &mut JobState) {
     log_promotion(worker, state);
     campaign(worker, state, now).await;
     renewal::stop_if_superseded(worker);
+    replicas::stop_if_misplaced(worker);
     if let Err(refusal) = rotation::sync_trusted_cas(worker) {
         tracing::warn!(error = %refusal, "failed to update the trusted node CAs; retrying");
     }
@@ -178,13 +180,22 @@ async fn turn(worker: &Worker, state: &mut JobState) {
             tracing::warn!(reason = %reason, "failed to reconcile the members; retrying");
             state.change_after = Some(now + RETRY_DELAY);
         }
-        if let Err(refusal) = rotation::advance(worker).await {
+        if let Err(refusal) = rotation::advance(worker, &silent_members(worker, state)).await {
             tracing::warn!(error = %refusal, "failed to advance the node CA rotation; retrying");
         }
         if let Err(refusal) = remove_expired_tokens(worker).await {
             tracing::warn!(error = %refusal, "failed to remove expired join tokens; retrying");
         }
     }
+}
+
+/// The members that this leader has not heard for `cluster.replica_wait_s`.
+fn silent_members(worker: &Worker, state: &JobState) -> Vec<u64> {
+    let (node, wait) = (worker.app.barrier.node(), Duration::from_secs(worker.app.config.cluster.replica_wait_s));
+    let term = node.leadership().borrow().term;
+    let led_for = state.leads_since.filter(|(of, _)| *of == term).map_or(Duration::ZERO, |(_, since)| since.elapsed());
+    let is_silent = |member: &&Member| member.heard_ms.map_or(led_for, Duration::from_millis).min(led_for) > wait;
+    node.members().iter().filter(is_silent).map(|member| member.node).collect()
 }
 
 /// On a slow link, a new node hears the leader well before it receives the membership.
@@ -204,7 +215,7 @@ fn log_promotion(worker: &Worker, state: &mut JobState) {
 
 /// Reports to Raft whether this node may stand for election.
 ///
-/// A sealed node must not lead. Nor must a removed node that Raft still counts as a member: only another leader can
+/// A sealed node or a replica must not lead. Nor must a removed node that Raft still counts as a member: only another leader can
 /// complete the removal. A node with a full disk, a lagging audit log or damaged data defers to others, and hands over
 /// if it is the leader. It is still a candidate if no leader emerges, because reads need a leader even when all disks
 /// are full.
@@ -220,7 +231,7 @@ async fn campaign(worker: &Worker, state: &mut JobState, now: Instant) {
     let is_sealed = worker.app.barrier.is_sealed();
     let candidacy = if node.is_alone() {
         Candidacy::Willing
-    } else if is_sealed || is_gone {
+    } else if is_sealed || is_gone || worker.app.is_replica() {
         Candidacy::Barred
     } else if (rejects_writes(&worker.app) || worker.app.damage.get() > 0) && is_led {
         Candidacy::Reluctant
@@ -292,7 +303,8 @@ fn warn_of_learners(
     committed: u64,
     warn_after: &mut HashMap<u64, Instant>,
 ) {
-    let learners = || members.iter().filter(|member| member.role == Role::Learner);
+    let is_replica = |node: u64| rows.iter().any(|(number, row)| *number == node && row.is_replica());
+    let learners = || members.iter().filter(|member| member.role == Role::Learner && !is_replica(member.node));
     warn_after.retain(|number, _| learners().any(|learner| learner.node == *number));
     for learner in learners() {
         let at = warn_after.entry(learner.node).or_insert_with(|| Instant::now() + LEARNER_WARNING_DELAY);
@@ -361,12 +373,15 @@ fn next<'a>(
             Some(_) => {}
         }
     }
-    members.iter().find(|member| member.role == Role::Learner && !is_replaced(member.node) && settled(member.node)).map(
-        |member| match row_of(member.node).and_then(|row| row.replaces).filter(|old| is_voter(*old)) {
-            Some(old) => Step::Replace(old, member.node),
-            None => Step::Promote(member.node),
-        },
-    )
+    let learners = members.iter().filter(|member| member.role == Role::Learner).map(|member| member.node);
+    learners.filter(|learner| !is_replaced(*learner) && settled(*learner)).find_map(|learner| {
+        let row = row_of(learner)?;
+        match row.replaces {
+            old if row.is_replica() => old.map(|_| Step::FinishReplacement(learner)),
+            Some(old) if is_voter(old) => Some(Step::Replace(old, learner)),
+            _ => Some(Step::Promote(learner)),
+        }
+    })
 }
 
 /// Applies a step that changes only the rows, not the Raft configuration.
@@ -494,6 +509,19 @@ mod tests {
             None,
             "as is one that lacks the leader's"
         );
+    }
+
+    #[test]
+    fn a_replica_gets_no_vote_and_does_not_hold_up_a_later_learner() {
+        let replica = |node, replaces| (node, NodeRow { region: Some(String::new()), replaces, ..row(node, "a").1 });
+        let members = [member(1, "a", Role::Voter), member(2, "a", Role::Learner), member(3, "a", Role::Learner)];
+        for (third, step) in [
+            (replica(3, None), None),
+            (row(3, "a"), Some(Step::Promote(3))),
+            (replica(3, Some(2)), Some(Step::FinishReplacement(3))),
+        ] {
+            assert_eq!(next(1, &[row(1, "a"), replica(2, None), third], &members, &|_| true, &|_| false), step);
+        }
     }
 
     #[test]

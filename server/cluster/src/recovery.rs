@@ -8,7 +8,7 @@ use keyward_peers::recovery::Recovery;
 use keyward_peers::rows;
 use keyward_state::seal;
 
-use super::renewal;
+use super::{renewal, replicas};
 
 /// Removes the other members from the state, gives the cluster its new id, and creates a new node CA. Resumes where it
 /// stopped if called again. Returns `false` while this node is sealed or not yet the leader.
@@ -26,6 +26,7 @@ pub async fn finish(worker: &Worker, recovery: &Recovery) -> Result<bool, Refusa
     }
     let installation = seal::installation(worker.reader())?.ok_or(Refusal::Sealed)?;
     if installation.cluster != recovery.cluster {
+        let seals = replicas::seal::records_after_recovery(worker).await?;
         let mut audit_context = AuditContext::for_server(barrier);
         audit_context.set(EventKind::SysConfig, "recover", "system");
         audit_context.object = Some("cluster");
@@ -38,6 +39,9 @@ pub async fn finish(worker: &Worker, recovery: &Recovery) -> Result<bool, Refusa
                         rows::remove_node(draft, number)?;
                     }
                 }
+                if let Some(seals) = &seals {
+                    seal::restore::put(draft, seals)?;
+                }
                 // Locks out any holder of the old CA's key or of a token that names it.
                 rows::remove_authority(draft)?;
                 rows::remove_tokens(draft)?;
@@ -46,7 +50,8 @@ pub async fn finish(worker: &Worker, recovery: &Recovery) -> Result<bool, Refusa
             .await?;
     }
     renewal::form_cluster(worker).await?;
-    app.cluster.recovered().map_err(|error| Refusal::Unavailable(error.to_string().into()))?;
+    let finished = app.cluster.own_seal.remove().and_then(|()| app.cluster.recovered());
+    finished.map_err(|error| Refusal::Unavailable(error.to_string().into()))?;
     tracing::warn!(
         cluster = %recovery.cluster, index = recovery.index, term = recovery.term,
         "this node now continues alone; former members must rejoin"

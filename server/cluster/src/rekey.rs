@@ -21,8 +21,9 @@ use keyward_wire::response::ApiResponse;
 use serde_json::{Value, json};
 
 pub(crate) use self::begin::new_passphrase;
+use crate::key_services::members::OwnProbe;
 use crate::rekey::state::{Rekey, RekeyCeremony};
-use crate::{key_services, seal_keys};
+use crate::{key_services, replicas, seal_keys};
 
 /// The rekey and seal endpoints.
 pub const ENDPOINTS: &[Endpoint] = &[
@@ -75,8 +76,7 @@ async fn handle_request(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let body = match (step, operation) {
         ("init", Read) => status(&seals, current.as_ref(), recovery),
         ("init", Update) if !recovery && let Some(name) = begin::checked_service(context)? => {
-            key_services::members::prove(context.worker, &[seals.require(name)?.clone()], context.keys()?.domain())
-                .await?;
+            key_services::members::check(context.worker, seals.require(name)?, context.keys()?.domain()).await?;
             json!({ "complete": true, "keyward_change": format!("check seal {name}") })
         }
         ("init", Update) => {
@@ -153,11 +153,21 @@ async fn list(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
         listed.push(seal);
     }
     let pending = members(context)?.into_iter().filter(|(id, _)| seals.awaits(*id)).map(|(_, name)| name);
-    Ok(ApiResponse::data(&json!({
+    let mut body = json!({
         "seals": listed,
         "pending_key_files": pending.collect::<Value>(),
         "wrong_key_file": has_wrong_key_file(context, &seals)?.then(|| context.worker.app.cluster.name()),
-    })))
+    });
+    let mut own_seals = Vec::new();
+    for (_, row, report) in replicas::reports(context.worker).await?.into_iter().filter(|(_, row, _)| row.has_own_seal) {
+        let OwnProbe { service, key, time, identity, error } = report.and_then(|report| report.own_seal).unwrap_or_default();
+        let probe = json!({ "node": row.name, "time": time, "identity": identity, "error": error });
+        own_seals.push(json!({ "name": service, "key": key, "probes": [probe] }));
+    }
+    if !own_seals.is_empty() {
+        body["replica_seals"] = own_seals.into();
+    }
+    Ok(ApiResponse::data(&body))
 }
 
 /// Whether this node's key file holds a key that would be rejected at the next start.
@@ -173,10 +183,11 @@ fn has_wrong_key_file(context: &Context<'_>, seals: &Seals) -> Result<bool, Refu
     Ok(own.iter().all(|record| record.unlock(domain, &keys).is_err()))
 }
 
-/// Id and name of each member.
+/// Id and name of each member that depends on the cluster's seals.
 fn members(context: &Context<'_>) -> Result<Vec<(Id, String)>, Refusal> {
     let cluster = &context.worker.app.cluster;
-    let members: Vec<_> = rows::nodes(context.reader())?.into_iter().map(|(_, row)| (row.node, row.name)).collect();
+    let rows = rows::nodes(context.reader())?.into_iter().filter(|(_, row)| !row.has_own_seal);
+    let members: Vec<_> = rows.map(|(_, row)| (row.node, row.name)).collect();
     Ok(if members.is_empty() { vec![(cluster.node(), cluster.name().to_owned())] } else { members })
 }
 

@@ -111,6 +111,7 @@ pub async fn form_cluster(worker: &Worker) -> Result<(), Refusal> {
                 version,
                 format,
                 region: None,
+                has_own_seal: false,
             };
             rows::put_node(draft, number, &row)
         })
@@ -316,6 +317,8 @@ async fn request_from_leader(worker: &Worker, leader: Option<u64>, params: &Rene
     let members = app.barrier.node().members();
     let mut others = members.clone();
     others.retain(|member| member.node != app.cluster.number() || member.address != params.place.node_address);
+    // Each member that is out of reach costs a timeout, and replicas know less than voters.
+    others.retain(|member| !matches!(rows::node(worker.reader(), member.node), Ok(Some(row)) if row.is_replica()));
     let mut last = io::Error::new(io::ErrorKind::NotConnected, "no other member responds");
     let is_first =
         |member: &&Member| leader.map_or(member.node != app.cluster.number(), |leader| leader == member.node);
@@ -368,7 +371,7 @@ async fn request_certificate(worker: &Worker, member: &Member, params: &Renew) -
         JoinResponse::Refused { why: RejectReason::Stranger, .. } => Ok(Reply::IssueOutcome(IssueOutcome::NotMember)),
         JoinResponse::Refused { why: RejectReason::Copied, .. } => Ok(Reply::IssueOutcome(IssueOutcome::Copied)),
         JoinResponse::Refused { text, .. } => Err(io::Error::other(text)),
-        JoinResponse::KeyServices { .. } => Err(io::Error::other("the response is not one to a renewal")),
+        JoinResponse::KeyServices { .. } | JoinResponse::OwnSeal { .. } => Err(io::Error::other("the response is not one to a renewal")),
     }
 }
 

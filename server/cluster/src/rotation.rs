@@ -3,6 +3,8 @@
 //! There are three steps, and each starts once all members have completed the previous one. The next CA is announced
 //! and all members trust both. It then starts signing and all members get a certificate from it. Finally the old CA is
 //! no longer trusted. Progress is stored in the members' rows, so any leader can resume the rotation.
+//!
+//! A replica that is silent for long is not waited for, because the old CA may have leaked. It must then be replaced.
 
 use keyward_core::audit::record::AuditContext;
 use keyward_core::error::Refusal;
@@ -61,17 +63,22 @@ pub fn announce(draft: &mut Draft<'_>, next: AuthorityRow) -> Result<(), Refusal
     Ok(rows::put_authority(draft, &AuthorityRow { next: Some(Box::new(next)), ..row })?)
 }
 
-/// On the leader, takes the next step if all members have completed the previous one.
+/// On the leader, takes the next step if all members have completed the previous one, except the replicas whose
+/// numbers are `silent`.
 ///
 /// # Errors
 /// A row cannot be read, or the write fails.
-pub async fn advance(worker: &Worker) -> Result<(), Refusal> {
+pub async fn advance(worker: &Worker, silent: &[u64]) -> Result<(), Refusal> {
     let barrier = &worker.app.barrier;
     if barrier.is_sealed() {
         return Ok(());
     }
     let Some(row) = rows::authority(worker.reader())? else { return Ok(()) };
-    if step(row, &rows::nodes(worker.reader())?)?.is_none() {
+    let awaited = |mut members: Vec<(u64, NodeRow)>| {
+        members.retain(|(number, row)| !(row.is_replica() && silent.contains(number)));
+        members
+    };
+    if step(row, &awaited(rows::nodes(worker.reader())?))?.is_none() {
         return Ok(());
     }
     let mut audit_context = AuditContext::for_server(barrier);
@@ -80,7 +87,7 @@ pub async fn advance(worker: &Worker) -> Result<(), Refusal> {
     let intent = audit_context.intent(barrier.entropy(), barrier.now());
     let done = |draft: &mut Draft<'_>| {
         let Some(row) = rows::draft_authority(draft)? else { return Ok(None) };
-        let Some(next) = step(row, &rows::draft_nodes(draft)?)? else { return Ok(None) };
+        let Some(next) = step(row, &awaited(rows::draft_nodes(draft)?))? else { return Ok(None) };
         rows::put_authority(draft, &next)?;
         Ok::<_, Refusal>(Some(Phase::of(&next)))
     };
@@ -148,6 +155,11 @@ pub fn is_behind(worker: &Worker) -> bool {
 /// Whether the row's `known` list matches the node's own: the issuer first, then the other trusted CAs in any order.
 fn is_recorded(known: &[String], own: &[String]) -> bool {
     known.first() == own.first() && known.len() == own.len() && own.iter().all(|name| known.contains(name))
+}
+
+/// Whether the member last reported a certificate of a CA that is not among the `trusted` ones any more.
+pub fn has_missed_rotation(member: &NodeRow, trusted: &[CertificateDer<'static>]) -> bool {
+    member.trusts.first().is_some_and(|issuer| trusted.iter().all(|ca| hex::encode(fingerprint(ca)) != *issuer))
 }
 
 /// Whether this node's certificate is from a CA that is no longer trusted, so that no member accepts it.

@@ -292,6 +292,8 @@ pub struct Cluster {
     pub leader_timeout_ms: Option<u64>,
     /// Time an admitted node has to come online before it is removed.
     pub arrive_s: u64,
+    /// Silence of a read replica after which a rotation of the node CA goes on without it.
+    pub replica_wait_s: u64,
     /// Maximum age of a stale read, regardless of what the request allows. A partitioned node accepts a revoked token
     /// for reads for up to this long.
     pub stale_max_s: u64,
@@ -425,6 +427,7 @@ impl Default for Cluster {
             settle_s: 10,
             leader_timeout_ms: None,
             arrive_s: 3600,
+            replica_wait_s: 3600,
             stale_max_s: 60,
             certificate_s: CERTIFICATE_S_DEFAULT,
         }

@@ -11,11 +11,11 @@ use std::{fs, io};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use keyward_model::{Clock, Entropy, Id, Secret, SecretBytes, SystemClock};
-use keyward_node::config::{Config, Tls};
+use keyward_node::config::{Config, SealKind, Tls};
 use keyward_node::files::write_private;
 use keyward_node::identity::{IdentityError, NewIdentity};
 use keyward_node::{build, files, identity};
-use keyward_state::seal::SealRecord;
+use keyward_state::seal::{EncryptedKey, SealName, SealRecord};
 use rustls_pki_types::{CertificateDer, ServerName};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -27,6 +27,7 @@ use crate::node::ClusterError;
 use crate::pending::{PendingJoin, SealKey};
 use crate::token::{EXPORTER, JoinToken, TokenError};
 use crate::unseal::key_service;
+use crate::unseal::own_seal::{DatedRecord, OwnSeal};
 use crate::wire::{Join, JoinResponse, NodeInfo, RejectReason, Request, Welcome};
 use crate::{certificate, node, pending, wire};
 
@@ -101,6 +102,15 @@ enum JoinOutcome {
     RetryLater(String),
     /// The node must first open one of these records of the installation.
     KeyServices(Id, Vec<SealRecord>),
+    /// The node must first make the key of its own seal for this installation.
+    OwnSeal(Id),
+}
+
+/// The response that admitted the node.
+struct Admission {
+    welcome: Box<Welcome>,
+    /// The key of a replica's own seal, as its key service encrypted it.
+    own_key: Option<EncryptedKey>,
 }
 
 /// Joins the cluster of `token` and prepares the data directory for startup. The directory must be empty or left by an
@@ -152,19 +162,21 @@ pub fn join(config: &Config, token: &str, clock: &dyn Clock, entropy: &dyn Entro
         incarnation: identity::FIRST_INCARNATION,
         seal_key: seal_key.map(|key| Secret::new(STANDARD.encode(key.expose()))),
         opened_record: None,
+        has_key_service: SealName::parse(config.seal.kind.name()).is_ok_and(SealName::is_key_service),
         now: clock.now().0,
         place: node_info,
     };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|source| JoinError::File { path: "runtime".into(), source })?;
     let mut unanswered = false;
-    let welcome = runtime.block_on(request_join(config, &token, &mut request, &mut unanswered)).inspect_err(|_| {
+    let admission = runtime.block_on(request_join(config, &token, entropy, &mut request, &mut unanswered));
+    let admission = admission.inspect_err(|_| {
         // A node that was rejected or reached no member has not joined, unless an earlier request was accepted.
         if !pending.is_resumed && !unanswered {
             pending::undo(config, pending.seal_key);
         }
     })?;
-    save_membership(config, &token, pending, &request.place, &welcome)
+    save_membership(config, &token, pending, &request.place, admission)
 }
 
 /// Stores the results of a successful join.
@@ -173,10 +185,10 @@ fn save_membership(
     token: &JoinToken,
     pending: PendingJoin,
     node_info: &NodeInfo,
-    welcome: &Welcome,
+    Admission { welcome, own_key }: Admission,
 ) -> Result<(), JoinError> {
     let PendingJoin { identity, applicant, seal_key, .. } = pending;
-    let (leaf, trusted) = certificates(token, welcome)?;
+    let (leaf, trusted) = certificates(token, &welcome)?;
     let ca = trusted
         .first()
         .cloned()
@@ -199,6 +211,13 @@ fn save_membership(
     }
     certificate::save_authorities(&folder, &trusted)?;
     certificate::save(&folder, &file)?;
+    if let Some(encrypted) = own_key {
+        let complete = |DatedRecord { root_epoch, record }| {
+            let record = SealRecord { kind: config.seal.kind.name().to_owned(), service: Some(encrypted), ..record };
+            DatedRecord { root_epoch, record }
+        };
+        OwnSeal::create(&folder, welcome.own_seal.clone().map(complete))?;
+    }
     let port = node_info.node_address.rsplit_once(':').and_then(|(_, port)| port.parse().ok());
     let port = port.filter(|_| config.cluster.advertise.is_none());
     let (member, region) = ((token.cluster, identity::FIRST_INCARNATION), welcome.region.clone());
@@ -355,10 +374,11 @@ fn certificates(
 async fn request_join(
     config: &Config,
     token: &JoinToken,
+    entropy: &dyn Entropy,
     request: &mut Join,
     unanswered: &mut bool,
-) -> Result<Box<Welcome>, JoinError> {
-    let mut errors = String::new();
+) -> Result<Admission, JoinError> {
+    let (mut errors, mut own_key) = (String::new(), None);
     for round in 0..ROUNDS_MAX {
         if round > 0 {
             tokio::time::sleep(RETRY_DELAY).await;
@@ -369,10 +389,14 @@ async fn request_join(
             let mut address = address.clone();
             for _ in 0..REDIRECTS_MAX {
                 match request_join_at(token, request, &address, unanswered).await {
-                    Ok(JoinOutcome::Welcome(welcome)) => return Ok(welcome),
+                    Ok(JoinOutcome::Welcome(welcome)) => return Ok(Admission { welcome, own_key }),
                     Ok(JoinOutcome::Redirect(leader)) => address = leader,
                     Ok(JoinOutcome::KeyServices(domain, records)) => {
                         request.opened_record = Some(open_record(config, domain, &records).await?);
+                    }
+                    Ok(JoinOutcome::OwnSeal(domain)) => {
+                        let (key, encrypted) = own_seal_key(config, token.cluster, domain, entropy).await?;
+                        (request.seal_key, own_key) = (Some(Secret::new(STANDARD.encode(key.expose()))), Some(encrypted));
                     }
                     Ok(JoinOutcome::RetryLater(text)) => {
                         later = true;
@@ -399,9 +423,33 @@ async fn open_record(config: &Config, domain: Id, records: &[SealRecord]) -> Res
     match key_service::unwrap_any(&config.seal, records, domain, Arc::new(SystemClock)).await {
         Ok((_, record)) => Ok(record.wrapped.clone()),
         Err(failures) => Err(JoinError::LocalSetup(format!(
-            "the cluster unseals by a key service, and this node could not: it has not joined\n{failures}"
+            "the cluster unseals by a key service, and this node could not: it has not joined\n{failures}\n\
+             a read replica can use another key service: name that one in seal.kind"
         ))),
     }
+}
+
+/// Makes the key of a replica's own seal, and checks that its key service decrypts it again.
+async fn own_seal_key(
+    config: &Config,
+    cluster: Id,
+    domain: Id,
+    entropy: &dyn Entropy,
+) -> Result<(Secret<[u8; 32]>, EncryptedKey), JoinError> {
+    let (name, clock): (_, Arc<dyn Clock>) = (config.seal.kind.name(), Arc::new(SystemClock));
+    let failed = |why: String| {
+        JoinError::LocalSetup(format!("this replica cannot use its key service {name}: it has not joined\n{why}"))
+    };
+    if let Some(transit) = config.seal.transit.as_ref().filter(|_| config.seal.kind == SealKind::Transit)
+        && transit.leads_to(&cluster.to_uuid(), &clock).await
+    {
+        return Err(failed("seal.transit.address leads to this cluster itself: use another cluster's engine".into()));
+    }
+    let mut key = Secret::new([0; 32]);
+    entropy.fill(key.expose_mut());
+    let service = config.seal.key_service(name, &clock).map_err(|error| failed(error.to_string()))?;
+    let encrypted = key_service::encrypt_verified(&*service, key.expose(), domain).await;
+    Ok((key, encrypted.map_err(|error| failed(error.to_string()))?))
 }
 
 enum AttemptError {
@@ -441,6 +489,7 @@ async fn request_join_at(
         JoinResponse::Welcome(welcome) => Ok(JoinOutcome::Welcome(welcome)),
         JoinResponse::Elsewhere { node_address } => Ok(JoinOutcome::Redirect(node_address)),
         JoinResponse::KeyServices { domain, records } => Ok(JoinOutcome::KeyServices(domain, records)),
+        JoinResponse::OwnSeal { domain } => Ok(JoinOutcome::OwnSeal(domain)),
         JoinResponse::Refused { why: RejectReason::Busy, text } => Ok(JoinOutcome::RetryLater(text)),
         JoinResponse::Refused { why, text } => Err(AttemptError::Refused(JoinError::Refused { why, text })),
     }

@@ -32,6 +32,7 @@ use crate::listener::{InboundConnection, MemberSlots};
 use crate::recovery::{Recovery, Restore};
 use crate::tls::Trust;
 use crate::unseal::manual_seal::ManualSeal;
+use crate::unseal::own_seal::OwnSeal;
 use crate::unseal::rate_limit::UnsealRateLimiter;
 use crate::wire::NodeInfo;
 use crate::{certificate, listener, tls};
@@ -84,6 +85,8 @@ pub struct Cluster {
     pub unseal_limiter: UnsealRateLimiter,
     /// Whether this node was sealed manually.
     pub manual_seal: ManualSeal,
+    /// The seal of a read replica with a key service of its own.
+    pub own_seal: OwnSeal,
     /// Start of this node's leadership.
     pub leader_since: LeaderSince,
     /// Whether this process has finished requesting a peer unseal. It does not start again.
@@ -200,6 +203,7 @@ impl Cluster {
             name: node_name(config),
             region,
             manual_seal: ManualSeal::load(&folder),
+            own_seal: OwnSeal::load(&folder)?,
             leader_since: LeaderSince::default(),
             peer_unseal_done: AtomicBool::new(false),
             folder,
@@ -512,6 +516,15 @@ impl Cluster {
             return;
         }
         foreign_members.insert(number, now);
+        if self.region.is_some() {
+            return tracing::error!(
+                node = format!("{number:016x}"),
+                address,
+                "this replica does not know the authority of the node at this address: the node CA was rotated while it was \
+                 away, the cluster was recovered without it, or something else answers there; unless it is the last, stop this \
+                 replica, empty its data directory, and join it again (`keyward operator join-token -replace=NAME`)"
+            );
+        }
         tracing::error!(
             node = format!("{number:016x}"),
             address,

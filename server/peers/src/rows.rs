@@ -92,6 +92,9 @@ pub struct NodeRow {
     /// Set for a read replica: its region, or empty if it has no named one. It comes from the join token.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub region: Option<String>,
+    /// Whether it is a read replica that keeps its [own seal](crate::unseal::own_seal), and needs none of the cluster's.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_own_seal: bool,
 }
 
 impl NodeRow {
@@ -412,6 +415,7 @@ impl NodeRow {
             version: None,
             format: None,
             region: None,
+            has_own_seal: false,
         }
     }
 }

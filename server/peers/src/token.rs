@@ -22,7 +22,7 @@ const PREFIX: &str = "kwj1.";
 /// Maximum length of an encoded token.
 const TEXT_BYTES_MAX: usize = 4096;
 /// Maximum number of addresses in a token.
-const ADDRESSES_MAX: usize = 9;
+pub const ADDRESSES_MAX: usize = 9;
 /// Label of the TLS exporter (RFC 8446 §7.5) that a proof is bound to.
 pub const EXPORTER: &[u8] = b"EXPORTER-keyward-join-1";
 

@@ -10,4 +10,6 @@ pub mod manual_seal;
 
 pub mod message;
 
+pub mod own_seal;
+
 pub mod rate_limit;

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
 use super::secret_text;
+use crate::unseal::own_seal::DatedRecord;
 
 /// Maximum size of a request or response.
 pub const MESSAGE_BYTES_MAX: usize = 64 << 10;
@@ -50,12 +51,16 @@ pub struct Join {
     pub node: String,
     /// The node's incarnation.
     pub incarnation: u64,
-    /// The key of its key-file seal, base64; `None` if it does not unseal itself.
+    /// The key of its key-file seal, base64; `None` if it does not unseal itself. After
+    /// [`JoinResponse::OwnSeal`], the key that its key service has encrypted.
     #[serde(with = "secret_text::optional")]
     pub seal_key: Option<Secret<String>>,
     /// The `wrapped` of the record that it opened after [`JoinResponse::KeyServices`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub opened_record: Option<String>,
+    /// Whether its `seal.kind` is a key service.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_key_service: bool,
     /// Its clock, nanoseconds since 1970.
     pub now: i64,
     /// Its name and addresses.
@@ -137,6 +142,12 @@ pub enum JoinResponse {
         /// The records.
         records: Vec<SealRecord>,
     },
+    /// The node becomes a read replica with its own seal. It must have its key service encrypt a key, and repeat the
+    /// request with that key.
+    OwnSeal {
+        /// The installation.
+        domain: Id,
+    },
     /// The request was rejected.
     Refused {
         /// The kind of rejection.
@@ -164,6 +175,10 @@ pub struct Welcome {
     /// The region of a node that was admitted as a read replica.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub region: Option<String>,
+    /// After [`JoinResponse::OwnSeal`]: the root key, wrapped by the node's key. Absent if only operators unseal this
+    /// cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub own_seal: Option<DatedRecord>,
 }
 
 /// The local CA of the API, PEM.
@@ -333,6 +348,7 @@ mod tests {
             incarnation: 1,
             seal_key: Some(Secret::new("c2VhbC1rZXk=".into())),
             opened_record: None,
+            has_key_service: false,
             now: 7,
             place: NodeInfo {
                 name: "two".into(),

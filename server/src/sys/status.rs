@@ -2,7 +2,8 @@
 
 use keyward_cluster::audit_heads;
 use keyward_cluster::ceremony::UnsealCeremony;
-use keyward_cluster::key_services::KeyServices;
+use keyward_cluster::key_services::{self, KeyServices};
+use keyward_cluster::replicas;
 use keyward_cluster::root_rotation::catch_up;
 use keyward_cluster::unseal::peer_client;
 use keyward_core::error::Refusal;
@@ -194,10 +195,16 @@ pub fn seal_status(worker: &Worker) -> Result<Value, Refusal> {
     if let Some(report) = worker.app.cluster.discovery().and_then(Discovery::report) {
         status["keyward_waiting"] = json!(report);
     }
-    if let Some(advice) = catch_up::advice(worker)? {
+    if let Some(region) = worker.app.region() {
+        status["keyward_region"] = json!(region);
+    }
+    if let Some(last) = worker.app.cluster.own_seal.last() {
+        status["keyward_own_seal"] = json!(last.record.name());
+    }
+    if let Some(advice) = catch_up::advice(worker)?.or_else(|| replicas::seal::advice(&worker.app).map(str::to_owned)) {
         status["keyward_waiting"] = json!(advice);
     }
-    if sealed && let Some(reason) = worker.app.state::<KeyServices>().waiting(&seals) {
+    if sealed && let Some(reason) = worker.app.state::<KeyServices>().waiting(&key_services::records(worker)?) {
         status["keyward_waiting"] = json!(reason);
     }
     if recovers {

@@ -5,4 +5,5 @@ mod endpoints;
 mod generate_root;
 mod key_rotation;
 pub(crate) mod members;
+mod replicas;
 mod unseal;

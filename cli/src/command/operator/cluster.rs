@@ -25,9 +25,15 @@ pub(crate) struct JoinToken {
     /// Only admit a node with this name
     #[arg(long, value_name = "NAME")]
     name: Option<String>,
-    /// Replace this member (ID or name): once the new node has caught up, it becomes a voter and the old one is removed
+    /// Replace this member (ID or name): once the new node has caught up, it takes over the role and the old one is removed
     #[arg(long, value_name = "NODE")]
     replace: Option<String>,
+    /// Admit a read replica, which serves reads from its own state and never votes
+    #[arg(long)]
+    replica: bool,
+    /// The replica's region, for mounts that are limited to regions [default: none, or that of the replaced replica]
+    #[arg(long, value_name = "NAME")]
+    region: Option<String>,
 }
 
 /// Arguments of `operator promote`.
@@ -53,7 +59,11 @@ pub(crate) struct Remove {
 /// The request fails, for example because the cluster cannot be bootstrapped.
 pub(crate) fn join_token(session: &mut Session, arguments: &JoinToken) -> Result<(), CliError> {
     let mut body = Map::new();
-    for (name, value) in [("ttl", &arguments.ttl), ("name", &arguments.name), ("replace", &arguments.replace)] {
+    let JoinToken { ttl, name, replace, replica, region } = arguments;
+    if *replica {
+        body.insert("replica".into(), true.into());
+    }
+    for (name, value) in [("ttl", ttl), ("name", name), ("replace", replace), ("region", region)] {
         if let Some(value) = value {
             body.insert(name.into(), value.as_str().into());
         }
@@ -64,11 +74,20 @@ pub(crate) fn join_token(session: &mut Session, arguments: &JoinToken) -> Result
     }
     session.output.warnings(&response.body);
     let (token, data) = super::split_data::<api::JoinToken>(response);
+    // An older leader ignores the parameters, and its token would admit a voter.
+    if (*replica || region.is_some()) && token.region.is_none() {
+        return Err(CliError::Local("the leader's release has no read replicas: upgrade all members first".into()));
+    }
     if session.output.format() != Format::Table || session.output.field().is_some() {
         return session.output.document(&data);
     }
     session.output.text(&format!("{}\n", cell_of(&token.join_token)))?;
     let admitted = token.name.as_ref().map_or_else(|| "one node".to_owned(), |name| format!("the node `{name}`"));
+    let admitted = match token.region.as_deref() {
+        None => admitted,
+        Some("") => format!("{admitted} as a read replica"),
+        Some(region) => format!("{admitted} as a read replica in the region `{}`", printable(region)),
+    };
     let name = token.name.as_ref().map(|name| format!("--name {name} ")).unwrap_or_default();
     session.output.hint(&format!(
         "\nIt admits {admitted}, once, until {}. On the new machine, with an empty data directory:\n\
@@ -105,15 +124,19 @@ pub(crate) fn warn_of_problems(session: &mut Session, data: &Members) {
     for line in data.members.iter().filter_map(problem) {
         session.output.hint(&printable(&line));
     }
-    if data.members.iter().any(|member| member.candidacy.as_deref() == Some("barred")) {
+    if data.members.iter().any(|member| member.candidacy.as_deref() == Some("barred") && !member.is_replica()) {
         session.output.hint("a node that cannot lead is sealed, or shutting down: check it with `keyward status`");
     }
 }
 
-/// Describes why a member does not vote or is unreachable.
+/// Describes why a member does not vote, is unreachable, or serves nothing as a replica.
 fn problem(member: &api::Member) -> Option<String> {
     let name = cell_or_dash(member.name.as_ref().or(member.raft_id.as_ref()));
     match (&member.no_vote_reason, &member.link_error) {
+        _ if member.missed_ca_rotation => Some(format!(
+            "{name} missed a rotation of the node CA and cannot connect: `keyward operator join-token -replace={name}`"
+        )),
+        _ if member.sealed == Some(true) => Some(format!("{name} is sealed: `keyward status` there says why")),
         (Some(reason), _) => Some(format!("{name} does not vote yet: {reason}")),
         (None, Some(error)) => Some(format!("{name} is unreachable: {error}")),
         (None, None) => None,
@@ -171,7 +194,7 @@ pub(crate) fn rows(data: &Members) -> Vec<Vec<String>> {
 
 /// The member's role, the member that it replaces, and its deadline if it has never connected.
 fn role(data: &Members, member: &api::Member) -> String {
-    let mut text = cell_of(&member.role);
+    let mut text = cell_of(&member.role_and_region());
     if let Some(old) = member.replaces.as_deref() {
         let named = data
             .members
@@ -235,7 +258,8 @@ pub(crate) fn rotate_ca(session: &mut Session) -> Result<(), CliError> {
     session.client()?.post("sys/cluster/rotate-ca", &json!({}))?;
     session.output.print_status(
         "the node CA is being rotated: members trust both, get new certificates, then drop the old CA\n\
-         `keyward operator members` says when it is done; a member that is down delays it",
+         `keyward operator members` says when it is done; a member that is down delays it, a read replica\n\
+         for cluster.replica_wait_s, after which it must be replaced",
     )
 }
 

@@ -360,7 +360,8 @@ fn report(session: &mut Session, client: &Client, last: Status) -> Result<(), Cl
         }),
         (!is_settled(&phase)).then(|| {
             "NOT FINISHED: the members still trust the old node CA, with which a holder of the old root key can pose as one of \
-             them. It ends once every member is up or removed: keyward operator rotate -root -status"
+             them. It ends once every member is up or removed, or as a replica is silent for cluster.replica_wait_s: \
+             keyward operator rotate -root -status"
                 .to_owned()
         }),
         done.new_key_files.then(|| {

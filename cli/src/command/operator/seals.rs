@@ -181,7 +181,7 @@ fn list(session: &mut Session, seals: &Seals, document: &Value) -> Result<(), Cl
     };
     let rows: Vec<_> = seals.seals.iter().map(row).collect();
     session.output.rows(document, &["Seal", "Opened By", "State"], &rows)?;
-    let probes: Vec<_> = seals.seals.iter().flat_map(probe_rows).collect();
+    let probes: Vec<_> = seals.seals.iter().chain(&seals.replica_seals).flat_map(probe_rows).collect();
     if !probes.is_empty() && session.output.format() == Format::Table && session.output.field().is_none() {
         session.output.text("\n")?;
         session.output.rows(document, &["Key Service", "Node", "Identity", "Last Probe", "Result"], &probes)?;

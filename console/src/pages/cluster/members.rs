@@ -41,7 +41,9 @@ impl Row {
     fn new(member: &Member) -> Self {
         let (tone, state) = match member.candidacy.as_deref() {
             _ if member.leader => ("ok", "leader"),
-            Some("barred") => ("warn", "cannot lead"),
+            _ if member.missed_ca_rotation => ("bad", "must be replaced"),
+            _ if member.sealed == Some(true) => ("warn", "sealed"),
+            Some("barred") if !member.is_replica() => ("warn", "cannot lead"),
             _ if keyward_doctor::is_connected(member) => ("ok", "connected"),
             _ => ("bad", "no contact"),
         };
@@ -51,7 +53,7 @@ impl Row {
         Self {
             name: or_dash(member.name.as_ref().or(member.raft_id.as_ref())),
             address: or_dash(member.api_address.as_ref()),
-            role: or_dash(member.role.as_ref()),
+            role: or_dash(member.role_and_region()),
             tone,
             state,
             cause: causes.into_iter().flatten().collect::<Vec<_>>().join("; "),

@@ -1,5 +1,7 @@
 //! `sys/storage/raft`: cluster membership in the format that Vault's tools and dashboards expect.
 
+use std::collections::BTreeMap;
+
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::endpoint::{AuditSpec, Endpoint, Handler, RunsOn};
@@ -58,27 +60,42 @@ fn members_by_name(context: &Context<'_>) -> Result<Vec<(String, Member)>, Refus
     Ok(members)
 }
 
+/// The regions of the read replicas, by Raft id.
+fn regions(context: &Context<'_>) -> Result<BTreeMap<u64, String>, Refusal> {
+    Ok(rows::nodes(context.reader())?.into_iter().filter_map(|(number, row)| Some((number, row.region?))).collect())
+}
+
 fn configuration(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
-    let leader = context.worker.app.barrier.node().leadership().borrow().leader;
+    let node = context.worker.app.barrier.node();
+    let leader = node.leadership().borrow().leader;
+    let (committed, regions) = (node.status().committed, regions(context)?);
     let servers = members_by_name(context)?.into_iter().map(|(name, member)| {
-        json!({
+        let mut server = json!({
             "node_id": name,
             "address": member.address,
             "leader": leader == Some(member.node),
             "protocol_version": "3",
             "voter": member.role == Role::Voter,
-        })
+        });
+        if let Some(region) = regions.get(&member.node) {
+            server["keyward_region"] = region.as_str().into();
+            server["keyward_lag"] = committed.zip(member.matched).map(|(all, matched)| all.saturating_sub(matched)).into();
+        }
+        server
     });
     Ok(ApiResponse::data(&json!({ "config": { "servers": servers.collect::<Value>(), "index": 0 } })))
 }
 
-/// A member is healthy if it keeps up and could lead: a sealed one is not.
+/// A member is healthy if it keeps up and could lead: a sealed one is not. The cluster's health does not
+/// depend on read replicas.
 async fn state(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let node = context.worker.app.barrier.node();
     let candidacies = node.candidacies().await;
     let (leadership, committed) = (*node.leadership().borrow(), node.status().committed.unwrap_or(0));
     let (mut servers, mut voters, mut leader) = (Map::new(), Vec::new(), String::new());
+    let (regions, mut is_healthy) = (regions(context)?, true);
     for (name, member) in members_by_name(context)? {
+        let is_replica = regions.contains_key(&member.node);
         let (leads, votes) = (leadership.leader == Some(member.node), member.role == Role::Voter);
         let role = if votes { "voter" } else { "non-voter" };
         let is_eligible = !votes || candidacies.get(&member.node) == Some(&Candidacy::Willing);
@@ -93,8 +110,9 @@ async fn state(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
             "healthy": is_eligible && (leads || is_caught_up(&member, committed)),
             "status": if leads { "leader" } else { role },
             "version": build::API_VERSION,
-            "node_type": "voter",
+            "node_type": if is_replica { "read-replica" } else { "voter" },
         });
+        is_healthy &= is_replica || server["healthy"] == true;
         if leads {
             leader.clone_from(&name);
         }
@@ -102,7 +120,7 @@ async fn state(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
         servers.insert(name, server);
     }
     Ok(ApiResponse::data(&json!({
-        "healthy": servers.values().all(|server| server["healthy"] == true),
+        "healthy": is_healthy,
         "failure_tolerance": leadership.leader.map_or(0, |_| failure_tolerance(&node.members(), &candidacies)),
         "servers": servers,
         "leader": leader,

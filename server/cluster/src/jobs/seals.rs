@@ -40,7 +40,7 @@ async fn tick(worker: &Worker, state: &mut JobState) -> Result<(), Refusal> {
         return Ok(());
     }
     let seals = Seals::load(worker.reader())?;
-    if seals.awaits(app.cluster.node()) {
+    if seals.awaits(app.cluster.node()) && !app.cluster.own_seal.exists() {
         let failure = key_files::enrol(worker).await.err();
         if let Some(refusal) = failure.as_ref().filter(|_| failure != state.failure) {
             tracing::error!(error = %refusal, "this node has no new key file yet; its present seals still open it");

@@ -55,7 +55,7 @@ async fn watch(worker: &Worker, service: &Service) {
         last_seen = seen;
         let succeeded = match service.probe(app, &record, domain).await {
             Ok(root) if may_unseal(worker) => {
-                let failure = unseal(worker, service, root).await.err();
+                let failure = unseal(worker, service, &record, root).await.err();
                 if let Some(refusal) = failure.as_ref().filter(|_| failure != last_failure) {
                     tracing::error!(error = %refusal, "the key service works, but this node stays sealed; retrying");
                 }
@@ -80,7 +80,7 @@ async fn watch(worker: &Worker, service: &Service) {
 
 /// The record of `service` and its installation. An unreadable state is reported by other jobs.
 fn stored(worker: &Worker, service: &Service) -> Option<(SealRecord, Id)> {
-    let record = seal::records(worker.reader()).ok()?.into_iter().find(|record| record.name() == service.name)?;
+    let record = service.record_in(&super::records(worker).ok()?)?.clone();
     Some((record, seal::installation(worker.reader()).ok()??.domain))
 }
 
@@ -88,7 +88,7 @@ fn may_unseal(worker: &Worker) -> bool {
     worker.app.barrier.is_sealed() && !worker.app.state::<KeyServices>().is_held()
 }
 
-async fn unseal(worker: &Worker, service: &Service, root: RootKey) -> Result<(), Refusal> {
+async fn unseal(worker: &Worker, service: &Service, record: &SealRecord, root: RootKey) -> Result<(), Refusal> {
     let app = &worker.app;
     // As with a manual unseal: one at a time, and loaded keys are never overwritten.
     let _guard = app.rotating.lock().await;
@@ -97,7 +97,11 @@ async fn unseal(worker: &Worker, service: &Service, root: RootKey) -> Result<(),
     }
     let store = app.store.clone();
     let open = move || seal::open_with(&store.reader().map_err(|_| OpenError::Unreadable)?, root);
-    let opened = seal_keys::blocking(open).await?.map_err(|error| Refusal::malformed(error.to_string()))?;
+    let opened = seal_keys::blocking(open).await?;
+    if matches!(opened, Err(OpenError::Keyring(_))) {
+        app.cluster.own_seal.give_up(record);
+    }
+    let opened = opened.map_err(|error| Refusal::malformed(error.to_string()))?;
     let mut audit_context = AuditContext::for_server(&app.barrier);
     audit_context.set(EventKind::SysUnseal, "administer", "system");
     audit_context.object = Some(service.name.as_str());

@@ -7,11 +7,14 @@ use futures_util::future::join_all;
 use keyward_core::error::Refusal;
 use keyward_core::runtime::node_call::{self, NodeCall, NodeResponse};
 use keyward_core::runtime::worker::Worker;
-use keyward_model::Id;
+use keyward_kms::KmsError;
+use keyward_model::{Id, Timestamp};
 use keyward_peers::rows;
 use keyward_state::seal::{SealName, SealRecord, Seals};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+
+use super::Service;
 
 /// Time for a member to call its key service, and to report its last probe.
 const DECRYPT_TIMEOUT: Duration = Duration::from_secs(35);
@@ -47,8 +50,24 @@ struct Answer {
     error: Option<String>,
 }
 
-/// A member and its answer; `None` if it gave none.
-type Reply = (Id, String, Option<Answer>);
+/// A member and its answer.
+struct Reply {
+    member: Id,
+    name: String,
+    is_replica: bool,
+    /// `None` if it gave none.
+    answer: Option<Answer>,
+}
+
+/// A replica's own seal, and its last probe.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct OwnProbe {
+    pub(crate) service: Option<SealName>,
+    pub(crate) key: Option<String>,
+    pub(crate) time: Option<String>,
+    pub(crate) identity: Option<String>,
+    pub(crate) error: Option<String>,
+}
 
 /// Evidence that members have opened one of some records.
 #[derive(Debug, Default)]
@@ -71,16 +90,39 @@ impl Proof {
     }
 }
 
-/// Has every member decrypt one of `records` with its own configuration. Asks nobody if there are none.
+/// Has every member decrypt one of `records` with its own configuration. Asks nobody if there are none. A
+/// replica that does not answer is passed over, so that a lost link cannot stop a change of seals.
 ///
 /// # Errors
 /// The message names each member that opens none of them, and why.
 pub async fn prove(worker: &Worker, records: &[SealRecord], domain: Id) -> Result<Proof, Refusal> {
+    collect_proof(worker, records, domain, true).await
+}
+
+/// Like [`prove`], for an operator who wants to know: every member must answer.
+///
+/// # Errors
+/// As [`prove`].
+pub async fn check(worker: &Worker, record: &SealRecord, domain: Id) -> Result<(), Refusal> {
+    collect_proof(worker, std::slice::from_ref(record), domain, false).await.map(drop)
+}
+
+async fn collect_proof(
+    worker: &Worker,
+    records: &[SealRecord],
+    domain: Id,
+    passes_over_replicas: bool,
+) -> Result<Proof, Refusal> {
     let ask_for =
         async |record: &SealRecord| ask_all(worker, &Question::Decrypt { record: record.clone(), domain }).await;
     let replies = join_all(records.iter().map(ask_for)).await.into_iter().collect::<Result<Vec<_>, _>>()?.into_iter();
     let (mut members, mut failures) = (Vec::new(), Vec::new());
-    for (member, name, answer) in replies.flatten() {
+    for Reply { member, name, is_replica, answer } in replies.flatten() {
+        if answer.is_none() && is_replica && passes_over_replicas {
+            tracing::warn!(name, "a replica does not answer: the key service may not unseal it");
+            members.push(member);
+            continue;
+        }
         let silent = || Some("it does not answer: start it, upgrade it, or remove it from the cluster".to_owned());
         match answer.map_or_else(silent, |answer| answer.error) {
             None => members.push(member),
@@ -103,26 +145,42 @@ pub async fn prove(worker: &Worker, records: &[SealRecord], domain: Id) -> Resul
 /// # Errors
 /// The members cannot be read.
 pub async fn probes(worker: &Worker, name: SealName) -> Result<Value, Refusal> {
-    let rendered = |(_, node, answer): Reply| {
+    let rendered = |Reply { name: node, answer, .. }: Reply| {
         let Answer { time, identity, error } = answer.unwrap_or_default();
         json!({ "node": node, "time": time, "identity": identity, "error": error })
     };
     Ok(ask_all(worker, &Question::LastProbe(name)).await?.into_iter().map(rendered).collect())
 }
 
+/// This node's own seal; `None` if it has no record for the present root key.
+pub(crate) fn own_probe(worker: &Worker) -> Result<Option<OwnProbe>, Refusal> {
+    let record = super::records(worker)?.pop().filter(|_| worker.app.cluster.own_seal.exists());
+    let Some(record) = record else { return Ok(None) };
+    let service = super::service(&worker.app, record.name())?;
+    let probe = service.probe_of(&record);
+    let Answer { time, identity, error } =
+        Answer::of(service, probe.as_ref().map(|probe| probe.time), probe.and_then(|probe| probe.error));
+    Ok(Some(OwnProbe { service: Some(service.name), key: record.service.map(|key| key.key), time, identity, error }))
+}
+
+/// Asks the members that depend on the cluster's seals.
 async fn ask_all(worker: &Worker, question: &Question) -> Result<Vec<Reply>, Refusal> {
     let cluster = &worker.app.cluster;
     let body = Bytes::from(serde_json::to_vec(question).map_err(|error| Refusal::internal(error.to_string()))?);
     let timeout = if matches!(question, Question::LastProbe(_)) { STATUS_TIMEOUT } else { DECRYPT_TIMEOUT };
-    let others = rows::nodes(worker.reader())?.into_iter().filter(|(number, _)| *number != cluster.number());
+    let others = rows::nodes(worker.reader())?.into_iter().filter(|(number, row)| *number != cluster.number() && !row.has_own_seal);
     let others = join_all(others.map(async |(number, row)| {
         let response = node_call::call_member(worker, number, &ASK, body.clone(), (timeout, RESPONSE_BYTES_MAX)).await;
         let response = response.filter(|response| response.status == 200);
-        (row.node, row.name, response.and_then(|response| serde_json::from_slice(&response.body).ok()))
+        let answer = response.and_then(|response| serde_json::from_slice(&response.body).ok());
+        Reply { member: row.node, is_replica: row.is_replica(), name: row.name, answer }
     }));
     let (own, mut replies): (_, Vec<Reply>) = futures_util::future::join(answer(worker, question), others).await;
-    replies.push((cluster.node(), cluster.name().to_owned(), Some(own?)));
-    replies.sort_by(|a, b| a.1.cmp(&b.1));
+    if !cluster.own_seal.exists() {
+        let (name, is_replica) = (cluster.name().to_owned(), worker.app.is_replica());
+        replies.push(Reply { member: cluster.node(), name, is_replica, answer: Some(own?) });
+    }
+    replies.sort_by(|a, b| a.name.cmp(&b.name));
     Ok(replies)
 }
 
@@ -149,9 +207,15 @@ async fn answer(worker: &Worker, question: &Question) -> Result<Answer, Refusal>
             (service, probe.as_ref().map(|probe| probe.time), probe.and_then(|probe| probe.error))
         }
     };
-    Ok(Answer {
-        time: time.map(|time| keyward_model::Timestamp(0).plus_seconds(time.seconds()).rfc3339()),
-        identity: service.client().ok().and_then(|client| client.identity()),
-        error: error.map(|error| service.explain(&error)),
-    })
+    Ok(Answer::of(service, time, error))
+}
+
+impl Answer {
+    fn of(service: &Service, time: Option<Timestamp>, error: Option<KmsError>) -> Self {
+        Self {
+            time: time.map(|time| Timestamp(0).plus_seconds(time.seconds()).rfc3339()),
+            identity: service.client().ok().and_then(|client| client.identity()),
+            error: error.map(|error| service.explain(&error)),
+        }
+    }
 }

@@ -135,7 +135,8 @@ fn other_members(worker: &Worker) -> Result<Vec<Member>, Refusal> {
     Ok(members)
 }
 
-/// Refuses if a member failed, unless such members are skipped and a majority of the voters stays unsealed.
+/// Refuses if a member failed, unless such members are skipped and a majority of the voters stays unsealed. A replica that
+/// does not respond is always skipped: a lost link must not delay the answer to a leaked key.
 fn check_failures<T>(
     worker: &Worker,
     others: &[Member],
@@ -143,8 +144,11 @@ fn check_failures<T>(
     skips: bool,
 ) -> Result<(), Refusal> {
     let each = || others.iter().zip(results);
-    let failures: Vec<_> =
-        each().filter_map(|((_, row), result)| Some(format!("`{}` {}", row.name, result.as_ref().err()?))).collect();
+    let failure = |((_, row), result): (&Member, &Result<T, String>)| {
+        let reason = result.as_ref().err().filter(|reason| !(row.is_replica() && *reason == hand_over::NO_RESPONSE))?;
+        Some(format!("`{}` {reason}", row.name))
+    };
+    let failures: Vec<_> = each().filter_map(failure).collect();
     let mut voters = worker.app.barrier.node().members();
     voters.retain(|member| member.role == Role::Voter);
     let takes_part = |voter: u64| {

@@ -21,13 +21,13 @@ use serde::de::DeserializeOwned;
 use tokio::sync::Mutex;
 
 use super::staged_key;
-use crate::key_services;
+use crate::{key_services, replicas};
 
 /// Time for one call, in which the member may catch up, flush files or call a key service.
 const CALL_TIMEOUT: Duration = Duration::from_secs(20);
 /// Status of a response whose body is the reason of a refusal.
 const REFUSED: u16 = 409;
-const NO_RESPONSE: &str = "does not respond";
+pub(super) const NO_RESPONSE: &str = "does not respond";
 /// Delay before a silent member is asked again, since a busy one may miss the timeout of the connection.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
@@ -160,7 +160,10 @@ async fn follow(worker: &Worker, peer: u64) -> Result<(), Refusal> {
 async fn offer(worker: &Worker, peer: u64, body: &[u8]) -> Result<Vec<u8>, Refusal> {
     let mut offer = worker.app.state::<Offer>().0.lock().await;
     follow(worker, peer).await?;
-    if let Some(record) = serde_json::from_slice::<Option<SealRecord>>(body).map_err(|_| Refusal::MalformedSilent)? {
+    let relied_on = serde_json::from_slice::<Option<SealRecord>>(body).map_err(|_| Refusal::MalformedSilent)?;
+    if worker.app.cluster.own_seal.exists() {
+        replicas::seal::check(&worker.app).await?;
+    } else if let Some(record) = relied_on {
         let domain = worker.app.barrier.keyring()?.domain();
         key_services::unwrap(&worker.app, &record, domain).await?;
     }
@@ -177,7 +180,12 @@ async fn receive(worker: &Worker, peer: u64, body: &[u8]) -> Result<Option<SealR
     let attempt = Attempt::load(worker, peer, app.cluster.number())?;
     let root = recipient.open(&Envelope { encapsulated, sealed }, &attempt);
     let root = Arc::new(root.map_err(|error| Refusal::malformed(error.to_string()))?);
-    let record = staged_key::wrap(app, &root).await?;
+    let record = if app.cluster.own_seal.exists() {
+        replicas::seal::stage(app, &root).await?;
+        None
+    } else {
+        staged_key::wrap(app, &root).await?
+    };
     app.barrier.key_slot().expect_root(root);
     tracing::info!("this node was given the next root key");
     Ok(record)

@@ -159,6 +159,7 @@ const SETTINGS: &[(&str, &str)] = &[
     ("cluster.settle_s", "a number of seconds, like 10"),
     ("cluster.leader_timeout_ms", "a number of milliseconds, like 3000"),
     ("cluster.arrive_s", "a number of seconds, like 3600"),
+    ("cluster.replica_wait_s", "a number of seconds, like 3600"),
     ("cluster.stale_max_s", "a number of seconds, like 60"),
     ("cluster.certificate_s", "a number of seconds, like 86400"),
 ];

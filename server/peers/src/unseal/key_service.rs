@@ -9,6 +9,7 @@ use keyward_kms::{Cause, Encrypted, KeyService, KmsError};
 use keyward_model::{Clock, Id};
 use keyward_node::config;
 use keyward_state::seal::{EncryptedKey, SealRecord};
+use subtle::ConstantTimeEq as _;
 
 /// Encrypts the key of a new record for the installation `domain`.
 ///
@@ -17,6 +18,18 @@ use keyward_state::seal::{EncryptedKey, SealRecord};
 pub async fn encrypt(service: &dyn KeyService, key: &[u8; 32], domain: Id) -> Result<EncryptedKey, KmsError> {
     let Encrypted { key, ciphertext } = service.encrypt(key, &context(domain)).await?;
     Ok(EncryptedKey { key, ciphertext: STANDARD.encode(ciphertext) })
+}
+
+/// Like [`encrypt`], and checks that the service decrypts the result.
+///
+/// # Errors
+/// A call fails, or returns another key.
+pub async fn encrypt_verified(service: &dyn KeyService, key: &[u8; 32], domain: Id) -> Result<EncryptedKey, KmsError> {
+    let encrypted = service.encrypt(key, &context(domain)).await?;
+    if !bool::from(service.decrypt(&encrypted, &context(domain)).await?.expose().as_slice().ct_eq(key)) {
+        return Err(KmsError::new(Cause::WrongKey, "the service does not decrypt what it has encrypted"));
+    }
+    Ok(EncryptedKey { key: encrypted.key, ciphertext: STANDARD.encode(encrypted.ciphertext) })
 }
 
 /// Unwraps the root key from `record`.

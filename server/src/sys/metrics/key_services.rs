@@ -1,16 +1,15 @@
 //! Metrics of key services. A node without one has no series.
 
-use keyward_cluster::key_services::KeyServices;
+use keyward_cluster::key_services::{self, KeyServices};
 use keyward_core::runtime::worker::Worker;
-use keyward_state::seal::Seals;
 
 use super::Collector;
 
 impl Collector {
     pub(super) fn key_services(&mut self, worker: &Worker) {
         // If the state is unreadable, other metrics report it.
-        let seals = Seals::load(worker.reader());
-        let services = seals.map(|seals| worker.app.state::<KeyServices>().measurements(&seals)).unwrap_or_default();
+        let records = key_services::records(worker);
+        let services = records.map(|records| worker.app.state::<KeyServices>().measurements(&records)).unwrap_or_default();
         let (mut failing, mut latency, mut errors) = (Vec::new(), Vec::new(), Vec::new());
         for measured in services {
             let service = ("service", measured.name.as_str());

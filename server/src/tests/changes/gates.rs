@@ -162,3 +162,16 @@ fn login_enforcements_and_mfa_methods() {
         assert!(status == 403 && refusal.to_string().contains("generated a second factor"), "{refusal}");
     });
 }
+
+#[test]
+fn join_tokens_of_replicas() {
+    let on_any_port = |config: &mut keyward_node::config::Config| config.cluster.listen = Some(([127, 0, 0, 1], 0).into());
+    on_a_node_with(on_any_port, async |worker, _| {
+        let team = Team::new(worker).await;
+        team.require(1).await;
+        let (request, summary) =
+            (json!({ "replica": true, "region": "eu" }), "admit a new node, which gets all data and the root key");
+        let shown = team.needs_approval("POST", "sys/cluster/join-token", &request, summary).await;
+        assert!(shown["diff"].as_str().unwrap().contains("+read replica in region: eu\n"), "{shown}");
+    });
+}

@@ -37,7 +37,7 @@ pub(crate) fn config(dir: &Path, name: &str) -> Config {
 }
 
 /// Starts and initialises a single-node cluster. Returns the node and its root token.
-fn founder(dir: &Path, name: &str) -> (Running, String) {
+pub(crate) fn founder(dir: &Path, name: &str) -> (Running, String) {
     let running = boot::start(config(dir, name), None).unwrap();
     let (status, keys) = http_request(running.app.config.listen.address, "", "POST", "sys/init", "{}");
     assert_eq!(status, 200, "{keys}");

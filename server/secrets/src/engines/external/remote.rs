@@ -222,6 +222,10 @@ pub fn renew_sessions(worker: &Worker) -> Result<(), Refusal> {
     mounts.retain(|mount| regions::is_served(&mount.regions, worker.app.region()));
     worker.app.state::<ProviderCache>().retain(&mounts);
     for mount in mounts.into_iter().filter(|mount| mount.external_store().is_some_and(|name| NAMES.contains(&name))) {
+        // A replica calls a store only for its clients, and keeps just the sessions that they opened.
+        if worker.app.is_replica() && worker.app.state::<ProviderCache>().peek::<Remote>(&mount).is_none() {
+            continue;
+        }
         let remote = match remote(worker, &mount) {
             // Requests to this mount report its settings.
             Err(Refusal::Store(_)) => continue,
