@@ -197,7 +197,8 @@ fn replica(survey: &Survey, member: &Member, report: &mut Report) {
         report.fail(Check::Peers, &what, "it cannot connect again", &replace).see("replicas")
     } else if !is_connected(member) {
         let since = member.last_heard_ms.map(|ms| format!("; last heard {} ago", span(ms / 1000)));
-        let what = format!("{role}, does not answer{}{}", since.unwrap_or_default(), cause(member.link_error.as_deref()));
+        let what =
+            format!("{role}, does not answer{}{}", since.unwrap_or_default(), cause(member.link_error.as_deref()));
         let why = "if it runs, it serves old data until replica.stale_max_s, and then none";
         let fix = format!("{LOG}    # on {name}\n{replace}    # if its machine or disk is lost");
         report.warn(Check::Peers, &what, why, &fix).see("replicas")
@@ -265,7 +266,11 @@ fn lag(survey: &Survey, report: &mut Report) {
     let lags: Vec<_> = connected.filter_map(|member| Some((member, member.lag?))).collect();
     for (member, lag) in lags.iter().filter(|(_, lag)| *lag > LAG_MAX) {
         let name = survey.name(member);
-        let why = if member.is_replica() { "it serves old data" } else { "its reads are slow, and it cannot take over at once" };
+        let why = if member.is_replica() {
+            "it serves old data"
+        } else {
+            "its reads are slow, and it cannot take over at once"
+        };
         let fix = format!("iostat -x 1    # on {name}, if the lag does not shrink");
         report.warn(Check::Lag, &format!("{lag} log entries behind"), why, &fix).on(Some(&name)).see("cluster");
     }

@@ -200,7 +200,8 @@ fn region_of_new_node(
 /// Describes a join token to its approvers. A member's key file can generate a root token that turns approvals off.
 fn describe_join(ttl_s: i64, name: Option<&str>, replaces: Option<u64>, region: Option<&str>) -> Change {
     let replaces = replaces.map(|number| format!("replaces: {}\n", hex_number(number))).unwrap_or_default();
-    let region = region.map(|region| format!("read replica in region: {}\n", if region.is_empty() { "(none)" } else { region }));
+    let region =
+        region.map(|region| format!("read replica in region: {}\n", if region.is_empty() { "(none)" } else { region }));
     let text = format!("name: {}\nttl: {ttl_s}s\n{replaces}{}", name.unwrap_or("(any)"), region.unwrap_or_default());
     Change::new("join token", "admit a new node, which gets all data and the root key").with_texts("", text)
 }

@@ -29,9 +29,9 @@ use keyward_peers::wire::{
     ApiAuthority, Join, JoinResponse, NodeInfo, RejectReason, Renew, Request, Welcome, is_version,
 };
 use keyward_peers::{rows, wire};
+use keyward_state::Draft;
 use keyward_state::seal::root::RootRotation;
 use keyward_state::seal::{self, NewSeal, Seals};
-use keyward_state::Draft;
 use sha2::{Digest as _, Sha256};
 
 use super::rotation;

@@ -75,7 +75,8 @@ pub async fn enrol(worker: &Worker) -> Result<(), Refusal> {
 /// # Errors
 /// A row cannot be read.
 pub fn members(worker: &Worker, draft: &mut Draft<'_>) -> Result<Vec<Id>, Refusal> {
-    let ids: Vec<Id> = rows::draft_nodes(draft)?.iter().filter(|(_, row)| !row.has_own_seal).map(|(_, row)| row.node).collect();
+    let ids: Vec<Id> =
+        rows::draft_nodes(draft)?.iter().filter(|(_, row)| !row.has_own_seal).map(|(_, row)| row.node).collect();
     Ok(if ids.is_empty() { vec![worker.app.cluster.node()] } else { ids })
 }
 

@@ -163,7 +163,8 @@ impl KeyServices {
 
     /// The metrics of the services that are configured or among the `records`.
     pub fn measurements(&self, records: &[SealRecord]) -> Vec<Measurements> {
-        let used = self.services.iter().filter(|service| service.client.is_ok() || service.record_in(records).is_some());
+        let used =
+            self.services.iter().filter(|service| service.client.is_ok() || service.record_in(records).is_some());
         let measure = |service: &Service| {
             let errors = lock(&service.errors);
             let count = |cause: Cause| (cause.name(), errors.get(&cause).copied().unwrap_or(0));

@@ -159,8 +159,10 @@ async fn list(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
         "wrong_key_file": has_wrong_key_file(context, &seals)?.then(|| context.worker.app.cluster.name()),
     });
     let mut own_seals = Vec::new();
-    for (_, row, report) in replicas::reports(context.worker).await?.into_iter().filter(|(_, row, _)| row.has_own_seal) {
-        let OwnProbe { service, key, time, identity, error } = report.and_then(|report| report.own_seal).unwrap_or_default();
+    for (_, row, report) in replicas::reports(context.worker).await?.into_iter().filter(|(_, row, _)| row.has_own_seal)
+    {
+        let OwnProbe { service, key, time, identity, error } =
+            report.and_then(|report| report.own_seal).unwrap_or_default();
         let probe = json!({ "node": row.name, "time": time, "identity": identity, "error": error });
         own_seals.push(json!({ "name": service, "key": key, "probes": [probe] }));
     }

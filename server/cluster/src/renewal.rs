@@ -371,7 +371,9 @@ async fn request_certificate(worker: &Worker, member: &Member, params: &Renew) -
         JoinResponse::Refused { why: RejectReason::Stranger, .. } => Ok(Reply::IssueOutcome(IssueOutcome::NotMember)),
         JoinResponse::Refused { why: RejectReason::Copied, .. } => Ok(Reply::IssueOutcome(IssueOutcome::Copied)),
         JoinResponse::Refused { text, .. } => Err(io::Error::other(text)),
-        JoinResponse::KeyServices { .. } | JoinResponse::OwnSeal { .. } => Err(io::Error::other("the response is not one to a renewal")),
+        JoinResponse::KeyServices { .. } | JoinResponse::OwnSeal { .. } => {
+            Err(io::Error::other("the response is not one to a renewal"))
+        }
     }
 }
 

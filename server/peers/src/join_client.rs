@@ -396,7 +396,8 @@ async fn request_join(
                     }
                     Ok(JoinOutcome::OwnSeal(domain)) => {
                         let (key, encrypted) = own_seal_key(config, token.cluster, domain, entropy).await?;
-                        (request.seal_key, own_key) = (Some(Secret::new(STANDARD.encode(key.expose()))), Some(encrypted));
+                        (request.seal_key, own_key) =
+                            (Some(Secret::new(STANDARD.encode(key.expose()))), Some(encrypted));
                     }
                     Ok(JoinOutcome::RetryLater(text)) => {
                         later = true;

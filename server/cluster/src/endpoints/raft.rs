@@ -79,7 +79,8 @@ fn configuration(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal>
         });
         if let Some(region) = regions.get(&member.node) {
             server["keyward_region"] = region.as_str().into();
-            server["keyward_lag"] = committed.zip(member.matched).map(|(all, matched)| all.saturating_sub(matched)).into();
+            server["keyward_lag"] =
+                committed.zip(member.matched).map(|(all, matched)| all.saturating_sub(matched)).into();
         }
         server
     });

@@ -168,7 +168,9 @@ async fn ask_all(worker: &Worker, question: &Question) -> Result<Vec<Reply>, Ref
     let cluster = &worker.app.cluster;
     let body = Bytes::from(serde_json::to_vec(question).map_err(|error| Refusal::internal(error.to_string()))?);
     let timeout = if matches!(question, Question::LastProbe(_)) { STATUS_TIMEOUT } else { DECRYPT_TIMEOUT };
-    let others = rows::nodes(worker.reader())?.into_iter().filter(|(number, row)| *number != cluster.number() && !row.has_own_seal);
+    let others = rows::nodes(worker.reader())?
+        .into_iter()
+        .filter(|(number, row)| *number != cluster.number() && !row.has_own_seal);
     let others = join_all(others.map(async |(number, row)| {
         let response = node_call::call_member(worker, number, &ASK, body.clone(), (timeout, RESPONSE_BYTES_MAX)).await;
         let response = response.filter(|response| response.status == 200);

@@ -9,7 +9,8 @@ impl Collector {
     pub(super) fn key_services(&mut self, worker: &Worker) {
         // If the state is unreadable, other metrics report it.
         let records = key_services::records(worker);
-        let services = records.map(|records| worker.app.state::<KeyServices>().measurements(&records)).unwrap_or_default();
+        let services =
+            records.map(|records| worker.app.state::<KeyServices>().measurements(&records)).unwrap_or_default();
         let (mut failing, mut latency, mut errors) = (Vec::new(), Vec::new(), Vec::new());
         for measured in services {
             let service = ("service", measured.name.as_str());

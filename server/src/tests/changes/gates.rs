@@ -165,7 +165,8 @@ fn login_enforcements_and_mfa_methods() {
 
 #[test]
 fn join_tokens_of_replicas() {
-    let on_any_port = |config: &mut keyward_node::config::Config| config.cluster.listen = Some(([127, 0, 0, 1], 0).into());
+    let on_any_port =
+        |config: &mut keyward_node::config::Config| config.cluster.listen = Some(([127, 0, 0, 1], 0).into());
     on_a_node_with(on_any_port, async |worker, _| {
         let team = Team::new(worker).await;
         team.require(1).await;

@@ -178,7 +178,9 @@ fn replicas_need_their_format_and_have_their_own_limit() {
     write(&one, |draft| {
         let voters = (1..MEMBERS_MAX).map(|_| None);
         let regions = voters.chain((1..REPLICAS_MAX).map(|_| Some("eu")));
-        (1_u8..).zip(regions).try_for_each(|(at, region)| rows::put_node(draft, at.into(), &row(at, formats::REPLICAS, region)))
+        (1_u8..)
+            .zip(regions)
+            .try_for_each(|(at, region)| rows::put_node(draft, at.into(), &row(at, formats::REPLICAS, region)))
     });
     let full = |name, request| join(&config(dir.path(), name), &create_join_token(&one, request)).unwrap_err();
     assert!(full("voter", &json!({})).to_string().contains("9 members already"));
