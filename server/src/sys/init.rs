@@ -291,7 +291,7 @@ async fn seal_now(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     context.update_audit(|audit_context| audit_context.set(EventKind::SysSeal, "administer", "system"));
     let worker = context.worker;
     if worker.app.barrier.is_sealed() {
-        if worker.app.state::<KeyServices>().may_unseal(&keyward_cluster::key_services::records(worker)?) {
+        if worker.app.state::<KeyServices>().may_unseal(&key_services::records(worker)?) {
             return Err(Refusal::Unavailable(
                 "this node is asking a key service to unseal it: stop it, or seal it once it is unsealed".into(),
             ));
