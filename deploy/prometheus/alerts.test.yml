@@ -77,6 +77,8 @@ tests:
   - interval: 1m
     input_series:
       - {series: 'up{job="keyward", instance="node1"}', values: 1x10 1x10}
+      - {series: 'up{job="keyward", instance="replica1"}', values: 1x10 1x10}
+      - {series: 'keyward_replica{job="keyward", instance="replica1"}', values: 1x10 1x10}
       - {series: 'keyward_voters{job="keyward", instance="node1"}', values: 3x10 3x10}
       - {series: 'keyward_leader_known{job="keyward", instance="node1"}', values: 1x10 0x10}
     alert_rule_test:
@@ -88,6 +90,19 @@ tests:
             exp_annotations:
               summary: quorum lost; at least half of the voters of keyward are down
               runbook: docs/operate/incidents/lost-quorum.md
+
+  - interval: 1m
+    input_series:
+      - {series: 'keyward_replica_age_seconds{job="keyward", instance="replica1"}', values: 0.3x10 30+60x10}
+    alert_rule_test:
+      - {alertname: KeywardReplicaStale, eval_time: 10m, exp_alerts: []}
+      - alertname: KeywardReplicaStale
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {job: keyward, instance: replica1, severity: critical}
+            exp_annotations:
+              summary: the replica replica1 is cut off from the voters or far behind them
+              runbook: docs/operate/incidents/replica-cut-off.md
 
   - interval: 1m
     input_series:

@@ -57,12 +57,20 @@ groups:
           runbook: docs/operate/incidents/no-leader.md
 
       - alert: KeywardQuorumLost
-        expr: sum by (job) (up) <= max by (job) (keyward_voters) / 2 and max by (job) (keyward_leader_known) == 0
+        expr: sum by (job) (up unless on (job, instance) keyward_replica == 1) <= max by (job) (keyward_voters) / 2 and max by (job) (keyward_leader_known) == 0
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: "quorum lost; at least half of the voters of {{ $labels.job }} are down"
           runbook: docs/operate/incidents/lost-quorum.md
+
+      - alert: KeywardReplicaStale
+        expr: keyward_replica_age_seconds > 60
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "the replica {{ $labels.instance }} is cut off from the voters or far behind them"
+          runbook: docs/operate/incidents/replica-cut-off.md
 
       - alert: KeywardMemberBehind
         expr: keyward_member_silence_seconds > 10 or keyward_member_lag_entries > 10000

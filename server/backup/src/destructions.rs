@@ -49,6 +49,7 @@ const NOT_RECORDED: &str = "destructions are not recorded before format 10 of th
 pub const ENDPOINTS: &[Endpoint] = &[Endpoint {
     name: "sys.backups.destructions",
     pattern: "backups/destructions",
+    never_stale: true,
     audit: AuditSpec::system("list of destructions"),
     handler: Handler::Async(|context, _| Box::pin(download(context))),
     ..Endpoint::READ

@@ -10,6 +10,7 @@ pub mod error_response;
 pub mod evidence;
 pub mod idempotency_key;
 mod progress;
+pub mod staleness;
 mod strict;
 pub mod ticket;
 pub mod upload;
@@ -38,6 +39,7 @@ use crate::error::Refusal;
 use crate::request::consultation::Consultation;
 use crate::request::evidence::DpopContext;
 use crate::request::idempotency_key::IdempotencyKey;
+use crate::request::staleness::Staleness;
 use crate::request::ticket::CheckedTicket;
 use crate::request::upload::Upload;
 
@@ -167,6 +169,8 @@ pub struct Request {
     consultation: OnceCell<Arc<Consultation>>,
     /// The name of the endpoint that it was last routed to, for the metrics.
     pub endpoint: Cell<Option<&'static str>>,
+    /// Whether a read replica handles it on a state that may be out of date.
+    pub staleness: Staleness,
     /// The body's reservation in the memory budget for bodies.
     _reservation: Option<BodyReservation>,
 }
@@ -392,6 +396,7 @@ impl Head {
             ticket: OnceCell::new(),
             consultation: OnceCell::new(),
             endpoint: Cell::new(None),
+            staleness: Staleness::default(),
             _reservation: None,
         };
         if let Err(refusal) = request.read_headers() {
@@ -501,6 +506,7 @@ impl Request {
             ticket: self.ticket.clone(),
             consultation: self.consultation.get().map_or_else(OnceCell::new, |own| Arc::new(own.renewed()).into()),
             endpoint: self.endpoint.clone(),
+            staleness: self.staleness.clone(),
             _reservation: None,
             ..*self
         }

@@ -14,6 +14,7 @@ pub mod node_call;
 pub mod observer;
 pub mod pause;
 pub mod remote;
+pub mod replica;
 pub mod rollups;
 pub mod row_cache;
 pub mod shared_limit;

@@ -17,6 +17,7 @@ mod flags;
 mod notifications;
 mod outbound;
 mod pdp;
+mod replica;
 mod rotation;
 mod seal;
 mod settings;
@@ -32,6 +33,7 @@ pub use self::flags::Flags;
 pub use self::notifications::Notifications;
 pub use self::outbound::Outbound;
 pub use self::pdp::PdpMode;
+pub use self::replica::Replica;
 pub use self::rotation::Rotation;
 pub use self::seal::{Seal, SealKind};
 pub use self::telemetry::Telemetry;
@@ -93,6 +95,8 @@ pub struct Config {
     pub enforcement: Enforcement,
     /// Cluster membership and advertised names.
     pub cluster: Cluster,
+    /// The limits of a read replica.
+    pub replica: Replica,
     /// The flags that the settings above were changed by.
     #[serde(skip)]
     pub flags: Flags,
@@ -321,6 +325,7 @@ impl Default for Config {
             limits: Limits::default(),
             enforcement: Enforcement::default(),
             cluster: Cluster::default(),
+            replica: Replica::default(),
             flags: Flags::default(),
         }
     }
@@ -516,6 +521,7 @@ impl Config {
         self.rotation.check().map_err(ConfigError::Value)?;
         self.notifications.check().map_err(ConfigError::Value)?;
         self.tenants.check().map_err(ConfigError::Value)?;
+        self.replica.check().map_err(ConfigError::Value)?;
         self.telemetry.check().map_err(ConfigError::Value)?;
         self.enforcement.check().map_err(ConfigError::Value)?;
         if let Some(folder) = &self.enforcement.file_mount_path {

@@ -31,6 +31,7 @@ const ENDPOINTS: &[Endpoint] = &[Endpoint {
     name: "events.watch",
     pattern: "",
     guard: Guard::Custom,
+    never_stale: true,
     audit: AuditSpec::new(EventKind::SysRead, "read", "events"),
     handler: Handler::Sync(|context, _| watch(context)),
     ..Endpoint::READ

@@ -5,6 +5,7 @@
 //! headers that clients cannot set. A request is forwarded at most one hop.
 
 mod relayed;
+mod replica;
 
 use std::net::IpAddr;
 use std::rc::Rc;
@@ -71,7 +72,8 @@ const ADDRESS: HeaderName = HeaderName::from_static("x-keyward-address");
 const VIA: HeaderName = HeaderName::from_static("x-keyward-via");
 /// The client certificate whose key the client proved to the forwarding node.
 const CERTIFICATE: HeaderName = HeaderName::from_static("x-keyward-certificate");
-/// The requested read consistency. `stale` is served at once from local state, unless that is too old.
+/// The requested read consistency. `stale` is served at once from local state, unless that is too old. `strong` rules that
+/// out on a read replica.
 const CONSISTENCY: HeaderName = HeaderName::from_static("x-keyward-consistency");
 /// Maximum age of a stale read, in milliseconds.
 const AGE_MAX: HeaderName = HeaderName::from_static("x-keyward-max-age-ms");
@@ -118,10 +120,25 @@ async fn try_dispatch(
     request: &Rc<Request>,
 ) -> Result<Response<Body>, Refusal> {
     let node = worker.app.barrier.node();
-    let respond = |reply: ApiResponse| reply.into_response(request.id, request.head);
-    if node.is_alone() || worker.app.barrier.is_sealed() || Route::find(worker, request).is_local() {
-        return pep::enforce(worker, request).await.map(respond).map_err(refusal_of);
+    let route = (!node.is_alone() && !worker.app.barrier.is_sealed()).then(|| Route::find(worker, request));
+    match route.filter(|route| !route.is_local()) {
+        None => {
+            let reply = pep::enforce(worker, request).await.map_err(refusal_of)?;
+            Ok(reply.into_response(request.id, request.head))
+        }
+        Some(route) if worker.app.is_replica() => Box::pin(replica::dispatch(worker, line, request, route)).await,
+        Some(_) => on_current_state(worker, line, request, false).await,
     }
+}
+
+/// Handles a request after a read point, or has the leader handle it. `force_leader` rules out the first.
+async fn on_current_state(
+    worker: &Rc<Worker>,
+    line: &RequestLine,
+    request: &Rc<Request>,
+    mut force_leader: bool,
+) -> Result<Response<Body>, Refusal> {
+    let node = worker.app.barrier.node();
     let started = Instant::now();
     // Slow links delay both the detection of a lost leader and the election.
     let leader_wait = || LEADER_WAIT + 2 * node.margin();
@@ -129,7 +146,6 @@ async fn try_dispatch(
     // The error to return if no node accepts the request.
     let mut last = ForwardReason::NotLeader;
     let mut leadership = node.leadership();
-    let mut force_leader = false;
     loop {
         // The mount table may have changed.
         let route = Route::find(worker, request);
@@ -170,7 +186,7 @@ async fn try_dispatch(
                     {
                         return Err(Refusal::OutcomeUnknown);
                     }
-                    let mut response = respond(reply);
+                    let mut response = reply.into_response(request.id, request.head);
                     if age_ms > 0 {
                         response.headers_mut().insert(AGE, HeaderValue::from(age_ms));
                     }
@@ -222,13 +238,18 @@ fn refusal_of(reason: ForwardReason) -> Refusal {
 
 /// Handles a request forwarded by `peer`. Returns an internal status if this node is not the leader, `peer` is not a
 /// member, or the outcome is unknown and the request may be retried.
-pub(crate) async fn handle_forwarded(worker: &Rc<Worker>, peer: u64, request: &Rc<Request>) -> ApiResponse {
+pub(crate) async fn handle_forwarded(worker: &Rc<Worker>, peer: u64, request: &Rc<Request>) -> Response<Body> {
     spans::describe(worker, request);
-    match try_handle_forwarded(worker, peer, request).await {
+    let reply = match try_handle_forwarded(worker, peer, request).await {
         Ok(reply) => reply,
         Err(ForwardReason::NotLeader) => ApiResponse::empty(NOT_LEADER),
         Err(ForwardReason::OutcomeUnknown) => ApiResponse::empty(OUTCOME_UNKNOWN),
+    };
+    let mut response = reply.into_response(request.id, request.head);
+    if request.headers.contains_key(&replica::WANTS_APPLIED) {
+        replica::add_applied(worker, response.headers_mut());
     }
+    response
 }
 
 async fn try_handle_forwarded(
@@ -257,12 +278,13 @@ async fn wait_for_read_point(worker: &Worker, request: &Request, route: &Route) 
         // Committing proves leadership without an extra round trip; the PEP confirms leadership in the remaining cases.
         return Ok(Some(0));
     }
-    if !node.is_leader() && request.headers.get(&CONSISTENCY).is_some_and(|value| value == "stale") {
+    let accepts_stale = request.headers.get(&CONSISTENCY).is_some_and(|value| value == "stale");
+    // A replica has tried its own state already.
+    if accepts_stale && !node.is_leader() && !worker.app.is_replica() {
         let age_ms = node.staleness().map_or(u64::MAX, |age| u64::try_from(age.as_millis()).unwrap_or(u64::MAX)).max(1);
-        let wanted = request.headers.get(&AGE_MAX).and_then(|value| value.to_str().ok()?.parse().ok());
         // The token is checked against the same stale state, so the server, not the client, caps the age.
         let limit_ms = worker.app.config.cluster.stale_max_s.saturating_mul(1000);
-        if age_ms <= wanted.unwrap_or(AGE_MAX_DEFAULT_MS).min(limit_ms) {
+        if age_ms <= max_age_ms(request).unwrap_or(AGE_MAX_DEFAULT_MS).min(limit_ms) {
             return Ok(Some(age_ms));
         }
     }
@@ -281,6 +303,11 @@ async fn wait_for_read_point(worker: &Worker, request: &Request, route: &Route) 
     }
 }
 
+/// The oldest state that the client accepts, if it says so.
+fn max_age_ms(request: &Request) -> Option<u64> {
+    request.headers.get(&AGE_MAX)?.to_str().ok()?.parse().ok()
+}
+
 /// Forwards a request to the leader.
 async fn forward_to_leader(
     worker: &Worker,
@@ -297,7 +324,12 @@ async fn forward_to_leader(
         timeout_at(until, node_call::link(worker, leader)).await
     };
     let sent = match linked.ok().flatten() {
-        Some(sender) => try_send(worker, sender, line, request, &span).await,
+        // A silent leader is replaced long before its connection times out.
+        Some(sender) => tokio::select! {
+            biased;
+            sent = try_send(worker, sender, line, request, &span) => sent,
+            () = worker.app.barrier.node().wait_lost(leader) => Err(ForwardReason::OutcomeUnknown),
+        },
         None => Err(ForwardReason::NotLeader),
     };
     if sent.is_err() {
@@ -322,6 +354,9 @@ async fn try_send(
     let (body, release) = forwarded_body(line, request).ok_or(ForwardReason::NotLeader)?;
     let mut forwarded = forwarded_request(line, request, body).ok_or(ForwardReason::NotLeader)?;
     spans::continue_on_leader(span, forwarded.headers_mut());
+    if worker.app.is_replica() {
+        forwarded.headers_mut().insert(replica::WANTS_APPLIED, HeaderValue::from_static("1"));
+    }
     worker.app.traffic.forwarded.increment();
     let wait = if request.upload.is_some() && release.is_none() { UPLOAD_TIMEOUT } else { RESPONSE_TIMEOUT };
     let response = match timeout(wait, sender.try_send_request(forwarded)).await {
@@ -433,8 +468,9 @@ pub(crate) fn via(headers: &mut HeaderMap) -> Option<Method> {
 
 /// Removes the internal headers from a client's request, where they cannot be trusted.
 pub(crate) fn strip(headers: &mut HeaderMap) {
-    static INTERNAL: [HeaderName; 6] = [CLIENT, REQUEST, ADDRESS, VIA, CERTIFICATE, node_call::TRACE_HEADER];
-    // Comparing the few names of a request is faster than six lookups.
+    static INTERNAL: [HeaderName; 7] =
+        [CLIENT, REQUEST, ADDRESS, VIA, CERTIFICATE, node_call::TRACE_HEADER, replica::WANTS_APPLIED];
+    // Comparing the few names of a request is faster than seven lookups.
     if headers.keys().any(|name| INTERNAL.contains(name)) {
         for name in &INTERNAL {
             headers.remove(name);

@@ -283,7 +283,7 @@ async fn handle_forwarded(worker: &Rc<Worker>, peer: u64, mut request: HttpReque
             if let Some(via) = via {
                 request = request.via_router(via);
             }
-            forward::handle_forwarded(worker, peer, &Rc::new(request)).await.into_response(id, head)
+            forward::handle_forwarded(worker, peer, &Rc::new(request)).await
         }
         Err(EarlyResponse::Refused(refusal)) => {
             rejection(&pep::reject_malformed(worker, id, source, api, refusal).await, id, api, head)

@@ -33,6 +33,8 @@ mod notifications;
 
 mod plain;
 
+mod replica;
+
 mod requests;
 
 mod retention;
@@ -143,6 +145,7 @@ fn text(worker: &Worker) -> Result<String, Refusal> {
     collector.raft(app, &status, &totals);
     collector.disk(app);
     collector.members(worker, &status);
+    collector.replica(app);
     collector.traffic(app);
     collector.requests(app, &totals);
     collector.logins(app, &totals);

@@ -10,6 +10,7 @@ use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::endpoint::{Endpoint, Guard, Handler, RunsOn, SYS_READ};
 use keyward_core::runtime::pause;
+use keyward_core::runtime::replica::Freshness;
 use keyward_core::runtime::worker::Worker;
 use keyward_model::Timestamp;
 use keyward_node::build;
@@ -111,11 +112,13 @@ fn health(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
     let sealed_code = number("sealedcode", 503)?;
     let uninit = number("uninitcode", 501)?;
     let standby_code = number("standbycode", 429)?;
-    let standby_ok = match context.params.get("standbyok") {
-        None => false,
-        Some(_) => context.params.bool("standbyok").map_err(|_| Refusal::MalformedSilent)?.unwrap_or(false),
+    let flag = |name: &str| match context.params.get(name) {
+        None => Ok(false),
+        Some(_) => context.params.bool(name).map(Option::unwrap_or_default).map_err(|_| Refusal::MalformedSilent),
     };
     let worker = context.worker;
+    let freshness = worker.app.is_replica().then(|| worker.app.state::<Freshness>());
+    let standby_ok = flag("standbyok")? || (freshness.is_some() && flag("perfstandbyok")?);
     let is_leader = worker.app.barrier.node().is_leader();
     let installation = seal::installation(worker.reader())?;
     let sealed = worker.app.barrier.is_sealed();
@@ -126,10 +129,13 @@ fn health(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
         (Some(_), false) => {
             let code = if standby_ok { active } else { standby_code };
             // A standby reported as healthy receives requests, which it cannot serve without a leader, or while its
-            // audit sinks stop it.
-            let leaderless = || worker.app.barrier.node().leadership().borrow().leader.is_none();
+            // audit sinks stop it. A replica outlasts its leader for a time.
+            let can_serve = || match freshness {
+                Some(freshness) => freshness.can_serve(&worker.app),
+                None => worker.app.barrier.node().leadership().borrow().leader.is_some(),
+            };
             let is_stopped = worker.app.is_audit_stopped.load(std::sync::atomic::Ordering::Relaxed);
-            if code < 400 && (is_stopped || leaderless()) { sealed_code } else { code }
+            if code < 400 && (is_stopped || !can_serve()) { sealed_code } else { code }
         }
     };
     let standby = sealed || !is_leader;
@@ -138,7 +144,7 @@ fn health(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
         "initialized": installation.is_some(),
         "sealed": sealed,
         "standby": standby,
-        "performance_standby": false,
+        "performance_standby": freshness.is_some() && !sealed,
         "replication_performance_mode": mode,
         "replication_dr_mode": if standby { "unknown" } else { "disabled" },
         "server_time_utc": worker.app.barrier.now().seconds(),

@@ -11,4 +11,5 @@ mod pep;
 pub(super) mod rules;
 mod sampling;
 mod sender;
+mod staleness;
 mod token_reaper;

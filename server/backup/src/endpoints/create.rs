@@ -20,6 +20,7 @@ use crate::status::CompletedBackup;
 pub const ENDPOINTS: &[Endpoint] = &[Endpoint {
     name: "sys.snapshot.read",
     pattern: "storage/raft/snapshot",
+    never_stale: true,
     audit: AuditSpec::system("backup"),
     handler: Handler::Sync(download),
     ..Endpoint::READ

@@ -155,6 +155,14 @@ impl<'a, O> Authorization<'a, O> {
 }
 
 impl Authorization<'_, Read> {
+    /// Checks that this node's state is recent enough for a value of this classification.
+    ///
+    /// # Errors
+    /// [`Refusal::NotLeader`]: a read replica must repeat the request on the current state.
+    pub fn check_staleness(&self, classification: u8) -> Result<(), Refusal> {
+        self.authorizer.map_or(Ok(()), |authorizer| authorizer.staleness().check_classification(classification))
+    }
+
     /// Counts a value that the caller receives, uses or copies in the metrics. Only KV version 2 secrets of this server have a
     /// `classification` of their own.
     pub fn count_in_metrics(&self, classification: Option<u8>) {

@@ -44,6 +44,8 @@ pub struct Endpoint {
     pub guard: Guard,
     /// The node that handles the request.
     pub runs_on: RunsOn,
+    /// Whether a read replica, too, must first have all previously acknowledged writes.
+    pub never_stale: bool,
     /// Whether the handler may write. A request for response wrapping always writes.
     pub writes: bool,
     /// The static fields of the audit record.
@@ -193,6 +195,7 @@ impl Endpoint {
         verbs: &[Operation::Read],
         guard: Guard::Token,
         runs_on: RunsOn::AnyNode,
+        never_stale: false,
         writes: false,
         audit: AuditSpec::new(EventKind::SysRead, "", ""),
         pre_auth_check: None,

@@ -195,6 +195,7 @@ async fn finish(
     } else {
         execute(worker, request, params, permit, audit).await?
     };
+    request.staleness.check()?;
     confirm_leadership(worker, audit).await?;
     let (receipt, response) = record(worker, request, effect, audit, permit).await?;
     Ok(respond(response, receipt))

@@ -223,6 +223,9 @@ impl<'a> Decided<'a> {
     /// A required slot is denied; [`Refusal::NotLeader`] if the request must move to the leader.
     pub async fn require(self, writes: bool) -> Result<Permitted<'a>, Refusal> {
         let (context, worker) = (self.context, self.context.worker);
+        for permitted in (0..self.plan.items().count()).filter_map(|index| self.batch.get(index)) {
+            context.request.staleness.check_classification(permitted.classification)?;
+        }
         if let Err(refusal) = self.batch.require(context).await {
             let call = self.plan.call(self.denials().first().map_or(0, |denial| denial.call))?;
             call.describe_destination(&mut context.audit().borrow_mut(), worker)?;

@@ -162,6 +162,7 @@ const SETTINGS: &[(&str, &str)] = &[
     ("cluster.replica_wait_s", "a number of seconds, like 3600"),
     ("cluster.stale_max_s", "a number of seconds, like 60"),
     ("cluster.certificate_s", "a number of seconds, like 86400"),
+    ("replica.stale_max_s", "a number of seconds, like 900"),
 ];
 const ADDRESS: &str = "an address and port, like \"127.0.0.1:8200\"; a name in it must be known to this machine";
 const SIZE: &str = "a size, like \"20GiB\", \"500MB\" or a number of bytes";

@@ -61,6 +61,7 @@ impl SecretStore {
         let found = found.filter(|found| is_named(authorization, &found.record));
         let found = found.ok_or(Refusal::Problem(Problem::SECRET_NOT_FOUND))?;
         rows::check_reason(&found.record.attributes, read.reason)?;
+        authorization.check_staleness(found.record.attributes.classification)?;
         let resolution = found.record.resolve(selector(&read.version), worker.app.barrier.effective_now());
         let version = match resolution {
             Resolution::Live(version) | Resolution::Deleted(version) | Resolution::Destroyed(version) => version,

@@ -7,6 +7,7 @@ use keyward_core::authorization::secret::VersionSelector;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::request::access::AccessRequest;
+use keyward_core::request::staleness::NEVER_STALE_FROM;
 use keyward_kv::{SecretRecord, Status, Version};
 use keyward_model::Timestamp;
 use keyward_secrets::store::{CACHE_MAX_STALE_LABEL, CACHE_TTL_LABEL, Readable};
@@ -19,8 +20,6 @@ const CACHE_TTL_S_MAX: u64 = 60;
 const CACHE_STALE_S_MAX: u64 = 900;
 /// The TTL if the decision may change with time alone. The moment at which it does is not known.
 const TIME_DEPENDENT_TTL_S: u64 = 5;
-/// The lowest classification whose values are never served stale.
-const RESTRICTED: u8 = 3;
 
 /// The guidance for one response.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
@@ -44,7 +43,7 @@ impl Bounds {
     /// The bounds of a version that this server stores.
     pub(super) fn of_version(record: &SecretRecord, version: &Version) -> Self {
         let mut guidance = Guidance::of_labels(|name| Some(seconds(record.custom_metadata.get(name)?)));
-        if record.attributes.classification >= RESTRICTED {
+        if record.attributes.classification >= NEVER_STALE_FROM {
             guidance.max_stale_seconds = 0;
         }
         let disabled = version.disable_after.filter(|_| version.status == Status::Previous);

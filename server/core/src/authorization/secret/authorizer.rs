@@ -23,6 +23,7 @@ use crate::identity::scopes::Scope;
 use crate::identity::token::Session;
 use crate::request::access::AccessRequest;
 use crate::request::consultation::Mode;
+use crate::request::staleness::Staleness;
 use crate::request::{Api, Request};
 use crate::runtime::worker::Worker;
 use crate::tables::mounts::Mount;
@@ -308,6 +309,11 @@ impl<'a> Authorizer<'a> {
         let circumstances = evaluator.circumstances(Some(self.request), &question);
         Ok(evaluator.simulate_in(&verdict, &circumstances, &question, attributes)?.0 == Outcome::Allowed
             && evaluator.permits_remotely(self.request, &question)?)
+    }
+
+    /// The state that the request runs on.
+    pub(super) fn staleness(self) -> &'a Staleness {
+        &self.request.staleness
     }
 
     /// The API of the request.

@@ -67,6 +67,17 @@ impl Worker {
         }
     }
 
+    /// Whether this node's state says anything about a token, even that it has ended. Another token is wrong, was
+    /// removed, or is newer than the state.
+    pub fn has_seen_token(&self, token: &str) -> bool {
+        let Ok(keys) = self.app.barrier.keyring() else { return false };
+        if external::is_jwt(token) {
+            return true;
+        }
+        let key = super::key_of(&keys, token);
+        self.load_batch(&key, token).is_some() || matches!(self.load_token(&key), Ok((Some(_), _)))
+    }
+
     /// Decrypts a batch token; `None` if `token` is not one.
     fn load_batch(&self, key: &[u8; 32], token: &str) -> Option<Arc<Session>> {
         if !batch::has_prefix(token) {

@@ -120,13 +120,14 @@ pub async fn attempt(worker: &Worker, request: &Request, route: Route, cancellat
     }
     let audit =
         RefCell::new(AuditContext::new(request.id, request.received, Some(request.source), request.api.channel()));
-    if answers_as_leader(worker, &route) {
+    if !request.staleness.is_possible() && answers_as_leader(worker, &route) {
         let Some(term) = leader_term(worker, &route) else { return AttemptOutcome::Forward(ForwardReason::NotLeader) };
         audit.borrow_mut().progress.term = Some(term);
     }
     let result = match super::run_steps(worker, request, route, &audit, cancellation).await {
         // Neither error reveals state, and a write that may have happened must never be reported as not done.
         Err(refusal @ (Refusal::NotLeader | Refusal::OutcomeUnknown)) => Err(refusal),
+        Err(refusal) if request.staleness.doubts(&refusal) && is_untouched(&audit) => Err(Refusal::NotLeader),
         Err(refusal) => confirm_leadership(worker, &audit).await.and(Err(refusal)),
         result => result,
     };

@@ -1,0 +1,140 @@
+//! Requests on a read replica.
+//!
+//! A replica responds from its own state, without a trip, while that is young enough. Any other request is handled as
+//! on a follower: after a read point, or by the leader.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use http::{HeaderMap, HeaderName, HeaderValue, Response};
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::endpoint::{Guard, Handler};
+use keyward_core::pipeline::pep::{self, ForwardReason};
+use keyward_core::pipeline::route::Route;
+use keyward_core::request::Request;
+use keyward_core::request::staleness::Basis;
+use keyward_core::runtime::replica::{Freshness, Moment, stale_max};
+use keyward_core::runtime::worker::Worker;
+use keyward_policy::Operation;
+use keyward_wire::response::Body;
+use tokio::time::timeout;
+
+use super::{AGE, CONSISTENCY, RequestLine, max_age_ms, on_current_state};
+
+/// Internal request header by which a replica asks for [`APPLIED`].
+pub(super) const WANTS_APPLIED: HeaderName = HeaderName::from_static("x-keyward-wants-applied");
+/// Internal response header: the last log entry that the leader had applied.
+const APPLIED: HeaderName = HeaderName::from_static("x-keyward-applied");
+/// The header by which clients of Vault ask for the leader's state.
+const VAULT_FORWARD: HeaderName = HeaderName::from_static("x-vault-forward");
+const MFA: HeaderName = HeaderName::from_static("x-vault-mfa");
+
+const CUT_OFF: &str = "this replica is cut off from the voters, and this request needs them: nothing was changed";
+const TOO_OLD: &str = "this replica is cut off from the voters, and its state is too old for this request";
+const UNKNOWN_TOKEN: &str = "this replica is cut off from the voters, and cannot tell whether this token is valid";
+
+/// Handles a request that is not about this node itself.
+pub(super) async fn dispatch(
+    worker: &Rc<Worker>,
+    line: &RequestLine,
+    request: &Rc<Request>,
+    route: Route,
+) -> Result<Response<Body>, Refusal> {
+    let (app, freshness) = (&worker.app, worker.app.state::<Freshness>());
+    let is_wanted = |age: &Duration| max_age_ms(request).is_none_or(|max_ms| age.as_millis() < u128::from(max_ms));
+    let has_leader = || app.barrier.node().leadership().borrow().leader.is_some();
+    let is_cut_off = || freshness.has_missed() && !has_leader();
+    let cause = match freshness.usable_age(app).filter(is_wanted) {
+        _ if !may_be_stale(request, &route) => CUT_OFF,
+        None => TOO_OLD,
+        Some(_) if has_unknown_token(worker, request, &route) => UNKNOWN_TOKEN,
+        Some(age) => {
+            // A call with a secret records its denials itself, so it cannot be repeated.
+            let is_final = is_cut_off() || (route.writes && !is_login(&route));
+            request.staleness.set(if is_final { Basis::Stale } else { Basis::StaleUnlessRejected });
+            let result = pep::enforce(worker, request).await;
+            request.staleness.set(Basis::Current);
+            match result {
+                Ok(reply) => {
+                    let mut response = reply.into_response(request.id, request.head);
+                    let age_ms = u64::try_from(age.as_millis()).unwrap_or(u64::MAX).saturating_add(1);
+                    response.headers_mut().insert(AGE, HeaderValue::from(age_ms));
+                    return Ok(response);
+                }
+                Err(ForwardReason::NotLeader) => CUT_OFF,
+                Err(ForwardReason::OutcomeUnknown) => return Err(Refusal::OutcomeUnknown),
+            }
+        }
+    };
+    if is_cut_off() {
+        return Err(Refusal::Unavailable(cause.into()));
+    }
+    // A replica that misses read points although it has a leader is far behind, and need not wait for another.
+    let mut response = match Box::pin(on_current_state(worker, line, request, freshness.has_missed())).await {
+        Err(Refusal::NotLeader) => return Err(Refusal::Unavailable(cause.into())),
+        response => response?,
+    };
+    if let Some(index) = take_applied(response.headers_mut())
+        && !catch_up(worker, index).await
+        && response.status().as_u16() < 400
+    {
+        let may_have_changed = Route::find(worker, request).writes;
+        return Err(if may_have_changed { Refusal::OutcomeUnknown } else { Refusal::Unavailable(cause.into()) });
+    }
+    Ok(response)
+}
+
+/// Whether a request can be tried on this node's own state.
+fn may_be_stale(request: &Request, route: &Route) -> bool {
+    let has = |name: &HeaderName, wanted: &str| request.headers.get(name).is_some_and(|value: &HeaderValue| value == wanted);
+    if route.endpoint.never_stale || has(&CONSISTENCY, "strong") || has(&VAULT_FORWARD, "active-node") {
+        return false;
+    }
+    // A login that needs a command finds that out before it has any effect. Only the leader knows the state of a
+    // browser's login and the nonces of proofs.
+    let is_plain_login = || {
+        is_login(route)
+            && request.operation == Operation::Update
+            && request.wrap_ttl.is_none()
+            && request.dpop.is_none()
+            && !request.headers.contains_key(&MFA)
+    };
+    !route.needs_leader() || is_plain_login()
+}
+
+fn is_login(route: &Route) -> bool {
+    matches!(route.endpoint.handler, Handler::Login(_))
+}
+
+/// Whether the request's token may be newer than this node's state.
+fn has_unknown_token(worker: &Worker, request: &Request, route: &Route) -> bool {
+    !matches!(route.endpoint.guard, Guard::Login) && request.token().is_some_and(|token| !worker.has_seen_token(token))
+}
+
+/// Makes sure that no later response of this node lacks the entry `index`. Returns `false` if the link broke before the
+/// entry arrived. The leader's response must then be dropped: the replica could keep its promise only by refusing every
+/// read until the link is back.
+async fn catch_up(worker: &Worker, index: u64) -> bool {
+    let (app, freshness) = (&worker.app, worker.app.state::<Freshness>());
+    let node = app.barrier.node();
+    let is_in_use = freshness.age(Moment::now(app)).is_some_and(|age| age < stale_max(app));
+    if is_in_use && !freshness.lacks_required_entry(app) {
+        if timeout(2 * node.leader_timeout(), node.wait_applied(index)).await.is_ok() {
+            return true;
+        }
+        if node.leadership().borrow().leader.is_none() {
+            return false;
+        }
+    }
+    freshness.require(index);
+    true
+}
+
+/// Tells a replica which entry it must have before it passes the leader's response on.
+pub(super) fn add_applied(worker: &Worker, headers: &mut HeaderMap) {
+    headers.insert(APPLIED, HeaderValue::from(worker.app.barrier.node().applied_index()));
+}
+
+fn take_applied(headers: &mut HeaderMap) -> Option<u64> {
+    headers.remove(APPLIED)?.to_str().ok()?.parse().ok()
+}
