@@ -28,6 +28,10 @@ const LOOPBACK_BLOCK: u32 = 16;
 const LOOPBACK_BLOCKS: u32 = 1 << 16;
 /// The port of a node's proxy.
 const PROXY_PORT: u16 = 8202;
+/// The port at which a node listens for other nodes.
+const NODE_PORT: u16 = 8201;
+/// A distant node reaches the others through proxies at this port plus its own number.
+const DETOUR_PORT: u16 = 8210;
 /// The mount that clients work on: KV v2, and no version is ever pruned.
 pub const MOUNT: &str = "secret";
 
@@ -65,6 +69,9 @@ pub struct Node {
     pub flush: Option<Duration>,
     /// The node's own disk, if any. Dropped after the process that uses it.
     disk: Option<Disk>,
+    ip: Ipv4Addr,
+    /// The proxies of a distant node, and the library that directs its connections to them.
+    link: Option<(Proxies, PathBuf)>,
 }
 
 impl Cluster {
@@ -151,15 +158,43 @@ impl Cluster {
         let mut node = Node::new(self.folder.path(), number, ip);
         node.configure(|table| table.extend(self.settings.clone()));
         if let Some(proxies) = &mut self.proxies {
-            let advertised = SocketAddr::from((ip, PROXY_PORT));
-            proxies.add(advertised, node.node_address.parse().unwrap());
-            node.node_address = advertised.to_string();
-            node.configure(|table| {
-                table["cluster"].as_table_mut().unwrap().insert("advertise".to_owned(), advertised.to_string().into());
-            });
+            node.advertise_proxy(proxies);
+        }
+        for (distant, other) in self.nodes.iter_mut().enumerate() {
+            other.link.iter_mut().for_each(|(link, _)| add_detour(link, distant, ip));
         }
         self.nodes.push(node);
         number
+    }
+
+    /// Like [`Cluster::add`], for a node whose links to and from all others pass its own [`Cluster::link`]. Clients
+    /// reach it directly. Not for a cluster in namespaces or behind proxies.
+    pub fn add_distant(&mut self, round_trip: Duration) -> usize {
+        let (number, mut link) = (self.add(), Proxies::new(round_trip));
+        self.nodes[..number].iter().for_each(|other| add_detour(&mut link, number, other.ip));
+        let node = &mut self.nodes[number];
+        node.advertise_proxy(&mut link);
+        let library = node.config.with_file_name("detour.so");
+        let ports = [format!("-DFROM={NODE_PORT}"), format!("-DTO={}", DETOUR_PORT + number as u16)];
+        let mut compiler = Command::new("cc");
+        compiler.args(ports).args(["-shared", "-fPIC", "-o"]).arg(&library).arg(suite::data("detour/detour.c"));
+        assert!(compiler.status().unwrap().success(), "{compiler:?}");
+        node.link = Some((link, library));
+        number
+    }
+
+    /// Returns the link of a node added with [`Cluster::add_distant`].
+    pub fn link(&self, node: usize) -> &Proxies {
+        &self.nodes[node].link.as_ref().expect("a distant node").0
+    }
+
+    /// Starts `node` as a read replica in `region`, and waits until it serves reads.
+    pub fn join_as_replica(&mut self, node: usize, region: &str) {
+        let (leader, _) = self.await_leader(&self.awake());
+        let token = self.join_token(leader, &json!({"replica": true, "region": region}));
+        self.join(node, &token).unwrap();
+        self.await_applied(&[leader, node]);
+        self.wait("the replica serves reads", || self.query(node, &format!("{MOUNT}/config")));
     }
 
     /// Like [`Cluster::add`], with the data directory on its own disk. Loopback only.
@@ -201,6 +236,7 @@ impl Cluster {
             (None, None, Some(flush)) => slow_disk::command(&node.binary, flush),
             (None, None, None) => Command::new(&node.binary),
         };
+        command.envs(node.link.iter().map(|(_, library)| ("LD_PRELOAD", library)));
         let server = Server::launch(command.arg("server").arg("--config").arg(&node.config).args(more))?;
         assert_eq!(server.address, node.address, "node {number} listens on its configured address");
         node.server = Some(server);
@@ -366,12 +402,12 @@ impl Node {
         let text = format!(
             "data = {data:?}\n\
              [listen]\naddress = \"{address}\"\ntls = \"plain_anywhere\"\n\
-             [cluster]\nlisten = \"{ip}:8201\"\nnode_name = \"node{number}\"\nsettle_s = 1\n"
+             [cluster]\nlisten = \"{ip}:{NODE_PORT}\"\nnode_name = \"node{number}\"\nsettle_s = 1\n"
         );
         std::fs::write(&config, text).unwrap();
         Self {
             address: format!("http://{address}"),
-            node_address: format!("{ip}:8201"),
+            node_address: format!("{ip}:{NODE_PORT}"),
             data,
             binary: binary().to_owned(),
             config,
@@ -379,7 +415,19 @@ impl Node {
             paused: false,
             flush: None,
             disk: None,
+            ip,
+            link: None,
         }
+    }
+
+    /// Makes the other nodes reach this one through `proxies`.
+    fn advertise_proxy(&mut self, proxies: &mut Proxies) {
+        let advertised = SocketAddr::from((self.ip, PROXY_PORT));
+        proxies.add(advertised, self.node_address.parse().unwrap());
+        self.node_address = advertised.to_string();
+        self.configure(|table| {
+            table["cluster"].as_table_mut().unwrap().insert("advertise".to_owned(), advertised.to_string().into());
+        });
     }
 
     /// Changes the configuration for the next start.
@@ -388,6 +436,11 @@ impl Node {
         change(&mut table);
         std::fs::write(&self.config, toml::to_string(&table).unwrap()).unwrap();
     }
+}
+
+/// Adds the proxy through which node `distant` reaches the node at `ip`.
+fn add_detour(link: &mut Proxies, distant: usize, ip: Ipv4Addr) {
+    link.add(SocketAddr::from((ip, DETOUR_PORT + distant as u16)), SocketAddr::from((ip, NODE_PORT)));
 }
 
 /// Allows one cluster at a time per process: clusters that compete for the processors hold spurious elections.

@@ -1,9 +1,9 @@
-//! TCP proxies that add delay, jitter and spikes. They need no privileges and no kernel support.
+//! TCP proxies that add delay, jitter and spikes, limit the rate, and cut links. They need no privileges and no kernel support.
 
 use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, mpsc};
+use std::sync::{Arc, Condvar, Mutex, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -11,6 +11,8 @@ use crate::suite::SeededRng;
 
 /// The most by which a delay deviates from its mean, in percent.
 const JITTER_PERCENT: u64 = 20;
+/// Connections share a limited rate in pieces of this size.
+const PIECE_BYTES: usize = 8 << 10;
 
 /// Proxies with a common round trip. They stop listening on drop.
 pub struct Proxies {
@@ -21,6 +23,24 @@ pub struct Proxies {
 struct Shared {
     delay: Mutex<Delay>,
     stopped: AtomicBool,
+    flow: Mutex<Flow>,
+    restored: Condvar,
+}
+
+/// The traffic of all connections, in both directions.
+#[derive(Default)]
+struct Flow {
+    carried: u64,
+    /// The link is cut while `carried` is at least this.
+    cut_at: Option<u64>,
+    /// Bytes per second, and the time until which the link is busy.
+    rate: Option<(u64, Instant)>,
+}
+
+impl Flow {
+    fn is_cut(&self) -> bool {
+        self.cut_at.is_some_and(|at| self.carried >= at)
+    }
 }
 
 struct Delay {
@@ -33,7 +53,8 @@ impl Proxies {
     /// Creates an empty set of proxies.
     pub fn new(round_trip: Duration) -> Self {
         let delay = Mutex::new(Delay { round_trip, spike_end: Instant::now(), rng: SeededRng::from_env("proxies") });
-        Self { shared: Arc::new(Shared { delay, stopped: AtomicBool::new(false) }), addresses: Vec::new() }
+        let shared = Shared { delay, stopped: AtomicBool::new(false), flow: Mutex::default(), restored: Condvar::new() };
+        Self { shared: Arc::new(shared), addresses: Vec::new() }
     }
 
     /// Passes the connections to `address` on to `target`.
@@ -57,11 +78,44 @@ impl Proxies {
     pub fn spike(&self, length: Duration) {
         self.shared.delay.lock().unwrap().spike_end = Instant::now() + length;
     }
+
+    /// Limits all connections together to `bytes_per_second`, or lifts the limit.
+    pub fn set_rate(&self, bytes_per_second: Option<u64>) {
+        self.shared.flow.lock().unwrap().rate = bytes_per_second.map(|rate| (rate, Instant::now()));
+    }
+
+    /// Delivers nothing until [`Proxies::restore`], as if all packets were dropped. New connections get no response.
+    pub fn cut(&self) {
+        self.cut_after(0);
+    }
+
+    /// Like [`Proxies::cut`], after `bytes` more bytes.
+    pub fn cut_after(&self, bytes: u64) {
+        let mut flow = self.shared.flow.lock().unwrap();
+        flow.cut_at = Some(flow.carried + bytes);
+    }
+
+    /// Whether the link is cut.
+    pub fn is_cut(&self) -> bool {
+        self.shared.flow.lock().unwrap().is_cut()
+    }
+
+    /// Ends a cut. Bytes that were sent meanwhile arrive late, as TCP would retransmit them.
+    pub fn restore(&self) {
+        self.shared.flow.lock().unwrap().cut_at = None;
+        self.shared.restored.notify_all();
+    }
+
+    /// Returns the bytes delivered so far, in both directions.
+    pub fn carried(&self) -> u64 {
+        self.shared.flow.lock().unwrap().carried
+    }
 }
 
 impl Drop for Proxies {
     fn drop(&mut self) {
         self.shared.stopped.store(true, Ordering::SeqCst);
+        self.restore();
         // A connection wakes each listener.
         self.addresses.iter().for_each(|address| drop(TcpStream::connect(address)));
     }
@@ -75,7 +129,21 @@ impl Shared {
         Instant::now().max(delay.spike_end) + delay.round_trip / 2 * percent as u32 / 100
     }
 
+    /// Waits until the link has carried `bytes`.
+    fn pass(&self, bytes: usize) {
+        let mut flow = self.restored.wait_while(self.flow.lock().unwrap(), |flow| flow.is_cut()).unwrap();
+        flow.carried += bytes as u64;
+        let Some((rate, busy_until)) = &mut flow.rate else { return };
+        *busy_until = Instant::now().max(*busy_until) + Duration::from_secs_f64(bytes as f64 / *rate as f64);
+        let passed = *busy_until;
+        drop(flow);
+        sleep_until(passed);
+    }
+
     fn serve(&self, client: &TcpStream, target: SocketAddr) {
+        if self.flow.lock().unwrap().is_cut() {
+            return self.pass(0);
+        }
         // The round trip of the TCP handshake.
         (0..2).for_each(|_| sleep_until(self.arrival()));
         let Ok(server) = TcpStream::connect(target) else { return };
@@ -93,7 +161,11 @@ impl Shared {
             scope.spawn(move || {
                 for (arrival, bytes) in in_transit {
                     sleep_until(arrival);
-                    if to.write_all(&bytes).is_err() {
+                    let mut deliver = |piece: &[u8]| {
+                        self.pass(piece.len());
+                        to.write_all(piece)
+                    };
+                    if bytes.chunks(PIECE_BYTES).try_for_each(&mut deliver).is_err() {
                         break;
                     }
                 }
