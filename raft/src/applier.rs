@@ -32,7 +32,7 @@ const SUMS_RETAINED: usize = 1024;
 /// Number of state sums that a follower reports to the leader.
 const SUMS_REPORTED: usize = 16;
 
-/// Factor by which the log may exceed its size limit while a member is receiving a snapshot.
+/// Factor by which the log may exceed its size limit for a member that is slow or is receiving a snapshot.
 const RETENTION_FACTOR: u64 = 4;
 
 /// Interval between checks for shutdown while waiting for a slow log flush.
@@ -253,13 +253,26 @@ impl Applier {
             // An idle leader writes blank entries, which are no reason to write to the database.
             self.checkpointer.mark_dirty();
         }
-        if self.log.bytes() > self.log_bytes_max
-            && self.may_purge(last)
-            && !self.purging.requested.swap(true, Ordering::AcqRel)
-        {
-            self.compact.notify_one();
+        if self.log.bytes() > self.log_bytes_max {
+            self.enforce_purge();
+            if self.may_purge(last) && !self.purging.requested.swap(true, Ordering::AcqRel) {
+                self.compact.notify_one();
+            }
         }
         Ok(())
+    }
+
+    /// Returns whether the log must shrink, whatever other members need.
+    fn must_shrink(&self) -> bool {
+        self.log.is_full() || self.log.bytes() > self.log_bytes_max.saturating_mul(RETENTION_FACTOR)
+    }
+
+    /// If the log must shrink, lets no member delay the purge up to the snapshot.
+    fn enforce_purge(&self) {
+        if self.must_shrink() {
+            let last = self.applied_state.state().snapshot.as_ref().and_then(|snapshot| snapshot.last_log_id);
+            self.retention.mark_overdue(last.map_or(0, |last| last.index));
+        }
     }
 
     /// Waits until the local log is durable up to `last`.
@@ -323,6 +336,7 @@ impl Applier {
     /// entries.
     fn advance_snapshot(&self, durable: Option<LogId>) -> io::Result<(SnapshotMeta, SnapshotData)> {
         self.purging.durable_next.fetch_max(durable.map_or(0, |at| at.index + 1), Ordering::AcqRel);
+        self.enforce_purge();
         let upto = self.purge_limit(durable)?;
         // A membership entry may have been applied since `durable` was read. The observer's data derived from the
         // entries must be durable too.
@@ -353,9 +367,7 @@ impl Applier {
     /// Without them the member would need another snapshot as soon as it has this one, for as long as the write load
     /// lasts. On a full disk there are no writes, and freeing space takes priority.
     fn is_retained(&self, upto: Option<u64>) -> bool {
-        !self.log.is_full()
-            && self.log.bytes() <= self.log_bytes_max.saturating_mul(RETENTION_FACTOR)
-            && self.retention.retained_after().is_some_and(|index| upto > Some(index))
+        !self.must_shrink() && self.retention.retained_after().is_some_and(|index| upto > Some(index))
     }
 
     /// Returns how far the log may be purged, given that the state is durable up to `durable`.

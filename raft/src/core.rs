@@ -185,10 +185,11 @@ impl Core {
             self.log.reset_bootstrap_vote();
         }
         let store = LogStore::new(self.log.clone(), Arc::clone(&self.purging));
-        let machine = Machine::new(self.jobs.clone(), Arc::clone(&self.applied_state));
+        let outgoing = Arc::new(Outgoing::new(self.log.clone()));
+        let machine = Machine::new(self.jobs.clone(), Arc::clone(&self.applied_state)).sending(&outgoing);
         transfer::remove_leftovers(&self.applied_state.directory()).map_err(|error| start_error(&error))?;
         let (connections, roster) = (Arc::clone(connections), Arc::clone(&self.roster));
-        let (applied_state, outgoing) = (Arc::clone(&self.applied_state), Arc::new(Outgoing::new(self.log.clone())));
+        let applied_state = Arc::clone(&self.applied_state);
         let network = Network { connections, roster, applied_state, outgoing };
         let raft = Raft::new(self.node_id, Arc::new(config), network, store, machine)
             .await

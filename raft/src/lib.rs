@@ -11,7 +11,7 @@
 //! - [`fs`], [`log`]: the file system interface and the log.
 //! - [`types`], [`store`], [`machine`]: openraft's type configuration and storage traits.
 //! - `jobs`, `applier`, `checkpointer`: the threads that write the state.
-//! - [`link`], `network`: connections to other nodes and openraft's network traits.
+//! - [`link`], `network`, `window`: connections to other nodes and openraft's network traits.
 //! - `transfer`, `retention`: snapshot transfer.
 //! - `compare`, `leader_loss`, `disk_health`: detection of diverged state, an exited leader and a slow disk.
 //! - [`survivor`]: recovery after quorum is lost.
@@ -75,6 +75,8 @@ mod checkpointer;
 mod compare;
 
 mod network;
+
+mod window;
 
 mod transfer;
 

@@ -12,6 +12,7 @@ use tokio::task::spawn_blocking;
 use crate::applier::AppliedState;
 use crate::jobs::Job;
 use crate::snapshot::SnapshotData;
+use crate::transfer::Outgoing;
 use crate::types::{LogId, SnapshotMeta, StoredMembership, Types};
 
 pub(crate) type MachineSnapshot = openraft::type_config::alias::SnapshotOf<Types, SnapshotData>;
@@ -24,12 +25,18 @@ const APPLIED_BYTES_MAX: usize = 8 << 20;
 pub struct Machine {
     jobs: mpsc::Sender<Job>,
     applied_state: Arc<AppliedState>,
+    outgoing: Option<Arc<Outgoing>>,
 }
 
 impl Machine {
     /// Creates a handle that sends its work to `jobs`.
     pub(crate) fn new(jobs: mpsc::Sender<Job>, applied_state: Arc<AppliedState>) -> Self {
-        Self { jobs, applied_state }
+        Self { jobs, applied_state, outgoing: None }
+    }
+
+    /// Makes the machine report the position of the snapshot file in `outgoing`, while there is one.
+    pub(crate) fn sending(self, outgoing: &Arc<Outgoing>) -> Self {
+        Self { outgoing: Some(Arc::clone(outgoing)), ..self }
     }
 
     async fn run_job<T>(&self, job: impl FnOnce(oneshot::Sender<io::Result<T>>) -> Job) -> io::Result<T> {
@@ -78,7 +85,13 @@ impl RaftStateMachine<Types> for Machine {
     }
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<MachineSnapshot>> {
-        Ok(self.applied_state.snapshot().map(|(meta, snapshot)| Snapshot { meta, snapshot }))
+        // After a transfer, openraft resumes the log at this position. From the start of the log it would send again
+        // what the file already holds.
+        let in_file = self.outgoing.as_ref().and_then(|outgoing| outgoing.position());
+        Ok(self.applied_state.snapshot().map(|(mut meta, snapshot)| {
+            meta.last_log_id = meta.last_log_id.max(in_file);
+            Snapshot { meta, snapshot }
+        }))
     }
 }
 

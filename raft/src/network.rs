@@ -32,8 +32,9 @@ use crate::link::message::{
 use crate::roster::Roster;
 use crate::snapshot::SnapshotData;
 use crate::timeouts::Timeouts;
-use crate::transfer::{Outgoing, SnapshotFile, check_reachable};
+use crate::transfer::{Outgoing, Transfer};
 use crate::types::{LogId, Types, Vote};
+use crate::window::Window;
 
 type Append = AppendEntriesRequest<Types>;
 type Snapshot = openraft::type_config::alias::SnapshotOf<Types, SnapshotData>;
@@ -47,8 +48,6 @@ const APPENDS_MAX: usize = 64;
 /// Maximum number of appends to a learner per round trip. A far learner then never reaches [`APPENDS_MAX`], at which
 /// entries and commit index would wait for a response, and it gets few, large appends.
 const LEARNER_APPENDS_PER_TRIP: u32 = 32;
-/// Maximum bytes of in-flight appends per node, unless a single append is larger.
-const APPENDS_BYTES_MAX: usize = 8 << 20;
 
 /// Creates clients for other nodes.
 pub(crate) struct Network {
@@ -63,19 +62,18 @@ pub(crate) struct Client {
     connections: Arc<ConnectionTable>,
     roster: Arc<Roster>,
     applied_state: Arc<AppliedState>,
-    outgoing: Arc<Outgoing>,
     node: u64,
     address: String,
     lane: Lane,
-    /// The snapshot of an interrupted transfer, retained so that the next attempt can resume it.
-    unsent: Option<Arc<SnapshotFile>>,
+    transfer: Transfer,
 }
 
 impl Network {
     fn client(&self, node: u64, address: &str, lane: Lane) -> Client {
         let (connections, roster) = (Arc::clone(&self.connections), Arc::clone(&self.roster));
-        let (applied_state, outgoing) = (Arc::clone(&self.applied_state), Arc::clone(&self.outgoing));
-        Client { connections, roster, applied_state, outgoing, node, address: address.to_owned(), lane, unsent: None }
+        let transfer = Transfer::new(Arc::clone(&self.outgoing), Arc::clone(&connections), node);
+        let applied_state = Arc::clone(&self.applied_state);
+        Client { connections, roster, applied_state, node, address: address.to_owned(), lane, transfer }
     }
 }
 
@@ -200,6 +198,7 @@ impl RaftNetworkV2<Types> for Client {
                 lane: self.lane,
                 in_flight,
                 bytes: 0,
+                window: Window::new(),
                 finished: false,
             };
             let responses: BoxStream<'s, _> = Box::pin(pipeline);
@@ -238,18 +237,10 @@ impl RaftNetworkV2<Types> for Client {
             return Err(unreachable(&"the peer was removed"));
         };
         let index = snapshot.meta.last_log_id.map_or(0, |last| last.index);
-        let sending = async {
-            check_reachable(&self.connections, self.node, &address).await.map_err(|error| unreachable(&error))?;
-            self.connections.retention().retain_for(self.node, index);
-            let file = self.outgoing.file(&store, index).await.map_err(|error| unreachable(&error))?;
-            self.unsent = Some(Arc::clone(&file));
-            let sent =
-                file.send(&self.connections, self.node, &address, vote).await.map_err(|error| unreachable(&error))?;
-            self.unsent = None;
-            Ok(SnapshotResponse::new(sent))
-        };
         tokio::select! {
-            sent = sending => sent,
+            sent = self.transfer.attempt(&store, index, &address, vote) => {
+                sent.map(SnapshotResponse::new).map_err(|error| unreachable(&error))
+            }
             closed = cancel => Err(closed.into()),
             () = tokio::time::sleep(option.soft_ttl()) => Err(unreachable(&"sending a snapshot took too long")),
         }
@@ -305,6 +296,9 @@ fn check_acknowledgement(
     };
     if let Some(upto) = upto {
         connections.acknowledge(node, vote, upto);
+        if last != prev && connections.retention().delays_purge(upto.index) {
+            return Err(Unreachable::from_string("the peer is too far behind and needs a snapshot").into());
+        }
     }
     Ok(())
 }
@@ -319,6 +313,7 @@ struct AppendPipeline<S> {
     lane: Lane,
     in_flight: VecDeque<InFlightAppend>,
     bytes: usize,
+    window: Window,
     finished: bool,
 }
 
@@ -351,13 +346,14 @@ struct InFlightAppend {
     prev: Option<LogId>,
     last: Option<LogId>,
     bytes: usize,
+    sent_at: Instant,
 }
 
 impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> AppendPipeline<S> {
     /// Sends the available requests, up to the in-flight limits.
     fn send(&mut self, context: &mut Context<'_>) {
         while self.in_flight.len() < APPENDS_MAX
-            && (self.bytes < APPENDS_BYTES_MAX)
+            && self.window.has_room(self.bytes)
             && let Some(input) = &mut self.input
         {
             match input.poll_next_unpin(context) {
@@ -371,10 +367,11 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> AppendPipeline<S> {
                     let reply = if self.lane == Lane::Heartbeat {
                         heartbeat(&self.link, self.node, request, body, self.roster.timeouts())
                     } else {
-                        let wait_max = APPEND_MAX + self.roster.timeouts().margin_to(self.node);
+                        let (timeouts, node) = (self.roster.timeouts(), self.node);
+                        let wait_max = APPEND_MAX + timeouts.margin_to(node) + timeouts.transfer_time(node, bytes as u64);
                         Either::Left(self.link.call(Kind::Append, body, wait_max))
                     };
-                    self.in_flight.push_back(InFlightAppend { reply, vote, prev, last, bytes });
+                    self.in_flight.push_back(InFlightAppend { reply, vote, prev, last, bytes, sent_at: Instant::now() });
                     self.bytes += bytes;
                 }
             }
@@ -395,6 +392,8 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Stream for AppendPip
         };
         let reply = std::task::ready!(Pin::new(&mut first.reply).poll(context));
         let Some(first) = self.in_flight.pop_front() else { return Poll::Ready(None) };
+        let in_flight = self.bytes;
+        self.window.record(first.bytes, in_flight, first.sent_at.elapsed());
         self.bytes -= first.bytes;
         let decoded = reply.map(|body| decode_append_response(&body));
         let checked = match &decoded {

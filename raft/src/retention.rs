@@ -1,38 +1,64 @@
-//! Retains the log entries that the receiver of a snapshot will need next.
+//! Retains the log entries that the receiver of a snapshot will need next, and limits what a slow member can retain.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-/// Time for which the log is retained after the last progress of a member's snapshot. It covers creating, sending,
-/// verifying and installing the snapshot, and resuming an interrupted transfer.
-const RETENTION_MAX: Duration = Duration::from_secs(60);
+use tokio::time::Instant;
+
+/// Time without progress after which a snapshot transfer can no longer be resumed. Until then the leader retains its
+/// file and the log that follows it, and the receiver retains the part that it has.
+pub(crate) const TRANSFER_PAUSE_MAX: Duration = Duration::from_secs(30 * 60);
 
 /// The members for which the log is retained, and the index from which each needs it.
 #[derive(Default)]
-pub(crate) struct LogRetention(Mutex<BTreeMap<u64, Retained>>);
+pub(crate) struct LogRetention {
+    retained: Mutex<BTreeMap<u64, Retained>>,
+    /// The entries up to this index must be purged, even if a member is still receiving them.
+    overdue: AtomicU64,
+}
 
 struct Retained {
-    /// The last entry in the snapshot.
+    /// The last entry that the member has, or will have with its snapshot.
     index: u64,
+    /// The member has caught up once it is past this entry.
+    goal: u64,
     until: Instant,
 }
 
 impl LogRetention {
     fn retained(&self) -> MutexGuard<'_, BTreeMap<u64, Retained>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.retained.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Records that a snapshot up to entry `index` is being sent to `node`.
     pub(crate) fn retain_for(&self, node: u64, index: u64) {
-        self.retained().insert(node, Retained { index, until: Instant::now() + RETENTION_MAX });
+        self.retain_until_past(node, index, index);
+    }
+
+    /// Retains the entries after `index` that `node` lacks, until it is past `goal`.
+    pub(crate) fn retain_until_past(&self, node: u64, index: u64, goal: u64) {
+        self.retained().insert(node, Retained { index, goal, until: Instant::now() + TRANSFER_PAUSE_MAX });
+    }
+
+    /// Retains nothing for `node`.
+    pub(crate) fn release(&self, node: u64) {
+        self.retained().remove(&node);
+    }
+
+    /// Returns whether the log is still retained for `node`.
+    pub(crate) fn is_retained_for(&self, node: u64) -> bool {
+        self.retained().get(&node).is_some_and(|retained| retained.until > Instant::now())
     }
 
     /// Records that `node` has the log up to entry `upto`.
     pub(crate) fn acknowledge(&self, node: u64, upto: u64) {
-        let mut retained = self.retained();
-        if retained.get(&node).is_some_and(|retained| retained.index < upto) {
-            retained.remove(&node);
+        let mut all = self.retained();
+        let Some(retained) = all.get_mut(&node).filter(|retained| retained.index < upto) else { return };
+        (retained.index, retained.until) = (upto, Instant::now() + TRANSFER_PAUSE_MAX);
+        if retained.goal < upto {
+            all.remove(&node);
         }
     }
 
@@ -42,6 +68,19 @@ impl LogRetention {
         let now = Instant::now();
         retained.retain(|_, retained| retained.until > now);
         retained.values().map(|retained| retained.index).min()
+    }
+
+    /// Records that the purge up to `index` may wait no longer.
+    ///
+    /// openraft postpones a purge while it streams these entries to a member. A member that is slower than the writes
+    /// would thus fill the leader's disk.
+    pub(crate) fn mark_overdue(&self, index: u64) {
+        self.overdue.fetch_max(index, Ordering::Relaxed);
+    }
+
+    /// Returns whether a member that has the log up to `upto` delays an overdue purge.
+    pub(crate) fn delays_purge(&self, upto: u64) -> bool {
+        upto < self.overdue.load(Ordering::Relaxed)
     }
 }
 
@@ -66,5 +105,15 @@ mod tests {
         assert_eq!(retention.retained_after(), Some(9));
         retention.acknowledge(3, 12);
         assert_eq!(retention.retained_after(), None);
+    }
+
+    #[test]
+    fn retention_follows_a_member_through_the_writes_made_during_its_transfer() {
+        let retention = LogRetention::default();
+        retention.retain_until_past(2, 7, 100);
+        retention.acknowledge(2, 50);
+        assert_eq!((retention.retained_after(), retention.is_retained_for(2)), (Some(50), true));
+        retention.acknowledge(2, 101);
+        assert_eq!((retention.retained_after(), retention.is_retained_for(2)), (None, false));
     }
 }

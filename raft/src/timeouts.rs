@@ -28,6 +28,8 @@ const EARLY_HEARTBEATS: u32 = 4;
 const DELAY_FACTOR: u32 = 8;
 /// A round trip is the median of this many samples, so that a spike or a busy processor does not change it.
 const SAMPLES: usize = 5;
+/// The lowest throughput that timeouts allow for, in bytes per millisecond: 2 Mbit/s, and 256 kbit/s on a slow link.
+const BYTES_PER_MS_MIN: (u64, u64) = (256, 32);
 /// Number of remembered log lengths, one per heartbeat.
 const LOG_ENDS_MAX: usize = 64;
 
@@ -151,6 +153,12 @@ impl Timeouts {
     /// Returns the silence after which `node` is considered lost; for `None`, the longest of any voter.
     pub(crate) fn silence_max(&self, node: Option<u64>) -> Duration {
         self.fast_silence_max() + node.map_or_else(|| self.margin(), |node| self.margin_for(self.round_trip(node)))
+    }
+
+    /// Returns the time that `bytes` may take to reach `node`.
+    pub(crate) fn transfer_time(&self, node: u64, bytes: u64) -> Duration {
+        let (fast, slow) = BYTES_PER_MS_MIN;
+        Duration::from_millis(bytes / if self.round_trip(node) > FAST_MAX { slow } else { fast })
     }
 
     /// Returns an election timeout between the minimum and the maximum, chosen by `random`.

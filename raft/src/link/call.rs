@@ -33,9 +33,6 @@ const WAITING_MAX: usize = 256;
 const OPEN_MAX: usize = 1024;
 /// Unsent bytes above which no more requests are taken from the queue.
 const BACKLOG_BYTES_MAX: usize = 4 << 20;
-/// Minimum assumed throughput, which extends the silence timeout: a ping queues behind all earlier requests, in buffers
-/// that are not visible here.
-const BYTES_PER_MS: u64 = 256;
 
 /// The reason a request got no response.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -305,7 +302,8 @@ impl Session {
         self.bytes_written = self.wire.bytes_written();
         let silence = now - self.last_activity;
         let silence_max = target.timeouts.silence_max(Some(target.node));
-        if silence >= silence_max + Duration::from_millis(self.outstanding_bytes / BYTES_PER_MS) {
+        // A ping queues behind all earlier requests, in buffers that are not visible here.
+        if silence >= silence_max + target.timeouts.transfer_time(target.node, self.outstanding_bytes) {
             return Err(io::Error::new(io::ErrorKind::TimedOut, "the peer stopped responding"));
         }
         if silence >= target.timeouts.heartbeat_interval() && !self.pinged {

@@ -239,6 +239,7 @@ impl ConnectionTable {
         let gone: Vec<u64> = state.addresses.keys().filter(|node| !addresses.contains_key(node)).copied().collect();
         for node in gone {
             state.close(node);
+            self.retention.release(node);
             state.departed.insert(node);
         }
         // An uncommitted membership may have been rolled back, and may be proposed again.

@@ -358,6 +358,45 @@ async fn interrupted_snapshot_transfer_completes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn restarted_receiver_resumes_and_gets_nothing_twice() {
+    let mut cluster = Cluster::alone(2 << 20);
+    // The snapshot then holds much that is still in the log.
+    while cluster.node(1).status().purged.is_none() || cluster.node(1).status().log_bytes < 1 << 20 {
+        cluster.fill(100).await;
+    }
+    cluster.start(2);
+    cluster.net.refuse_after(1, 2, 1_500_000);
+    cluster.node(1).add_learner(2, "node-2").await.unwrap();
+    eventually("the transfer is cut", || cluster.net.refuses(1, 2).then_some(())).await;
+    let snapshot_bytes = cluster.folder(1).join("state/outgoing-0.snapshot").metadata().unwrap().len();
+    cluster.kill(2);
+    cluster.start(2);
+    cluster.net.heal(1, 2);
+    let last = cluster.write().await;
+    cluster.assert_converged(last).await;
+    let sent = cluster.net.bytes.load(Ordering::Relaxed);
+    assert!(sent < snapshot_bytes + 700_000, "{sent} bytes for a snapshot of {snapshot_bytes}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn slow_learner_does_not_hold_a_log_that_is_over_its_limit() {
+    let log_bytes_max = 256 << 10;
+    let mut cluster = Cluster::alone(log_bytes_max);
+    cluster.join(2).await;
+    let last = cluster.write().await;
+    cluster.assert_converged(last).await;
+    cluster.running[&2].disk.hold_appends();
+    // 6 MiB, of which one append is in flight.
+    for _ in 0..12 {
+        cluster.fill(1000).await;
+    }
+    cluster.running[&2].disk.release();
+    let last = cluster.write().await;
+    cluster.assert_converged(last).await;
+    assert_eq!(cluster.running[&2].observer.replaced.load(Ordering::SeqCst), 1, "the log did not wait for it");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn log_is_retained_during_snapshot_transfer() {
     let log_bytes_max = 256 << 10;
     let mut cluster = Cluster::alone(log_bytes_max);
