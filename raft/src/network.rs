@@ -371,7 +371,14 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> AppendPipeline<S> {
                         let wait_max = APPEND_MAX + timeouts.margin_to(node) + timeouts.transfer_time(node, bytes as u64);
                         Either::Left(self.link.call(Kind::Append, body, wait_max))
                     };
-                    self.in_flight.push_back(InFlightAppend { reply, vote, prev, last, bytes, sent_at: Instant::now() });
+                    self.in_flight.push_back(InFlightAppend {
+                        reply,
+                        vote,
+                        prev,
+                        last,
+                        bytes,
+                        sent_at: Instant::now(),
+                    });
                     self.bytes += bytes;
                 }
             }

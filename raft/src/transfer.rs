@@ -259,13 +259,7 @@ impl SnapshotFile {
     ///
     /// # Errors
     /// The node is unreachable, the link broke, or the snapshot arrived corrupted.
-    async fn send(
-        &self,
-        connections: &ConnectionTable,
-        node: u64,
-        address: &str,
-        vote: Vote,
-    ) -> io::Result<Vote> {
+    async fn send(&self, connections: &ConnectionTable, node: u64, address: &str, vote: Vote) -> io::Result<Vote> {
         let (mut wire, _) = connect(connections.dialer(), address, connections.hello(node, Lane::Snapshot)).await?;
         let offer = Offer { vote, bytes: self.bytes, hash: self.hash };
         wire.queue_request(Kind::Offer, 0, &offer.encode());
@@ -428,37 +422,36 @@ async fn remove_abandoned(directory: PathBuf, progress: Arc<Mutex<Progress>>) {
 /// Writes the `missing` bytes to `path`, until the sender signals the end. Returns the ID of that request.
 async fn receive_chunks(wire: &mut Wire, progress: &mut Progress, path: &Path, missing: Range<u64>) -> io::Result<u64> {
     let mut received = missing.start;
-        let mut options = tokio::fs::OpenOptions::new();
-        let mut file =
-            options.create(true).truncate(false).write(true).mode(0o600).open(path).await?;
-        file.set_len(received).await?;
-        file.seek(io::SeekFrom::Start(received)).await?;
-        loop {
-            progress.active_at = Instant::now();
-            let frame = next(wire).await?;
-            match (frame.kind, frame.is_response) {
-                (Kind::Chunk, false) => {
-                    let (offset, part) = decode_chunk(&frame.body).ok_or_else(protocol_error)?;
-                    let end = received + part.len() as u64;
-                    if offset != received || end > missing.end {
-                        return Err(protocol_error());
-                    }
-                    file.write_all(&part).await?;
-                    file.flush().await?;
-                    if end / FLUSH_BYTES > received / FLUSH_BYTES {
-                        file.sync_data().await?;
-                    }
-                    received = end;
-                    wire.queue_response(Kind::Chunk, frame.id, &[]);
+    let mut options = tokio::fs::OpenOptions::new();
+    let mut file = options.create(true).truncate(false).write(true).mode(0o600).open(path).await?;
+    file.set_len(received).await?;
+    file.seek(io::SeekFrom::Start(received)).await?;
+    loop {
+        progress.active_at = Instant::now();
+        let frame = next(wire).await?;
+        match (frame.kind, frame.is_response) {
+            (Kind::Chunk, false) => {
+                let (offset, part) = decode_chunk(&frame.body).ok_or_else(protocol_error)?;
+                let end = received + part.len() as u64;
+                if offset != received || end > missing.end {
+                    return Err(protocol_error());
                 }
-                (Kind::Finish, false) => {
-                    file.sync_all().await?;
-                    return Ok(frame.id);
+                file.write_all(&part).await?;
+                file.flush().await?;
+                if end / FLUSH_BYTES > received / FLUSH_BYTES {
+                    file.sync_data().await?;
                 }
-                _ => return Err(protocol_error()),
+                received = end;
+                wire.queue_response(Kind::Chunk, frame.id, &[]);
             }
+            (Kind::Finish, false) => {
+                file.sync_all().await?;
+                return Ok(frame.id);
+            }
+            _ => return Err(protocol_error()),
         }
     }
+}
 
 /// Renames `incoming` to `path`, verifies it, and passes it to openraft, all while holding the receive lock.
 async fn install(

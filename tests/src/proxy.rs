@@ -53,7 +53,8 @@ impl Proxies {
     /// Creates an empty set of proxies.
     pub fn new(round_trip: Duration) -> Self {
         let delay = Mutex::new(Delay { round_trip, spike_end: Instant::now(), rng: SeededRng::from_env("proxies") });
-        let shared = Shared { delay, stopped: AtomicBool::new(false), flow: Mutex::default(), restored: Condvar::new() };
+        let shared =
+            Shared { delay, stopped: AtomicBool::new(false), flow: Mutex::default(), restored: Condvar::new() };
         Self { shared: Arc::new(shared), addresses: Vec::new() }
     }
 
