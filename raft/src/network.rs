@@ -368,7 +368,8 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> AppendPipeline<S> {
                         heartbeat(&self.link, self.node, request, body, self.roster.timeouts())
                     } else {
                         let (timeouts, node) = (self.roster.timeouts(), self.node);
-                        let wait_max = APPEND_MAX + timeouts.margin_to(node) + timeouts.transfer_time(node, bytes as u64);
+                        let wait_max =
+                            APPEND_MAX + timeouts.margin_to(node) + timeouts.transfer_time(node, bytes as u64);
                         Either::Left(self.link.call(Kind::Append, body, wait_max))
                     };
                     self.in_flight.push_back(InFlightAppend {

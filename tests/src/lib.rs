@@ -4,7 +4,7 @@
 //!   them raw HTTP, and [`tenant`] creates tenants.
 //! - Clusters: [`cluster`] runs several nodes and injects faults, [`network`] partitions them and [`proxy`] delays their
 //!   links. [`load`] runs clients and records a [`history`], which [`order`] and [`linearizable`] check with the help of
-//!   [`owners`]. [`uses`] is a load on grants.
+//!   [`owners`]. [`uses`] is a load on grants, and [`staleness`] checks the history of a read replica.
 //! - Other programs: [`hashicorp`], [`minio`], [`moto`], [`database`], [`kafka`], [`slapd`], [`softhsm`] and [`sshd`].
 //! - Outgoing calls: [`target`] is their destination, and [`collector`] that of traces. [`scripted`] stands in for other services.
 //! - Checks: [`replay`] compares responses with recorded ones, [`guide`] runs a guide, and [`disguise`] searches for leaked secrets.
@@ -63,6 +63,8 @@ pub mod owners;
 pub mod order;
 
 pub mod linearizable;
+
+pub mod staleness;
 
 pub mod load;
 

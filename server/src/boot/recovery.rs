@@ -47,6 +47,13 @@ pub struct OtherMember {
     pub address: Option<String>,
 }
 
+impl OtherMember {
+    /// Returns whether the member is a read replica.
+    pub fn is_replica(&self) -> bool {
+        self.row.as_ref().is_some_and(NodeRow::is_replica)
+    }
+}
+
 impl StoppedNode {
     /// Opens the data directory of a stopped node.
     ///
@@ -109,6 +116,11 @@ impl StoppedNode {
     /// Returns the node's role, or `None` if its last known membership does not include it.
     pub fn role(&self) -> Option<Role> {
         self.remains().members.iter().find(|member| member.node == self.number).map(|member| member.role)
+    }
+
+    /// Returns whether the node is a read replica.
+    pub fn is_replica(&self) -> bool {
+        self.rows.iter().any(|(number, row)| *number == self.number && row.is_replica())
     }
 
     /// Returns the number of voters, including this node if it is one.

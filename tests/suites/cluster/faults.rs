@@ -453,7 +453,11 @@ fn a_snapshot_that_was_cut_off_completes_and_leaves_no_files() {
     cluster.network().drop_incoming_after(joiner, 0, 64 << 20);
     cluster.join(joiner, &cluster.join_token(0, &json!({}))).unwrap();
     let state = |node: usize| cluster.nodes[node].data.join("state");
-    let arrived = || std::fs::metadata(state(joiner).join("incoming.snapshot")).map_or(0, |file| file.len());
+    let arrived = || {
+        let mut files = std::fs::read_dir(state(joiner)).unwrap().flatten();
+        let incoming = files.find(|file| file.file_name().to_string_lossy().starts_with("incoming"));
+        incoming.and_then(|file| file.metadata().ok()).map_or(0, |file| file.len())
+    };
     cluster.wait("a part of the snapshot", || (arrived() > 16 << 20).then_some(()));
     cluster.network().cut(0, joiner);
     // Longer than the timeout on either side.

@@ -28,6 +28,7 @@ mod recover;
 mod relay;
 mod repeats;
 mod replace;
+mod replicas;
 mod reports;
 mod rotations;
 mod traces;

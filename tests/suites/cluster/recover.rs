@@ -14,7 +14,7 @@ const ALL: [usize; 3] = [0, 1, 2];
 const WRITES: usize = 60;
 
 /// Runs `keyward operator recover` on a data directory.
-fn recover(data: &Path, more: &[&str]) -> Output {
+pub(crate) fn recover(data: &Path, more: &[&str]) -> Output {
     let mut command = Command::new(binary());
     command.args(["operator", "recover", "--data"]).arg(data).args(more);
     command.stdin(std::process::Stdio::null()).output().unwrap()
@@ -22,12 +22,12 @@ fn recover(data: &Path, more: &[&str]) -> Output {
 
 /// Asserts that the command failed with `message` on stderr.
 #[track_caller]
-fn assert_refused(output: &Output, message: &str) {
+pub(crate) fn assert_refused(output: &Output, message: &str) {
     let stderr = String::from_utf8_lossy(&output.stderr);
     assert!(!output.status.success() && stderr.contains(message), "{}\n{stderr}", output.status);
 }
 
-fn cluster_id(cluster: &Cluster, node: usize) -> String {
+pub(crate) fn cluster_id(cluster: &Cluster, node: usize) -> String {
     cluster.client(node).get("sys/seal-status").json()["cluster_id"].as_str().unwrap().to_owned()
 }
 

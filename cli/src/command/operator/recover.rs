@@ -40,7 +40,7 @@ pub(crate) struct Recover {
     /// Skip the confirmation
     #[arg(long)]
     yes: bool,
-    /// Recover even if the reachable members could continue without it
+    /// Recover even if the reachable members could continue without it, or one of them has later entries
     #[arg(long)]
     force: bool,
 }
@@ -54,6 +54,8 @@ enum ProbeResult {
     Unknown,
     /// It is running, but reports no leader.
     Running,
+    /// It reports no leader, and has applied the entries up to this one.
+    Applied(u64),
     /// It is the leader or follows one.
     HasLeader,
 }
@@ -138,6 +140,10 @@ fn probe_api(address: String) -> ProbeResult {
     });
     match client.and_then(|client| client.get("sys/leader", &[])) {
         Ok(Some(response)) if response.decode::<LeaderStatus>().has_leader() => ProbeResult::HasLeader,
+        Ok(Some(response)) => {
+            let applied = response.body.get("raft_applied_index").and_then(Value::as_u64);
+            applied.map_or(ProbeResult::Running, ProbeResult::Applied)
+        }
         Err(Error::Unreachable(why)) => match why.fault {
             Fault::ConnectionRefused | Fault::Timeout | Fault::NoRoute => ProbeResult::Down,
             Fault::UnknownHost => ProbeResult::Unknown,
@@ -145,7 +151,7 @@ fn probe_api(address: String) -> ProbeResult {
         },
         Err(Error::Invalid(_) | Error::Local(_)) => ProbeResult::Unknown,
         // Any response, even an invalid one, shows that the member is running.
-        Ok(_) | Err(_) => ProbeResult::Running,
+        Ok(None) | Err(_) => ProbeResult::Running,
     }
 }
 
@@ -175,12 +181,24 @@ fn objection(stopped: &StoppedNode, others: &[(OtherMember, ProbeResult)]) -> Op
         ));
     }
     let is_voter = |role: Option<Role>| role == Some(Role::Voter);
-    let reachable = others.iter().filter(|(other, seen)| *seen == ProbeResult::Running && is_voter(other.role));
+    let is_running = |seen| matches!(seen, ProbeResult::Running | ProbeResult::Applied(_));
+    let reachable = others.iter().filter(|(other, seen)| is_running(*seen) && is_voter(other.role));
     let able = reachable.count() + usize::from(is_voter(stopped.role()));
     if able > stopped.voters() / 2 {
         return Some(format!(
             "{able} of {} voters are a majority, with this one: start this node, and the cluster will resume",
             stopped.voters()
+        ));
+    }
+    let last = stopped.remains().last.map_or(0, |last| last.index);
+    let ahead = others.iter().filter_map(|(other, seen)| match seen {
+        ProbeResult::Applied(applied) if *applied > last => Some((*applied, other)),
+        _ => None,
+    });
+    if let Some((applied, other)) = ahead.max_by_key(|(applied, _)| *applied) {
+        return Some(format!(
+            "{} has entries up to {applied}, and this node only up to {last}: recover that node instead, to lose less",
+            name(other)
         ));
     }
     others.iter().find(|(_, seen)| *seen == ProbeResult::Unknown).map(|(other, _)| {
@@ -199,7 +217,7 @@ fn show(session: &mut Session, stopped: &StoppedNode, others: &[(OtherMember, Pr
     let seen = |seen| match seen {
         ProbeResult::Down => "does not answer",
         ProbeResult::Unknown => "could not be asked",
-        ProbeResult::Running => "answers, and knows no leader",
+        ProbeResult::Running | ProbeResult::Applied(_) => "answers, and knows no leader",
         ProbeResult::HasLeader => "answers, and has a leader",
     };
     let left_out: Vec<Value> = others
@@ -209,15 +227,17 @@ fn show(session: &mut Session, stopped: &StoppedNode, others: &[(OtherMember, Pr
             json!({
                 "id": row.map_or_else(|| number(other), |row| row.node.to_uuid()),
                 "name": row.map(|row| row.name.as_str()),
-                "role": role(other.role),
+                "role": role(other.role, other.is_replica()),
                 "node_address": other.address,
                 "now": seen(*now),
+                "applied_index": if let ProbeResult::Applied(index) = now { Some(*index) } else { None },
             })
         })
         .collect();
+    let own_role = role(stopped.role(), stopped.is_replica());
     let document = json!({
         "node": stopped.node().to_uuid(),
-        "role": role(stopped.role()),
+        "role": own_role,
         "cluster": stopped.cluster().to_uuid(),
         "last_index": index,
         "last_term": term,
@@ -227,7 +247,7 @@ fn show(session: &mut Session, stopped: &StoppedNode, others: &[(OtherMember, Pr
         "left_out": left_out,
     });
     let mut rows = vec![
-        vec!["This Node".to_owned(), format!("{} ({})", stopped.node().to_uuid(), role(stopped.role()))],
+        vec!["This Node".to_owned(), format!("{} ({})", stopped.node().to_uuid(), own_role)],
         vec!["Cluster".to_owned(), stopped.cluster().to_uuid()],
         vec!["Last Entry".to_owned(), format!("{} of term {}", format_index(index), format_index(term))],
         vec!["Last Write".to_owned(), remains.at.map_or_else(|| "none in the log".to_owned(), Timestamp::rfc3339)],
@@ -238,14 +258,33 @@ fn show(session: &mut Session, stopped: &StoppedNode, others: &[(OtherMember, Pr
         let row = other.row.as_ref();
         let name = row.map_or_else(|| number(other), |row| row.name.clone());
         let at = other.address.as_deref().unwrap_or("-");
-        rows.push(vec!["Left Out".to_owned(), format!("{name} ({}) at {at}: {}", role(other.role), seen(*now))]);
+        let role = role(other.role, other.is_replica());
+        rows.push(vec!["Left Out".to_owned(), format!("{name} ({role}) at {at}: {}", seen(*now))]);
     }
     session.output.rows(&document, &["What", "Known Here"], &rows)?;
     session.output.hint(&format!(
-        "\nWrites acknowledged after entry {last} that reached only the missing nodes are lost; their number is unknown.\n\
-         This node's entries up to {last} are kept, even those not known to be committed.",
-        last = format_index(index)
+        "\nThis node's entries up to {last} are kept, even those not known to be committed.\n\
+         All that the cluster acknowledged after entry {last} ({time}) is lost, and the amount is unknown:\n\
+         - writes: later secrets, versions, policies and tokens do not exist here\n\
+         - revocations and deletions: those tokens, grants, credentials and versions are valid again\n\
+         - uses of counted grants, single-use tokens and secret ids: they can be used again\n\
+         - leases and rotations: their accounts and passwords stay in the target systems, and are unknown here",
+        last = format_index(index),
+        time = remains.at.map_or_else(|| "at an unknown time".to_owned(), Timestamp::rfc3339),
     ));
+    if stopped.is_replica() {
+        session.output.hint(
+            "\nThis node is a read replica. Writes never waited for it, so it may be far behind.\n\
+             From here, a broken link looks like the loss of the voters. If they still run, there will be two clusters\n\
+             that can never be merged. As a voter, this node also serves the mounts that are limited to other regions.",
+        );
+    }
+    if others.iter().any(|(other, _)| other.is_replica()) {
+        session.output.hint(
+            "\nStop the replicas that are left out: they serve their old state until replica.stale_max_s has passed,\n\
+             and get no further revocation. Then join them again, with empty data directories.",
+        );
+    }
     Ok(())
 }
 
@@ -253,9 +292,10 @@ fn number(other: &OtherMember) -> String {
     format!("{:016x}", other.number)
 }
 
-const fn role(role: Option<Role>) -> &'static str {
+const fn role(role: Option<Role>, is_replica: bool) -> &'static str {
     match role {
         Some(Role::Voter) => "voter",
+        Some(Role::Learner) if is_replica => "replica",
         Some(Role::Learner) => "learner",
         None => "joining",
     }
