@@ -4,7 +4,7 @@ pub mod filled;
 
 pub mod forged;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
@@ -43,6 +43,11 @@ impl Vault {
         Self::with(false, "", &json!({ "secret_shares": 1, "secret_threshold": 1 }), Vec::new())
     }
 
+    /// Like [`Vault::start`], with this binary.
+    pub fn of_program(program: &Path) -> Self {
+        Self::launch(program.to_owned(), false, "", &json!({ "secret_shares": 1, "secret_threshold": 1 }), Vec::new())
+    }
+
     /// Like [`Vault::start`], with Raft storage and three unseal keys with a threshold of two.
     pub fn raft() -> Option<Self> {
         Self::with(true, "", &json!({ "secret_shares": 3, "secret_threshold": 2 }), Vec::new())
@@ -72,7 +77,10 @@ impl Vault {
     }
 
     fn with(raft: bool, seal: &str, init: &Value, variables: Vec<(&'static str, String)>) -> Option<Self> {
-        let program = prerequisite::program("vault")?;
+        Some(Self::launch(prerequisite::program("vault")?, raft, seal, init, variables))
+    }
+
+    fn launch(program: PathBuf, raft: bool, seal: &str, init: &Value, variables: Vec<(&'static str, String)>) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let data = folder.path().join("data");
         std::fs::create_dir(&data).unwrap();
@@ -111,7 +119,7 @@ impl Vault {
         } else {
             vault.await_active();
         }
-        Some(vault)
+        vault
     }
 
     /// The `path` of its storage.

@@ -9,6 +9,8 @@ mod compare;
 
 mod json_path;
 
+mod live;
+
 mod scenario;
 
 mod volatile;
@@ -16,7 +18,9 @@ mod volatile;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+pub use compare::each_difference;
 pub use json_path::{at, dig};
+pub use live::{Answer, Player};
 use percent_encoding::{AsciiSet, CONTROLS, NON_ALPHANUMERIC, utf8_percent_encode};
 pub use scenario::{RecordedResponse, Scenario, Step};
 use serde_json::{Map, Value};

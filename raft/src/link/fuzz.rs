@@ -54,6 +54,7 @@ fn decode(Frame { kind, is_response, body, .. }: &Frame) -> Option<()> {
         (Kind::Finish, true) => InstallResult::decode(body)?.encode(),
         (Kind::Hello, true) => return HelloResponse::decode(body).map(drop),
         (Kind::Append, true) => return message::decode_append_response(body).map(drop),
+        (Kind::ReadPoint, false) => return message::decode_read_request(body).map(drop),
         (Kind::ReadPoint, true) => return message::decode_read_point(body).map(drop),
         (Kind::Sums, true) => return message::decode_mismatch(body).map(drop),
         (Kind::Candidacy, true) => return Candidacy::decode(body).map(drop),

@@ -4,6 +4,7 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a panic makes the run invalid")]
 
+pub mod differential;
 pub mod session;
 pub mod workload;
 pub mod workloads;

@@ -5,7 +5,7 @@
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
-use keyward_chaos::workloads;
+use keyward_chaos::{differential, workloads};
 
 /// Runs workloads on Keyward clusters while it injects faults.
 ///
@@ -21,11 +21,14 @@ struct Arguments {
 enum Command {
     /// List the faults and workloads, and whether they can run on this machine
     List,
+    /// Send the same random calls to the build and to a real Vault, and compare the answers
+    Differential(differential::Arguments),
 }
 
 fn main() -> ExitCode {
     match Arguments::parse().command {
         Command::List => list(),
+        Command::Differential(arguments) => differential::main(&arguments),
     }
 }
 

@@ -2,29 +2,45 @@
 
 use serde_json::{Number, Value};
 
-/// Adds a line to `out` for each difference between `want` and `got`. Numbers compare by value; booleans never equal
-/// numbers.
+/// Adds a line to `out` for each difference between the recorded `want` and `got`.
 pub(super) fn differences(want: &Value, got: &Value, at: &str, out: &mut Vec<String>) {
+    each_difference(want, got, at, &mut |at, want, got| {
+        out.push(match (want.map(brief), got.map(brief)) {
+            (Some(want), Some(got)) => format!("{at}: {want} recorded, {got} came"),
+            (Some(want), None) => format!("{at}: missing, {want} recorded"),
+            (None, got) => format!("{at}: {} was not recorded", got.unwrap_or_default()),
+        });
+    });
+}
+
+/// Calls `report` with the place and both values of each difference; `None` is a missing member. Numbers compare by
+/// value; booleans never equal numbers.
+pub fn each_difference(
+    want: &Value,
+    got: &Value,
+    at: &str,
+    report: &mut impl FnMut(&str, Option<&Value>, Option<&Value>),
+) {
     match (want, got) {
         (Value::Object(want), Value::Object(got)) => {
             for (name, value) in want {
                 match got.get(name) {
-                    Some(member) => differences(value, member, &format!("{at}.{name}"), out),
-                    None => out.push(format!("{at}.{name}: missing, {} recorded", brief(value))),
+                    Some(member) => each_difference(value, member, &format!("{at}.{name}"), report),
+                    None => report(&format!("{at}.{name}"), Some(value), None),
                 }
             }
             for (name, value) in got.iter().filter(|(name, _)| !want.contains_key(*name)) {
-                out.push(format!("{at}.{name}: {} was not recorded", brief(value)));
+                report(&format!("{at}.{name}"), None, Some(value));
             }
         }
         (Value::Array(want), Value::Array(got)) if want.len() == got.len() => {
             for (index, (want, got)) in want.iter().zip(got).enumerate() {
-                differences(want, got, &format!("{at}[{index}]"), out);
+                each_difference(want, got, &format!("{at}[{index}]"), report);
             }
         }
         (Value::Number(want), Value::Number(got)) if same_number(want, got) => {}
         (want, got) if want == got => {}
-        (want, got) => out.push(format!("{at}: {} recorded, {} came", brief(want), brief(got))),
+        (want, got) => report(at, Some(want), Some(got)),
     }
 }
 

@@ -24,7 +24,7 @@ pub struct Scenario {
 }
 
 /// One request and its recorded response.
-#[derive(Debug, Clone, Deserialize)]
+#[derive(Debug, Clone, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Step {
     /// Its name in the scenario.

@@ -42,7 +42,8 @@ impl Run<'_> {
                 }
             }
             Value::String(text) => match TYPED.iter().find(|(name, _)| *name == key_name) {
-                Some((_, kind)) if !text.is_empty() => Value::from(*kind),
+                // A variable's name says more than the kind.
+                Some((_, kind)) if !text.is_empty() && !text.starts_with("${") => Value::from(*kind),
                 _ => Value::from(self.text(text)),
             },
         }

@@ -104,6 +104,21 @@ fn approle_tokens_see_the_metadata_of_their_own_login() {
     assert_eq!(role.map(|line| &line["tokens"]), Some(&json!(1)), "{who}");
 }
 
+/// As in Vault. In a rule for `{{…}}*`, an empty value would grant every name.
+#[test]
+fn secret_ids_and_aliases_take_no_empty_value() {
+    let server = Server::dev();
+    let mut root = server.client();
+    let accessor = approle(&mut root);
+    for metadata in [r#"{"zone": ""}"#, "team=a,zone="] {
+        let refused = root.post("auth/approle/role/web/secret-id", &json!({ "metadata": metadata })).expect(400);
+        assert!(refused.text().contains("invalid value for key"), "{}", refused.text());
+    }
+    let alias = |zone: &str| json!({ "name": "a", "mount_accessor": accessor, "custom_metadata": { "zone": zone } });
+    root.post("identity/entity-alias", &alias("")).expect(400);
+    root.post("identity/entity-alias", &alias("west")).expect(200);
+}
+
 #[test]
 fn an_approle_login_writes_its_alias_only_when_the_metadata_changes() {
     let server = Server::dev();

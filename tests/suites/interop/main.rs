@@ -9,6 +9,7 @@ mod cerbos;
 mod clients;
 mod console;
 mod database;
+mod differential;
 mod hsm;
 mod kafka;
 mod kms_aws;

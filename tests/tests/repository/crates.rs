@@ -99,7 +99,7 @@ fn crates_use_only_what_they_may() {
                 let is_harness = matches!(
                     (member, section, used),
                     ("cli" | "outbound" | "database" | "egress/connectors", "dev-dependencies", "tests")
-                        | ("cli", "dev-dependencies", "sdk/rust")
+                        | ("cli", "dev-dependencies", "sdk/rust" | "tests/chaos")
                 );
                 assert!(allowed.contains(used) || is_harness, "{member} may not use {used} ({section})");
             }

@@ -228,12 +228,15 @@ fn read_metadata(text: &str) -> Result<BTreeMap<String, String>, Refusal> {
     if text.is_empty() {
         return Ok(BTreeMap::new());
     }
-    if let Ok(metadata) = serde_json::from_str(text) {
-        return Ok(metadata);
-    }
     let pair = |pair: &str| pair.split_once('=').map(|(name, text)| (name.trim().to_owned(), text.trim().to_owned()));
-    let pairs: Option<_> = text.split(',').map(pair).collect();
-    pairs.ok_or(Refusal::malformed("failed to parse metadata: failed to parse the input: invalid <key,value> format"))
+    let metadata: BTreeMap<String, String> = (serde_json::from_str(text).ok())
+        .or_else(|| text.split(',').map(pair).collect())
+        .ok_or(Refusal::malformed("failed to parse metadata: failed to parse the input: invalid <key,value> format"))?;
+    // In a policy, `{{…}}*` with an empty value would match every name.
+    if let Some((name, _)) = metadata.iter().find(|(_, value)| value.is_empty()) {
+        return Err(Refusal::malformed(format!("failed to parse metadata: invalid value for key {name:?}")));
+    }
+    Ok(metadata)
 }
 
 #[cfg(test)]

@@ -77,6 +77,12 @@ async fn write(context: &Context<'_>, id: Option<String>) -> Result<ApiResponse,
     }
     let entity = text(context, "canonical_id")?;
     let custom_metadata = context.params.pairs("custom_metadata")?;
+    // In a policy, `{{…}}*` with an empty value would match every name.
+    if let Some((name, _)) = custom_metadata.iter().flatten().find(|(_, value)| value.is_empty()) {
+        return Err(Refusal::malformed(format!(
+            "custom_metadata validation failed: the value for key {name:?} is empty"
+        )));
+    }
     let administrator = Administrator::of(context)?;
     context
         .write_with_response(
