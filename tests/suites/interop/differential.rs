@@ -37,7 +37,9 @@ fn a_difference_is_found_and_shrunk() {
         words.call = ['t1 POST ${RUN}-kv2/metadata/a {"max_versions": "many"}']
     "#;
     std::fs::write(&calls, grammar).unwrap();
-    let Some(summary) = compare(1, Arguments { calls: Some(calls.path().to_owned()), ..Arguments::default() }) else { return };
+    let Some(summary) = compare(1, Arguments { calls: Some(calls.path().to_owned()), ..Arguments::default() }) else {
+        return;
+    };
     let [report] = &summary.differences[..] else { panic!("{summary:?}") };
     assert!(report.contains("status: Vault 400") && report.contains("Keyward 403"), "{report}");
     assert!(report.matches("call \"$").count() == 3 && !report.contains("-other"), "{report}");
