@@ -12,6 +12,7 @@ mod egress_rules;
 mod inbox;
 mod leases;
 mod notifications;
+pub(crate) mod regions;
 mod reports;
 mod schedules;
 mod secrets;

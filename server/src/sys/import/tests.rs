@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use sha2::Sha256;
 
 use crate::testing::{on_a_node, records, send_request};
+use crate::tests::regions::{Via, is_refused, limit};
 
 const SOURCE: &str = "sys/import/6f9619ff-8b86-4d01-b42d-00cf4fc964ff";
 const SECOND: i64 = 1_000_000_000;
@@ -242,4 +243,16 @@ fn long(stored: &str, key: &str) -> String {
     let signed = [field(0x0a, stored.as_bytes()), vec![0x10, 0xac, 0x02]].concat();
     let mac = Hmac::<Sha256>::new_from_slice(key.as_bytes()).unwrap().chain_update(&signed).finalize().into_bytes();
     format!("hvs.{}", URL_SAFE_NO_PAD.encode([vec![0x08, 1], field(0x12, &mac), field(0x1a, &signed)].concat()))
+}
+
+#[test]
+fn an_import_keeps_the_regions_of_a_mount_and_obeys_them() {
+    on_a_node(async |worker, _| {
+        limit(worker, "secret", "eu").await;
+        assert_eq!(send(worker, None, json!([mount("m", "secret/", "kv2")])).await, "new");
+        let shown = done(worker, "GET", "sys/mounts/secret", &Value::Null).await["data"].take();
+        assert_eq!((&shown["regions"], &shown["options"]["regions"]), (&json!(["eu"]), &json!("eu")));
+        let batch = json!({ "mount": "m", "dry_run": false, "items": [secret("a", 1, &[1])] });
+        assert!(is_refused(&Via::replica(worker, "root", "ap").send("POST", &format!("{SOURCE}/items"), &batch).await));
+    });
 }

@@ -11,6 +11,7 @@ use serde_json::json;
 
 use super::{DB, Team, rule, uri, with_team};
 use crate::testing::people::as_root;
+use crate::tests::regions::{Via, is_refused, limit};
 
 const INACTIVE: &str = "BREAK_GLASS_NOT_ACTIVE";
 
@@ -89,5 +90,16 @@ fn nothing_is_read_if_the_notification_cannot_be_queued() {
         worker.write(&audit, |draft| Ok(draft.remove(Table::Works, QUEUES)?)).await.unwrap();
         assert_eq!(alice.read(&id, DB).await, "read");
         assert_eq!(team.events(&id), "REQUESTED APPROVED READ");
+    });
+}
+
+#[test]
+fn a_replica_in_other_regions_gets_no_value_and_uses_no_read() {
+    with_team(async |team| {
+        let id = team.approved(json!({ "max_uses_per_secret": 1 })).await;
+        limit(team.worker, "secret", "eu").await;
+        let (far, headers) = (Via::replica(team.worker, team.alice.1, "ap"), [("keyward-break-glass", id.as_str())]);
+        assert!(is_refused(&far.send_with(&headers, ("POST", "secrets/read"), &json!({ "uri": DB })).await));
+        assert_eq!(team.alice.read(&id, DB).await, "read");
     });
 }

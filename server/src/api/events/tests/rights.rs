@@ -225,3 +225,31 @@ fn a_rotation_counts_if_a_rule_reads_it() {
         assert_eq!(watch.events().await, [["rights_changed app/db"], CHANGED]);
     });
 }
+
+#[test]
+fn a_stream_from_other_regions_loses_the_mount() {
+    on_a_node(async |worker, _| {
+        let token = token(worker, "app", &format!(r#"{READER} path "kv/*" {{ capabilities = ["read"] }}"#)).await;
+        root(worker, "POST", "sys/mounts/kv", json!({ "type": "kv-v2" })).await;
+        let mut streams = Vec::new();
+        for region in ["ap", "eu"] {
+            let asked = request(worker, &token, "GET", "events", "");
+            asked.set_forwarding_region(Some(region));
+            let response = pep::enforce(worker, &Rc::new(asked)).await.unwrap();
+            let mut client = Client(response.into_response(Id::ZERO, false).into_body());
+            client.so_far(worker).await;
+            streams.push(client);
+        }
+        let [far, near] = &mut streams[..] else { panic!() };
+        root(worker, "POST", "sys/mounts/kv/tune", json!({ "options": { "regions": "eu" } })).await;
+        root(worker, "POST", "kv/data/db", json!({ "data": {} })).await;
+        let (mut there, mut here) = (far.so_far(worker).await, near.so_far(worker).await);
+        // The event for the rights is the last of its batch.
+        there.extend(far.so_far(worker).await);
+        for events in [&mut there, &mut here] {
+            events.retain(|event| !event.contains("app/last-"));
+        }
+        assert_eq!(there, CHANGED);
+        assert_eq!(here, ["version_created keyward+kv2://kv/db 1"]);
+    });
+}

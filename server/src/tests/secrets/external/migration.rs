@@ -12,6 +12,7 @@ use keyward_state::tenant::Tenant;
 use keyward_state::{Columns, Draft};
 
 use super::*;
+use crate::tests::regions::{Via, is_refused, limit};
 
 async fn call(worker: &Rc<Worker>, method: &str, path: &str) -> (u16, Value) {
     let (status, mut response) = send_request(worker, "root", method, path, "").await;
@@ -464,5 +465,20 @@ fn dangerous_changes_in_a_store_need_an_approval() {
         }
         let summary = "write the secrets of \"m/\" back to their external store";
         team.needs_approval("POST", "sys/mounts/m/migration", &json!({ "step": "back" }), summary).await;
+    });
+}
+
+#[test]
+fn regions_follow_the_switch_and_the_way_back() {
+    with_external_store(async |worker, store| {
+        put(worker, "sys/mounts/m", store.mount_body("secret")).await;
+        put(worker, "m/data/a", json!({ "data": { "k": "v" } })).await;
+        limit(worker, "m", "eu").await;
+        for name in ["copy", "switch", "back"] {
+            step(worker, name).await;
+            let read = async |region| Via::replica(worker, "root", region).send("GET", "m/data/a", &Value::Null).await;
+            assert!(is_refused(&read("ap").await), "{name}");
+            assert_eq!(read("eu").await.0, 200, "{name}");
+        }
     });
 }
