@@ -152,11 +152,13 @@ fn only_a_caller_with_the_right_learns_of_the_limit() {
             ("POST", "rotations", json!({ "uri": URI })),
             ("POST", "bulk", json!({ "operations": [{ "op": "delete", "uri": URI }] })),
         ];
-        let shape = |(status, body): (u16, Value)| (status, ["code", "errors", "unavailable"].map(|it| body[it].clone()));
+        let shape =
+            |(status, body): (u16, Value)| (status, ["code", "errors", "unavailable"].map(|it| body[it].clone()));
         for token in [outsider.as_str(), "wrong"] {
             for (method, path, body) in &requests {
                 let caller = Via { token, ..far };
-                let (there, here) = (caller.send(method, path, body).await, caller.voter().send(method, path, body).await);
+                let (there, here) =
+                    (caller.send(method, path, body).await, caller.voter().send(method, path, body).await);
                 assert_eq!(shape(there), shape(here), "{path} {body}");
             }
         }

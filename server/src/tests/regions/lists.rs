@@ -45,7 +45,8 @@ fn authzen_decides_alike_everywhere_and_lists_no_names() {
         assert_eq!(far.ok("POST", "access/v1/evaluation", &question).await["decision"], true);
         for (via, expected) in [(far, vec![OPEN_URI]), (far.in_region("eu"), vec![URI, OPEN_URI])] {
             let found = via.ok("POST", "access/v1/search/resource", &question).await;
-            let ids: Vec<_> = found["results"].as_array().unwrap().iter().map(|it| it["id"].as_str().unwrap()).collect();
+            let ids: Vec<_> =
+                found["results"].as_array().unwrap().iter().map(|it| it["id"].as_str().unwrap()).collect();
             assert_eq!(ids, expected);
         }
     });
