@@ -25,6 +25,7 @@ mod linearizable;
 mod logins;
 mod readers;
 mod recover;
+mod regions;
 mod relay;
 mod repeats;
 mod replace;

@@ -182,7 +182,8 @@ fn replicas_need_their_format_and_have_their_own_limit() {
             .zip(regions)
             .try_for_each(|(at, region)| rows::put_node(draft, at.into(), &row(at, formats::REPLICAS, region)))
     });
-    let full = |name: &str, request: &Value| join(&config(dir.path(), name), &create_join_token(&one, request)).unwrap_err();
+    let full =
+        |name: &str, request: &Value| join(&config(dir.path(), name), &create_join_token(&one, request)).unwrap_err();
     assert!(full("voter", &json!({})).to_string().contains("9 members already"));
     join(&config(dir.path(), "last"), &create_join_token(&one, &as_replica)).unwrap();
     assert!(full("more", &as_replica).to_string().contains("16 read replicas already"));
