@@ -2,16 +2,20 @@
 
 use std::time::{Duration, Instant};
 
+use keyward_tests::client::Client;
 use keyward_tests::cluster::Cluster;
 use keyward_tests::history::Operation;
 use keyward_tests::load::{self, Load, LoadHandle, Run, Targets};
 use keyward_tests::suite::{self, SeededRng};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 const ALL: [usize; 3] = [0, 1, 2];
 const SPIKE: Duration = Duration::from_secs(1);
 /// Operations that must succeed in each phase.
 const OPERATIONS_MIN: u64 = 30;
+/// Time after which a start or a pause no longer lengthens the leader timeout.
+const CALM_AFTER: Duration = Duration::from_secs(7);
+const SECRET: &str = "secret/data/latency";
 
 #[test]
 fn cluster_forms_and_serves_at_300_ms() {
@@ -95,6 +99,60 @@ fn slow_links_cause_no_election_and_a_silent_leader_is_replaced() {
         run.check_history("measure", OPERATIONS_MIN as usize);
         assert_eq!((elections, run.failure_count()), (0, 0), "{:?}", run.failures);
     }
+}
+
+/// Prints the round trips of concurrent reads at each node. Only a long run, which needs an idle machine, has a bound.
+#[test]
+fn read_takes_one_round_trip_at_each_of_three_voters() {
+    let (round_trip, reads) = (Duration::from_millis(80), if suite::long() { 50 } else { 3 });
+    let cluster = Cluster::behind_proxies(3, Duration::ZERO);
+    cluster.client(0).put(SECRET, &json!({"data": {"value": 1}})).expect(200);
+    cluster.await_applied(&ALL);
+    cluster.proxies().set_round_trip(round_trip);
+    for node in ALL {
+        let clients: Vec<_> = (0..8).map(|reader| (reader, cluster.client(node))).collect();
+        let read = move |(reader, mut client): (u32, Client)| {
+            suite::rest(round_trip * reader / 8);
+            let timed = |_| {
+                let began = Instant::now();
+                client.get(SECRET).expect(200);
+                began.elapsed().div_duration_f64(round_trip)
+            };
+            (0..reads).map(timed).collect::<Vec<_>>()
+        };
+        let mut trips: Vec<f64> = std::thread::scope(|scope| {
+            let readers: Vec<_> = clients.into_iter().map(|reader| scope.spawn(move || read(reader))).collect();
+            readers.into_iter().flat_map(|reader| reader.join().unwrap()).collect()
+        });
+        trips.sort_by(f64::total_cmp);
+        let (median, slow) = (trips[trips.len() / 2], trips[trips.len() * 9 / 10]);
+        eprintln!("cluster: a read at node {node} takes {median:.2} round trips, one in ten more than {slow:.2}");
+        assert!(trips[0] > 0.7, "a read without a round trip would rely on a lease: {trips:?}");
+        assert!(!suite::long() || slow < 1.5, "{trips:?}");
+    }
+}
+
+/// Prints the time from stopping the leader until a client of another node has written. A long run bounds the median.
+#[test]
+fn client_of_a_follower_writes_soon_after_the_leader_is_stopped() {
+    let (rounds, calm_after) = if suite::long() { (5, CALM_AFTER) } else { (1, Duration::ZERO) };
+    let mut cluster = Cluster::start(3);
+    let mut outages = Vec::new();
+    for version in 0..rounds {
+        suite::rest(calm_after);
+        let (leader, _) = cluster.await_leader(&ALL);
+        let mut client = cluster.client(cluster.others(&[leader])[0]);
+        let body = json!({"data": {"value": version}});
+        client.put(SECRET, &body).expect(200);
+        cluster.pause(leader);
+        let ((), outage) = cluster.wait("a write succeeds", || (client.put(SECRET, &body).status == 200).then_some(()));
+        outages.push(outage);
+        cluster.resume(leader);
+        cluster.settle();
+    }
+    outages.sort_unstable();
+    eprintln!("cluster: the first write after the leader was stopped succeeded after {outages:.0?}");
+    assert!(!suite::long() || outages[outages.len() / 2] < Duration::from_millis(400), "{outages:?}");
 }
 
 /// Lets the load run for `period`, after a spike if `spikes`. Returns `spikes`.
