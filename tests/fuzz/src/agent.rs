@@ -52,7 +52,7 @@ auto_auth {
     min_backoff = "2s"
     config = { role_id_file_path = "role", secret_id_file_path = "secret" }
   }
-  sink "file" { wrap_ttl = "5m" config = { path = "token", mode = 0640 } }
+  sink "file" { config = { path = "token", mode = 0640 } }
 }
 template_config { static_secret_render_interval = "1m" exit_on_retry_failure = true }
 template {

@@ -26,7 +26,7 @@ use self::grammar::Grammar;
 use self::servers::{Finding, Servers};
 
 /// Shrinking ends after this time with the shortest sequence so far.
-const SHRINK_MAX: Duration = Duration::from_secs(30);
+const SHRINK_MAX: Duration = Duration::from_secs(120);
 const PROGRESS_EVERY: Duration = Duration::from_secs(10);
 
 /// The arguments of `keyward-chaos differential`.

@@ -38,7 +38,7 @@ pub(super) struct Finding {
 impl Servers {
     pub(super) fn start(keyward: &Path, vault: &Path, known: Known) -> Self {
         let programs = (keyward.to_owned(), vault.to_owned());
-        Self { programs, keyward: start_keyward(keyward), vault: Vault::of_program(vault), known, played: 0 }
+        Self { programs, keyward: start_keyward(keyward), vault: start_vault(vault), known, played: 0 }
     }
 
     /// Sends the steps to both servers, until their states may differ. A step is left out if it needs a value that no
@@ -46,7 +46,7 @@ impl Servers {
     pub(super) fn play(&mut self, steps: &[Step], summary: &mut Summary) -> Vec<Finding> {
         self.played += 1;
         if self.played.is_multiple_of(SEQUENCES_PER_START) || !self.keyward.is_alive() {
-            (self.keyward, self.vault) = (start_keyward(&self.programs.0), Vault::of_program(&self.programs.1));
+            (self.keyward, self.vault) = (start_keyward(&self.programs.0), start_vault(&self.programs.1));
         }
         let run_id = format!("r{:08}", self.played);
         let mut vault = Player::new(&self.vault.address, &self.vault.root, &run_id);
@@ -91,6 +91,14 @@ impl Servers {
 fn start_keyward(binary: &Path) -> Server {
     let arguments = ["server", "--dev", "--dev-root-token-id", ROOT, "--dev-listen-address", "127.0.0.1:0"];
     Server::launch(Command::new(binary).args(arguments)).unwrap_or_else(|why| panic!("{}: {why}", binary.display()))
+}
+
+/// The first root token is named `root`. The one of a development server, such as the build, is named `token`.
+fn start_vault(binary: &Path) -> Vault {
+    let mut vault = Vault::of_program(binary);
+    let created = vault.client().post("auth/token/create-orphan", &json!({"policies": ["root"]})).expect(200).json();
+    vault.root = created["auth"]["client_token"].as_str().unwrap().to_owned();
+    vault
 }
 
 /// Vault sets up a mount of KV version 2 after it has answered, and refuses calls until then.
