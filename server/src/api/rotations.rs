@@ -7,7 +7,7 @@ use std::cell::RefCell;
 
 use keyward_api::rotations::{self as api, LATEST, Step};
 use keyward_core::authorization::secret::Authorizer;
-use keyward_core::error::Refusal;
+use keyward_core::error::{Problem, Refusal};
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::endpoint::{AuditSpec, Endpoint, Engine, Guard, Handler};
 use keyward_core::tables::engine::MountPoint;
@@ -156,8 +156,9 @@ fn find<'a>(
     };
     let scope = Scope::for_caller(caller, mount, &rotation.path)?;
     match authorize(&scope, Some(&rotation)) {
-        // The same as for an unknown id, and without a hint that would name the secret.
-        Err(refusal) if refusal.is_denial() => {
+        // The same as for an unknown id, and without a hint that would name the secret. Only a caller with the
+        // right is refused for the region.
+        Err(refusal) if refusal.is_denial() && refusal.problem() != Problem::REGION_NOT_ALLOWED => {
             caller.audit().borrow_mut().denied_access = None;
             Err(Refusal::Denied)
         }

@@ -166,7 +166,9 @@ fn only_a_caller_with_the_right_learns_of_the_limit() {
         assert_eq!(far.get("eu/data/absent").await, far.get(DB).await);
 
         // A rule permits as a policy does.
-        activate_rules(worker, "permit(principal, action, resource);").await;
+        let rule = r#"@id("all") permit (principal, action == Keyward::Action::"read",
+            resource in Keyward::Folder::"default|keyward+kv2://eu/prod/");"#;
+        activate_rules(worker, rule).await;
         assert!(is_refused(&Via { token: &outsider, ..far }.get(DB).await));
     });
 }
