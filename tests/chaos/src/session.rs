@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, RwLock};
 use std::time::{Duration, Instant};
 
@@ -16,6 +17,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const VIOLATIONS_MAX: usize = 20;
 /// The limit on the characters of a failure's cause.
 const CAUSE_CHARS_MAX: usize = 160;
+/// The limit on secrets of one kind that are searched for per cluster.
+const WATCHED_MAX: usize = 8;
 
 /// What a client knows about the effect of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,6 +41,8 @@ pub struct Call {
     pub client: u32,
     /// The node that it was sent to.
     pub node: usize,
+    /// Its number within the cluster, from 1. It is sent as the trace id, which audit records repeat.
+    pub trace: u64,
     /// The method.
     pub verb: String,
     /// The path below `/v1/`.
@@ -81,6 +86,15 @@ pub struct Violation {
     pub text: String,
 }
 
+/// The activity that an oracle has seen.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub struct Activity {
+    /// The cases in which it could have found a violation.
+    pub judged: u64,
+    /// A run with fewer cases proves nothing.
+    pub least: u64,
+}
+
 /// The state that all clients of one cluster share.
 pub struct Recorder {
     origin: Instant,
@@ -89,13 +103,25 @@ pub struct Recorder {
     targets: RwLock<Vec<(usize, String)>>,
     calls: Mutex<Vec<Call>>,
     violations: Mutex<Vec<Violation>>,
+    traces: AtomicU64,
+    activity: Mutex<BTreeMap<(&'static str, &'static str), Activity>>,
+    watched: Mutex<BTreeMap<&'static str, Vec<String>>>,
 }
 
 impl Recorder {
     /// Creates a recorder whose clock starts at `origin`.
     pub fn new(origin: Instant, root: &str, targets: Vec<(usize, String)>) -> Arc<Self> {
         let (root, targets) = (root.to_owned(), RwLock::new(targets));
-        Arc::new(Self { origin, root, targets, calls: Mutex::default(), violations: Mutex::default() })
+        Arc::new(Self {
+            origin,
+            root,
+            targets,
+            calls: Mutex::default(),
+            violations: Mutex::default(),
+            traces: AtomicU64::new(1),
+            activity: Mutex::default(),
+            watched: Mutex::default(),
+        })
     }
 
     /// Nanoseconds since the start of the run, on a monotonic clock.
@@ -124,6 +150,32 @@ impl Recorder {
     /// The violations so far.
     pub fn violations(&self) -> Vec<Violation> {
         self.violations.lock().unwrap().clone()
+    }
+
+    /// Adds to the activity of an oracle.
+    pub fn judged(&self, workload: &'static str, oracle: &'static str, more: Activity) {
+        let mut activity = self.activity.lock().unwrap();
+        let sum = activity.entry((workload, oracle)).or_default();
+        *sum = Activity { judged: sum.judged + more.judged, least: more.least };
+    }
+
+    /// The activity so far, by workload and oracle.
+    pub fn activity(&self) -> BTreeMap<(&'static str, &'static str), Activity> {
+        self.activity.lock().unwrap().clone()
+    }
+
+    /// Names a secret that no file or output may contain. Only the first few of each kind are kept.
+    pub fn watch(&self, kind: &'static str, secret: &str) {
+        let mut watched = self.watched.lock().unwrap();
+        let secrets = watched.entry(kind).or_default();
+        if secrets.len() < WATCHED_MAX && !secrets.iter().any(|known| known == secret) {
+            secrets.push(secret.to_owned());
+        }
+    }
+
+    /// The secrets of [`Recorder::watch`], by kind.
+    pub fn watched(&self) -> BTreeMap<&'static str, Vec<String>> {
+        self.watched.lock().unwrap().clone()
     }
 }
 
@@ -179,6 +231,43 @@ impl Session {
         targets[self.rng.below(targets.len() as u64) as usize].clone()
     }
 
+    /// Returns all nodes that requests go to, and their addresses.
+    pub fn targets(&self) -> Vec<(usize, String)> {
+        self.recorder.targets.read().unwrap().clone()
+    }
+
+    /// Runs `request` for each of `targets` at the same time, each on its own connection.
+    pub fn race<T: Send>(
+        &mut self,
+        targets: &[(usize, String)],
+        request: impl Fn(&mut Self, &(usize, String)) -> T + Sync,
+    ) -> Vec<T> {
+        let mut forks = Vec::new();
+        for (_, address) in targets {
+            let mut fork = Self::new(&self.recorder, self.workload, self.number, self.round, self.rng.next_u64());
+            fork.clients.extend(self.clients.remove_entry(address));
+            forks.push(fork);
+        }
+        let (start, request) = (&std::sync::Barrier::new(targets.len()), &request);
+        let results = std::thread::scope(|scope| {
+            let mut threads = Vec::new();
+            for (fork, target) in forks.iter_mut().zip(targets) {
+                threads.push(scope.spawn(move || {
+                    start.wait();
+                    request(fork, target)
+                }));
+            }
+            threads.into_iter().map(|thread| thread.join().expect("a request")).collect()
+        });
+        self.clients.extend(forks.into_iter().flat_map(|fork| fork.clients));
+        results
+    }
+
+    /// See [`Recorder::watch`].
+    pub fn watch(&self, kind: &'static str, secret: &str) {
+        self.recorder.watch(kind, secret);
+    }
+
     /// The root token.
     pub fn root(&self) -> String {
         self.recorder.root.clone()
@@ -197,7 +286,10 @@ impl Session {
         let client = self.clients.entry(address.clone());
         let client = client.or_insert_with(|| Client::new(address, "").with_timeout(REQUEST_TIMEOUT));
         let token = (!token.is_empty()).then_some(("X-Vault-Token", token));
-        let headers: Vec<_> = token.into_iter().chain(headers.iter().copied()).collect();
+        let trace = self.recorder.traces.fetch_add(1, Ordering::Relaxed);
+        let parent = format!("00-{trace:032x}-{trace:016x}-00");
+        let own = token.into_iter().chain([("traceparent", parent.as_str())]);
+        let headers: Vec<_> = own.chain(headers.iter().copied()).collect();
         let called = self.recorder.now();
         let (response, outcome, cause) = match client.connect() {
             Ok(()) => classify(client.try_call(verb, path, &headers, body)),
@@ -207,6 +299,7 @@ impl Session {
             workload: self.workload,
             client: self.number,
             node: *node,
+            trace,
             verb: verb.to_owned(),
             path: path.to_owned(),
             called,

@@ -17,7 +17,7 @@ use std::time::Duration;
 use keyward_tests::client::Client;
 use keyward_tests::cluster::Cluster;
 
-use crate::session::{Call, Recorder, Session};
+use crate::session::{Activity, Call, Recorder, Session};
 
 /// A workload in the list of all.
 pub struct Entry {
@@ -126,6 +126,11 @@ impl Context<'_> {
     /// The path at which this process can read the data directory of a node.
     pub fn data(&self, node: usize) -> PathBuf {
         self.cluster.nodes[node].data.clone()
+    }
+
+    /// Counts the cases that an oracle has judged. A whole run with fewer than `least` is invalid.
+    pub fn judged(&self, oracle: &'static str, cases: usize, least: u64) {
+        self.recorder.judged(self.workload, oracle, Activity { judged: cases as u64, least });
     }
 
     /// Reports that a guarantee was broken. The text must not contain a secret.
