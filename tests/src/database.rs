@@ -66,6 +66,14 @@ pub struct Database {
 }
 
 impl Database {
+    /// Looks for the server's program, and records no skip.
+    ///
+    /// # Errors
+    /// It is not installed.
+    pub fn probe(product: Product) -> Result<(), String> {
+        Installation::locate(product).1.map(drop).ok_or_else(|| format!("{product:?} is not installed"))
+    }
+
     /// Starts a server, or records a skip if it is not installed.
     pub fn start(product: Product) -> Option<Self> {
         let installation = Installation::find(product)?;
@@ -229,6 +237,12 @@ impl Client {
     pub fn login(&self, user: &str, password: &str) -> Result<Session, String> {
         Session::open(self, user, password)
     }
+}
+
+/// Whether this error of a login says that the server refuses the account, and not that it cannot serve.
+pub fn is_refusal(message: &str) -> bool {
+    let refusals = ["authentication failed", "not permitted to log in", "does not exist", "Access denied"];
+    refusals.iter().any(|refusal| message.contains(refusal))
 }
 
 /// Writes a new authority (`ca.pem`), and the certificates `server` and `client` (`.pem` and `.key`).

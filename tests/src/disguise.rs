@@ -54,18 +54,23 @@ fn all_forms(value: &[u8]) -> Vec<(&'static str, Vec<u8>)> {
 /// Searches for many values in all their encodings at once.
 pub struct Finder {
     needles: Vec<(String, &'static str, Vec<u8>)>,
-    /// Needles by their first two bytes.
+    /// Needles by the hash of their first eight bytes.
     by_start: Vec<Vec<usize>>,
+    /// Whether a hash has needles. Unoptimised code reads this much faster than `by_start`.
+    is_used: Vec<bool>,
 }
 
 impl Finder {
     /// Creates a finder for these named values.
     pub fn new<'a>(values: impl IntoIterator<Item = (&'a str, &'a [u8])>) -> Self {
-        let mut finder = Self { needles: Vec::new(), by_start: vec![Vec::new(); 1 << 16] };
+        let hashes = HASHES as usize;
+        let mut finder = Self { needles: Vec::new(), by_start: vec![Vec::new(); hashes], is_used: vec![false; hashes] };
         for (name, value) in values {
             for (form, bytes) in forms(value) {
-                assert!(bytes.len() >= 8, "{name}: too short to be looked for");
-                finder.by_start[start(&bytes)].push(finder.needles.len());
+                let start = bytes.first_chunk().unwrap_or_else(|| panic!("{name}: too short to be looked for"));
+                let hash = (u64::from_be_bytes(*start) % HASHES) as usize;
+                finder.by_start[hash].push(finder.needles.len());
+                finder.is_used[hash] = true;
                 finder.needles.push((name.to_owned(), form, bytes));
             }
         }
@@ -79,10 +84,19 @@ impl Finder {
             if chunk == &ZEROES[..chunk.len()] {
                 continue; // preallocated files are mostly zeroes
             }
-            for at in number * CHUNK..(number * CHUNK + chunk.len()).min(hay.len().saturating_sub(1)) {
-                for index in &self.by_start[start(&hay[at..])] {
+            // The window holds the eight bytes before `next`. This loop calls no function for most bytes.
+            let (first, is_used) = (number * CHUNK, self.is_used.as_slice());
+            let (mut window, mut next, end) = (0_u64, first, hay.len().min(first + chunk.len() + 7));
+            while next < end {
+                window = window << 8 | hay[next] as u64;
+                next += 1;
+                let hash = (window % HASHES) as usize;
+                if !is_used[hash] || next < first + 8 {
+                    continue;
+                }
+                for index in &self.by_start[hash] {
                     let (name, form, bytes) = &self.needles[*index];
-                    if hay[at..].starts_with(bytes) {
+                    if hay[next - 8..].starts_with(bytes) {
                         found.insert(format!("{name} ({form})"));
                     }
                 }
@@ -94,10 +108,8 @@ impl Finder {
 
 const CHUNK: usize = 4096;
 const ZEROES: [u8; CHUNK] = [0; CHUNK];
-
-fn start(bytes: &[u8]) -> usize {
-    usize::from(bytes[0]) << 8 | usize::from(bytes[1])
-}
+/// A prime, so that the remainder depends on all eight bytes.
+const HASHES: u64 = 65_521;
 
 #[cfg(test)]
 mod tests {

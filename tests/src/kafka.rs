@@ -66,12 +66,17 @@ pub struct Kafka {
 }
 
 impl Kafka {
+    /// Looks for the programs, and records no skip.
+    ///
+    /// # Errors
+    /// One is missing.
+    pub fn probe() -> Result<(), String> {
+        find_jars().map(drop)
+    }
+
     /// Starts a broker, or records a skip if it is not installed.
     pub fn start() -> Option<Self> {
-        let jars = std::env::var_os("KEYWARD_KAFKA_JARS").map(PathBuf::from).filter(|jars| jars.is_dir());
-        let programs = prerequisite::find_program("java").and_then(|_| prerequisite::find_program("kcat"));
-        let jars = programs.and_then(|_| jars.ok_or_else(|| "KEYWARD_KAFKA_JARS is no directory".to_owned()));
-        let jars = prerequisite::require("kafka", jars)?;
+        let jars = prerequisite::require("kafka", find_jars())?;
         let (folder, ports) = (tempfile::tempdir().unwrap(), std::array::from_fn(|_| Port::reserve()));
         let mut kafka = Self { ports, process: None, folder, jars };
         database::write_certificates(kafka.folder.path());
@@ -274,6 +279,12 @@ pub fn assert_ordered(messages: &[Message]) {
             earlier.push(seq);
         }
     }
+}
+
+fn find_jars() -> Result<PathBuf, String> {
+    prerequisite::find_program("java").and_then(|_| prerequisite::find_program("kcat"))?;
+    let jars = std::env::var_os("KEYWARD_KAFKA_JARS").map(PathBuf::from).filter(|jars| jars.is_dir());
+    jars.ok_or_else(|| "KEYWARD_KAFKA_JARS is no directory".to_owned())
 }
 
 fn output(command: &mut Command, input: &str) -> String {

@@ -419,7 +419,10 @@ fn perform(client: &mut Client, folder: &str, key: u32, action: Action) -> (Outc
             let outcome = if text.contains("not known whether") { Outcome::Unknown } else { Outcome::Failed };
             (outcome, Some(format!("503 {text}")))
         }
-        Ok(response) => (Outcome::Answered(read(action, &response)), None),
+        Ok(response) => {
+            let wrong = || panic!("{action:?} got status {}: {}", response.status, response.text());
+            (Outcome::Answered(read(action, &response).unwrap_or_else(wrong)), None)
+        }
         Err(error) => {
             let kind = match error.kind() {
                 ErrorKind::WouldBlock | ErrorKind::TimedOut => "timed out".to_owned(),
@@ -446,10 +449,11 @@ fn request(folder: &str, key: u32, action: Action) -> (&'static str, String, Opt
     }
 }
 
-fn read(action: Action, response: &Response) -> Reply {
+/// Interprets the response to an action. Returns `None` if no state of the secret explains it.
+pub fn read(action: Action, response: &Response) -> Option<Reply> {
     let body = response.json();
     let number = |pointer: &str| body.pointer(pointer).and_then(Value::as_u64);
-    let reply = match (action, response.status) {
+    match (action, response.status) {
         (Action::Put { .. }, 200) => number("/data/version").map(|version| Reply::Written { version }),
         (Action::Put { cas: Some(_), .. }, 400) if response.text().contains("check-and-set") => Some(Reply::Refused),
         (Action::Delete | Action::Promote { .. }, 204) => Some(Reply::Done),
@@ -461,6 +465,5 @@ fn read(action: Action, response: &Response) -> Reply {
             Some(number("/data/metadata/version").map_or(Reply::Absent, |version| Reply::Deleted { version }))
         }
         _ => None,
-    };
-    reply.unwrap_or_else(|| panic!("{action:?} got status {}: {}", response.status, response.text()))
+    }
 }

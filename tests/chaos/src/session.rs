@@ -11,6 +11,9 @@ use keyward_tests::suite::SeededRng;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+/// A part of the secrets that workloads write. No error, file or output of a node may contain it.
+pub const CANARY: &str = "canary-Zq7Kx4Vw9Jm2Rt5B";
+
 /// The response timeout, after which the outcome is unknown. A node without a leader responds after two seconds.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// The limit on violations that are kept per cluster.
@@ -308,6 +311,9 @@ impl Session {
             outcome,
             cause,
         };
+        if response.as_ref().is_some_and(|response| response.status >= 400 && response.text().contains(CANARY)) {
+            self.violation("canary", format!("the error of request {trace}, {verb} {path}, contains a secret"));
+        }
         self.recorder.calls.lock().unwrap().push(call.clone());
         Reply { call, response }
     }
@@ -324,7 +330,8 @@ fn classify(result: std::io::Result<Response>) -> (Option<Response>, Outcome, Op
         Ok(response) => {
             let text = response.text();
             // A 503 had no effect unless it says otherwise, as docs/concepts/consistency.md guarantees.
-            let failed = response.status == 503 && !text.contains("not known whether");
+            let is_unknown = ["not known whether", "may have been done"].iter().any(|words| text.contains(words));
+            let failed = response.status == 503 && !is_unknown;
             let body: Value = serde_json::from_str(&text).unwrap_or_default();
             let message = body["errors"][0].as_str().or(body["title"].as_str()).unwrap_or(&text);
             let cause = format!("{} {message}", response.status).chars().take(CAUSE_CHARS_MAX).collect();

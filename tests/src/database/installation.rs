@@ -23,6 +23,12 @@ pub(super) struct Installation {
 impl Installation {
     /// Finds the server's program, or records a skip.
     pub(super) fn find(product: Product) -> Option<Self> {
+        let (name, server) = Self::locate(product);
+        Some(Self { product, server: prerequisite::require(name, server.ok_or("the server's program is not found"))? })
+    }
+
+    /// Returns the name of the prerequisite, and the server's program.
+    pub(super) fn locate(product: Product) -> (&'static str, Option<PathBuf>) {
         let (name, found) = match product {
             Product::Postgres => ("postgres", prerequisite::find_program("postgres").ok().or_else(debian_postgres)),
             Product::MariaDb => {
@@ -32,8 +38,7 @@ impl Installation {
             // Debian's `mysqld` is MariaDB, so the `PATH` is not searched.
             Product::MySql => ("mysql", std::env::var_os("KEYWARD_MYSQLD").map(PathBuf::from)),
         };
-        let server = found.and_then(|server| server.canonicalize().ok()).ok_or("the server's program is not found");
-        Some(Self { product, server: prerequisite::require(name, server)? })
+        (name, found.and_then(|server| server.canonicalize().ok()))
     }
 
     /// Returns the cached data directory, which `initialize` makes if the program or the setup has changed.

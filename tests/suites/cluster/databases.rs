@@ -15,8 +15,6 @@ use serde_json::{Value, json};
 const SETTLE_MAX: Duration = Duration::from_secs(360);
 /// The pause of a client after a request that failed.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
-/// The servers' messages for a login that they refuse, unlike one that they cannot serve.
-const REFUSALS: [&str; 4] = ["authentication failed", "not permitted to log in", "does not exist", "Access denied"];
 
 /// The order of a short run. The database is last, because a role waits 45 seconds after a statement whose outcome is unknown.
 const VICTIMS: [Victim; 3] = [Victim::Leader, Victim::AnyNode, Victim::Database];
@@ -226,7 +224,7 @@ impl Run {
     fn is_refused(&self, Account(user, password): &Account) -> bool {
         let result = self.database.login(user, password).and_then(|mut session| session.query("SELECT 1"));
         self.logins.fetch_add(u64::from(result.is_ok()), Ordering::Relaxed);
-        result.is_err_and(|message| REFUSALS.iter().any(|refusal| message.contains(refusal)))
+        result.is_err_and(|message| database::is_refusal(&message))
     }
 
     /// Gets accounts, and keeps them, revokes them or lets them expire. Returns those that it kept.

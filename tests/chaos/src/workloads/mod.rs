@@ -1,6 +1,41 @@
-//! The workloads and their oracles.
+//! The workloads. docs/internals/chaos-workloads.md describes them.
+//!
+//! A workload records what its clients see, and passes it to the pure functions of [`oracles`]. [`parts`] has the code
+//! that several workloads share.
+
+mod aliases;
+mod approvals;
+mod audit;
+mod backup;
+mod canary;
+mod grants;
+mod kafka;
+mod keys;
+mod leases;
+mod oracles;
+mod parts;
+mod rotations;
+mod store;
+mod tokens;
+mod transit;
 
 use crate::workload::Entry;
 
-/// Every workload.
-pub const ALL: &[Entry] = &[];
+/// Every workload, in the order of their checks. The last two also judge the requests of the others.
+pub const ALL: &[Entry] = &[
+    aliases::ENTRY,
+    tokens::ENTRY,
+    grants::ENTRY,
+    approvals::ENTRY,
+    transit::ENTRY,
+    leases::ENTRY,
+    rotations::ENTRY,
+    backup::ENTRY,
+    keys::KEYRING,
+    keys::ROOT_KEY,
+    keys::KEY_SERVICE,
+    store::ENTRY,
+    kafka::ENTRY,
+    audit::ENTRY,
+    canary::ENTRY,
+];
