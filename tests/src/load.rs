@@ -326,9 +326,7 @@ struct Worker<'a> {
     watch: &'a LoadHandle,
     rng: SeededRng,
     clients: BTreeMap<String, Client>,
-    /// The newest and the current version of each secret, as far as this client knows.
-    known: Vec<(u64, u64)>,
-    written: u64,
+    chooser: Chooser,
 }
 
 impl<'a> Worker<'a> {
@@ -340,8 +338,7 @@ impl<'a> Worker<'a> {
             watch,
             rng: SeededRng::seeded(load.seed ^ u64::from(number).wrapping_mul(0x9E37_79B9_7F4A_7C15)),
             clients: BTreeMap::new(),
-            known: vec![(0, 0); load.keys as usize],
-            written: 0,
+            chooser: Chooser::new(number, load.keys),
         }
     }
 
@@ -349,7 +346,7 @@ impl<'a> Worker<'a> {
         let (mut history, mut failures) = (Vec::new(), BTreeMap::new());
         while !self.watch.over.load(Ordering::Relaxed) {
             let key = self.rng.below(u64::from(self.load.keys)) as u32;
-            let action = self.choose(key);
+            let action = self.chooser.choose(&mut self.rng, key);
             let target = self.targets.any(&mut self.rng);
             let client = self
                 .clients
@@ -361,7 +358,7 @@ impl<'a> Worker<'a> {
             if let Some(failure) = failure {
                 *failures.entry(failure).or_default() += 1;
             }
-            self.learn(&operation);
+            self.chooser.learn(&operation);
             if operation.succeeded() {
                 self.watch.succeeded.fetch_add(1, Ordering::Relaxed);
             }
@@ -370,17 +367,33 @@ impl<'a> Worker<'a> {
         }
         (history, failures)
     }
+}
 
-    fn choose(&mut self, key: u32) -> Action {
+/// Chooses the actions of one client from what it has seen.
+pub struct Chooser {
+    number: u32,
+    /// The newest and the current version of each secret, as far as this client knows.
+    known: Vec<(u64, u64)>,
+    written: u64,
+}
+
+impl Chooser {
+    /// Creates the chooser of client `number`, for `keys` new secrets.
+    pub fn new(number: u32, keys: u32) -> Self {
+        Self { number, known: vec![(0, 0); keys as usize], written: 0 }
+    }
+
+    /// Returns the next action on a secret.
+    pub fn choose(&mut self, rng: &mut SeededRng, key: u32) -> Action {
         let (newest, current) = self.known[key as usize];
-        match self.rng.below(20) {
+        match rng.below(20) {
             0..8 => Action::Get { version: None },
-            8..10 if newest > 0 => Action::Get { version: Some(1 + self.rng.below(newest)) },
+            8..10 if newest > 0 => Action::Get { version: Some(1 + rng.below(newest)) },
             8..13 => self.put(None),
             13..17 => self.put(Some(current)),
             17 => Action::Delete,
             _ if key.is_multiple_of(2) && newest > 0 => {
-                Action::Promote { from: current, to: 1 + self.rng.below(newest) }
+                Action::Promote { from: current, to: 1 + rng.below(newest) }
             }
             _ => Action::Get { version: None },
         }
@@ -391,7 +404,8 @@ impl<'a> Worker<'a> {
         Action::Put { value: (u64::from(self.number) << 32) + self.written, cas }
     }
 
-    fn learn(&mut self, operation: &Operation) {
+    /// Takes note of a result.
+    pub fn learn(&mut self, operation: &Operation) {
         let (newest, current) = &mut self.known[operation.key as usize];
         match (operation.action, operation.answer()) {
             (Action::Put { .. }, Some(Reply::Written { version })) => *current = version,
@@ -433,7 +447,8 @@ fn perform(client: &mut Client, folder: &str, key: u32, action: Action) -> (Outc
     }
 }
 
-fn request(folder: &str, key: u32, action: Action) -> (&'static str, String, Option<Value>) {
+/// Returns the method, the path and the body of an action.
+pub fn request(folder: &str, key: u32, action: Action) -> (&'static str, String, Option<Value>) {
     let data = format!("{MOUNT}/data/{folder}/k{key}");
     match action {
         Action::Put { value, cas: None } => ("PUT", data, Some(json!({"data": {"value": value}}))),

@@ -104,6 +104,7 @@ pub struct Recorder {
     root: String,
     /// The nodes that requests go to, with their addresses.
     targets: RwLock<Vec<(usize, String)>>,
+    replica: RwLock<Option<(usize, String)>>,
     calls: Mutex<Vec<Call>>,
     violations: Mutex<Vec<Violation>>,
     traces: AtomicU64,
@@ -119,6 +120,7 @@ impl Recorder {
             origin,
             root,
             targets,
+            replica: RwLock::default(),
             calls: Mutex::default(),
             violations: Mutex::default(),
             traces: AtomicU64::new(1),
@@ -135,6 +137,11 @@ impl Recorder {
     /// Replaces the nodes that requests go to.
     pub fn set_targets(&self, targets: Vec<(usize, String)>) {
         *self.targets.write().unwrap() = targets;
+    }
+
+    /// Names the read replica. It is no target, because its reads may be stale.
+    pub fn set_replica(&self, replica: Option<(usize, String)>) {
+        *self.replica.write().unwrap() = replica;
     }
 
     /// Removes and returns the recorded requests.
@@ -190,6 +197,8 @@ pub struct Session {
     pub round: u64,
     /// The source of its random choices.
     pub rng: SeededRng,
+    /// The response timeout of the connections that it opens from now on.
+    pub timeout: Duration,
     workload: &'static str,
     recorder: Arc<Recorder>,
     /// Connections by address.
@@ -201,7 +210,8 @@ impl Session {
     pub fn new(recorder: &Arc<Recorder>, workload: &'static str, number: u32, round: u64, seed: u64) -> Self {
         let mix = |seed: u64, part: u64| SeededRng::seeded(seed ^ part).next_u64();
         let rng = SeededRng::seeded(workload.bytes().map(u64::from).fold(mix(seed, u64::from(number)), mix));
-        Self { number, round, rng, workload, recorder: Arc::clone(recorder), clients: BTreeMap::new() }
+        let (timeout, recorder) = (REQUEST_TIMEOUT, Arc::clone(recorder));
+        Self { number, round, rng, timeout, workload, recorder, clients: BTreeMap::new() }
     }
 
     /// The current time on the clock of the history.
@@ -237,6 +247,16 @@ impl Session {
     /// Returns all nodes that requests go to, and their addresses.
     pub fn targets(&self) -> Vec<(usize, String)> {
         self.recorder.targets.read().unwrap().clone()
+    }
+
+    /// Returns the read replica and its address, if the cluster has one.
+    pub fn replica(&self) -> Option<(usize, String)> {
+        self.recorder.replica.read().unwrap().clone()
+    }
+
+    /// Whether any oracle of this cluster has reported a violation.
+    pub fn has_violations(&self) -> bool {
+        !self.recorder.violations.lock().unwrap().is_empty()
     }
 
     /// Runs `request` for each of `targets` at the same time, each on its own connection.
@@ -287,7 +307,7 @@ impl Session {
         body: Option<&Value>,
     ) -> Reply {
         let client = self.clients.entry(address.clone());
-        let client = client.or_insert_with(|| Client::new(address, "").with_timeout(REQUEST_TIMEOUT));
+        let client = client.or_insert_with(|| Client::new(address, "").with_timeout(self.timeout));
         let token = (!token.is_empty()).then_some(("X-Vault-Token", token));
         let trace = self.recorder.traces.fetch_add(1, Ordering::Relaxed);
         let parent = format!("00-{trace:032x}-{trace:016x}-00");
