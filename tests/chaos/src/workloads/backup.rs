@@ -108,7 +108,7 @@ impl Backups {
 fn restore(client: &mut Client, backup: &[u8], keys: &[String]) -> Result<(), String> {
     let mut refusal = "there is no key".to_owned();
     for key in keys {
-        let response = client.send("POST", "/v1/sys/restore", &[("Keyward-Backup-Key", key)], Some(backup));
+        let response = client.send("POST", "/v1/sys/restore", &[("Keyward-Backup-Key", key.as_str())], Some(backup));
         let response = response.map_err(|error| error.to_string())?;
         if response.status == 200 {
             return Ok(());

@@ -22,21 +22,21 @@ const FINDINGS_MAX: usize = 3;
 
 /// The time of a request, and its place in the history.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Span {
-    pub(super) called: u64,
-    pub(super) returned: u64,
+pub(crate) struct Span {
+    pub(crate) called: u64,
+    pub(crate) returned: u64,
     /// [`Call::trace`], or 0 for a request to another server.
-    pub(super) trace: u64,
+    pub(crate) trace: u64,
 }
 
 impl Span {
     /// Whether this request had ended when `other` was sent.
-    pub(super) fn precedes(self, other: Self) -> bool {
+    pub(crate) fn precedes(self, other: Self) -> bool {
         self.returned < other.called
     }
 
     #[cfg(test)]
-    pub(super) fn at(called: u64, returned: u64) -> Self {
+    pub(crate) fn at(called: u64, returned: u64) -> Self {
         Self { called, returned, trace: called }
     }
 }
@@ -59,14 +59,14 @@ impl fmt::Display for Span {
 
 /// The violations that oracles found, and the number of cases that each has judged.
 #[derive(Debug, Default)]
-pub(super) struct Verdict {
+pub(crate) struct Verdict {
     findings: Vec<(&'static str, String)>,
     cases: BTreeMap<&'static str, usize>,
 }
 
 impl Verdict {
     /// Judges one case.
-    pub(super) fn expect(&mut self, oracle: &'static str, holds: bool, evidence: impl FnOnce() -> String) {
+    pub(crate) fn expect(&mut self, oracle: &'static str, holds: bool, evidence: impl FnOnce() -> String) {
         *self.cases.entry(oracle).or_default() += 1;
         if !holds && self.findings.len() < FINDINGS_MAX {
             self.findings.push((oracle, evidence()));
@@ -74,12 +74,12 @@ impl Verdict {
     }
 
     /// Whether no violation was found.
-    pub(super) fn holds(&self) -> bool {
+    pub(crate) fn holds(&self) -> bool {
         self.findings.is_empty()
     }
 
     /// Passes the verdict to the run. `floors` has the least number of cases of each oracle that a run must reach.
-    pub(super) fn report(self, context: &Context<'_>, floors: &[(&'static str, u64)]) {
+    pub(crate) fn report(self, context: &Context<'_>, floors: &[(&'static str, u64)]) {
         for (oracle, least) in floors {
             context.judged(oracle, self.cases.get(oracle).copied().unwrap_or(0), *least);
         }
@@ -90,14 +90,14 @@ impl Verdict {
 
     /// The oracles that found a violation.
     #[cfg(test)]
-    pub(super) fn broken(&self) -> Vec<&'static str> {
+    pub(crate) fn broken(&self) -> Vec<&'static str> {
         let mut oracles: Vec<_> = self.findings.iter().map(|(oracle, _)| *oracle).collect();
         oracles.dedup();
         oracles
     }
 
     #[cfg(test)]
-    pub(super) fn cases(&self, oracle: &str) -> usize {
+    pub(crate) fn cases(&self, oracle: &str) -> usize {
         self.cases.get(oracle).copied().unwrap_or(0)
     }
 }

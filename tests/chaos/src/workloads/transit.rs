@@ -83,7 +83,9 @@ impl Workload for Transit {
                     self.note_ciphertext(session, &reply, plaintext);
                 }
             }
-            8..14 => drop(self.decrypt(session)),
+            8..14 => {
+                self.decrypt(session);
+            }
             _ => {
                 let plaintext = plaintext(session);
                 let reply = as_root(session, "POST", "transit/encrypt/main", json!({"plaintext": plaintext}));

@@ -55,6 +55,6 @@ mod tests {
         assert!(holds(&[("0", one), ("0", two), ("0", one), ("0", three)]) && holds(&[("0", two), ("1", one)]));
         assert!(!holds(&[("0", one), ("0", three)]));
         assert!(!holds(&[("0", two), ("0", one)]));
-        assert!(!holds(&[("0", one), ("0", &line(2, "X"))]));
+        assert!(!holds(&[("0", one), ("0", line(2, "X").as_str())]));
     }
 }

@@ -167,7 +167,9 @@ impl<C: Credential> Pool<C> {
                 let key = (session.rng.below(3) == 0).then(|| session.rng.next_u64());
                 tracked.race(session, &targets, key);
             }
-            _ => drop(tracked.present(session, &near)),
+            _ => {
+                tracked.present(session, &near);
+            }
         }
     }
 

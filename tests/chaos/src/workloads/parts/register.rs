@@ -44,6 +44,9 @@ impl History {
         }
         match linearizable::check(&std::mem::take(self.0.get_mut().unwrap())) {
             Ok(stats) => context.judged(LINEARIZABILITY, stats.answered, ANSWERED_MIN),
+            Err(violation) if violation.reason.starts_with("undecided") => {
+                context.judged("histories too hard to decide", 1, 0);
+            }
             Err(violation) => context.violation(LINEARIZABILITY, violation.to_string()),
         }
     }

@@ -56,7 +56,7 @@ impl Writes {
         };
         durable::check_view(DURABILITY, writes, span(reply), &present, verdict);
         let seen =
-            writes.iter_mut().filter(|(number, write)| write.outcome == Outcome::Unknown && present.contains(number));
+            writes.iter_mut().filter(|(number, write)| write.outcome == Outcome::Unknown && present.contains(*number));
         let confirm = |(_, write): (_, &mut Write)| {
             // From now on it must stay, like an acknowledged one.
             *write = Write { span: Span { returned: reply.call.returned, ..write.span }, outcome: Outcome::Answered };
