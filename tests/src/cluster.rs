@@ -29,9 +29,9 @@ const LOOPBACK_BLOCKS: u32 = 1 << 16;
 /// The port of a node's proxy.
 const PROXY_PORT: u16 = 8202;
 /// The port at which a node listens for other nodes.
-const NODE_PORT: u16 = 8201;
+pub const NODE_PORT: u16 = 8201;
 /// A distant node reaches the others through proxies at this port plus its own number.
-const DETOUR_PORT: u16 = 8210;
+pub const DETOUR_PORT: u16 = 8210;
 /// The mount that clients work on: KV v2, and no version is ever pruned.
 pub const MOUNT: &str = "secret";
 
@@ -49,7 +49,7 @@ pub struct Cluster {
     loopback: Reservation,
     /// Further sections of each node's configuration.
     settings: toml::Table,
-    _exclusive: MutexGuard<'static, ()>,
+    _exclusive: Option<MutexGuard<'static, ()>>,
 }
 
 /// A node's paths and addresses, and its process while it runs.
@@ -67,9 +67,12 @@ pub struct Node {
     paused: bool,
     /// The delay added to each flush, from the next start on.
     pub flush: Option<Duration>,
+    /// Further environment variables, from the next start on.
+    pub environment: Vec<(String, String)>,
     /// The node's own disk, if any. Dropped after the process that uses it.
     disk: Option<Disk>,
-    ip: Ipv4Addr,
+    /// The address on which it listens.
+    pub ip: Ipv4Addr,
     /// The proxies of a distant node, and the library that directs its connections to them.
     link: Option<(Proxies, PathBuf)>,
 }
@@ -110,8 +113,16 @@ impl Cluster {
         Self::empty(None)
     }
 
+    /// Like [`Cluster::without_nodes`], but other clusters of this process may run at the same time.
+    pub fn beside_others() -> Self {
+        Self::new(None, None)
+    }
+
     fn empty(network: Option<Network>) -> Self {
-        let lock_exclusive = exclusive_lock();
+        Self::new(network, Some(exclusive_lock()))
+    }
+
+    fn new(network: Option<Network>, lock_exclusive: Option<MutexGuard<'static, ()>>) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let loopback = Reservation::new("loopback", 0..LOOPBACK_BLOCKS);
         Self {
@@ -126,26 +137,31 @@ impl Cluster {
         }
     }
 
-    fn bootstrap(self, nodes: usize, binary: &Path) -> Self {
-        let mut cluster = self;
-        let founder = cluster.add();
-        binary.clone_into(&mut cluster.nodes[founder].binary);
-        cluster.launch(founder, &[]).unwrap();
-        cluster.root = cluster.server(founder).initialise();
-        let mut client = cluster.client(founder);
+    fn bootstrap(mut self, nodes: usize, binary: &Path) -> Self {
+        for _ in 0..nodes {
+            let node = self.add();
+            binary.clone_into(&mut self.nodes[node].binary);
+        }
+        self.form();
+        self
+    }
+
+    /// Starts the nodes that were added, as voters of a new cluster.
+    pub fn form(&mut self) {
+        let (founder, nodes) = (0, self.nodes.len());
+        self.launch(founder, &[]).unwrap();
+        self.root = self.server(founder).initialise();
+        let mut client = self.client(founder);
         client.put(&format!("sys/mounts/{MOUNT}"), &json!({"type": "kv", "options": {"version": "2"}})).expect(204);
         client.put(&format!("{MOUNT}/config"), &json!({"max_versions": 1_000_000})).expect(204);
-        for _ in 1..nodes {
-            let token = cluster.join_token(founder, &json!({}));
-            let joiner = cluster.add();
-            binary.clone_into(&mut cluster.nodes[joiner].binary);
-            cluster.join(joiner, &token).unwrap();
+        for joiner in 1..nodes {
+            let token = self.join_token(founder, &json!({}));
+            self.join(joiner, &token).unwrap();
         }
-        cluster.settle();
+        self.settle();
         // A node can get its vote before it has unsealed itself.
-        let is_unsealed = |node| cluster.query(node, "sys/seal-status").is_some_and(|status| status["sealed"] == false);
-        cluster.wait("all nodes are unsealed", || (0..nodes).all(is_unsealed).then_some(()));
-        cluster
+        let is_unsealed = |node| self.query(node, "sys/seal-status").is_some_and(|status| status["sealed"] == false);
+        self.wait("all nodes are unsealed", || (0..nodes).all(is_unsealed).then_some(()));
     }
 
     /// Adds a node without starting it, and returns its number.
@@ -237,6 +253,7 @@ impl Cluster {
             (None, None, None) => Command::new(&node.binary),
         };
         command.envs(node.link.iter().map(|(_, library)| ("LD_PRELOAD", library)));
+        command.envs(node.environment.iter().cloned());
         let server = Server::launch(command.arg("server").arg("--config").arg(&node.config).args(more))?;
         assert_eq!(server.address, node.address, "node {number} listens on its configured address");
         node.server = Some(server);
@@ -246,6 +263,11 @@ impl Cluster {
     /// Returns the process of a running node.
     pub fn server(&self, node: usize) -> &Server {
         self.nodes[node].server.as_ref().unwrap_or_else(|| panic!("node {node} is not running"))
+    }
+
+    /// Returns the process of a node that was started and not stopped. It may have exited by itself.
+    pub fn process(&mut self, node: usize) -> Option<&mut Server> {
+        self.nodes[node].server.as_mut()
     }
 
     /// A client of one node, with the root token.
@@ -360,7 +382,8 @@ impl Cluster {
         server.stderr()
     }
 
-    fn take(&mut self, node: usize) -> Server {
+    /// Takes the process of a running node out of the cluster.
+    pub fn take(&mut self, node: usize) -> Server {
         self.nodes[node].paused = false;
         self.nodes[node].server.take().unwrap_or_else(|| panic!("node {node} is not running"))
     }
@@ -414,10 +437,16 @@ impl Node {
             server: None,
             paused: false,
             flush: None,
+            environment: Vec::new(),
             disk: None,
             ip,
             link: None,
         }
+    }
+
+    /// The path of the data directory for this process, which differs if the node has a disk of its own.
+    pub fn outside_data(&self) -> PathBuf {
+        self.disk.as_ref().map_or_else(|| self.data.clone(), |disk| disk.outside_path().join("data"))
     }
 
     /// Makes the other nodes reach this one through `proxies`.

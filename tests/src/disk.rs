@@ -31,7 +31,11 @@ impl Disk {
         prerequisite::require("small-disk", Self::mount(folder, mib))
     }
 
-    fn mount(folder: &Path, mib: u64) -> Result<Self, String> {
+    /// As [`Disk::at`], without a skip.
+    ///
+    /// # Errors
+    /// The reason why this machine cannot.
+    pub fn mount(folder: &Path, mib: u64) -> Result<Self, String> {
         // Resolve symlinks, so that the path is the same inside the namespace.
         let folder = &folder.canonicalize().map_err(|error| format!("{}: {error}", folder.display()))?;
         let mut why = String::new();

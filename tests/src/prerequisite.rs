@@ -72,8 +72,17 @@ pub fn find_program(name: &str) -> Result<PathBuf, String> {
 pub fn older_release(format: u32) -> Option<PathBuf> {
     let release = rows(OLDER_RELEASES).find(|(_, newest)| newest.parse() == Ok(format));
     let (commit, _) = release.unwrap_or_else(|| panic!("tests/older-releases.txt has no release of format {format}"));
-    let binary = suite::cache_dir("releases").join(commit).join("keyward");
+    let binary = release_binary(commit);
     require("older-release", binary.is_file().then_some(binary).ok_or(format!("commit {commit} is not built")))
+}
+
+/// Returns the binaries of all older releases that are built.
+pub fn older_releases() -> Vec<PathBuf> {
+    rows(OLDER_RELEASES).map(|(commit, _)| release_binary(commit)).filter(|binary| binary.is_file()).collect()
+}
+
+fn release_binary(commit: &str) -> PathBuf {
+    suite::cache_dir("releases").join(commit).join("keyward")
 }
 
 /// Splits each line of a table into its first word and the rest, without comments.

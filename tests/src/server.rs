@@ -178,14 +178,27 @@ impl Server {
         all
     }
 
+    /// Like [`Server::output`], and forgets what it returns.
+    pub fn take_output(&mut self) -> Vec<u8> {
+        self.stdout_text.extend(self.lines.try_iter().map(|line| line + "\n"));
+        let mut all = std::mem::take(&mut self.stdout_text).into_bytes();
+        all.append(&mut self.stderr.lock().unwrap());
+        all
+    }
+
     /// The process's standard error output so far.
     pub fn stderr(&self) -> String {
         String::from_utf8_lossy(&self.stderr.lock().unwrap()).into_owned()
     }
 
+    /// Sends `SIGKILL` without waiting, so that several processes can die at the same time.
+    pub fn begin_kill(&mut self) {
+        self.child.kill().ok();
+    }
+
     /// Kills the process with `SIGKILL` and waits for it to exit.
     pub fn kill(&mut self) -> ExitStatus {
-        self.child.kill().ok();
+        self.begin_kill();
         self.reap()
     }
 
