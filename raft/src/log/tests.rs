@@ -277,6 +277,37 @@ fn rejects_bit_flip_anywhere_in_the_log() {
     }
 }
 
+/// Flips each bit of the bytes that are not zero and of a sample of the rest, or with `KEYWARD_LONG=1` of all bytes.
+#[test]
+fn every_bit_flip_in_a_small_log_is_detected_or_harmless() {
+    let fs = SimFs::new();
+    let log = open(&fs).unwrap();
+    let groups = [
+        vec![Action::Vote(Vote::new(1, 1)), Action::Entry(entry(1, 0, 9)), Action::Entry(entry(1, 1, 9))],
+        vec![Action::Truncate(Some(log_id(1, 1, 0))), Action::Vote(Vote::new(2, 1)), Action::Entry(entry(2, 1, 9))],
+        vec![Action::Renew, Action::Entry(entry(2, 2, 9)), Action::Purge(log_id(1, 1, 0))],
+    ];
+    run(&log, &groups);
+    log.close().unwrap();
+    let expected = Content::after(&groups.concat());
+    assert_eq!(Content::of(&open(&fs.after_kill()).unwrap()), expected);
+    let (is_long, mut detected) = (std::env::var_os("KEYWARD_LONG").is_some_and(|value| value == "1"), 0);
+    for name in fs.list(Path::new(DIR)).unwrap() {
+        let path = Path::new(DIR).join(&name);
+        let bytes = fs.bytes(&path).unwrap();
+        let places = (0..bytes.len()).filter(|at| is_long || bytes[*at] != 0 || at % 997 == 0);
+        for (at, bit) in places.flat_map(|at| (0..8).map(move |bit| (at, bit))) {
+            let damaged = fs.after_kill();
+            damaged.damage(&path, at, &[bytes[at] ^ (1 << bit)]);
+            match open(&damaged) {
+                Ok(log) => assert_eq!(Content::of(&log), expected, "bit {bit} of byte {at} in {name}"),
+                Err(_) => detected += 1,
+            }
+        }
+    }
+    assert!(detected > 1000, "only {detected} flips were detected");
+}
+
 #[test]
 fn rejects_log_that_ends_before_its_horizon() {
     let fs = closed();

@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "tests fail by panicking")]
 
 mod apply;
+mod bit_flips;
 mod build;
 mod common;
 mod concurrency;

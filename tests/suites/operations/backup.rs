@@ -377,6 +377,26 @@ fn restore_keeps_or_revokes_tokens_and_pauses_external_stores() {
     clean.keyward("operator raft snapshot inspect -key-file=old/seal/key b.snap").unwrap();
 }
 
+/// Flips each bit at both ends of the file and a sample of the rest, or with `KEYWARD_LONG=1` every bit.
+#[test]
+fn every_bit_flip_in_a_backup_is_detected_or_harmless() {
+    let dir = TempDir::new().unwrap();
+    let (node, _) = Node::with_secret(&dir, "node", "key_file", &json!({}));
+    node.keyward("operator backup a.snap").unwrap();
+    let file = fs::read(dir.path().join("a.snap")).unwrap();
+    let (members, is_long, mut detected) = (archive::members(&file), suite::long(), 0);
+    let is_chosen = |bit: &usize| is_long || bit % 101 == 0 || !(32..file.len() - 32).contains(&(bit / 8));
+    for bit in (0..8 * file.len()).filter(is_chosen) {
+        let mut bad = file.clone();
+        bad[bit / 8] ^= 1 << (bit % 8);
+        match format::check(&bad[..]) {
+            Ok(_) => assert!(archive::members(&bad) == members, "bit {} of byte {} went unnoticed", bit % 8, bit / 8),
+            Err(_) => detected += 1,
+        }
+    }
+    assert!(detected > 500, "only {detected} flips were detected");
+}
+
 #[test]
 fn bad_backups_and_a_kill_change_nothing() {
     let dir = TempDir::new().unwrap();
