@@ -1,10 +1,30 @@
 //! `keyward-chaos` runs workloads on real clusters while it injects faults. docs/internals/chaos.md is its manual.
 //!
-//! A [`workload`] sends its requests through a [`session`]; [`workloads`] lists them all.
+//! - A [`run`] takes the plans of clusters from a [`schedule`] of [`fault`]s, and [`shrink`]s one that fails.
+//!   [`machine`] finds out which faults are possible.
+//! - A `trial` carries out one plan: it starts `nodes`, lets `inject` apply the faults through `links` and the library of
+//!   `preload`, and waits for their `recovery`.
+//! - A [`workload`] sends its requests through a [`session`]; [`workloads`] lists them all.
+//! - The [`summary`] of a run and its `timeline` make the `report`.
+//! - [`differential`] compares a build with Vault.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a panic makes the run invalid")]
 
 pub mod differential;
+pub mod fault;
+mod inject;
+mod links;
+pub mod machine;
+mod nodes;
+mod preload;
+mod recovery;
+mod report;
+pub mod run;
+pub mod schedule;
 pub mod session;
+pub mod shrink;
+pub mod summary;
+mod timeline;
+mod trial;
 pub mod workload;
 pub mod workloads;

@@ -125,7 +125,7 @@ impl Context<'_> {
 
     /// The path at which this process can read the data directory of a node.
     pub fn data(&self, node: usize) -> PathBuf {
-        self.cluster.nodes[node].data.clone()
+        self.cluster.nodes[node].outside_data()
     }
 
     /// Counts the cases that an oracle has judged. A whole run with fewer than `least` is invalid.

@@ -1,7 +1,8 @@
 //! Fault injection on a three-node cluster under load: no acknowledged write is lost, no read is stale, and the
 //! remaining nodes keep serving.
 //!
-//! The short run is meant for every change. `KEYWARD_LONG=1` runs for hours, with 100 kills and 300 histories.
+//! The short run is meant for every change. `KEYWARD_LONG=1` kills the leader 100 times. `chaos.rs` combines faults at
+//! random.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -489,87 +490,6 @@ fn step_down_until(cluster: &Cluster, is_wanted: impl Fn(usize) -> bool) {
         cluster.client(leader).call("PUT", "sys/step-down", None).expect(204);
         None
     });
-}
-
-/// A randomly injected fault.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Fault {
-    KillLeader,
-    KillFollower,
-    PauseLeader,
-    PauseFollower,
-    StopLeader,
-    StepDown,
-    KillAll,
-}
-
-const FAULTS: [Fault; 7] = [
-    Fault::KillLeader,
-    Fault::KillFollower,
-    Fault::PauseLeader,
-    Fault::PauseFollower,
-    Fault::StopLeader,
-    Fault::StepDown,
-    Fault::KillAll,
-];
-
-#[test]
-fn histories_are_linearizable_under_random_faults() {
-    let histories = if suite::long() { 300 } else { 3 };
-    let mut cluster = Cluster::start(3);
-    let mut rng = SeededRng::from_env("cluster, chance");
-    let (mut answered, mut unknown) = (0, 0);
-    for round in 0..histories {
-        let faults = [0, 1].map(|_| FAULTS[rng.below(FAULTS.len() as u64) as usize]);
-        let load = Load { clients: 10, ..Load::new(&format!("chance{round}"), &mut rng) };
-        let targets = Targets::new(&cluster, &ALL);
-        let (mut run, ()) = load::run(&targets, &load, |watch| {
-            for fault in faults {
-                watch.progress(OPERATIONS_MIN + rng.below(OPERATIONS_MIN));
-                inject_fault(&mut cluster, fault, Duration::from_millis(rng.below(2_000)));
-            }
-            watch.progress(OPERATIONS_MIN);
-        });
-        eprintln!("cluster: history {round}, {faults:?}");
-        check_history(&cluster, &mut run, &format!("chance{round}"));
-        answered += run.succeeded();
-        unknown += run.failure_count();
-    }
-    eprintln!("cluster: {histories} histories, {answered} operations succeeded, {unknown} had an unknown outcome");
-}
-
-/// Injects a fault, waits for `duration`, and restores the cluster.
-fn inject_fault(cluster: &mut Cluster, fault: Fault, duration: Duration) {
-    let leader = leader(cluster);
-    let follower = cluster.others(&[leader])[0];
-    match fault {
-        Fault::KillLeader | Fault::KillFollower => {
-            let node = if fault == Fault::KillLeader { leader } else { follower };
-            cluster.kill(node);
-            suite::rest(duration);
-            cluster.restart(node);
-        }
-        Fault::PauseLeader | Fault::PauseFollower => {
-            let node = if fault == Fault::PauseLeader { leader } else { follower };
-            cluster.pause(node);
-            suite::rest(duration);
-            cluster.resume(node);
-        }
-        Fault::StopLeader => {
-            cluster.stop(leader);
-            suite::rest(duration);
-            cluster.restart(leader);
-        }
-        Fault::StepDown => {
-            cluster.client(leader).call("PUT", "sys/step-down", None).expect(204);
-            assert_ne!(cluster.await_leader(&cluster.others(&[leader])).0, leader);
-        }
-        Fault::KillAll => {
-            ALL.into_iter().for_each(|node| cluster.kill(node));
-            ALL.into_iter().for_each(|node| cluster.restart(node));
-        }
-    }
-    cluster.settle();
 }
 
 fn leader(cluster: &Cluster) -> usize {

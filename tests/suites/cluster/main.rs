@@ -8,6 +8,7 @@ mod break_glass;
 mod any_node;
 mod authority;
 mod changes;
+mod chaos;
 mod client_reports;
 mod crash;
 mod databases;

@@ -11,6 +11,7 @@ mod canary;
 mod grants;
 mod kafka;
 mod keys;
+mod kv;
 mod leases;
 mod oracles;
 mod parts;
@@ -23,6 +24,7 @@ use crate::workload::Entry;
 
 /// Every workload, in the order of their checks. The last two also judge the requests of the others.
 pub const ALL: &[Entry] = &[
+    kv::ENTRY,
     aliases::ENTRY,
     tokens::ENTRY,
     grants::ENTRY,

@@ -1,0 +1,54 @@
+//! Runs of `keyward-chaos`. docs/internals/chaos.md describes them.
+
+use std::sync::atomic::AtomicBool;
+use std::time::Duration;
+
+use keyward_chaos::fault::Kind;
+use keyward_chaos::machine::Machine;
+use keyward_chaos::run::{self, Choice, Options};
+use keyward_chaos::summary::Verdict;
+use keyward_tests::prerequisite;
+use keyward_tests::suite::{self, SeededRng};
+
+static INTERRUPTED: AtomicBool = AtomicBool::new(false);
+
+/// Options with a new folder below cargo's build directory, where a failure can be inspected.
+fn options(name: &str, shrink: Duration) -> Options<'static> {
+    let folder = suite::scratch_dir("chaos").join(name);
+    std::fs::remove_dir_all(&folder).ok();
+    Options { folder, jobs: 1, shrink, interrupted: &INTERRUPTED, print: &|line| eprintln!("{line}") }
+}
+
+fn names(names: &[&str]) -> Vec<String> {
+    names.iter().map(|name| (*name).to_owned()).collect()
+}
+
+#[test]
+fn two_minutes_of_faults_break_no_guarantee() {
+    let machine = Machine::probe(prerequisite::older_releases());
+    let lacks = |(kind, name): (Kind, &str)| {
+        prerequisite::require(name, machine.supports(kind)).is_none().then(|| kind.name().to_owned())
+    };
+    let needs = [(Kind::FullDisk, "small-disk"), (Kind::Upgrade, "older-release")];
+    let mut without: Vec<_> = needs.into_iter().filter_map(lacks).collect();
+    if prerequisite::program("vault").is_none() {
+        without.push(Kind::Service.name().to_owned());
+    }
+    let older = machine.older.clone();
+    let choice = Choice { faults: names(&["all"]), without, older, ..Choice::default() };
+    let (seed, options) = (SeededRng::from_env("chaos").next_u64() % 1_000_000, options("two-minutes", Duration::ZERO));
+    let summary = run::run(seed, Duration::from_secs(120), &choice, &options).unwrap();
+    assert_eq!(summary.verdict, Verdict::Passed, "see {}", options.folder.display());
+}
+
+#[test]
+fn a_lying_disk_is_found_and_replayed() {
+    let choice =
+        Choice { faults: names(&["power-loss"]), workloads: names(&["kv"]), lying_disks: true, ..Choice::default() };
+    let first = options("lying", Duration::ZERO);
+    let summary = run::run(1, Duration::from_secs(60), &choice, &first).unwrap();
+    assert_eq!(summary.verdict, Verdict::Violation);
+    assert!(suite::read(first.folder.join("report.html")).contains(&summary.violations[0].oracle));
+    let replayed = run::replay(&first.folder, false, 3, &options("lying-replay", Duration::ZERO)).unwrap();
+    assert_eq!(replayed.verdict, Verdict::Violation);
+}
