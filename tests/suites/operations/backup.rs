@@ -385,7 +385,7 @@ fn every_bit_flip_in_a_backup_is_detected_or_harmless() {
     node.keyward("operator backup a.snap").unwrap();
     let file = fs::read(dir.path().join("a.snap")).unwrap();
     let (members, is_long, mut detected) = (archive::members(&file), suite::long(), 0);
-    let is_chosen = |bit: &usize| is_long || bit % 101 == 0 || !(32..file.len() - 32).contains(&(bit / 8));
+    let is_chosen = |bit: &usize| is_long || bit.is_multiple_of(101) || !(32..file.len() - 32).contains(&(bit / 8));
     for bit in (0..8 * file.len()).filter(is_chosen) {
         let mut bad = file.clone();
         bad[bit / 8] ^= 1 << (bit % 8);
