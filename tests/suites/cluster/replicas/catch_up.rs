@@ -44,6 +44,10 @@ fn snapshot_resumes_after_a_cut_and_a_restart() {
     assert!(offers[0].contains(&part.to_string()), "it resumes at {part}: {offers:?}");
     assert_eq!(cluster.server(0).stderr().matches("sending a snapshot").count(), 1);
 
+    // This entry alone takes eight seconds, far longer than the link may otherwise be silent.
+    root.post("secret/data/largest", &json!({"data": {"text": "x".repeat(1 << 20)}})).expect(200);
+    cluster.await_applied(&[0, replica]);
+
     await_fresh(&cluster, replica);
     cluster.link(replica).cut();
     let mut far = cluster.client(replica);
