@@ -142,7 +142,7 @@ impl Clients {
 
     fn read_repeatedly(&self, mut client: Client, strong_each: u64) {
         for turn in self.turns() {
-            let strong = (turn % strong_each == 0).then_some(("X-Keyward-Consistency", "strong"));
+            let strong = turn.is_multiple_of(strong_each).then_some(("X-Keyward-Consistency", "strong"));
             self.read(&mut client, turn % KEYS, strong.as_slice());
         }
     }
