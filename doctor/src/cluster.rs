@@ -18,8 +18,11 @@ const ROUND_TRIPS_MIN: f64 = 3.0;
 pub(crate) fn check(survey: &Survey, report: &mut Report) {
     failed_requests(survey, report);
     seals(survey, report);
-    leader(survey, report);
-    if !survey.members().is_empty() {
+    let is_cut_off = only_cut_off_replicas(survey, report);
+    if !is_cut_off {
+        leader(survey, report);
+    }
+    if !survey.members().is_empty() && !is_cut_off {
         for member in survey.members() {
             if member.is_replica() && member.role.as_deref() == Some("replica") {
                 replica(survey, member, report);
@@ -118,6 +121,23 @@ fn seals(survey: &Survey, report: &mut Report) {
         let (what, why) = ("the new keys of a rekey were never entered", "the old keys still open the data");
         report.warn(Check::Seal, what, why, "keyward operator seals check").see("keys");
     }
+}
+
+/// Reports if only replicas without a leader respond. They cannot tell a broken link from lost voters, and advice about
+/// those could lead to a second cluster.
+fn only_cut_off_replicas(survey: &Survey, report: &mut Report) -> bool {
+    let reachable: Vec<_> = survey.nodes.iter().filter(|node| node.is_reachable()).collect();
+    let is_cut_off = |node: &&Node| node.is_unsealed() && node.seal.keyward_region.is_some() && !node.knows_leader();
+    if reachable.is_empty() || !reachable.iter().all(is_cut_off) {
+        return false;
+    }
+    for node in reachable {
+        let why = "changes get 503, and so do reads after replica.stale_max_s or a restart";
+        let fix = "keyward doctor -address=VOTER    # from the voters' region";
+        let finding = report.fail(Check::Leader, "the replica is cut off from the voters", why, fix);
+        finding.on(node.name.as_deref()).see("incidents/replica-cut-off");
+    }
+    true
 }
 
 fn leader(survey: &Survey, report: &mut Report) {

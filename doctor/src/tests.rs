@@ -185,3 +185,12 @@ fn a_replica_that_is_away_is_a_warning_unless_it_cannot_return() {
         assert_eq!(verdict(&survey, Check::Peers), status, "{state}");
     }
 }
+
+#[test]
+fn a_replica_that_is_cut_off_gives_no_advice_about_voters() {
+    let members = json!([{"name": "one", "role": "voter"}, {"name": "far", "role": "replica", "region": "eu"}]);
+    let node = Node { seal: decode(&json!({"sealed": false, "keyward_region": "eu"})), ..Node::default() };
+    let survey = Survey { cluster: decode(&json!({"members": members})), nodes: vec![node], ..Survey::default() };
+    assert_eq!(verdict(&survey, Check::Leader), Status::Fail);
+    assert_eq!(verdict(&survey, Check::Peers), Status::Skipped);
+}

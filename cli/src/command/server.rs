@@ -245,7 +245,7 @@ fn join(config: &Config, token: &str) -> Result<(), CliError> {
     join_client::join(config, &token, &SystemClock, &OsEntropy).map_err(|error| CliError::Server(error.to_string()))?;
     announce(
         config,
-        "This node has joined the cluster. It is now receiving the data, and becomes a voter once it has kept up for a while.\n",
+        "This node has joined the cluster. It is now receiving the data; `keyward operator members` shows its role.\n",
     );
     Ok(())
 }

@@ -106,6 +106,9 @@ fn explain_status(refusal: &Refusal) -> (String, Vec<String>) {
             "the token cannot be renewed: the role that it came from was deleted".into(),
             vec!["see when it expires: `keyward token lookup`".into()],
         ),
+        503 if server_message.contains("this replica is cut off") => {
+            (server_message.clone(), vec!["use -address with a voter, or wait until the link is back".into()])
+        }
         502 | 503 if server_message.contains("the store") => {
             (server_message.clone(), vec!["check the external store: `keyward secrets store MOUNT`".into()])
         }

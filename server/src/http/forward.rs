@@ -303,9 +303,9 @@ async fn wait_for_read_point(worker: &Worker, request: &Request, route: &Route) 
     }
 }
 
-/// The oldest state that the client accepts, if it says so.
+/// The oldest state that the client accepts, if it says so. A malformed limit accepts none.
 fn max_age_ms(request: &Request) -> Option<u64> {
-    request.headers.get(&AGE_MAX)?.to_str().ok()?.parse().ok()
+    Some(request.headers.get(&AGE_MAX)?.to_str().ok().and_then(|text| text.parse().ok()).unwrap_or(0))
 }
 
 /// Forwards a request to the leader.

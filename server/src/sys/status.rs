@@ -255,7 +255,7 @@ fn leader(worker: &Worker) -> Result<Value, Refusal> {
         "active_time": since.map_or_else(|| ZERO_TIME.to_owned(), Timestamp::rfc3339),
         "leader_address": address,
         "leader_cluster_address": node_address,
-        "performance_standby": false,
+        "performance_standby": worker.app.is_replica() && !worker.app.barrier.is_sealed(),
         "performance_standby_last_remote_wal": 0,
         "raft_committed_index": status.committed.unwrap_or(0),
         "raft_applied_index": status.applied.unwrap_or(0),

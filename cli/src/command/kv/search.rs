@@ -45,7 +45,8 @@ pub(super) fn search(session: &mut Session, arguments: &Search) -> Result<(), Cl
         let page: SearchPage = client.post("secrets/search", &query)?.decode();
         paths.extend(page.secrets.into_iter().map(|found| found.path));
         for mount in &page.unavailable {
-            session.output.hint(&format!("{} could not be searched: its store is not responding", printable(mount)));
+            let why = "its store is not responding, or it is limited to other regions";
+            session.output.hint(&format!("{} could not be searched: {why}", printable(mount)));
         }
         session.output.progress(&format!("{} found", paths.len()));
         let Some(next) = page.next else { break };

@@ -4,8 +4,10 @@ use keyward_sdk::Refusal;
 
 /// The message and hints, if the refusal is of this kind.
 pub(super) fn explain(refusal: &Refusal) -> Option<(String, Vec<String>)> {
-    let is_regional =
-        refusal.is("REGION_NOT_ALLOWED") || (refusal.status == 403 && refusal.mentions("limited to other regions"));
+    let items = &refusal.details.items;
+    let is_regional = refusal.is("REGION_NOT_ALLOWED")
+        || (!items.is_empty() && items.iter().all(|(_, code)| code == "REGION_NOT_ALLOWED"))
+        || (refusal.status == 403 && refusal.mentions("limited to other regions"));
     is_regional.then(|| {
         let hints = [
             "use -address with a voter, or with a replica in one of the mount's regions",

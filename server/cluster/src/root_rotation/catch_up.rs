@@ -30,7 +30,9 @@ pub(crate) async fn run(worker: Rc<Worker>, stop: Stop) {
             tracing::error!(error = %refusal, "this node could not unseal itself after the rotation of the root key");
         }
         if finished.replace(rotation.epoch) != Some(rotation.epoch) || is_outdated {
-            if let Some(advice) = advice(worker)? {
+            // A replica with its own seal is about to unseal itself.
+            let expects_unseal = !is_outdated && app.cluster.own_seal.record(rotation.epoch).is_some();
+            if let Some(advice) = advice(worker)?.filter(|_| !expects_unseal) {
                 tracing::warn!("this node is sealed: {advice}");
             }
             if let Err(refusal) = staged_key::finish(app).await {

@@ -86,7 +86,8 @@ pub(super) async fn dispatch(
 
 /// Whether a request can be tried on this node's own state.
 fn may_be_stale(request: &Request, route: &Route) -> bool {
-    let has = |name: &HeaderName, wanted: &str| request.headers.get(name).is_some_and(|value: &HeaderValue| value == wanted);
+    let has =
+        |name: &HeaderName, wanted: &str| request.headers.get(name).is_some_and(|value: &HeaderValue| value == wanted);
     if route.endpoint.never_stale || has(&CONSISTENCY, "strong") || has(&VAULT_FORWARD, "active-node") {
         return false;
     }

@@ -44,7 +44,15 @@ fn serves_reads_logins_and_decisions_but_nothing_that_must_be_current() {
         });
     }
     assert_unavailable(far.post("secret/data/app/refused", &json!({"data": {"a": "b"}})));
-    assert_unavailable(far.call_with("GET", PATH, &[("X-Keyward-Consistency", "strong")], None));
+    for header in [
+        ("X-Keyward-Consistency", "strong"),
+        ("X-Keyward-Consistency", "Strong"),
+        ("X-Keyward-Max-Age-Ms", "100"),
+        ("X-Keyward-Max-Age-Ms", "1s"),
+        ("X-Vault-Forward", "active-node"),
+    ] {
+        assert_unavailable(far.call_with("GET", PATH, &[header], None));
+    }
     assert_unavailable(far.with_token(&reader_token(&mut near)).get(PATH));
 
     let login = far.without_token().post("auth/approle/login", &credentials).expect(200).json();
