@@ -37,6 +37,10 @@ const CONTACT_TIMEOUT_MS: u64 = 2000;
 const NO_SUCCESSOR: &str = "no other node took over as leader: each is sealed, out of disk space, far behind, or does not \
     respond; `keyward operator members` shows which";
 
+/// The policy path that permits join tokens of read replicas. Such a token yields the root key without the cluster's key
+/// service, which the right to admit a voter does not.
+const REPLICA_PERMIT: &str = "sys/cluster/join-token/replica";
+
 /// The cluster membership endpoints.
 pub const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
@@ -143,6 +147,11 @@ async fn join_token(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
         Some(node) => Some(to_replace(context, &node)?),
     };
     let region = region_of_new_node(is_replica, region, replaced.as_ref().map(|(_, row)| row))?;
+    if region.is_some() && !context.rights()?.allows(Operation::Update, REPLICA_PERMIT) {
+        let text =
+            format!("permission denied: the join token of a read replica also needs `update` on `{REPLICA_PERMIT}`");
+        return Err(Refusal::Forbidden(text.into()));
+    }
     let replaces = replaced.map(|(number, _)| number);
     let change = describe_join(ttl_s, name.as_deref(), replaces, region.as_deref());
     let (token, row) = invitation::generate(worker, ttl_s, name, replaces, region)?;

@@ -78,7 +78,7 @@ const CONSISTENCY: HeaderName = HeaderName::from_static("x-keyward-consistency")
 /// Maximum age of a stale read, in milliseconds.
 const AGE_MAX: HeaderName = HeaderName::from_static("x-keyward-max-age-ms");
 /// Response header: an upper bound on the age of a stale read.
-const AGE: HeaderName = HeaderName::from_static("x-keyward-age-ms");
+pub(super) const AGE: HeaderName = HeaderName::from_static("x-keyward-age-ms");
 /// Default maximum age of a stale read.
 const AGE_MAX_DEFAULT_MS: u64 = 10_000;
 
@@ -121,7 +121,8 @@ async fn try_dispatch(
 ) -> Result<Response<Body>, Refusal> {
     let node = worker.app.barrier.node();
     let route = (!node.is_alone() && !worker.app.barrier.is_sealed()).then(|| Route::find(worker, request));
-    match route.filter(|route| !route.is_local()) {
+    // Without a leader a route can become local, and would then be served from a state of any age.
+    match route.filter(|route| !route.is_local() || (route.endpoint.never_stale && worker.app.is_replica())) {
         None => {
             let reply = pep::enforce(worker, request).await.map_err(refusal_of)?;
             Ok(reply.into_response(request.id, request.head))

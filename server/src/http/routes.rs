@@ -38,12 +38,15 @@ pub(super) async fn dispatch(
     let mut routes = (router.routes)(worker.app.is_development());
     let mut routed = pin!(routes.call(http));
     let mut is_first = true;
+    let mut age = None;
     let mut response = loop {
         tokio::select! {
             biased;
             Some((subrequest, to)) = subrequests.recv() => {
                 let answered = run_subrequest(worker, request, &line.method, subrequest, std::mem::take(&mut is_first)).await;
                 let (parts, body) = answered.into_parts();
+                // A later subrequest sees the same state or a newer one.
+                age = age.or_else(|| parts.headers.get(forward::AGE).cloned());
                 let body = body.collect().await.map(http_body_util::Collected::to_bytes).unwrap_or_default();
                 // The handler may have stopped waiting.
                 drop(to.send(Subresponse { status: parts.status, headers: parts.headers, body }));
@@ -69,6 +72,9 @@ pub(super) async fn dispatch(
             let mut response = ApiResponse::new(status, form).into_response(request.id, request.head);
             if let Some(kind) = kind {
                 response.headers_mut().insert(header::CONTENT_TYPE, kind);
+            }
+            if let Some(age) = age {
+                response.headers_mut().insert(forward::AGE, age);
             }
             response
         }

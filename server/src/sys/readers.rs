@@ -39,6 +39,7 @@ pub const ENDPOINTS: &[Endpoint] = &[
         name: "sys.erasure",
         pattern: "erasure/**",
         runs_on: RunsOn::PreferLeader,
+        never_stale: true,
         audit: AUDIT,
         handler: Handler::Call(|worker, request, _, audit| parse(worker, request, Report::Erasure, audit)),
         ..Endpoint::READ

@@ -28,6 +28,8 @@ pub const ENDPOINTS: &[Endpoint] = &[
         pattern: "wrapping/lookup",
         verbs: &[Operation::Read, Operation::Update],
         guard: Guard::Custom,
+        // Its purpose is to tell whether somebody else has used the token.
+        never_stale: true,
         audit: AuditSpec::new(EventKind::WrapRead, "", "wrapping"),
         pre_auth_check: Some(check),
         skips_token_use: Some(|_, _, _| true),

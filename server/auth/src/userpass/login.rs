@@ -34,6 +34,8 @@ struct VerifiedPassword {
 }
 
 pub(super) async fn login<'a>(context: &'a Context<'a>, name: &str) -> Result<Claim<'a>, Refusal> {
+    // A password can be guessed, and only the leader knows all failures.
+    context.request.staleness.prefer_leader()?;
     if !is_valid_name(name) {
         return Err(Refusal::AbsentBecause("unsupported path".into()));
     }

@@ -219,6 +219,7 @@ pub(super) async fn run<'a>(
             }
             issued
         }
+        Err(Refusal::NotLeader) => Err(Refusal::NotLeader),
         Err(refusal) => {
             count(Some(&refusal));
             delay.await;

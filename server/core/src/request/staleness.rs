@@ -50,6 +50,14 @@ impl Staleness {
         self.check()
     }
 
+    /// Leaves a request to the leader while this node has one.
+    ///
+    /// # Errors
+    /// [`Refusal::NotLeader`]: the request must be repeated on the current state.
+    pub fn prefer_leader(&self) -> Result<(), Refusal> {
+        if self.basis.get() == Basis::StaleUnlessRejected { Err(Refusal::NotLeader) } else { Ok(()) }
+    }
+
     /// Fails if the attempt has met a value that is never served stale.
     pub(crate) fn check(&self) -> Result<(), Refusal> {
         if self.is_insufficient.get() { Err(Refusal::NotLeader) } else { Ok(()) }

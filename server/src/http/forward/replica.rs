@@ -78,8 +78,8 @@ pub(super) async fn dispatch(
         && !catch_up(worker, index).await
         && response.status().as_u16() < 400
     {
-        let may_have_changed = Route::find(worker, request).writes;
-        return Err(if may_have_changed { Refusal::OutcomeUnknown } else { Refusal::Unavailable(cause.into()) });
+        // A read, too, may have taken a use of its token or grant, or created a transit key.
+        return Err(Refusal::OutcomeUnknown);
     }
     Ok(response)
 }

@@ -3,7 +3,8 @@
 //! Failed logins are counted by mount, name and source, whether or not the name exists. Enough failures lock the name
 //! for that source, even with valid credentials. Counting by source prevents an attacker from locking out other users.
 //!
-//! The counts are held in the memory of the leader, which handles logins. A new leader starts with none.
+//! The counts are held in the memory of the leader, which handles logins. A new leader starts with none. A read replica
+//! counts the logins that it tries itself.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};

@@ -13,6 +13,7 @@ use crate::identity::token::Session;
 use crate::pipeline::context::Context;
 use crate::pipeline::grants::remote::Standing;
 use crate::request::Request;
+use crate::runtime::replica::Freshness;
 use crate::runtime::worker::Worker;
 
 /// Minimum time between checks, so that a burst of changes costs each stream one.
@@ -62,15 +63,19 @@ impl UseWatch {
     /// Returns when the node's state is too old to show a revocation.
     async fn cut_off(&self) {
         let app = &self.worker.app;
-        let wait_max = Duration::from_secs(app.config.cluster.stale_max_s).max(CUT_OFF_MIN);
         loop {
             sleep(CHECK_INTERVAL_MAX).await;
+            let mut wait_max = Duration::from_secs(app.config.cluster.stale_max_s);
+            if app.is_replica() {
+                // The stream may have begun on a state that was old already.
+                wait_max = wait_max.min(app.state::<Freshness>().time_left(app));
+            }
             let is_current = async {
                 while app.barrier.node().read_point().await.is_err() {
                     sleep(CHECK_INTERVAL_MAX).await;
                 }
             };
-            if timeout(wait_max, is_current).await.is_err() {
+            if timeout(wait_max.max(CUT_OFF_MIN), is_current).await.is_err() {
                 return;
             }
         }
