@@ -380,8 +380,11 @@ pub(crate) fn members(raft: &Raft<Types, Machine>, timeouts: &Timeouts) -> Vec<M
     let metrics = metrics.borrow_watched();
     let voters: BTreeSet<u64> = metrics.membership_config.voter_ids().collect();
     let matched = |node| metrics.replication.as_ref()?.get(&node)?.map(|id| id.index);
+    // A leader that hears no majority sends no heartbeats, only pings.
+    let only_pings = !timeouts.hears_majority(metrics.id, metrics.membership_config.membership());
     let heard_ago = |node| {
         let elapsed = metrics.heartbeat.as_ref()?.get(&node)?.as_ref()?.elapsed();
+        let elapsed = timeouts.heard_at(node).filter(|_| only_pings).map_or(elapsed, |at| at.elapsed().min(elapsed));
         Some(u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX))
     };
     let member = |(id, node): (&u64, &BasicNode)| Member {

@@ -51,7 +51,10 @@ pub(crate) async fn run(raft: Raft<Types, Machine>, roster: Arc<Roster>, entropy
             let last = raft.data_metrics().borrow_watched().last_log;
             timeouts.record_log_end(now, last.map_or(0, |last| last.index));
             campaigned_at = None;
-            if raft.trigger().heartbeat().await.is_err() {
+            // Heartbeats of a leader that cannot lead would keep its remaining followers from electing another.
+            let can_lead = roster.is_leader()
+                || timeouts.hears_majority(roster.node_id(), metrics.borrow_watched().membership_config.membership());
+            if can_lead && raft.trigger().heartbeat().await.is_err() {
                 return;
             }
         } else if now < timer.deadline(&roster) {

@@ -11,6 +11,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::options::Timing;
+use crate::roster::is_majority;
+use crate::types::Membership;
 
 /// A link with at most this round trip is fast and gets no margin.
 const FAST_MAX: Duration = Duration::from_millis(10);
@@ -129,6 +131,13 @@ impl Timeouts {
     /// Returns when `node` last showed that it runs and is reachable.
     pub(crate) fn heard_at(&self, node: u64) -> Option<Instant> {
         self.peers().get(&node)?.heard_at
+    }
+
+    /// Returns whether `own` and the nodes that it has heard within twice the leader timeout are a majority.
+    pub(crate) fn hears_majority(&self, own: u64, membership: &Membership) -> bool {
+        let silence_max = self.silence_max(None) * 2;
+        let is_heard = |node: &u64| *node == own || self.heard_at(*node).is_some_and(|at| at.elapsed() <= silence_max);
+        is_majority(membership, &membership.voter_ids().filter(is_heard).collect())
     }
 
     /// Records a request of `node` on the heartbeat lane.

@@ -172,11 +172,12 @@ async fn follower_of_leader_without_quorum_becomes_stale() {
         cluster.net.cut(follower, other);
     }
     eventually("the follower is stale", || (age() > Duration::from_secs(3)).then_some(())).await;
-    assert_eq!(
-        cluster.node(follower).leadership().borrow().leader,
-        Some(old),
-        "the follower still receives heartbeats"
-    );
+    eventually("the follower gives the leader up", || {
+        cluster.node(follower).leadership().borrow().leader.is_none().then_some(())
+    })
+    .await;
+    let heard = || cluster.node(old).members().into_iter().find(|member| member.node == follower)?.heard_ms;
+    eventually("the leader still hears the follower", || heard().filter(|ms| *ms < 500)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -66,6 +66,22 @@ async fn leader_is_not_lost_if_one_follower_misses_it_or_it_hands_over() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn leader_without_a_majority_releases_the_follower_that_the_others_need() {
+    let cluster = Cluster::of(5).await;
+    cluster.assert_converged(cluster.write().await).await;
+    let old = cluster.leader().await;
+    let others: Vec<u64> = (1..=5).filter(|id| *id != old).collect();
+    // The leader keeps one follower, which is a majority together with the two that have lost the leader.
+    cluster.isolate(others[0]);
+    others[2..].iter().for_each(|id| cluster.net.cut(old, *id));
+    eventually("another node leads", || cluster.current_leader().filter(|id| *id != old)).await;
+    cluster.write().await;
+    cluster.rejoin(others[0]);
+    cluster.rejoin(old);
+    cluster.assert_converged(cluster.write().await).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pause_of_all_nodes_causes_no_election() {
     let cluster = Cluster::of(3).await;
     cluster.assert_converged(cluster.write().await).await;

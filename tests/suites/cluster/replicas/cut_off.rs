@@ -121,6 +121,20 @@ fn fails_closed_at_its_bound_and_comes_back() {
 }
 
 #[test]
+fn leader_without_a_majority_counts_as_none() {
+    let (mut cluster, replica) = with_replica(2, SHORT_STALE_MAX);
+    let (leader, _) = cluster.await_leader(&[0, 1]);
+    let mut app = cluster.client(replica);
+    cluster.kill(1 - leader);
+    cluster.wait("the replica is unhealthy", || (app.get("sys/health?standbyok=true").status == 503).then_some(()));
+    assert_unavailable(app.get(PATH));
+
+    cluster.restart(1 - leader);
+    await_fresh(&cluster, replica);
+    assert_eq!(app.get("sys/health?standbyok=true").status, 200);
+}
+
+#[test]
 fn paused_replica_does_not_outlive_its_bound() {
     let (mut cluster, replica) = with_replica(1, SHORT_STALE_MAX);
     for is_cut in [false, true] {
