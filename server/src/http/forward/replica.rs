@@ -86,9 +86,9 @@ pub(super) async fn dispatch(
 
 /// Whether a request can be tried on this node's own state.
 fn may_be_stale(request: &Request, route: &Route) -> bool {
-    let has =
-        |name: &HeaderName, wanted: &str| request.headers.get(name).is_some_and(|value: &HeaderValue| value == wanted);
-    if route.endpoint.never_stale || has(&CONSISTENCY, "strong") || has(&VAULT_FORWARD, "active-node") {
+    // A misspelt `strong` must not give a stale value.
+    let wants_current = request.headers.get_all(CONSISTENCY).iter().any(|value| value != "stale");
+    if route.endpoint.never_stale || wants_current || request.headers.contains_key(VAULT_FORWARD) {
         return false;
     }
     // A login that needs a command finds that out before it has any effect. Only the leader knows the state of a
