@@ -31,6 +31,8 @@ const FIRE_MAX: Duration = Duration::from_secs(60);
 const FLAP_MS: u128 = 350;
 /// Flushes hang for this long before a power loss. A node that acknowledges too early does so in this time.
 const BROWNOUT: Duration = Duration::from_millis(100);
+/// No other fault begins or ends during a request to step down, which may wait for a cut link.
+const STEP_DOWN_TIMEOUT: Duration = Duration::from_millis(500);
 /// A flip hits the beginning of a file, because most of a log segment is unused.
 const FLIP_BYTES_MAX: u64 = 1 << 20;
 
@@ -253,10 +255,7 @@ impl<'a> Injector<'a, '_> {
         let nodes = &*self.nodes;
         fault.has_fired = fault.has_fired
             || match &fault.step.fault {
-                Fault::StepDown => nodes
-                    .cluster
-                    .leader_among(&nodes.cluster.awake())
-                    .is_some_and(|leader| recovery::request(nodes, leader, "PUT", "sys/step-down", None).is_ok()),
+                Fault::StepDown => step_down(nodes, fault.victims[0]),
                 Fault::PowerLoss { .. } => fault.victims.iter().all(|node| nodes.controls[*node].get(Field::Saved) > 0),
                 Fault::Service(name) => self.services(name).next().is_some(),
                 _ => fault.effects.is_none() || self.effects(fault) > fault.effects,
@@ -319,6 +318,14 @@ impl<'a> Injector<'a, '_> {
     fn services(&self, name: &str) -> impl Iterator<Item = &Arc<dyn Service>> {
         self.services.iter().filter(move |service| service.name() == name)
     }
+}
+
+/// Asks the leader to hand over. Returns whether it agreed, or another node than `old` leads.
+fn step_down(nodes: &Nodes<'_>, old: usize) -> bool {
+    nodes.cluster.leader_among(&nodes.cluster.awake()).is_some_and(|leader| {
+        let mut client = nodes.cluster.client(leader).with_timeout(STEP_DOWN_TIMEOUT);
+        leader != old || client.try_call("PUT", "sys/step-down", &[], None).is_ok_and(|response| response.status == 204)
+    })
 }
 
 /// Flips a bit of a byte that is not zero, in a file whose name starts or ends with one of `names`. Returns the place.

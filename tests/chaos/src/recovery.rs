@@ -134,7 +134,7 @@ fn id_of(nodes: &Nodes<'_>, members: &[Value], node: usize) -> Option<String> {
 }
 
 /// Sends a request with the root token, and returns the body of a success.
-pub(crate) fn request(
+fn request(
     nodes: &Nodes<'_>,
     node: usize,
     verb: &str,

@@ -3,8 +3,6 @@
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use keyward_chaos::fault::Kind;
-use keyward_chaos::machine::Machine;
 use keyward_chaos::run::{self, Choice, Options};
 use keyward_chaos::summary::Verdict;
 use keyward_tests::prerequisite;
@@ -25,20 +23,21 @@ fn names(names: &[&str]) -> Vec<String> {
 
 #[test]
 fn two_minutes_of_faults_break_no_guarantee() {
-    let machine = Machine::probe(prerequisite::older_releases());
-    let lacks = |(kind, name): (Kind, &str)| {
-        prerequisite::require(name, machine.supports(kind)).is_none().then(|| kind.name().to_owned())
-    };
-    let needs = [(Kind::FullDisk, "small-disk"), (Kind::Upgrade, "older-release")];
-    let mut without: Vec<_> = needs.into_iter().filter_map(lacks).collect();
-    if prerequisite::program("vault").is_none() {
-        without.push(Kind::Service.name().to_owned());
-    }
-    let older = machine.older.clone();
-    let choice = Choice { faults: names(&["all"]), without, older, ..Choice::default() };
+    // upgrade.rs has the older releases, whose unoptimised binaries would take half of the time.
+    let choice = Choice { without: names(&["upgrade"]), ..Choice::default() };
     let (seed, options) = (SeededRng::from_env("chaos").next_u64() % 1_000_000, options("two-minutes", Duration::ZERO));
     let summary = run::run(seed, Duration::from_secs(120), &choice, &options).unwrap();
     assert_eq!(summary.verdict, Verdict::Passed, "see {}", options.folder.display());
+    for (name, reason) in &summary.unavailable {
+        let prerequisite = match name.as_str() {
+            "full-disk" => "small-disk",
+            "leases" | "rotations" => "postgres",
+            "key-service" | "service" | "store" => "vault",
+            "kafka" => "kafka",
+            _ => panic!("{name} cannot run: {reason}"),
+        };
+        prerequisite::skip(prerequisite, reason);
+    }
 }
 
 #[test]
