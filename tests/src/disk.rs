@@ -6,6 +6,7 @@ use std::fs::{self, File};
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::time::Duration;
 
 use crate::{prerequisite, suite};
 
@@ -16,6 +17,9 @@ pub struct Disk {
     user: bool,
     folder: PathBuf,
 }
+
+/// The time limit for shrinking a disk to its content.
+const RESIZE_MAX: Duration = Duration::from_secs(120);
 
 /// Mounts the disk, prints `mounted`, and holds the namespace until its standard input closes.
 const HOLD: &str = r#"mount -t tmpfs -o "size=$1" keyward "$0" && echo mounted && exec cat"#;
@@ -111,7 +115,7 @@ impl Disk {
     /// Removes all free space atomically, so that no write can interleave.
     pub fn fill_at_once(&self) {
         // The resize fails if more was written since the usage was read.
-        while !self.resize(&format!("{}k", self.used_kib())) {}
+        suite::wait_for("the disk shrinks", RESIZE_MAX, || self.resize(&format!("{}k", self.used_kib())).then_some(()));
     }
 
     /// Resizes the disk to `mib` MiB and removes the filler file.

@@ -7,7 +7,7 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
@@ -181,6 +181,13 @@ impl Common {
                 .and_then(|_| signal_hook::flag::register(signal, Arc::clone(&interrupted)))
                 .map_err(|error| format!("cannot catch signals: {error}"))?;
         }
+        // Ctrl-C also ends the nodes and the helper programs, whose absence is then no news.
+        let (report, is_quiet) = (std::panic::take_hook(), Arc::clone(&interrupted));
+        std::panic::set_hook(Box::new(move |panic| {
+            if !is_quiet.load(Ordering::Relaxed) {
+                report(panic);
+            }
+        }));
         let (folder, shrink) = (self.out.unwrap_or(folder), self.shrink_minutes.unwrap_or(shrink));
         let options = Options { folder, jobs: self.jobs.into(), shrink, interrupted: &interrupted, print: &print };
         Ok(ExitCode::from(work(&options)?.verdict.code()))
