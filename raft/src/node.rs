@@ -445,7 +445,7 @@ impl Node {
     }
 
     /// Waits until `leader` has been replaced because it fell silent, so that no response is to be expected from it.
-    /// Never completes after a hand-over. It may be awaited on any runtime.
+    /// Never completes if it is heard again, as after a hand-over. It may be awaited on any runtime with timers.
     pub fn wait_lost(&self, leader: u64) -> impl Future<Output = ()> + Send + 'static {
         let roster = Arc::clone(&self.roster);
         async move { roster.wait_lost(leader).await }

@@ -310,7 +310,10 @@ impl Roster {
         // This fails only if the sender is dropped, and `self` owns it.
         drop(self.leadership().wait_for(|now| now.leader.is_some_and(|other| other != leader)).await);
         let silence_max = self.early_timeout(leader).unwrap_or_else(|| self.timeouts.silence_max(Some(leader)));
-        if self.timeouts.heard_at(leader).is_none_or(|at| at.elapsed() < silence_max) {
+        let Some(heard_at) = self.timeouts.heard_at(leader) else { return std::future::pending().await };
+        // The others may have given it up sooner, and the election itself may have lengthened this node's timeout.
+        tokio::time::sleep_until(heard_at + silence_max).await;
+        if self.timeouts.heard_at(leader) != Some(heard_at) {
             std::future::pending().await
         }
     }
