@@ -15,6 +15,9 @@ use crate::line;
 /// Maximum length in bytes of a caller-supplied string in a record. Longer ones are truncated at a character boundary.
 pub const TEXT_BYTES_MAX: usize = 256;
 
+/// Enough for the intent of a write or a login, so that its buffer does not grow.
+const INTENT_BYTES: usize = 640;
+
 /// Records to be appended to a [`Journal`](crate::Journal). Use one per thread and reuse it to avoid allocation.
 ///
 /// Created by [`Journal::batch`](crate::Journal::batch). Records stay in the order they were pushed.
@@ -94,7 +97,7 @@ impl Batch {
 /// Renders an intent: the form of a record carried in a replicated command. It is canonical JSON without the members
 /// that depend on where it is recorded (`node`, `term`, `index` and the chain's members).
 pub fn intent(event: &Event<'_>) -> Vec<u8> {
-    let mut pieces = Pieces::default();
+    let mut pieces = Pieces { bytes: Vec::with_capacity(INTENT_BYTES), records: Vec::new() };
     pieces.push(event, None, None);
     pieces.bytes
 }

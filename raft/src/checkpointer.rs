@@ -17,9 +17,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Delay before applied changes are committed to the database. The more commands share a transaction, the fewer pages
 /// each writes.
 const COMMIT_AFTER: Duration = Duration::from_secs(1);
-/// Number of pending pages (12 MiB) that triggers an early commit, because a log flush waits for all pages written at
+/// Number of pending pages (24 MiB) that triggers an early commit, because a log flush waits for all pages written at
 /// once.
-const COMMIT_PAGES: usize = 3072;
+const COMMIT_PAGES: usize = 6144;
 /// Minimum number of pages (1 MiB) worth a checkpoint.
 const CHECKPOINT_PAGES: u64 = 256;
 /// Size of the write-ahead log in pages (40 MiB) at which it is restarted. This is below the database's own threshold.

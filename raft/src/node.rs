@@ -230,6 +230,7 @@ impl Node {
     }
 
     /// Like [`Node::enqueue`], but delivers the outcome through `completions` together with the rest of its batch.
+    /// The caller must then call [`Node::release_queued`], once it has no more commands to add.
     ///
     /// `expected_sum` is the state sum after the command. A mismatch stops this node before the others follow it.
     ///
@@ -242,6 +243,11 @@ impl Node {
         expected_sum: StateSum,
     ) -> Result<Submission, SubmitError> {
         self.coalescer.enqueue(command, Some(expected_sum), Some(completions))
+    }
+
+    /// Lets the commands of [`Node::enqueue_for`] be proposed.
+    pub fn release_queued(&self) {
+        self.coalescer.release();
     }
 
     /// Enqueues `command` and returns a future for its outcome, which may be awaited on any runtime.

@@ -3,6 +3,8 @@
 //! If nothing is in flight, a command is proposed immediately. Otherwise it waits until no batch is being flushed and
 //! at most one is being applied, and is then proposed with all other waiting commands. This keeps both the log and the
 //! state machine busy. Each batch costs one flush, and batches grow as the disk slows down.
+//!
+//! A thread that has more requests to handle holds its commands back, so that they share a batch.
 
 use std::collections::VecDeque;
 use std::future::Future;
@@ -107,6 +109,8 @@ pub(crate) struct Coalescer {
 struct Queue {
     waiting: VecDeque<QueuedCommand>,
     bytes: usize,
+    /// Whether all waiting commands are held back until [`Coalescer::release`].
+    is_held: bool,
     /// Batches that are proposed and not applied.
     in_flight: usize,
     /// In-flight batches that are not yet durable.
@@ -130,7 +134,7 @@ impl Queue {
     /// Returns whether a batch may be proposed. A batch proposed during a flush would wait for the next flush anyway,
     /// so it is better left here to grow.
     fn is_open(&self) -> bool {
-        self.in_log == 0 && self.in_flight < IN_FLIGHT_MAX && self.pauses == 0
+        self.in_log == 0 && self.in_flight < IN_FLIGHT_MAX && self.pauses == 0 && (!self.is_held || self.closed)
     }
 }
 
@@ -147,7 +151,8 @@ impl Coalescer {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Appends a command to the queue. Its outcome is delivered through `completions`, if given.
+    /// Appends a command to the queue. With `completions`, its outcome is delivered through them, and it may be held
+    /// back until [`Coalescer::release`].
     pub(crate) fn enqueue(
         &self,
         command: Command,
@@ -172,16 +177,28 @@ impl Coalescer {
         if queue.waiting.len() >= QUEUE_COMMANDS_MAX || queue.bytes + bytes > QUEUE_BYTES_MAX {
             return Err(SubmitError::Overloaded);
         }
+        let (is_first, was_held) = (queue.waiting.is_empty(), queue.is_held);
+        queue.is_held = completions.is_some() && (is_first || was_held);
         queue.bytes += bytes;
         queue.waiting.push_back(QueuedCommand { command, bytes, expected_sum, waiter });
         // A full pipeline picks up the next batch by itself, and the first queued command has already woken the
         // proposer.
-        let wake = queue.is_open() && queue.waiting.len() == 1;
+        let wake = queue.is_open() && (is_first || was_held);
         drop(queue);
         if wake {
             self.wake.notify_one();
         }
         Ok(Submission(receiver))
+    }
+
+    /// Lets the waiting commands be proposed.
+    pub(crate) fn release(&self) {
+        let mut queue = self.queue();
+        let wake = std::mem::take(&mut queue.is_held) && queue.is_open();
+        drop(queue);
+        if wake {
+            self.wake.notify_one();
+        }
     }
 
     /// Returns the number of commands waiting to be proposed.
@@ -412,6 +429,30 @@ mod tests {
         assert_eq!(large.len(), 3);
         let error = queue.enqueue(command(5 << 20), None, None).err();
         assert!(matches!(error, Some(SubmitError::TooLarge { .. })), "{error:?}");
+    }
+
+    #[test]
+    fn held_commands_share_a_batch_and_delay_no_others() {
+        let (queue, (completions, _dispatcher)) = (coalescer(), CompletionQueue::new());
+        let add = |completions| queue.enqueue(command(1), None, completions).map(drop).unwrap();
+        let take = || {
+            let batch = queue.take()?;
+            queue.on_append_finished();
+            queue.queue().in_flight -= 1;
+            Some(batch.commands.len())
+        };
+        add(Some(&completions));
+        add(Some(&completions));
+        assert_eq!(take(), None);
+        queue.release();
+        add(Some(&completions));
+        assert_eq!(take(), Some(3), "a later command does not hold back released ones");
+        add(Some(&completions));
+        add(None);
+        assert_eq!(take(), Some(2));
+        add(Some(&completions));
+        queue.close();
+        assert_eq!(take(), Some(1));
     }
 
     #[tokio::test]

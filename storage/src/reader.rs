@@ -320,12 +320,14 @@ impl Reader {
             let latest = view.rows(stored, &prefix, (Bound::Included(&prefix), Bound::Unbounded));
             // Each memtable entry may shadow one row of the page.
             let rows = limit.saturating_add(latest.len());
-            let page = match self.scope.is_plain(table) {
+            let mut found = match self.scope.is_plain(table) {
                 true => lookup::due(connection, table, until, rows)?,
                 false => lookup::tenant_due(connection, &prefix, until, rows)?,
             };
-            let mut found = merge_page(page, latest);
-            found.retain(|row| row.due.is_some_and(|due| due <= until));
+            found.retain(|row| !latest.contains_key(&row.key));
+            // Only rows that are due are copied: the memtable can have thousands of new tokens.
+            let recent = latest.values().flatten().map(|entry| &entry.row);
+            found.extend(recent.filter(|row| row.due.is_some_and(|due| due <= until)).cloned());
             found.sort_by(|a, b| (a.due, &a.key).cmp(&(b.due, &b.key)));
             found.truncate(limit);
             Ok(self.scoped(table, found))

@@ -384,9 +384,10 @@ async fn state_sum_mismatch_stops_the_node() {
     let node = start(&fs, dir.path(), &observer).unwrap();
     let (completions, dispatcher) = CompletionQueue::new();
     drop(dispatcher); // outcomes are then delivered directly
-    assert_eq!(node.enqueue_for(&completions, command(10), StateSum::default()).unwrap().await, Ok(Outcome::Done));
+    let submit = |sum| node.enqueue_for(&completions, command(10), sum).inspect(|_| node.release_queued()).unwrap();
+    assert_eq!(submit(StateSum::default()).await, Ok(Outcome::Done));
     let other = StateSum::default().plus([1; 32]);
-    assert_eq!(node.enqueue_for(&completions, command(10), other).unwrap().await, Err(SubmitError::Unknown));
+    assert_eq!(submit(other).await, Err(SubmitError::Unknown));
     let reported = async {
         while observer.failures.lock().unwrap().is_empty() {
             tokio::time::sleep(Duration::from_millis(1)).await;

@@ -233,7 +233,7 @@ impl Barrier {
                     continue;
                 }
                 Proposal::NoChange(decided, newest) => {
-                    if self.while_leading(was_applied(newest)).await? {
+                    if newest.is_none() || self.while_leading(was_applied(newest)).await? {
                         return decided.map(|decided| (decided, None));
                     }
                     continue;
@@ -299,6 +299,7 @@ impl Barrier {
         let ticket = self.shared.node.enqueue_for(thread.arrivals(), command, sum).map_err(|error| submit(&error))?;
         let reservation = pipeline.enqueued(touched, added, sum, next_blob);
         drop(pipeline);
+        thread.release_soon(self);
         Ok(Proposal::Enqueued(decided, InFlight::new(Arc::clone(self), ticket, reservation)))
     }
 

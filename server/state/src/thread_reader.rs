@@ -13,7 +13,11 @@ use keyward_model::{Row, Table};
 use keyward_raft::CompletionQueue;
 use keyward_storage::{Reader, Scope};
 
+use crate::barrier::Barrier;
 use crate::generations::Generations;
+
+/// Maximum number of commands that a thread holds back to share a batch. More would only delay the first of them.
+const HELD_COMMANDS_MAX: usize = 32;
 
 /// The reader of one thread, for the rows of one tenant.
 #[derive(Debug)]
@@ -29,13 +33,22 @@ struct Snapshots {
     generations: Arc<Generations>,
     /// The generation of the state that the open transaction sees, if one is open.
     pinned: Cell<Option<u64>>,
+    /// The commands that this thread has enqueued and not released.
+    held: Cell<usize>,
+}
+
+/// Releases the commands of a thread when it is dropped, also if the thread ends first.
+struct Release {
+    snapshots: Rc<Snapshots>,
+    barrier: Arc<Barrier>,
 }
 
 impl ThreadReader {
     /// Creates a reader for the calling thread.
     pub fn new(reader: Reader, generations: Arc<Generations>) -> Self {
         let scoped = reader.with_scope(Scope::DEFAULT);
-        let snapshots = Rc::new(Snapshots { reader, arrivals: OnceCell::new(), generations, pinned: Cell::new(None) });
+        let (arrivals, pinned, held) = (OnceCell::new(), Cell::new(None), Cell::new(0));
+        let snapshots = Rc::new(Snapshots { reader, arrivals, generations, pinned, held });
         Self { snapshots, scoped }
     }
 
@@ -52,6 +65,20 @@ impl ThreadReader {
             drop(tokio::task::spawn_local(dealer.run()));
             arrivals
         })
+    }
+
+    /// Releases a command that was just enqueued, after the first event-loop turn that adds no other. Each batch wakes
+    /// three threads and flushes the log, which takes longer than to prepare several commands.
+    pub(crate) fn release_soon(&self, barrier: &Arc<Barrier>) {
+        let held = self.snapshots.held.get() + 1;
+        self.snapshots.held.set(held);
+        if held == 1 {
+            let release = Release { snapshots: Rc::clone(&self.snapshots), barrier: Arc::clone(barrier) };
+            drop(tokio::task::spawn_local(release.wait()));
+        }
+        if held.is_multiple_of(HELD_COMMANDS_MAX) {
+            barrier.node().release_queued();
+        }
     }
 
     /// Returns the current stored row if it changed recently, without needing a transaction.
@@ -80,6 +107,23 @@ impl ThreadReader {
             }
         }
         &snapshots.reader
+    }
+}
+
+impl Release {
+    async fn wait(self) {
+        let mut seen = 0;
+        while (seen + 1..HELD_COMMANDS_MAX).contains(&self.snapshots.held.get()) {
+            seen = self.snapshots.held.get();
+            tokio::task::yield_now().await;
+        }
+    }
+}
+
+impl Drop for Release {
+    fn drop(&mut self) {
+        self.snapshots.held.set(0);
+        self.barrier.node().release_queued();
     }
 }
 

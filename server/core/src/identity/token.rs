@@ -402,7 +402,7 @@ pub fn random_text(chars: usize, entropy: &dyn Entropy) -> Secret<String> {
 
 /// Generates an accessor: 24 base-62 characters.
 pub fn generate_accessor(entropy: &dyn Entropy) -> String {
-    let mut text = String::new();
+    let mut text = String::with_capacity(RANDOM_CHARS);
     push_random(&mut text, RANDOM_CHARS, entropy);
     text
 }

@@ -173,7 +173,7 @@ impl Mount {
 
     /// The audit references of `path` below this mount. `selected` names a version as the end of a URI does.
     pub fn references(&self, keys: &Keys, path: &str, selected: Option<&str>) -> References {
-        let mut uri = references::uri(&format!("{}://", self.scheme()), &self.path, path);
+        let mut uri = references::uri(&[self.scheme(), "://"].concat(), &self.path, path);
         let resource = keys.references.resource_ref(&uri);
         uri.push_str(selected.unwrap_or_default());
         References { resource, pointer: keys.references.pointer_ref(&uri) }
