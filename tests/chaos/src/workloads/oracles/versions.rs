@@ -28,6 +28,9 @@ pub(crate) fn check(sightings: &mut Vec<Sighting>, verdict: &mut Verdict) {
         }
     }
     sightings.truncate(1);
+    if let Some(kept) = sightings.first_mut() {
+        kept.follows_rotation = false;
+    }
 }
 
 #[cfg(test)]
