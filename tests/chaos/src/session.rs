@@ -23,7 +23,7 @@ const CAUSE_CHARS_MAX: usize = 160;
 /// The limit on secrets of one kind that are searched for per cluster.
 const WATCHED_MAX: usize = 8;
 
-/// What a client knows about the effect of a request.
+/// The outcome of a request, as its client sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Outcome {
