@@ -22,6 +22,7 @@ use crate::error::Refusal;
 use crate::identity::scopes::Scope;
 use crate::identity::token::{Session, Token};
 use crate::metrics::RouteFamily;
+use crate::pipeline::certificates::Certificates;
 use crate::pipeline::context::Context;
 use crate::pipeline::import::Importer;
 use crate::pipeline::login::{Accounts, Claim, Renew};
@@ -417,6 +418,8 @@ pub struct Engine {
     pub excludes_path: Option<fn(&str, Operation) -> bool>,
     /// The resources and actions of a secrets engine that has no KV secrets.
     pub resources: Option<&'static Resources>,
+    /// The certificates that it issues.
+    pub certificates: Option<&'static Certificates>,
     /// The table that holds the names of the engine's secrets, if it has any.
     pub names_table: Option<Table>,
     /// Reads the attributes of a secret for rule evaluation. If `None`, every secret has the default attributes.
@@ -455,6 +458,7 @@ impl Engine {
         fallback: &UNSUPPORTED_PATH,
         excludes_path: None,
         resources: None,
+        certificates: None,
         names_table: None,
         attributes: None,
         version_of: None,

@@ -1,0 +1,230 @@
+//! The certificates that an engine has issued, which work without this server until they end.
+//!
+//! Reports, alerts and incidents learn of them only from [`Engine::certificates`].
+
+use keyward_model::{Id, Table, Timestamp};
+use keyward_state::draft::open;
+use keyward_state::error::storage;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::audit::caller_name::Subject;
+use crate::error::Refusal;
+use crate::identity::external::Ids;
+use crate::identity::token::{LoginOrigin, Session};
+use crate::pipeline::context::Context;
+use crate::pipeline::endpoint::Engine;
+use crate::runtime::worker::Worker;
+use crate::tables::mounts::Mount;
+
+/// The rows that are read before other requests of the thread get a turn.
+const PAGE_ROWS: usize = 128;
+/// The most ancestors in a [`Requester`]. A longer chain keeps the nearest ones and the oldest.
+const ANCESTORS_MAX: usize = 16;
+
+/// The declaration of an engine's certificates. Each `Id` is a mount's.
+#[derive(Clone, Copy, Debug)]
+pub struct Certificates {
+    /// The path below the mount, such as `certs/`, on which `list` lets a caller see them in reports.
+    pub list_route: &'static str,
+    /// Lists the mount's own issuers that have an end.
+    pub issuers: fn(&Worker, Id) -> Result<Vec<Certificate>, Refusal>,
+    /// Reads the issued certificates; see [`Page::of_folder`].
+    pub page: ReadPage,
+    /// Lists the roles whose certificates are not stored, which makes every result incomplete.
+    pub unrecorded_roles: fn(&Worker, Id) -> Result<Vec<String>, Refusal>,
+    /// The request that revokes one; `None` if it stays valid until its end.
+    pub revocation: fn(&Certificate) -> Option<Revocation>,
+}
+
+/// Reads the first page of a mount, or the one after a [`Page::next`].
+pub type ReadPage = fn(&Worker, Id, Option<&[u8]>) -> Result<Page, Refusal>;
+/// Decodes the body of a row; `None` leaves it out.
+pub type DecodeRow<'a> = dyn FnMut(&[u8]) -> Result<Option<Certificate>, Refusal> + 'a;
+
+/// Some certificates, in no order. They may be revoked or expired.
+#[derive(Debug, Default)]
+pub struct Page {
+    /// The certificates.
+    pub certificates: Vec<Certificate>,
+    /// The position of the next page; `None` at the end.
+    pub next: Option<Vec<u8>>,
+}
+
+/// The description of a certificate. It contains no key.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Certificate {
+    /// The serial number, as the engine's API writes it.
+    pub serial: String,
+    /// Its purpose.
+    pub kind: Kind,
+    /// The names for which it is valid, the main one first. Later certificates with all of them replace it.
+    pub names: Vec<String>,
+    /// The role that issued it, if that is known.
+    pub role: Option<String>,
+    /// The start of its validity.
+    pub not_before: Timestamp,
+    /// The end of its validity.
+    pub not_after: Timestamp,
+    /// Whether it was revoked.
+    pub is_revoked: bool,
+    /// Whether the engine knows of a successor with other names, as for an issuer that no role or default uses.
+    pub is_superseded: bool,
+    /// The caller who asked for it; `None` if it was imported.
+    pub requester: Option<Requester>,
+}
+
+/// The purpose of a certificate.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub enum Kind {
+    /// An authority: one of the mount's issuers, or an intermediate that it signed.
+    Issuer,
+    /// Any other X.509 certificate.
+    Leaf,
+    /// The certificate of an SSH server.
+    Host,
+    /// The certificate of an SSH client.
+    User,
+}
+
+/// An `update` request that revokes a certificate.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Revocation {
+    /// The path below the mount.
+    pub path: String,
+    /// The parameters.
+    pub body: Value,
+}
+
+/// The caller who asked for a certificate. Engines store it as JSON, and it outlives the token.
+#[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Requester {
+    /// The name in reports, such as `approle role web`.
+    pub subject: String,
+    /// The token's accessor; empty for a batch token or a caller without a login.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub accessor: String,
+    /// The token's entity.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub entity: Option<Id>,
+    /// The entity that created the token, if that is another.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub creator: Option<Id>,
+    /// The login that created the token.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub login: Option<LoginOrigin>,
+    /// The ids of an access token or an SVID.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub external: Option<Ids>,
+    /// The token's parent, its parent and so on, each without ancestors of its own.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub ancestors: Vec<Self>,
+}
+
+impl Certificates {
+    /// The declaration of a mount's engine, if it issues certificates.
+    pub fn of(mount: &Mount) -> Option<&'static Self> {
+        Engine::of(mount)?.certificates
+    }
+
+    /// Visits the issued certificates of a mount, without its issuers, and lets other requests run between pages.
+    ///
+    /// # Errors
+    /// The server is sealed, or a row cannot be read.
+    pub async fn each(&self, worker: &Worker, mount: Id, visit: &mut dyn FnMut(Certificate)) -> Result<(), Refusal> {
+        let mut after: Option<Vec<u8>> = None;
+        loop {
+            let page = (self.page)(worker, mount, after.as_deref())?;
+            page.certificates.into_iter().for_each(&mut *visit);
+            after = page.next;
+            if after.is_none() {
+                return Ok(());
+            }
+            tokio::task::yield_now().await;
+        }
+    }
+}
+
+impl Page {
+    /// Reads a page of the rows in one folder of a mount's [`Table::Entries`].
+    ///
+    /// # Errors
+    /// The server is sealed, or a row cannot be read.
+    pub fn of_folder(
+        worker: &Worker,
+        mount: Id,
+        folder: &str,
+        after: Option<&[u8]>,
+        decode: &mut DecodeRow<'_>,
+    ) -> Result<Self, Refusal> {
+        let keys = worker.app.barrier.keyring()?;
+        let folder = keys.names().folder(mount, folder.as_bytes());
+        let rows = worker.reader().children(Table::Entries, &folder.0, after, PAGE_ROWS).map_err(storage)?;
+        let mut certificates = Vec::with_capacity(rows.len());
+        for row in &rows {
+            certificates.extend(decode(open(&keys, Table::Entries, row)?.body.expose())?);
+        }
+        Ok(Self { certificates, next: rows.into_iter().nth(PAGE_ROWS - 1).map(|last| last.key) })
+    }
+}
+
+impl Certificate {
+    /// Whether it is neither revoked nor expired.
+    pub fn is_live(&self, now: Timestamp) -> bool {
+        !self.is_revoked && now < self.not_after
+    }
+}
+
+impl Kind {
+    /// Its name in the API.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Issuer => "issuer",
+            Self::Leaf => "leaf",
+            Self::Host => "host",
+            Self::User => "user",
+        }
+    }
+}
+
+impl Requester {
+    /// The caller of a request.
+    ///
+    /// # Errors
+    /// The request has no token, or a row cannot be read.
+    pub fn of(context: &Context<'_>) -> Result<Self, Refusal> {
+        let (worker, session) = (context.worker, context.session()?);
+        let (mut requester, mut parent) = (Self::of_session(worker, session), session.parent.clone());
+        while let Ok(key) = <[u8; 32]>::try_from(parent.as_slice()) {
+            let Some(found) = worker.session_by_key(&key)? else { break };
+            requester.ancestors.truncate(ANCESTORS_MAX - 1);
+            requester.ancestors.push(Self::of_session(worker, &found));
+            parent.clone_from(&found.parent);
+        }
+        Ok(requester)
+    }
+
+    /// A caller without a token, such as `acme account …`.
+    pub fn named(subject: &str) -> Self {
+        Self { subject: Subject::named(subject).name().to_owned(), ..Self::default() }
+    }
+
+    /// The caller and its ancestors. A principal that is one of them may hold the certificate.
+    pub fn chain(&self) -> impl Iterator<Item = &Self> {
+        std::iter::once(self).chain(&self.ancestors)
+    }
+
+    fn of_session(worker: &Worker, session: &Session) -> Self {
+        let token = &session.token;
+        Self {
+            subject: Subject::of(worker, session).name().to_owned(),
+            accessor: token.accessor.clone(),
+            entity: token.entity,
+            creator: token.creator,
+            login: token.login.clone(),
+            external: token.external.as_ref().map(|external| external.ids),
+            ancestors: Vec::new(),
+        }
+    }
+}
