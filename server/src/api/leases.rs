@@ -136,11 +136,16 @@ async fn revoke(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal>
         Err(refusal) if !is_own && refusal.is_denial() => return Err(NOT_FOUND),
         result => result?,
     }
-    let (status, state) = match keyward_leases::revoke(context, &lease, Mode::Sync).await?.unrevoked {
+    let outcome = keyward_leases::revoke(context, &lease, Mode::Sync).await?;
+    let (status, state) = match outcome.unrevoked {
         None => (200, "revoked"),
         Some(_) => (202, "revoking"),
     };
-    Ok(ApiResponse::bare(status, &json!({ "lease_id": lease.name(), "state": state })))
+    let mut body = json!({ "lease_id": lease.name(), "state": state });
+    if let Some(until) = outcome.valid_until {
+        (body["valid_until"], body["warnings"]) = (json!(until.rfc3339()), json!(outcome.warnings()));
+    }
+    Ok(ApiResponse::bare(status, &body))
 }
 
 /// Looks up a lease, and whether it is the caller's.

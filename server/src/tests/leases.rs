@@ -73,6 +73,7 @@ static BACKEND: Backend = Backend {
     limits: |_, _| Ok(LIMITS),
     renew: |_, _, until| Box::pin(async move { Ok(until) }),
     revoke: |_, lease| Box::pin(remove_account(lease)),
+    valid_until: None,
 };
 
 async fn remove_account(lease: &Lease) -> Result<(), RevokeError> {

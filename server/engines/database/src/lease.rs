@@ -20,6 +20,7 @@ pub static BACKEND: Backend = Backend {
     limits,
     renew: |worker, lease, until| Box::pin(renew(worker, lease, until)),
     revoke: |worker, lease| Box::pin(revoke(worker, lease)),
+    valid_until: None,
 };
 
 /// The data of a lease: all that a revocation needs besides the connection.

@@ -26,6 +26,8 @@ pub struct Backend {
     pub renew: for<'a> fn(&'a Worker, &'a Lease, Timestamp) -> Reply<'a, Timestamp>,
     /// Removes the credential. Must succeed if it does not exist, or never did.
     pub revoke: for<'a> fn(&'a Worker, &'a Lease) -> Revocation<'a>,
+    /// Set if the system cannot take a credential back. Returns the time until which it works, whatever its lease does.
+    pub valid_until: Option<fn(&Lease) -> Timestamp>,
 }
 
 /// The future of [`Backend::revoke`].
@@ -108,6 +110,15 @@ pub(crate) fn of(worker: &Worker, lease: &Lease) -> Result<&'static Backend, Ref
     let found = backends.iter().copied().find(|backend| backend.name == lease.backend);
     found
         .ok_or_else(|| Refusal::Unavailable(format!("this release knows no leases of kind `{}`", lease.backend).into()))
+}
+
+impl Lease {
+    /// The time until which its credential works even if the lease is revoked; `None` if a revocation ends it, or it has
+    /// expired.
+    pub fn irrevocable_until(&self, worker: &Worker) -> Option<Timestamp> {
+        let until = of(worker, self).ok()?.valid_until?(self);
+        (worker.app.barrier.effective_now() < until).then_some(until)
+    }
 }
 
 /// The names of the node's backends.

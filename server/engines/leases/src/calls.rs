@@ -86,7 +86,7 @@ pub(crate) async fn settle(
     let mut rest = attempts;
     while !rest.is_empty() {
         let audit = audit::ending(caller.clone());
-        let (done, _) = worker.write(&audit, |draft| settle_some(draft, caller, &audit, rest, force)).await?;
+        let (done, _) = worker.write(&audit, |draft| settle_some(worker, draft, caller, &audit, rest, force)).await?;
         rest = rest.get(done..).unwrap_or_default();
     }
     Ok(())
@@ -94,6 +94,7 @@ pub(crate) async fn settle(
 
 /// Writes as many outcomes as fit in the command, and returns their number.
 fn settle_some(
+    worker: &Worker,
     draft: &mut Draft<'_>,
     caller: &AuditContext,
     audit: &RefCell<AuditContext>,
@@ -130,6 +131,7 @@ fn settle_some(
                     mark_lease_holder(draft, lease.native_id, holder.group())?;
                 }
                 let object = match result {
+                    Ok(_) if lease.irrevocable_until(worker).is_some() => Some("valid until it expires"),
                     Ok(warning) => warning.is_some().then_some("sessions may remain"),
                     Err(_) => Some("lease removed by force"),
                 };

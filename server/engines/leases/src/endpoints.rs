@@ -236,7 +236,7 @@ async fn revoke(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal>
     }
     let Some(Found::Credential(lease)) = find(context, id)? else { return Ok(revoked(mode)) };
     let outcome = crate::revoke(context, &lease, mode).await?;
-    outcome.unrevoked.map_or(Ok(revoked_with(outcome.warning, mode)), |left| Err(left.for_vault()))
+    outcome.unrevoked.as_ref().map_or(Ok(revoked_with(outcome.warnings(), mode)), |left| Err(left.for_vault()))
 }
 
 async fn revoke_prefix(context: &Context<'_>, prefix: &str, mode: Mode) -> Result<ApiResponse, Refusal> {
@@ -247,7 +247,7 @@ async fn revoke_prefix(context: &Context<'_>, prefix: &str, mode: Mode) -> Resul
     }
     context.update_audit(|audit| audit.set(EventKind::SysConfig, "revoke_lease", "system"));
     let outcome = revoke_all(context, &Selector::Prefix(prefix.to_owned()), mode).await?;
-    match outcome.unrevoked {
+    match &outcome.unrevoked {
         Some(left) if mode != Mode::Force => Err(left.for_vault()),
         Some(left) => {
             tracing::warn!(
@@ -255,14 +255,14 @@ async fn revoke_prefix(context: &Context<'_>, prefix: &str, mode: Mode) -> Resul
                 error = left.cause,
                 "leases were removed by force; their credentials may remain"
             );
-            Ok(revoked(mode))
+            Ok(revoked_with(outcome.warnings(), mode))
         }
-        None => Ok(revoked_with(outcome.warning, mode)),
+        None => Ok(revoked_with(outcome.warnings(), mode)),
     }
 }
 
-fn revoked_with(warning: Option<String>, mode: Mode) -> ApiResponse {
-    warning.map_or_else(|| revoked(mode), |warning| ApiResponse::with_warnings(vec![warning]))
+fn revoked_with(warnings: Vec<String>, mode: Mode) -> ApiResponse {
+    if warnings.is_empty() { revoked(mode) } else { ApiResponse::with_warnings(warnings) }
 }
 
 fn mode(context: &Context<'_>) -> Result<Mode, Refusal> {

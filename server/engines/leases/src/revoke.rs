@@ -8,7 +8,7 @@ use keyward_core::pipeline::context::Context;
 use keyward_core::runtime::pause;
 use keyward_core::runtime::queue::RowLock;
 use keyward_model::event::EventKind;
-use keyward_model::{Id, Table};
+use keyward_model::{Id, Table, Timestamp};
 use keyward_state::Draft;
 
 use crate::backend::RevokeError;
@@ -37,6 +37,21 @@ pub struct RevokeOutcome {
     pub unrevoked: Option<Unrevoked>,
     /// The text of a [`RevokeError::SessionsUnknown`].
     pub warning: Option<String>,
+    /// The latest [`Lease::irrevocable_until`] of the leases.
+    pub valid_until: Option<Timestamp>,
+}
+
+impl RevokeOutcome {
+    /// The warnings for the caller.
+    pub fn warnings(&self) -> Vec<String> {
+        let lasting = self.valid_until.map(|until| {
+            format!(
+                "credentials of this kind cannot be revoked and end only by expiry: they work until {}",
+                until.rfc3339()
+            )
+        });
+        self.warning.clone().into_iter().chain(lasting).collect()
+    }
 }
 
 /// The leases whose revocation failed.
@@ -67,6 +82,7 @@ pub async fn revoke(context: &Context<'_>, lease: &Lease, mode: Mode) -> Result<
     let (worker, key) = (context.worker, rows::key(lease.native_id));
     context.update_audit(|audit| audit::describe(audit, EventKind::SysConfig, "revoke_lease", lease, lease.expires));
     let mut run = Run::new(context, mode)?;
+    run.outcome.valid_until = lease.irrevocable_until(worker);
     let _lock = if mode == Mode::Queue { None } else { Some(RowLock::acquire(worker, &key).await) };
     let end = |draft: &mut Draft<'_>| {
         let Some(mut lease) = rows::get::<Lease>(draft, &key)? else { return Ok(None) };
@@ -94,14 +110,17 @@ pub async fn revoke_all(context: &Context<'_>, selector: &Selector, mode: Mode) 
     {
         return Ok(RevokeOutcome::default());
     }
-    loop {
-        match pages.next(worker).await? {
-            None => return Ok(RevokeOutcome::default()),
-            Some(page) if page.iter().any(|lease| lease.matches(selector)) => break,
-            Some(_) => {}
+    let (mut is_any_selected, mut valid_until) = (false, None);
+    while let Some(page) = pages.next(worker).await? {
+        for lease in page.iter().filter(|lease| lease.matches(selector)) {
+            (is_any_selected, valid_until) = (true, valid_until.max(lease.irrevocable_until(worker)));
         }
     }
+    if !is_any_selected {
+        return Ok(RevokeOutcome::default());
+    }
     let mut run = Run::new(context, mode)?;
+    run.outcome.valid_until = valid_until;
     let (order, audit) = (
         lease_orders::scan_order_key(Id::random(worker.app.barrier.entropy())),
         audit::ending(context.audit().borrow().clone()),
@@ -112,7 +131,7 @@ pub async fn revoke_all(context: &Context<'_>, selector: &Selector, mode: Mode) 
     let (at, _) = worker.write(&audit, store).await?;
     context.update_audit(|audit| audit.progress.has_effect = true);
     if mode == Mode::Queue {
-        return Ok(RevokeOutcome::default());
+        return Ok(run.outcome);
     }
     let mut pages = Pages::default();
     while let Some(page) = pages.next(worker).await? {

@@ -62,6 +62,8 @@ pub struct Request {
     response_bytes_max: Option<usize>,
     /// The time to connect, if it is shorter than that until the deadline.
     connect_max: Option<Duration>,
+    /// Whether it is [`Request::presigned`].
+    is_presigned: bool,
 }
 
 /// A response from a service.
@@ -88,12 +90,22 @@ impl Request {
             deadline,
             response_bytes_max: Some(response_bytes_max),
             connect_max: None,
+            is_presigned: false,
         }
     }
 
     /// Like [`Request::new`], for a response that ends with its headers: its body is not read, and so cannot fail.
     pub fn for_status(method: Method, path: String, headers: HeaderMap, deadline: Instant) -> Self {
-        Self { method, path, headers, body: None, deadline, response_bytes_max: None, connect_max: None }
+        Self {
+            method,
+            path,
+            headers,
+            body: None,
+            deadline,
+            response_bytes_max: None,
+            connect_max: None,
+            is_presigned: false,
+        }
     }
 
     /// Sets the body.
@@ -107,6 +119,14 @@ impl Request {
     #[must_use]
     pub fn with_connect_timeout(mut self, timeout: Duration) -> Self {
         self.connect_max = Some(timeout);
+        self
+    }
+
+    /// Keeps the `Host` and `User-Agent` of the headers, which a signature may cover, and allows a second attempt on a
+    /// new connection. Only for a request that is safe to repeat.
+    #[must_use]
+    pub fn presigned(mut self) -> Self {
+        self.is_presigned = true;
         self
     }
 
@@ -142,12 +162,15 @@ impl Request {
         if let Some(value) = Context::current().and_then(|context| context.ids().to_string().parse().ok()) {
             request.headers_mut().insert("traceparent", value);
         }
+        if self.is_presigned {
+            request.headers_mut().extend(self.headers.clone());
+        }
         Ok(request)
     }
 
     /// Whether the request may be resent when the outcome of the first attempt is unknown.
     pub fn is_repeatable(&self) -> bool {
-        self.method == Method::GET
+        self.method == Method::GET || self.is_presigned
     }
 }
 

@@ -40,6 +40,11 @@ impl Element {
         None
     }
 
+    /// Its local name.
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
     /// The children called `name`.
     pub fn children<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Self> {
         self.children.iter().filter(move |child| child.name == name)

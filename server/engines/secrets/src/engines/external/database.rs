@@ -41,6 +41,7 @@ pub static BACKEND: Backend = Backend {
     limits,
     renew: |worker, lease, until| Box::pin(renew(worker, lease, until)),
     revoke: |worker, lease| Box::pin(async move { revoke(worker, lease).await.map_err(revoke_error) }),
+    valid_until: None,
 };
 
 pub(super) const ENDPOINTS: &[Endpoint] = &[
