@@ -8,9 +8,11 @@
 mod address;
 mod body;
 mod breaker;
+mod challenge;
 mod connection;
 mod connector;
 mod destinations;
+mod dns;
 pub mod egress;
 mod happy_eyeballs;
 mod outage;
@@ -27,6 +29,7 @@ mod tls;
 
 pub use address::{Address, may_connect};
 pub use body::into_shared_bytes;
+pub use challenge::{ChallengeClient, ChallengeFault};
 pub use connector::RESOLVE_MAX;
 pub use destinations::Destinations;
 pub use outage::{Outage, from_handshake_error};
