@@ -29,7 +29,8 @@ pub struct Receipt(());
 
 impl Receipt {
     /// Unauthenticated status that reveals no secret and that load balancers poll every second
-    /// (`sys/health`, `sys/seal-status`, `sys/leader`, reading `sys/init` and `sys/generate-root`).
+    /// (`sys/health`, `sys/seal-status`, `sys/leader`, reading `sys/init` and `sys/generate-root`), and the public
+    /// data of a mount, such as a CRL.
     pub(crate) fn for_public_status() -> Self {
         Self(())
     }

@@ -81,6 +81,8 @@ pub struct Endpoint {
     pub accepts_folder: bool,
     /// Whether a token that can only enrol a second factor may call it.
     pub accepts_enrolment_token: bool,
+    /// See [`Endpoint::PUBLISHED`].
+    pub is_published: bool,
     /// The handler.
     pub handler: Handler,
 }
@@ -272,10 +274,16 @@ impl Endpoint {
         handler_checks_existence: false,
         accepts_folder: false,
         accepts_enrolment_token: false,
+        is_published: false,
         handler: Handler::Sync(|_, _| Err(Refusal::UnsupportedPath)),
     };
     /// Defaults for an endpoint that writes on the leader, and requires a token and a policy.
     pub const WRITE: Self = Self { verbs: &[Operation::Update], runs_on: RunsOn::Leader, writes: true, ..Self::READ };
+
+    /// Defaults for an endpoint that serves a mount's public data, such as a CRL, to everyone. A token is ignored, and
+    /// a body is not parsed. Requests have no audit records, so that they cannot fill the disk.
+    pub const PUBLISHED: Self =
+        Self { guard: Guard::Custom, scopes: ScopeRule::Open, is_published: true, ..Self::READ };
 
     /// The verb in the record of a request; `None` unless the endpoint administers an object.
     pub fn administrative_verb(&self, operation: Operation) -> Option<&'static str> {

@@ -51,7 +51,7 @@ use keyward_model::event::{EventKind, EventOutcome};
 use keyward_model::secret_uri::is_alias;
 use keyward_policy::{KeysFilter, Operation};
 use keyward_trace::Span;
-use keyward_wire::fields::Params;
+use keyward_wire::fields::{Check, Params};
 use keyward_wire::response::ApiResponse;
 
 pub use self::lifecycle::{
@@ -134,7 +134,8 @@ async fn run_steps(
     audit: &RefCell<AuditContext>,
     cancellation: lifecycle::Cancellation,
 ) -> Result<Option<ApiResponse>, Refusal> {
-    let params = request.parameters()?;
+    let has_raw_body = route.endpoint.is_published && request.operation == Operation::Update;
+    let params = if has_raw_body { Params::from_body(None, Check::Handler) } else { request.parameters()? };
     let params = &params;
     let caller = match authenticate(worker, request, params, &route, audit, Keys::Fresh) {
         Err(refusal) if refusal == KEYS_WANTED => None,
@@ -229,7 +230,8 @@ fn authenticate(
             "this node is finishing a recovery or a restore; try again in a moment".into(),
         ));
     }
-    let session = if matches!(endpoint.guard, Guard::Login) { None } else { identify(worker, request, audit, keys)? };
+    let ignores_token = matches!(endpoint.guard, Guard::Login) || endpoint.is_published;
+    let session = if ignores_token { None } else { identify(worker, request, audit, keys)? };
     tenancy::check(worker, request)?;
     if matches!(request.operation, Operation::Update | Operation::Patch)
         && request.path.ends_with('/')
@@ -487,8 +489,10 @@ async fn record(
     }
     // The documented exception to auditing: status endpoints that are polled constantly and reveal nothing about
     // secrets.
-    if permit.target.route.endpoint.guard.is_public(worker.app.config.listener(request.listener))
-        && request.operation == Operation::Read
+    let endpoint = permit.target.route.endpoint;
+    if endpoint.is_published
+        || (endpoint.guard.is_public(worker.app.config.listener(request.listener))
+            && request.operation == Operation::Read)
     {
         return Ok((Receipt::for_public_status(), response));
     }

@@ -110,6 +110,10 @@ pub(crate) fn settle(draft: &mut Draft<'_>, first: usize) -> Result<(), StateErr
         // The wrapped request has taken effect. Its limit was checked before.
         limits.tokens = 0;
     }
+    if draft.is_urgent {
+        // The revocation of a certificate adds an entry.
+        limits.secrets = 0;
+    }
     let mut counts = Counts::decode(draft.get(TABLE, KEY)?)?;
     for (((name, count), (_, limit)), difference) in counts.named().into_iter().zip(limits.named()).zip(differences) {
         *count = count.saturating_add_signed(difference);

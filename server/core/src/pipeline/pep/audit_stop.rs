@@ -20,6 +20,8 @@ pub const EXEMPT: &[&str] = &[
     "grants.delete",
     "grants.revoke",
     "leases.revoke",
+    "pki.revoke",
+    "pki.revoke-with-key",
     "sys.audit-heads",
     "sys.audit-key",
     "sys.audit-sinks",
@@ -51,6 +53,7 @@ const RETRY_AFTER_S: u64 = 5;
 pub(super) fn applies(app: &App, endpoint: &Endpoint) -> bool {
     app.is_audit_stopped.load(Ordering::Relaxed)
         && !endpoint.guard.is_public(&app.config.listen)
+        && !endpoint.is_published
         && !EXEMPT.contains(&endpoint.name)
         && !app.barrier.is_sealed()
 }

@@ -130,6 +130,7 @@ pub async fn attempt(worker: &Worker, request: &Request, route: Route, cancellat
         let Some(term) = leader_term(worker, &route) else { return AttemptOutcome::Forward(ForwardReason::NotLeader) };
         audit.borrow_mut().progress.term = Some(term);
     }
+    let is_published = route.endpoint.is_published;
     let result = match super::run_steps(worker, request, route, &audit, cancellation).await {
         // Neither error reveals state, and a write that may have happened must never be reported as not done.
         Err(refusal @ (Refusal::NotLeader | Refusal::OutcomeUnknown)) => Err(refusal),
@@ -156,6 +157,9 @@ pub async fn attempt(worker: &Worker, request: &Request, route: Route, cancellat
             if cancellation == Cancellation::Never && is_untouched(&audit) && refusal == Refusal::mount_closed() =>
         {
             AttemptOutcome::MountClosed(Box::new((audit.into_inner(), refusal)))
+        }
+        Err(refusal) if is_published && !matches!(refusal, Refusal::Internal(_) | Refusal::Integrity(_)) => {
+            AttemptOutcome::Responded(error_response::render(request, &refusal))
         }
         Err(refusal) => AttemptOutcome::Responded(fail(worker, request, audit.into_inner(), &refusal).await),
     }
