@@ -25,6 +25,7 @@ pub mod help;
 pub mod import;
 pub mod kv;
 pub mod leases;
+pub mod login_test;
 pub mod mfa;
 pub mod migration;
 pub mod mounts;

@@ -202,7 +202,11 @@ impl ApiResponse {
             headers.insert(header::LOCATION, location);
         }
         for (name, value) in self.headers {
-            headers.append(name, value);
+            if name == header::CACHE_CONTROL {
+                headers.insert(name, value);
+            } else {
+                headers.append(name, value);
+            }
         }
         response
     }

@@ -35,6 +35,10 @@ pub const REPLICAS: u32 = 12;
 pub const STATIC_SEAL: u32 = 13;
 /// The format of autopilot's configuration.
 pub const AUTOPILOT: u32 = 13;
+/// Mounts of the LDAP auth method.
+pub const LDAP: u32 = 13;
+/// Keys, roles and the issuer of identity tokens.
+pub const IDENTITY_TOKENS: u32 = 13;
 /// The format of rules about declared resources, and of mounts that have opted in to all rules.
 pub const RESOURCES: u32 = 13;
 

@@ -25,7 +25,7 @@ use crate::metrics::RouteFamily;
 use crate::pipeline::certificates::Certificates;
 use crate::pipeline::context::Context;
 use crate::pipeline::import::Importer;
-use crate::pipeline::login::{Accounts, Claim, Renew};
+use crate::pipeline::login::{Accounts, Claim, Refresh, Renew};
 use crate::pipeline::provider::{ExternalStore, ProviderOf};
 use crate::request::access::ReadTarget;
 use crate::request::{Reply, Request};
@@ -448,6 +448,8 @@ pub struct Engine {
     pub login: &'static [Login],
     /// Auth methods only: returns the current token settings on renewal.
     pub renew: Option<Renew>,
+    /// Auth methods only: runs before the command of a renewal.
+    pub refresh: Option<Refresh>,
     /// Auth methods only: lists and looks up users or roles.
     pub accounts: Option<Accounts>,
     /// Auth methods only: whether failed logins temporarily lock a name, so that mounts have lockout settings.
@@ -477,6 +479,7 @@ impl Engine {
         next_due: None,
         login: &[],
         renew: None,
+        refresh: None,
         accounts: None,
         supports_lockout: false,
         min_format: 1,

@@ -116,6 +116,9 @@ pub type LoginMfa = for<'a> fn(&'a Context<'a>, Claim<'a>) -> Reply<'a>;
 /// Returns the current settings for a token of an auth method when it is renewed.
 pub type Renew = fn(&mut Draft<'_>, &Mount, &Token, &Context<'_>) -> Result<Settings, Refusal>;
 
+/// Asks another system about the caller of a token, and stores the answer for [`Renew`]. An error refuses the renewal.
+pub type Refresh = for<'a> fn(&'a Context<'a>, &'a Mount, &'a Token) -> Reply<'a, ()>;
+
 /// Returns why the named account would now refuse the caller of a login, as far as its token tells.
 pub type Obstacle = fn(&Worker, &Mount, &str, &Token) -> Result<Option<&'static str>, Refusal>;
 

@@ -12,6 +12,7 @@ mod challenge;
 mod connection;
 mod connector;
 mod destinations;
+pub mod direct;
 mod dns;
 pub mod egress;
 mod happy_eyeballs;

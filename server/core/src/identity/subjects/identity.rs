@@ -12,6 +12,7 @@ use super::rows::{self, Rows, StateView};
 use crate::error::Refusal;
 use crate::identity::token::{Session, Token};
 use crate::runtime::worker::Worker;
+use crate::tables::engine::LoginForm;
 use crate::tables::mounts::MountTable;
 
 /// The resolved identity of an entity's tokens.
@@ -66,6 +67,10 @@ impl Identity {
         let Some(mount) = token.login.as_ref().and_then(|login| mounts.iter().find(|at| at.id == login.mount)) else {
             return;
         };
+        // All logins with a person's password have the same metadata.
+        if mount.logins().iter().any(|login| login.form == LoginForm::Password) {
+            return;
+        }
         let mut aliases = self.subject.entity.iter_mut().flat_map(|entity| &mut entity.aliases);
         let alias = aliases.find(|alias| alias.mount_accessor == mount.accessor);
         // An AppRole alias from an earlier release has no metadata until the next login, but a `deny` must hold at once.
