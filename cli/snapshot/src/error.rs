@@ -33,7 +33,7 @@ pub enum Error {
         /// The limit.
         limit: u64,
     },
-    /// The root key is protected by an auto-unseal service other than transit and AWS KMS. The string is the seal type.
+    /// The root key is protected by an auto-unseal service that Keyward lacks. The string is the seal type.
     #[error(
         "the snapshot is sealed by {0:?}, and recovery keys do not open it; move Vault to unseal keys with \
          `vault operator unseal -migrate` first, then take a new snapshot"
@@ -44,11 +44,11 @@ pub enum Error {
         "the snapshot is sealed by a transit server, and recovery keys do not open it; that server must unwrap its key"
     )]
     TransitSeal,
-    /// Unseal keys were given for an AWS KMS seal.
-    #[error("the snapshot is sealed by AWS KMS, and recovery keys do not open it; AWS KMS must decrypt its key")]
-    AwsKmsSeal,
-    /// The key returned by AWS KMS does not decrypt the snapshot.
-    #[error("the key that AWS KMS decrypted does not open this snapshot; take a new snapshot")]
+    /// Unseal keys were given for a seal by a cloud or a static key.
+    #[error("the snapshot is sealed by a key service, and recovery keys do not open it")]
+    KeyServiceSeal,
+    /// The static key, or the one that a cloud returned, does not decrypt the snapshot.
+    #[error("the seal's key does not open this snapshot; check the key, or take a new snapshot")]
     WrongDataKey,
     /// An unwrapped key was given for a Shamir seal.
     #[error("the snapshot is not sealed by a transit server; give its unseal keys")]

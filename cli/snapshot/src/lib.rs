@@ -72,7 +72,7 @@ pub use identity::{Alias, Entity, Group};
 pub use kv::{Actor, Kv1Secret, Kv2Config, Kv2Secret, Kv2Version};
 pub use logins::{AppRole, Crl, SecretId, User};
 pub use mounts::{Lockout, Mount, MountConfig};
-pub use sealed::{Seal, Sealed};
+pub use sealed::{Cloud, Seal, Sealed};
 pub use snapshot::{Items, Product, Snapshot, SnapshotInfo};
 pub use system::{AuditDevice, MfaEnforcement, PasswordPolicy, Policy, PolicyKind, Quota};
 pub use tokens::{Lease, Token, TokenLease};

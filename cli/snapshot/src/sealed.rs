@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use keyward_model::{Secret, SecretBytes, Timestamp};
 
 use crate::barrier::{self, KEYRING, Keyring};
@@ -37,14 +37,42 @@ pub enum Seal {
         /// [`Sealed::unseal_unwrapped`].
         ciphertext: String,
     },
-    /// A key in AWS KMS.
-    AwsKms {
-        /// The ARN of the key.
+    /// OpenBao's static seal. Pass the key to [`Sealed::unseal_with_data_key`].
+    Static {
+        /// The id of the key.
+        key: String,
+    },
+    /// A key in a cloud's key service.
+    Cloud {
+        /// The cloud.
+        cloud: Cloud,
+        /// The id of the key; for Azure, only its version.
         key: String,
         /// The ciphertext for `Decrypt`, without an encryption context. Pass the plaintext to
         /// [`Sealed::unseal_with_data_key`].
         wrapped_data_key: Vec<u8>,
     },
+}
+
+/// The clouds whose seals can be opened.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Cloud {
+    /// `awskms`
+    Aws,
+    /// `gcpckms`
+    Google,
+    /// `azurekeyvault`
+    Azure,
+}
+
+impl fmt::Display for Cloud {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Aws => "AWS KMS",
+            Self::Google => "Google Cloud KMS",
+            Self::Azure => "Azure Key Vault",
+        })
+    }
 }
 
 /// An intact, supported snapshot that is still sealed.
@@ -108,12 +136,12 @@ impl Sealed {
     ///
     /// # Errors
     /// [`Error::MalformedKey`], [`Error::DuplicateKey`], [`Error::TooFewKeys`], [`Error::WrongKeys`],
-    /// [`Error::TransitSeal`], [`Error::AwsKmsSeal`]; [`Error::Entry`] for the keyring and the mount tables.
+    /// [`Error::TransitSeal`], [`Error::KeyServiceSeal`]; [`Error::Entry`] for the keyring and the mount tables.
     pub fn unseal(&self, keys: &[Secret<String>]) -> Result<Snapshot, Error> {
         let threshold = match self.seal {
             Seal::Shamir { threshold, .. } => threshold,
             Seal::Transit { .. } => return Err(Error::TransitSeal),
-            Seal::AwsKms { .. } => return Err(Error::AwsKmsSeal),
+            Seal::Cloud { .. } | Seal::Static { .. } => return Err(Error::KeyServiceSeal),
         };
         let key = shares::combine(keys, threshold.into())?;
         let Some(wrapped) = wrapped_root_key(&self.spool)? else {
@@ -139,7 +167,7 @@ impl Sealed {
         self.with_root_key(&root)?.ok_or(Error::WrongUnwrappedKey)
     }
 
-    /// Unseals with the plaintext that AWS KMS returned for [`Seal::AwsKms`].
+    /// Unseals with the plaintext that a cloud returned for [`Seal::Cloud`], or with a static key.
     ///
     /// # Errors
     /// [`Error::WrongDataKey`]; [`Error::Entry`] for the wrapped root key, the keyring and the mount tables.
@@ -192,17 +220,29 @@ fn seal(config: &Json, spool: &Spool) -> Result<Seal, Error> {
                     .ok_or_else(|| Error::entry("contains no transit ciphertext").at(WRAPPED_ROOT_KEY))?,
             })
         }
-        "awskms" => read_wrapped(spool, aws_kms_seal)?
-            .flatten()
-            .ok_or_else(|| Error::entry("contains no data key of AWS KMS").at(WRAPPED_ROOT_KEY)),
+        "awskms" => cloud_seal(Cloud::Aws, spool),
+        "gcpckms" => cloud_seal(Cloud::Google, spool),
+        "azurekeyvault" => cloud_seal(Cloud::Azure, spool),
+        "static" => Ok(Seal::Static { key: key_info(spool)?.0 }),
         other => Err(Error::OtherSeal(other.chars().take(40).collect())),
     }
 }
 
-fn aws_kms_seal(blob: &Message<'_>) -> Result<Option<Seal>, Error> {
-    let Some(info) = blob.message(5)? else { return Ok(None) };
-    let (key, wrapped_data_key) = (info.text(3)?, info.bytes(5)?.to_vec());
-    Ok((!wrapped_data_key.is_empty()).then_some(Seal::AwsKms { key, wrapped_data_key }))
+fn cloud_seal(cloud: Cloud, spool: &Spool) -> Result<Seal, Error> {
+    let (key, wrapped) = key_info(spool)?;
+    if wrapped.is_empty() {
+        return Err(Error::entry(format!("contains no data key of {cloud}")).at(WRAPPED_ROOT_KEY));
+    }
+    // Older releases stored Azure's ciphertext as text.
+    let decoded = URL_SAFE_NO_PAD.decode(&wrapped).ok().filter(|_| cloud == Cloud::Azure);
+    Ok(Seal::Cloud { cloud, key, wrapped_data_key: decoded.unwrap_or(wrapped) })
+}
+
+/// The id of the seal's key, and the data key that it has wrapped.
+fn key_info(spool: &Spool) -> Result<(String, Vec<u8>), Error> {
+    let read =
+        |blob: &Message<'_>| blob.message(5)?.map(|info| Ok((info.text(3)?, info.bytes(5)?.to_vec()))).transpose();
+    Ok(read_wrapped(spool, read)?.flatten().unwrap_or_default())
 }
 
 fn wrapped_root_key(spool: &Spool) -> Result<Option<Vec<u8>>, Error> {

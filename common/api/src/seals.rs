@@ -85,6 +85,19 @@ pub struct SealInfo {
     /// For a key service: the last probe of each member.
     #[serde(deserialize_with = "lenient")]
     pub probes: Vec<Probe>,
+    /// The keys that the seal had before, oldest first.
+    #[serde(deserialize_with = "lenient")]
+    pub earlier_keys: Vec<EarlierKey>,
+}
+
+/// A key of a key service that only backups still need.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct EarlierKey {
+    /// Its id and version.
+    pub key: String,
+    /// The time at which it was replaced.
+    pub until: String,
 }
 
 /// The last call in which one member had a key service decrypt its record.

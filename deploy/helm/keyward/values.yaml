@@ -20,7 +20,8 @@ keys:
   existingSecret: ""
 
 seal:
-  # key_file, shamir, aws_kms, transit or static. It counts only at `init`; later, use `keyward operator rekey`.
+  # key_file, shamir, aws_kms, gcp_kms, azure_key_vault, transit or static.
+  # It counts only at `init`; later, use `keyward operator rekey`.
   kind: key_file
   # With shamir: whether the other pods unseal one that restarts.
   peerUnseal: true

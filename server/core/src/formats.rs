@@ -31,8 +31,8 @@ pub const TENANTS: u32 = 11;
 pub const ISSUER_PROFILES: u32 = 13;
 /// The format of read replicas and of mounts that are limited to regions.
 pub const REPLICAS: u32 = 12;
-/// The format of the static seal.
-pub const STATIC_SEAL: u32 = 13;
+/// The format of the static seal, and of Google's and Azure's.
+pub const REWRAPPED_SEALS: u32 = 13;
 /// The format of autopilot's configuration.
 pub const AUTOPILOT: u32 = 13;
 /// Mounts of the LDAP auth method.

@@ -122,7 +122,12 @@ async fn init(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
             let passphrase = SecretBytes::new(passphrase.as_bytes().to_vec());
             NewSeal::Passphrase(passphrase)
         }
-        SealKind::AwsKms | SealKind::Transit | SealKind::Pkcs11 | SealKind::Static => {
+        SealKind::AwsKms
+        | SealKind::Transit
+        | SealKind::Pkcs11
+        | SealKind::Static
+        | SealKind::GcpKms
+        | SealKind::AzureKeyVault => {
             reject_share_params(context, &["secret_shares", "secret_threshold"], kind.name())?;
             recovery()?.ok_or_else(|| Refusal::malformed(RECOVERY_REQUIRED))?;
             NewSeal::KeyService(key_services::first_key(&context.worker.app, SealName::parse(kind.name())?).await?)

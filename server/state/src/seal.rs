@@ -478,7 +478,9 @@ fn draft_records(draft: &mut Draft<'_>) -> Result<Vec<SealRecord>, StateError> {
 }
 
 fn put_records(draft: &mut Draft<'_>, seals: &[SealRecord]) -> Result<(), StateError> {
-    let body = serde_json::to_vec(seals).map_err(|error| StateError::internal(error.to_string()))?;
+    let (stored, now) = (draft_records(draft)?, draft.now());
+    let seals: Vec<_> = seals.iter().map(|record| service::with_earlier_keys(record.clone(), &stored, now)).collect();
+    let body = serde_json::to_vec(&seals).map_err(|error| StateError::internal(error.to_string()))?;
     draft.put(Table::Config, SEALS, Columns::default(), &body)
 }
 

@@ -107,7 +107,9 @@ fn rejects_configuration_that_cannot_be_honoured_safely() {
     for (config, expected) in [
         (format!("{LISTENER}storage \"raft\" {{ path = \".\" }}"), "holds data of Vault"),
         (format!("{LISTENER}storage \"consul\" {{}}"), "`consul` is not supported"),
-        (seal("gcpckms", ""), "`gcpckms` is not supported"),
+        (seal("ocikms", ""), "`ocikms` is not supported"),
+        (seal("gcpckms", ""), "`project` is required"),
+        (seal("azurekeyvault", "vault_name = \"https://a\""), "`vault_name` must be the name alone"),
         (seal("awskms", ""), "`kms_key_id` must be"),
         (seal("awskms", "kms_key_id = \"alias/a\" role_arn = \"b\""), "`role_arn` is supported only with"),
         (seal("awskms", "access_key = \"a\""), "`secret_key` must both be set"),

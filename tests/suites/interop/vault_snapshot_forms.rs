@@ -44,8 +44,8 @@ fn unsupported_snapshot_is_rejected_before_keys_are_needed() {
     assert!(matches!(with("core/keyring", &[field(1, b"wrapped"), vec![32, 1, b's']].concat()), Error::SealWrapped));
     let keyless = with("core/seal-config", br#"{"type":"awskms"}"#).to_string();
     assert!(keyless.contains("contains no data key of AWS KMS"), "{keyless}");
-    let other = with("core/seal-config", br#"{"type":"gcpckms"}"#).to_string();
-    assert!(other.contains("\"gcpckms\"") && other.contains("`vault operator unseal -migrate` first"), "{other}");
+    let other = with("core/seal-config", br#"{"type":"ocikms"}"#).to_string();
+    assert!(other.contains("\"ocikms\"") && other.contains("`vault operator unseal -migrate` first"), "{other}");
 }
 
 #[test]

@@ -5,7 +5,7 @@
 //!
 //! The import itself is in [`keyward_migrate`]; this module prompts and prints.
 
-mod aws_kms;
+mod key_service;
 mod unlock;
 
 use std::path::PathBuf;
@@ -68,7 +68,7 @@ pub(crate) struct Open {
     #[command(flatten)]
     transit: unlock::Transit,
     #[command(flatten)]
-    aws_kms: aws_kms::AwsKms,
+    key_service: key_service::Access,
 }
 
 /// Imports the snapshot.

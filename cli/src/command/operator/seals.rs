@@ -53,6 +53,10 @@ pub(crate) enum Seal {
     Passphrase,
     #[value(name = "aws_kms", aliases = ["awskms", "aws-kms"])]
     AwsKms,
+    #[value(name = "gcp_kms", aliases = ["gcpckms", "gcp-kms"])]
+    GcpKms,
+    #[value(name = "azure_key_vault", aliases = ["azurekeyvault", "azure-key-vault"])]
+    AzureKeyVault,
     Transit,
     Pkcs11,
     Static,
@@ -63,7 +67,8 @@ pub(crate) enum Seal {
 
 impl Seal {
     /// The seals that the server opens by calling a key service.
-    pub(super) const KEY_SERVICES: [Self; 4] = [Self::AwsKms, Self::Transit, Self::Pkcs11, Self::Static];
+    pub(super) const KEY_SERVICES: [Self; 6] =
+        [Self::AwsKms, Self::Transit, Self::Pkcs11, Self::Static, Self::GcpKms, Self::AzureKeyVault];
 
     /// The name in the API.
     pub(super) fn name(self) -> &'static str {
@@ -75,6 +80,8 @@ impl Seal {
             Self::Transit => "transit",
             Self::Pkcs11 => "pkcs11",
             Self::Static => "static",
+            Self::GcpKms => "gcpckms",
+            Self::AzureKeyVault => "azurekeyvault",
             Self::Recovery => "recovery",
             Self::Previous => "previous",
         }
@@ -85,7 +92,9 @@ impl Seal {
         match self {
             Self::KeyFile => "key file",
             Self::Passphrase => "passphrase",
-            Self::AwsKms | Self::Transit | Self::Pkcs11 | Self::Static => "key service",
+            Self::AwsKms | Self::Transit | Self::Pkcs11 | Self::Static | Self::GcpKms | Self::AzureKeyVault => {
+                "key service"
+            }
             Self::Recovery => "recovery share",
             Self::Shamir | Self::Previous => "share",
         }
@@ -187,6 +196,12 @@ fn list(session: &mut Session, seals: &Seals, document: &Value) -> Result<(), Cl
     if !probes.is_empty() && session.output.format() == Format::Table && session.output.field().is_none() {
         session.output.text("\n")?;
         session.output.rows(document, &["Key Service", "Node", "Identity", "Last Probe", "Result"], &probes)?;
+    }
+    let earlier = seals.seals.iter().flat_map(|seal| &seal.earlier_keys);
+    let earlier: Vec<_> = earlier.map(|it| vec![cell_of(&it.key), cell_of(&it.until)]).collect();
+    if !earlier.is_empty() && session.output.format() == Format::Table && session.output.field().is_none() {
+        session.output.text("\n")?;
+        session.output.rows(document, &["Earlier Key", "Needed By Backups Until"], &earlier)?;
     }
     if let Some(text) = pending(seals) {
         session.output.hint(&text);

@@ -21,12 +21,10 @@ use crate::{ATTEMPT_MAX, RESPONSE_BYTES_MAX};
 
 /// Sends a request without a body, if the host has only addresses that are loopback or among `allowed`. Redirects are
 /// not followed.
-pub(crate) async fn send(
-    method: Method,
-    url: &Url,
-    headers: HeaderMap,
-    allowed: &[IpAddr],
-) -> Result<Response, Outage> {
+///
+/// # Errors
+/// The address is not allowed, or the request fails.
+pub async fn send(method: Method, url: &Url, headers: HeaderMap, allowed: &[IpAddr]) -> Result<Response, Outage> {
     let call = async {
         let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
         let found = lookup_host((host, url.port().unwrap_or(80))).await.map_err(|_| Outage::UnknownName)?;

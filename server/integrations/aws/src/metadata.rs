@@ -19,7 +19,8 @@ use crate::{
 pub(crate) const ECS: IpAddr = IpAddr::V4(Ipv4Addr::new(169, 254, 170, 2));
 const POD_IDENTITY_V4: IpAddr = IpAddr::V4(Ipv4Addr::new(169, 254, 170, 23));
 const POD_IDENTITY_V6: IpAddr = IpAddr::V6(Ipv6Addr::new(0xfd00, 0xec2, 0, 0, 0, 0, 0, 0x23));
-pub(crate) const INSTANCE_V4: IpAddr = IpAddr::V4(Ipv4Addr::new(169, 254, 169, 254));
+/// The metadata service of a virtual machine, at Google and Azure too.
+pub const INSTANCE_V4: IpAddr = IpAddr::V4(Ipv4Addr::new(169, 254, 169, 254));
 pub(crate) const INSTANCE_V6: IpAddr = IpAddr::V6(Ipv6Addr::new(0xfd00, 0xec2, 0, 0, 0, 0, 0, 0x254));
 
 const NO_CREDENTIALS: &str = "its response has no credentials";

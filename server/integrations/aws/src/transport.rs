@@ -69,8 +69,11 @@ pub async fn connect(
     })
 }
 
-/// Sends a request for credentials, and repeats it after a temporary fault. Returns the last result.
-pub(crate) async fn with_retries<F>(send: impl Fn() -> F) -> Result<Response, Outage>
+/// Sends a request, and repeats it after a temporary fault. Returns the last result.
+///
+/// # Errors
+/// The last attempt got no response.
+pub async fn with_retries<F>(send: impl Fn() -> F) -> Result<Response, Outage>
 where
     F: Future<Output = Result<Response, Outage>>,
 {

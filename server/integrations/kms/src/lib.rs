@@ -1,10 +1,13 @@
-//! Key services that protect the root key: AWS KMS, a transit engine, PKCS#11, and a static key.
+//! Key services that protect the root key: those of AWS, Google and Azure, a transit engine, PKCS#11, and a static key.
 //!
 //! Each module has the `Settings` of one service. Their `service` method checks them and does no I/O, so that a server
 //! starts while its key service is down. Secrets are read again at each use.
 
 pub mod aws_kms;
+pub mod azure_key_vault;
+mod cloud;
 mod error;
+pub mod gcp_kms;
 mod json_call;
 pub mod pkcs11;
 pub mod static_key;
@@ -22,7 +25,7 @@ use serde::{Deserialize, Serialize};
 ///
 /// Every call has a deadline. Its future needs a Tokio runtime with I/O and time, which may have a single thread.
 pub trait KeyService: Send + Sync {
-    /// Returns `aws_kms`, `transit`, `pkcs11` or `static`.
+    /// Returns the name of its section in the configuration.
     fn kind(&self) -> &'static str;
 
     /// Encrypts with the configured key. `context` is not secret, and decryption needs the same.
@@ -47,6 +50,14 @@ pub trait KeyService: Send + Sync {
     fn warnings<'a>(&'a self, _stored: &'a str) -> BoxFuture<'a, Result<Warnings, KmsError>> {
         Box::pin(async { Ok(Warnings::default()) })
     }
+}
+
+/// Finds a newer version by encrypting, which needs no permission to read the key.
+fn newest_version<'a>(service: &'a dyn KeyService, stored: &'a str) -> BoxFuture<'a, Result<Warnings, KmsError>> {
+    Box::pin(async move {
+        let newest = service.encrypt(&[0; 32], "probe").await?.key;
+        Ok(Warnings { expiry: None, newer_key: (newest != stored).then_some(newest) })
+    })
 }
 
 /// The reasons why a key service that works now may stop unsealing.

@@ -123,7 +123,8 @@ impl KeyService for Settings {
     }
 }
 
-fn decode(bytes: &[u8]) -> Option<Secret<[u8; 32]>> {
+/// Decodes a key of 32 bytes that is raw, or in hex or base64.
+pub fn decode(bytes: &[u8]) -> Option<Secret<[u8; 32]>> {
     // A raw key may begin or end with a byte that is whitespace.
     let text = if bytes.len() == 32 { bytes } else { bytes.trim_ascii() };
     let key = SecretBytes::new(match text.len() {

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use keyward_kms::{Cause, KeyService, KmsError, aws_kms, pkcs11, static_key, transit};
+use keyward_kms::{Cause, KeyService, KmsError, aws_kms, azure_key_vault, gcp_kms, pkcs11, static_key, transit};
 use keyward_model::Clock;
 use serde::{Deserialize, Serialize};
 
@@ -25,6 +25,10 @@ pub struct Seal {
     pub probe_interval_s: u64,
     /// Access to AWS KMS.
     pub aws_kms: Option<aws_kms::Settings>,
+    /// Access to Google Cloud KMS.
+    pub gcp_kms: Option<gcp_kms::Settings>,
+    /// Access to Azure Key Vault.
+    pub azure_key_vault: Option<azure_key_vault::Settings>,
     /// Access to a transit engine.
     pub transit: Option<transit::Settings>,
     /// Access to an HSM.
@@ -52,6 +56,10 @@ pub enum SealKind {
     Pkcs11,
     /// A key that all nodes are given.
     Static,
+    /// A key in Google Cloud KMS.
+    GcpKms,
+    /// A key in Azure Key Vault.
+    AzureKeyVault,
 }
 
 impl SealKind {
@@ -65,6 +73,8 @@ impl SealKind {
             Self::Transit => "transit",
             Self::Pkcs11 => "pkcs11",
             Self::Static => "static",
+            Self::GcpKms => "gcpckms",
+            Self::AzureKeyVault => "azurekeyvault",
         }
     }
 }
@@ -75,7 +85,12 @@ impl Seal {
     /// # Errors
     /// This node has no settings for it, or they are invalid.
     pub fn key_service(&self, name: &str, clock: &Arc<dyn Clock>) -> Result<Arc<dyn KeyService>, KmsError> {
-        let section = if name == SealKind::AwsKms.name() { "aws_kms" } else { name };
+        let section = match name {
+            "awskms" => "aws_kms",
+            "gcpckms" => "gcp_kms",
+            "azurekeyvault" => "azure_key_vault",
+            name => name,
+        };
         self.client(section, clock).unwrap_or_else(|| {
             let text = format!("the configuration has no section [seal.{section}]: add it, and restart the node");
             Err(KmsError::new(Cause::Configuration, text))
@@ -88,8 +103,9 @@ impl Seal {
     /// # Errors
     /// A setting is missing or malformed.
     pub fn check_key_services(&self, clock: &Arc<dyn Clock>) -> Result<(), String> {
-        let mut clients =
-            ["aws_kms", "transit", "pkcs11", "static"].into_iter().filter_map(|section| self.client(section, clock));
+        let mut clients = ["aws_kms", "gcp_kms", "azure_key_vault", "transit", "pkcs11", "static"]
+            .into_iter()
+            .filter_map(|section| self.client(section, clock));
         clients.try_for_each(|client| client.map(drop).map_err(|error| error.message))
     }
 
@@ -99,6 +115,8 @@ impl Seal {
         }
         let missing = match self.kind {
             SealKind::AwsKms if self.aws_kms.is_none() => "aws_kms",
+            SealKind::GcpKms if self.gcp_kms.is_none() => "gcp_kms",
+            SealKind::AzureKeyVault if self.azure_key_vault.is_none() => "azure_key_vault",
             SealKind::Transit if self.transit.is_none() => "transit",
             SealKind::Pkcs11 if self.pkcs11.is_none() => "pkcs11",
             SealKind::Static if self.static_key.is_none() => "static",
@@ -110,6 +128,8 @@ impl Seal {
     fn client(&self, section: &str, clock: &Arc<dyn Clock>) -> Option<Result<Arc<dyn KeyService>, KmsError>> {
         let client = match section {
             "aws_kms" => self.aws_kms.as_ref()?.service(Arc::clone(clock)),
+            "gcp_kms" => self.gcp_kms.as_ref()?.service(Arc::clone(clock)),
+            "azure_key_vault" => self.azure_key_vault.as_ref()?.service(Arc::clone(clock)),
             "transit" => self.transit.as_ref()?.service(Arc::clone(clock)),
             "pkcs11" => self.pkcs11.as_ref()?.service(Arc::clone(clock)),
             "static" => self.static_key.as_ref()?.service(),
@@ -127,6 +147,8 @@ impl Default for Seal {
             peer_unseal: false,
             probe_interval_s: 600,
             aws_kms: None,
+            gcp_kms: None,
+            azure_key_vault: None,
             transit: None,
             pkcs11: None,
             static_key: None,

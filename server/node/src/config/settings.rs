@@ -26,7 +26,11 @@ const SETTINGS: &[(&str, &str)] = &[
     ("listen.proxy_protocol.reject_untrusted", BOOLEAN),
     ("listeners", "sections that each begin with [[listeners]] and have the settings of [listen]"),
     ("listen.tls_min_version", "\"tls12\" or \"tls13\""),
-    ("seal.kind", "\"key_file\", \"shamir\", \"passphrase\", \"aws_kms\", \"transit\", \"pkcs11\" or \"static\""),
+    (
+        "seal.kind",
+        "\"key_file\", \"shamir\", \"passphrase\", \"aws_kms\", \"gcp_kms\", \"azure_key_vault\", \
+         \"transit\", \"pkcs11\" or \"static\"",
+    ),
     ("seal.key_file", "a file, like \"/mnt/keyward-key/key\""),
     ("seal.peer_unseal", BOOLEAN),
     ("seal.probe_interval_s", "a number of seconds, like 600"),
@@ -39,6 +43,18 @@ const SETTINGS: &[(&str, &str)] = &[
         "\"auto\", \"environment\", \"file\", \"web_identity\", \"container\" or \"instance_role\"",
     ),
     ("seal.aws_kms.credentials_file", "a file, like \"/etc/keyward/aws-credentials\""),
+    ("seal.gcp_kms.key", "a name, like \"projects/P/locations/L/keyRings/R/cryptoKeys/K\""),
+    ("seal.gcp_kms.endpoint", "a URL, like \"https://kms.example\""),
+    ("seal.gcp_kms.ca_file", "a PEM file, like \"/etc/keyward/kms-ca.pem\""),
+    ("seal.gcp_kms.credentials_file", "a file, like \"/etc/keyward/google.json\""),
+    ("seal.gcp_kms.metadata_server", BOOLEAN),
+    ("seal.azure_key_vault.key", "a URL, like \"https://example.vault.azure.net/keys/keyward\""),
+    ("seal.azure_key_vault.tenant_id", "a UUID, like \"00000000-0000-0000-0000-000000000001\""),
+    ("seal.azure_key_vault.client_id", "a UUID, like \"00000000-0000-0000-0000-000000000002\""),
+    ("seal.azure_key_vault.client_secret_file", "a file, like \"/etc/keyward/azure-secret\""),
+    ("seal.azure_key_vault.managed_identity", BOOLEAN),
+    ("seal.azure_key_vault.authority", "a URL, like \"https://login.example\""),
+    ("seal.azure_key_vault.ca_file", "a PEM file, like \"/etc/keyward/kms-ca.pem\""),
     ("seal.transit.address", "a URL, like \"https://vault.example:8200\""),
     ("seal.transit.mount", "the path of a transit engine, like \"transit\""),
     ("seal.transit.key_name", "a name, like \"keyward\""),
@@ -346,6 +362,9 @@ mod tests {
                      [http]\nauthorization_file = 'a'\nca_file = 'c'\ncert_file = 'c'\nkey_file = 'k'";
         let seal = "key_file = 'k'\n\
                     [aws_kms]\nregion = 'r'\nendpoint = 'e'\nca_file = 'c'\ncredentials_file = 'c'\n\
+                    [gcp_kms]\nendpoint = 'e'\nca_file = 'c'\ncredentials_file = 'c'\n\
+                    [azure_key_vault]\ntenant_id = 't'\nclient_id = 'c'\nclient_secret_file = 'c'\nauthority = 'a'\n\
+                    ca_file = 'c'\n\
                     [static]\ncurrent_key_file = 'c'\nprevious_key_id = 'p'\nprevious_key_file = 'p'\n\
                     [transit]\nnamespace = 'n'\nca_file = 'c'\ntoken_file = 't'\n\
                     [pkcs11]\ntoken_label = 't'\nslot = 0\nkey_label = 'k'\nkey_id = '01'\nmechanism = 'aes_gcm'\n\

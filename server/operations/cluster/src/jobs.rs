@@ -17,7 +17,7 @@ pub static JOBS: &[Job] = &[
     Job { name: "founding", run: |worker, stop| Box::pin(founding::run(worker, stop)) },
     Job { name: "invitations", run: |worker, stop| Box::pin(invitation::run(worker, stop)) },
     Job { name: "join by seal", run: |worker, stop| Box::pin(seal_join::run(worker, stop)) },
-    Job { name: "static seal", run: |worker, stop| Box::pin(key_services::static_key::run(worker, stop)) },
+    Job { name: "seal rewrap", run: |worker, stop| Box::pin(key_services::rewrap::run(worker, stop)) },
     Job { name: "unseal", run: |worker, stop| Box::pin(peer_client::run(worker, stop)) },
     Job { name: "key services", run: |worker, stop| Box::pin(key_services::job::run(worker, stop)) },
     Job { name: "own seal", run: |worker, stop| Box::pin(replicas::seal::run(worker, stop)) },

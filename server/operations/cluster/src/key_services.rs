@@ -3,7 +3,7 @@
 
 pub(crate) mod job;
 pub mod members;
-pub(crate) mod static_key;
+pub(crate) mod rewrap;
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};

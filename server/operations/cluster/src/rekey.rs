@@ -158,6 +158,11 @@ async fn list(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
             json!({ "name": name, "shares": record.shares, "threshold": record.threshold, "retiring": retiring });
         if let Some(encrypted) = &record.service {
             seal["key"] = encrypted.key.as_str().into();
+            if !encrypted.earlier.is_empty() {
+                let earlier =
+                    encrypted.earlier.iter().map(|(key, until)| json!({ "key": key, "until": until.rfc3339() }));
+                seal["earlier_keys"] = earlier.collect();
+            }
             seal["probes"] = key_services::members::probes(context.worker, name).await?;
         }
         listed.push(seal);

@@ -103,8 +103,8 @@ async fn renew_identity(worker: &Worker, recovery: &Recovery, restore: Restore) 
         if seals.iter().any(|record| record.name().is_key_service()) || RootRotation::of_draft(draft)?.is_some() {
             formats::require(draft, formats::KEYS)?;
         }
-        if seals.iter().any(|record| record.name() == seal::SealName::Static) {
-            formats::require(draft, formats::STATIC_SEAL)?;
+        if seals.iter().any(|record| record.name().is_rewrapped()) {
+            formats::require(draft, formats::REWRAPPED_SEALS)?;
         }
         restored.put(draft)
     };

@@ -17,7 +17,7 @@ use subtle::ConstantTimeEq as _;
 /// The call fails.
 pub async fn encrypt(service: &dyn KeyService, key: &[u8; 32], domain: Id) -> Result<EncryptedKey, KmsError> {
     let Encrypted { key, ciphertext } = service.encrypt(key, &context(domain)).await?;
-    Ok(EncryptedKey { key, ciphertext: STANDARD.encode(ciphertext) })
+    Ok(EncryptedKey { key, ciphertext: STANDARD.encode(ciphertext), earlier: Vec::new() })
 }
 
 /// Like [`encrypt`], and checks that the service decrypts the result.
@@ -29,7 +29,7 @@ pub async fn encrypt_verified(service: &dyn KeyService, key: &[u8; 32], domain: 
     if !bool::from(service.decrypt(&encrypted, &context(domain)).await?.expose().as_slice().ct_eq(key)) {
         return Err(KmsError::new(Cause::WrongKey, "the service does not decrypt what it has encrypted"));
     }
-    Ok(EncryptedKey { key: encrypted.key, ciphertext: STANDARD.encode(encrypted.ciphertext) })
+    Ok(EncryptedKey { key: encrypted.key, ciphertext: STANDARD.encode(encrypted.ciphertext), earlier: Vec::new() })
 }
 
 /// Unwraps the root key from `record`.
@@ -45,7 +45,7 @@ pub async fn unwrap(service: &dyn KeyService, record: &SealRecord, domain: Id) -
 /// # Errors
 /// The call fails.
 pub async fn decrypt(service: &dyn KeyService, record: &SealRecord, domain: Id) -> Result<SecretBytes, KmsError> {
-    let encrypted = record.service.as_ref().and_then(|EncryptedKey { key, ciphertext }| {
+    let encrypted = record.service.as_ref().and_then(|EncryptedKey { key, ciphertext, .. }| {
         Some(Encrypted { key: key.clone(), ciphertext: STANDARD.decode(ciphertext).ok()? })
     });
     let encrypted = encrypted.ok_or_else(|| KmsError::new(Cause::Other, "the record of this seal is damaged"))?;

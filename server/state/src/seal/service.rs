@@ -1,11 +1,14 @@
 //! Records of key services. The service encrypts a random key, and that key wraps the root key as a key file's does.
 
 use keyward_crypto::{KeyFileSeal, RootKey};
-use keyward_model::{Entropy, Id, Secret, SecretBytes};
+use keyward_model::{Entropy, Id, Secret, SecretBytes, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use super::{KEY_FILE, OpenError, SealName, SealRecord};
 use crate::error::StateError;
+
+/// The number of earlier keys that a record lists.
+const EARLIER_KEYS_MAX: usize = 32;
 
 /// A key as a key service encrypted it.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -14,6 +17,20 @@ pub struct EncryptedKey {
     pub key: String,
     /// The ciphertext, base64.
     pub ciphertext: String,
+    /// The keys that this seal had before, each with the time of its replacement. Older backups need them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub earlier: Vec<(String, Timestamp)>,
+}
+
+/// Gives `record` the earlier keys of the one that it replaces among `stored`.
+pub(super) fn with_earlier_keys(mut record: SealRecord, stored: &[SealRecord], now: Timestamp) -> SealRecord {
+    let old = stored.iter().find(|old| old.name() == record.name() && old.name().is_rewrapped());
+    if let Some((old, new)) = old.and_then(|old| old.service.as_ref()).zip(record.service.as_mut()) {
+        let replaced = old.earlier.iter().cloned().chain([(old.key.clone(), now)]);
+        new.earlier = replaced.filter(|(key, _)| *key != new.key).collect();
+        new.earlier.drain(..new.earlier.len().saturating_sub(EARLIER_KEYS_MAX));
+    }
+    record
 }
 
 /// A new key for the record of a key service.

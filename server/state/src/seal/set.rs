@@ -35,6 +35,11 @@ pub enum SealName {
     Pkcs11,
     /// A key that all nodes are given.
     Static,
+    /// A key in Google Cloud KMS.
+    #[serde(rename = "gcpckms")]
+    GcpKms,
+    /// A key in Azure Key Vault.
+    AzureKeyVault,
     /// The recovery shares.
     Recovery,
     /// Shares replaced by an unverified rekey. They remain valid for a while, in case the rekey response was lost.
@@ -66,9 +71,10 @@ pub(super) struct Rollout {
 
 impl SealName {
     /// The seals that a server opens by calling a key service.
-    pub const KEY_SERVICES: [Self; 4] = [Self::AwsKms, Self::Transit, Self::Pkcs11, Self::Static];
+    pub const KEY_SERVICES: [Self; 6] =
+        [Self::AwsKms, Self::Transit, Self::Pkcs11, Self::Static, Self::GcpKms, Self::AzureKeyVault];
 
-    const ALL: [Self; 9] = [
+    const ALL: [Self; 11] = [
         Self::KeyFile,
         Self::Shamir,
         Self::Passphrase,
@@ -76,6 +82,8 @@ impl SealName {
         Self::Transit,
         Self::Pkcs11,
         Self::Static,
+        Self::GcpKms,
+        Self::AzureKeyVault,
         Self::Recovery,
         Self::Previous,
     ];
@@ -85,11 +93,12 @@ impl SealName {
     /// # Errors
     /// There is no such name. The message does not repeat the text, which may be a misplaced key.
     pub fn parse(text: &str) -> Result<Self, StateError> {
-        let text = text.replace(['_', '-'], "");
+        let text = text.replace(['_', '-'], "").replace("gcpkms", "gcpckms");
         let found = Self::ALL.into_iter().find(|name| name.as_str() == text);
         found.ok_or_else(|| {
             StateError::invalid(
-                "unknown seal: use key_file, shamir, passphrase, aws_kms, transit, pkcs11, static or recovery",
+                "unknown seal: use key_file, shamir, passphrase, aws_kms, gcp_kms, azure_key_vault, transit, pkcs11, \
+                 static or recovery",
             )
         })
     }
@@ -104,6 +113,8 @@ impl SealName {
             Self::Transit => "transit",
             Self::Pkcs11 => "pkcs11",
             Self::Static => "static",
+            Self::GcpKms => "gcpckms",
+            Self::AzureKeyVault => "azurekeyvault",
             Self::Recovery => "recovery",
             Self::Previous => "previous",
         }
@@ -115,7 +126,9 @@ impl SealName {
             Self::KeyFile => "key file",
             Self::Shamir => "share",
             Self::Passphrase => "passphrase",
-            Self::AwsKms | Self::Transit | Self::Pkcs11 | Self::Static => "key service",
+            Self::AwsKms | Self::Transit | Self::Pkcs11 | Self::Static | Self::GcpKms | Self::AzureKeyVault => {
+                "key service"
+            }
             Self::Recovery => "recovery share",
             Self::Previous => "previous share",
         }
@@ -124,6 +137,11 @@ impl SealName {
     /// Returns whether the seal is for routine unsealing rather than emergencies.
     pub fn is_regular(self) -> bool {
         !matches!(self, Self::Recovery | Self::Previous)
+    }
+
+    /// Returns whether the leader moves the seal to a new key by itself. Such seals need format 13.
+    pub fn is_rewrapped(self) -> bool {
+        matches!(self, Self::Static | Self::GcpKms | Self::AzureKeyVault)
     }
 
     /// Returns whether the server opens the seal by calling a key service. Nobody holds keys of such a seal, so it

@@ -1,4 +1,4 @@
-//! Opens a snapshot with its unseal keys, a transit server or AWS KMS.
+//! Opens a snapshot with its unseal keys, a transit server or another key service.
 
 use std::io::{self, IsTerminal as _};
 use std::path::Path;
@@ -52,8 +52,9 @@ pub(super) fn open(session: &mut Session, open: &Open) -> Result<Snapshot, CliEr
     let sealed = sealed?;
     let snapshot = match sealed.seal() {
         Seal::Transit { ciphertext } => sealed.unseal_unwrapped(&open.transit.decrypt(ciphertext)?)?,
-        Seal::AwsKms { key, wrapped_data_key } => {
-            sealed.unseal_with_data_key(&open.aws_kms.decrypt(session, key, wrapped_data_key)?)?
+        Seal::Static { key } => sealed.unseal_with_data_key(&open.key_service.static_key(key)?)?,
+        Seal::Cloud { cloud, key, wrapped_data_key } => {
+            sealed.unseal_with_data_key(&open.key_service.decrypt(session, *cloud, key, wrapped_data_key)?)?
         }
         Seal::Shamir { shares, threshold } if open.unseal_keys.is_none() && io::stdin().is_terminal() => {
             session.output.hint(&match (shares, threshold) {

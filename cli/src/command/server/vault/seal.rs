@@ -3,7 +3,10 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use keyward_kms::{Environment as Variables, KeyService, KmsError, SourceKind, aws_kms, pkcs11, static_key, transit};
+use keyward_kms::{
+    Environment as Variables, KeyService, KmsError, SourceKind, aws_kms, azure_key_vault, gcp_kms, pkcs11, static_key,
+    transit,
+};
 use keyward_model::{Clock, OrderBy as _, Secret, SystemClock};
 use keyward_node::config::{Seal, SealKind};
 use keyward_node::files;
@@ -15,7 +18,8 @@ use crate::env::Environment;
 use crate::error::CliError;
 
 /// Variables with these prefixes are kept from a PKCS#11 library. In Vault it sees all variables.
-const PRIVATE_PREFIXES: [&str; 6] = ["VAULT_", "BAO_", "KEYWARD_", "AWS_", "NOTIFY_SOCKET", "CREDENTIALS_DIRECTORY"];
+const PRIVATE_PREFIXES: [&str; 7] =
+    ["VAULT_", "BAO_", "KEYWARD_", "AWS_", "AZURE_CLIENT_SECRET", "NOTIFY_SOCKET", "CREDENTIALS_DIRECTORY"];
 
 /// Takes the `seal` blocks. The first by `priority` that is not `disabled` is the seal of a new installation.
 pub(super) fn translate(settings: &mut Settings, environment: &Environment) -> Result<Seal, CliError> {
@@ -113,6 +117,18 @@ impl<'a> Block<'a> {
                 seal.aws_kms = Some(settings);
                 Ok(SealKind::AwsKms)
             }
+            "gcpckms" => {
+                let settings = self.gcp_kms()?;
+                self.check(settings.service(clock), &[("key", "crypto_key"), ("credentials_file", "credentials")])?;
+                seal.gcp_kms = Some(settings);
+                Ok(SealKind::GcpKms)
+            }
+            "azurekeyvault" => {
+                let settings = self.azure_key_vault()?;
+                self.check(settings.service(clock), &[("key", "key_name")])?;
+                seal.azure_key_vault = Some(settings);
+                Ok(SealKind::AzureKeyVault)
+            }
             "transit" => {
                 let settings = self.transit()?;
                 self.check(settings.service(clock), &[("mount", "mount_path")])?;
@@ -133,7 +149,8 @@ impl<'a> Block<'a> {
                 Ok(SealKind::Static)
             }
             kind => refuse(&format!(
-                "the seal `{kind}` is not supported\nuse `awskms`, `transit`, `pkcs11` or `static`, or remove it to unseal by shares"
+                "the seal `{kind}` is not supported\nuse `awskms`, `gcpckms`, `azurekeyvault`, `transit`, `pkcs11` or \
+                 `static`, or remove it to unseal by shares"
             )),
         }
     }
@@ -190,6 +207,71 @@ impl<'a> Block<'a> {
             is_seal_block: true,
             ..Default::default()
         })
+    }
+
+    fn gcp_kms(&mut self) -> Result<gcp_kms::Settings, CliError> {
+        let key = format!(
+            "projects/{}/locations/{}/keyRings/{}/cryptoKeys/{}",
+            self.required_name("project", &["GOOGLE_PROJECT"])?,
+            self.required_name("region", &["GOOGLE_REGION"])?,
+            self.required_name("key_ring", &["GCPCKMS_WRAPPER_KEY_RING", "VAULT_GCPCKMS_SEAL_KEY_RING"])?,
+            self.required_name("crypto_key", &["GCPCKMS_WRAPPER_CRYPTO_KEY", "VAULT_GCPCKMS_SEAL_CRYPTO_KEY"])?,
+        );
+        let file = self.cloud_value("credentials", &["GOOGLE_CREDENTIALS"]);
+        // Terraform takes the key itself in that variable, and messages name the file.
+        if file.as_ref().is_some_and(|file| file.contains('{')) {
+            return self.refuse("credentials", "or GOOGLE_CREDENTIALS must be the path of a file, not its content");
+        }
+        Ok(gcp_kms::Settings {
+            key,
+            credentials_file: file.map(Into::into),
+            metadata_server: self.flag("metadata_server", "GCPCKMS_SEAL_METADATA_SERVER")?,
+            endpoint: self.parameter("endpoint"),
+            ..Default::default()
+        })
+    }
+
+    fn azure_key_vault(&mut self) -> Result<azure_key_vault::Settings, CliError> {
+        let vault =
+            self.required_name("vault_name", &["AZUREKEYVAULT_WRAPPER_VAULT_NAME", "VAULT_AZUREKEYVAULT_VAULT_NAME"])?;
+        let name =
+            self.required_name("key_name", &["AZUREKEYVAULT_WRAPPER_KEY_NAME", "VAULT_AZUREKEYVAULT_KEY_NAME"])?;
+        let cloud = self.cloud_value("environment", &["AZURE_ENVIRONMENT"]).unwrap_or_default().to_lowercase();
+        let domain = match cloud.as_str() {
+            "" | "azurecloud" | "azurepubliccloud" => "vault.azure.net",
+            "azureusgovernment" | "azureusgovernmentcloud" => "vault.usgovcloudapi.net",
+            "azurechinacloud" => "vault.azure.cn",
+            _ => {
+                return self
+                    .refuse("environment", "must be AzurePublicCloud, AzureUSGovernmentCloud or AzureChinaCloud");
+            }
+        };
+        let domain = self.cloud_value("resource", &["AZURE_AD_RESOURCE"]).unwrap_or_else(|| domain.to_owned());
+        let mut variables = Variables::default();
+        if let Some(secret) = variables.secret(azure_key_vault::SECRET_VARIABLE).or(self.secret("client_secret")?) {
+            variables = variables.with(azure_key_vault::SECRET_VARIABLE, secret.expose());
+        }
+        Ok(azure_key_vault::Settings {
+            key: format!("https://{vault}.{domain}/keys/{name}"),
+            tenant_id: self.cloud_value("tenant_id", &["AZURE_TENANT_ID"]),
+            client_id: self.cloud_value("client_id", &["AZURE_CLIENT_ID"]),
+            managed_identity: self.flag("managed_identity", "AZUREKEYVAULT_MANAGED_IDENTITY")?,
+            environment: variables,
+            ..Default::default()
+        })
+    }
+
+    /// Takes a parameter that the first of these variables overrides. They have these names in OpenBao too.
+    fn cloud_value(&mut self, name: &str, variables: &[&str]) -> Option<String> {
+        Variables::default().first(variables).or(self.parameter(name).filter(|value| !value.is_empty()))
+    }
+
+    fn required_name(&mut self, name: &str, variables: &[&str]) -> Result<String, CliError> {
+        match self.cloud_value(name, variables) {
+            Some(value) if value.contains('/') => self.refuse(name, "must be the name alone, without a path"),
+            Some(value) => Ok(value),
+            None => self.refuse(name, "is required"),
+        }
     }
 
     fn static_key(&mut self) -> Result<static_key::Settings, CliError> {

@@ -42,7 +42,7 @@ pub(super) async fn begin(context: &Context<'_>, seals: &Seals, recovery: bool) 
     // Older releases can read new shares or a new passphrase for an existing seal, but no other change.
     if remove.is_some() || set.is_some_and(|name| name == SealName::KeyFile || !seals.has(name)) {
         let format = match set {
-            Some(SealName::Static) => formats::STATIC_SEAL,
+            Some(name) if name.is_rewrapped() => formats::REWRAPPED_SEALS,
             Some(name) if name.is_key_service() => formats::KEYS,
             _ => FORMAT,
         };

@@ -25,7 +25,7 @@ use crate::seal_keys::blocking;
 /// Delay after a failed attempt to make a record.
 const RETRY_DELAY: Duration = Duration::from_secs(30);
 
-/// Makes a new record once per start and root key, so that the record follows the configured key and its versions.
+/// Makes a new record once per start, root key and version of a cloud's key, so that it follows the configured key.
 pub(crate) async fn run(worker: Rc<Worker>, stop: Stop) {
     if !worker.app.is_replica() {
         return;
@@ -33,6 +33,9 @@ pub(crate) async fn run(worker: Rc<Worker>, stop: Stop) {
     let (mut made_for, mut not_before) = (None, Instant::now());
     repeat(worker, stop, "own seal", (RunsOn::EveryNode, JOB_INTERVAL), async |worker| {
         let app = &worker.app;
+        if app.cluster.own_seal.last().is_some_and(|last| key_services::rewrap::has_newer_version(app, &last.record)) {
+            made_for = None;
+        }
         if app.barrier.is_sealed() || made_for == Some(root_epoch(worker.reader())?) || Instant::now() < not_before {
             return Ok(());
         }
