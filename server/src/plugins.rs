@@ -27,6 +27,7 @@ pub static REGISTRY: Registry = Registry {
         &folder::FILE,
         &keyward_dynamic::ENGINE,
         &keyward_transit::ENGINE,
+        &keyward_pki::ENGINE,
         &cubbyhole::ENGINE,
         &identity::ENGINE,
         &sys::ENGINE,

@@ -58,6 +58,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
         "server/engines/database",
         &["server/integrations/sql", "server/features/approvals", "server/engines/leases", "server/features/usage"],
     ),
+    ("server/engines/pki", &["server/features/approvals", "server/engines/leases"]),
     ("server/engines/transit", &["crypto/transit", "server/features/approvals"]),
     ("server/features/rotation", &["server/engines/database", "server/engines/secrets"]),
     (
@@ -96,6 +97,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
             "server/operations/backup",
             "server/features/reports",
             "server/operations/sinks",
+            "server/engines/pki",
             "server/engines/transit",
         ],
     ),
