@@ -151,6 +151,8 @@ pub(crate) enum Command {
     Read(generic::Read),
     /// Write to any path
     Write(generic::Write),
+    /// Change some fields at a path whose `write` would reset the others
+    Patch(generic::Patch),
     /// List the keys below any path
     #[command(after_help = "Example:\n  keyward list auth/userpass/users")]
     List(generic::List),
@@ -206,6 +208,9 @@ pub(crate) enum Command {
     /// Database accounts: connect to PostgreSQL, MySQL or MariaDB, and define roles
     #[command(subcommand)]
     Database(database::Command),
+    /// Create a certificate authority; issue and revoke X.509 certificates
+    #[command(subcommand)]
+    Pki(crate::command::pki::Command),
     /// Encrypt, decrypt, sign and verify with keys that stay on the server
     #[command(subcommand)]
     Transit(crate::command::transit::Command),

@@ -52,6 +52,8 @@ pub(crate) mod lease;
 
 pub(crate) mod secrets;
 
+pub(crate) mod pki;
+
 pub(crate) mod database;
 
 pub(crate) mod transit;
@@ -117,6 +119,7 @@ pub(crate) fn run(session: &mut Session, command: Command) -> Result<(), CliErro
         Command::Egress(command) => egress::run(session, &command),
         Command::Read(arguments) => generic::read(session, &arguments),
         Command::Write(arguments) => generic::write(session, &arguments),
+        Command::Patch(arguments) => generic::patch(session, &arguments),
         Command::List(arguments) => generic::list(session, &arguments),
         Command::Delete(arguments) => generic::delete(session, &arguments),
         Command::Unwrap(arguments) => generic::unwrap(session, &arguments),
@@ -136,6 +139,7 @@ pub(crate) fn run(session: &mut Session, command: Command) -> Result<(), CliErro
         Command::Auth(command) => auth::run(session, command),
         Command::Lease(command) => lease::run(session, &command),
         Command::Secrets(command) => secrets::run(session, command),
+        Command::Pki(command) => pki::run(session, &command),
         Command::Database(command) => database::run(session, &command),
         Command::Transit(command) => transit::run(session, &command),
         Command::Migrate(command) => migrate::run(session, &command),

@@ -48,7 +48,7 @@ impl Destination {
         if is_special(&self.path) {
             return Err(io::Error::other("it is a device, pipe, socket or descriptor, not a regular file"));
         }
-        let dir = self.path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
+        let dir = self.dir();
         if self.create_dirs {
             fs::DirBuilder::new().recursive(true).mode(0o755).create(dir)?;
         }
@@ -77,6 +77,16 @@ impl Destination {
         temp_file.as_file().sync_all()?;
         temp_file.persist(&self.path)?;
         Ok(true)
+    }
+
+    /// Returns the file's text, unless another user may have planted it.
+    pub(super) fn read(&self) -> Option<Zeroizing<String>> {
+        self.trusted_metadata(self.dir()).ok()??;
+        fs::read_to_string(&self.path).ok().map(Zeroizing::new)
+    }
+
+    fn dir(&self) -> &Path {
+        self.path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."))
     }
 
     /// Returns the existing file's metadata if its mode and owner can be trusted. In a directory like `/tmp`, any user

@@ -5,6 +5,7 @@
 //! `command` runs the commands. The other modules are the template language: `parse`, `evaluate` with its `context`,
 //! `functions`, `format`, and the types in `value` and `text`.
 
+mod certificate;
 mod command;
 mod context;
 mod evaluate;
@@ -108,7 +109,7 @@ fn update<'a>(
     pending: &mut PendingCommands<'a>,
 ) -> Result<(), String> {
     let name = template.destination.path.display().to_string();
-    let rendered = render::render(template, &|call: &Call| secrets.borrow_mut().get(call));
+    let rendered = render::render(template, &|call: &Call| secrets.borrow_mut().get(call, &template.destination));
     let versions = secrets.borrow_mut().take_versions();
     let written = rendered.and_then(|files| write(&files).map_err(|error| describe::line(&error)));
     let mut files = lock(&state.files);

@@ -17,6 +17,7 @@ const GROUPS: [(&str, &[&str]); 5] = [
             "alias",
             "rotate",
             "database",
+            "pki",
             "transit",
             "grant",
             "access",
@@ -62,7 +63,7 @@ const GROUPS: [(&str, &[&str]); 5] = [
             "bench",
         ],
     ),
-    ("Generic API access", &["read", "write", "list", "delete", "path-help"]),
+    ("Generic API access", &["read", "write", "patch", "list", "delete", "path-help"]),
     ("Other", &["completion", "version"]),
 ];
 

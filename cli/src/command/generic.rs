@@ -1,4 +1,4 @@
-//! `read`, `write`, `list`, `delete` and `unwrap`: generic access to any API path.
+//! `read`, `write`, `patch`, `list`, `delete` and `unwrap`: generic access to any API path.
 
 use keyward_api::tenants;
 use keyward_model::Secret;
@@ -31,6 +31,17 @@ pub(crate) struct Write {
     /// The path below /v1/
     path: String,
     /// `name=value`, `name=@file`, `name=-` (standard input), `@file.json`, or `-`
+    data: Vec<String>,
+}
+
+/// Arguments of `patch`.
+#[derive(clap::Args, Debug)]
+#[command(after_help = "Example:\n  keyward patch pki/roles/example.internal ttl=72h")]
+pub(crate) struct Patch {
+    /// The path below /v1/
+    path: String,
+    /// `name=value`, `name=@file`, `name=-` (standard input), `@file.json`, or `-`
+    #[arg(required = true)]
     data: Vec<String>,
 }
 
@@ -99,6 +110,19 @@ pub(crate) fn write(session: &mut Session, arguments: &Write) -> Result<(), CliE
     let response = session.client()?.put(path, &Value::Object(given.members))?;
     if response.body.is_null() {
         return session.output.print_status(&format!("wrote to {path}"));
+    }
+    show(session, &response.body)
+}
+
+/// `patch`.
+///
+/// # Errors
+/// The request fails.
+pub(crate) fn patch(session: &mut Session, arguments: &Patch) -> Result<(), CliError> {
+    let (path, given) = (trim(&arguments.path), input::members(&arguments.data)?);
+    let response = session.client()?.write(Method::Patch, path, &Value::Object(given.members))?;
+    if response.body.is_null() {
+        return session.output.print_status(&format!("patched {path}"));
     }
     show(session, &response.body)
 }

@@ -20,6 +20,8 @@ pub(super) struct Context<'a> {
     pub(super) fetch: Fetch<'a>,
     /// The setting of that name.
     pub(super) error_on_missing_key: Option<bool>,
+    /// The template's own file.
+    pub(super) destination: PathBuf,
     /// The line of the function or field that is being evaluated.
     pub(super) line: usize,
     pub(super) scratch: BTreeMap<Text, Value>,
@@ -43,6 +45,7 @@ impl<'a> Context<'a> {
             parsed,
             fetch,
             error_on_missing_key,
+            destination: PathBuf::new(),
             line: 1,
             scratch: BTreeMap::new(),
             files: Vec::new(),
@@ -110,6 +113,8 @@ impl<'a> Context<'a> {
         let name = match (map.get(key), map.kind) {
             (Some(Value::Null), _) => return Ok(self.absent(name, Cause::Null)),
             (Some(value), _) => return Ok(value),
+            // The result of `pkiCert` has a method `Data` that returns the result itself.
+            (None, Kind::Struct(["Cert", ..])) if &**key == "Data" => return Ok(Value::Map(Rc::clone(map))),
             (None, Kind::Struct(fields)) => {
                 return Err(format!("{name} is none of the fields {}", fields.join(", ")));
             }

@@ -41,6 +41,7 @@ pub(super) fn parse(template: &Template) -> Result<Parsed, String> {
 pub(super) fn render(template: &Template, fetch: Fetch<'_>) -> Result<Vec<Rendered>, String> {
     let parsed = parse(template)?;
     let mut context = Context::new(&parsed, fetch, template.error_on_missing_key);
+    context.destination.clone_from(&template.destination.path);
     let content = evaluate(&mut context).map_err(|why| printable(&why))?.to_bytes();
     let mut files = context.files;
     if files.iter().any(|file| file.destination.path == template.destination.path) {

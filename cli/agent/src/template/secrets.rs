@@ -14,7 +14,9 @@ use keyward_sdk::{Error, Method, Response};
 use serde_json::{Map, Value};
 use url::Url;
 
+use super::certificate::{CertificateUse, StoredCertificate};
 use crate::describe::{self, Explain};
+use crate::file::Destination;
 use crate::lease::{HeldLease, until_rotation};
 use crate::reporting;
 use crate::state::{Change, Token};
@@ -29,6 +31,8 @@ pub(super) enum Call {
     List(String),
     /// With `name=value` pairs.
     Write(String, Vec<String>),
+    /// A write of `pkiCert`.
+    Certificate(String, Vec<String>, CertificateUse),
 }
 
 /// A response, with the parts of its `data` that the agent itself needs.
@@ -58,6 +62,8 @@ pub(super) struct Secrets {
     interval: Duration,
     explain: Explain,
     cached: BTreeMap<Call, CachedResponse>,
+    /// The calls of `pkiCert` whose destination has been searched for a certificate.
+    searched: BTreeSet<Call>,
     /// Requests that failed in this round. They are not retried until the next one.
     failed: BTreeMap<Call, String>,
     /// Set if the server was unreachable in this round: each further request would wait as long.
@@ -76,6 +82,7 @@ impl Secrets {
             interval,
             explain,
             cached,
+            searched: BTreeSet::new(),
             failed,
             outage: None,
             token_rejected: false,
@@ -88,7 +95,7 @@ impl Secrets {
     pub(super) fn begin(&mut self, token: Arc<Token>, changes: &BTreeSet<Change>, now: Duration) {
         // Leases expire with the token that created them.
         let is_same = self.token.secret.expose() == token.secret.expose();
-        self.cached.retain(|_, cached| {
+        self.cached.retain(|call, cached| {
             cached.is_used = false;
             if let Some(lease) = cached.lease.as_mut().filter(|_| is_same) {
                 if !token.has_use_limit && changes.iter().any(Change::affects_leases) {
@@ -98,7 +105,7 @@ impl Secrets {
                 cached.due = lease.due();
                 return is_kept;
             }
-            is_same
+            (is_same || (matches!(call, Call::Certificate(..)) && cached.lease.is_none()))
                 && cached.due > now
                 && (cached.is_issued || !changes.iter().any(|change| change.affects(&cached.path)))
         });
@@ -118,7 +125,10 @@ impl Secrets {
     }
 
     /// The response to a call, which is sent only if no current response is cached.
-    pub(super) fn get(&mut self, call: &Call) -> Result<Arc<SecretResponse>, String> {
+    pub(super) fn get(&mut self, call: &Call, destination: &Destination) -> Result<Arc<SecretResponse>, String> {
+        if let Some(stored) = self.stored_certificate(call, destination) {
+            self.cached.insert(call.clone(), stored);
+        }
         if let Some(cached) = self.cached.get_mut(call) {
             cached.is_used = true;
             self.versions.insert((cached.path.clone(), cached.fetched.version));
@@ -143,7 +153,7 @@ impl Secrets {
                     call.clone(),
                     CachedResponse { path, fetched: Arc::new(fetched), due, lease, is_issued, is_used: true },
                 );
-                self.get(call)
+                self.get(call, destination)
             }
             Err(error) => {
                 let why = describe::cause(self.explain, &error);
@@ -156,9 +166,34 @@ impl Secrets {
         }
     }
 
+    /// For the first call of `pkiCert`: the certificate of an earlier run, unless the server says that it is revoked.
+    fn stored_certificate(&mut self, call: &Call, destination: &Destination) -> Option<CachedResponse> {
+        let Call::Certificate(path, pairs, used) = call else { return None };
+        if self.searched.len() >= CALLS_MAX || !self.searched.insert(call.clone()) {
+            return None;
+        }
+        let stored = StoredCertificate::parse(&destination.read()?, pairs, &used.fields, SystemClock.now())?;
+        let path = path.trim_matches('/');
+        let (mount, _) = ["/issuer/", "/issue/", "/sign/"].iter().find_map(|route| path.split_once(*route))?;
+        let status = self.token.client.get(&format!("{mount}/cert/{}", stored.serial), &[]).ok().flatten();
+        if status.is_some_and(|status| status.body["data"]["revocation_time"].as_u64() > Some(0)) {
+            return None;
+        }
+        let envelope = Envelope { data: Some(SecretData::new(stored.data)), ..Envelope::default() };
+        Some(CachedResponse {
+            path: path.to_owned(),
+            fetched: Arc::new(SecretResponse { envelope, ..SecretResponse::default() }),
+            due: now().saturating_add(jitter(stored.renew_in, &OsEntropy)),
+            lease: None,
+            is_issued: true,
+            is_used: true,
+        })
+    }
+
     fn fetch(&self, call: &Call) -> Result<(String, SecretResponse), Error> {
         let client = &self.token.client;
-        let (Call::Read(written) | Call::List(written) | Call::Write(written, _)) = call;
+        let (Call::Read(written) | Call::List(written) | Call::Write(written, _) | Call::Certificate(written, ..)) =
+            call;
         let (name, query) = written.split_once('?').unwrap_or((written, ""));
         let query = Url::parse(&format!("query:?{query}")).map_err(|error| Error::Invalid(error.to_string()))?;
         let query: Vec<_> = query.query_pairs().collect();
@@ -179,11 +214,11 @@ impl Secrets {
                 ));
             }
             Call::Read(_) => client.get(&path, &query)?,
-            Call::Write(_, pairs) => {
+            Call::Write(_, pairs) | Call::Certificate(_, pairs, _) => {
                 let pair =
                     |pair: &String| pair.split_once('=').map(|(name, value)| (name.trim().into(), value.trim().into()));
                 let data: Option<Map<String, Value>> = pairs.iter().map(pair).collect();
-                let data = data.ok_or_else(|| Error::Invalid("`secret` takes a path, then `name=value`".into()))?;
+                let data = data.ok_or_else(|| Error::Invalid("it takes a path, then `name=value`".into()))?;
                 Some(kv::write(client, engine, &path, &SecretData::new(data), None)?)
             }
         };

@@ -7,6 +7,7 @@ pub(super) mod form;
 mod logins;
 mod objects;
 pub(super) mod people;
+mod pki;
 mod tenants;
 mod transit;
 
@@ -36,6 +37,7 @@ const KINDS: &[&[Kind]] = &[
     people::KINDS,
     objects::KINDS,
     database::KINDS,
+    pki::KINDS,
     transit::KINDS,
     egress::KINDS,
     tenants::KINDS,
@@ -60,6 +62,10 @@ pub(super) struct Kind {
     pub(super) engines: &'static [&'static str],
     /// The API path of its list, with `{mount}`; empty if its forms have handlers that know the paths.
     pub(super) folder: &'static str,
+    /// The API path above each object, if that is not `folder`.
+    pub(super) object_folder: Option<&'static str>,
+    /// Adds the members that are derived from the API's, before an object is shown.
+    pub(super) describe: fn(&mut Value),
     pub(super) allows_slashes: bool,
     /// The heading and the JSON pointer of each column after the name.
     pub(super) columns: &'static [(&'static str, &'static str)],
@@ -77,6 +83,8 @@ impl Kind {
         title: "",
         engines: &[],
         folder: "",
+        object_folder: None,
+        describe: |_| {},
         allows_slashes: false,
         columns: &[],
         tab: "engines",
@@ -128,12 +136,16 @@ impl Target {
     /// Fills `{object}`, `{mount}` and `{name}` into an API path.
     fn path(&self, template: &str) -> String {
         let fill = |segment: &str| match segment {
-            "{object}" => format!("{}/{}", self.path(self.kind.folder), self.name),
+            "{object}" => format!("{}/{}", self.object_folder(), self.name),
             "{mount}" => self.mount.clone(),
             "{name}" => self.name.clone(),
             other => other.to_owned(),
         };
         template.split('/').map(fill).collect::<Vec<_>>().join("/")
+    }
+
+    fn object_folder(&self) -> String {
+        self.path(self.kind.object_folder.unwrap_or(self.kind.folder))
     }
 
     fn link(&self, page: &str) -> Link {

@@ -9,6 +9,7 @@ use zeroize::Zeroizing;
 use super::NilHandling::Values;
 use super::{ANY, Function, Outcome, string};
 use crate::template::OUTPUT_BYTES_MAX;
+use crate::template::certificate::{CertificateUse, blocks};
 use crate::template::context::Context;
 use crate::template::secrets::Call;
 use crate::template::text::Text;
@@ -16,10 +17,12 @@ use crate::template::value::{Kind, Value};
 
 const SECRET_FIELDS: [&str; 8] =
     ["RequestID", "LeaseID", "LeaseDuration", "Renewable", "Data", "Warnings", "Auth", "WrapInfo"];
+const CERTIFICATE_FIELDS: [&str; 4] = ["Cert", "Key", "CA", "CAChain"];
 const AUTH_FIELDS: [&str; 6] = ["ClientToken", "Accessor", "Policies", "Metadata", "LeaseDuration", "Renewable"];
 
 pub(super) const FUNCTIONS: &[Function] = &[
     Function("secret", 1..=ANY, Values, secret),
+    Function("pkiCert", 1..=ANY, Values, pki_cert),
     Function("secrets", 1..=1, Values, secrets),
     Function("env", 1..=1, Values, |_, a| variable(&a[0])?.map_or_else(|| string(""), Ok)),
     Function("envOrDefault", 2..=2, Values, |_, a| Ok(variable(&a[0])?.unwrap_or_else(|| a[1].clone()))),
@@ -35,8 +38,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
 
 /// Reads a secret, or writes if `name=value` arguments follow the path.
 fn secret(context: &mut Context<'_>, arguments: &[Value]) -> Outcome {
-    let word = |word: &Value| Ok(word.as_text()?.to_unicode()?.as_str().to_owned());
-    let mut words = arguments.iter().map(word).collect::<Result<Vec<_>, String>>()?;
+    let mut words = words(arguments)?;
     let path = words.remove(0);
     let call = if words.is_empty() {
         Call::Read(path)
@@ -74,6 +76,38 @@ fn secret(context: &mut Context<'_>, arguments: &[Value]) -> Outcome {
         Value::Null,
     ];
     Ok(structure(&SECRET_FIELDS, values))
+}
+
+/// Issues a certificate, or returns the one in the template's destination.
+fn pki_cert(context: &mut Context<'_>, arguments: &[Value]) -> Outcome {
+    let mut pairs = words(arguments)?;
+    let path = pairs.remove(0);
+    pairs.retain(|pair| !pair.is_empty());
+    let fields = CERTIFICATE_FIELDS.into_iter().filter(|field| context.parsed.literals.contains(*field)).collect();
+    let used = CertificateUse { destination: context.destination.clone(), fields };
+    let fetched = (context.fetch)(&Call::Certificate(path, pairs, used))?;
+    let member = |name: &str| fetched.envelope.data.as_ref().and_then(|data| data.expose().get(name));
+    // With `format=pem_bundle`, the certificate comes after its key.
+    let pem = |text: Option<&serde_json::Value>, end: &str| {
+        let block = text.and_then(|text| blocks(text.as_str()?).find(|block| block.ends_with(end)));
+        Value::text(block.map_or_else(String::new, |block| [block, "\n"].concat()))
+    };
+    let certificate = |text| pem(text, "CERTIFICATE-----");
+    let chain = member("ca_chain").and_then(serde_json::Value::as_array).into_iter().flatten();
+    let values = [
+        certificate(member("certificate")),
+        pem(member("private_key"), "PRIVATE KEY-----"),
+        certificate(member("issuing_ca")),
+        Value::List(chain.map(|text| certificate(Some(text))).collect()),
+    ];
+    if !values[0].is_true() {
+        return Err("the response has no PEM certificate".into());
+    }
+    Ok(structure(&CERTIFICATE_FIELDS, values))
+}
+
+fn words(arguments: &[Value]) -> Result<Vec<String>, String> {
+    arguments.iter().map(|word| Ok(word.as_text()?.to_unicode()?.as_str().to_owned())).collect()
 }
 
 fn field(value: &impl serde::Serialize) -> Value {

@@ -41,6 +41,8 @@ pub(in crate::pages) enum Verb {
     Edit,
     /// Like `Edit`, for a route that forgets what a POST leaves out.
     Replace,
+    /// Like `Edit`, with a PATCH.
+    Patch,
     Post,
     /// A GET that returns a credential.
     Read,
@@ -99,6 +101,7 @@ impl Form {
         match self.verb {
             Verb::Create => ["create", "update"],
             Verb::Read => ["read"; 2],
+            Verb::Patch => ["patch"; 2],
             Verb::Delete => ["delete"; 2],
             Verb::Edit | Verb::Replace | Verb::Post => ["update"; 2],
         }
@@ -107,7 +110,7 @@ impl Form {
     fn button(&self) -> &'static str {
         match self.verb {
             Verb::Create => "Create",
-            Verb::Edit | Verb::Replace => "Save",
+            Verb::Edit | Verb::Replace | Verb::Patch => "Save",
             _ => self.label,
         }
     }
@@ -133,6 +136,7 @@ impl Submission {
         let path = self.target.path(self.form.path);
         let call = match self.form.verb {
             Verb::Read => Call::get(&path),
+            Verb::Patch => Call::patch(&path).raw_body(self.body.to_string()),
             Verb::Delete => Call::delete(&path),
             _ => Call::post(&path).raw_body(self.body.to_string()),
         };
@@ -246,7 +250,7 @@ async fn find(context: &Context) -> Result<(&'static Form, Target), Failure> {
 /// The values that a form changes; null if it starts empty.
 async fn stored(context: &Context, form: &Form, target: &Target) -> Result<Value, Failure> {
     let path = match form.verb {
-        Verb::Edit => target.path("{object}"),
+        Verb::Edit | Verb::Patch => target.path("{object}"),
         Verb::Replace => target.path(form.path),
         _ => return Ok(Value::Null),
     };
@@ -293,6 +297,7 @@ fn command(form: &Form, target: &Target) -> Command {
     let (words, input) = match form.verb {
         Verb::Read => ("read", ""),
         Verb::Delete => ("delete", ""),
+        Verb::Patch => ("patch", "@parameters.json"),
         _ if form.fields.is_empty() => ("write -f", ""),
         _ => ("write", "@parameters.json"),
     };

@@ -29,7 +29,11 @@ pub(super) const KINDS: &[Kind] = &[Kind {
         scope: Scope::Named("Path"),
         advice: "The path begins the paths in policies. The usual ones are database and transit.",
         fields: &[
-            Field::choice("type", "Type", &[("database", "Database accounts"), ("transit", "Transit keys")]),
+            Field::choice(
+                "type",
+                "Type",
+                &[("database", "Database accounts"), ("transit", "Transit keys"), ("pki", "X.509 certificates")],
+            ),
             Field::text("description", "Description"),
             OTHERS,
         ],
@@ -105,7 +109,8 @@ pub(super) async fn list(context: &Context, kind: &str) -> Outcome {
     }
     if context.permits([("list", &format!("{folder}/"))]).await == [true] {
         let listing = Listing::read(context, &folder).await?;
-        let details = listing.details(context, &folder).await?;
+        let mut details = listing.details(context, &target.object_folder()).await?;
+        details.iter_mut().for_each(kind.describe);
         for (name, object) in listing.names.into_iter().zip(&details) {
             list.rows.push(Row { link: target.named(&name).home(), name, cells: cells(kind, object) });
         }
@@ -141,7 +146,8 @@ pub(super) async fn show(context: &Context) -> Outcome {
     let (path, mut facts) = (target.path("{object}"), Vec::new());
     let [may_read] = context.permits([("read", path.as_str())]).await;
     if may_read {
-        let object: Value = context.data(Call::get(&path)).await?;
+        let mut object: Value = context.data(Call::get(&path)).await?;
+        (target.kind.describe)(&mut object);
         flatten("", &object, &mut facts);
     }
     if facts.len() > FACTS_MAX {

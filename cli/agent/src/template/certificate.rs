@@ -1,0 +1,135 @@
+//! Finds the certificate of `pkiCert` in the template's destination, so that a restart issues no new one.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use keyward_model::Timestamp;
+use serde_json::{Map, Value};
+use x509_parser::certificate::X509Certificate;
+use x509_parser::extensions::GeneralName;
+use x509_parser::pem::parse_x509_pem;
+
+const NAME_PARAMETERS: [&str; 4] = ["common_name", "alt_names", "ip_sans", "uri_sans"];
+
+/// A call of `pkiCert`. As in Vault, each template has its own certificate.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct CertificateUse {
+    pub(super) destination: std::path::PathBuf,
+    /// Those of `Key`, `CA` and `CAChain` that the template names. Rendering without one could empty a file.
+    pub(super) fields: Vec<&'static str>,
+}
+
+/// A certificate of an earlier run.
+pub(super) struct StoredCertificate {
+    /// The members of the response that issued it.
+    pub(super) data: Map<String, Value>,
+    pub(super) serial: String,
+    pub(super) renew_in: Duration,
+}
+
+impl StoredCertificate {
+    /// Returns `None` unless the text has the `fields` and one certificate, with the names in the `name=value` pairs and
+    /// more than a third of its lifetime left.
+    pub(super) fn parse(text: &str, pairs: &[String], fields: &[&str], now: Timestamp) -> Option<Self> {
+        let (mut found, mut key, mut chain, mut has_root) = (None, None, Vec::new(), false);
+        for block in blocks(text) {
+            if block.ends_with("PRIVATE KEY-----") {
+                if key.replace(block).is_some() {
+                    return None;
+                }
+                continue;
+            }
+            let (_, pem) = parse_x509_pem(block.as_bytes()).ok()?;
+            let certificate = pem.parse_x509().ok()?;
+            if certificate.is_ca() {
+                has_root |= certificate.subject().as_raw() == certificate.issuer().as_raw();
+                if !chain.contains(&block) {
+                    chain.push(block);
+                }
+                continue;
+            }
+            if found.is_some() || names(&certificate)? != requested_names(pairs) {
+                return None;
+            }
+            let validity = certificate.validity();
+            let (start, end) = (validity.not_before.timestamp(), validity.not_after.timestamp());
+            let left = u64::try_from(end - (end - start) / 3 - now.seconds()).ok()?;
+            found = Some(Self {
+                data: Map::from_iter([("certificate".to_owned(), Value::from(block))]),
+                serial: certificate.raw_serial_as_string().trim_start_matches("00:").to_owned(),
+                renew_in: Duration::from_secs(left),
+            });
+        }
+        let present = [("Key", key.is_some()), ("CA", !chain.is_empty()), ("CAChain", has_root)];
+        let mut found = found.filter(|_| present.iter().all(|(field, is)| *is || !fields.contains(field)))?;
+        found.data.insert("private_key".into(), key.into());
+        found.data.insert("issuing_ca".into(), chain.first().copied().into());
+        found.data.insert("ca_chain".into(), chain.into());
+        Some(found)
+    }
+}
+
+/// The PEM blocks in a text, without their last line end.
+pub(super) fn blocks(mut text: &str) -> impl Iterator<Item = &str> {
+    std::iter::from_fn(move || {
+        let rest = &text[text.find("-----BEGIN ")?..];
+        let label = rest.find("-----END ")? + "-----END ".len();
+        let (block, after) = rest.split_at(label + rest[label..].find("-----")? + "-----".len());
+        text = after;
+        Some(block)
+    })
+}
+
+fn requested_names(pairs: &[String]) -> BTreeSet<String> {
+    let lists = pairs.iter().filter_map(|pair| pair.split_once('='));
+    let names = lists.filter(|(name, _)| NAME_PARAMETERS.contains(&name.trim())).flat_map(|(_, list)| list.split(','));
+    names.map(|name| name.trim().to_lowercase()).filter(|name| !name.is_empty()).collect()
+}
+
+fn names(certificate: &X509Certificate<'_>) -> Option<BTreeSet<String>> {
+    let common = certificate.subject().iter_common_name().filter_map(|name| name.as_str().ok());
+    let mut all: BTreeSet<String> = common.map(str::to_lowercase).collect();
+    for name in certificate.subject_alternative_name().ok()?.iter().flat_map(|found| &found.value.general_names) {
+        all.insert(match name {
+            GeneralName::DNSName(name) | GeneralName::RFC822Name(name) | GeneralName::URI(name) => name.to_lowercase(),
+            GeneralName::IPAddress(bytes) => match <[u8; 4]>::try_from(*bytes) {
+                Ok(v4) => IpAddr::from(v4).to_string(),
+                Err(_) => IpAddr::from(<[u8; 16]>::try_from(*bytes).ok()?).to_string(),
+            },
+            _ => continue,
+        });
+    }
+    Some(all)
+}
+
+#[cfg(test)]
+mod tests {
+    use rcgen::{CertificateParams, DistinguishedName, KeyPair, date_time_ymd};
+
+    use super::*;
+
+    #[test]
+    fn only_a_complete_and_fresh_certificate_with_the_same_names_is_reused() {
+        let mut params = CertificateParams::new(["a.test".to_owned(), "127.0.0.1".to_owned()]).unwrap();
+        (params.not_before, params.not_after) = (date_time_ymd(2030, 1, 1), date_time_ymd(2030, 1, 31));
+        params.distinguished_name = DistinguishedName::new();
+        let key = KeyPair::generate().unwrap();
+        let alone = params.self_signed(&key).unwrap().pem();
+        let (both, same) = (format!("# web\n{alone}{}", key.serialize_pem()), "common_name=A.test ip_sans=127.0.0.1");
+        for (text, pairs, field, day, days_left) in [
+            (&both, same, "Key", 11, Some(10)),
+            (&both, same, "Key", 22, None),
+            (&both, same, "CA", 11, None),
+            (&both, "common_name=a.test", "Key", 11, None),
+            (&alone, same, "", 11, Some(10)),
+            (&alone, same, "Key", 11, None),
+            (&alone.repeat(2), same, "", 11, None),
+        ] {
+            let pairs: Vec<String> = pairs.split(' ').map(str::to_owned).collect();
+            let now = Timestamp::parse_rfc3339(&format!("2030-01-{day}T00:00:00Z")).unwrap();
+            let found = StoredCertificate::parse(text, &pairs, &[field], now);
+            assert_eq!(found.map(|found| found.renew_in.as_secs() / 86_400), days_left, "{pairs:?} {field} {day}");
+        }
+    }
+}

@@ -1,0 +1,223 @@
+//! `pki init`. Each step looks first and replaces nothing, so a second run completes an interrupted one.
+
+use clap::Args;
+use keyward_model::{Clock as _, SystemClock, Timestamp};
+use keyward_sdk::{Client, Method};
+use serde_json::{Value, json};
+
+use super::{Mount, texts};
+use crate::command::Session;
+use crate::error::CliError;
+
+const ROOT: &str = "keyward-root";
+const INTERMEDIATE: &str = "keyward-intermediate";
+const YEAR_S: i64 = 365 * 86_400;
+const URL_LISTS: [&str; 3] = ["issuing_certificates", "crl_distribution_points", "ocsp_servers"];
+
+/// Arguments of `pki init`.
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:\n  keyward pki init example.internal\n  keyward pki init example.internal -acme")]
+pub(crate) struct Init {
+    #[command(flatten)]
+    mount: Mount,
+    /// The server's address in certificates and for ACME clients [default: the one that this command uses]
+    #[arg(long, value_name = "URL")]
+    url: Option<String>,
+    /// Let anybody who controls a name in the domain get its certificate with ACME, without a token
+    #[arg(long)]
+    acme: bool,
+    /// Let callers of the role add any IP address to a certificate
+    #[arg(long)]
+    allow_ip_sans: bool,
+    /// The role gets this name, and allows the domain and all names below it
+    #[arg(value_parser = parse_domain)]
+    domain: String,
+}
+
+struct Setup<'a> {
+    session: &'a mut Session,
+    client: &'a Client,
+    mount: &'a Mount,
+    domain: &'a str,
+}
+
+pub(super) fn run(session: &mut Session, client: &Client, arguments: &Init) -> Result<(), CliError> {
+    let Init { mount, domain, .. } = arguments;
+    let address = mount_address(client, arguments)?;
+    if !mount.is_visible(client)? {
+        let body = json!({ "type": "pki", "config": { "max_lease_ttl": 10 * YEAR_S } });
+        client.post(&format!("sys/mounts/{}", mount.name()), &body)?;
+        session.output.print_status(&format!("enabled the PKI engine at {}/", mount.name()))?;
+    }
+    let mut setup = Setup { session, client, mount, domain };
+    let address = setup.address(&address, arguments.url.is_some())?;
+    setup.authority(&address)?;
+    setup.role(domain, "ec", arguments.allow_ip_sans)?;
+    let directory = arguments.acme.then(|| setup.acme(&address)).transpose()?;
+    let summary = json!({ "mount": mount.name(), "role": domain, "url": address, "acme_directory": directory });
+    session.output.print_details(&summary, &[])?;
+    session.output.hint(&format!("next: keyward pki issue{} web.{domain} -out=tls/", mount.flag()));
+    Ok(())
+}
+
+impl Setup<'_> {
+    fn read(&self, below: &str) -> Result<Value, CliError> {
+        Ok(self.mount.read(self.client, below)?)
+    }
+
+    fn post(&self, below: &str, body: &Value) -> Result<Value, CliError> {
+        Ok(self.client.post(&self.mount.path(below), body)?.body["data"].clone())
+    }
+
+    fn report(&mut self, text: &str) -> Result<(), CliError> {
+        self.session.output.print_status(text)
+    }
+
+    /// Returns the mount's address, which is `wanted` unless it has one.
+    fn address(&self, wanted: &str, is_explicit: bool) -> Result<String, CliError> {
+        let stored = self.read("config/cluster")?;
+        let set = |name: &str| stored[name].as_str().filter(|url| !url.is_empty());
+        let address = set("path").unwrap_or(wanted).to_owned();
+        if is_explicit && address != wanted {
+            let path = self.mount.path("config/cluster");
+            return Err(CliError::Usage(format!(
+                "the engine has the address {address}; to change it: keyward write {path} path={wanted} aia_path={wanted}"
+            )));
+        }
+        if set("path").is_none() || set("aia_path").is_none() {
+            self.post("config/cluster", &json!({ "path": address, "aia_path": set("aia_path").unwrap_or(&address) }))?;
+        }
+        Ok(address)
+    }
+
+    fn authority(&mut self, address: &str) -> Result<(), CliError> {
+        let listed = self.read("issuers/")?;
+        let issuers: Vec<&Value> = texts(&listed["keys"]).into_iter().map(|id| &listed["key_info"][id]).collect();
+        if issuers.is_empty() {
+            let mut body = self.ca_parameters("Root", 10);
+            body["issuer_name"] = ROOT.into();
+            let root = self.post("root/generate/internal", &body)?;
+            self.report(&format!("created the root {ROOT}, valid until {}", expiry(&root)))?;
+        } else {
+            let Some(default) = issuers.iter().find(|issuer| issuer["is_default"] == true) else {
+                return Err(CliError::Usage(format!(
+                    "the engine has issuers, but no default one; choose it: keyward write {} default=ISSUER",
+                    self.mount.path("config/issuers")
+                )));
+            };
+            if default["issuer_name"] != ROOT || issuers.iter().any(|issuer| issuer["issuer_name"] == INTERMEDIATE) {
+                return self.report("kept the issuers and their CRL and OCSP addresses");
+            }
+        }
+        let urls = self.read("config/urls")?;
+        if URL_LISTS.iter().all(|list| texts(&urls[*list]).is_empty()) {
+            let body = json!({
+                "issuing_certificates": "{{cluster_aia_path}}/issuer/{{issuer_id}}/der",
+                "crl_distribution_points": "{{cluster_aia_path}}/issuer/{{issuer_id}}/crl/der",
+                "ocsp_servers": "{{cluster_aia_path}}/ocsp",
+                "enable_templating": true,
+            });
+            self.post("config/urls", &body)?;
+            self.report(&format!("certificates name their CRL and OCSP responder below {address}"))?;
+        }
+        self.intermediate()
+    }
+
+    fn intermediate(&mut self) -> Result<(), CliError> {
+        let mut body = self.ca_parameters("Intermediate", 5);
+        body["csr"] = self.post("intermediate/generate/internal", &body)?["csr"].clone();
+        body["max_path_length"] = 0.into();
+        let signed = self.post(&format!("issuer/{ROOT}/sign-intermediate"), &body)?;
+        let imported = self.post("intermediate/set-signed", &json!({ "certificate": signed["certificate"] }))?;
+        let id = imported["imported_issuers"][0].as_str();
+        let id = id.ok_or_else(|| CliError::Unexpected("the intermediate was not imported".into()))?;
+        self.post("config/issuers", &json!({ "default": id }))?;
+        self.post(&format!("issuer/{id}"), &json!({ "issuer_name": INTERMEDIATE }))?;
+        self.report(&format!("created the intermediate {INTERMEDIATE}, valid until {}", expiry(&signed)))
+    }
+
+    /// Unlike `ttl`, `not_after` is not cut to the limit of a mount that exists already.
+    fn ca_parameters(&self, level: &str, years: i64) -> Value {
+        let end = Timestamp(0).plus_seconds(SystemClock.now().seconds() + years * YEAR_S);
+        // A common name has at most 64 characters.
+        let name = format!("{:.48} {level} CA", self.domain);
+        json!({ "common_name": name, "exclude_cn_from_sans": true, "key_type": "ec", "not_after": end.rfc3339() })
+    }
+
+    fn role(&mut self, name: &str, key_type: &str, allow_ip_sans: bool) -> Result<(), CliError> {
+        let path = format!("roles/{name}");
+        let stored = self.read(&path)?;
+        if allow_ip_sans && stored["allow_ip_sans"] == false {
+            self.client.write(Method::Patch, &self.mount.path(&path), &json!({ "allow_ip_sans": true }))?;
+            return self.report(&format!("the role {name} now allows IP addresses"));
+        }
+        if !stored.is_null() {
+            return self.report(&format!("kept the role {name}"));
+        }
+        let body = json!({
+            "allowed_domains": [self.domain],
+            "allow_bare_domains": true,
+            "allow_subdomains": true,
+            "allow_localhost": false,
+            "allow_ip_sans": allow_ip_sans,
+            "key_type": key_type,
+            "ttl": "2160h",
+            "max_ttl": "8760h",
+        });
+        let response = self.client.post(&self.mount.path(&path), &body)?;
+        self.session.output.warnings(&response.body);
+        self.report(&format!("created the role {name}"))
+    }
+
+    /// Returns the directory. Its role is a second one, because ACME clients choose the type of their keys.
+    fn acme(&mut self, address: &str) -> Result<String, CliError> {
+        let role = format!("{}_acme", self.domain);
+        self.role(&role, "any", false)?;
+        let (mut config, policy) = (self.read("config/acme")?, format!("role:{role}"));
+        let mut roles = texts(&config["allowed_roles"]);
+        if config["enabled"] != true {
+            // The defaults would open every role, every issuer and every name.
+            let mut body = json!({ "enabled": true, "allowed_roles": [role], "default_directory_policy": policy });
+            if texts(&config["allowed_issuers"]) == ["*"] {
+                body["allowed_issuers"] = json!(["default"]);
+            }
+            config = self.post("config/acme", &body)?;
+        } else if roles != ["*"] && !roles.contains(&role.as_str()) {
+            roles.push(&role);
+            self.post("config/acme", &json!({ "allowed_roles": roles }))?;
+        }
+        let below = if config["default_directory_policy"] == policy { String::new() } else { format!("/roles/{role}") };
+        let directory = format!("{address}{below}/acme/directory");
+        self.report(&format!("the ACME directory is {directory}"))?;
+        Ok(directory)
+    }
+}
+
+/// The mount's URL for callers without a token, who name a tenant in the path.
+fn mount_address(client: &Client, arguments: &Init) -> Result<String, CliError> {
+    let server = arguments.url.as_deref().unwrap_or(client.base().as_str()).trim_end_matches('/');
+    if !server.starts_with("https://") && !server.starts_with("http://") {
+        return Err(CliError::Usage("give the server's address, as in -url=https://keyward.example.com:8200".into()));
+    }
+    let tenant = client.target().namespace.clone().or_else(|| {
+        let token = client.get("auth/token/lookup-self", &[]).ok()??;
+        token.body["data"]["namespace_path"].as_str().map(str::to_owned)
+    });
+    let tenant = tenant.as_deref().map(crate::command::trim).filter(|name| !["", "root", "default"].contains(name));
+    let prefix = tenant.map_or_else(String::new, |name| format!("{name}/"));
+    Ok(format!("{server}/v1/{prefix}{}", arguments.mount.name()))
+}
+
+pub(super) fn expiry(certificate: &Value) -> String {
+    Timestamp(0).plus_seconds(certificate["expiration"].as_i64().unwrap_or_default()).rfc3339()
+}
+
+fn parse_domain(text: &str) -> Result<String, &'static str> {
+    let is_label = |label: &str| {
+        (1..=63).contains(&label.len())
+            && label.trim_matches('-') == label
+            && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
+    };
+    let is_domain = text.len() <= 253 && text.split('.').all(is_label);
+    is_domain.then(|| text.to_ascii_lowercase()).ok_or("expected a domain like example.internal")
+}

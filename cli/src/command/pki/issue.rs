@@ -1,0 +1,179 @@
+//! `pki issue`: finds the role of a name, and writes the certificate in the form that servers read.
+
+use std::fs::{self, Permissions};
+use std::io::{self, Write as _};
+use std::net::IpAddr;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, fchown};
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use keyward_sdk::{Client, Error, Response};
+use serde_json::{Value, json};
+use tempfile::NamedTempFile;
+use x509_parser::pem::parse_x509_pem;
+
+use super::init::expiry;
+use super::{Mount, texts};
+use crate::command::Session;
+use crate::error::CliError;
+
+/// Arguments of `pki issue`.
+#[derive(Args, Debug)]
+#[command(after_help = "Example:\n  keyward pki issue web.example.internal www.example.internal -out=tls/")]
+pub(crate) struct Issue {
+    #[command(flatten)]
+    mount: Mount,
+    /// The role [default: the one that is named after a domain of the name, or the only one]
+    #[arg(long, value_name = "NAME")]
+    role: Option<String>,
+    /// Lifetime, such as 72h [default: that of the role]
+    #[arg(long, value_name = "TIME")]
+    ttl: Option<String>,
+    /// Write NAME.crt with the intermediates, NAME.key, and the root as ca.crt to this folder [default: print them]
+    #[arg(long, value_name = "FOLDER")]
+    out: Option<PathBuf>,
+    /// The common name
+    name: String,
+    /// More host names, IP addresses or URIs
+    others: Vec<String>,
+}
+
+/// A file that replaces `path` once all files are complete.
+struct PendingFile {
+    path: PathBuf,
+    file: NamedTempFile,
+}
+
+pub(super) fn run(session: &mut Session, client: &Client, arguments: &Issue) -> Result<(), CliError> {
+    if arguments.name.contains('/') {
+        let message =
+            "expected a host name; unlike Vault's, this command creates no intermediate: see `keyward pki init`";
+        return Err(CliError::Usage(message.into()));
+    }
+    arguments.mount.check_type(client)?;
+    let Some(folder) = arguments.out.as_ref().filter(|_| !session.global.is_dry_run()) else {
+        let response = request(client, arguments)?;
+        return session.output.envelope(&response.body, &response.body["data"]);
+    };
+    if client.wrap_ttl().is_some() {
+        return Err(CliError::Usage("a wrapped response has no certificate for -out".into()));
+    }
+    // Before the request, so that no certificate is issued whose key cannot be saved.
+    fs::create_dir_all(folder).map_err(|error| CliError::file(folder, "cannot create", &error))?;
+    let stem = if arguments.name == "ca" { "_ca".into() } else { arguments.name.replace('*', "_") };
+    let paths = [format!("{stem}.key"), format!("{stem}.crt"), "ca.crt".into()].map(|name| folder.join(name));
+    let failed = |path: &Path, error: &io::Error| CliError::file(path, "cannot write", error);
+    let mut files = Vec::new();
+    for (path, mode) in paths.iter().zip([0o600, 0o644, 0o644]) {
+        files.push(PendingFile::new(path, mode).map_err(|error| failed(path, &error))?);
+    }
+    let response = request(client, arguments)?;
+    session.output.warnings(&response.body);
+    let data = &response.body["data"];
+    let text = |name: &str| data[name].as_str().ok_or_else(|| CliError::Unexpected(format!("it has no {name}")));
+    let chain = texts(&data["ca_chain"]);
+    let root = chain.last().copied().map_or_else(|| text("issuing_ca"), Ok)?;
+    let mut served = vec![text("certificate")?];
+    served.extend(chain.into_iter().filter(|pem| !is_root(pem)));
+    for (pending, blocks) in files.iter().zip([vec![text("private_key")?], served, vec![root]]) {
+        pending.write(&blocks).map_err(|error| failed(&pending.path, &error))?;
+    }
+    for PendingFile { path, file } in files {
+        file.persist(&path).map_err(|error| failed(&path, &error.error))?;
+    }
+    let [key, certificate, ca] = paths.map(|path| path.display().to_string());
+    let details = [
+        ("certificate_file", certificate),
+        ("key_file", key),
+        ("ca_file", ca),
+        ("serial_number", text("serial_number")?.to_owned()),
+        ("expires", expiry(data)),
+    ];
+    session.output.print_details(&details.iter().cloned().collect(), &details)
+}
+
+/// Tries the likely roles before it lists any, because most callers may only issue.
+fn request(client: &Client, arguments: &Issue) -> Result<Response, CliError> {
+    let Issue { mount, name, .. } = arguments;
+    let body = parameters(arguments);
+    let issue = |role: &str| client.post(&mount.path(&format!("issue/{role}")), &body);
+    if let Some(role) = &arguments.role {
+        return Ok(issue(role)?);
+    }
+    let create = format!("to create one: keyward pki init{} DOMAIN", mount.flag());
+    let mut denial = None;
+    for role in likely_roles(&name.to_ascii_lowercase()) {
+        match issue(role) {
+            Err(Error::Refused(refusal)) if refusal.status == 403 => denial = denial.or(Some(refusal)),
+            Err(Error::Refused(refusal)) if refusal.status == 404 => {}
+            Err(error) if error.to_string().contains("unknown role") => {}
+            result => return Ok(result?),
+        }
+    }
+    let listed = match mount.read(&client.plain(), "roles/") {
+        Err(Error::Refused(refusal)) if matches!(refusal.status, 403 | 404) => Value::Null,
+        result => result?,
+    };
+    match (texts(&listed["keys"]).as_slice(), denial) {
+        ([only], _) => Ok(issue(only)?),
+        (_, Some(denial)) => Err(CliError::Refused(denial)),
+        _ => Err(CliError::Absent(
+            format!("no role of {}/ is named after a domain of {name}", mount.name()),
+            Some(format!("choose a role with -role\n{create}")),
+        )),
+    }
+}
+
+/// The domains above a name, then the name itself, then its last label.
+fn likely_roles(name: &str) -> Vec<&str> {
+    let mut roles: Vec<&str> = name.match_indices('.').map(|(at, _)| &name[at + 1..]).collect();
+    roles.insert(roles.len().saturating_sub(1), name);
+    roles.retain(|role| !role.is_empty() && role.bytes().all(|c| c.is_ascii_alphanumeric() || b"-_.".contains(&c)));
+    roles
+}
+
+fn parameters(arguments: &Issue) -> Value {
+    let mut body = json!({ "common_name": arguments.name, "private_key_format": "pkcs8" });
+    let is_ip = |name: &&String| name.parse::<IpAddr>().is_ok();
+    for name in Some(&arguments.name).filter(is_ip).into_iter().chain(&arguments.others) {
+        let list = match name.contains("://") {
+            true => "uri_sans",
+            false if is_ip(&name) => "ip_sans",
+            false => "alt_names",
+        };
+        body[list] = body[list].as_str().map_or_else(|| name.clone(), |earlier| format!("{earlier},{name}")).into();
+    }
+    if let Some(ttl) = &arguments.ttl {
+        body["ttl"] = ttl.as_str().into();
+    }
+    body
+}
+
+fn is_root(pem: &str) -> bool {
+    let Ok((_, pem)) = parse_x509_pem(pem.as_bytes()) else { return false };
+    pem.parse_x509().is_ok_and(|found| found.subject().as_raw() == found.issuer().as_raw())
+}
+
+impl PendingFile {
+    /// A renewal keeps the access that the caller gave to a group, so that its server can still read the key.
+    fn new(path: &Path, mut mode: u32) -> io::Result<Self> {
+        let file = tempfile::Builder::new().prefix(".keyward-").tempfile_in(path.parent().unwrap_or(path))?;
+        if let Ok(old) = path.symlink_metadata() {
+            if !old.is_file() {
+                return Err(io::Error::other("it is not a regular file"));
+            }
+            let is_shared = old.uid() == file.as_file().metadata()?.uid() && old.mode() & 0o047 == 0o040;
+            if is_shared && fchown(&file, None, Some(old.gid())).is_ok() {
+                mode |= 0o040;
+            }
+        }
+        file.as_file().set_permissions(Permissions::from_mode(mode))?;
+        Ok(Self { path: path.to_owned(), file })
+    }
+
+    fn write(&self, blocks: &[&str]) -> io::Result<()> {
+        let mut file = self.file.as_file();
+        blocks.iter().try_for_each(|block| writeln!(file, "{}", block.trim_end()))?;
+        file.sync_data()
+    }
+}
