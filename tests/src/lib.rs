@@ -55,6 +55,7 @@ pub mod network;
 
 pub mod proxy;
 
+pub mod clouds;
 pub mod cluster;
 
 pub mod history;

@@ -54,6 +54,20 @@ impl Forged {
         self.0.insert(path.to_owned(), [&[0, 0, 0, 1, 2], &nonce[..], &text, &tag[..]].concat());
     }
 
+    /// Puts the root key under an automatic seal, whose key `id` has encrypted `data_key` to `wrapped`.
+    pub fn seal_with(&mut self, kind: &str, id: &str, data_key: &[u8; 32], wrapped: &[u8]) {
+        let (mut text, nonce) = (json!([Self::key()]).to_string().into_bytes(), [0; 12]);
+        let cipher = Aes256Gcm::new(&(*data_key).into());
+        let tag = cipher.encrypt_inout_detached(&Nonce::from(nonce), b"", text.as_mut_slice().into()).unwrap();
+        text.extend_from_slice(&tag);
+        let info = [field(3, id.as_bytes()), field(5, wrapped)].concat();
+        self.0.insert(
+            "core/hsm/barrier-unseal-keys".into(),
+            [field(1, &text), field(2, &nonce), field(5, &info)].concat(),
+        );
+        self.0.insert("core/seal-config".into(), json!({ "type": kind }).to_string().into_bytes());
+    }
+
     /// Stores a JSON value, encrypted.
     pub fn json(&mut self, path: &str, value: &Value) {
         self.put(path, value.to_string().as_bytes());

@@ -14,6 +14,7 @@ mod hsm;
 mod kafka;
 mod keycloak;
 mod kms_aws;
+mod kms_clouds;
 mod kms_transit;
 mod migrate;
 mod migrate_open;

@@ -1,5 +1,6 @@
 //! `keyward migrate open` with snapshots of a real HashiCorp Vault, whose API also provides the expected results.
 
+mod seals;
 mod transit;
 
 use std::io::{BufRead as _, BufReader, Write as _};

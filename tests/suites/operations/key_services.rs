@@ -1,9 +1,10 @@
-//! Key services as seals, on three nodes: AWS KMS in moto, and the transit engine of a real Vault.
+//! Key services as seals, on three nodes: AWS KMS in moto, mocks of the other clouds, and the transit engine of a real Vault.
 
 use std::fs;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use keyward_tests::clouds::{Clouds, GOOGLE_KEY};
 use keyward_tests::cluster::Cluster;
 use keyward_tests::hashicorp::Vault;
 use keyward_tests::moto::{Moto, REGION};
@@ -345,4 +346,64 @@ fn a_backup_of_an_older_format_takes_the_format_of_the_present_seals() {
     run(&cluster, 0, &format!("operator seals add transit -key-file={data}/seal/key"), NO_KEYS).unwrap();
     run(&cluster, 0, "operator raft snapshot restore old.snap", NO_KEYS).unwrap();
     assert_contains(&run(&cluster, 0, "operator backup new.snap", NO_KEYS).unwrap(), &["transit/seal", "format 10"]);
+}
+
+#[test]
+fn google_unseals_through_an_outage_and_a_rotation() {
+    let Some(mock) = Clouds::start() else { return };
+    let (address, file) = (&mock.https, mock.file("federated.json"));
+    assert_cloud_unseals(
+        &mock,
+        "gcp_kms",
+        &format!("key = {GOOGLE_KEY:?}\nendpoint = {address:?}\ncredentials_file = {file:?}"),
+    );
+}
+
+#[test]
+fn azure_unseals_through_an_outage_and_a_rotation() {
+    let Some(mock) = Clouds::start() else { return };
+    let (address, file) = (&mock.https, mock.file("secret"));
+    let settings = format!(
+        "key = '{address}/keys/seal'\nauthority = {address:?}\ntenant_id = 'tenant'\nclient_id = 'app'\n\
+         client_secret_file = {file:?}"
+    );
+    assert_cloud_unseals(&mock, "azure_key_vault", &settings);
+}
+
+fn assert_cloud_unseals(mock: &Clouds, kind: &str, section: &str) {
+    let settings =
+        format!("kind = {kind:?}\nprobe_interval_s = 1\n[{kind}]\nca_file = {:?}\n{section}", mock.file("ca.pem"));
+    let mut cluster = Cluster::without_nodes();
+    cluster.add();
+    configure(&cluster, 0, &settings);
+    cluster.restart(0);
+    let created = run(&cluster, 0, "operator init -format=json", NO_KEYS).unwrap();
+    cluster.root = serde_json::from_str::<Value>(&created).unwrap()["root_token"].as_str().unwrap().to_owned();
+    cluster.client(0).put("sys/mounts/secret", &json!({"type": "kv", "options": {"version": "2"}})).expect(204);
+    write_secret(&cluster);
+    run(&cluster, 0, "operator backup first.snap", NO_KEYS).unwrap();
+    for token in [(); 2].map(|()| cluster.join_token(0, &json!({}))) {
+        let node = cluster.add();
+        configure(&cluster, node, &settings);
+        cluster.join(node, &token).unwrap();
+    }
+    await_serving(&cluster);
+
+    let seal = || Some(cluster.query(0, "sys/seals")?["data"]["seals"][0].take());
+    let first = cluster.wait("the seals are listed", seal).0["key"].as_str().unwrap().to_owned();
+    mock.set(&json!({ "newest": 2 }));
+    let moved = cluster.wait("the seal follows the rotation", || seal().filter(|seal| seal["key"] != first)).0;
+    assert_eq!(moved["earlier_keys"][0]["key"], first);
+    let listed = cluster.wait("the seals are listed", || run(&cluster, 1, "operator seals list", NO_KEYS).ok()).0;
+    assert_contains(&listed, &[&first, "Needed By Backups"]);
+    let rehearsed = run(&cluster, 0, "operator rehearse -config=node0/keyward.toml first.snap", NO_KEYS).unwrap();
+    assert_contains(&rehearsed, &[&first]);
+
+    mock.set(&json!({ "oldest": 2, "status": 503 }));
+    await_serving(&cluster);
+    cluster.await_applied(&ALL);
+    restart_all(&mut cluster);
+    ALL.iter().for_each(|node| drop(await_reason(&cluster, *node, "is unreachable")));
+    mock.set(&json!({ "status": 0 }));
+    await_serving(&cluster);
 }

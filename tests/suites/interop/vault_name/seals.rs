@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use keyward_tests::clouds::Clouds;
 use keyward_tests::hashicorp::Vault;
 use keyward_tests::moto::{self, Moto};
 use keyward_tests::softhsm::{KEY, PIN, SoftHsm, TOKEN};
@@ -9,6 +10,25 @@ use keyward_tests::suite::wait_for;
 use serde_json::{Value, json};
 
 use super::{LISTENER, Shell};
+
+#[test]
+fn blocks_of_google_and_azure_unseal() {
+    let Some(mock) = Clouds::start() else { return };
+    let (address, domain) = (&mock.https, mock.https.replace("https://127.", ""));
+    for (kind, parameters) in [
+        (
+            "gcpckms",
+            format!(r#"project = "p" region = "global" key_ring = "r" crypto_key = "x" endpoint = {address:?}"#),
+        ),
+        ("azurekeyvault", format!(r#"vault_name = "127" resource = {domain:?} key_name = "seal""#)),
+    ] {
+        let (mut shell, block) = (Shell::new("vault"), format!("seal {kind:?} {{ {parameters} }}"));
+        shell.variables.extend(mock.variables());
+        shell.variables.push(("VAULT_GCPCKMS_SEAL_CRYPTO_KEY", "seal".to_owned()));
+        shell.initialise(&block, kind);
+        shell.unseals_itself(&block);
+    }
+}
 
 #[test]
 fn awskms_takes_inline_keys_and_names_the_instance_role() {
