@@ -65,7 +65,7 @@ pub static REGISTRY: Registry = Registry {
         &[keyward_core::runtime::rollups::JOB, keyward_core::runtime::tenants::JOB],
         keyward_secrets::JOBS,
         keyward_backup::JOBS,
-        &[keyward_sinks::retention::JOB, keyward_sinks::devices::JOB],
+        &[keyward_sinks::retention::JOB, keyward_sinks::devices::JOB, keyward_audit_search::JOB],
         keyward_usage::JOBS,
         &[sys::tenants::scheduler::JOB, sys::tenants::deletion::JOB],
     ],
@@ -102,6 +102,8 @@ pub static REGISTRY: Registry = Registry {
         keyward_reports::PAGE,
         keyward_audit_search::SEARCH,
         keyward_audit_search::CHAIN,
+        keyward_audit_search::PROVE,
+        keyward_audit_search::COSIGN,
     ],
 };
 

@@ -141,3 +141,24 @@ pub struct ResolvedToken {
     #[serde(deserialize_with = "lenient")]
     pub display_name: String,
 }
+
+/// The most `records` in one request to `sys/audit-proofs`. They must fit into a call to another member.
+pub const PROOF_RECORDS_MAX: usize = 100;
+
+/// The `data` of `POST sys/audit-proofs` and `POST sys/audit-checkpoints`.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Proofs {
+    /// A `tlog-proof` for each record that was found, by its id.
+    pub proofs: BTreeMap<String, String>,
+    /// Signed checkpoints; for a request with `extends`, one that follows its consistency proof.
+    pub checkpoints: Vec<String>,
+    /// The verifier keys of their signatures.
+    pub keys: Vec<String>,
+    /// The reasons why proofs or checkpoints may be missing.
+    pub failures: Vec<String>,
+    /// Members that could not be asked to cosign, each with the cause.
+    pub absent_witnesses: Vec<String>,
+    /// Members that refused to cosign, each with its reason. History may have been rewritten.
+    pub refusals: Vec<String>,
+}

@@ -51,6 +51,11 @@ impl AuditKey {
     pub const fn public(&self) -> [u8; 32] {
         self.public
     }
+
+    /// Each kind of message must begin with a text of its own.
+    pub(crate) fn sign(&self, message: &[u8]) -> Vec<u8> {
+        self.pair.sign(message).as_ref().to_vec()
+    }
 }
 
 impl fmt::Debug for AuditKey {
@@ -212,7 +217,7 @@ impl Merkle {
     }
 
     pub(crate) fn push(&mut self, data: &[u8; 32]) {
-        let mut root: [u8; 32] = Sha256::new().chain_update([0]).chain_update(data).finalize().into();
+        let mut root = leaf(data);
         let mut top = self.count.count_ones() as usize;
         // As in a binary counter, each trailing one is a subtree of the size just completed.
         for _ in 0..self.count.trailing_ones() {
@@ -232,7 +237,11 @@ impl Merkle {
     }
 }
 
-fn node(left: &[u8; 32], right: &[u8; 32]) -> [u8; 32] {
+pub(crate) fn leaf(data: &[u8; 32]) -> [u8; 32] {
+    Sha256::new().chain_update([0]).chain_update(data).finalize().into()
+}
+
+pub(crate) fn node(left: &[u8; 32], right: &[u8; 32]) -> [u8; 32] {
     Sha256::new().chain_update([1]).chain_update(left).chain_update(right).finalize().into()
 }
 

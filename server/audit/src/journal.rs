@@ -25,6 +25,8 @@ use keyward_model::{Id, Timestamp};
 use crate::chain::{CHECKPOINT_BYTES_MAX, Chain, LINK_BYTES_MAX, Signer};
 use crate::checkpoint::{AuditKey, CHECKPOINT_EVENTS, SignedHead};
 use crate::record::Batch;
+use crate::tlog::{self, Trees, Witness};
+pub(crate) use recover::hash_of;
 pub use recover::{Truncation, segments};
 
 use disk::{Disk, Segment, sync_dir};
@@ -98,6 +100,8 @@ pub struct Journal {
     truncation: Option<Truncation>,
     opened_at: u64,
     unfinished: Vec<String>,
+    trees: Mutex<tlog::OpenStreams>,
+    witness: Mutex<()>,
     /// Held for as long as the journal is open.
     _lock: File,
 }
@@ -201,7 +205,26 @@ impl Journal {
         let filler = thread("audit-fill", Shared::fill_ahead)?;
         let flusher = thread("audit-flush", Shared::run_flusher)?;
         let (truncation, unfinished, opened_at) = (recovered.truncation, recovered.unfinished, recovered.chain.seq);
-        Ok(Self { shared, filler, flusher, node, truncation, opened_at, unfinished, _lock: lock })
+        let (trees, witness) = (Mutex::default(), Mutex::default());
+        Ok(Self { shared, filler, flusher, node, truncation, opened_at, unfinished, trees, witness, _lock: lock })
+    }
+
+    /// Locks the Merkle trees of this node's streams. Appends never wait for this lock.
+    pub fn trees(&self) -> Trees<'_> {
+        Trees::new(self, self.trees.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Locks the checkpoints that this node has cosigned for others.
+    pub fn witness(&self) -> Witness<'_> {
+        Witness::new(self, self.witness.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    pub(crate) fn dir(&self) -> &Path {
+        &self.shared.dir
+    }
+
+    pub(crate) fn key(&self) -> &AuditKey {
+        &self.shared.signer.key
     }
 
     /// An empty batch for this journal.
@@ -377,7 +400,7 @@ impl Journal {
     /// [`JournalError::Io`].
     pub fn hash_of(&self, seq: u64) -> Result<Option<[u8; 32]>, JournalError> {
         let dir = &self.shared.dir;
-        recover::hash_of(dir, self.stream(), seq).map_err(|source| io_error(dir, source))
+        hash_of(dir, self.stream(), seq).map_err(|source| io_error(dir, source))
     }
 
     /// `seq` of the last record when the journal was opened.

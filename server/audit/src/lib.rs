@@ -3,7 +3,8 @@
 //! Modules: [`record`] (events as canonical JSON, in a [`Batch`]), `chain` (links each record to the previous
 //! one), [`checkpoint`] (signed summaries of the chain), [`journal`] (one stream on disk, durable before the response
 //! is sent), `line` and `reader` (strict parsing), [`verify`] (integrity checks), [`follow`] (tailing a stream),
-//! [`search`] (filtering records), [`segment`] (the files of a stream, for retention).
+//! [`search`] (filtering records), [`segment`] (the files of a stream, for retention), [`tlog`] (Merkle trees and
+//! proofs in the formats of C2SP).
 
 pub mod record;
 
@@ -24,6 +25,8 @@ pub mod follow;
 pub mod search;
 
 pub mod segment;
+
+pub mod tlog;
 
 pub use checkpoint::{AuditKey, HeadError, SignedHead};
 pub use journal::{Durability, Flushed, Journal, JournalError, Options, Truncation, stream_name};

@@ -114,7 +114,7 @@ pub fn segments(dir: &Path, stream: &str) -> io::Result<Vec<(u64, PathBuf)>> {
 }
 
 /// Returns the hash of record `seq`, if present. Invalid lines are skipped.
-pub(super) fn hash_of(dir: &Path, stream: &str, seq: u64) -> io::Result<Option<[u8; 32]>> {
+pub(crate) fn hash_of(dir: &Path, stream: &str, seq: u64) -> io::Result<Option<[u8; 32]>> {
     let Some((_, path)) = segments(dir, stream)?.into_iter().rfind(|(first, _)| *first <= seq) else { return Ok(None) };
     let mut file = match Content::open(&path) {
         // Retention has just removed it.

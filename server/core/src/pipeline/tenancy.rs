@@ -22,7 +22,9 @@ static TENANT_ID: HeaderName = HeaderName::from_static("x-tenant-id");
 const TENANT_PATHS: &[&str] = &[
     "access-requests",
     "approvals",
+    "audit-checkpoints",
     "audit-hash",
+    "audit-proofs",
     "audit-search",
     "auth",
     "authz",

@@ -4,6 +4,8 @@ use std::ops::Range;
 
 use keyward_audit::search::RESOLVE_ACTION;
 use keyward_core::audit::references::without_name;
+use keyward_core::error::Refusal;
+use keyward_core::runtime::worker::Worker;
 use keyward_model::Timestamp;
 use keyward_model::event::EventKind;
 use memchr::memmem::{self, Finder};
@@ -22,6 +24,8 @@ pub(crate) struct Filter {
     pub(crate) refs: Vec<String>,
     pub(crate) token_hash: Option<String>,
     pub(crate) subject: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) request_id: Option<String>,
     pub(crate) actions: Vec<String>,
     pub(crate) event: Option<String>,
     pub(crate) denied: bool,
@@ -34,6 +38,15 @@ pub(crate) struct Filter {
 }
 
 impl Filter {
+    pub(crate) fn limit_to_tenant(&mut self, worker: &Worker) -> Result<(), Refusal> {
+        if !worker.app.tenant().is_default() {
+            // Earlier records with this name are those of a deleted tenant.
+            let created = worker.tenant_settings()?.ok_or(Refusal::Unauthenticated)?.created;
+            (self.tenant, self.since) = (Some(worker.app.tenant().name().to_owned()), self.since.max(Some(created)));
+        }
+        Ok(())
+    }
+
     pub(crate) fn includes(&self, time: Timestamp) -> bool {
         self.since.is_none_or(|since| time >= since) && self.until.is_none_or(|until| time < until)
     }
@@ -56,6 +69,7 @@ impl Filter {
             && (is(self.token_hash.as_deref(), &record["auth"]["token_jti_hash"])
                 || is(self.token_hash.as_deref(), &record["subject"]["id"]))
             && is(self.subject.as_deref(), &record["subject"]["id"])
+            && is(self.request_id.as_deref(), &record["request_id"])
             && among(&self.actions, &record["action"])
             && is(self.event.as_deref(), &record["event"])
             && (denied || !self.denied)
@@ -70,7 +84,8 @@ pub(crate) struct Prefilter(Vec<Vec<Finder<'static>>>);
 
 impl Prefilter {
     pub(crate) fn new(filter: &Filter) -> Self {
-        let groups: [Vec<String>; 7] = [
+        let groups: [Vec<String>; 8] = [
+            filter.request_id.iter().cloned().collect(),
             filter.refs.clone(),
             filter.token_hash.iter().cloned().collect(),
             filter.subject.iter().cloned().collect(),

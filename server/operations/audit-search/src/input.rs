@@ -11,11 +11,12 @@ use keyward_wire::fields::Params;
 use crate::cursor::Cursor;
 use crate::filter::Filter;
 
-const KNOWN: [&str; 12] = [
+const KNOWN: [&str; 13] = [
     "refs",
     "accessor",
     "token_hash",
     "subject",
+    "request_id",
     "actions",
     "event",
     "denied",
@@ -85,6 +86,7 @@ impl Input {
             refs,
             token_hash,
             subject: one("subject", SUBJECT_BYTES_MAX)?,
+            request_id: one("request_id", WORD_BYTES_MAX)?,
             actions: list("actions", SEARCH_ACTIONS_MAX)?.iter().map(|action| action.to_ascii_lowercase()).collect(),
             event: one("event", WORD_BYTES_MAX)?.map(|event| event.to_ascii_uppercase()),
             denied: params.bool("denied")?.unwrap_or_default(),
@@ -97,7 +99,7 @@ impl Input {
 }
 
 /// Accepts a text that a record holds without escapes, so that a text search finds it.
-fn word(name: &str, text: &str, bytes_max: usize) -> Result<String, Refusal> {
+pub(crate) fn word(name: &str, text: &str, bytes_max: usize) -> Result<String, Refusal> {
     let text = pasted(text);
     let is_plain = text.bytes().all(|byte| byte.is_ascii_graphic() && !b"\"\\".contains(&byte));
     if is_plain && (1..=bytes_max).contains(&text.len()) {

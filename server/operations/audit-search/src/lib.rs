@@ -1,4 +1,4 @@
-//! Searches the audit files of all members, newest first, and checks the newest part of each chain.
+//! Searches the audit files of all members, newest first, checks the newest part of each chain, and proves records.
 //!
 //! Requests and responses hold references and hashes, never names: only `audit/resolve` translates them.
 //!
@@ -8,15 +8,18 @@
 //! | `filter`, `scan` | the records that match; one member's files, read backwards within a budget |
 //! | `merge` | one page from the answers of all members |
 //! | `chain` | `sys/audit-chain` |
+//! | `proofs`, `cosign` | `sys/audit-proofs` and `sys/audit-checkpoints`; the signatures of other members |
 //! | `members` | calls to the members, and the limit of work on each |
 
 mod chain;
+mod cosign;
 mod cursor;
 mod filter;
 mod fuzz;
 mod input;
 mod members;
 mod merge;
+mod proofs;
 mod scan;
 mod search;
 
@@ -26,7 +29,9 @@ use keyward_core::pipeline::endpoint::{AuditSpec, Endpoint, Handler, SYS_QUERY, 
 use keyward_model::event::EventKind;
 
 pub use self::chain::CHAIN;
+pub use self::cosign::{COSIGN, JOB};
 pub use self::fuzz::fuzz_parsers;
+pub use self::proofs::PROVE;
 pub use self::search::SEARCH;
 
 /// The action in the records of these endpoints.
@@ -52,5 +57,26 @@ pub static ENDPOINTS: &[Endpoint] = &[
         audit: AuditSpec { object: Some("audit chain"), ..AuditSpec::new(EventKind::SysRead, READ_ACTION, "system") },
         handler: Handler::Async(|context, _| Box::pin(chain::respond(context))),
         ..SYS_READ
+    },
+    Endpoint {
+        name: "audit.proofs",
+        pattern: "audit-proofs",
+        scopes: ScopeRule::AnyOf(&[AuditRead]),
+        family: Some(RouteFamily::Audit),
+        audit: AuditSpec { object: Some("audit proof"), ..AuditSpec::new(EventKind::SysRead, READ_ACTION, "system") },
+        handler: Handler::Async(|context, _| Box::pin(proofs::prove(context))),
+        ..SYS_QUERY
+    },
+    Endpoint {
+        name: "audit.checkpoints",
+        pattern: "audit-checkpoints",
+        scopes: ScopeRule::AnyOf(&[AuditRead]),
+        family: Some(RouteFamily::Audit),
+        audit: AuditSpec {
+            object: Some("audit checkpoint"),
+            ..AuditSpec::new(EventKind::SysRead, READ_ACTION, "system")
+        },
+        handler: Handler::Async(|context, _| Box::pin(proofs::checkpoints(context))),
+        ..SYS_QUERY
     },
 ];

@@ -33,6 +33,17 @@ pub(crate) enum Cause {
     Unreadable,
 }
 
+impl Cause {
+    pub(crate) const fn phrase(self) -> &'static str {
+        match self {
+            Self::NoAnswer => "it does not answer",
+            Self::OlderRelease => "it runs an older release",
+            Self::Busy => "it is busy",
+            Self::Unreadable => "it cannot use its audit files",
+        }
+    }
+}
+
 /// The numbers and names of all members.
 pub(crate) fn all(worker: &Worker) -> Result<Vec<(u64, String)>, Refusal> {
     let cluster = &worker.app.cluster;
@@ -50,8 +61,19 @@ pub(crate) async fn ask<T: DeserializeOwned>(
     call: &NodeCall,
     query: &impl Serialize,
 ) -> Result<T, Cause> {
+    ask_within(worker, member, call, query, AUDIT_ANSWER_TIMEOUT).await
+}
+
+/// Like [`ask`], with another timeout.
+pub(crate) async fn ask_within<T: DeserializeOwned>(
+    worker: &Worker,
+    member: u64,
+    call: &NodeCall,
+    query: &impl Serialize,
+    time_max: Duration,
+) -> Result<T, Cause> {
     let body = serde_json::to_vec(query).map_err(|_| Cause::NoAnswer)?;
-    let response = node_call::call_member(worker, member, call, body.into(), (AUDIT_ANSWER_TIMEOUT, ANSWER_BYTES_MAX));
+    let response = node_call::call_member(worker, member, call, body.into(), (time_max, ANSWER_BYTES_MAX));
     let response = response.await.ok_or(Cause::NoAnswer)?;
     match response.status {
         200 => serde_json::from_slice(&response.body).unwrap_or(Err(Cause::NoAnswer)),

@@ -29,11 +29,7 @@ pub const SEARCH: NodeCall =
 pub(crate) async fn respond(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let worker: &Worker = context.worker;
     let Input { mut filter, limit, after } = Input::read(context.params, worker.app.barrier.now())?;
-    if !worker.app.tenant().is_default() {
-        // Earlier records with this name are those of a deleted tenant.
-        let created = worker.tenant_settings()?.ok_or(Refusal::Unauthenticated)?.created;
-        (filter.tenant, filter.since) = (Some(worker.app.tenant().name().to_owned()), filter.since.max(Some(created)));
-    }
+    filter.limit_to_tenant(worker)?;
     context.update_audit(|audit| audit.resource_ref = filter.refs.first().cloned());
     let (is_first_page, mut cursor) = (after.is_none(), after.unwrap_or_default());
     let members = members::all(worker)?;
@@ -75,7 +71,9 @@ pub(crate) async fn respond(context: &Context<'_>) -> Result<ApiResponse, Refusa
     let period = (filter.since, filter.until);
     let next = Cursor { period, positions: page.positions, missing: cursor.missing, writes: page.writes };
     let next = (!next.positions.is_empty()).then(|| next.encode()).transpose();
-    let records = page.records.into_iter().map(|(member, record)| json!({ "member": name(member), "record": record }));
+    // An older release ignores `request_id`.
+    let records = page.records.into_iter().filter(|(_, record)| filter.matches(record));
+    let records = records.map(|(member, record)| json!({ "member": name(member), "record": record }));
     // A removed member took its files with it.
     let removed = rows::last_removal(worker.reader())?.filter(|time| filter.since.is_none_or(|since| since < *time));
     Ok(ApiResponse::data(&json!({

@@ -3,6 +3,7 @@
 mod compressor;
 mod remover;
 
+use std::cell::LazyCell;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -71,11 +72,13 @@ impl Retention {
     fn apply(&self, app: &App) {
         // Until the sinks have started, their positions are unknown.
         let Some(acknowledged) = crate::node::acknowledged(app) else { return };
+        // Records reach their Merkle tree before they go. A tree that fails must not keep a full disk full.
+        let is_tree_behind = LazyCell::new(|| app.journal().trees().update().is_behind);
         let remover = Remover {
             dir: &app.config.data.join("audit"),
             journal: app.journal(),
             limits: &app.config.audit.retention,
-            acknowledged: &|stream| acknowledged.through(stream),
+            acknowledged: &|stream| if *is_tree_behind { 0 } else { acknowledged.through(stream) },
             now: app.barrier.now(),
             entropy: app.barrier.entropy(),
             state: self,

@@ -37,6 +37,8 @@ pub(super) fn routes() -> Vec<Route> {
         refused("POST", "audit/resolve", OWN_KV2, Some(json!({ "uri": "secret/dev/" }))),
         refused("GET", "audit/records", OWN_KV2, None),
         refused("POST", "sys/audit-search", OWN_KV2, Some(json!({ "limit": 1 }))),
+        refused("POST", "sys/audit-proofs", OWN_KV2, Some(json!({ "records": ["ae_00000000000000000000000000"] }))),
+        refused("POST", "sys/audit-checkpoints", OWN_KV2, Some(json!({}))),
         refused("GET", "sys/audit-chain", OWN_KV2, None),
         Route { check: Check::Development, ..refused("GET", "/api/secrets/audit", OWN_KV2, None) },
     ];
