@@ -77,8 +77,11 @@ impl Cloud {
         fields: &[(&str, &str)],
         credential: (&str, &str),
     ) -> Result<Secret<String>, KmsError> {
-        let mut form = form_urlencoded::Serializer::new(String::with_capacity(16 << 10));
-        let body = Secret::new(form.extend_pairs(fields).append_pair(credential.0, credential.1).finish().into_bytes());
+        let form = form_urlencoded::Serializer::new(String::with_capacity(16 << 10))
+            .extend_pairs(fields)
+            .append_pair(credential.0, credential.1)
+            .finish();
+        let body = Secret::new(form.into_bytes());
         let headers = [(CONTENT_TYPE, HeaderValue::from_static("application/x-www-form-urlencoded"))];
         self.access_token(url, self.post(url, headers.into_iter().collect(), body).await?, &[credential.1])
     }
