@@ -226,7 +226,7 @@ pub(crate) enum Command {
     /// Initialise, unseal, seal, rotate keys, manage cluster nodes
     #[command(subcommand)]
     Operator(operator::Command),
-    /// Audit log: search, follow, verify
+    /// Audit log: search, follow, prove, verify
     #[command(subcommand)]
     Audit(audit::Command),
     /// Benchmark a server against this machine's baseline
@@ -452,6 +452,9 @@ mod tests {
             "auth move people humans",
             "auth help userpass",
             "audit list",
+            "audit keys",
+            "audit checkpoint -out=saved -stream=n1-1",
+            "audit prove -extends=earlier -out=later",
             "tenant create shop -rate-max=100 -custom-metadata=a=b -wrap-ttl=1h",
             "tenant delete shop/ -yes -force -wait=1m",
             "path-help sys/mounts",

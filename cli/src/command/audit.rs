@@ -1,8 +1,10 @@
-//! `audit`: searches, follows and verifies the audit trail.
+//! `audit`: searches, follows, proves and verifies the audit trail.
 
 mod device;
 
 mod location;
+
+pub(crate) mod prove;
 
 mod search;
 
@@ -30,8 +32,14 @@ pub(crate) enum Command {
     Search(search::Search),
     /// Show the newest records, and optionally follow new ones
     Tail(tail::Tail),
-    /// Verify that the records are complete, unchanged and in order
+    /// Verify that the records are complete, unchanged and in order, or verify proofs
     Verify(verify::Verify),
+    /// Write a proof that a record is in the log, or that the log has only grown
+    Prove(prove::Prove),
+    /// Save the cosigned checkpoint of each stream's Merkle tree, to store elsewhere
+    Checkpoint(prove::Checkpoint),
+    /// Show the public keys that verify proofs and checkpoints
+    Keys,
     /// Show the latest signed checkpoint of each node's audit stream, to store elsewhere
     Heads,
     /// List the audit devices
@@ -51,6 +59,9 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
         Command::Verify(arguments) => verify::run(session, arguments),
         Command::Enable(arguments) => device::enable(session, arguments),
         Command::Disable(arguments) => device::disable(session, arguments),
+        Command::Prove(arguments) => prove::run(session, arguments),
+        Command::Checkpoint(arguments) => prove::checkpoint(session, arguments),
+        Command::Keys => prove::keys(session),
         Command::Heads => show_heads(session),
         Command::Search(arguments) => search::run(session, arguments),
         Command::Tail(arguments) => tail::run(session, arguments),

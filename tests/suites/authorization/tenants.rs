@@ -26,7 +26,7 @@ const STRANGER: &str = "alpha";
 const LAST: &str = "last-change";
 
 /// Endpoints whose responses differ between any two servers. They only must not show [`HIDDEN`].
-const VARYING: [&str; 2] = ["sys.leader", "audit.search"];
+const VARYING: [&str; 3] = ["sys.leader", "audit.search", "audit.checkpoints"];
 /// Beginnings of the names of endpoints that describe the whole cluster to its operator, and are treated likewise.
 const ABOUT_THE_CLUSTER: [&str; 10] = [
     "sys.metrics",

@@ -1,13 +1,16 @@
-//! `audit verify`: checks audit files and dumps of a topic.
+//! `audit verify`: checks audit files, dumps of a topic, proofs and checkpoints.
 
 mod display;
+
+pub(super) mod proofs;
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, value_parser};
 use keyward_audit::SignedHead;
-use keyward_audit::verify::{Expected, Head, Range, Report, STDIN, verify};
+use keyward_audit::tlog::{TrustedKey, node_of};
+use keyward_audit::verify::{Expected, Head, Range, STDIN, verify};
 use keyward_model::Timestamp;
 use serde_json::Value;
 
@@ -21,13 +24,13 @@ const UNREADABLE: u8 = 3;
 /// Arguments of `audit verify`.
 #[derive(Args, Debug)]
 #[command(
-    after_help = "Exit codes: 0 intact, 1 not intact, 2 wrong arguments, 3 a file cannot be read. In a pipe the report is JSON unless --format says otherwise.\n\nExamples:\n  keyward audit verify --keys audit-keys.txt /var/lib/keyward/audit\n  keyward audit heads > heads.txt\n  keyward audit verify --heads heads.txt node1/audit node2/audit node3/audit\n  kcat -C -b kafka:9092 -t keyward.audit -e | keyward audit verify --heads heads.txt -"
+    after_help = "Exit codes: 0 intact, 1 not intact, 2 wrong arguments, 3 a file cannot be read. In a pipe the report is JSON unless --format says otherwise.\n\nExamples:\n  keyward audit verify --keys audit-keys.txt /var/lib/keyward/audit\n  keyward audit heads > heads.txt\n  keyward audit verify --heads heads.txt node1/audit node2/audit node3/audit\n  kcat -C -b kafka:9092 -t keyward.audit -e | keyward audit verify --heads heads.txt -\n  keyward audit verify --keys keys.txt --witnesses 2 read.tlog-proof"
 )]
 pub(crate) struct Verify {
     /// A directory of segment files, one segment file, a dump of the Kafka topic, or `-` for a dump on standard input
     #[arg(long, value_name = "PATH", conflicts_with = "paths")]
     from: Option<PathBuf>,
-    /// Directories, files and dumps of one or more nodes
+    /// Directories, files and dumps of one or more nodes; or files of `audit prove` and `audit checkpoint`
     #[arg(required_unless_present = "from", value_name = "PATH")]
     paths: Vec<PathBuf>,
     /// Only this stream
@@ -52,9 +55,16 @@ pub(crate) struct Verify {
     /// Fetch the heads stored by the cluster
     #[arg(long)]
     cluster: bool,
-    /// The nodes' public audit keys in hex, one per line. Without them, signatures reveal edits but not forgery
+    /// The nodes' public audit keys, one per line, in hex or from `keyward audit keys`. Without them,
+    /// signatures reveal edits but not forgery
     #[arg(long, value_name = "FILE")]
     keys: Option<PathBuf>,
+    /// An earlier checkpoint or proof that PATH must extend
+    #[arg(long, value_name = "FILE")]
+    extends: Option<PathBuf>,
+    /// The number of other members that must have cosigned each proof or checkpoint
+    #[arg(long, value_name = "N")]
+    witnesses: Option<usize>,
 }
 
 /// Verifies the records and shows the report.
@@ -63,13 +73,9 @@ pub(crate) struct Verify {
 /// The trail fails verification or cannot be read, each with its own exit code.
 pub(super) fn run(session: &mut Session, arguments: &Verify) -> Result<(), CliError> {
     match check(session, arguments) {
-        Ok((report, caveats)) => {
-            display::show(session, &report)?;
-            for caveat in caveats {
-                session.output.hint(&caveat);
-            }
-            if report.ok { Ok(()) } else { Err(CliError::Quiet(TAMPERED)) }
-        }
+        Ok(true) => Ok(()),
+        Ok(false) => Err(CliError::Quiet(TAMPERED)),
+        Err(error @ CliError::Output(_)) => Err(error),
         Err(error) => {
             session.output.hint(error.explain().trim_end());
             Err(CliError::Quiet(if matches!(error, CliError::Usage(_)) { USAGE } else { UNREADABLE }))
@@ -77,16 +83,17 @@ pub(super) fn run(session: &mut Session, arguments: &Verify) -> Result<(), CliEr
     }
 }
 
-/// Returns the report, and notes on the limits of this check.
-fn check(session: &mut Session, arguments: &Verify) -> Result<(Report, Vec<String>), CliError> {
-    let paths: Vec<PathBuf> = arguments.from.iter().chain(&arguments.paths).cloned().collect();
+/// Shows the report and the limits of this check. Returns whether everything is intact.
+fn check(session: &mut Session, arguments: &Verify) -> Result<bool, CliError> {
+    let (documents, paths): (Vec<PathBuf>, Vec<PathBuf>) =
+        arguments.from.iter().chain(&arguments.paths).cloned().partition(|path| proofs::is_document(path));
     let &Verify { first, last, since, until, .. } = arguments;
     if first.zip(last).is_some_and(|(first, last)| first > last)
         || since.zip(until).is_some_and(|(since, until)| since > until)
     {
         return Err(CliError::Usage("the range ends before it begins".into()));
     }
-    let keys = arguments.keys.as_deref().map(|file| lines(file, key)).transpose()?.unwrap_or_default();
+    let keys = arguments.keys.as_deref().map(|file| lines(file, trusted_key)).transpose()?.unwrap_or_default();
     let mut heads = arguments.checkpoints.as_deref().map(|file| lines(file, head)).transpose()?.unwrap_or_default();
     if arguments.cluster {
         let stored = cluster_heads(session)?;
@@ -94,6 +101,17 @@ fn check(session: &mut Session, arguments: &Verify) -> Result<(Report, Vec<Strin
             heads.push(head(&line).ok_or_else(|| CliError::Unexpected("a head has an invalid signature".into()))?);
         }
     }
+    if !documents.is_empty() || arguments.extends.is_some() || arguments.witnesses.is_some() {
+        let signer = |head: &Head| Some(TrustedKey { public: head.key?, node: Some(node_of(&head.stream).to_owned()) });
+        let trusted = if arguments.keys.is_some() { keys.clone() } else { heads.iter().filter_map(signer).collect() };
+        let verdicts = proofs::check(arguments, &documents, &paths, &trusted)?;
+        proofs::warn_without_witnesses(session, &verdicts);
+        match verdicts.iter().map(proofs::Verdict::head).collect::<Option<Vec<_>>>() {
+            Some(proved) if !paths.is_empty() => heads.extend(proved),
+            _ => return proofs::show(session, &verdicts),
+        }
+    }
+    let keys = keys.iter().map(|key| key.public).collect();
     let expected =
         Expected { stream: arguments.stream.clone(), keys, heads, range: Range { first, last, since, until } };
     let mut files = paths.iter().filter(|path| path.as_os_str() != STDIN);
@@ -106,8 +124,11 @@ fn check(session: &mut Session, arguments: &Verify) -> Result<(Report, Vec<Strin
     if report.streams.is_empty() && report.dump.is_none() {
         return Err(CliError::Local(format!("there is no audit trail in `{}`: it holds no segment file", rendered())));
     }
-    let caveats = display::caveats(&report, &paths, &expected);
-    Ok((report, caveats))
+    display::show(session, &report)?;
+    for caveat in display::caveats(&report, &paths, &expected) {
+        session.output.hint(&caveat);
+    }
+    Ok(report.ok)
 }
 
 /// Parses each line that is neither empty nor a comment with `read`.
@@ -122,6 +143,10 @@ fn lines<T>(file: &Path, read: fn(&str) -> Option<T>) -> Result<Vec<T>, CliError
             read(line).ok_or_else(|| CliError::Usage(format!("`{}` line {number} is malformed", file.display())))
         })
         .collect()
+}
+
+fn trusted_key(line: &str) -> Option<TrustedKey> {
+    key(line).map(|public| TrustedKey { public, node: None }).or_else(|| TrustedKey::parse(line))
 }
 
 fn key(line: &str) -> Option<[u8; 32]> {
