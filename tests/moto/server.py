@@ -60,6 +60,19 @@ class Control:
         iam.put_user_policy(NAME, NAME, policy)
         iam.put_role_policy(NAME, NAME, policy)
 
+    def create_role(self, account, path, name):
+        """Creates or replaces a role that may do anything, and returns its ARN."""
+        backend = iam_backends[account]["global"]
+        backend.roles = {id: role for id, role in backend.roles.items() if role.name != name}
+        trust = {"Effect": "Allow", "Action": "sts:AssumeRole", "Principal": {"AWS": f"arn:aws:iam::{ACCOUNT}:user/{NAME}"}}
+        role = backend.create_role(name, json.dumps({"Version": "2012-10-17", "Statement": [trust]}), path, None, "", [], None)
+        statement = {"Effect": "Allow", "Action": "*", "Resource": "*"}
+        backend.put_role_policy(name, name, json.dumps({"Version": "2012-10-17", "Statement": [statement]}))
+        return role.arn
+
+    def load(self, service):
+        moto.app_instances[service] = create_backend_app(service)
+
     def set_down(self, is_down):
         self.is_down = is_down
 

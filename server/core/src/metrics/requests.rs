@@ -29,7 +29,7 @@ label! {
         BreakGlass = "break_glass", Transit = "transit", Pki = "pki", Authzen = "authzen",
         Bulk = "bulk", Events = "events", Sdk = "sdk", Audit = "audit", Reports = "reports", Health = "sys.health",
         Metrics = "sys.metrics", Backup = "sys.backup", Sys = "sys.other", Api = "api", Console = "console",
-        Unknown = "unknown",
+        Aws = "aws", Unknown = "unknown",
     }
 }
 

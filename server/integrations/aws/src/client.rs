@@ -83,27 +83,14 @@ impl Client {
 
     /// Returns all headers of a request but `Host`.
     fn sign(&self, endpoint: &Endpoint, target: &str, body: &[u8], key: &Credentials) -> Option<HeaderMap> {
-        let token = key.session_token().map(str::to_owned);
-        let identity =
-            aws_credential_types::Credentials::new(key.id(), key.secret.expose(), token, None, "keyward").into();
         let now = self.provider.clock.now().seconds().saturating_add(self.skew.load(Ordering::Relaxed));
-        let time = SystemTime::UNIX_EPOCH + Duration::from_secs(now.try_into().ok()?);
-        let parameters = v4::SigningParams::builder().identity(&identity).region(&endpoint.region);
-        let parameters = parameters.name(endpoint.service).time(time).settings(SigningSettings::default());
-        let parameters = SigningParams::from(parameters.build().ok()?);
-        let own = [("content-type", "application/x-amz-json-1.1"), ("x-amz-target", target)];
-        let signed = own.into_iter().chain([("host", endpoint.host())]);
-        let request = SignableRequest::new("POST", endpoint.path(), signed, SignableBody::Bytes(body)).ok()?;
-        // At the level `trace` the library logs the request.
-        let output = tracing::dispatcher::with_default(&tracing::Dispatch::none(), || sign(request, &parameters));
-        let mut headers = HeaderMap::new();
-        for (name, value) in own {
-            headers.insert(name, value.parse().ok()?);
-        }
-        for header in output.ok()?.into_parts().0.into_parts().0 {
-            headers.insert(header.name(), secret_header(header.value())?);
-        }
-        Some(headers)
+        signed_headers(
+            endpoint,
+            &[("content-type", "application/x-amz-json-1.1"), ("x-amz-target", target)],
+            body,
+            key,
+            now,
+        )
     }
 
     /// Adopts the time of the response for later signatures, if it is far from theirs. Returns whether it did.
@@ -118,4 +105,32 @@ impl Client {
         tracing::warn!("the clock of this machine differs from that of AWS by {skew} s; signatures use AWS's time");
         true
     }
+}
+
+/// Signs a POST with the headers `own` at the second `now`, and returns all its headers but `Host`.
+pub(crate) fn signed_headers(
+    endpoint: &Endpoint,
+    own: &[(&'static str, &str)],
+    body: &[u8],
+    key: &Credentials,
+    now: i64,
+) -> Option<HeaderMap> {
+    let token = key.session_token().map(str::to_owned);
+    let identity = aws_credential_types::Credentials::new(key.id(), key.secret.expose(), token, None, "keyward").into();
+    let time = SystemTime::UNIX_EPOCH + Duration::from_secs(now.try_into().ok()?);
+    let parameters = v4::SigningParams::builder().identity(&identity).region(&endpoint.region);
+    let parameters = parameters.name(endpoint.service).time(time).settings(SigningSettings::default());
+    let parameters = SigningParams::from(parameters.build().ok()?);
+    let signed = own.iter().copied().chain([("host", endpoint.host())]);
+    let request = SignableRequest::new("POST", endpoint.path(), signed, SignableBody::Bytes(body)).ok()?;
+    // At the level `trace` the library logs the request.
+    let output = tracing::dispatcher::with_default(&tracing::Dispatch::none(), || sign(request, &parameters));
+    let mut headers = HeaderMap::new();
+    for (name, value) in own {
+        headers.insert(*name, value.parse().ok()?);
+    }
+    for header in output.ok()?.into_parts().0.into_parts().0 {
+        headers.insert(header.name(), secret_header(header.value())?);
+    }
+    Some(headers)
 }

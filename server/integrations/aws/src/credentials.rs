@@ -73,7 +73,12 @@ impl Credentials {
     /// Reads the response to `AssumeRoleWithWebIdentity`.
     pub fn parse_xml(body: &[u8]) -> Option<Self> {
         let root = Element::parse(body)?;
-        let key = root.children("AssumeRoleWithWebIdentityResult").next()?.children("Credentials").next()?;
+        Self::from_result(root.children("AssumeRoleWithWebIdentityResult").next()?)
+    }
+
+    /// Reads the result of an action of STS.
+    pub(crate) fn from_result(result: &Element) -> Option<Self> {
+        let key = result.children("Credentials").next()?;
         let text = |name| key.text(name).map(str::trim);
         Some(Self {
             expires: Some(Timestamp::parse_expiry(text("Expiration")?)?),
@@ -86,7 +91,13 @@ impl Credentials {
         &self.id
     }
 
-    pub(crate) fn session_token(&self) -> Option<&str> {
+    /// Returns the secret access key.
+    pub fn secret(&self) -> &Secret<String> {
+        &self.secret
+    }
+
+    /// Returns the token of a temporary key.
+    pub fn session_token(&self) -> Option<&str> {
         self.token.as_ref().map(|token| token.expose().as_str())
     }
 

@@ -9,6 +9,10 @@ use crate::{Environment, Error};
 /// The variables that name the default region.
 pub const REGION_VARIABLES: [&str; 2] = ["AWS_REGION", "AWS_DEFAULT_REGION"];
 
+/// The region of the global endpoints.
+pub(crate) const DEFAULT_REGION: &str = "us-east-1";
+pub(crate) const GLOBAL_STS: &str = "sts.amazonaws.com";
+
 /// A service in a region.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Endpoint {

@@ -2,25 +2,38 @@
 //!
 //! A [`Provider`] chooses one source of credentials, and renews temporary ones. A [`Client`] signs and sends calls to
 //! a service with a JSON protocol. Variables and files are read at each use, so a change needs no restart.
+//!
+//! A [`Connection`] calls STS and IAM for a mount. A client logs in with a [`LoginBody`], which the server reads as a
+//! [`SignedRequest`] and has STS answer with the [`Caller`].
 
+mod caller;
 mod client;
+mod connection;
 mod credentials;
 mod endpoint;
 mod environment;
 mod error;
+mod iam;
 pub mod local_http;
+mod login;
 mod metadata;
 mod provider;
+mod signed_request;
 mod source;
 mod transport;
 mod web_identity;
 
+pub use caller::{Arn, Caller};
 pub use client::Client;
+pub use connection::{Access, Connection, Host, TemporaryKey};
 pub use credentials::Credentials;
 pub use endpoint::{Endpoint, REGION_VARIABLES};
 pub use environment::Environment;
 pub use error::{Error, Refusal};
+pub use iam::Principal;
+pub use login::{LoginBody, LoginSettings};
 pub use metadata::INSTANCE_V4;
 pub use provider::{Provider, Settings};
+pub use signed_request::{SERVER_ID, SignedRequest};
 pub use source::SourceKind;
 pub use transport::{ATTEMPT_MAX, RESPONSE_BYTES_MAX, RETRY_PAUSES, connect, read_secret, secret_header, with_retries};

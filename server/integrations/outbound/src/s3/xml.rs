@@ -45,6 +45,17 @@ impl Element {
         &self.name
     }
 
+    /// Its own text.
+    pub fn content(&self) -> &str {
+        &self.text
+    }
+
+    /// Takes the first child called `name`.
+    pub fn into_child(mut self, name: &str) -> Option<Self> {
+        let at = self.children.iter().position(|child| child.name == name)?;
+        Some(self.children.swap_remove(at))
+    }
+
     /// The children called `name`.
     pub fn children<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Self> {
         self.children.iter().filter(move |child| child.name == name)
@@ -54,6 +65,13 @@ impl Element {
     pub fn text(&self, name: &str) -> Option<&str> {
         let child = self.children.iter().find(|child| child.name == name)?;
         Some(child.text.as_str()).filter(|text| !text.trim().is_empty())
+    }
+}
+
+/// A response of STS holds a key.
+impl Drop for Element {
+    fn drop(&mut self) {
+        keyward_model::Wipe::wipe(&mut self.text);
     }
 }
 
