@@ -35,6 +35,8 @@ pub const REPLICAS: u32 = 12;
 pub const REWRAPPED_SEALS: u32 = 13;
 /// The format of autopilot's configuration.
 pub const AUTOPILOT: u32 = 13;
+/// The format of AWS logins and engines.
+pub const AWS: u32 = 13;
 /// The format of PKI mounts.
 pub const PKI: u32 = 13;
 /// Mounts of the LDAP auth method.
