@@ -58,7 +58,7 @@ impl Jwk {
     }
 
     /// Returns the JSON that the thumbprint is computed from (RFC 7638). The curve name must need no escaping.
-    pub(crate) fn canonical_json(&self) -> String {
+    pub fn canonical_json(&self) -> String {
         let encode = |bytes: &[u8]| URL_SAFE_NO_PAD.encode(bytes);
         match self {
             Self::Rsa { n, e } => format!(r#"{{"e":"{}","kty":"RSA","n":"{}"}}"#, encode(e), encode(n)),

@@ -42,7 +42,7 @@ pub struct Endpoint {
     /// The endpoint's name, such as `kv2.data.read`.
     pub name: &'static str,
     /// The path pattern, relative to the mount. `*` matches one segment and `**` any remainder; the handler receives
-    /// the matched text.
+    /// the text that the last one matched.
     pub pattern: &'static str,
     /// The supported operations. If empty, the path exists but every operation is unsupported.
     pub verbs: &'static [Operation],
@@ -281,7 +281,7 @@ impl Endpoint {
     pub const WRITE: Self = Self { verbs: &[Operation::Update], runs_on: RunsOn::Leader, writes: true, ..Self::READ };
 
     /// Defaults for an endpoint that serves a mount's public data, such as a CRL, to everyone. A token is ignored, and
-    /// a body is not parsed. Requests have no audit records, so that they cannot fill the disk.
+    /// a body is not parsed. Only changes have audit records, so that requests cannot fill the disk.
     pub const PUBLISHED: Self =
         Self { guard: Guard::Custom, scopes: ScopeRule::Open, is_published: true, ..Self::READ };
 
@@ -301,11 +301,16 @@ impl Endpoint {
     /// Matches a mount-relative path against the pattern and returns the text captured by the wildcard; `None` if it
     /// does not match.
     pub fn captures<'a>(&self, path: &'a str) -> Option<&'a str> {
-        let Some((before, after)) = self.pattern.split_once('*') else { return (self.pattern == path).then_some("") };
+        Self::capture(self.pattern, path)
+    }
+
+    fn capture<'a>(pattern: &str, path: &'a str) -> Option<&'a str> {
+        let Some((before, after)) = pattern.split_once('*') else { return (pattern == path).then_some("") };
         let rest = path.strip_prefix(before)?;
         match after.strip_prefix('*') {
             Some("") => Some(rest),
             Some(after) => rest.strip_suffix(after).filter(|part| !part.is_empty()),
+            None if after.contains('*') => Self::capture(after, &rest[rest.find('/').filter(|end| *end > 0)?..]),
             None => rest.strip_suffix(after).filter(|part| !part.is_empty() && !part.contains('/')),
         }
     }
@@ -606,6 +611,8 @@ mod tests {
             ("role/*/secret-id", "role/secret-id", None),
             ("mounts/**/tune", "mounts/a/b/tune", Some("a/b")),
             ("mounts/**/tune", "mounts/tune", None),
+            ("roles/*/acme/**", "roles/web/acme/order/1", Some("order/1")),
+            ("roles/*/acme/**", "roles/a/b/acme/orders", None),
         ] {
             let endpoint = Endpoint { pattern, ..Endpoint::READ };
             assert_eq!(endpoint.captures(path), captured, "{pattern} {path}");

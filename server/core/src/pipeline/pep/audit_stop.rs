@@ -53,7 +53,7 @@ const RETRY_AFTER_S: u64 = 5;
 pub(super) fn applies(app: &App, endpoint: &Endpoint) -> bool {
     app.is_audit_stopped.load(Ordering::Relaxed)
         && !endpoint.guard.is_public(&app.config.listen)
-        && !endpoint.is_published
+        && (!endpoint.is_published || endpoint.writes)
         && !EXEMPT.contains(&endpoint.name)
         && !app.barrier.is_sealed()
 }
