@@ -276,7 +276,19 @@ fn a_deleted_tenant_leaves_nothing_for_its_successor() {
         assert_eq!(send(worker, (&successor, ""), "GET", "secret/data/db", Value::Null).await.0, 404);
         let found = ok(worker, &successor, "POST", "sys/audit-search", json!({ "actions": ["write"] })).await;
         assert_eq!(found["data"]["records"], json!([]));
+        assert!(proved_writes(worker, &successor).await.is_empty());
     });
+}
+
+/// Asks for proofs of the writes of all tenants, and returns the tenant of each one that is proved.
+async fn proved_writes(worker: &Rc<Worker>, token: &str) -> Vec<Value> {
+    let mut writes = records(worker);
+    writes.retain(|record| record["action"] == "write");
+    let ids: Vec<_> = writes.iter().take(100).map(|record| record["id"].clone()).collect();
+    let answer = ok(worker, token, "POST", "sys/audit-proofs", json!({ "records": ids })).await;
+    assert_eq!(answer["data"]["failures"], json!([]));
+    writes.retain(|record| answer["data"]["proofs"][record["id"].as_str().unwrap()].is_string());
+    writes.iter().map(|record| record["tenant_id"].clone()).collect()
 }
 
 #[test]
@@ -288,6 +300,8 @@ fn an_audit_search_finds_only_the_records_of_its_tenant() {
             let found = found["data"]["records"].as_array().unwrap();
             assert!(!found.is_empty() && found.iter().all(|found| found["record"]["tenant_id"] == tenant), "{found:?}");
         }
+        assert_eq!(proved_writes(worker, &shop).await, ["shop"]);
+        assert!(proved_writes(worker, "root").await.is_empty());
         let references: Vec<_> = records(worker).into_iter().filter(|record| record["action"] == "write").collect();
         assert_ne!(references[0]["resource_ref"], references[1]["resource_ref"]);
     });

@@ -27,5 +27,14 @@ pub(crate) fn corpus() -> Vec<Vec<u8>> {
 pub(crate) fn searches() -> Vec<Vec<u8>> {
     let cursor = r#"{"period":[1,null],"positions":{"7":["stream",1,2]},"missing":{},"writes":["0123456789"]}"#;
     let line = |outcome| format!(r#"{{"outcome":"{outcome}","resource_ref":"r1","ts":"2030-01-02T03:04:05.678Z"}}"#);
-    vec![cursor.into(), [line("deny"), line("success"), line("deny").replace("r1", "r2r1")].join("\n").into()]
+    let hash = format!("{}=", "A".repeat(43));
+    let end = format!("{hash}\n\nkeyward/n-1/1/a\n2\n{hash}\n\n— keyward/n {hash}\n");
+    let (inclusion, consistency) =
+        (format!("c2sp.org/tlog-proof@v1\nextra e30=\nindex 1\n{end}"), format!("old 1\n{end}"));
+    vec![
+        cursor.into(),
+        inclusion.into(),
+        consistency.into(),
+        [line("deny"), line("success"), line("deny").replace("r1", "r2r1")].join("\n").into(),
+    ]
 }

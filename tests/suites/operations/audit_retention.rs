@@ -4,11 +4,12 @@ use std::fs;
 use std::process::Command;
 use std::time::Duration;
 
+use keyward_audit::tlog::Document;
 use keyward_audit::{follow, segment};
 use keyward_tests::client::Client;
 use keyward_tests::server::{Server, binary};
 use keyward_tests::suite::{self, wait_for};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
@@ -38,6 +39,11 @@ fn ship_and_remove(compress: bool) {
     let mut client = Client::new(&server.address, &root);
     let stream = follow::streams(&audit).unwrap().remove(0);
     let files = || segment::list(&audit, &stream).unwrap();
+    let checkpoint = |client: &mut Client, query: Value| {
+        let answer = client.post("sys/audit-checkpoints", &query).expect(200).json();
+        Document::parse(answer["data"]["checkpoints"][0].as_str().unwrap()).unwrap()
+    };
+    let earlier = checkpoint(&mut client, json!({})).note;
     while files().len() < 3 {
         for _ in 0..200 {
             client.get("sys/audit-key").expect(200);
@@ -57,6 +63,8 @@ fn ship_and_remove(compress: bool) {
     fs::create_dir(&shipped).unwrap();
     wait_for_metric("removed_total 1");
     assert_eq!(files()[0].first, second);
+    let later = checkpoint(&mut client, json!({ "extends": earlier.to_string() }));
+    assert!(later.extends(&earlier.checkpoint).is_ok() && later.note.checkpoint.size > second, "{later}");
 
     let address = server.address.clone();
     let run = |arguments: &[&str], path: &std::path::Path| {

@@ -4,6 +4,7 @@
 #![expect(clippy::print_stderr, reason = "tests print their measurements")]
 
 mod audit_heads;
+mod audit_proofs;
 mod audit_retention;
 mod audit_use;
 mod backup;

@@ -178,6 +178,10 @@ fn rejects_invalid_requests() {
             ("POST", "sys/audit-search", json!({"refs": []}), 400, "1 to 64 items"),
             ("POST", "sys/audit-search", json!({"accessor": " "}), 400, "`accessor` must have"),
             ("POST", "sys/audit-search", json!({"since": "1h", "until": "2h"}), 400, "must be before"),
+            ("POST", "sys/audit-proofs", json!({}), 400, "1 to 100 ids"),
+            ("POST", "sys/audit-proofs", json!({"records": ["../x"]}), 400, "1 to 100 ids"),
+            ("POST", "sys/audit-checkpoints", json!({"extends": ""}), 400, "well-formed"),
+            ("POST", "sys/audit-checkpoints", json!({"stream": "other-0001"}), 400, "no member"),
             ("POST", "sys/audit-search", json!({"after": "x"}), 400, "previous page"),
             ("POST", "audit/other", json!({}), 404, "no handler for route"),
         ] {

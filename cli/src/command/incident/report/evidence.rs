@@ -1,0 +1,258 @@
+//! Finds the audit records of an incident and their proofs, with the caller's rights. Each failure becomes a gap.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use keyward_api::audit::{PROOF_RECORDS_MAX, Resolved};
+use keyward_api::incidents::{Incident, Kind};
+use keyward_core::audit::references::{OBJECTS, SECRETS, without_name};
+use keyward_model::{Timestamp, secret_uri};
+use serde_json::{Value, json};
+
+use crate::command::Session;
+use crate::command::audit::prove::{self, PROOFS};
+use crate::error::CliError;
+
+/// References in one request.
+const REFS_MAX: usize = 64;
+/// The records of a step are searched this many seconds around its time.
+const STEP_WINDOW_S: i64 = 120;
+/// Records that are cited for one step, which may have thousands.
+const STEP_RECORDS_MAX: usize = 3;
+/// The actions that replace or end a value.
+const CHANGES: [&str; 5] = ["write", "rotate", "promote", "delete", "destroy"];
+
+/// The audit records that the page cites.
+#[derive(Default)]
+pub(super) struct Evidence {
+    /// The requests of the principal, or those for the leaked secret.
+    pub(super) activity: Vec<Group>,
+    /// Everybody's changes of the exposed secrets.
+    pub(super) replacements: Vec<Group>,
+    /// The last records of each step, by request id.
+    pub(super) steps: BTreeMap<String, Vec<Value>>,
+    /// Paths by reference.
+    names: BTreeMap<String, String>,
+    /// Verified proofs by record id.
+    pub(super) proofs: BTreeMap<String, RecordProof>,
+    pub(super) keys: BTreeSet<String>,
+    pub(super) gaps: BTreeSet<String>,
+}
+
+/// Records of one caller and address that did the same to the same version.
+pub(super) struct Group {
+    pub(super) first: Value,
+    pub(super) last: Value,
+    pub(super) count: u64,
+}
+
+pub(super) struct RecordProof {
+    pub(super) text: String,
+    pub(super) witnesses: usize,
+}
+
+impl Evidence {
+    pub(super) fn collect(session: &Session, incident: &Incident, limit: usize) -> Self {
+        let mut evidence = Self::default();
+        let result = evidence.find_references(session, incident);
+        evidence.note("names could not be looked up", result);
+        let result = evidence.find_records(session, incident, limit);
+        evidence.note("the audit log could not be searched", result);
+        let result = evidence.find_names(session);
+        evidence.note("names could not be looked up", result);
+        let result = evidence.prove(session, incident);
+        evidence.note("proofs could not be fetched", result);
+        evidence
+    }
+
+    /// Returns the path of the record's secret or object, or else its reference or kind.
+    pub(super) fn name<'a>(&'a self, record: &'a Value) -> &'a str {
+        match reference(record) {
+            Some(reference) => self.names.get(reference).map_or(without_name(reference), String::as_str),
+            None => text(&record["change"]["object"]),
+        }
+    }
+
+    fn note(&mut self, what: &str, result: Result<(), CliError>) {
+        if let Err(error) = result {
+            let why = error.explain().split_whitespace().collect::<Vec<_>>().join(" ");
+            self.gaps.insert(format!("{what}: {}", why.trim_start_matches("error: ")));
+        }
+    }
+
+    /// The server cannot name the reference of a deleted secret, but it can compute the reference of a name.
+    fn find_references(&mut self, session: &Session, incident: &Incident) -> Result<(), CliError> {
+        let target = (incident.summary.kind == Kind::Secret).then_some(&incident.summary.target);
+        for path in incident.secrets.iter().map(|secret| &secret.path).chain(target).collect::<BTreeSet<_>>() {
+            let refs = resolve(session, &json!({ "uri": path }))?.refs;
+            self.names.extend(refs.into_iter().map(|reference| (reference, path.clone())));
+        }
+        Ok(())
+    }
+
+    fn find_names(&mut self, session: &Session) -> Result<(), CliError> {
+        let refs: BTreeSet<_> = self.activity.iter().filter_map(|group| reference(&group.first)).collect();
+        let refs: Vec<_> = refs.into_iter().filter(|reference| !self.names.contains_key(*reference)).collect();
+        for refs in refs.chunks(REFS_MAX) {
+            for (reference, uri) in resolve(session, &json!({ "refs": refs }))?.uris {
+                let Some(uri) = uri else { continue };
+                let path = uri.strip_prefix(SECRETS).and_then(secret_uri::unescape);
+                self.names.insert(reference, path.unwrap_or_else(|| uri.trim_start_matches(OBJECTS).to_owned()));
+            }
+        }
+        Ok(())
+    }
+
+    fn find_records(&mut self, session: &Session, incident: &Incident, limit: usize) -> Result<(), CliError> {
+        let steps = incident.timeline.iter().map(|event| (&event.request_id, &event.at));
+        let endings = incident.items.iter().filter_map(|item| item.request_id.as_ref().zip(item.ended_at.as_ref()));
+        for (request, at) in endings.chain(steps).collect::<BTreeMap<_, _>>() {
+            let near = |seconds: i64| Timestamp::parse_rfc3339(at).map(|at| at.plus_seconds(seconds).rfc3339());
+            let query = json!({ "request_id": request, "since": near(-STEP_WINDOW_S), "until": near(STEP_WINDOW_S) });
+            let mut records = Vec::new();
+            self.search(session, query, STEP_RECORDS_MAX, &mut |record| records.push(record))?;
+            if records.is_empty() {
+                self.gaps.insert(format!("no audit record of the step at {at} was found"));
+            }
+            records.truncate(STEP_RECORDS_MAX);
+            self.steps.insert(request.clone(), records);
+        }
+
+        let (since, refs) = (&incident.summary.since, self.names.keys().cloned().collect::<Vec<_>>());
+        let mut queries = Vec::new();
+        for filter in &incident.audit_filters {
+            let mut query = json!({ "since": since, "skip_status": true });
+            query[&filter.parameter] = json!(filter.value);
+            queries.push(query);
+        }
+        if incident.summary.kind == Kind::Secret {
+            queries.extend(refs.chunks(REFS_MAX).map(|refs| json!({ "since": since, "refs": refs })));
+        }
+        self.activity = self.groups(session, queries, limit)?;
+        let changes = refs.chunks(REFS_MAX).map(|refs| json!({ "since": since, "refs": refs, "actions": CHANGES }));
+        self.replacements = self.groups(session, changes.collect(), limit)?;
+        self.replacements.retain(|group| group.first["outcome"] == "success");
+
+        let found: BTreeSet<_> = self.activity.iter().map(|group| self.name(&group.first)).collect();
+        let missing = incident.secrets.iter().filter(|it| it.reads > 0 && !found.contains(it.path.as_str())).count();
+        if missing > 0 {
+            self.gaps.insert(format!("versions with counted reads, but without an audit record of one: {missing}"));
+        }
+        Ok(())
+    }
+
+    /// Returns the records of all `queries` in groups, oldest first.
+    fn groups(&mut self, session: &Session, queries: Vec<Value>, limit: usize) -> Result<Vec<Group>, CliError> {
+        let (mut seen, mut groups) = (BTreeSet::<String>::new(), BTreeMap::<String, Group>::new());
+        let mut add = |record: Value| {
+            if !seen.insert(text(&record["id"]).to_owned()) {
+                return;
+            }
+            let fields = ["event", "action", "outcome", "kv_version", "subject", "source"].map(|name| &record[name]);
+            let (change, target) = (&record["change"], reference(&record).map(without_name));
+            let key = json!([fields, change["object"], change["verb"], target]).to_string();
+            let new = || Group { first: record.clone(), last: record.clone(), count: 0 };
+            let group = groups.entry(key).or_insert_with(new);
+            group.count += record["rollup"]["count"].as_u64().unwrap_or(1);
+            if text(&record["ts"]) <= text(&group.first["ts"]) {
+                group.first = record;
+            } else if text(&record["ts"]) > text(&group.last["ts"]) {
+                group.last = record;
+            }
+        };
+        for query in queries {
+            if !self.search(session, query, limit, &mut add)? {
+                self.gaps.insert(format!("a search ended after the newest {limit} records: raise -limit"));
+            }
+        }
+        let mut groups: Vec<_> = groups.into_values().collect();
+        groups.sort_unstable_by(|one, other| text(&one.first["id"]).cmp(text(&other.first["id"])));
+        Ok(groups)
+    }
+
+    /// Reads pages until it has `limit` records. Returns whether it reached the end.
+    fn search(
+        &mut self,
+        session: &Session,
+        mut query: Value,
+        limit: usize,
+        found: &mut dyn FnMut(Value),
+    ) -> Result<bool, CliError> {
+        query.as_object_mut().into_iter().for_each(|fields| fields.retain(|_, value| !value.is_null()));
+        query["limit"] = json!(limit.clamp(1, 500));
+        let (client, mut count) = (session.client()?.plain(), 0);
+        loop {
+            let response = client.post("sys/audit-search", &query)?;
+            let page = &response.body["data"];
+            let records = page["records"].as_array().ok_or_else(|| CliError::Unexpected("it has no records".into()))?;
+            records.iter().for_each(|hit| found(hit["record"].clone()));
+            count += records.len();
+            for (list, problem) in [
+                ("missing", "could not be searched"),
+                ("damaged", "has damaged records"),
+                ("beginnings", "no longer has the oldest records of the period"),
+            ] {
+                let members = page[list].as_array().into_iter().flatten();
+                self.gaps.extend(members.map(|member| format!("node `{}` {problem}", text(&member["name"]))));
+            }
+            let removed = page["member_removed"].as_str();
+            self.gaps.extend(removed.map(|time| format!("a member was removed at {time}, and its records with it")));
+            if page["next"].is_null() || count >= limit {
+                return Ok(page["next"].is_null());
+            }
+            query["after"] = page["next"].clone();
+        }
+    }
+
+    fn prove(&mut self, session: &Session, incident: &Incident) -> Result<(), CliError> {
+        let groups = self.activity.iter().chain(&self.replacements).flat_map(|group| [&group.first, &group.last]);
+        let mut cited: BTreeMap<&str, Option<&Value>> =
+            incident.changes.iter().map(|change| (change.record_id.as_str(), None)).collect();
+        cited.extend(groups.chain(self.steps.values().flatten()).map(|record| (text(&record["id"]), Some(record))));
+        let mut by_stream = BTreeMap::<Option<&str>, Vec<&str>>::new();
+        for (id, record) in cited.iter().filter(|(id, _)| prove::record_id(id).is_ok_and(|valid| valid == **id)) {
+            by_stream.entry(record.and_then(|record| record["stream"].as_str())).or_default().push(id);
+        }
+        for (stream, ids) in &by_stream {
+            for batch in ids.chunks(PROOF_RECORDS_MAX) {
+                let mut wanted = batch.to_vec();
+                // A member searches for a limited time, so ask again while that brings more.
+                while !wanted.is_empty() {
+                    let answer = prove::fetch(session, PROOFS, json!({ "records": wanted }), *stream)?;
+                    self.keys.extend(answer.keys.iter().cloned());
+                    self.gaps.extend(answer.refusals.iter().cloned());
+                    let proved: Vec<_> = wanted.extract_if(.., |id| answer.proofs.contains_key(*id)).collect();
+                    if proved.is_empty() {
+                        self.gaps.extend(answer.failures);
+                        break;
+                    }
+                    for id in proved {
+                        let text = answer.proofs[id].clone();
+                        let (document, witnesses) = prove::check(&text, &answer, Some(id))?;
+                        let record = document.record().ok().flatten();
+                        let record = record.and_then(|record| serde_json::from_slice::<Value>(&record.line).ok());
+                        // The page shows the record that the search returned.
+                        if cited[id].is_none_or(|shown| Some(shown) == record.as_ref()) {
+                            self.proofs.insert(id.to_owned(), RecordProof { text, witnesses });
+                        }
+                    }
+                }
+            }
+        }
+        if self.proofs.len() < cited.len() {
+            self.gaps.insert(format!("only {} of {} cited records have a proof", self.proofs.len(), cited.len()));
+        }
+        Ok(())
+    }
+}
+
+pub(super) fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}
+
+fn reference(record: &Value) -> Option<&str> {
+    record["resource_ref"].as_str().or(record["change"]["ref"].as_str())
+}
+
+fn resolve(session: &Session, body: &Value) -> Result<Resolved, CliError> {
+    Ok(session.client()?.plain().post("audit/resolve", body)?.data().unwrap_or_default())
+}

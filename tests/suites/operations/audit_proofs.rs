@@ -1,0 +1,152 @@
+//! Proofs of audit records, checked by the command line and by libraries that others wrote.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use keyward_tests::client::Client;
+use keyward_tests::cluster::Cluster;
+use keyward_tests::server::{Server, binary};
+use keyward_tests::{prerequisite, suite};
+use serde_json::{Value, json};
+
+/// Runs the command line in `dir`. Returns the exit code, standard output and standard error.
+fn run(dir: &Path, (address, token): (&str, &str), line: &str) -> (i32, String, String) {
+    let mut command = Command::new(binary());
+    command.args(line.split(' ')).current_dir(dir).env_clear().env("HOME", dir);
+    let output = command.env("KEYWARD_ADDR", address).env("KEYWARD_TOKEN", token).output().unwrap();
+    let [out, err] = [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).unwrap());
+    (output.status.code().unwrap(), out, err)
+}
+
+#[track_caller]
+fn expect(code: i32, (found, out, err): (i32, String, String)) -> String {
+    assert_eq!(found, code, "{out}{err}");
+    out + &err
+}
+
+/// Reads a missing secret, and returns the id of the newest record of a read.
+fn new_record(client: &mut Client) -> Option<String> {
+    client.get("cubbyhole/missing");
+    let page = client.post("sys/audit-search", &json!({ "actions": ["read"], "limit": 1 })).json();
+    page["data"]["records"][0]["record"]["id"].as_str().map(str::to_owned)
+}
+
+/// Returns copies of a proof, each with one line changed.
+fn alterations(text: &str) -> Vec<String> {
+    let alter = |line: &str| match line.strip_prefix("extra ") {
+        Some(record) => {
+            let record = String::from_utf8(STANDARD.decode(record).unwrap()).unwrap();
+            format!("extra {}", STANDARD.encode(record.replace("\"read\"", "\"list\"")))
+        }
+        None if line.len() < 40 => format!("{line}1"),
+        None => {
+            let (start, end) = line.split_at(line.len() - 10);
+            format!("{start}{}{}", if end.starts_with('a') { 'b' } else { 'a' }, &end[1..])
+        }
+    };
+    let lines = text.lines().skip(1).filter(|line| !line.is_empty());
+    lines.map(|line| text.replacen(&format!("\n{line}\n"), &format!("\n{}\n", alter(line)), 1)).collect()
+}
+
+#[test]
+fn cosigned_proofs_pass_an_outside_verifier_and_altered_ones_fail() {
+    let Some(go) = prerequisite::program("go") else { return };
+    let folder = tempfile::tempdir().unwrap();
+    let (dir, verifier) = (folder.path(), folder.path().join("tlog"));
+    let go = |arguments: &[&str]| {
+        let output = Command::new(&go).current_dir(suite::data("clients/go")).args(arguments).output().unwrap();
+        if output.status.success() { Ok(()) } else { Err(String::from_utf8_lossy(&output.stderr).into_owned()) }
+    };
+    let Some(()) = prerequisite::require("go", go(&["list", "-mod=readonly", "-deps", "./tlog"])) else { return };
+    go(&["build", "-mod=readonly", "-buildvcs=false", "-o", verifier.to_str().unwrap(), "./tlog"]).unwrap();
+    let outside = |files: &[&str]| {
+        let output = Command::new(&verifier).current_dir(dir).arg("keys").args(files).output().unwrap();
+        output.status.success().then(|| String::from_utf8(output.stdout).unwrap())
+    };
+
+    let mut cluster = Cluster::start(3);
+    let (address, root) = (cluster.nodes[0].address.clone(), cluster.root.clone());
+    let cli = |line: &str| run(dir, (&address, &root), line);
+    // Standard error names each member that was too slow to cosign.
+    let cosigned = |line: &str| Some(cli(line)).filter(|(code, _, err)| *code == 0 && err.is_empty()).map(|it| it.1);
+    let id = cluster.wait("a record", || new_record(&mut cluster.client(1))).0;
+    fs::write(dir.join("keys"), cluster.wait("the keys", || cosigned("audit keys")).0).unwrap();
+    cluster.wait("a proof", || cosigned(&format!("audit prove -out=first {id}")));
+    cluster.kill(1);
+    cluster.restart(1);
+    cluster.wait("a later checkpoint", || cosigned("audit prove -extends=first -out=later"));
+    drop(cluster);
+
+    assert!(expect(0, cli("audit verify -keys=keys -witnesses=2 first")).contains(&id));
+    expect(0, cli("audit verify -keys=keys -witnesses=2 -extends=first later"));
+    expect(1, cli("audit verify -keys=keys -witnesses=3 first"));
+    expect(2, cli("audit verify first"));
+    expect(2, cli("audit verify -keys=keys later"));
+    assert_eq!(outside(&["later", "first"]).as_deref(), Some("2\n"));
+    for (name, flag, files) in [("first", "", &["bad"][..]), ("later", "-extends=first ", &["bad", "first"][..])] {
+        for altered in alterations(&fs::read_to_string(dir.join(name)).unwrap()) {
+            fs::write(dir.join("bad"), &altered).unwrap();
+            assert_eq!(outside(files), None, "{altered}");
+            assert_eq!(cli(&format!("audit verify -keys=keys {flag}bad")).0, 1, "{altered}");
+        }
+    }
+}
+
+#[test]
+fn the_tree_takes_in_the_records_of_an_older_release() {
+    let Some((older, _)) = prerequisite::require_older_releases().into_iter().find(|it| it.1 >= 12) else { return };
+    let folder = tempfile::tempdir().unwrap();
+    let (dir, data, mut root) = (folder.path(), folder.path().join("data"), None);
+    for name in ["first", "second"] {
+        let mut server = Server::of_release(&older, &data);
+        let root: &String = root.get_or_insert_with(|| server.initialise());
+        let id = new_record(&mut server.client().with_token(root)).unwrap();
+        server.kill();
+        let mut server = Server::durable(&data);
+        let cli = |line: &str| expect(0, run(dir, (&server.address, root), line));
+        assert!(cli(&format!("audit prove -out={name} {id}")).contains("word of the node's operator"));
+        fs::write(dir.join("keys"), cli("audit keys")).unwrap();
+        cli("audit prove -extends=first -out=later");
+        server.kill();
+        expect(0, run(dir, (&server.address, root), "audit verify -keys=keys -extends=first later data/audit"));
+    }
+}
+
+#[test]
+fn an_incident_report_has_proofs_but_no_value_and_no_markup_from_names() {
+    let (server, folder) = (Server::dev(), tempfile::tempdir().unwrap());
+    let (dir, mut root) = (folder.path(), server.client());
+    let path = "secret/data/%3Cimg%20src=x%3E";
+    root.post(path, &json!({ "data": { "key": "leaked-value" } })).expect(200);
+    let policy = r#"path "secret/*" { capabilities = ["read", "list"] } path "sys/incidents/*" { capabilities = ["read", "sudo"] }"#;
+    root.put("sys/policies/acl/reader", &json!({ "policy": policy })).expect(204);
+    root.post("sys/auth/people", &json!({ "type": "userpass" })).expect(204);
+    let [alice, bob] = ["alice", "bob"].map(|name| {
+        let user = json!({ "password": "a long password", "policies": "reader" });
+        root.post(&format!("auth/people/users/{name}"), &user).expect(204);
+        let login = root.post(&format!("auth/people/login/{name}"), &user).expect(200).json();
+        login["auth"]["client_token"].as_str().unwrap().to_owned()
+    });
+    root.with_token(&alice).get(path).expect(200);
+    let opened = root.post("sys/incidents", &json!({ "principal": "alice", "reason": "<script>" })).expect(200).json();
+    let id = opened["data"]["summary"]["id"].as_str().unwrap();
+    root.post(path, &json!({ "data": { "key": "fresh-value" } })).expect(200);
+
+    let cli = |line: &str| run(dir, (&server.address, root.token()), line);
+    expect(0, cli(&format!("incident report -out=report {id}")));
+    expect(1, cli(&format!("incident report -out=report {id}")));
+    let page = fs::read_to_string(dir.join("report/report.html")).unwrap();
+    assert!(["<img", "<script", "-value", &alice].iter().all(|text| !page.contains(text)), "{page}");
+    let row = page.lines().find(|line| line.starts_with("<tr><td>secret/&lt;img src=x&gt;")).unwrap();
+    let files = row.split("href=\"").skip(1).map(|rest| format!(" report/{}", rest.split('"').next().unwrap()));
+    let (code, out, _) = cli(&format!("audit verify -keys=report/keys.txt{}", files.collect::<String>()));
+    let verified: Value = serde_json::from_str(&out).unwrap();
+    let events: Vec<_> = verified["proofs"].as_array().unwrap().iter().map(|it| &it["record"]["event"]).collect();
+    assert_eq!((code, json!(events)), (0, json!(["SECRET_PERMIT", "VERSION_CREATED"])), "{row}");
+
+    expect(4, run(dir, (&server.address, &bob), &format!("incident report -out=partial {id}")));
+    assert!(fs::read_to_string(dir.join("partial/report.html")).unwrap().contains("could not be searched"));
+}
