@@ -4,7 +4,7 @@
 
 use std::net::IpAddr;
 
-use criterion::{Criterion, Throughput, criterion_group, criterion_main};
+use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_main};
 use keyward_audit::{AuditKey, Durability, Journal, Options};
 use keyward_model::event::{Auth, Event, EventKind, EventOutcome, Subject, Ulid};
 use keyward_model::{Id, Secret, Timestamp};
@@ -59,6 +59,20 @@ fn records(criterion: &mut Criterion) {
             });
         });
     }
+    group.throughput(Throughput::Elements(2000 * BATCH)).sample_size(10);
+    group.bench_function("add 64,000 to the tree", |bencher| {
+        let filled = || {
+            let dir = tempfile::tempdir().expect("a temporary directory");
+            let key = AuditKey::from_seed(&Secret::new([1; 32])).expect("a key");
+            let options = Options { segment_bytes: 64 << 20, durability: Durability::Fsync, key };
+            let journal = Journal::open(&dir.path().join("audit"), Id([1; 16]), 1, options).expect("a journal");
+            let mut batch = journal.batch();
+            (0..2000 * BATCH).for_each(|n| batch.push(&read_event(n)));
+            journal.append(&mut batch).expect("an append");
+            (journal, dir)
+        };
+        bencher.iter_batched_ref(filled, |(journal, _)| journal.trees().update(), BatchSize::PerIteration);
+    });
     group.finish();
 }
 

@@ -32,7 +32,7 @@ func main() {
 	for _, hash := range inclusion.Hashes {
 		path = append(path, hash)
 	}
-	check(tlog.CheckRecord(path, tree.N, tree.Hash, int64(inclusion.Index), tlog.RecordHash(leaf(inclusion.ExtraData))))
+	check(tlog.CheckRecord(path, tree.N, tree.Hash, int64(inclusion.Index), tlog.RecordHash(leaf(inclusion))))
 
 	if len(os.Args) > 3 {
 		lines, checkpoint, _ := strings.Cut(string(must(os.ReadFile(os.Args[2]))), "\n\n")
@@ -47,10 +47,18 @@ func main() {
 	fmt.Println(witnesses)
 }
 
-// leaf computes a record's chain hash from its content.
-func leaf(line []byte) []byte {
-	var record struct{ Hash, Prev string }
+// leaf computes a record's chain hash from its content, and checks that the record names this place in the log.
+func leaf(inclusion proof.TLogProof) []byte {
+	var record struct {
+		Hash, Prev, Stream string
+		Seq                uint64
+	}
+	line := inclusion.ExtraData
 	check(json.Unmarshal(line, &record))
+	origin := fmt.Appendf(nil, "keyward/%s/%d/", record.Stream, record.Seq-inclusion.Index)
+	if !bytes.HasPrefix(inclusion.Checkpoint, origin) {
+		log.Fatal("the record belongs to another place")
+	}
 	line = bytes.Replace(line, []byte(`,"hash":"`+record.Hash+`"`), nil, 1)
 	line = bytes.Replace(line, []byte(`,"prev":"`+record.Prev+`"`), nil, 1)
 	hash := sha256.Sum256(slices.Concat([]byte("keyward:audit:event:v1\x00"), must(hex.DecodeString(record.Prev)), line))
