@@ -214,6 +214,8 @@ pub(crate) enum Command {
     /// Encrypt, decrypt, sign and verify with keys that stay on the server
     #[command(subcommand)]
     Transit(crate::command::transit::Command),
+    /// Log in to a host with a short-lived SSH certificate
+    Ssh(crate::command::ssh::Arguments),
     /// Migrate secrets from an external store: plan, copy, verify, switch, roll back
     #[command(subcommand)]
     Migrate(migrate::Command),
@@ -297,11 +299,12 @@ pub(crate) fn parse(arguments: &[String]) -> Result<Cli, clap::Error> {
 }
 
 /// Turns `-field=x` into `--field=x`, and `--flag=true` of an on-off flag into `--flag` (`=false` into nothing).
-/// Whatever follows `--` stays.
+/// Whatever follows `--` stays, and so do the arguments that `keyward ssh` passes on.
 pub(crate) fn normalise(arguments: impl IntoIterator<Item = String>) -> Vec<String> {
     let switches = switches();
     let mut plain = false;
-    let mut normal = Vec::new();
+    let mut normal: Vec<String> = Vec::new();
+    let mut is_ssh = None;
     for argument in arguments {
         plain |= argument == "--";
         if plain {
@@ -313,6 +316,16 @@ pub(crate) fn normalise(arguments: impl IntoIterator<Item = String>) -> Vec<Stri
             && letters.next() == Some('-')
             && letters.next().is_some_and(|c| c.is_ascii_alphabetic())
             && letters.next().is_some_and(|c| c != '=');
+        let last_flag = normal.last().and_then(|last| last.strip_prefix("--"));
+        let is_value = last_flag.is_some_and(|flag| !flag.contains('=') && !switches.contains(flag));
+        if !is_value && is_ssh == Some(true) && !is_own_flag_of_ssh(&argument) {
+            plain = true;
+            normal.extend(["--".to_owned(), argument]);
+            continue;
+        }
+        if !is_value && !normal.is_empty() && !argument.starts_with('-') {
+            is_ssh.get_or_insert(argument == "ssh");
+        }
         let argument = if long { format!("-{argument}") } else { argument };
         match argument.strip_prefix("--").and_then(|flag| flag.split_once('=')) {
             Some((name, value)) if switches.contains(name) => match value {
@@ -324,6 +337,17 @@ pub(crate) fn normalise(arguments: impl IntoIterator<Item = String>) -> Vec<Stri
         }
     }
     normal
+}
+
+/// OpenSSH has options such as `-vvv` and `-p22`, so only known names count. A misspelt one must not reach it either.
+fn is_own_flag_of_ssh(argument: &str) -> bool {
+    let Some(flag) = argument.strip_prefix('-') else { return false };
+    let (name, root) = (flag.split('=').next().unwrap_or(flag), Cli::command());
+    let own = root.find_subcommand("ssh").into_iter().flat_map(clap::Command::get_arguments);
+    let is_known = root.get_arguments().chain(own).any(|known| known.get_long() == Some(name));
+    let has_our_form =
+        flag.starts_with('-') || (flag.contains('=') && !name.contains(char::is_uppercase) && !name.starts_with('o'));
+    is_known || has_our_form || ["h", "help", "ns", "mount-point"].contains(&name)
 }
 
 /// The long names of all flags without a value.
@@ -345,6 +369,13 @@ mod tests {
 
     fn normal(line: &str) -> String {
         normalise(line.split(' ').map(str::to_owned)).join(" ")
+    }
+
+    #[test]
+    fn the_arguments_of_openssh_stay() {
+        assert_eq!(normal("k -address a ssh -role r u@h ls -la"), "k --address a ssh --role r -- u@h ls -la");
+        assert_eq!(normal("k ssh -no-exec -vvv -oUser=u h"), "k ssh --no-exec -- -vvv -oUser=u h");
+        assert_eq!(normal("k secrets enable ssh -path=a"), "k secrets enable ssh --path=a");
     }
 
     #[test]

@@ -58,6 +58,8 @@ pub(crate) mod database;
 
 pub(crate) mod transit;
 
+pub(crate) mod ssh;
+
 pub(crate) mod migrate;
 
 pub(crate) mod operator;
@@ -142,6 +144,7 @@ pub(crate) fn run(session: &mut Session, command: Command) -> Result<(), CliErro
         Command::Pki(command) => pki::run(session, &command),
         Command::Database(command) => database::run(session, &command),
         Command::Transit(command) => transit::run(session, &command),
+        Command::Ssh(arguments) => ssh::run(session, &arguments),
         Command::Migrate(command) => migrate::run(session, &command),
         Command::Operator(command) => operator::run(session, &command),
         Command::Tenant(command) => tenant::run(session, &command),

@@ -18,7 +18,7 @@ const SYNONYMS: [&[&str]; 10] = [
 
 /// Commands of `vault` and `bao` that have no counterpart here.
 const UNSUPPORTED: &[&str] =
-    &["debug", "events", "hcp", "monitor", "plugin", "proxy", "scan", "ssh", "transform", "use", "version-history"];
+    &["debug", "events", "hcp", "monitor", "plugin", "proxy", "scan", "transform", "use", "version-history"];
 
 /// Adds to the error of an unknown command the one that was probably meant.
 pub(crate) fn explain(error: &mut clap::Error, root: &clap::Command, arguments: &[String]) {

@@ -28,6 +28,7 @@ pub static REGISTRY: Registry = Registry {
         &keyward_dynamic::ENGINE,
         &keyward_transit::ENGINE,
         &keyward_pki::ENGINE,
+        &keyward_ssh::ENGINE,
         &cubbyhole::ENGINE,
         &identity::ENGINE,
         &sys::ENGINE,

@@ -8,6 +8,8 @@ mod tokens;
 
 mod identity;
 
+mod ssh;
+
 mod database;
 
 mod transit;
@@ -77,6 +79,7 @@ impl<'a> Reader<'a> {
             _ if is_method => METHODS.contains(&mount.kind.as_str()).then_some(mount.kind.as_str()),
             Some(2) => Some("kv2"),
             Some(_) => Some(if mount.kind == "generic" { "generic" } else { "kv1" }),
+            None if mount.kind == "ssh" => Some("ssh"),
             None if mount.kind == "transit" => Some("transit"),
             None => (mount.kind == "database" && !self.options.without_databases).then_some("database"),
         };
@@ -155,6 +158,7 @@ impl<'a> Reader<'a> {
     pub(super) fn contents(&self, mount: &ImportedMount<'_>, sink: Sink<'_>) -> Result<(), Error> {
         match mount.content.kind.as_str() {
             _ if mount.path.starts_with("auth/") => self.method(mount.source, sink),
+            "ssh" => self.ssh(mount.source, sink),
             "database" => self.database(mount.source, sink),
             "transit" => self.transit(mount.source, sink),
             _ => self.secrets(mount.source, sink),

@@ -23,7 +23,7 @@
 //! Modules: `error`; `archive` and `folder` (the two containers), `spool` (temporary storage), `shares` and
 //! `sealed` (from unseal keys to the root key), `barrier` (from an entry to its plaintext), `proto` and `json` (the two
 //! encodings), `snapshot`; then the stored data: `mounts`, `kv`, `system`, `tokens`, `definitions` and `logins`,
-//! `identity`, `database`, `transit`.
+//! `identity`, `database`, `ssh`, `transit`.
 
 mod error;
 
@@ -62,6 +62,8 @@ mod logins;
 mod identity;
 
 mod database;
+
+mod ssh;
 
 mod transit;
 

@@ -19,6 +19,7 @@ const GROUPS: [(&str, &[&str]); 5] = [
             "database",
             "pki",
             "transit",
+            "ssh",
             "grant",
             "access",
             "break-glass",

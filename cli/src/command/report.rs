@@ -8,8 +8,8 @@ use std::num::NonZeroUsize;
 use clap::{Args, Subcommand, ValueEnum};
 use keyward_api::break_glass::ReportRow;
 use keyward_api::reports::{
-    Control, Denials, Exposure, OwnerRotations, PrincipalReads, Query, Report, SecretAge, SecretReads, UnownedSecret,
-    UnreadSecret,
+    Control, Denials, Exposure, IssuedCertificate, OwnerRotations, PrincipalReads, Query, Report, SecretAge,
+    SecretReads, UnownedSecret, UnreadSecret,
 };
 
 use self::columns::Row;
@@ -72,6 +72,18 @@ pub(crate) enum Command {
     Controls(Filter),
     /// Emergency accesses, their reviews, and the rotations that follow them
     BreakGlass(Filter),
+    /// Issuers and certificates of the PKI and SSH engines, with their ends and who asked for them
+    #[command(mut_arg("prefix", |prefix| prefix.help("A mount, or a role as MOUNT/roles/NAME [default: all mounts]")))]
+    Certificates {
+        /// Only those that end within this time and were not replaced: 30d, 12h
+        #[arg(long, value_name = "DURATION")]
+        expiring: Option<String>,
+        /// Only those that the alert counts
+        #[arg(long)]
+        due: bool,
+        #[command(flatten)]
+        scope: Scope,
+    },
 }
 
 /// The groupings of `reads`.
@@ -164,6 +176,11 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
             request.query.principal = Some(principal);
             show::<Exposure>(session, &request)
         }
+        Command::Certificates { expiring, due, scope } => {
+            let mut request = scope.request("certificates");
+            (request.query.expiring, request.query.due) = (expiring.as_deref(), *due);
+            show::<IssuedCertificate>(session, &request)
+        }
         Command::Controls(filter) => show::<Control>(session, &filter.request("controls", None)),
         Command::BreakGlass(filter) => show::<ReportRow>(session, &filter.request("break-glass", None)),
     }
@@ -184,6 +201,10 @@ fn show<R: Row>(session: &mut Session, request: &Request<'_>) -> Result<(), CliE
         let hints = summary.notes.iter().map(|note| escaped(note));
         let hints: Vec<_> = std::iter::once("check the path and the owner".into()).chain(hints).collect();
         return Err(CliError::Absent("found no secret to check".into(), Some(hints.join("\n"))));
+    }
+    if request.name == "certificates" && summary.checked == 0 && (prefix.is_some() || !summary.notes.is_empty()) {
+        let hint = "check the path; the report needs `list` on MOUNT/certs/";
+        return Err(CliError::Absent("found no certificate to check".into(), Some(hint.into())));
     }
     print::report(&mut session.output, &report, is_csv)?;
     let feeds_a_decision = ["unread", "exposure"].contains(&request.name);

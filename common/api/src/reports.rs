@@ -10,6 +10,7 @@
 //! | `rotations` | `owner`, `secret` | [`OwnerRotations`], [`SecretAge`] |
 //! | `exposure` | | [`Exposure`] |
 //! | `controls` | | [`Control`] |
+//! | `certificates` | | [`IssuedCertificate`] |
 //! | `break-glass` | | [`ReportRow`](crate::break_glass::ReportRow) |
 //!
 //! Members are required, so that no other response reads as an empty report. Times are RFC 3339, in UTC.
@@ -36,6 +37,10 @@ pub struct Query<'a> {
     pub principal: Option<&'a str>,
     /// Whether `denied` lists the refusals that shadow mode has recorded, instead of the real ones.
     pub shadow: bool,
+    /// For `certificates`: only those that end within this duration and were not replaced.
+    pub expiring: Option<&'a str>,
+    /// For `certificates`: only those that [need attention](CertificateStatus::needs_attention).
+    pub due: bool,
 }
 
 /// A report, or one page of it.
@@ -227,6 +232,9 @@ pub struct Exposure {
     pub reads: u64,
     /// The last one.
     pub last_read: String,
+    /// A certificate that the principal asked for. `secret` is then its role.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub certificate: Option<Box<IssuedCertificate>>,
 }
 
 /// The state of a value that a principal read.
@@ -249,6 +257,8 @@ pub enum ExposureStatus {
     Deleted,
     /// A database role that has a lease from before the principal's last read.
     Leased,
+    /// A certificate that is still valid.
+    Certificate,
     /// The server cannot tell whether it was replaced.
     Unknown,
     /// The secret's readers were dropped at a limit, and the principal may be one of them.
@@ -257,7 +267,7 @@ pub enum ExposureStatus {
     Replaced,
     /// Another value has replaced it.
     Rotated,
-    /// A database role whose leases from before the principal's last read are revoked.
+    /// A role whose leases from before the principal's last read, or whose certificates, have all ended.
     Revoked,
     /// The server used it for the principal, who did not see it.
     NotSeen,
@@ -275,6 +285,7 @@ impl ExposureStatus {
             Self::Copied => "copied",
             Self::Deleted => "deleted",
             Self::Leased => "leased",
+            Self::Certificate => "certificate",
             Self::Unknown => "unknown",
             Self::MaybeRead => "maybe_read",
             Self::Replaced => "replaced",
@@ -301,4 +312,69 @@ pub struct Control {
     pub total_reads: u64,
     /// From 0 to 1; `None` if there are no reads.
     pub share: Option<f64>,
+}
+
+/// An issuer, or a certificate that an engine has issued.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct IssuedCertificate {
+    /// The path of its mount, with the slash.
+    pub mount: String,
+    /// The serial number, as its engine writes it.
+    pub serial: String,
+    /// `issuer`, `leaf`, or for SSH `host` or `user`.
+    pub kind: String,
+    /// The names for which it is valid.
+    pub names: Vec<String>,
+    /// The role that issued it.
+    pub role: Option<String>,
+    /// The principal that asked for it, if that is known.
+    pub requested_by: Option<String>,
+    /// The start of its validity.
+    pub not_before: String,
+    /// The end of its validity.
+    pub not_after: String,
+    /// The state of its renewal. In an [`Exposure`] it is always `valid`.
+    pub status: CertificateStatus,
+}
+
+impl IssuedCertificate {
+    /// Its serial number, names and end, for a person.
+    pub fn summary(&self) -> String {
+        let names = if self.names.is_empty() { "no particular name".to_owned() } else { self.names.join(", ") };
+        format!("{} for {names}, until {}", self.serial, self.not_after)
+    }
+}
+
+/// The state of a certificate's renewal, the most urgent first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum CertificateStatus {
+    /// It has ended without a replacement.
+    Expired,
+    /// It should have been replaced by now.
+    Due,
+    /// Its renewal is not yet due.
+    Valid,
+    /// It lives at most a week, and is never due.
+    ShortLived,
+    /// Each of its names has a certificate that ends later, or it is an issuer that no longer signs.
+    Replaced,
+}
+
+impl CertificateStatus {
+    /// Its name in the API.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Expired => "expired",
+            Self::Due => "due",
+            Self::Valid => "valid",
+            Self::ShortLived => "short_lived",
+            Self::Replaced => "replaced",
+        }
+    }
+
+    /// Whether it counts for the alert.
+    pub const fn needs_attention(self) -> bool {
+        matches!(self, Self::Expired | Self::Due)
+    }
 }

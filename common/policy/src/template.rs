@@ -89,7 +89,8 @@ pub(crate) fn render<'a>(path: &'a str, subject: &Subject) -> Result<Rendered<'a
 }
 
 impl Subject {
-    fn value(&self, directive: &str) -> Option<&str> {
+    /// The value of a directive, such as `identity.entity.name`.
+    pub fn value(&self, directive: &str) -> Option<&str> {
         let directive = directive.strip_prefix("identity.")?;
         if let Some(of_entity) = directive.strip_prefix("entity.") {
             let entity = self.entity.as_ref()?;

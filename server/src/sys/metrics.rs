@@ -186,7 +186,7 @@ fn text(worker: &Worker, cluster: Option<&ClusterHealth>) -> Result<String, Refu
     collector.break_glass(worker, &gauges);
     collector.grants(worker, &totals, &gauges);
     collector.providers(worker, &totals);
-    collector.certificates(app);
+    collector.certificates(app, &gauges);
     collector.key_services(worker);
     collector.traces(app);
     let mut text = String::new();
@@ -322,7 +322,10 @@ impl Collector {
         self.counter("bodies_refused", "Requests rejected for lack of memory for their body", refused.bodies.get());
     }
 
-    fn certificates(&mut self, app: &App) {
+    fn certificates(&mut self, app: &App, gauges: &Gauges) {
+        let due =
+            [([("kind", "issuer")], gauges.certificates.issuers), ([("kind", "leaf")], gauges.certificates.leaves)];
+        self.gauges("certificates_due", "Issued certificates that end soon and were not replaced", due);
         let expiries = Family::<Labels, Gauge>::default();
         let node = app.cluster.trust().map(|trust| trust.certificate().info.until_s);
         let api = app.tls.not_after_s();

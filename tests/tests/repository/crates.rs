@@ -60,6 +60,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ),
     ("server/engines/pki", &["server/features/approvals", "server/engines/leases"]),
     ("server/engines/transit", &["crypto/transit", "server/features/approvals"]),
+    ("server/engines/ssh", &["server/features/approvals"]),
     ("server/features/rotation", &["server/engines/database", "server/engines/secrets"]),
     (
         "server/features/execute",
@@ -99,6 +100,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
             "server/operations/sinks",
             "server/engines/pki",
             "server/engines/transit",
+            "server/engines/ssh",
         ],
     ),
     ("sdk/base", &["common/api", "crypto/dpop", "common/trust"]),

@@ -111,7 +111,7 @@ fn foreign_plugin(connection: &Value) -> Option<String> {
     (!PLUGINS.contains(&plugin)).then(|| format!("Keyward has no {plugin}; keep a Vault or OpenBao for it"))
 }
 
-fn body(definition: &Definition) -> Result<Value, Error> {
+pub(super) fn body(definition: &Definition) -> Result<Value, Error> {
     serde_json::from_slice(definition.body.expose())
         .map_err(|_| Error::Snapshot(format!("{} of the snapshot cannot be read", definition.path)))
 }

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 
 use keyward_api::break_glass::{ReportRow, Rotation, State};
 use keyward_api::reports::{
-    Control, Denials, Exposure, ExposureStatus, OwnerRotations, PrincipalReads, SecretAge, SecretReads, UnownedSecret,
-    UnreadSecret,
+    Control, Denials, Exposure, ExposureStatus, IssuedCertificate, OwnerRotations, PrincipalReads, SecretAge,
+    SecretReads, UnownedSecret, UnreadSecret,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -14,6 +14,8 @@ use serde::de::DeserializeOwned;
 /// A row of a report.
 pub(super) trait Row: Serialize + DeserializeOwned + 'static {
     const COLUMNS: &'static [Column<Self>];
+    /// The things that the report has checked.
+    const CHECKED: &'static str = "Secrets";
 
     /// A line below the table that sums up the rows.
     fn conclusion(_: &[Self]) -> Option<String> {
@@ -133,7 +135,10 @@ impl Row for OwnerRotations {
 
 impl Row for Exposure {
     const COLUMNS: &'static [Column<Self>] = &[
-        ("secret", "Secret", |row| name(&row.secret)),
+        ("secret", "Secret", |row| match &row.certificate {
+            Some(certificate) => Cell::Name(format!("{}: {}", row.secret, certificate.summary()).into()),
+            None => name(&row.secret),
+        }),
         ("version", "Version", |row| or_empty(row.version, Cell::Number)),
         ("owner", "Owner", |row| or_empty(row.owner.as_deref(), name)),
         ("classification", "Class", |row| or_empty(row.classification, class)),
@@ -150,6 +155,20 @@ impl Row for Exposure {
             if replaced > 0 { format!(", including {replaced} that could not be compared") } else { String::new() };
         Some(format!("Not yet rotated: {count} of {}{doubt}", rows.len()))
     }
+}
+
+impl Row for IssuedCertificate {
+    const CHECKED: &'static str = "Certificates";
+    const COLUMNS: &'static [Column<Self>] = &[
+        ("names", "Names", |row| Cell::Name(row.names.join(", ").into())),
+        ("kind", "Kind", |row| Cell::Word(&row.kind)),
+        ("status", "Status", |row| Cell::Word(row.status.name())),
+        ("not_after", "Ends", |row| Cell::Word(&row.not_after)),
+        ("requested_by", "Asked for by", |row| or_empty(row.requested_by.as_deref(), name)),
+        ("mount", "Mount", |row| name(&row.mount)),
+        ("role", "Role", |row| or_empty(row.role.as_deref(), name)),
+        ("serial", "Serial", |row| name(&row.serial)),
+    ];
 }
 
 impl Row for Control {

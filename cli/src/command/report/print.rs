@@ -63,7 +63,7 @@ fn facts<R: Row>(summary: &Summary, rows: &[R]) -> Vec<String> {
         } else {
             Some(format!("Rows: the first {} of {}", rows.len(), summary.total))
         },
-        Some(format!("Secrets checked: {}", summary.checked)),
+        Some(format!("{} checked: {}", R::CHECKED, summary.checked)),
         summary.since.as_ref().map(|since| format!("Period: {since} to {}", summary.generated_at)),
         summary.counted_since.as_ref().map(|since| format!("Counts exist since: {since}")),
     ];

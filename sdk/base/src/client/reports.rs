@@ -49,7 +49,7 @@ impl Client {
         after: Option<&str>,
         limit: usize,
     ) -> Result<Report<R>, Error> {
-        let (Query { since, prefix, owner, by, principal, shadow }, limit) =
+        let (Query { since, prefix, owner, by, principal, shadow, expiring, due }, limit) =
             (*query, limit.min(PAGE_ROWS_MAX).to_string());
         let parameters = [
             ("by", by),
@@ -58,6 +58,8 @@ impl Client {
             ("prefix", prefix),
             ("owner", owner),
             ("shadow", shadow.then_some("true")),
+            ("expiring", expiring),
+            ("due", due.then_some("true")),
             ("after", after),
             ("limit", Some(limit.as_str())),
         ];

@@ -8,6 +8,7 @@ mod logins;
 mod objects;
 pub(super) mod people;
 mod pki;
+mod ssh;
 mod tenants;
 mod transit;
 
@@ -39,6 +40,7 @@ const KINDS: &[&[Kind]] = &[
     database::KINDS,
     pki::KINDS,
     transit::KINDS,
+    ssh::KINDS,
     egress::KINDS,
     tenants::KINDS,
     super::secret::KINDS,

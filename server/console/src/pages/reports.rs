@@ -115,6 +115,7 @@ async fn fragment(context: &Context) -> Outcome {
         Kind::RotationsBySecret | Kind::Stale => show::<api::SecretAge>(context, &query).await,
         Kind::Unowned => show::<api::UnownedSecret>(context, &query).await,
         Kind::Unread => show::<api::UnreadSecret>(context, &query).await,
+        Kind::Certificates => show::<api::IssuedCertificate>(context, &query).await,
         Kind::Exposure => show::<api::Exposure>(context, &query).await,
     }
 }

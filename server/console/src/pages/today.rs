@@ -1,6 +1,7 @@
 //! Today: only what needs attention. Each part states either its items, or what it has checked.
 
 mod approvals;
+mod certificates;
 mod denials;
 mod health;
 mod rotations;
@@ -21,6 +22,9 @@ pub(super) const ROUTES: &[Route] = &[
     Route::get("today", |context| Box::pin(page(context))),
     Route::get("today-rotations", |context| {
         Box::pin(async { Reply::fragment(&Part::or_failed("Rotations", rotations::part(context).await)) })
+    }),
+    Route::get("today-certificates", |context| {
+        Box::pin(async { Reply::fragment(&Part::or_failed("Certificates", certificates::part(context).await)) })
     }),
     Route::get("today-denials", |context| {
         Box::pin(async { Reply::fragment(&Part::or_failed("Denials", denials::part(context).await)) })

@@ -26,7 +26,7 @@ label! {
         StoreOther = "store.other", Cubbyhole = "cubbyhole", Credentials = "database.creds",
         Database = "database.other", Login = "login", Token = "token", Auth = "auth", Identity = "identity",
         Grants = "grants", Leases = "leases", Policies = "policies", Rotations = "rotations", Execute = "execute",
-        BreakGlass = "break_glass", Transit = "transit", Pki = "pki", Authzen = "authzen",
+        BreakGlass = "break_glass", Transit = "transit", Pki = "pki", Ssh = "ssh", Authzen = "authzen",
         Bulk = "bulk", Events = "events", Sdk = "sdk", Audit = "audit", Reports = "reports", Health = "sys.health",
         Metrics = "sys.metrics", Backup = "sys.backup", Sys = "sys.other", Api = "api", Console = "console",
         Aws = "aws", Unknown = "unknown",

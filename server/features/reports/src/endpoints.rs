@@ -13,7 +13,7 @@ use keyward_wire::response::ApiResponse;
 use crate::input::{GroupBy, Input, Kind};
 use crate::selection::Selection;
 use crate::turns::Turns;
-use crate::{ages, break_glass, denied, exposure, pages, reads, unread};
+use crate::{ages, break_glass, certificates, denied, exposure, pages, reads, unread};
 
 macro_rules! endpoint {
     ($name:literal, $kind:ident) => {
@@ -45,6 +45,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
     endpoint!("exposure", Exposure),
     endpoint!("controls", Controls),
     endpoint!("break-glass", BreakGlass),
+    endpoint!("certificates", Certificates),
 ];
 
 async fn respond(context: &Context<'_>, name: &'static str, kind: Kind) -> Result<ApiResponse, Refusal> {
@@ -66,6 +67,7 @@ async fn respond(context: &Context<'_>, name: &'static str, kind: Kind) -> Resul
         (Kind::Reads, _) => reads::by_secret(&selection).await,
         (Kind::Controls, _) => reads::controls(&selection).await,
         (Kind::BreakGlass, _) => Box::pin(break_glass::report(context, &selection)).await,
+        (Kind::Certificates, _) => Box::pin(certificates::report(&selection, &input)).await,
         (Kind::Denied, _) => denied::report(&selection, input.shadow).await,
         (Kind::Unread, _) => unread::report(&selection).await,
         (Kind::Stale, _) => ages::stale(&selection).await,

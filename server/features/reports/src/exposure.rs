@@ -1,6 +1,7 @@
 //! `exposure`: the versions that a principal read, and whether they still work. In doubt, a value needs a rotation.
 
 mod compare;
+mod held;
 mod principal;
 mod status;
 
@@ -14,6 +15,7 @@ use keyward_model::Timestamp;
 use keyward_usage::{Coverage, Query};
 
 use self::compare::Replaced;
+use self::held::Held;
 use self::principal::PrincipalMatcher;
 use self::status::Leases;
 use crate::counted::{self, Read};
@@ -34,10 +36,12 @@ pub(crate) async fn report(selection: &Selection<'_>, principal: &str) -> Result
     let mut walk = Walk::new(selection);
     let (counts, coverage) = counted::fetch(&mut walk, selection.query(wanted.subjects())).await?;
     let leases = Leases::of(selection, &counts).await?;
+    let mut held = Held::find(selection, &wanted).await?;
     let (mut found, mut maybe_read) = (Vec::<Found>::new(), Vec::new());
     counted::join(walk, counts, |read| {
         for reader in &read.counts.readers {
-            let status = status::of(selection, &leases, &read, reader)?;
+            let status =
+                held.status(selection, &read).map_or_else(|| status::of(selection, &leases, &read, reader), Ok)?;
             let row = row(&read, reader.version.number, status, reader.reads, reader.last_read);
             let replaced = match (status, read.stored) {
                 (
@@ -62,12 +66,15 @@ pub(crate) async fn report(selection: &Selection<'_>, principal: &str) -> Result
     if !wanted.is_among(&known) && selection.since.is_some() {
         known = earlier_subjects(selection, &wanted).await?;
     }
+    known.extend(held.subjects().filter(|subject| wanted.may_be(subject)).map(Arc::<str>::from));
+    head.summary.gaps.append(&mut held.visible.hidden);
     let principals = wanted.choose(&known, !maybe_read.is_empty(), &mut head.summary)?;
     head.summary.gaps.extend(principal::gaps(selection, &principals, &known)?);
     found.retain(|found| principals.iter().any(|name| **name == *found.subject));
     let replaced = found.iter_mut().filter_map(|found| Some((&mut found.row, found.replaced.as_ref()?))).collect();
     compare::all(selection, replaced).await?;
     let mut rows = merge(found.into_iter().map(|found| found.row), principals.len());
+    held.add_rows(&wanted, &principals, &mut rows);
     rows.append(&mut maybe_read);
     add_notes(&mut head, &rows, &coverage, selection.start());
     head.summary.principals = principals;
@@ -104,6 +111,7 @@ fn row(read: &Read<'_>, version: u64, status: ExposureStatus, reads: u64, last_r
         needs_rotation: status.needs_rotation(),
         reads,
         last_read: time(last_read),
+        certificate: None,
     }
 }
 

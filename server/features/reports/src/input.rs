@@ -27,6 +27,7 @@ pub(crate) enum Kind {
     Exposure,
     Controls,
     BreakGlass,
+    Certificates,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -46,6 +47,9 @@ pub(crate) struct Input {
     pub(crate) principal: String,
     /// Whether `denied` lists the refusals of shadow mode instead.
     pub(crate) shadow: bool,
+    /// The latest end of the certificates to list.
+    pub(crate) expiring: Option<Timestamp>,
+    pub(crate) due: bool,
     pub(crate) after: Option<String>,
     pub(crate) limit: usize,
 }
@@ -57,6 +61,7 @@ impl Input {
             Kind::Exposure => &["principal", "since", "owner"],
             Kind::Denied => &["since", "owner", "shadow"],
             Kind::Unread | Kind::Stale | Kind::Controls | Kind::BreakGlass => &["since", "owner"],
+            Kind::Certificates => &["expiring", "due"],
             Kind::Unowned => &[],
         };
         let known = [own, &["prefix", "limit", "after"][..]].concat();
@@ -78,17 +83,17 @@ impl Input {
         };
         let since = match (text("since")?, kind) {
             (Some(since), _) => Some(start(pasted(&since), now)?),
-            (None, Kind::Stale | Kind::Unowned | Kind::Exposure) => None,
+            (None, Kind::Stale | Kind::Unowned | Kind::Exposure | Kind::Certificates) => None,
             (None, _) => Some(now.plus_seconds(-DEFAULT_DAYS * DAY_S)),
         };
         let (after, principal) = (text("after")?, text("principal")?.unwrap_or_default());
         if kind == Kind::Exposure && after.is_none() && !(1..=PRINCIPAL_BYTES_MAX).contains(&principal.len()) {
             return Err(Refusal::malformed(format!("`principal` must have 1 to {PRINCIPAL_BYTES_MAX} bytes")));
         }
-        let shadow = match text("shadow")?.as_deref().map(pasted) {
-            None | Some("false") => false,
-            Some("true") => true,
-            Some(_) => return Err(Refusal::malformed("`shadow` must be true or false")),
+        let flag = |name: &str| match text(name)?.as_deref().map(pasted) {
+            None | Some("false") => Ok(false),
+            Some("true") => Ok(true),
+            Some(_) => Err(Refusal::malformed(format!("`{name}` must be true or false"))),
         };
         let limit = text("limit")?.map_or(Some(DEFAULT_PAGE_ROWS), |limit| limit.parse().ok());
         let limit = limit.filter(|limit| (1..=PAGE_ROWS_MAX).contains(limit));
@@ -98,7 +103,9 @@ impl Input {
             owner: text("owner")?,
             by,
             principal,
-            shadow,
+            shadow: flag("shadow")?,
+            expiring: text("expiring")?.map(|within| end(pasted(&within), now)).transpose()?,
+            due: flag("due")?,
             after,
             limit: limit.ok_or_else(|| Refusal::malformed(format!("`limit` must be from 1 to {PAGE_ROWS_MAX}")))?,
         })
@@ -108,15 +115,24 @@ impl Input {
 /// Parses a time, a date, or a duration before now.
 fn start(text: &str, now: Timestamp) -> Result<Timestamp, Refusal> {
     let time = Timestamp::parse_rfc3339(text).or_else(|| Timestamp::parse_rfc3339(&format!("{text}T00:00:00Z")));
-    // A bare number would be seconds, where people mean days or a year.
-    let ago = duration::parse(text).ok().filter(|nanos| *nanos > 0 && text.ends_with(char::is_alphabetic));
-    match time.or_else(|| ago.map(|nanos| Timestamp(now.0.saturating_sub(nanos)))) {
+    match time.or_else(|| nanoseconds(text).map(|nanos| Timestamp(now.0.saturating_sub(nanos)))) {
         Some(start) if start > now => Err(Refusal::malformed("`since` is in the future")),
         Some(start) => Ok(start.max(Timestamp(0))),
         None => Err(Refusal::malformed(
             "`since` must be a duration like 30d or 12h, a date like 2026-01-31, or a time like 2026-01-31T08:00:00Z",
         )),
     }
+}
+
+/// Parses a duration after now.
+fn end(text: &str, now: Timestamp) -> Result<Timestamp, Refusal> {
+    let nanos = nanoseconds(text).ok_or(Refusal::malformed("`expiring` must be a duration like 30d or 12h"))?;
+    Ok(Timestamp(now.0.saturating_add(nanos)))
+}
+
+/// A bare number would be seconds, where people mean days or a year.
+fn nanoseconds(text: &str) -> Option<i64> {
+    duration::parse(text).ok().filter(|nanos| *nanos > 0 && text.ends_with(char::is_alphabetic))
 }
 
 /// The path of a prefix that is a path or a URI.

@@ -7,11 +7,12 @@
 //! |---|---|
 //! | `endpoints`, `input`, `turns` | the routes, their parameters, and the limit of reports at a time |
 //! | `selection`, `walk`, `counted` | the secrets that the caller asked for and may see; their reads |
-//! | `reads`, `denied`, `unread`, `ages`, `exposure`, `break_glass` | the reports |
+//! | `reads`, `denied`, `unread`, `ages`, `exposure`, `break_glass`, `certificates` | the reports |
 //! | `output`, `pages` | order and encoding; results that are kept for further pages |
 
 mod ages;
 mod break_glass;
+mod certificates;
 mod counted;
 mod denied;
 mod endpoints;
@@ -25,5 +26,6 @@ mod turns;
 mod unread;
 mod walk;
 
+pub use self::certificates::census::CertificateCensus;
 pub use self::endpoints::ENDPOINTS;
 pub use self::pages::PAGE;

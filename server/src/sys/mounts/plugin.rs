@@ -9,7 +9,7 @@ const UNSUPPORTED_AUTH_METHODS: [&str; 11] =
     ["alicloud", "aws", "azure", "cf", "gcp", "github", "kerberos", "ldap", "oci", "okta", "radius"];
 
 /// Secrets engines that are built into Vault or OpenBao but not into Keyward.
-const UNSUPPORTED_ENGINES: [&str; 19] = [
+const UNSUPPORTED_ENGINES: [&str; 18] = [
     "ad",
     "alicloud",
     "aws",
@@ -24,7 +24,6 @@ const UNSUPPORTED_ENGINES: [&str; 19] = [
     "openldap",
     "pki",
     "rabbitmq",
-    "ssh",
     "terraform",
     "totp",
     "transform",

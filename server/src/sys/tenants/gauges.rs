@@ -11,8 +11,10 @@ use keyward_core::error::Refusal;
 use keyward_core::runtime::app::App;
 use keyward_core::runtime::state::NodeState;
 use keyward_core::runtime::worker::Worker;
+use keyward_core::tables::mounts::MountTable;
 use keyward_leases::status::Totals;
 use keyward_model::{Id, Table, Timestamp};
+use keyward_reports::CertificateCensus;
 use keyward_state::error::storage;
 use keyward_state::tenant::counts::Counts;
 use keyward_state::tenant::directory::{self, Status};
@@ -43,6 +45,7 @@ pub(crate) struct Gauges {
     pub(crate) notifications_queued: u64,
     pub(crate) notifications_oldest_s: u64,
     pub(crate) notifications_dropped: u64,
+    pub(crate) certificates: CertificateCensus,
     /// This and the following numbers leave out `default`.
     pub(crate) grants: u64,
     pub(crate) tenants: u64,
@@ -67,6 +70,14 @@ struct Values {
 
 /// Measures the tenants whose values may have changed. `worker` is that of `default`.
 pub(crate) async fn refresh(worker: &Worker) {
+    if let Some(worker) = worker.handle().filter(|_| has_certificates(worker)) {
+        let count = tokio::task::spawn_local(async move {
+            if let Err(error) = CertificateCensus::take(&worker).await {
+                tracing::warn!(%error, "the gauge of certificates keeps its last value");
+            }
+        });
+        tokio::time::timeout(WAIT_MAX, count).await.ok();
+    }
     let cache = worker.app.state::<Cache>();
     let has_work = !cache.lock().by_tenant.is_empty() || directory::has_tenants(worker.reader()).unwrap_or(false);
     let Some(worker) = worker.handle().filter(|_| has_work && !worker.app.barrier.is_sealed()) else { return };
@@ -78,6 +89,9 @@ pub(crate) fn total(worker: &Worker) -> Gauges {
     let mut total = Gauges::default();
     // If the node is sealed or the state unreadable, other metrics report it.
     total.read(worker).ok();
+    if has_certificates(worker) {
+        total.certificates = CertificateCensus::last(&worker.app);
+    }
     for (_, gauges) in worker.app.state::<Cache>().lock().by_tenant.values() {
         total.add(gauges);
     }
@@ -91,6 +105,7 @@ pub(super) fn attention(app: &App, id: Id) -> Option<Vec<&'static str>> {
     let subjects = [
         ("approvals", gauges.approvals_oldest_s + gauges.rollbacks_overdue),
         ("break_glass", gauges.emergencies_active + gauges.emergencies_overdue),
+        ("certificates", gauges.certificates.issuers + gauges.certificates.leaves),
         ("hooks", app.loaded_tenant(id).map_or(0, |tenant| keyward_rotation::hooks::failing(&tenant))),
         ("leases", gauges.revoking()),
         ("limits", gauges.near_limit),
@@ -98,6 +113,10 @@ pub(super) fn attention(app: &App, id: Id) -> Option<Vec<&'static str>> {
         ("rotations", keyward_rotation::schedules::tenant_census(app, id).late()),
     ];
     Some(subjects.into_iter().filter(|(_, count)| *count > 0).map(|(name, _)| name).collect())
+}
+
+fn has_certificates(worker: &Worker) -> bool {
+    worker.tables().is_ok_and(|tables| CertificateCensus::applies_to(&tables.mounts))
 }
 
 async fn measure_outdated(worker: Rc<Worker>) {
@@ -124,6 +143,9 @@ async fn measure(worker: &Worker, id: Id) -> Result<Option<Gauges>, Refusal> {
         }
         let (first, after) = grants::count_page(&tenant, None)?;
         gauges.grants = first + grants::count_after(&tenant, after).await?;
+        if has_certificates(&tenant) {
+            gauges.certificates = CertificateCensus::take(&tenant).await?;
+        }
     }
     Ok(Some(gauges))
 }
@@ -137,7 +159,8 @@ fn measure_unloaded(worker: &Worker, id: Id) -> Result<Option<(Gauges, bool)>, R
     let is_near = |used: u64, limit: u64| limit > 0 && used.saturating_mul(100) >= limit.saturating_mul(NEAR_PERCENT);
     let is_near_limit = is_near(Size::load(&keys, &reader)?.bytes(), record.settings.bytes_max.unwrap_or(0))
         || counts.named().into_iter().zip(limits.named()).any(|((_, used), (_, limit))| is_near(*used, *limit));
-    let mut has_features = false;
+    let mut has_features = reader.has_child(Table::Entries, &[]).map_err(storage)?
+        && CertificateCensus::applies_to(&MountTable::load(&keys, &reader, &worker.app)?);
     for table in [Table::Works, Table::Leases, Table::Grants, Table::PolicySets] {
         has_features |= reader.has_child(table, &[]).map_err(storage)?;
     }
@@ -184,6 +207,8 @@ impl Gauges {
         self.notifications_queued += other.notifications_queued;
         self.notifications_oldest_s = self.notifications_oldest_s.max(other.notifications_oldest_s);
         self.notifications_dropped += other.notifications_dropped;
+        self.certificates.issuers += other.certificates.issuers;
+        self.certificates.leaves += other.certificates.leaves;
         self.grants += other.grants;
         self.tenants += other.tenants;
         self.suspended += other.suspended;
@@ -212,7 +237,9 @@ impl Cache {
         }
         outdated.extend(&values.failed);
         for (id, (at, gauges)) in &values.by_tenant {
-            if gauges.changes_with_time() && (loaded.contains(id) || now_s.abs_diff(at.seconds()) >= AGE_MAX_S) {
+            let is_old = loaded.contains(id) || now_s.abs_diff(at.seconds()) >= AGE_MAX_S;
+            let is_census_due = gauges.certificates.next_at.is_some_and(|next| next.seconds() <= now_s);
+            if is_census_due || (is_old && gauges.changes_with_time()) {
                 outdated.insert(*id);
             }
         }

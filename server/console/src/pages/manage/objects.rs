@@ -32,7 +32,12 @@ pub(super) const KINDS: &[Kind] = &[Kind {
             Field::choice(
                 "type",
                 "Type",
-                &[("database", "Database accounts"), ("transit", "Transit keys"), ("pki", "X.509 certificates")],
+                &[
+                    ("database", "Database accounts"),
+                    ("transit", "Transit keys"),
+                    ("ssh", "SSH certificates"),
+                    ("pki", "X.509 certificates"),
+                ],
             ),
             Field::text("description", "Description"),
             OTHERS,

@@ -28,11 +28,12 @@ pub(super) enum Kind {
     Unowned,
     Unread,
     Exposure,
+    Certificates,
 }
 
 impl Kind {
     /// In the order of the tabs. The first of a name is its default grouping.
-    const ALL: [Self; 10] = [
+    const ALL: [Self; 11] = [
         Self::ReadsByPrincipal,
         Self::ReadsBySecret,
         Self::Denied,
@@ -43,6 +44,7 @@ impl Kind {
         Self::Stale,
         Self::Unread,
         Self::Unowned,
+        Self::Certificates,
     ];
 
     /// Its name in the API, its `by`, and its title.
@@ -58,6 +60,7 @@ impl Kind {
             Self::Unowned => ("unowned", "", "Unowned"),
             Self::Unread => ("unread", "", "Unread"),
             Self::Exposure => ("exposure", "", "Exposure"),
+            Self::Certificates => ("certificates", "", "Certificates"),
         }
     }
 
@@ -85,6 +88,7 @@ impl Kind {
             Self::Unowned => "Secrets without an owning team.",
             Self::Unread => "Secrets that existed for the whole period, and that nobody read in it.",
             Self::Exposure => "The versions that one principal read, and which to rotate if its login has leaked.",
+            Self::Certificates => "Issuers and certificates, first those that end without a replacement.",
         }
     }
 
@@ -100,24 +104,25 @@ impl Kind {
             Self::Stale => "No value is too old. To find values without a maximum age, choose a period.",
             Self::Unowned => "No secret without an owner was found.",
             Self::Unread => "No unread secret is as old as the period. Try a shorter one.",
+            Self::Certificates => "No PKI or SSH engine has a valid certificate that you may list.",
         }
     }
 
     const fn default_period(self) -> &'static str {
         match self {
             Self::Unread => "90d",
-            Self::Stale | Self::Unowned | Self::Exposure => "",
+            Self::Stale | Self::Unowned | Self::Exposure | Self::Certificates => "",
             _ => "30d",
         }
     }
 
     /// Whether it has the filters for period and owner.
     pub(super) fn has_period(self) -> bool {
-        self != Self::Unowned
+        !matches!(self, Self::Unowned | Self::Certificates)
     }
 
     pub(super) const fn has_principal(self) -> bool {
-        matches!(self, Self::ReadsByPrincipal | Self::Denied | Self::BreakGlass | Self::Exposure)
+        matches!(self, Self::ReadsByPrincipal | Self::Denied | Self::BreakGlass | Self::Exposure | Self::Certificates)
     }
 }
 

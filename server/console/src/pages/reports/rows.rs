@@ -2,8 +2,8 @@
 
 use keyward_api::break_glass::{self, Outcome, Rotation, State};
 use keyward_api::reports::{
-    Denials, Exposure, ExposureStatus, OwnerRotations, PrincipalReads, SecretAge, SecretReads, UnownedSecret,
-    UnreadSecret,
+    CertificateStatus, Denials, Exposure, ExposureStatus, IssuedCertificate, OwnerRotations, PrincipalReads, SecretAge,
+    SecretReads, UnownedSecret, UnreadSecret,
 };
 use keyward_api::schedules::RotationStatus;
 use serde::de::DeserializeOwned;
@@ -334,6 +334,7 @@ fn exposure_status(status: ExposureStatus) -> &'static str {
         ExposureStatus::Copied => "Was copied to another secret",
         ExposureStatus::Deleted => "Was deleted, not replaced",
         ExposureStatus::Leased => "Has a lease",
+        ExposureStatus::Certificate => "Is a valid certificate",
         ExposureStatus::Unknown => "Unknown",
         ExposureStatus::MaybeRead => "May have been read",
         ExposureStatus::Replaced => "Was replaced, not compared",
@@ -359,7 +360,8 @@ impl Row for Exposure {
             links.secret(&self.secret),
             Cell::optional(self.version.map(|version| version.to_string()).as_deref()),
             Cell::optional(self.owner.as_deref()),
-            Cell::text(exposure_status(self.status)),
+            Cell::text(exposure_status(self.status))
+                .note(self.certificate.as_ref().map(|it| it.summary()).unwrap_or_default()),
             if self.needs_rotation {
                 Cell::styled("badge warn", "rotate")
             } else {
@@ -376,5 +378,35 @@ impl Row for Exposure {
             Chart::new("Most read", rows.iter().map(|row| (row.secret.as_str(), row.reads))),
             Chart::new("To rotate after a leak, by owner", exposed).with_tone("warn"),
         ]
+    }
+}
+
+impl Row for IssuedCertificate {
+    const COLUMNS: &'static [Column] =
+        &[("Names", ""), ("Kind", ""), ("Mount", ""), ("Asked for by", ""), ("State", ""), ("Ends", "")];
+
+    fn cells(&self, links: &Links<'_>) -> Vec<Cell> {
+        let class = match self.status {
+            CertificateStatus::Expired => "badge bad",
+            CertificateStatus::Due => "badge warn",
+            CertificateStatus::Valid => "badge ok",
+            CertificateStatus::ShortLived | CertificateStatus::Replaced => "badge",
+        };
+        vec![
+            Cell::styled("mono", self.names.join(", ")).note(&self.serial),
+            Cell::text(&self.kind),
+            Cell::styled("mono", &self.mount).note(self.role.as_deref().unwrap_or_default()),
+            self.requested_by.as_ref().map_or_else(|| Cell::optional(None), |name| links.principal(name)),
+            Cell::styled(class, words(self.status.name())),
+            Cell::time(&self.not_after),
+        ]
+    }
+
+    fn charts(_: &[Self]) -> Vec<Chart> {
+        Vec::new()
+    }
+
+    fn principal(&self) -> &str {
+        self.requested_by.as_deref().unwrap_or_default()
     }
 }

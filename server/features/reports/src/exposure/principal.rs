@@ -6,6 +6,7 @@ use std::sync::Arc;
 use keyward_api::reports::Summary;
 use keyward_core::error::Refusal;
 use keyward_core::identity::subjects::rows::{self, StateView};
+use keyward_core::pipeline::certificates::Requester;
 use keyward_model::Id;
 use keyward_model::text::pasted;
 use keyward_policy::Operation;
@@ -26,6 +27,7 @@ pub(super) struct PrincipalMatcher {
 
 #[derive(Default)]
 struct Resolved {
+    entity: Option<Id>,
     subjects: Vec<String>,
     /// The auth mounts at which an entity may be counted under a role that its alias does not name, each with the
     /// subject that it has there otherwise.
@@ -56,6 +58,18 @@ impl PrincipalMatcher {
         resolved.any(|subject| known.contains(subject.as_str())) || known.iter().any(|subject| self.is_called(subject))
     }
 
+    /// Whether this subject can be chosen.
+    pub(super) fn may_be(&self, subject: &str) -> bool {
+        self.is_called(subject)
+            || self.resolved.iter().flat_map(|resolved| &resolved.subjects).any(|own| own == subject)
+    }
+
+    /// Whether it means the entity that has or created the requester's token.
+    pub(super) fn is_entity(&self, requester: &Requester) -> bool {
+        let entity = self.resolved.as_ref().and_then(|resolved| resolved.entity);
+        entity.is_some() && [requester.entity, requester.creator].contains(&entity)
+    }
+
     /// Chooses the subjects, and adds to the summary what a reader must know about the choice. `known` are subjects
     /// that read visible secrets; `some_dropped` says that there were more.
     pub(super) fn choose(
@@ -71,7 +85,7 @@ impl PrincipalMatcher {
             return Ok(vec![self.name.clone()]);
         }
         match (&self.resolved, called.as_slice()) {
-            (Some(Resolved { subjects, by_role }), _)
+            (Some(Resolved { subjects, by_role, .. }), _)
                 if called.iter().all(|name| subjects.iter().any(|own| own == name)) =>
             {
                 for (mount, subject) in by_role {
@@ -179,7 +193,7 @@ fn entity(selection: &Selection<'_>, text: &str) -> Result<Option<Resolved>, Ref
         None => rows::entity_named(view, text)?,
     };
     let Some(entity) = entity else { return Ok(None) };
-    let mut resolved = Resolved::default();
+    let mut resolved = Resolved { entity: Some(entity.id), ..Resolved::default() };
     for alias in rows::aliases_of(view, entity.id)? {
         let Some(mount) = tables.mounts.iter().find(|mount| mount.id == alias.place.mount) else {
             resolved.by_role.push((alias.place.accessor, None));

@@ -1,0 +1,235 @@
+//! Generates and reads keys, and signs with them. No I/O.
+
+use aws_lc_rs::encoding::AsDer as _;
+use aws_lc_rs::rand::SystemRandom;
+use aws_lc_rs::rsa::KeySize;
+use aws_lc_rs::signature::{RSA_PKCS1_SHA256, RSA_PKCS1_SHA512};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use keyward_api::Hidden;
+use keyward_core::error::Refusal;
+use keyward_model::Entropy;
+use rsa::pkcs1::EncodeRsaPrivateKey as _;
+use rsa::pkcs8::{DecodePrivateKey as _, LineEnding};
+use russh::keys::signature::{self, Signer};
+use russh::keys::ssh_key::private::{Ed25519Keypair, KeypairData, RsaKeypair};
+use russh::keys::ssh_key::public::KeyData;
+use russh::keys::ssh_key::{self, Mpint, Signature};
+use russh::keys::{Algorithm, Certificate, EcdsaCurve, HashAlg, PrivateKey, PublicKey, decode_secret_key};
+use zeroize::Zeroizing;
+
+/// The longest text of a key. A private RSA key of 8192 bits has under 7 KiB.
+const KEY_BYTES_MAX: usize = 16 << 10;
+
+/// A key pair as text.
+#[derive(Debug)]
+pub struct KeyPair {
+    /// One line, as in `authorized_keys`.
+    pub public: String,
+    /// In PEM form, without a passphrase.
+    pub private: Hidden,
+}
+
+/// The type of a key to generate, with its bits.
+#[derive(Clone, Copy)]
+pub(crate) enum KeyType {
+    Rsa(i64),
+    Ecdsa(i64),
+    Ed25519,
+}
+
+/// A private key, with the hash for RSA. `None` is SHA-1.
+pub(crate) struct SigningKey {
+    key: PrivateKey,
+    hash: Option<HashAlg>,
+}
+
+/// Whether the text is a certificate with an extension, such as the one that permits a terminal.
+pub fn has_extensions(certificate: &str) -> bool {
+    Certificate::from_openssh(certificate.trim()).is_ok_and(|certificate| !certificate.extensions().is_empty())
+}
+
+impl KeyType {
+    pub(crate) fn parse(name: &str, bits: i64) -> Result<Self, Refusal> {
+        let refused = |text: String| Err(Refusal::MalformedAs500(text.into()));
+        match (name, bits) {
+            ("rsa" | "ssh-rsa", 0) => Ok(Self::Rsa(4096)),
+            ("rsa" | "ssh-rsa", 2048 | 3072 | 4096 | 8192) => Ok(Self::Rsa(bits)),
+            ("rsa" | "ssh-rsa", ..2048) => {
+                refused(format!("refusing to generate weak {name} key: {bits} bits < 2048 bits"))
+            }
+            ("rsa" | "ssh-rsa", _) => Err(Refusal::malformed("key_bits must be 2048, 3072, 4096 or 8192")),
+            ("ecdsa-sha2-nistp256", _) | ("ec", 0 | 256) => Ok(Self::Ecdsa(256)),
+            ("ecdsa-sha2-nistp384", _) | ("ec", 384) => Ok(Self::Ecdsa(384)),
+            ("ecdsa-sha2-nistp521", _) | ("ec", 521) => Ok(Self::Ecdsa(521)),
+            ("ec", _) => refused(format!("unknown ECDSA key pair algorithm and bits: {name} / {bits}")),
+            ("ed25519" | "ssh-ed25519", _) => Ok(Self::Ed25519),
+            _ => refused(format!("unknown ssh key pair algorithm: {name}")),
+        }
+    }
+
+    /// As [`family`].
+    pub(crate) const fn family(self) -> (&'static str, i64) {
+        match self {
+            Self::Rsa(bits) => ("rsa", bits),
+            Self::Ecdsa(bits) => ("ecdsa", bits),
+            Self::Ed25519 => ("ed25519", 0),
+        }
+    }
+}
+
+impl KeyPair {
+    /// Generates an Ed25519 key.
+    pub fn ed25519(entropy: &dyn Entropy) -> Option<Self> {
+        Self::generate(KeyType::Ed25519, entropy).ok()
+    }
+
+    pub(crate) fn generate(key_type: KeyType, entropy: &dyn Entropy) -> Result<Self, Refusal> {
+        let private = generate_pem(key_type, entropy).ok_or_else(|| Refusal::internal("cannot generate an SSH key"))?;
+        Self::from_private(&private)
+    }
+
+    /// Reads the key of an authority, and derives its public half.
+    pub(crate) fn from_private(text: &str) -> Result<Self, Refusal> {
+        let key = parse_private(text)?;
+        let is_usable = match key.key_data() {
+            KeypairData::Rsa(pair) => rsa_signer(pair).is_some(),
+            KeypairData::Ecdsa(_) | KeypairData::Ed25519(_) => true,
+            _ => false,
+        };
+        let public = PublicKey::from(key.public_key().key_data().clone()).to_openssh().ok().filter(|_| is_usable);
+        let why = "private_key must be an Ed25519 key, an ECDSA key, or an RSA key of 2048 to 8192 bits";
+        Ok(Self { public: public.ok_or(Refusal::malformed(why))? + "\n", private: Hidden::new(text) })
+    }
+
+    /// Takes over the spelling of the public key, which Terraform compares. Returns whether it is the same key.
+    pub(crate) fn adopt_public(&mut self, text: &str) -> bool {
+        // Hosts would trust a key on a second line, too.
+        if text.trim().lines().count() == 1 && text.split_whitespace().take(2).eq(self.public.split_whitespace()) {
+            text.clone_into(&mut self.public);
+        }
+        parse_public(text) == parse_public(&self.public)
+    }
+}
+
+impl SigningKey {
+    /// `algorithm` is a role's `algorithm_signer`.
+    pub(crate) fn new(private: &str, algorithm: &str) -> Result<Self, Refusal> {
+        let key = parse_private(private)?;
+        if algorithm != "default" && !key.key_data().is_rsa() {
+            let text = format!(
+                "failed to generate signed SSH key: sign error: ssh: unsupported signature algorithm \"{algorithm}\" \
+                 for key format \"{}\"",
+                key.algorithm()
+            );
+            return Err(Refusal::MalformedAs500(text.into()));
+        }
+        let hash = match algorithm {
+            "ssh-rsa" => None,
+            "rsa-sha2-512" => Some(HashAlg::Sha512),
+            _ => Some(HashAlg::Sha256),
+        };
+        Ok(Self { key, hash })
+    }
+}
+
+impl From<&SigningKey> for KeyData {
+    fn from(signer: &SigningKey) -> Self {
+        signer.key.public_key().key_data().clone()
+    }
+}
+
+impl Signer<Signature> for SigningKey {
+    fn try_sign(&self, message: &[u8]) -> Result<Signature, signature::Error> {
+        let Some(pair) = self.key.key_data().rsa() else { return self.key.try_sign(message) };
+        let encoding = match self.hash {
+            // AWS-LC, which blinds its operations, does not sign with SHA-1.
+            None => return (pair, self.hash).try_sign(message),
+            Some(HashAlg::Sha512) => &RSA_PKCS1_SHA512,
+            Some(_) => &RSA_PKCS1_SHA256,
+        };
+        let signer = rsa_signer(pair).ok_or_else(signature::Error::new)?;
+        let mut bytes = vec![0; signer.public_modulus_len()];
+        signer.sign(encoding, &SystemRandom::new(), message, &mut bytes).map_err(|_| signature::Error::new())?;
+        Signature::new(Algorithm::Rsa { hash: self.hash }, bytes).map_err(|_| signature::Error::new())
+    }
+}
+
+/// Reads a line of a `.pub` file, or only its base64. The error quotes nothing, since the text may be a private key.
+pub(crate) fn parse_public(text: &str) -> Result<PublicKey, &'static str> {
+    if text.len() > KEY_BYTES_MAX {
+        return Err("it is longer than 16 KiB");
+    }
+    if text.contains("PRIVATE KEY-") {
+        return Err("it is a private key; send the file that ends in .pub");
+    }
+    let encoded = text.trim().split([' ', '\t']).filter(|word| !word.is_empty()).take(2).last().unwrap_or_default();
+    let bytes = STANDARD.decode(encoded.replace(['\r', '\n'], "")).map_err(|_| "illegal base64 data")?;
+    let key = PublicKey::from_bytes(&bytes).map_err(|_| "it is not in the format of OpenSSH")?;
+    if family(&key).0.is_empty() { Err("it is a certificate, or a key of an unknown type") } else { Ok(key) }
+}
+
+/// The name of a key's type in `allowed_user_key_lengths`, and its bits. The name is empty for an unknown type.
+pub(crate) fn family(key: &PublicKey) -> (&'static str, i64) {
+    match key.key_data() {
+        KeyData::Rsa(key) => ("rsa", bits(key.n())),
+        KeyData::Dsa(key) => ("dsa", bits(key.p())),
+        KeyData::Ecdsa(key) if key.curve() == EcdsaCurve::NistP256 => ("ecdsa", 256),
+        KeyData::Ecdsa(key) if key.curve() == EcdsaCurve::NistP384 => ("ecdsa", 384),
+        KeyData::Ecdsa(_) => ("ecdsa", 521),
+        KeyData::SkEcdsaSha2NistP256(_) => ("ecdsa", 256),
+        KeyData::Ed25519(_) | KeyData::SkEd25519(_) => ("ed25519", 0),
+        _ => ("", 0),
+    }
+}
+
+fn bits(number: &Mpint) -> i64 {
+    let mut bytes = number.as_bytes().iter().skip_while(|byte| **byte == 0);
+    let first = bytes.next().map_or(0, |byte| i64::from(byte.ilog2()) + 1);
+    bytes.fold(first, |bits, _| bits + 8)
+}
+
+fn parse_private(text: &str) -> Result<PrivateKey, Refusal> {
+    let refused = |why: &str| Refusal::malformed(format!("Unable to parse private_key as an SSH private key: {why}"));
+    if text.len() > KEY_BYTES_MAX {
+        return Err(refused("it is longer than 16 KiB"));
+    }
+    let lines: Vec<&str> = text.trim_start_matches('\u{feff}').lines().map(str::trim).collect();
+    decode_secret_key(&Zeroizing::new(lines.join("\n")), None).map_err(|error| {
+        let is_encrypted = matches!(error, russh::keys::Error::KeyIsEncrypted) || text.contains("ENCRYPTED");
+        refused(if is_encrypted { "ssh: this private key is passphrase protected" } else { "ssh: no key found" })
+    })
+}
+
+fn rsa_signer(pair: &RsaKeypair) -> Option<aws_lc_rs::rsa::KeyPair> {
+    let der = rsa::PrivateKey::try_from(pair).ok()?.to_pkcs1_der().ok()?;
+    aws_lc_rs::rsa::KeyPair::from_der(der.as_bytes()).ok()
+}
+
+/// Each type has the encoding in which Vault returns it.
+fn generate_pem(key_type: KeyType, entropy: &dyn Entropy) -> Option<Zeroizing<String>> {
+    let mut seed = Zeroizing::new([0_u8; 66]);
+    entropy.fill(seed.as_mut_slice());
+    match key_type {
+        KeyType::Rsa(bits) => {
+            let size = match bits {
+                2048 => KeySize::Rsa2048,
+                3072 => KeySize::Rsa3072,
+                4096 => KeySize::Rsa4096,
+                _ => KeySize::Rsa8192,
+            };
+            let der = aws_lc_rs::rsa::KeyPair::generate(size).ok()?.as_der().ok()?;
+            rsa::PrivateKey::from_pkcs8_der(der.as_ref()).ok()?.to_pkcs1_pem(LineEnding::LF).ok()
+        }
+        // At most one number in 2^32 is not below the order of the curve, and fails the request.
+        KeyType::Ecdsa(256) => p256::SecretKey::from_slice(&seed[..32]).ok()?.to_sec1_pem(LineEnding::LF).ok(),
+        KeyType::Ecdsa(384) => p384::SecretKey::from_slice(&seed[..48]).ok()?.to_sec1_pem(LineEnding::LF).ok(),
+        KeyType::Ecdsa(_) => {
+            seed[0] &= 1;
+            p521::SecretKey::from_slice(seed.as_slice()).ok()?.to_sec1_pem(LineEnding::LF).ok()
+        }
+        KeyType::Ed25519 => {
+            PrivateKey::from(Ed25519Keypair::from_seed(seed.first_chunk()?)).to_openssh(ssh_key::LineEnding::LF).ok()
+        }
+    }
+}

@@ -1,0 +1,59 @@
+//! The SSH secrets engine: an authority that signs the keys of users and hosts.
+//!
+//! `authority` holds a mount's keys, and `issuers` changes them. `terms` decides what a `role` permits, `sign` makes
+//! the certificate, and `records` remembers who asked for it. The cryptography is in `keys`.
+
+mod authority;
+mod endpoints;
+mod import;
+mod issuers;
+mod keys;
+mod offload;
+mod records;
+mod role;
+mod rows;
+mod sign;
+mod terms;
+
+use keyward_cedar::Action;
+use keyward_core::formats;
+use keyward_core::metrics::RouteFamily;
+use keyward_core::pipeline::endpoint::Engine;
+use keyward_core::tables::resources::{AclRoute, Resources};
+use keyward_policy::Operation::Update;
+
+pub use crate::keys::{KeyPair, has_extensions};
+pub use crate::records::remove_expired;
+
+/// The engine's type in the mount table.
+pub const KIND: &str = "ssh";
+
+/// The SSH secrets engine.
+pub static ENGINE: Engine = Engine {
+    kind: KIND,
+    resources: Some(&ROLES),
+    certificates: Some(&records::CERTIFICATES),
+    family: RouteFamily::Ssh,
+    endpoints: &[endpoints::SIGNING, endpoints::ROLES, endpoints::AUTHORITY, endpoints::ONE_TIME_PASSWORDS],
+    excludes_path: Some(|path, _| !path.split('/').all(role::is_valid_name)),
+    importers: &[import::AUTHORITY, import::ROLE],
+    jobs: &[records::JOB],
+    next_due: Some(records::next_due),
+    min_format: formats::RESOURCES,
+    ..Engine::SECRETS
+};
+
+/// A certificate is a credential that the caller takes away, so its action is that of a database account.
+const ROLES: Resources = Resources {
+    type_name: KIND,
+    scheme: "keyward+ssh",
+    noun: "role for SSH certificates",
+    actions: &[(Action::IssueLease, &[AclRoute::new(Update, "sign"), AclRoute::new(Update, "issue")])],
+    leased_folder: Some("roles/"),
+    stored_folder: None,
+    serves_values: false,
+    predates_rules: false,
+    names: |worker, mount| rows::list(worker, mount, role::FOLDER),
+    standings: |_, _| Ok(Vec::new()),
+    scheduled: |_, _| Ok(Vec::new()),
+};

@@ -1,0 +1,156 @@
+//! The records of issued certificates, for reports and incidents, and the job that removes old ones.
+
+use std::cell::RefCell;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::Duration;
+
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::certificates::{Certificate, Certificates, Kind, Page, Requester};
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::listing;
+use keyward_core::runtime::app::App;
+use keyward_core::runtime::due::{Due, TenantRows};
+use keyward_core::runtime::job::{Job, RunsOn, repeat};
+use keyward_core::runtime::state::NodeState;
+use keyward_core::runtime::worker::Worker;
+use keyward_core::tables::mounts::background_audit_context;
+use keyward_model::{Id, Table, Timestamp};
+use keyward_state::Draft;
+use keyward_wire::response::ApiResponse;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use crate::{KIND, rows};
+
+const NAME: &str = "expired SSH certificates";
+const FOLDER: &str = "certs";
+/// Seconds for which a record outlives its certificate, so that reports can show a missed renewal.
+const KEPT_S: i64 = 3 * 86_400;
+/// Seconds between two searches for such records. A search reads all.
+const SEARCH_INTERVAL_S: i64 = 6 * 3600;
+const RECORDS_PER_COMMAND: usize = 128;
+
+pub(crate) const CERTIFICATES: Certificates = Certificates {
+    list_route: "certs/",
+    issuers: |_, _| Ok(Vec::new()),
+    page: |worker, mount, after| {
+        Page::of_folder(worker, mount, FOLDER, after, &mut |body| Ok(Some(rows::decode::<Record>(body)?.into())))
+    },
+    unrecorded_roles: |_, _| Ok(Vec::new()),
+    // No host asks this server about a certificate.
+    revocation: |_| None,
+};
+
+pub(crate) const JOB: Job = Job {
+    name: NAME,
+    run: |worker, stop| Box::pin(repeat(worker, stop, NAME, (RunsOn::Leader, Duration::from_secs(60)), remove_expired)),
+};
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Record {
+    pub(crate) serial: u64,
+    pub(crate) is_host: bool,
+    pub(crate) key_id: String,
+    pub(crate) principals: Vec<String>,
+    pub(crate) role: String,
+    pub(crate) issuer: String,
+    pub(crate) not_before: Timestamp,
+    pub(crate) not_after: Timestamp,
+    pub(crate) requester: Requester,
+}
+
+/// The time of the last search, in seconds.
+struct LastSearch(AtomicI64);
+
+/// Removes the records of certificates that ended days ago, unless that was done in the last hours.
+///
+/// # Errors
+/// A row cannot be read, or a command fails.
+pub async fn remove_expired(worker: &Worker) -> Result<(), Refusal> {
+    let (now, tables) = (worker.app.barrier.now(), worker.tables()?);
+    let mut mounts = tables.mounts.iter().filter(|mount| mount.kind == KIND && mount.closed.is_none()).peekable();
+    let last = || &worker.app.state::<LastSearch>().0;
+    if mounts.peek().is_none() || (now.seconds() - last().load(Ordering::Relaxed)).abs() < SEARCH_INTERVAL_S {
+        return Ok(());
+    }
+    for mount in mounts {
+        let mut paths = Vec::new();
+        let mut visit =
+            |it: Certificate| paths.extend((it.not_after.plus_seconds(KEPT_S) < now).then(|| path(&it.serial)));
+        CERTIFICATES.each(worker, mount.id, &mut visit).await?;
+        for paths in paths.chunks(RECORDS_PER_COMMAND) {
+            let mut audit = background_audit_context(worker);
+            (audit.engine, audit.object) = (Some(KIND), Some(NAME));
+            let remove = |draft: &mut Draft<'_>| paths.iter().try_for_each(|path| rows::remove(draft, mount.id, path));
+            worker.write(&RefCell::new(audit), remove).await?;
+        }
+    }
+    last().store(now.seconds(), Ordering::Relaxed);
+    Ok(())
+}
+
+pub(crate) fn next_due(rows: &TenantRows<'_>, mount: Id) -> Due {
+    let any = rows.while_any(Table::Entries, &rows.keys.names().folder(mount, FOLDER.as_bytes()).0)?;
+    Ok(any.map(|_| rows.every(SEARCH_INTERVAL_S)))
+}
+
+pub(crate) fn list(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
+    listing::response(context, rows::list(context.worker, context.mount()?.id, FOLDER)?)
+}
+
+pub(crate) fn read(context: &Context<'_>, serial: &str) -> Result<ApiResponse, Refusal> {
+    let find = |serial: &str| rows::find::<Record>(context.worker, context.mount()?.id, &path(serial));
+    // The log of sshd has the number in decimal.
+    let found = match (find(serial)?, serial.parse::<u64>()) {
+        (None, Ok(decimal)) => find(&format!("{decimal:x}"))?,
+        (found, _) => found,
+    };
+    let record = found.ok_or(Refusal::Absent)?;
+    Ok(ApiResponse::data(&json!({
+        "serial_number": record.serial_number(),
+        "cert_type": record.kind().name(),
+        "key_id": record.key_id,
+        "valid_principals": record.principals,
+        "role": record.role,
+        "issuer_id": record.issuer,
+        "not_before": record.not_before.rfc3339(),
+        "not_after": record.not_after.rfc3339(),
+        "requested_by": record.requester.subject,
+    })))
+}
+
+pub(crate) fn path(serial: &str) -> String {
+    format!("{FOLDER}/{serial}")
+}
+
+impl Record {
+    pub(crate) fn serial_number(&self) -> String {
+        format!("{:x}", self.serial)
+    }
+
+    const fn kind(&self) -> Kind {
+        if self.is_host { Kind::Host } else { Kind::User }
+    }
+}
+
+impl From<Record> for Certificate {
+    fn from(record: Record) -> Self {
+        Self {
+            serial: record.serial_number(),
+            kind: record.kind(),
+            names: record.principals,
+            role: Some(record.role),
+            not_before: record.not_before,
+            not_after: record.not_after,
+            is_revoked: false,
+            is_superseded: false,
+            requester: Some(record.requester),
+        }
+    }
+}
+
+impl NodeState for LastSearch {
+    fn new(_: &App) -> Self {
+        Self(AtomicI64::new(0))
+    }
+}

@@ -1,0 +1,239 @@
+//! Roles: the limits and defaults of certificates.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::{listing, login};
+use keyward_state::Draft;
+use keyward_wire::fields::{Field, Params};
+use keyward_wire::gotext::quote;
+use keyward_wire::response::ApiResponse;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+
+use crate::authority::DEFAULT;
+use crate::rows;
+
+pub(crate) const FOLDER: &str = "roles";
+pub(crate) const NO_OTP: &str =
+    "Keyward has no one-time passwords for SSH (key_type otp): use key_type=ca, and `keyward ssh` to log in";
+/// Seconds by which a certificate is backdated, for hosts with a slow clock.
+const NOT_BEFORE_S: i64 = 30;
+/// The largest role. Every signature reads it.
+const ROLE_BYTES_MAX: usize = 256 << 10;
+
+pub(crate) const FIELDS: &[Field] = &[
+    Field::text("key_type"),
+    Field::text("algorithm_signer"),
+    Field::text("issuer_ref"),
+    Field::text("allowed_critical_options"),
+    Field::text("allowed_domains"),
+    Field::text("allowed_extensions"),
+    Field::text("allowed_users"),
+    Field::text("default_user"),
+    Field::text("key_id_format"),
+    Field::bool("allow_bare_domains"),
+    Field::bool("allow_empty_principals"),
+    Field::bool("allow_host_certificates"),
+    Field::bool("allow_subdomains"),
+    Field::bool("allow_user_certificates"),
+    Field::bool("allow_user_key_ids"),
+    Field::bool("allowed_domains_template"),
+    Field::bool("allowed_users_template"),
+    Field::bool("default_extensions_template"),
+    Field::bool("default_user_template"),
+    Field::bool("allow_commas_in_identity_templates"),
+    Field::map("allowed_user_key_lengths"),
+    Field::map("default_critical_options"),
+    Field::map("default_extensions"),
+    Field::duration("ttl"),
+    Field::duration("max_ttl"),
+    Field::duration("not_before_duration"),
+];
+
+/// A role, with the names of the API. Lists are separated by commas, and durations are seconds.
+#[derive(PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Role {
+    pub(crate) algorithm_signer: String,
+    pub(crate) allowed_critical_options: String,
+    pub(crate) allowed_domains: String,
+    pub(crate) allowed_extensions: String,
+    pub(crate) allowed_users: String,
+    pub(crate) default_user: String,
+    pub(crate) key_id_format: String,
+    pub(crate) allow_bare_domains: bool,
+    pub(crate) allow_empty_principals: bool,
+    pub(crate) allow_host_certificates: bool,
+    pub(crate) allow_subdomains: bool,
+    pub(crate) allow_user_certificates: bool,
+    pub(crate) allow_user_key_ids: bool,
+    pub(crate) allowed_domains_template: bool,
+    pub(crate) allowed_users_template: bool,
+    pub(crate) default_extensions_template: bool,
+    pub(crate) default_user_template: bool,
+    pub(crate) allowed_user_key_lengths: BTreeMap<String, Vec<i64>>,
+    pub(crate) default_critical_options: BTreeMap<String, String>,
+    pub(crate) default_extensions: BTreeMap<String, String>,
+    pub(crate) ttl: i64,
+    pub(crate) max_ttl: i64,
+    pub(crate) not_before_duration: i64,
+    /// Only OpenBao has this setting and the next.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) allow_commas_in_identity_templates: Option<bool>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    issuer_ref: Option<String>,
+}
+
+impl Role {
+    pub(crate) fn find(context: &Context<'_>, name: &str) -> Result<Option<Self>, Refusal> {
+        rows::find(context.worker, context.mount()?.id, &path(name))
+    }
+
+    pub(crate) fn parse(params: &Params<'_>) -> Result<Self, Refusal> {
+        params.check(FIELDS)?;
+        match text(params, "key_type")?.to_lowercase().as_str() {
+            "ca" => {}
+            "" => return Err(Refusal::malformed("missing key type")),
+            "otp" => return Err(Refusal::malformed(NO_OTP)),
+            "dynamic" => return Err(Refusal::malformed("dynamic key type roles are no longer supported")),
+            _ => return Err(Refusal::malformed("invalid key type")),
+        }
+        let algorithm_signer = match text(params, "algorithm_signer")?.as_str() {
+            "" => DEFAULT.to_owned(),
+            known @ (DEFAULT | "ssh-rsa" | "rsa-sha2-256" | "rsa-sha2-512") => known.to_owned(),
+            other => return Err(Refusal::MalformedAs500(format!("unknown algorithm signer {}", quote(other)).into())),
+        };
+        let role = Self {
+            algorithm_signer,
+            allowed_critical_options: text(params, "allowed_critical_options")?,
+            allowed_domains: text(params, "allowed_domains")?,
+            allowed_extensions: text(params, "allowed_extensions")?,
+            allowed_users: text(params, "allowed_users")?,
+            default_user: text(params, "default_user")?,
+            key_id_format: text(params, "key_id_format")?,
+            allow_bare_domains: flag(params, "allow_bare_domains")?,
+            allow_empty_principals: flag(params, "allow_empty_principals")?,
+            allow_host_certificates: flag(params, "allow_host_certificates")?,
+            allow_subdomains: flag(params, "allow_subdomains")?,
+            allow_user_certificates: flag(params, "allow_user_certificates")?,
+            allow_user_key_ids: flag(params, "allow_user_key_ids")?,
+            allowed_domains_template: flag(params, "allowed_domains_template")?,
+            allowed_users_template: flag(params, "allowed_users_template")?,
+            default_extensions_template: flag(params, "default_extensions_template")?,
+            default_user_template: flag(params, "default_user_template")?,
+            allowed_user_key_lengths: key_lengths(params)?,
+            default_critical_options: options(params, "default_critical_options")?,
+            default_extensions: options(params, "default_extensions")?,
+            ttl: params.duration("ttl")?.unwrap_or(0),
+            max_ttl: params.duration("max_ttl")?.unwrap_or(0),
+            not_before_duration: params.duration("not_before_duration")?.unwrap_or(NOT_BEFORE_S),
+            allow_commas_in_identity_templates: params.bool("allow_commas_in_identity_templates")?,
+            issuer_ref: Some(text(params, "issuer_ref")?).filter(|reference| !reference.is_empty()),
+        };
+        if !role.allow_user_certificates && !role.allow_host_certificates {
+            return Err(Refusal::malformed(
+                "Either 'allow_user_certificates' or 'allow_host_certificates' must be set to 'true'",
+            ));
+        }
+        if role.max_ttl != 0 && role.ttl > role.max_ttl {
+            return Err(Refusal::malformed(r#""ttl" value must be less than "max_ttl" when both are specified"#));
+        }
+        if json!(role).to_string().len() > ROLE_BYTES_MAX {
+            return Err(Refusal::malformed("the role is larger than 256 KiB"));
+        }
+        Ok(role)
+    }
+
+    pub(crate) fn issuer(&self) -> &str {
+        self.issuer_ref.as_deref().unwrap_or(DEFAULT)
+    }
+
+    pub(crate) fn sha1_warning(&self) -> Option<String> {
+        let text = "the role signs with SHA-1, which OpenSSH 8.2 and later reject: remove its algorithm_signer";
+        (self.algorithm_signer == "ssh-rsa").then(|| text.to_owned())
+    }
+}
+
+pub(crate) fn list(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
+    let names = listing::page(context, rows::list(context.worker, context.mount()?.id, FOLDER)?)?;
+    if names.is_empty() {
+        return Err(Refusal::Absent);
+    }
+    let info: Map<String, Value> = names.iter().map(|name| (name.clone(), json!({ "key_type": "ca" }))).collect();
+    Ok(ApiResponse::data(&json!({ "keys": names, "key_info": info })))
+}
+
+pub(crate) fn read(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
+    let mut data = json!(Role::find(context, name)?.ok_or(Refusal::Absent)?);
+    data["key_type"] = "ca".into();
+    Ok(ApiResponse::data(&data))
+}
+
+/// Replaces the whole role, as Vault does.
+pub(crate) async fn write(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
+    let (role, mount) = (Role::parse(context.params)?, context.mount()?.id);
+    let warning = "cidr_list does not limit certificates: set source-address in default_critical_options";
+    let warnings = if text(context.params, "cidr_list")?.is_empty() { Vec::new() } else { vec![warning.to_owned()] };
+    let put = |draft: &mut Draft<'_>| rows::put(draft, mount, &path(name), &role);
+    context.write_with_response(put, |()| Ok(ApiResponse::with_warnings(warnings.clone()))).await
+}
+
+pub(crate) async fn delete(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
+    let mount = context.mount()?.id;
+    let remove = |draft: &mut Draft<'_>| rows::remove(draft, mount, &path(name));
+    context.write_with_response(remove, |()| Ok(ApiResponse::no_content())).await
+}
+
+pub(crate) fn path(name: &str) -> String {
+    format!("{FOLDER}/{name}")
+}
+
+/// Unlike other names, that of a role may have `@` inside.
+pub(crate) fn is_valid_name(name: &str) -> bool {
+    login::is_valid_name(&name.replace('@', "-"))
+}
+
+/// Reads a string that is empty by default.
+pub(crate) fn text(params: &Params<'_>, name: &str) -> Result<String, Refusal> {
+    Ok(params.string(name)?.map(Cow::into_owned).unwrap_or_default())
+}
+
+/// Reads a boolean that is false by default.
+pub(crate) fn flag(params: &Params<'_>, name: &str) -> Result<bool, Refusal> {
+    Ok(params.bool(name)?.unwrap_or(false))
+}
+
+/// Reads extensions or critical options.
+pub(crate) fn options(params: &Params<'_>, name: &str) -> Result<BTreeMap<String, String>, Refusal> {
+    Ok(object(params, name)?.into_iter().map(|(name, value)| (name, plain(&value))).collect())
+}
+
+fn key_lengths(params: &Params<'_>) -> Result<BTreeMap<String, Vec<i64>>, Refusal> {
+    let mut all = BTreeMap::new();
+    for (name, value) in object(params, "allowed_user_key_lengths")? {
+        let items: Vec<String> = match &value {
+            Value::Array(items) => items.iter().map(plain).collect(),
+            other => plain(other).split(',').map(str::to_owned).collect(),
+        };
+        let lengths = items.iter().map(|item| if item.is_empty() { Some(0) } else { item.trim().parse::<i64>().ok() });
+        let why = "error processing allowed_user_key_lengths: a length is not a whole number";
+        all.insert(name, lengths.collect::<Option<Vec<_>>>().ok_or(Refusal::malformed(why))?);
+    }
+    Ok(all)
+}
+
+fn object(params: &Params<'_>, name: &str) -> Result<Map<String, Value>, Refusal> {
+    let Some(text) = params.map(name)? else { return Ok(Map::new()) };
+    let parsed = serde_json::from_str::<Option<Map<String, Value>>>(&text);
+    parsed.map(Option::unwrap_or_default).map_err(|_| Refusal::malformed(format!("{name} is not a JSON object")))
+}
+
+fn plain(value: &Value) -> String {
+    match value {
+        Value::Null => String::new(),
+        Value::String(text) => text.clone(),
+        other => other.to_string(),
+    }
+}

@@ -1,0 +1,84 @@
+//! Counts the certificates that need a person, for the metrics. Only a scrape starts a count.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::certificates::{Certificates, Kind};
+use keyward_core::runtime::app::App;
+use keyward_core::runtime::state::NodeState;
+use keyward_core::runtime::worker::Worker;
+use keyward_core::tables::mounts::MountTable;
+use keyward_model::Timestamp;
+
+use super::status;
+
+/// A result is reused for one second for each so many rows that it read, which bounds the share of processor time.
+const ROWS_PER_SECOND: i64 = 50;
+/// The greatest age of a result, in seconds.
+const AGE_MAX_S: i64 = 3600;
+
+/// The numbers of a tenant's certificates that are due or expired, and not replaced.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct CertificateCensus {
+    /// Those of authorities.
+    pub issuers: u64,
+    /// All others.
+    pub leaves: u64,
+    /// When to count again, even if no row has changed.
+    pub next_at: Option<Timestamp>,
+}
+
+#[derive(Default)]
+struct Cache {
+    last: Mutex<CertificateCensus>,
+    /// Held during a count.
+    running: tokio::sync::Mutex<()>,
+}
+
+impl CertificateCensus {
+    /// Whether one of the mounts issues certificates.
+    pub fn applies_to(mounts: &MountTable) -> bool {
+        mounts.iter().any(|mount| Certificates::of(mount).is_some())
+    }
+
+    /// The last result.
+    pub fn last(app: &App) -> Self {
+        *app.state::<Cache>().lock()
+    }
+
+    /// Counts, unless the last result is recent for its cost, or a count is running.
+    ///
+    /// # Errors
+    /// The server is sealed, or a row cannot be read.
+    pub async fn take(worker: &Worker) -> Result<Self, Refusal> {
+        let (cache, now, last) = (worker.app.state::<Cache>(), worker.app.barrier.now(), Self::last(&worker.app));
+        let is_recent = last.next_at.is_some_and(|at| now < at && at <= now.plus_seconds(AGE_MAX_S));
+        let Some(_running) = cache.running.try_lock().ok().filter(|_| !is_recent) else { return Ok(last) };
+        let mounts: Vec<_> = worker.tables()?.mounts.iter().cloned().collect();
+        let (all, read) = status::of_mounts(worker, &mounts, now).await?;
+        let next_at = Some(now.plus_seconds(AGE_MAX_S.min(read / ROWS_PER_SECOND)));
+        let count = move || {
+            let mut census = Self { next_at, ..Self::default() };
+            for (_, certificate, status) in all {
+                let count = if certificate.kind == Kind::Issuer { &mut census.issuers } else { &mut census.leaves };
+                *count += u64::from(status.needs_attention());
+            }
+            census
+        };
+        let census = crate::output::off_thread(count).await?;
+        *cache.lock() = census;
+        Ok(Self { next_at: Some(now.plus_seconds(AGE_MAX_S)), ..census })
+    }
+}
+
+impl Cache {
+    fn lock(&self) -> MutexGuard<'_, CertificateCensus> {
+        self.last.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl NodeState for Cache {
+    fn new(_: &App) -> Self {
+        Self::default()
+    }
+}

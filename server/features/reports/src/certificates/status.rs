@@ -1,0 +1,158 @@
+//! Decides which certificates were replaced, and which of the others need a person.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+
+use keyward_api::reports::CertificateStatus;
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::certificates::{Certificate, Certificates, Kind};
+use keyward_core::runtime::worker::Worker;
+use keyward_core::tables::mounts::Mount;
+use keyward_model::Timestamp;
+
+use crate::input::DAY_S;
+use crate::output::off_thread;
+
+/// A certificate that lives no longer is meant to lapse with its job or session. The hour allows for backdating.
+const SHORT_LIVED_S: i64 = 7 * DAY_S + 3600;
+/// The earliest warning before the end of a certificate, and the latest before that of an issuer.
+const WARNING_S: i64 = 30 * DAY_S;
+/// The time for which a missed renewal is shown, so that its alert does not end just as the outage begins.
+const EXPIRED_SHOWN_S: i64 = 3 * DAY_S;
+
+pub(super) type Assessment = (Arc<Mount>, Certificate, CertificateStatus);
+
+/// Returns the certificates that are valid or whose renewal was missed, and the number of rows that were read.
+pub(super) async fn of_mounts(
+    worker: &Worker,
+    mounts: &[Arc<Mount>],
+    now: Timestamp,
+) -> Result<(Vec<Assessment>, i64), Refusal> {
+    let declared = || mounts.iter().filter_map(|mount| Some((mount, Certificates::of(mount)?)));
+    let (mut all, mut own, mut read) = (Vec::new(), HashSet::new(), 0);
+    for (mount, declared) in declared() {
+        for issuer in (declared.issuers)(worker, mount.id)? {
+            own.insert((issuer.serial.clone(), issuer.not_after));
+            all.extend(of_issuer(&issuer, now).map(|status| (Arc::clone(mount), issuer, status)));
+        }
+    }
+    for (mount, declared) in declared() {
+        let mut issued = Vec::new();
+        let mut visit = |it: Certificate| {
+            read += 1;
+            // The mount that signed an intermediate has it, too.
+            let is_listed = it.kind == Kind::Issuer && own.contains(&(it.serial.clone(), it.not_after));
+            if !is_listed && !it.is_revoked && now < it.not_after.plus_seconds(EXPIRED_SHOWN_S) {
+                issued.push(it);
+            }
+        };
+        declared.each(worker, mount.id, &mut visit).await?;
+        let mount = Arc::clone(mount);
+        all = off_thread(move || {
+            for (status, certificate) in of_issued(&issued, now).into_iter().zip(issued) {
+                all.extend(status.map(|status| (Arc::clone(&mount), certificate, status)));
+            }
+            all
+        })
+        .await?;
+    }
+    Ok((all, read))
+}
+
+/// A newer issuer of the same name replaces nothing while the mount still signs with this one.
+fn of_issuer(issuer: &Certificate, now: Timestamp) -> Option<CertificateStatus> {
+    let warning_s = (lifetime_s(issuer) / 5).clamp(WARNING_S, 3 * WARNING_S);
+    status(issuer, issuer.is_superseded, Some(warning_s), now).filter(|_| !issuer.is_revoked)
+}
+
+/// The status of each of a mount's unrevoked certificates.
+fn of_issued(issued: &[Certificate], now: Timestamp) -> Vec<Option<CertificateStatus>> {
+    let mut ends = HashMap::new();
+    for certificate in issued {
+        for key in keys(certificate) {
+            let end = ends.entry(key).or_insert(certificate.not_after);
+            *end = certificate.not_after.max(*end);
+        }
+    }
+    let mut statuses = Vec::with_capacity(issued.len());
+    for it in issued {
+        let is_renewed = !it.names.is_empty() && keys(it).all(|key| ends.get(&key) > Some(&it.not_after));
+        // The agent and ACME clients renew while a third is left.
+        let warning_s = (lifetime_s(it) > SHORT_LIVED_S).then(|| WARNING_S.min(lifetime_s(it) / 5));
+        statuses.push(status(it, it.is_superseded || is_renewed, warning_s, now));
+    }
+    statuses
+}
+
+/// Many people log in as one account, so only its own requester replaces a user certificate.
+fn keys(certificate: &Certificate) -> impl Iterator<Item = (Kind, &str, &str)> {
+    let holder = certificate.requester.as_ref().filter(|_| certificate.kind == Kind::User);
+    let holder = holder.map_or("", |requester| requester.subject.as_str());
+    certificate.names.iter().map(move |name| (certificate.kind, holder, name.as_str()))
+}
+
+/// `None` if it has ended and nobody needs to know.
+fn status(it: &Certificate, is_replaced: bool, warning_s: Option<i64>, now: Timestamp) -> Option<CertificateStatus> {
+    if it.not_after <= now {
+        return (!is_replaced && warning_s.is_some()).then_some(CertificateStatus::Expired);
+    }
+    Some(match warning_s {
+        _ if is_replaced => CertificateStatus::Replaced,
+        None => CertificateStatus::ShortLived,
+        Some(warning_s) if it.not_after <= now.plus_seconds(warning_s) => CertificateStatus::Due,
+        Some(_) => CertificateStatus::Valid,
+    })
+}
+
+const fn lifetime_s(certificate: &Certificate) -> i64 {
+    certificate.not_after.seconds() - certificate.not_before.seconds()
+}
+
+#[cfg(test)]
+mod tests {
+    use keyward_core::pipeline::certificates::Requester;
+
+    use super::*;
+
+    fn certificate(kind: Kind, names: &str, by: &str, days: [i64; 2]) -> Certificate {
+        let [not_before, not_after] = days.map(|days| Timestamp(0).plus_seconds(days * DAY_S));
+        Certificate {
+            serial: String::new(),
+            kind,
+            names: names.split_whitespace().map(str::to_owned).collect(),
+            role: None,
+            not_before,
+            not_after,
+            is_revoked: false,
+            is_superseded: false,
+            requester: Some(Requester::named(by)),
+        }
+    }
+
+    #[test]
+    fn only_a_long_lived_certificate_with_an_unrenewed_name_is_due() {
+        let cases = [
+            (Kind::Leaf, "a b", "x", [-80, 10], "due"),
+            (Kind::Leaf, "a", "x", [-80, 10], "replaced"),
+            (Kind::Leaf, "a c", "y", [-1, 89], "valid"),
+            (Kind::Leaf, "renews-soon", "x", [-61, 29], "valid"),
+            (Kind::Leaf, "", "x", [-80, 10], "due"),
+            (Kind::Leaf, "job", "x", [-6, 1], "short_lived"),
+            (Kind::Leaf, "old-job", "x", [-2, -1], ""),
+            (Kind::Leaf, "missed", "x", [-91, -1], "expired"),
+            (Kind::Leaf, "c", "x", [-91, -1], ""),
+            (Kind::User, "deploy", "x", [-80, 10], "due"),
+            (Kind::User, "deploy", "y", [0, 90], "valid"),
+        ];
+        let issued = cases.map(|(kind, names, by, days, _)| certificate(kind, names, by, days));
+        let found = of_issued(&issued, Timestamp(0)).into_iter().map(|it| it.map_or("", CertificateStatus::name));
+        assert_eq!(found.collect::<Vec<_>>(), cases.map(|case| case.4));
+    }
+
+    #[test]
+    fn an_issuer_in_use_is_due_early_and_stays_expired() {
+        let status =
+            |days: [i64; 2]| of_issuer(&certificate(Kind::Issuer, "ca", "x", days), Timestamp(0)).unwrap().name();
+        assert_eq!([[-3000, 91], [-3000, 89], [0, 1], [-90, -30]].map(status), ["valid", "due", "due", "expired"]);
+    }
+}
