@@ -43,7 +43,7 @@ pub(crate) fn native(method: &str, path: &str, body: Option<&Value>) -> Option<S
         let uri = SecretUri::parse(body["uri"].as_str()?, Form::Secret).ok()?;
         let family = match uri.engine() {
             Some("db") if path == "secrets/read" || body["action"] == "read" => "static-creds",
-            Some("db") => "creds",
+            Some("db" | "aws") => "creds",
             _ => "data",
         };
         Some(block("GET", &format!("{}/{family}/{}", uri.mount(), uri.stored_path())))

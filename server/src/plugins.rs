@@ -26,6 +26,7 @@ pub static REGISTRY: Registry = Registry {
         &folder::YAML,
         &folder::FILE,
         &keyward_dynamic::ENGINE,
+        &keyward_aws_sts::ENGINE,
         &keyward_transit::ENGINE,
         &keyward_pki::ENGINE,
         &keyward_ssh::ENGINE,
@@ -39,6 +40,7 @@ pub static REGISTRY: Registry = Registry {
         &approle::ENGINE,
         &jwt::JWT,
         &jwt::OIDC,
+        &keyward_auth::aws::ENGINE,
         &kubernetes::ENGINE,
         &cert::ENGINE,
     ],
@@ -110,7 +112,7 @@ pub static REGISTRY: Registry = Registry {
 
 /// The backends that renew and revoke leased credentials.
 pub static LEASE_BACKENDS: &[&keyward_leases::Backend] =
-    &[&keyward_dynamic::lease::BACKEND, &external::database::BACKEND];
+    &[&keyward_dynamic::lease::BACKEND, &keyward_aws_sts::BACKEND, &external::database::BACKEND];
 
 /// The kinds of requests in the inbox of approvals.
 pub static APPROVAL_KINDS: &[&keyward_approvals::Kind] = &[

@@ -1,12 +1,14 @@
 //! Auto-auth methods. Credentials are reread from their files for each login.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::{fs, io};
 
 use keyward_api::Hidden;
 use keyward_api::auth::{Auth, Credentials, NewSecretId};
-use keyward_model::Secret;
+use keyward_aws::{Environment, LoginSettings};
 use keyward_model::text::pasted;
+use keyward_model::{Secret, SystemClock};
 use keyward_sdk::{Client, Error, files};
 
 use super::config::Block;
@@ -37,6 +39,7 @@ enum Kind {
         secret_id: Option<Credential>,
         wrapping: Option<Wrapping>,
     },
+    Aws(LoginSettings),
     /// JWT or Kubernetes. Kubernetes uses the pod's service account token if no file is set.
     Jwt {
         role: Option<String>,
@@ -80,6 +83,21 @@ impl Method {
                         .map(|path| Wrapping { path, unwrapped: None }),
                 }
             }
+            "aws" => {
+                if config.text("type")?.is_some_and(|kind| kind != "iam") {
+                    return Err(config.invalid("type", "must be iam: Keyward does not support ec2"));
+                }
+                // The credentials are read again for each login anyway.
+                config.text("credential_poll_interval")?;
+                let key = [config.text("access_key")?, config.text("secret_key")?, config.text("session_token")?];
+                Kind::Aws(LoginSettings {
+                    role: config.text("role")?,
+                    region: config.text("region")?,
+                    header_value: config.text("header_value")?,
+                    credential_source: config.text("credential_source")?,
+                    key: key.map(|part| part.map(Secret::new)),
+                })
+            }
             "kubernetes" => {
                 Kind::Jwt { role: Some(config.required("role")?), jwt: config.text("token_path")?.map(Credential::new) }
             }
@@ -106,7 +124,11 @@ impl Method {
                 Kind::Userpass { username: config.required("username")?, password }
             }
             "token_file" => Kind::TokenFile(Credential::new(config.required("token_file_path")?)),
-            _ => return Err(method.invalid("type", "must be approle, kubernetes, jwt, cert, userpass or token_file")),
+            _ => {
+                return Err(
+                    method.invalid("type", "must be approle, aws, kubernetes, jwt, cert, userpass or token_file")
+                );
+            }
         };
         Ok(Self { mount, kind })
     }
@@ -125,6 +147,10 @@ impl Method {
                     (id, _) => id.map(Hidden),
                 };
                 (Credentials::AppRole { role_id, secret_id }, file.as_ref())
+            }
+            Kind::Aws(settings) => {
+                let body = settings.sign(Environment::default(), Arc::new(SystemClock));
+                return client.login_with(&self.mount, &body.map_err(|error| Error::Local(error.to_string()))?);
             }
             Kind::Jwt { role, jwt } => {
                 let pod_token = || files::service_account_token().map_err(Error::Local);

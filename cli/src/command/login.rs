@@ -2,6 +2,8 @@
 
 pub(crate) mod method;
 
+mod aws;
+
 mod bind;
 
 mod issued;

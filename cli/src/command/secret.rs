@@ -16,6 +16,7 @@ const OWN: &str = "keyward+kv2://";
 
 /// The scheme of the roles in the server's own database mounts.
 const OWN_DATABASE: &str = "keyward+db";
+const OWN_AWS: &str = "keyward+aws";
 /// The action that gets a new database account.
 pub(crate) const ISSUE_LEASE: &str = "issue_lease";
 
@@ -162,6 +163,7 @@ pub(crate) fn with_mount_scheme(client: &Client, name: &str, uri: String) -> Res
     // Errors are ignored: the actual request reports a missing permission or mount.
     match look_up(rest.split('/').next().unwrap_or_default()) {
         Ok(Some(MountInfo { scheme: Some(scheme), .. })) => return Ok(with_scheme(&scheme, rest)),
+        Ok(Some(mount)) if mount.kind == "aws" => return Ok(with_scheme(OWN_AWS, rest)),
         Ok(Some(mount)) if mount.kind == "database" => return Ok(with_scheme(OWN_DATABASE, rest)),
         Err(Error::Refused(refusal)) if refusal.status == 403 => {
             let path = plain(rest.split(['#', '?']).next().unwrap_or_default());
@@ -170,6 +172,9 @@ pub(crate) fn with_mount_scheme(client: &Client, name: &str, uri: String) -> Res
                     return Err(slash_in_mount(trim(&mount.path)));
                 }
                 // A token whose rights come from a rule may look up only the path of its role.
+                if mount.kind == "aws" {
+                    return Ok(with_scheme(OWN_AWS, rest));
+                }
                 if mount.kind == "database" {
                     return Ok(with_scheme(mount.scheme.as_deref().unwrap_or(OWN_DATABASE), rest));
                 }
@@ -206,6 +211,7 @@ pub(crate) fn with_scheme(scheme: &str, name: &str) -> String {
         [mount, "creds" | "roles" | "static-creds" | "static-roles", role] if scheme.ends_with("+db") => {
             format!("{scheme}://{mount}/{role}")
         }
+        [mount, "creds" | "roles" | "sts", role] if scheme == OWN_AWS => format!("{scheme}://{mount}/{role}"),
         _ => format!("{scheme}://{name}"),
     }
 }
@@ -224,7 +230,7 @@ pub(crate) fn possible_role(client: &Client, name: &str, uri: &SecretUri) -> Opt
 /// The action that gets the value at `uri`: `read`, but `issue_lease` for a database role that `name` does not show to
 /// be static.
 pub(crate) fn default_action(uri: &str, name: &str) -> &'static str {
-    let is_role = uri.split_once("://").is_some_and(|(scheme, _)| scheme.ends_with("+db"));
+    let is_role = uri.split_once("://").is_some_and(|(scheme, _)| scheme.ends_with("+db") || scheme == OWN_AWS);
     let is_static = ["static-creds/", "static-roles/"].iter().any(|family| name.contains(family));
     if is_role && !is_static { ISSUE_LEASE } else { "read" }
 }

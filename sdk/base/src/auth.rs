@@ -44,7 +44,19 @@ impl Client {
     /// # Errors
     /// As [`Client::put`], and [`Error::Invalid`] if the login needs a second factor; see [`Client::begin_login`].
     pub fn login(&self, mount: &str, credentials: &Credentials) -> Result<Auth, Error> {
-        match self.begin_login(mount, credentials)? {
+        Self::without_second_factor(mount, self.begin_login(mount, credentials)?)
+    }
+
+    /// Like [`Client::login`], with the parameters of any method that has the path `login`.
+    ///
+    /// # Errors
+    /// As [`Client::login`].
+    pub fn login_with(&self, mount: &str, parameters: &impl serde::Serialize) -> Result<Auth, Error> {
+        Self::without_second_factor(mount, auth(&self.put(&format!("{mount}/login"), parameters)?).into())
+    }
+
+    fn without_second_factor(mount: &str, login: Login) -> Result<Auth, Error> {
+        match login {
             Login::Complete(auth) => Ok(auth),
             Login::NeedsCode(_) | Login::NeedsEnrolment { .. } => Err(Error::Invalid(format!(
                 "the login at `{mount}` needs a second factor; use an auth method that no login enforcement covers"

@@ -83,6 +83,11 @@ pub(super) trait TokenRole: Entry {
     fn source_cluster(_: &Worker, _: &Mount) -> Result<Option<String>, Refusal> {
         Ok(None)
     }
+    /// Returns the alias that all its callers share; empty if each has its own.
+    fn alias(&self, _: &Worker, _: &Mount) -> Result<String, Refusal> {
+        Ok(String::new())
+    }
+
     /// Returns the settings of its tokens.
     fn token(&self) -> &Settings;
 
@@ -292,13 +297,14 @@ fn renew<T: TokenRole>(
     Ok(role_of::<T>(draft, mount, token, "role")?.token().clone().with_policies_of(token))
 }
 
-/// Looks up a role for queries about its tokens. The alias is empty, since each client has its own.
+/// Looks up a role for queries about its tokens.
 fn holder<T: TokenRole>(worker: &Worker, mount: &Mount, name: &str) -> Result<Option<Account>, Refusal> {
     let source_cluster = T::source_cluster(worker, mount)?;
-    Ok(find::<T>(worker, mount, name)?.map(|role| Account {
+    let Some(role) = find::<T>(worker, mount, name)? else { return Ok(None) };
+    Ok(Some(Account {
         source_cluster,
         form: role.form(),
-        alias: String::new(),
+        alias: role.alias(worker, mount)?,
         metadata: [].into(),
         settings: role.token().clone(),
     }))

@@ -23,6 +23,8 @@ pub mod jose;
 
 pub mod jwt;
 
+pub mod aws;
+
 pub mod kubernetes;
 
 pub mod cert;

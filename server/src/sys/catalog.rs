@@ -47,7 +47,11 @@ fn names(context: &Context<'_>, plugin_type: &str) -> BTreeSet<&'static str> {
         .filter(|engine| {
             matches!((plugin_type, engine.mount_point), ("auth", MountPoint::Auth) | ("secret", MountPoint::Secrets))
         })
-        .map(|engine| engine.external_store.map_or(engine.kind, |external| external.name))
+        .map(|engine| {
+            engine
+                .external_store
+                .map_or(engine.resources.map_or(engine.kind, |it| it.type_name), |external| external.name)
+        })
         .map(|name| if matches!(name, "kv1" | "kv2") { "kv" } else { name })
         .collect()
 }

@@ -3,7 +3,7 @@
 use keyward_model::text::pasted;
 use serde_json::{Map, Value};
 
-use super::issued;
+use super::{aws, issued};
 use crate::command::{Session, auth};
 use crate::error::CliError;
 use crate::input;
@@ -53,7 +53,7 @@ const METHODS: [Method; 2] = [
 const BY_PASSWORD: [&str; 3] = ["ldap", "okta", "radius"];
 
 /// The other methods of OpenBao and Vault. Their parameters are sent unchanged.
-const OTHER_METHODS: [&str; 5] = ["alicloud", "aws", "azure", "gcp", "github"];
+const OTHER_METHODS: [&str; 4] = ["alicloud", "azure", "gcp", "github"];
 
 /// A nonexistent user name, used to probe whether the method is mounted.
 const PROBE_USER: &str = "nobody-at-all";
@@ -89,7 +89,7 @@ pub(super) fn is_known(name: &str) -> bool {
 /// Keyward's methods other than tokens, each with its `auth help` text.
 pub(crate) fn offered() -> impl Iterator<Item = (&'static str, &'static str)> {
     let issued = issued::METHODS.iter().map(|method| (method.name, method.help));
-    METHODS.iter().map(|method| (method.name, method.help)).chain(issued)
+    METHODS.iter().map(|method| (method.name, method.help)).chain(issued).chain([("aws", aws::HELP)])
 }
 
 fn named(name: &str) -> Option<&'static Method> {
@@ -125,11 +125,14 @@ pub(super) fn attempt(
     if let Some(method) = issued::METHODS.iter().find(|method| method.name == name) {
         return method.attempt(session, path, words);
     }
-    let mut members = input::members(words)?.members;
+    let given = input::members(words)?;
+    let mut members = given.members;
     members.values_mut().for_each(without_line_end);
-    let mount = auth::mount_path(path.unwrap_or(&name))?.to_owned();
+    let inner = if name == "aws" { text(&mut members, "mount")? } else { None };
+    let mount = auth::mount_path(path.or(inner.as_deref()).unwrap_or(&name))?.to_owned();
+    let body = if name == "aws" { aws::body(session, members, &given.exposed)? } else { Value::Object(members) };
     let path = format!("auth/{mount}/login");
-    Ok(Attempt { method: name, mount, who: None, probe: path.clone(), path, body: Value::Object(members) })
+    Ok(Attempt { method: name, mount, who: None, probe: path.clone(), path, body })
 }
 
 fn by_name(

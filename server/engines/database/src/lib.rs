@@ -16,7 +16,7 @@ pub mod role;
 mod rotate_root;
 pub mod rows;
 pub mod static_roles;
-mod username;
+pub mod username;
 
 use keyward_core::metrics::RouteFamily;
 use keyward_core::pipeline::endpoint::Engine;

@@ -1,6 +1,6 @@
 //! The rows of a database mount: folders of named entries in [`Table::Entries`], which an unmount removes.
 //!
-//! Names are case-sensitive, as in Vault.
+//! The AWS engine stores its rows in the same way. Names are case-sensitive, as in Vault.
 
 use std::sync::Arc;
 
@@ -125,7 +125,7 @@ pub(crate) fn encode(value: &impl Serialize) -> Result<SecretBytes, Refusal> {
 }
 
 pub(crate) fn decode<T: DeserializeOwned>(body: &SecretBytes) -> Result<T, Refusal> {
-    serde_json::from_slice(body.expose()).map_err(|error| Refusal::damaged("row of a database mount", error))
+    serde_json::from_slice(body.expose()).map_err(|error| Refusal::damaged("row of an engine", error))
 }
 
 fn key(draft: &Draft<'_>, mount: Id, folder: &str, name: &str) -> Vec<u8> {

@@ -25,22 +25,22 @@ const FIELD_LENGTHS: [usize; 8] = [128, 24, 16, 12, 8, 4, 2, 0];
 
 /// The input of a template.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Fields<'a> {
+pub struct Fields<'a> {
     /// The display name of the caller's token.
-    pub(crate) display_name: &'a str,
+    pub display_name: &'a str,
     /// The name of the role.
-    pub(crate) role: &'a str,
+    pub role: &'a str,
     /// The current time.
-    pub(crate) now: Timestamp,
+    pub now: Timestamp,
 }
 
 /// A generated account name.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Username {
+pub struct Username {
     /// The name.
-    pub(crate) text: String,
+    pub text: String,
     /// Whether it is so random that no account can have it already.
-    pub(crate) is_unique: bool,
+    pub is_unique: bool,
 }
 
 /// Generates a name of at most `bytes_max` bytes. To make it fit, the fields are shortened first, and the end is cut
@@ -48,7 +48,7 @@ pub(crate) struct Username {
 ///
 /// # Errors
 /// The template is invalid, or gives no name that fits.
-pub(crate) fn generate(
+pub fn generate(
     template: &str,
     fields: Fields<'_>,
     bytes_max: usize,

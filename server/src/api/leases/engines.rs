@@ -1,4 +1,4 @@
-//! Calls the engine of a permitted request's database mount: this server's own, or that of an external store.
+//! Calls the engine of a permitted request's mount: one of this server's own, or that of an external store.
 
 use keyward_core::authorization::lease::Requester;
 use keyward_core::authorization::secret::Read;
@@ -29,7 +29,9 @@ pub(super) struct StaticCredentials {
 /// Checks what is known without calling another system, so that a request that must fail costs no use of a grant.
 pub(super) fn check_issue(context: &Context<'_>, role: &str) -> Result<(), Refusal> {
     let mount = context.mount()?;
-    if mount.is_local() && rows::find::<Role>(context.worker, mount.id, role)?.is_none() {
+    if mount.kind == keyward_aws_sts::KIND {
+        keyward_aws_sts::check_role(context.worker, mount, role)?;
+    } else if mount.is_local() && rows::find::<Role>(context.worker, mount.id, role)?.is_none() {
         return Err(Refusal::explained(Problem::SECRET_NOT_FOUND, NO_DYNAMIC_ROLE));
     }
     pause::ensure_resumed(context.worker)
@@ -43,7 +45,9 @@ pub(super) async fn issue(
     requester: Requester,
 ) -> Result<(Terms, SecretBytes), Refusal> {
     let (mount, requester) = (context.mount()?, Some(requester));
-    let issued = if mount.is_local() {
+    let issued = if mount.kind == keyward_aws_sts::KIND {
+        keyward_aws_sts::issue(context, role, ttl_s, requester).await
+    } else if mount.is_local() {
         let issued = issue::issue(context, mount, role, LeaseTerms { ttl_s, requester }).await;
         issued.map(|issued| {
             let data = SecretBytes::new(issued.to_json());

@@ -140,7 +140,8 @@ impl RoleCall {
             audit.kind = EventKind::TenantViolation;
             return Err(Refusal::Problem(Problem::TENANT_MOUNT_MISMATCH));
         };
-        audit.provider = mount.provider_name();
+        (audit.engine, audit.provider) =
+            (mount.resources().map(|it| it.type_name).or(audit.engine), mount.provider_name());
         check_uri(uri, action)?;
         let question = AccessRequest::from_uri(&worker.app, uri, action);
         Ok(Self { uri: uri.to_string(), mount, question, purpose, ttl_s: 0, prefetched: RefCell::default() })
@@ -158,7 +159,8 @@ impl RoleCall {
         let Reference { mount, path, key, version } = role;
         let (key, selector) = (key.map(Cow::Owned), version.for_rules());
         describe(action, selector.as_ref(), audit);
-        audit.provider = mount.provider_name();
+        (audit.engine, audit.provider) =
+            (mount.resources().map(|it| it.type_name).or(audit.engine), mount.provider_name());
         let question = AccessRequest { key, selector, ..AccessRequest::for_secret(&mount, &path, action) };
         Ok(Self { uri, mount, question, purpose, ttl_s: 0, prefetched: RefCell::default() })
     }

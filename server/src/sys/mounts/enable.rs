@@ -221,7 +221,7 @@ fn engine(registry: &Registry, auth: bool, name: &str, version: &str) -> Result<
         (false, other, _) => {
             let is_other = |engine: &&&Engine| match engine.external_store {
                 Some(external) => external.name == other,
-                None => engine.resources.is_some() && engine.kind == other,
+                None => engine.resources.is_some_and(|resources| resources.type_name == other),
             };
             let found = registry.engines.iter().find(is_other);
             found.map(|engine| engine.kind).ok_or_else(|| plugin::not_found(auth, other))

@@ -1,4 +1,4 @@
-//! The credentials of database roles. A dynamic account lives for one call, and its slots share it.
+//! The credentials of roles. A dynamic database account lives for one call, and its slots share it.
 //!
 //! Its lease ends shortly after the call's deadline, so the account is also revoked if this node dies.
 
@@ -36,10 +36,12 @@ pub(super) struct Accounts {
 /// Whether using the secret may create an account. Only an external store knows the kinds of its roles.
 pub(super) fn may_be_dynamic(worker: &Worker, permitted: &PermittedUse) -> Result<bool, Refusal> {
     let PermittedUse { mount, path, may_issue, .. } = permitted;
-    Ok(*may_issue && (!mount.is_local() || rows::find::<Role>(worker, mount.id, path)?.is_some()))
+    Ok(*may_issue
+        && mount.kind != keyward_aws_sts::KIND
+        && (!mount.is_local() || rows::find::<Role>(worker, mount.id, path)?.is_some()))
 }
 
-/// Returns the JSON object with the name and password of a role.
+/// Returns the JSON object with the credentials of a role.
 pub(super) async fn credentials(
     context: &Context<'_>,
     uses: &Uses,
@@ -48,6 +50,9 @@ pub(super) async fn credentials(
     accounts: Option<&mut Accounts>,
 ) -> Result<SecretBytes, Refusal> {
     let permitted = uses.get(item).ok_or(Refusal::Denied)?;
+    if permitted.mount.kind == keyward_aws_sts::KIND {
+        return keyward_aws_sts::signing_key(&with_record(context, audit), &uses.account(context, item, audit)?).await;
+    }
     let may_be_dynamic = may_be_dynamic(context.worker, permitted)?;
     if permitted.may_fetch {
         match static_credentials(&uses.authorization(context, item, audit)?).await {

@@ -81,6 +81,8 @@ impl<'a> Preflight<'a> {
         let (worker, permitted) = (self.context.worker, uses.get(0).ok_or(Refusal::Denied)?);
         if !permitted.mount.has_resources() {
             self.check_value(rule, &self.read(uses, all_keys).await?)?;
+        } else if permitted.mount.kind == keyward_aws_sts::KIND {
+            keyward_aws_sts::check_role(worker, &permitted.mount, &permitted.path)?;
         } else if permitted.mount.is_local() && may_be_dynamic(worker, permitted)? {
             return Err(Refusal::explained(Problem::PROVIDER_NOT_SUPPORTED, NO_STREAM));
         }

@@ -1,0 +1,72 @@
+//! `config/sts/<account>`: the role with which a mount asks IAM about the principals of another account.
+
+use keyward_aws::{Arn, Principal};
+use keyward_core::error::Refusal;
+use keyward_core::formats;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::import::{ImportInput, ImportTarget, Prepared};
+use keyward_core::tables::mounts::Mount;
+use keyward_wire::fields::{Field, Params};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::client::Client;
+use crate::entries::{self, Entry, Stored};
+use crate::text::{check_name, set};
+
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Account {
+    sts_role: String,
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    external_id: String,
+}
+
+impl Stored for Account {
+    fn format(&self) -> u32 {
+        formats::AWS
+    }
+}
+
+impl Entry for Account {
+    const FOLDER: &'static str = "config/sts";
+    const METADATA_KEY: Option<&'static str> = None;
+
+    fn fields() -> Vec<Field> {
+        vec![Field::captured("account_id"), Field::text("external_id"), Field::text("sts_role")]
+    }
+
+    fn update(&mut self, params: &Params<'_>, _: &Mount, _: &str) -> Result<Vec<String>, Refusal> {
+        set(&mut self.sts_role, params.string("sts_role")?);
+        set(&mut self.external_id, params.string("external_id")?);
+        if self.sts_role.is_empty() { Err(Refusal::malformed("missing sts role")) } else { Ok(Vec::new()) }
+    }
+
+    fn to_response(&self) -> Value {
+        json!(self)
+    }
+}
+
+/// Looks up a user or role in its own account.
+pub(super) async fn principal(context: &Context<'_>, client: &Client, arn: &Arn<'_>) -> Result<Principal, String> {
+    let account = context.mount().and_then(|mount| entries::find::<Account>(context.worker, mount, arn.account));
+    let (connection, mut key) = (client.connection(&context.worker.app), None);
+    if let Some(account) = account.map_err(|refusal| refusal.to_string())? {
+        let mut parameters = vec![
+            ("RoleArn", account.sts_role.as_str()),
+            ("ExternalId", account.external_id.as_str()),
+            ("RoleSessionName", "keyward"),
+            ("DurationSeconds", "900"),
+        ];
+        parameters.retain(|(_, value)| !value.is_empty());
+        let assumed = connection.temporary_key("AssumeRole", &parameters).await;
+        key = Some(assumed.map_err(|error| format!("cannot assume {}: {error}", account.sts_role))?.credentials);
+    }
+    connection.principal(arn, key.as_ref()).await.map_err(|error| error.to_string())
+}
+
+pub(super) fn import<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result<Prepared<'a>, Refusal> {
+    check_name(at.name)?;
+    let ((params, note), mut account) = (given.params(&Account::fields())?, Account::default());
+    account.update(&params, at.mount, at.name)?;
+    super::prepared(at, account, note)
+}

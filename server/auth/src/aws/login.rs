@@ -1,0 +1,138 @@
+//! `login`: exchanges a signed `GetCallerIdentity` for a token.
+
+use std::collections::BTreeMap;
+use std::sync::PoisonError;
+
+use keyward_aws::{Arn, Caller, SignedRequest};
+use keyward_core::error::Refusal;
+use keyward_core::identity::subjects::asserted::IssuerClaims;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::login::{Claim, LoginIdentity, causes};
+use keyward_model::Secret;
+use keyward_wire::fields::{Field, Input};
+use keyward_wire::json::Kind;
+
+use super::client::{self, Client};
+use super::identity::Identity;
+use super::role::Role;
+use super::{accounts, no_ec2};
+use crate::entries;
+use crate::text::{credential, quoted, string_or_empty};
+
+const OF_EC2: [Field; 3] = [Field::text("identity"), Field::text("pkcs7"), Field::text("signature")];
+/// Most roles whose paths a mount remembers. At the limit it forgets all.
+const FULL_ARNS_MAX: usize = 4096;
+
+pub(super) async fn login<'a>(context: &'a Context<'a>) -> Result<Claim<'a>, Refusal> {
+    let (worker, mount) = (context.worker, context.mount()?);
+    let stored = client::find(worker, mount)?;
+    let client = Client::or_default(stored.as_deref(), &worker.app);
+    let signed = signed_request(context, client)?;
+    let caller = client.connection(&worker.app).caller(&signed).await;
+    let caller = caller.map_err(|error| refuse(context, &format!("error making upstream request: {error}")))?;
+    let arn = Arn::parse(&caller.arn).ok_or_else(|| {
+        refuse(context, &format!("error parsing arn {}: only IAM users and roles log in", quoted(&caller.arn)))
+    })?;
+
+    let named = string_or_empty(context.params, "role")?;
+    let name = if named.is_empty() { arn.name } else { named.as_str() }.to_ascii_lowercase();
+    let role = entries::find::<Role>(worker, mount, &name)?;
+    let role =
+        role.ok_or_else(|| refuse(context, &format!("entry for role {} not found", quoted(&name).trim_matches('"'))))?;
+    entries::check_source(context, &name, &role.token)?;
+    let mut full_arn = arn.session.is_none().then(|| caller.arn.clone());
+    if full_arn.is_none() && role.needs_path(&arn) && !role.admits(&arn, &caller.id, None) {
+        full_arn = Some(Box::pin(look_up(context, client, &arn, &caller)).await?);
+    }
+    if !role.admits(&arn, &caller.id, full_arn.as_deref()) {
+        return Err(refuse(context, &format!("IAM Principal {:?} does not belong to the role {name:?}", caller.arn)));
+    }
+
+    let (identity, canonical) = (Identity::of(worker, mount)?, arn.canonical());
+    let alias = match identity.iam_alias.as_str() {
+        "unique_id" => &caller.id,
+        "full_arn" => &caller.arn,
+        "canonical_arn" => &canonical,
+        _ => &role.role_id,
+    };
+    let member = |(key, value): (&str, &str)| (key.to_owned(), value.to_owned());
+    // A renewal needs these two, so a token always has them.
+    let principal = [("canonical_arn", canonical.as_str()), ("client_user_id", caller.id.as_str())];
+    let facts = [("account_id", arn.account), ("auth_type", "iam"), ("client_arn", caller.arn.as_str())]
+        .into_iter()
+        .chain(principal);
+    let mut metadata: BTreeMap<_, _> =
+        facts.filter(|(key, _)| identity.iam_metadata.iter().any(|wanted| wanted == key)).map(member).collect();
+    let asserted = Some(IssuerClaims { metadata: metadata.clone(), groups: Vec::new() });
+    metadata
+        .extend(principal.into_iter().chain([("role", name.as_str()), ("role_id", role.role_id.as_str())]).map(member));
+    metadata.extend(full_arn.filter(|full| *full != canonical).map(|full| ("full_arn".to_owned(), full)));
+    let session = arn.session.map(|session| format!("/{session}")).unwrap_or_default();
+    let who = LoginIdentity {
+        alias: alias.clone(),
+        display_name: format!("{}-{}{session}", mount.display_name(), arn.name),
+        metadata,
+        settings: role.token.clone(),
+        asserted,
+        ..LoginIdentity::default()
+    };
+    Ok(Claim::new(move |draft| {
+        if let Some(client) = &stored {
+            client.confirm(draft)?;
+        }
+        role.confirm(draft)?;
+        Ok(who.clone())
+    }))
+}
+
+/// Makes all checks that need no call.
+fn signed_request(context: &Context<'_>, client: &Client) -> Result<SignedRequest, Refusal> {
+    let params = context.params;
+    if params.first_set(&OF_EC2).is_some() {
+        return Err(no_ec2());
+    }
+    let headers = match params.get("iam_request_headers") {
+        Some(Input::Json(raw)) if raw.kind() == Kind::Object => Secret::new(raw.text().to_owned()),
+        _ => credential(params, "iam_request_headers")?,
+    };
+    let (method, url, body) = (
+        string_or_empty(params, "iam_http_request_method")?,
+        credential(params, "iam_request_url")?,
+        credential(params, "iam_request_body")?,
+    );
+    if [&method, url.expose(), headers.expose()].iter().any(|part| part.is_empty()) {
+        return Err(Refusal::malformed("didn't supply required authentication values"));
+    }
+    SignedRequest::parse(&method, url.expose(), body.expose(), headers.expose(), &client.allowed_headers)
+        .and_then(|signed| signed.check(&client.server_id, context.worker.app.barrier.now()).map(|()| signed))
+        .map_err(|why| refuse(context, &why))
+}
+
+/// Returns the ARN of the caller's role with its path, which STS omits.
+async fn look_up(context: &Context<'_>, client: &Client, arn: &Arn<'_>, caller: &Caller) -> Result<String, Refusal> {
+    let (key, cache) =
+        ((arn.canonical(), caller.id.clone()), || client.full_arns.lock().unwrap_or_else(PoisonError::into_inner));
+    if let Some(known) = cache().get(&key) {
+        return Ok(known.clone());
+    }
+    // The cause may name the mount's own identity, so only the log has it.
+    let failed = |why: &str| {
+        let error = format!("error looking up full ARN of entity {}", key.0);
+        causes::reject(context, Refusal::malformed(error.clone()), &format!("{error}: {why}"))
+    };
+    let found = accounts::principal(context, client, arn).await.map_err(|why| failed(&why))?;
+    if found.id != caller.id {
+        return Err(failed("the name belongs to another role now"));
+    }
+    let mut cache = cache();
+    if cache.len() >= FULL_ARNS_MAX {
+        cache.clear();
+    }
+    cache.insert(key, found.arn.clone());
+    Ok(found.arn)
+}
+
+/// As in Vault, the caller learns the cause.
+fn refuse(context: &Context<'_>, cause: &str) -> Refusal {
+    causes::reject(context, Refusal::malformed(cause.to_owned()), cause)
+}

@@ -1,0 +1,251 @@
+//! `role/<name>`: which IAM principals may log in, and the settings of their tokens.
+
+use keyward_approvals::administration::Administrator;
+use keyward_aws::Arn;
+use keyward_core::error::Refusal;
+use keyward_core::formats;
+use keyward_core::identity::token::Token;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::import::{ImportInput, ImportTarget, Prepared, unknown_format};
+use keyward_core::pipeline::login::{Settings, canonical_name};
+use keyward_core::runtime::worker::Worker;
+use keyward_core::tables::mounts::Mount;
+use keyward_model::Id;
+use keyward_state::Draft;
+use keyward_wire::fields::{Field, Params};
+use keyward_wire::response::ApiResponse;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::client::{self, Client};
+use super::identity::Identity;
+use super::{accounts, no_ec2};
+use crate::entries::{self, Entry, Stored, TokenRole};
+use crate::text::{quoted, reject_misspelt, set, string_or_empty, unsupported};
+
+const ARNS: &str = "bound_iam_principal_arn";
+const IDS: &str = "bound_iam_principal_id";
+const RESOLVE: &str = "resolve_aws_unique_ids";
+/// Most ARNs of a role. A write asks IAM for each.
+const ARNS_MAX: usize = 256;
+/// The restrictions that need EC2's API.
+const OF_EC2: [Field; 13] = [
+    Field::text("inferred_entity_type"),
+    Field::text("inferred_aws_region"),
+    Field::bool("allow_instance_migration"),
+    Field::texts("bound_account_id"),
+    Field::texts("bound_ami_id"),
+    Field::texts("bound_ec2_instance_id"),
+    Field::texts("bound_iam_instance_profile_arn"),
+    Field::texts("bound_iam_role_arn"),
+    Field::texts("bound_region"),
+    Field::texts("bound_subnet_id"),
+    Field::texts("bound_vpc_id"),
+    Field::bool("disallow_reauthentication"),
+    Field::text("role_tag"),
+];
+const ALIAS_METADATA: Field = Field::pairs("alias_metadata");
+
+/// A role, stored under the names of its parameters.
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct Role {
+    /// Empty until it is stored.
+    pub(super) role_id: String,
+    #[serde(rename = "bound_iam_principal_arn")]
+    arns: Vec<String>,
+    #[serde(rename = "bound_iam_principal_id")]
+    ids: Vec<String>,
+    /// Whether an ARN without a wildcard stands for the principal that had it at the write.
+    #[serde(rename = "resolve_aws_unique_ids")]
+    resolves: bool,
+    pub(super) token: Settings,
+}
+
+impl Role {
+    /// Whether a principal may log in. `full_arn` is its ARN with the path, if that is known.
+    pub(super) fn admits(&self, arn: &Arn<'_>, id: &str, full_arn: Option<&str>) -> bool {
+        let (folder, has_id) = (arn.folder(), self.ids.iter().any(|known| known == id));
+        self.arns.iter().any(|bound| match bound.strip_suffix('*') {
+            // As in Vault, a star alone matches nothing.
+            Some(start) => !start.is_empty() && full_arn.unwrap_or(&folder).starts_with(start),
+            None if self.resolves => has_id && Arn::parse(bound).is_some_and(|bound| bound.folder() == folder),
+            None => bound.strip_prefix(&folder) == Some(arn.name),
+        })
+    }
+
+    /// Whether the path of a principal decides about it.
+    pub(super) fn needs_path(&self, arn: &Arn<'_>) -> bool {
+        let folder = arn.folder();
+        self.arns.iter().any(|bound| bound.ends_with('*') && bound.starts_with(&folder))
+    }
+
+    fn admits_holder(&self, token: &Token) -> bool {
+        let meta = |key: &str| token.meta.as_ref().and_then(|meta| meta.get(key)).map(String::as_str);
+        let (full_arn, id) = (meta("full_arn").or(meta("canonical_arn")), meta("client_user_id").unwrap_or_default());
+        full_arn.and_then(Arn::parse).is_some_and(|arn| self.admits(&arn, id, full_arn))
+    }
+
+    fn warning(&self, bound: &str) -> Option<String> {
+        let why = match bound.strip_suffix('*') {
+            Some(start) if start.is_empty() || start.contains('*') => {
+                "matches nobody: only the end of an ARN can be a wildcard"
+            }
+            Some(start) if start.contains(":assumed-role/") => "matches nobody: bind arn:aws:iam::ACCOUNT:role/NAME",
+            Some(start) if start.splitn(6, ':').nth(4).is_none_or(|account| account.len() < 12) => {
+                "names no account, so it admits principals of anybody's AWS account"
+            }
+            Some(start) if start.split_once(":role/").is_some_and(|(_, rest)| !rest.is_empty()) => {
+                "needs iam:GetRole in its account at login, because STS omits the path of a role"
+            }
+            None if !self.resolves && Arn::parse(bound).is_some_and(|arn| arn.canonical() != bound) => {
+                "matches nobody, because STS omits paths: bind it without its path, or resolve unique ids"
+            }
+            None if Arn::parse(bound).is_none() => "matches nobody: it is not the ARN of an IAM user or role",
+            _ => return None,
+        };
+        Some(format!("{} {why}", quoted(bound)))
+    }
+
+    async fn resolve(&mut self, context: &Context<'_>) -> Result<(), Refusal> {
+        let stored = client::find(context.worker, context.mount()?)?;
+        let client = Client::or_default(stored.as_deref(), &context.worker.app);
+        self.ids.clear();
+        for bound in self.arns.iter().filter(|bound| !bound.ends_with('*')) {
+            let failed = |why: &str| {
+                Refusal::malformed(format!("unable to resolve ARN {} to internal ID: {why}", quoted(bound)))
+            };
+            let arn = Arn::parse(bound).ok_or_else(|| failed("it is not the ARN of an IAM user or role"))?;
+            let found = Box::pin(accounts::principal(context, client, &arn)).await.map_err(|why| {
+                failed(&format!(
+                    "{why}; the mount needs iam:GetRole and iam:GetUser in that account (for another than its own, \
+                     write config/sts/{}), or the role needs {RESOLVE}=false",
+                    arn.account
+                ))
+            })?;
+            self.ids.push(found.id);
+        }
+        Ok(())
+    }
+}
+
+impl TokenRole for Role {
+    fn alias(&self, worker: &Worker, mount: &Mount) -> Result<String, Refusal> {
+        Ok(if Identity::of(worker, mount)?.iam_alias == "role_id" { self.role_id.clone() } else { String::new() })
+    }
+
+    fn obstacle(&self, _: &Worker, _: &Mount, token: &Token) -> Result<Option<&'static str>, Refusal> {
+        Ok((!self.admits_holder(token)).then_some("their role no longer admits their IAM principal"))
+    }
+
+    fn token(&self) -> &Settings {
+        &self.token
+    }
+}
+
+impl Stored for Role {
+    fn format(&self) -> u32 {
+        formats::AWS
+    }
+}
+
+impl Entry for Role {
+    const FOLDER: &'static str = "role";
+
+    fn fields() -> Vec<Field> {
+        let own =
+            [Field::text("role"), Field::text("auth_type"), Field::texts(ARNS), Field::bool(RESOLVE), ALIAS_METADATA];
+        entries::role_fields(&[&own[..], &OF_EC2].concat())
+    }
+
+    fn update(&mut self, params: &Params<'_>, mount: &Mount, _: &str) -> Result<Vec<String>, Refusal> {
+        match string_or_empty(params, "auth_type")?.as_str() {
+            "" | "iam" => {}
+            "ec2" => return Err(no_ec2()),
+            other => return Err(Refusal::malformed(format!("unrecognized auth_type: {other}"))),
+        }
+        if let Some(name) = params.first_set(&OF_EC2) {
+            return Err(unsupported(
+                name,
+                "it needs the auth type ec2 or an inferred ec2_instance: use bound_iam_principal_arn",
+            ));
+        }
+        if let Some(name) = params.first_set(&[ALIAS_METADATA]) {
+            return Err(unsupported(name, "use the custom metadata of the alias"));
+        }
+        let resolves = params.bool(RESOLVE)?.unwrap_or(self.resolves || self.role_id.is_empty());
+        if self.resolves && !resolves {
+            return Err(Refusal::malformed("changing resolve_aws_unique_ids from true to false is not allowed"));
+        }
+        self.resolves = resolves;
+        set(&mut self.arns, params.strings(ARNS)?);
+        if self.arns.is_empty() {
+            return Err(Refusal::malformed("at least one bound parameter should be specified on the role"));
+        }
+        if self.arns.len() > ARNS_MAX {
+            return Err(Refusal::malformed(format!("{ARNS} has at most {ARNS_MAX} items")));
+        }
+        let mut warnings = entries::update_token(params, mount, &mut self.token)?;
+        warnings.extend(self.arns.iter().filter_map(|bound| self.warning(bound)));
+        Ok(warnings)
+    }
+
+    fn to_response(&self) -> Value {
+        let constant = json!({
+            "alias_metadata": {}, "allow_instance_migration": false, "auth_type": "iam", "bound_account_id": [],
+            "bound_ami_id": [], "bound_ec2_instance_id": null, "bound_iam_instance_profile_arn": [],
+            "bound_iam_role_arn": [], "bound_region": [], "bound_subnet_id": [], "bound_vpc_id": [],
+            "disallow_reauthentication": false, "inferred_aws_region": "", "inferred_entity_type": "", "role_tag": "",
+        });
+        entries::role_response(self, constant)
+    }
+}
+
+/// Asks IAM before the command, which then checks that the role is still the same.
+pub(super) async fn write(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
+    let (params, fields, mount, name) =
+        (context.params, Role::fields(), context.mount()?, canonical_name(context, name)?);
+    params.check(&fields)?;
+    reject_misspelt(params, &fields)?;
+    let before =
+        entries::find::<Role>(context.worker, mount, &name)?.map(|stored| Role::clone(&stored)).unwrap_or_default();
+    let mut role = before.clone();
+    let warnings = role.update(params, mount, &name)?;
+    if role.resolves && (!before.resolves || params.get(ARNS).is_some()) {
+        role.resolve(context).await?;
+    }
+    if role.role_id.is_empty() {
+        role.role_id = Id::random(context.worker.app.barrier.entropy()).to_uuid();
+    }
+    let (path, administrator) = (format!("{}/{name}", Role::FOLDER), Administrator::of(context)?);
+    let decide = |draft: &mut Draft<'_>| {
+        if entries::get::<Role>(draft, mount.id, &path)?.unwrap_or_default() != before {
+            return Err(Refusal::Unavailable("the role changed during this request; try again".into()));
+        }
+        entries::put_trust(context, &administrator, draft, &path, &role)
+    };
+    let render = |()| Ok(context.with_parameter_warnings(ApiResponse::with_warnings(warnings.clone()), &fields));
+    context.write_with_response(decide, render).await
+}
+
+pub(super) fn renew(draft: &mut Draft<'_>, mount: &Mount, token: &Token, _: &Context<'_>) -> Result<Settings, Refusal> {
+    let role: Role = entries::role_of(draft, mount, token, "role")?;
+    if !role.admits_holder(token) {
+        return Err(Refusal::MalformedAs500("failed to renew entry: role no longer bound to ARN".into()));
+    }
+    Ok(role.token.with_policies_of(token))
+}
+
+/// Keeps the role's id, which names aliases, and the unique ids that Vault resolved.
+pub(super) fn import<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result<Prepared<'a>, Refusal> {
+    let (params, note) = given.params(&[Role::fields(), vec![Field::text("role_id"), Field::texts(IDS)]].concat())?;
+    let mut role = Role {
+        role_id: string_or_empty(&params, "role_id")?,
+        ids: params.strings(IDS)?.unwrap_or_default(),
+        ..Role::default()
+    };
+    let warnings = role.update(&params, at.mount, at.name)?;
+    if role.role_id.is_empty() {
+        return Err(unknown_format());
+    }
+    crate::import::prepared(at, role, note.or(warnings.into_iter().next()))
+}

@@ -1,0 +1,256 @@
+//! `config/`: how a mount reaches AWS.
+
+use std::sync::{Arc, OnceLock};
+
+use keyward_api::Hidden;
+use keyward_aws::{Access, Connection, Credentials, Host};
+use keyward_core::error::Refusal;
+use keyward_core::formats;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::import::{Importer, Prepared, state_of};
+use keyward_core::pipeline::login::parsed::Parsed;
+use keyward_core::runtime::app::App;
+use keyward_core::runtime::state::NodeState;
+use keyward_core::runtime::worker::Worker;
+use keyward_core::runtime::{destinations, pause};
+use keyward_core::tables::mounts::Mount;
+use keyward_dynamic::rows::{self, Row};
+use keyward_dynamic::username::{self, Fields};
+use keyward_state::Draft;
+use keyward_wire::duration::format_seconds;
+use keyward_wire::fields::{Field, Params};
+use keyward_wire::response::ApiResponse;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+const ROOT: &str = "root";
+const LEASE: &str = "lease";
+/// Vault's default, because trust policies may ask for its names.
+const TEMPLATE: &str = concat!(
+    r#"{{ if (eq .Type "STS") }}{{ printf "vault-%s-%s"  (unix_time) (random 20) | truncate 32 }}{{ else }}"#,
+    r#"{{ printf "vault-%s-%s-%s" (printf "%s-%s" (.DisplayName) (.PolicyName) | truncate 42) (unix_time) "#,
+    "(random 20) | truncate 64 }}{{ end }}",
+);
+const FIELDS: &[Field] = &[
+    Field::text("access_key"),
+    Field::text("credential_source"),
+    Field::text("iam_endpoint"),
+    Field::int("max_retries"),
+    Field::text("secret_key"),
+    Field::text("sts_endpoint"),
+    Field::text("sts_region"),
+    Field::text("region"),
+    Field::texts("sts_fallback_endpoints"),
+    Field::texts("sts_fallback_regions"),
+    Field::text("username_template"),
+];
+/// The settings of Vault Enterprise.
+const UNSUPPORTED: [Field; 7] = [
+    Field::text("role_arn"),
+    Field::text("identity_token_audience"),
+    Field::duration("rotation_period"),
+    Field::text("rotation_policy"),
+    Field::text("rotation_schedule"),
+    Field::duration("rotation_window"),
+    Field::bool("disable_automated_rotation"),
+];
+
+pub(crate) const ROOT_IMPORTER: Importer = Importer {
+    prefix: "config/root",
+    object: "imported settings of an AWS engine",
+    read_state: |draft, at| rows::get::<Root>(draft, at.mount.id, ROOT)?.as_ref().map(state_of).transpose(),
+    prepare: |at, given| {
+        let (params, note) = given.params(FIELDS)?;
+        let mut row = Root::default();
+        row.update(&params, &at.worker.app)?;
+        let note = note.or_else(|| row.access.access_key.is_empty().then(|| NO_KEY.to_owned()));
+        let state = Some(state_of(&row)?);
+        Ok(Prepared { state, note, ..Prepared::new(move |draft| rows::put(draft, at.mount.id, ROOT, &row)) })
+    },
+    remove: |draft, at| rows::remove::<Root>(draft, at.mount.id, ROOT),
+    keeps_removals: false,
+    audit: None,
+};
+
+const NO_KEY: &str = "it has no key, so it needs the server's own AWS identity; on EC2, set credential_source";
+
+pub(crate) const LEASE_IMPORTER: Importer = Importer {
+    prefix: "config/lease",
+    object: "imported settings of an AWS engine",
+    read_state: |draft, at| rows::get::<UserLease>(draft, at.mount.id, LEASE)?.as_ref().map(state_of).transpose(),
+    prepare: |at, given| {
+        let (params, note) = given.params(&[Field::duration("lease"), Field::duration("lease_max")])?;
+        let row = UserLease::parse(&params)?;
+        let state = Some(state_of(&row)?);
+        Ok(Prepared { state, note, ..Prepared::new(move |draft| rows::put(draft, at.mount.id, LEASE, &row)) })
+    },
+    remove: |draft, at| rows::remove::<UserLease>(draft, at.mount.id, LEASE),
+    keeps_removals: false,
+    audit: None,
+};
+
+/// The configuration of a mount.
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct Root {
+    access: Access,
+    secret_key: Option<Hidden>,
+    username_template: String,
+    #[serde(skip)]
+    connection: OnceLock<Connection>,
+}
+
+/// As in Vault, it does not apply to temporary credentials. Tools write it for every mount.
+#[derive(Serialize, Deserialize)]
+struct UserLease {
+    lease: String,
+    lease_max: String,
+}
+
+impl Row for Root {
+    const FOLDER: &'static str = "config";
+
+    fn format(&self) -> u32 {
+        formats::AWS
+    }
+}
+
+impl Row for UserLease {
+    const FOLDER: &'static str = "config";
+
+    fn format(&self) -> u32 {
+        formats::AWS
+    }
+}
+
+/// The mounts without a configuration share the default one.
+impl NodeState for Root {
+    fn new(_: &App) -> Self {
+        Self::default()
+    }
+}
+
+impl Root {
+    pub(crate) fn find(worker: &Worker, mount: &Mount) -> Result<Option<Arc<Parsed<Self>>>, Refusal> {
+        rows::find(worker, mount.id, ROOT)
+    }
+
+    pub(crate) fn or_default<'a>(stored: Option<&'a Parsed<Self>>, app: &'a App) -> &'a Self {
+        stored.map_or_else(|| app.state::<Self>(), |stored| &**stored)
+    }
+
+    pub(crate) fn connection(&self, app: &App) -> &Connection {
+        self.connection.get_or_init(|| {
+            let host = Host {
+                tenant: destinations::restriction(app),
+                is_strict: app.config.enforcement.strict,
+                clock: Arc::clone(app.barrier.clock()),
+            };
+            Connection::new(&self.access, self.secret_key.as_ref().map(Hidden::expose), host)
+        })
+    }
+
+    /// Generates the name of a federated user, or of a role's session.
+    pub(crate) fn session_name(
+        &self,
+        app: &App,
+        is_federated: bool,
+        display_name: &str,
+        role: &str,
+    ) -> Result<String, Refusal> {
+        let (kind, bytes_max) = if is_federated { ("\"STS\"", 32) } else { ("\"IAM\"", 64) };
+        let template = self.template().replace(".Type", kind).replace(".PolicyName", ".RoleName");
+        let fields = Fields { display_name: &clean_name(display_name), role, now: app.barrier.now() };
+        let name = username::generate(&template, fields, bytes_max, app.barrier.entropy());
+        Ok(clean_name(name.map_err(|why| Refusal::malformed(format!("invalid username_template: {why}")))?.text.trim()))
+    }
+
+    fn template(&self) -> &str {
+        if self.username_template.is_empty() { TEMPLATE } else { &self.username_template }
+    }
+
+    fn update(&mut self, params: &Params<'_>, app: &App) -> Result<(), Refusal> {
+        if let Some(name) = params.first_set(&UNSUPPORTED) {
+            let hint = "give the server a role, or the mount a key that config/rotate-root replaces";
+            return Err(Refusal::malformed(format!("Keyward does not support {name}; {hint}")));
+        }
+        params.update(FIELDS, &mut self.access)?;
+        if let Some(key) = params.string("secret_key")? {
+            self.secret_key = Some(Hidden::new(key));
+        }
+        if let Some(template) = params.string("username_template")? {
+            self.username_template = template.into_owned();
+            self.session_name(app, false, "token", "role")
+                .or_else(|_| self.session_name(app, true, "token", "role"))?;
+        }
+        self.connection(app).check().map_err(|error| Refusal::malformed(error.to_string()))
+    }
+}
+
+impl UserLease {
+    fn parse(params: &Params<'_>) -> Result<Self, Refusal> {
+        let read = |name: &str| {
+            params
+                .duration(name)?
+                .map(format_seconds)
+                .ok_or_else(|| Refusal::malformed(format!("'{name}' is a required parameter")))
+        };
+        Ok(Self { lease: read("lease")?, lease_max: read("lease_max")? })
+    }
+}
+
+/// Replaces the characters that AWS does not allow in a name.
+pub(crate) fn clean_name(text: &str) -> String {
+    text.replace(|c: char| !c.is_ascii_alphanumeric() && !"+=,.@-".contains(c), "_")
+}
+
+pub(crate) fn read_root(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
+    let root = Root::find(context.worker, context.mount()?)?.ok_or(Refusal::Absent)?;
+    let mut data = root.access.describe(&["use_sts_region_from_client"]);
+    data["username_template"] = json!(root.template());
+    Ok(ApiResponse::data(&data))
+}
+
+pub(crate) async fn write_root(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    let (mount, fields) =
+        (context.mount()?.id, [FIELDS, &UNSUPPORTED, &[Field::duration("identity_token_ttl")]].concat());
+    context.params.check(&fields)?;
+    let decide = |draft: &mut Draft<'_>| {
+        let mut root: Root = rows::get(draft, mount, ROOT)?.unwrap_or_default();
+        root.update(context.params, &context.worker.app)?;
+        rows::put(draft, mount, ROOT, &root)
+    };
+    context.write_with_response(decide, |()| Ok(ApiResponse::with_warnings(context.params.warnings(&fields)))).await
+}
+
+pub(crate) async fn rotate(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    pause::ensure_resumed(context.worker)?;
+    let mount = context.mount()?;
+    let current =
+        Root::find(context.worker, mount)?.ok_or(Refusal::malformed("the mount has no access key to rotate"))?;
+    let store = async |key: &Credentials| {
+        let decide = |draft: &mut Draft<'_>| {
+            current.confirm(draft)?;
+            let mut root: Root = rows::get(draft, mount.id, ROOT)?.unwrap_or_default();
+            (root.access.access_key, root.secret_key) = (key.id().to_owned(), Some(Hidden::new(key.secret().expose())));
+            rows::put(draft, mount.id, ROOT, &root)
+        };
+        context.write(decide).await
+    };
+    let rotated = current.connection(&context.worker.app).rotate_key(store).await;
+    let (id, warning) = rotated.map_err(|error| Refusal::malformed(error.to_string()))??;
+    let mut response = ApiResponse::data(&json!({ "access_key": id }));
+    warning.into_iter().for_each(|warning| response.warn(warning));
+    Ok(response)
+}
+
+pub(crate) fn read_lease(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
+    let lease = rows::find::<UserLease>(context.worker, context.mount()?.id, LEASE)?.ok_or(Refusal::Absent)?;
+    Ok(ApiResponse::data(&json!(**lease)))
+}
+
+pub(crate) async fn write_lease(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    let (mount, lease) = (context.mount()?.id, UserLease::parse(context.params)?);
+    context
+        .write_with_response(|draft| rows::put(draft, mount, LEASE, &lease), |()| Ok(ApiResponse::no_content()))
+        .await
+}

@@ -1,0 +1,205 @@
+//! `roles/<name>`: the kind of credentials that a caller gets, and their rights.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use keyward_core::error::{Problem, Refusal};
+use keyward_core::formats;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::import::{Importer, Prepared, state_of, unknown_format};
+use keyward_core::pipeline::login::is_valid_name;
+use keyward_core::pipeline::login::parsed::Parsed;
+use keyward_core::runtime::worker::Worker;
+use keyward_core::tables::mounts::Mount;
+use keyward_dynamic::rows::{self, Row};
+use keyward_leases::Limits;
+use keyward_state::Draft;
+use keyward_wire::fields::{Field, Params};
+use keyward_wire::response::ApiResponse;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+
+use crate::{no_users, signing};
+
+pub(crate) const ASSUMED_ROLE: &str = "assumed_role";
+pub(crate) const FEDERATION_TOKEN: &str = "federation_token";
+const SESSION_TOKEN: &str = "session_token";
+const DEFAULT_TTL_S: i64 = 3600;
+/// Most bytes of a role as JSON. STS takes far smaller policies.
+const ROLE_BYTES_MAX: usize = 64 << 10;
+/// Most groups of a role, as of an IAM user. Each costs calls to IAM.
+const GROUPS_MAX: usize = 10;
+const FIELDS: &[Field] = &[
+    Field::text("name"),
+    Field::text("arn"),
+    Field::text("credential_type"),
+    Field::duration("default_sts_ttl"),
+    Field::text("external_id"),
+    Field::texts("iam_groups"),
+    Field::duration("max_sts_ttl"),
+    Field::text("mfa_serial_number"),
+    Field::texts("policy_arns"),
+    Field::text("policy_document"),
+    Field::texts("role_arns"),
+    Field::pairs("session_tags"),
+];
+const OF_USERS: [Field; 4] = [
+    Field::pairs("iam_tags"),
+    Field::text("permissions_boundary_arn"),
+    Field::text("policy"),
+    Field::text("user_path"),
+];
+
+pub(crate) const IMPORTER: Importer = Importer {
+    prefix: "roles/",
+    object: "imported settings of an AWS engine",
+    read_state: |draft, at| rows::get::<Role>(draft, at.mount.id, at.name)?.as_ref().map(state_of).transpose(),
+    prepare: |at, given| {
+        let (params, note) = given.params(FIELDS)?;
+        let mut row = is_name(at.name).then(Role::default).ok_or_else(unknown_format)?;
+        row.update(&params)?;
+        let state = Some(state_of(&row)?);
+        Ok(Prepared { state, note, ..Prepared::new(move |draft| rows::put(draft, at.mount.id, at.name, &row)) })
+    },
+    remove: |draft, at| rows::remove::<Role>(draft, at.mount.id, at.name),
+    keeps_removals: false,
+    audit: None,
+};
+
+/// A role, stored under the names of its parameters.
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct Role {
+    pub(crate) credential_type: String,
+    pub(crate) role_arns: Vec<String>,
+    pub(crate) policy_arns: Vec<String>,
+    pub(crate) policy_document: String,
+    pub(crate) iam_groups: Vec<String>,
+    pub(crate) session_tags: BTreeMap<String, String>,
+    pub(crate) external_id: String,
+    pub(crate) mfa_serial_number: String,
+    default_sts_ttl: i64,
+    max_sts_ttl: i64,
+    /// Dropped with the parsed row, so when the role changes or the node is sealed.
+    #[serde(skip)]
+    pub(crate) signing_keys: signing::Cache,
+}
+
+impl Row for Role {
+    const FOLDER: &'static str = "roles";
+
+    fn format(&self) -> u32 {
+        formats::AWS
+    }
+}
+
+/// Checks that a role exists and gives credentials without parameters.
+///
+/// # Errors
+/// It does not, with a code of the native API.
+pub fn check_role(worker: &Worker, mount: &Mount, name: &str) -> Result<(), Refusal> {
+    Role::without_parameters(worker, mount, name).map(drop)
+}
+
+impl Role {
+    pub(crate) fn without_parameters(worker: &Worker, mount: &Mount, name: &str) -> Result<Arc<Parsed<Self>>, Refusal> {
+        let role = if is_name(name) { rows::find::<Self>(worker, mount.id, name)? } else { None };
+        let role = role.ok_or(Refusal::explained(Problem::SECRET_NOT_FOUND, "the mount has no role of this name"))?;
+        if (role.credential_type == ASSUMED_ROLE && role.role_arns.len() != 1)
+            || (role.credential_type == SESSION_TOKEN && !role.mfa_serial_number.is_empty())
+        {
+            let why = "this role needs a role_arn or an mfa_code, which only the mount's `creds/` takes";
+            return Err(Refusal::explained(Problem::PROVIDER_NOT_SUPPORTED, why));
+        }
+        Ok(role)
+    }
+
+    pub(crate) fn limits(&self, mount: &Mount) -> Limits {
+        Limits::of(mount, if self.default_sts_ttl > 0 { self.default_sts_ttl } else { DEFAULT_TTL_S }, self.max_sts_ttl)
+    }
+
+    fn update(&mut self, params: &Params<'_>) -> Result<(), Refusal> {
+        params.update(FIELDS, self)?;
+        // Vault's older form.
+        match params.string("arn")?.filter(|arn| !arn.is_empty()) {
+            Some(arn) if arn.contains(":role/") => {
+                (self.credential_type, self.role_arns) = (ASSUMED_ROLE.into(), vec![arn.into_owned()])
+            }
+            Some(_) => return Err(no_users("a policy as arn, which is for the credential type iam_user")),
+            None => {}
+        }
+        if self.credential_type == "iam_user" {
+            return Err(no_users("the credential type iam_user"));
+        }
+        if let Some(name) = params.first_set(&OF_USERS) {
+            return Err(no_users(&format!("{name}, which is for the credential type iam_user")));
+        }
+        if !self.policy_document.is_empty() {
+            let document: Map<String, Value> = serde_json::from_str(&self.policy_document)
+                .map_err(|error| Refusal::malformed(format!("cannot parse policy document: {error}")))?;
+            self.policy_document = Value::Object(document).to_string();
+        }
+        self.fault()
+            .map_or(Ok(()), |why| Err(Refusal::malformed(format!("error(s) validating supplied role data: {why}"))))
+    }
+
+    fn fault(&self) -> Option<String> {
+        let has_policy =
+            !(self.policy_document.is_empty() && self.policy_arns.is_empty() && self.iam_groups.is_empty());
+        let of_roles = [
+            ("role_arns", self.role_arns.len()),
+            ("session_tags", self.session_tags.len()),
+            ("external_id", self.external_id.len()),
+        ];
+        Some(match (self.credential_type.as_str(), of_roles.into_iter().find(|(_, length)| *length > 0)) {
+            ("", _) => "did not supply credential_type".into(),
+            (other, _) if ![ASSUMED_ROLE, FEDERATION_TOKEN, SESSION_TOKEN].contains(&other) => {
+                format!("unrecognized credential type: {other}")
+            }
+            (SESSION_TOKEN, _) if has_policy => {
+                "cannot supply a policy or role when using credential_type session_token".into()
+            }
+            (FEDERATION_TOKEN | SESSION_TOKEN, Some((name, _))) => {
+                format!("cannot supply {name} when credential_type isn't assumed_role")
+            }
+            _ if self.max_sts_ttl > 0 && self.default_sts_ttl > self.max_sts_ttl => {
+                r#""default_sts_ttl" value must be less than or equal to "max_sts_ttl" value"#.into()
+            }
+            _ if self.iam_groups.len() > GROUPS_MAX => format!("iam_groups has at most {GROUPS_MAX} items"),
+            _ if json!(self).to_string().len() > ROLE_BYTES_MAX => format!("a role has at most {ROLE_BYTES_MAX} bytes"),
+            _ => return None,
+        })
+    }
+}
+
+/// Unlike other names, that of a role may have `@`.
+pub(crate) fn is_name(text: &str) -> bool {
+    is_valid_name(&text.replace('@', "."))
+}
+
+pub(crate) fn read(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
+    let role = rows::find::<Role>(context.worker, context.mount()?.id, name)?.ok_or(Refusal::Absent)?;
+    let mut data = json!({ "iam_tags": null, "permissions_boundary_arn": "", "user_path": "" });
+    for (name, value) in json!(**role).as_object().into_iter().flatten() {
+        data[name] = if [json!([]), json!({})].contains(value) { Value::Null } else { value.clone() };
+    }
+    Ok(ApiResponse::data(&data))
+}
+
+pub(crate) async fn write(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
+    let (mount, fields) = (context.mount()?.id, [FIELDS, &OF_USERS].concat());
+    context.params.check(&fields)?;
+    let decide = |draft: &mut Draft<'_>| {
+        let mut role: Role = rows::get(draft, mount, name)?.unwrap_or_default();
+        role.update(context.params)?;
+        rows::put(draft, mount, name, &role)
+    };
+    // A misspelt policy would leave a session with all rights of its role.
+    context.write_with_response(decide, |()| Ok(ApiResponse::with_warnings(context.params.warnings(&fields)))).await
+}
+
+pub(crate) async fn delete(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
+    let mount = context.mount()?.id;
+    context
+        .write_with_response(|draft| rows::remove::<Role>(draft, mount, name), |()| Ok(ApiResponse::no_content()))
+        .await
+}
