@@ -118,11 +118,14 @@ fn check(snapshot: &Snapshot, known: &SourceStatus, options: &Options) -> Result
              if that is what you want: -older"
         )));
     }
-    let enforced = snapshot.mfa_enforcements().map(|found| Ok(found?.name)).collect::<Result<Vec<_>, Error>>()?;
+    let totp = snapshot.totp_methods().map(|found| Ok(found?.id)).collect::<Result<Vec<_>, Error>>()?;
+    let mut enforcements = snapshot.mfa_enforcements().collect::<Result<Vec<_>, _>>()?;
+    enforcements.retain(|found| !found.method_ids.iter().all(|id| totp.contains(id)));
+    let enforced: Vec<_> = enforcements.into_iter().map(|found| found.name).collect();
     if !enforced.is_empty() && !options.without_mfa {
         return Err(Error::Blocked(format!(
-            "logins to this Vault need a second factor ({}), and second factors are not imported; nothing was changed\n\
-             to allow these logins without one, until you create the enforcements again: -without-mfa",
+            "logins to this Vault use a second factor other than TOTP ({}), which Keyward lacks; nothing was changed\n\
+             to allow all logins without one, until you create the enforcements again: -without-mfa",
             Report::summarize(&enforced)
         )));
     }

@@ -10,6 +10,7 @@ pub(super) enum Category {
     Mount,
     Kv2,
     Kv1,
+    Aws,
     Connection,
     DatabaseRole,
     Lease,
@@ -31,6 +32,9 @@ pub(super) enum Category {
     Alias,
     Group,
     Member,
+    MfaMethod,
+    TotpKey,
+    Enforcement,
 }
 
 impl Category {
@@ -40,6 +44,7 @@ impl Category {
             Self::Mount => ("mounts", "mounts and methods"),
             Self::Kv2 => ("kv2_secrets", "secrets, KV 2"),
             Self::Kv1 => ("kv1_secrets", "secrets, KV 1"),
+            Self::Aws => ("aws_entries", "AWS settings and roles"),
             Self::Connection => ("database_connections", "database connections"),
             Self::DatabaseRole => ("database_roles", "database roles"),
             Self::Lease => ("leases", "leases"),
@@ -61,7 +66,15 @@ impl Category {
             Self::Alias => ("entity_aliases", "entity aliases"),
             Self::Group => ("groups", "groups"),
             Self::Member => ("group_members", "members of groups"),
+            Self::MfaMethod => ("mfa_methods", "TOTP methods"),
+            Self::TotpKey => ("totp_keys", "TOTP keys"),
+            Self::Enforcement => ("login_enforcements", "login enforcements"),
         }
+    }
+
+    /// Whether it restricts access, and so is removed only after its replacement is there.
+    pub(super) fn is_removed_last(self) -> bool {
+        matches!(self, Self::Policy | Self::MfaMethod | Self::TotpKey | Self::Enforcement)
     }
 
     /// Classifies an item by its name and its mount's engine. `engine` is `None` for fixed paths.
@@ -73,6 +86,9 @@ impl Category {
             ("sys/policies/password/", Self::PasswordPolicy),
             ("auth/token/accessors/", Self::Token),
             ("auth/token/roles/", Self::TokenRole),
+            ("identity/mfa/method/", Self::MfaMethod),
+            ("identity/mfa/key/", Self::TotpKey),
+            ("identity/mfa/login-enforcement/", Self::Enforcement),
             ("identity/entity/", Self::Entity),
             ("identity/entity-alias/", Self::Alias),
             ("identity/group/", Self::Group),
@@ -84,6 +100,7 @@ impl Category {
                 .find(|(below, _)| name.starts_with(below))
                 .map_or(Self::Mount, |(_, category)| category),
             Some("kv2") => Self::Kv2,
+            Some("aws" | "aws-sts") => Self::Aws,
             Some("database") if name.starts_with("config/") => Self::Connection,
             Some("database") if name.starts_with("creds/") => Self::Lease,
             Some("database") => Self::DatabaseRole,

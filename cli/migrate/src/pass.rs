@@ -100,7 +100,7 @@ impl Plan {
             pass.send_orphans(reader)?;
         }
         let is_mount = |sort| sort == Category::Mount;
-        pass.remove(&self.removed, |sort| !is_mount(sort) && sort != Category::Policy)?;
+        pass.remove(&self.removed, |sort| !is_mount(sort) && !sort.is_removed_last())?;
         // A group loses its alias only when the group is sent, so a mount that stays now is tried again at the end.
         let mut staying = Vec::new();
         for name in fixed.iter().filter(|name| is_mount(Category::of(None, name))) {
@@ -112,7 +112,7 @@ impl Plan {
         }
         pass.send_all(reader)?;
         pass.send_items(&Scope::default(), |sink| staying.into_iter().try_for_each(sink))?;
-        pass.remove(&self.removed, |sort| sort == Category::Policy)
+        pass.remove(&self.removed, Category::is_removed_last)
     }
 }
 
@@ -168,6 +168,11 @@ impl<'a, 'b> Pass<'a, 'b> {
         items.order_by_key(|item| self.outcome(None, &item.name) == Some(Outcome::New));
         self.send_items(&fixed, |sink| items.into_iter().try_for_each(sink))?;
         self.restrictions(reader, &fixed, |sink| reader.policies(sink).and_then(|()| reader.identity(sink)))?;
+        if reader.options.without_mfa {
+            self.send_items(&fixed, |sink| reader.mfa(sink))?;
+        } else {
+            self.restrictions(reader, &fixed, |sink| reader.mfa(sink))?;
+        }
         self.send_items(&fixed, |sink| reader.settings(sink))?;
         let mut databases = Vec::new();
         for mount in &mounts {
@@ -178,6 +183,7 @@ impl<'a, 'b> Pass<'a, 'b> {
             let planned = matches!(outcome, Some(Outcome::New | Outcome::Updated)).then(|| content.clone());
             let (uuid, engine) = (Some(mount.source.uuid.clone()), Some(content.kind.clone()));
             let scope = Scope { uuid, path: content.path.clone(), engine, planned };
+            self.restrictions(reader, &scope, |sink| reader.aws_settings(mount.source, sink))?;
             self.restrictions(reader, &scope, |sink| reader.revocations(mount.source, sink))?;
             self.send_items(&scope, |sink| reader.contents(mount, sink))?;
             if content.kind == "database" {
@@ -212,7 +218,7 @@ impl<'a, 'b> Pass<'a, 'b> {
         self.reporter.progress("");
         self.reporter.report(&self.report.rejections());
         Err(Error::Blocked(
-            "policies, identities or revocation lists were rejected, so the logins and tokens after them were not imported\n\
+            "second factors, AWS settings, policies, identities or revocation lists were rejected, so the logins and tokens after them were not imported\n\
              without them a caller may have more permissions than in the snapshot; fix the cause, or continue with -partial"
                 .into(),
         ))

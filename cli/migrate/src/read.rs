@@ -8,6 +8,10 @@ mod tokens;
 
 mod identity;
 
+mod mfa;
+
+mod aws;
+
 mod ssh;
 
 mod database;
@@ -32,7 +36,7 @@ pub(super) type Sink<'a> = &'a mut dyn FnMut(ImportItem) -> Result<(), Error>;
 /// Maximum number of policy combinations recorded for comparing their effect.
 const COMBINATIONS_MAX: usize = 4096;
 /// The auth methods that Keyward supports.
-const METHODS: [&str; 6] = ["approle", "userpass", "jwt", "oidc", "kubernetes", "cert"];
+const METHODS: [&str; 7] = ["approle", "aws", "userpass", "jwt", "oidc", "kubernetes", "cert"];
 /// Vault's built-in policies, other than `default`.
 const BUILT_IN: [&str; 4] = ["response-wrapping", "control-group", "default-ceiling", "root"];
 
@@ -77,6 +81,7 @@ impl<'a> Reader<'a> {
     pub(super) fn engine<'m>(&self, mount: &'m Mount, is_method: bool) -> Option<&'m str> {
         let engine = match mount.kv_version() {
             _ if is_method => METHODS.contains(&mount.kind.as_str()).then_some(mount.kind.as_str()),
+            None if mount.kind == "aws" => Some("aws-sts"),
             Some(2) => Some("kv2"),
             Some(_) => Some(if mount.kind == "generic" { "generic" } else { "kv1" }),
             None if mount.kind == "ssh" => Some("ssh"),
@@ -157,6 +162,8 @@ impl<'a> Reader<'a> {
     /// `sink` fails, or an entry that restricts access cannot be read.
     pub(super) fn contents(&self, mount: &ImportedMount<'_>, sink: Sink<'_>) -> Result<(), Error> {
         match mount.content.kind.as_str() {
+            "aws" => self.aws_login_roles(mount.source, sink),
+            "aws-sts" => self.aws_engine(mount.source, sink),
             _ if mount.path.starts_with("auth/") => self.method(mount.source, sink),
             "ssh" => self.ssh(mount.source, sink),
             "database" => self.database(mount.source, sink),

@@ -39,6 +39,15 @@ pub(super) fn report(reader: &Reader<'_>, report: &mut Report) -> Result<(), Err
             continue;
         }
         let (path, _) = lease.id.rsplit_once('/').unwrap_or((&lease.id, ""));
+        if snapshot.mounts().iter().any(|mount| mount.kind == "aws" && path.starts_with(&mount.path))
+            && !lease.renewable
+        {
+            report.unsupported(
+                path,
+                "leases of temporary AWS credentials are not imported; those work until they expire".into(),
+            );
+            continue;
+        }
         let why = format!(
             "leases of {path}: their accounts will not be revoked; run `vault lease revoke -prefix {path}` before Vault stops, or remove them"
         );
@@ -51,12 +60,6 @@ pub(super) fn report(reader: &Reader<'_>, report: &mut Report) -> Result<(), Err
             _ => "Keyward does not limit the number of leases",
         };
         report.unsupported(&format!("sys/quotas/{}/{}", quota.kind, quota.name), why.into());
-    }
-    for enforcement in snapshot.mfa_enforcements() {
-        report.unsupported(
-            &format!("identity/mfa/login-enforcement/{}", enforcement?.name),
-            "create it and its TOTP method again; each person then enrols at the next login".into(),
-        );
     }
     for consumer in snapshot.oidc_consumers() {
         report.unsupported(&format!("identity/oidc/{}", consumer?), "Keyward issues no identity tokens".into());

@@ -35,6 +35,7 @@ impl Snapshot {
             "jwt" | "oidc" => (Some(&JWT_CONFIG), format!("{folder}role/"), &JWT_ROLE),
             "kubernetes" => (Some(&KUBERNETES_CONFIG), format!("{folder}role/"), &KUBERNETES_ROLE),
             "cert" => (Some(&CERT_CONFIG), format!("{folder}cert/"), &CERT),
+            "aws" => (None, format!("{folder}role/"), &AWS_ROLE),
             "token" => (None, "sys/token/roles/".to_owned(), &TOKEN_ROLE),
             _ => return Box::new(std::iter::empty()),
         };
@@ -211,6 +212,21 @@ const KUBERNETES_ROLE: Schema = Schema {
     ],
     renamed: &[],
     private: &[],
+};
+
+const AWS_ROLE: Schema = Schema {
+    path: "role/",
+    fields: &[
+        TOKEN,
+        LOGIN,
+        &[("auth_type", TextOr("ec2")), ("role_id", Text), ("resolve_aws_unique_ids", Flag)],
+        &[("bound_iam_principal_arn", Texts), ("bound_iam_principal_id", Texts)],
+    ],
+    renamed: &[
+        ("bound_iam_principal_arn_list", "bound_iam_principal_arn"),
+        ("bound_iam_principal_id_list", "bound_iam_principal_id"),
+    ],
+    private: &["hmac_key", "version"],
 };
 
 const CERT_CONFIG: Schema = Schema {

@@ -132,7 +132,7 @@ impl Snapshot {
     }
 
     /// Calls `decode` with the ID and message of each item in the buckets under `folder`.
-    fn packed<'a, T: Send + 'a>(
+    pub(crate) fn packed<'a, T: Send + 'a>(
         &'a self,
         folder: &str,
         decode: impl Fn(&str, &Message<'_>) -> Result<T, Error> + Send + 'a,

@@ -60,6 +60,9 @@ mod definitions;
 mod logins;
 
 mod identity;
+mod mfa;
+
+mod aws;
 
 mod database;
 
@@ -73,6 +76,7 @@ pub use error::{Error, UnsupportedInput};
 pub use identity::{Alias, Entity, Group};
 pub use kv::{Actor, Kv1Secret, Kv2Config, Kv2Secret, Kv2Version};
 pub use logins::{AppRole, Crl, SecretId, User};
+pub use mfa::{TotpKey, TotpMethod, TotpParameters};
 pub use mounts::{Lockout, Mount, MountConfig};
 pub use sealed::{Cloud, Seal, Sealed};
 pub use snapshot::{Items, Product, Snapshot, SnapshotInfo};

@@ -70,6 +70,10 @@ pub struct Quota {
 pub struct MfaEnforcement {
     /// Its name.
     pub name: String,
+    /// Its id.
+    pub id: String,
+    /// The methods of which a login needs one.
+    pub method_ids: Vec<String>,
     /// Auth method accessors.
     pub auth_method_accessors: Vec<String>,
     /// Auth method types.
@@ -145,6 +149,8 @@ impl Snapshot {
             let stored = Message::parse(value.expose())?;
             Ok(MfaEnforcement {
                 name: stored.text(1)?,
+                id: stored.text(8)?,
+                method_ids: stored.texts(3)?,
                 auth_method_accessors: stored.texts(4)?,
                 auth_method_types: stored.texts(5)?,
                 group_ids: stored.texts(6)?,

@@ -78,6 +78,8 @@ pub struct TokenLease {
     pub alias_mount_accessor: String,
     /// The role, certificate or user of the login, or empty.
     pub login_role: String,
+    /// The canonical ARN and the unique id of an AWS login, by their stored names.
+    pub aws_principal: Vec<(String, String)>,
     /// The group aliases returned by the login.
     pub group_aliases: Vec<String>,
 }
@@ -213,6 +215,10 @@ fn lease(mut stored: Json) -> Result<TokenLease, Error> {
         alias_name: alias.text("name")?,
         alias_mount_accessor: alias.text("mount_accessor")?,
         login_role: login_role.unwrap_or_default(),
+        aws_principal: ["canonical_arn", "client_user_id"]
+            .into_iter()
+            .filter_map(|name| Some((name.to_owned(), first_text(&internal, &[name])?)))
+            .collect(),
         group_aliases: auth
             .take_objects("group_aliases")?
             .iter()

@@ -153,7 +153,11 @@ fn unknown_method_error_lists_available_methods() {
     ] {
         let run = login(&server, arguments, "x").expect(2);
         assert!(run.err.contains(expected), "{arguments:?}: {}", run.err);
-        assert!(run.err.contains("methods: token, userpass, approle, jwt, oidc, kubernetes, cert;"), "{}", run.err);
+        assert!(
+            run.err.contains("methods: token, userpass, approle, jwt, oidc, kubernetes, cert, aws;"),
+            "{}",
+            run.err
+        );
         assert!(run.err.contains("this server shows: people/ (userpass)"), "{}", run.err);
     }
 }

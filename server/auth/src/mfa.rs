@@ -9,6 +9,7 @@ mod config;
 mod enforcements;
 mod enrol;
 mod factors;
+pub(crate) mod import;
 mod login;
 mod methods;
 mod own;

@@ -98,7 +98,7 @@ impl Reader<'_> {
     }
 
     /// Builds an item from the parameters of a write, adding `extra` and mapping policy names to the target.
-    fn definition_item(
+    pub(super) fn definition_item(
         &self,
         prefix: &str,
         definition: &Definition,

@@ -92,6 +92,13 @@ impl Reader<'_> {
         let lacks_auth_method = is_login && login.is_none();
         let of_lease = |pick: fn(&keyward_snapshot::TokenLease) -> u64| lease.filter(|_| is_login).map_or(0, pick);
         self.summary.borrow_mut().cubbyholes += token.cubbyhole_entries;
+        let mut meta = token.meta.clone();
+        // Vault keeps what the renewal of an AWS login needs in the lease.
+        if let Some(lease) = lease.filter(|lease| is_login && !lease.aws_principal.is_empty()) {
+            meta.extend(
+                lease.aws_principal.iter().cloned().chain([("role".to_owned(), lease.login_role.to_lowercase())]),
+            );
+        }
         let content = content::Token {
             id: Hidden::new(token.id.expose()),
             parent: parent.map(str::to_owned),
@@ -99,7 +106,7 @@ impl Reader<'_> {
             policies: self.assigned_policies(&token.policies),
             path: self.names.path(&token.path),
             display_name: token.display_name.clone(),
-            meta: Some(token.meta.clone()).filter(|meta| !meta.is_empty()),
+            meta: Some(meta).filter(|meta| !meta.is_empty()),
             created: token.created,
             issued: lease.and_then(|lease| lease.issued),
             renewed: lease.and_then(|lease| lease.last_renewal),

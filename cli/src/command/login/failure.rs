@@ -66,7 +66,7 @@ fn no_method(client: &Client, attempt: &Attempt) -> CliError {
         format!("`{method}` is not a login method of this server")
     };
     let mut hints =
-        vec!["methods: token, userpass, approle, jwt, oidc, kubernetes, cert; one at another path: -method=userpass -path=PATH".to_owned()];
+        vec!["methods: token, userpass, approle, jwt, oidc, kubernetes, cert, aws; one at another path: -method=userpass -path=PATH".to_owned()];
     // The mounts listed for unauthenticated clients.
     let rendered =
         client.get("sys/internal/ui/mounts", &[]).ok().flatten().and_then(|response| response.data::<VisibleMounts>());

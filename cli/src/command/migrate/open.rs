@@ -51,7 +51,7 @@ pub(crate) struct Open {
     /// Also import root tokens; requires a root token
     #[arg(long)]
     root_tokens: bool,
-    /// Continue even if logins or policies required MFA in Vault; they will not require it in Keyward
+    /// Import no login enforcements, and continue if policies have `mfa_methods`; neither will ask for a second factor
     #[arg(long)]
     without_mfa: bool,
     /// Leave out database mounts, whose accounts Keyward would drop and rotate; for a trial while Vault still runs

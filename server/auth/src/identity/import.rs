@@ -14,6 +14,9 @@ use keyward_state::{Columns, Draft};
 
 /// Each membership is a separate item, so that adding one at the source and removing another here do not conflict.
 pub(super) const IMPORTERS: &[Importer] = &[
+    crate::mfa::import::METHOD,
+    crate::mfa::import::KEY,
+    crate::mfa::import::ENFORCEMENT,
     Importer {
         prefix: "entity/id/",
         object: "imported entities",

@@ -19,7 +19,7 @@ use super::methods::list_response;
 use crate::namespace;
 
 /// Most login enforcements.
-const ENFORCEMENTS_MAX: usize = 128;
+pub(super) const ENFORCEMENTS_MAX: usize = 128;
 /// Most items in one list of an enforcement.
 const LIST_ITEMS_MAX: usize = 1024;
 

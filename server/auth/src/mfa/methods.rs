@@ -21,7 +21,7 @@ use super::totp::{Algorithm, Parameters};
 use crate::namespace;
 
 /// Most methods.
-const METHODS_MAX: usize = 32;
+pub(super) const METHODS_MAX: usize = 32;
 /// Most bytes of an issuer, which appears twice in a QR code.
 const ISSUER_BYTES_MAX: usize = 128;
 /// Seconds of a time step.
@@ -190,7 +190,7 @@ async fn write(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> 
     context.write_with_response(decide, render).await
 }
 
-fn parse(params: &Params<'_>) -> Result<Method, Refusal> {
+pub(super) fn parse(params: &Params<'_>) -> Result<Method, Refusal> {
     let default = Method::built_in(Id::ZERO);
     let name = params.string("method_name")?.unwrap_or_default().into_owned();
     if !name.is_empty() && (!is_valid_name(&name) || Id::from_uuid(&name).is_some()) {
@@ -201,18 +201,7 @@ fn parse(params: &Params<'_>) -> Result<Method, Refusal> {
     if issuer.len() > ISSUER_BYTES_MAX {
         return Err(Refusal::malformed(format!("issuer has at most {ISSUER_BYTES_MAX} bytes")));
     }
-    let algorithm =
-        params.string("algorithm")?.map_or(Some(default.parameters.algorithm), |name| Algorithm::named(&name));
-    let parameters = Parameters {
-        algorithm: algorithm.ok_or(Refusal::malformed("unrecognized algorithm: use SHA1, SHA256 or SHA512"))?,
-        digits: match params.int("digits")? {
-            None | Some(6) => 6,
-            Some(8) => 8,
-            Some(_) => return Err(Refusal::malformed("digits can only be 6 or 8")),
-        },
-        period: within("period", params.duration("period")?, &PERIODS_S)?.unwrap_or(default.parameters.period),
-        skew: within("skew", params.int("skew")?, &(0..=1))?.unwrap_or(default.parameters.skew),
-    };
+    let parameters = parameters(params)?;
     let attempts = within("max_validation_attempts", params.int("max_validation_attempts")?, &ATTEMPTS)?;
     Ok(Method {
         name,
@@ -223,6 +212,22 @@ fn parse(params: &Params<'_>) -> Result<Method, Refusal> {
         max_validation_attempts: attempts.filter(|attempts| *attempts > 0).unwrap_or(default.max_validation_attempts),
         is_built_in: false,
         id: default.id,
+    })
+}
+
+pub(super) fn parameters(params: &Params<'_>) -> Result<Parameters, Refusal> {
+    let default = Method::built_in(Id::ZERO);
+    let algorithm =
+        params.string("algorithm")?.map_or(Some(default.parameters.algorithm), |name| Algorithm::named(&name));
+    Ok(Parameters {
+        algorithm: algorithm.ok_or(Refusal::malformed("unrecognized algorithm: use SHA1, SHA256 or SHA512"))?,
+        digits: match params.int("digits")? {
+            None | Some(6) => 6,
+            Some(8) => 8,
+            Some(_) => return Err(Refusal::malformed("digits can only be 6 or 8")),
+        },
+        period: within("period", params.duration("period")?, &PERIODS_S)?.unwrap_or(default.parameters.period),
+        skew: within("skew", params.int("skew")?, &(0..=1))?.unwrap_or(default.parameters.skew),
     })
 }
 

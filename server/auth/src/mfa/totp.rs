@@ -68,6 +68,17 @@ impl Key {
         Self::new(parameters, random.expose())
     }
 
+    /// Takes a key that another server made; `None` if it is not in base 32.
+    pub(super) fn imported(parameters: Parameters, text: &str) -> Option<Self> {
+        let key = Self { secret: Hidden::new(text.trim_end_matches('=')), parameters, used_steps: Vec::new() };
+        (!key.secret.expose().is_empty() && key.code(0).is_some()).then_some(key)
+    }
+
+    /// The part that a login does not change.
+    pub(super) fn lasting(&self) -> (&Hidden, Parameters) {
+        (&self.secret, self.parameters)
+    }
+
     fn new(parameters: Parameters, secret: &[u8]) -> Self {
         Self { secret: Hidden::new(totp_rs::Secret::from(secret).to_base32()), parameters, used_steps: Vec::new() }
     }

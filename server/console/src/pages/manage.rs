@@ -1,5 +1,6 @@
 //! Lists, pages and forms that are built from declarations. An engine needs one [`Kind`] for each of its objects.
 
+mod aws;
 mod database;
 mod egress;
 pub(super) mod field;
@@ -37,6 +38,7 @@ const KINDS: &[&[Kind]] = &[
     logins::KINDS,
     people::KINDS,
     objects::KINDS,
+    aws::KINDS,
     database::KINDS,
     pki::KINDS,
     transit::KINDS,
@@ -94,6 +96,11 @@ impl Kind {
         page: |target| target.link("object"),
         forms: &[],
     };
+
+    /// Whether it belongs to a login method, whose type may also be that of an engine.
+    fn is_of_login(&self) -> bool {
+        self.folder.starts_with("auth/")
+    }
 }
 
 /// One object, or with an empty name the list of its kind.
@@ -110,8 +117,8 @@ impl Target {
     }
 
     /// The lists of a mount of the type `engine`.
-    pub(super) fn in_mount(engine: &str, mount: &str) -> Vec<Self> {
-        let found = kinds().filter(|kind| kind.engines.contains(&engine));
+    pub(super) fn in_mount(engine: &str, is_login: bool, mount: &str) -> Vec<Self> {
+        let found = kinds().filter(|kind| kind.engines.contains(&engine) && kind.is_of_login() == is_login);
         found.map(|kind| Self { kind, mount: mount.to_owned(), name: String::new() }).collect()
     }
 

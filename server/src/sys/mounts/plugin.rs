@@ -5,14 +5,13 @@ use keyward_node::build::PLUGIN_VERSION;
 use keyward_wire::gotext::quote;
 
 /// Auth methods that are built into Vault or OpenBao but not into Keyward.
-const UNSUPPORTED_AUTH_METHODS: [&str; 11] =
-    ["alicloud", "aws", "azure", "cf", "gcp", "github", "kerberos", "ldap", "oci", "okta", "radius"];
+const UNSUPPORTED_AUTH_METHODS: [&str; 10] =
+    ["alicloud", "azure", "cf", "gcp", "github", "kerberos", "ldap", "oci", "okta", "radius"];
 
 /// Secrets engines that are built into Vault or OpenBao but not into Keyward.
-const UNSUPPORTED_ENGINES: [&str; 18] = [
+const UNSUPPORTED_ENGINES: [&str; 17] = [
     "ad",
     "alicloud",
-    "aws",
     "azure",
     "consul",
     "gcp",
@@ -35,10 +34,10 @@ const UNSUPPORTED_ENGINES: [&str; 18] = [
 pub(super) fn not_found(auth: bool, name: &str) -> Refusal {
     let why = match auth {
         true if UNSUPPORTED_AUTH_METHODS.contains(&name) => {
-            ": Keyward does not offer this login method, there is nothing to install; use `approle`, `cert`, `jwt`, `kubernetes`, `oidc`, `userpass` or tokens"
+            ": Keyward does not offer this login method, there is nothing to install; use `approle`, `aws`, `cert`, `jwt`, `kubernetes`, `oidc`, `userpass` or tokens"
         }
         false if UNSUPPORTED_ENGINES.contains(&name) => {
-            ": Keyward does not offer this secrets engine, there is nothing to install; use `kv`, `database` or `transit`"
+            ": Keyward does not offer this secrets engine, there is nothing to install; use `kv`, `aws`, `database` or `transit`"
         }
         _ => "",
     };

@@ -46,7 +46,7 @@ impl Method {
 
     /// Adds the buttons for one user or role, or with an empty name for their list.
     async fn offer(&self, context: &Context, name: &str, mut page: Page) -> Page {
-        for list in Target::in_mount(&self.kind, &self.mount) {
+        for list in Target::in_mount(&self.kind, true, &self.mount) {
             page = list.named(name).offer(context, page).await;
         }
         page

@@ -122,7 +122,9 @@ async fn permitted_tops(context: &Context) -> Vec<String> {
     let body = context.send(Call::get("sys/internal/ui/mounts")).await.unwrap_or_default();
     let mounts = body["data"]["secret"].as_object().into_iter().flatten();
     let mut candidates = vec!["auth/".to_owned()];
-    candidates.extend(mounts.filter(|(_, mount)| mount["type"] == "database").map(|(path, _)| path.clone()));
+    candidates.extend(
+        mounts.filter(|(_, mount)| mount["type"] == "database" || mount["type"] == "aws").map(|(path, _)| path.clone()),
+    );
     candidates.truncate(ROWS_MAX);
     let mut tops = Vec::new();
     for top in candidates {

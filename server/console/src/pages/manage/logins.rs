@@ -24,10 +24,10 @@ pub(super) const ACCOUNT: Kind = Kind {
     page: |target| Link::to("auth-account").with("mount", &target.mount).with("name", &target.name),
     ..Kind::DEFAULT
 };
-const NEW: Form = Form { label: "New role", ..Form::NEW };
-const DELETE: Form =
+pub(super) const NEW: Form = Form { label: "New role", ..Form::NEW };
+pub(super) const DELETE: Form =
     Form { advice: "New logins fail. Existing tokens stay valid until they expire or are revoked.", ..Form::DELETE };
-const CONFIGURE: Form = Form {
+pub(super) const CONFIGURE: Form = Form {
     id: "configure",
     label: "Configure",
     scope: Scope::List,
@@ -42,6 +42,7 @@ const METHODS: &[(&str, &str)] = &[
     ("approle", "Programs with a role id and a secret id (approle)"),
     ("jwt", "CI jobs with a signed token (jwt)"),
     ("kubernetes", "Pods (kubernetes)"),
+    ("aws", "Programs with an IAM role (aws)"),
     ("cert", "Programs with a client certificate (cert)"),
 ];
 const APPROLE: &[Field] = &[

@@ -34,6 +34,7 @@ pub(super) const KINDS: &[Kind] = &[Kind {
                 "Type",
                 &[
                     ("database", "Database accounts"),
+                    ("aws", "Temporary AWS credentials"),
                     ("transit", "Transit keys"),
                     ("ssh", "SSH certificates"),
                     ("pki", "X.509 certificates"),
@@ -52,7 +53,9 @@ pub(super) const KINDS: &[Kind] = &[Kind {
 async fn enable(context: &Context, mut submission: Submission) -> Outcome {
     let response = submission.send(context).await?;
     submission.warnings.extend(mount_warning(&submission.target.name));
-    if let Some(first) = Target::in_mount(&text(&submission.body["type"]), &submission.target.name).into_iter().next() {
+    if let Some(first) =
+        Target::in_mount(&text(&submission.body["type"]), false, &submission.target.name).into_iter().next()
+    {
         submission.target = first;
     }
     submission.report(&response)
@@ -81,7 +84,7 @@ pub(super) struct Row {
 pub(super) async fn engines(context: &Context) -> Outcome {
     let mounts = visible_mounts(context, "secret").await?;
     let first_list = |path: &str| {
-        Target::in_mount(&text(&mounts[path]["type"]), path.trim_end_matches('/')).first().map(Target::home)
+        Target::in_mount(&text(&mounts[path]["type"]), false, path.trim_end_matches('/')).first().map(Target::home)
     };
     let mut paths: Vec<String> = mounts.as_object().map(|all| all.keys().cloned().collect()).unwrap_or_default();
     paths.retain(|path| first_list(path).is_some());
@@ -109,7 +112,8 @@ pub(super) async fn list(context: &Context, kind: &str) -> Outcome {
     let (kind, folder) = (target.kind, target.path(target.kind.folder));
     let mut list = List { advice: kind.forms.first().map_or("", |form| form.advice), ..List::default() };
     list.headings = ["Name"].into_iter().chain(kind.columns.iter().map(|(heading, _)| *heading)).collect();
-    for other in Target::in_mount(kind.engines.first().copied().unwrap_or_default(), &target.mount) {
+    for other in Target::in_mount(kind.engines.first().copied().unwrap_or_default(), kind.is_of_login(), &target.mount)
+    {
         list.tabs.push((other.kind.title, other.home(), other.kind.id == kind.id));
     }
     if context.permits([("list", &format!("{folder}/"))]).await == [true] {
