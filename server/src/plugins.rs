@@ -1,7 +1,7 @@
 //! The plugin registry: secrets engines, auth methods, APIs, jobs, workflows and node-to-node calls. To add a plugin,
 //! write its module and list it here.
 
-use keyward_auth::{approle, cert, identity, jwt, kubernetes, token, userpass};
+use keyward_auth::{approle, cert, identity, jwt, kubernetes, ldap, token, userpass};
 use keyward_backup::status;
 use keyward_cluster::root_rotation::hand_over;
 use keyward_cluster::{audit_heads, key_files};
@@ -37,6 +37,7 @@ pub static REGISTRY: Registry = Registry {
         &sys::audit::RECORDS,
         &token::ENGINE,
         &userpass::ENGINE,
+        &ldap::ENGINE,
         &approle::ENGINE,
         &jwt::JWT,
         &jwt::OIDC,
@@ -73,7 +74,7 @@ pub static REGISTRY: Registry = Registry {
         &[sys::tenants::scheduler::JOB, sys::tenants::deletion::JOB],
     ],
     tenant_jobs: &[
-        &[policies::JOB],
+        &[policies::JOB, identity::oidc::JOB],
         keyward_core::jobs::JOBS,
         keyward_leases::jobs::JOBS,
         &[keyward_approvals::confirmation::JOB, keyward_approvals::changes::JOB],

@@ -117,16 +117,22 @@ impl Method {
                     files: CertFiles { ca: config.text("ca_cert")?, certificate, key },
                 }
             }
-            "userpass" => {
-                let remove_after_reading = config.flag("remove_password_after_reading")?.unwrap_or(false);
-                let password =
-                    Credential { remove_after_reading, ..Credential::new(config.required("password_file_path")?) };
+            "userpass" | "ldap" => {
+                let remove_after_reading = config.flag("remove_password_after_reading")?.unwrap_or(name == "ldap");
+                let follow_symlinks = config.flag("remove_password_follows_symlinks")?.unwrap_or(false);
+                // The file is reread for each login anyway.
+                config.duration("password_read_period")?;
+                let password = Credential {
+                    remove_after_reading,
+                    follow_symlinks,
+                    ..Credential::new(config.required("password_file_path")?)
+                };
                 Kind::Userpass { username: config.required("username")?, password }
             }
             "token_file" => Kind::TokenFile(Credential::new(config.required("token_file_path")?)),
             _ => {
                 return Err(
-                    method.invalid("type", "must be approle, aws, kubernetes, jwt, cert, userpass or token_file")
+                    method.invalid("type", "must be approle, aws, kubernetes, jwt, cert, ldap, userpass or token_file")
                 );
             }
         };

@@ -7,6 +7,7 @@ mod logins;
 mod tokens;
 
 mod identity;
+mod identity_tokens;
 
 mod mfa;
 
@@ -36,7 +37,7 @@ pub(super) type Sink<'a> = &'a mut dyn FnMut(ImportItem) -> Result<(), Error>;
 /// Maximum number of policy combinations recorded for comparing their effect.
 const COMBINATIONS_MAX: usize = 4096;
 /// The auth methods that Keyward supports.
-const METHODS: [&str; 7] = ["approle", "aws", "userpass", "jwt", "oidc", "kubernetes", "cert"];
+const METHODS: [&str; 8] = ["approle", "aws", "ldap", "userpass", "jwt", "oidc", "kubernetes", "cert"];
 /// Vault's built-in policies, other than `default`.
 const BUILT_IN: [&str; 4] = ["response-wrapping", "control-group", "default-ceiling", "root"];
 

@@ -61,8 +61,11 @@ pub(super) fn report(reader: &Reader<'_>, report: &mut Report) -> Result<(), Err
         };
         report.unsupported(&format!("sys/quotas/{}/{}", quota.kind, quota.name), why.into());
     }
-    for consumer in snapshot.oidc_consumers() {
-        report.unsupported(&format!("identity/oidc/{}", consumer?), "Keyward issues no identity tokens".into());
+    for client in snapshot.oidc_clients() {
+        report.unsupported(
+            &format!("identity/oidc/client/{}", client?),
+            "Keyward is not an OpenID provider for browsers".into(),
+        );
     }
     for device in snapshot.audit_devices()? {
         report.unsupported(

@@ -24,6 +24,11 @@ pub struct Definition {
 }
 
 impl Snapshot {
+    /// The users of an `ldap` mount. [`Snapshot::definitions`] returns its `config` and its groups.
+    pub fn ldap_users(&self, mount: &Mount) -> Items<'_, Definition> {
+        self.store.objects(&format!("{}user/", mount.folder), |name, stored| LDAP_USER.definition(name, stored))
+    }
+
     /// Returns `config` and then the roles or certificates of a `jwt`, `oidc`, `kubernetes` or `cert` mount, or the
     /// roles of `token`.
     ///
@@ -36,6 +41,7 @@ impl Snapshot {
             "kubernetes" => (Some(&KUBERNETES_CONFIG), format!("{folder}role/"), &KUBERNETES_ROLE),
             "cert" => (Some(&CERT_CONFIG), format!("{folder}cert/"), &CERT),
             "aws" => (None, format!("{folder}role/"), &AWS_ROLE),
+            "ldap" => (Some(&LDAP_CONFIG), format!("{folder}group/"), &LDAP_GROUP),
             "token" => (None, "sys/token/roles/".to_owned(), &TOKEN_ROLE),
             _ => return Box::new(std::iter::empty()),
         };
@@ -136,6 +142,28 @@ pub(crate) const APPROLE: Schema = Schema {
 
 pub(crate) const USER: Schema =
     Schema { path: "users/", fields: &[TOKEN, LOGIN], renamed: &[], private: &["password", "password_hash"] };
+
+const LDAP_CONFIG: Schema = Schema {
+    path: "config",
+    fields: &[
+        TOKEN,
+        LOGIN,
+        &[("userattr", Text), ("userfilter", Text), ("groupattr", Text), ("groupfilter", Text)],
+        &[("deny_null_bind", Flag), ("connection_timeout", Number), ("request_timeout", Number)],
+    ],
+    renamed: &[],
+    private: &[],
+};
+
+const LDAP_GROUP: Schema = Schema { path: "groups/", fields: &[&[("policies", Texts)]], renamed: &[], private: &[] };
+const LDAP_USER: Schema = Schema { path: "users/", ..LDAP_GROUP };
+
+pub(crate) const IDENTITY_TOKEN_ROLE: Schema = Schema {
+    path: "oidc/role/",
+    fields: &[&[("client_id", Text), ("key", Text), ("template", Text), ("ttl", Seconds)]],
+    renamed: &[("token_ttl", "ttl")],
+    private: &[],
+};
 
 const JWT_CONFIG: Schema = Schema {
     path: "config",
@@ -276,7 +304,8 @@ impl Schema {
                 stored.set(new, value);
             }
         }
-        for (old, new) in DEPRECATED {
+        let is_field = |name: &str| self.fields.iter().copied().flatten().any(|(field, _)| *field == name);
+        for (old, new) in DEPRECATED.iter().filter(|(old, _)| !is_field(old)) {
             let value = stored.take(old);
             if !stored.is_set(new) {
                 stored.set(new, value);

@@ -110,16 +110,11 @@ impl Snapshot {
         })
     }
 
-    /// Roles and clients that use Vault as an identity token issuer, as `role/NAME` and `client/NAME` under
-    /// `identity/oidc/`.
-    pub fn oidc_consumers(&self) -> Items<'_, String> {
-        let folders = self.builtin("identity").into_iter().flat_map(|mount| {
-            [("oidc_tokens/roles/", "role"), ("oidc_provider/client/", "client")]
-                .map(|(below, kind)| (format!("{}{below}", mount.folder), kind))
-        });
-        Box::new(
-            folders.flat_map(|(folder, kind)| self.store.items(&folder, move |name, _| Ok(format!("{kind}/{name}")))),
-        )
+    /// The names of the clients that use Vault as their OpenID provider.
+    pub fn oidc_clients(&self) -> Items<'_, String> {
+        let folders =
+            self.builtin("identity").into_iter().map(|mount| format!("{}oidc_provider/client/", mount.folder));
+        Box::new(folders.flat_map(|folder| self.store.items(&folder, |name, _| Ok(name.to_owned()))))
     }
 
     /// The aliases of local mounts, by the id of their entity.

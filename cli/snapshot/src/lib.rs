@@ -60,6 +60,7 @@ mod definitions;
 mod logins;
 
 mod identity;
+mod identity_tokens;
 mod mfa;
 
 mod aws;
@@ -74,6 +75,7 @@ pub use database::StaticRole;
 pub use definitions::Definition;
 pub use error::{Error, UnsupportedInput};
 pub use identity::{Alias, Entity, Group};
+pub use identity_tokens::{Jwk, SigningKey};
 pub use kv::{Actor, Kv1Secret, Kv2Config, Kv2Secret, Kv2Version};
 pub use logins::{AppRole, Crl, SecretId, User};
 pub use mfa::{TotpKey, TotpMethod, TotpParameters};

@@ -1,5 +1,7 @@
 //! `auth`: management of auth methods.
 
+mod trial;
+
 use clap::{Args, Subcommand};
 use keyward_api::decode;
 use keyward_api::mounts::{MountEntry, MountTable};
@@ -26,6 +28,8 @@ pub(crate) enum Command {
     Tune(Tune),
     /// Move an auth method to another path
     Move(Move),
+    /// Show the searches of an LDAP login, and the policies that the user would get
+    Test(trial::Test),
     /// Show how to log in with an auth method
     Help(Help),
 }
@@ -182,6 +186,7 @@ pub(crate) fn run(session: &mut Session, command: Command) -> Result<(), CliErro
             let client = session.client()?.plain();
             mount::relocate(session, &client, &from, &to)
         }
+        Command::Test(arguments) => trial::run(session, &arguments),
         Command::Help(Help { method }) => help(session, method.as_deref()),
     }
 }

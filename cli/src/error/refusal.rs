@@ -242,10 +242,10 @@ fn not_offered(path: &str, server_message: &str) -> (String, Vec<String>) {
         server_message.split_once("catalog: ").and_then(|(_, kind)| kind.split([':', ',']).next()).unwrap_or_default();
     let is_login = path.starts_with("sys/auth/") || path.starts_with("sys/mounts/auth/");
     if is_login {
-        let hint = if matches!(kind, "approle" | "aws" | "userpass" | "jwt" | "oidc" | "kubernetes" | "cert") {
+        let hint = if matches!(kind, "approle" | "aws" | "userpass" | "ldap" | "jwt" | "oidc" | "kubernetes" | "cert") {
             "give each caller a token instead: `keyward token create -policy=NAME`"
         } else {
-            "Keyward has `userpass` and `oidc` for people, and `approle`, `jwt`, `kubernetes` and `cert` for machines: `keyward auth enable userpass`"
+            "Keyward has `userpass`, `ldap` and `oidc` for people, and `approle`, `jwt`, `kubernetes` and `cert` for machines: `keyward auth enable userpass`"
         };
         return (format!("this server does not offer the login method `{kind}`"), vec![hint.into()]);
     }

@@ -211,6 +211,13 @@ pub(super) fn put(draft: &mut Draft<'_>, mount: Id, path: &str, value: &impl Sto
     Ok(draft.put(Table::Entries, &key, Columns::default(), body.expose())?)
 }
 
+/// Removes the row at `path`, if there is one.
+pub(super) fn remove(draft: &mut Draft<'_>, mount: Id, path: &str) -> Result<(), Refusal> {
+    let key = tree(mount).key(draft.keyring(), path);
+    draft.remove(Table::Entries, &key)?;
+    Ok(tree(mount).remove_empty_folders(draft, path)?)
+}
+
 /// Like [`put`], for a row that says whom the request's mount trusts. A change of that is noted for approvals.
 pub(super) fn put_trust(
     context: &Context<'_>,

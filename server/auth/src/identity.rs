@@ -25,6 +25,8 @@ mod response;
 
 mod import;
 
+pub mod oidc;
+
 use keyward_core::error::Refusal;
 use keyward_core::identity::subjects::records::AliasName;
 use keyward_core::metrics::RouteFamily;
@@ -50,6 +52,7 @@ pub static ENGINE: Engine = Engine {
         crate::mfa::KEY_ENDPOINTS,
         crate::mfa::METHOD_ENDPOINTS,
         crate::mfa::ENFORCEMENT_ENDPOINTS,
+        oidc::ENDPOINTS,
     ],
     importers: import::IMPORTERS,
     ..Engine::SECRETS

@@ -50,8 +50,5 @@ pub(super) fn prepared<'a>(
 }
 
 fn remove(draft: &mut Draft<'_>, at: ImportTarget<'_>) -> Result<(), Refusal> {
-    let tree = entries::tree(at.mount.id);
-    let key = tree.key(draft.keyring(), at.path);
-    draft.remove(Table::Entries, &key)?;
-    Ok(tree.remove_empty_folders(draft, at.path)?)
+    entries::remove(draft, at.mount.id, at.path)
 }

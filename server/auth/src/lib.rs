@@ -30,6 +30,7 @@ pub mod kubernetes;
 pub mod cert;
 pub mod external;
 pub mod identity;
+pub mod ldap;
 pub mod leases;
 pub mod locked_users;
 pub mod mfa;

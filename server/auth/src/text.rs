@@ -2,7 +2,7 @@
 
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::login::is_valid_name;
-use keyward_model::Secret;
+use keyward_model::{Entropy, Secret};
 use keyward_wire::fields::{Field, Params};
 
 /// Maximum number of characters of a client's value to quote in an error.
@@ -59,6 +59,16 @@ pub(super) fn reject_misspelt(params: &Params<'_>, fields: &[Field]) -> Result<(
         }
     }
     Ok(())
+}
+
+/// Random letters and digits.
+pub(super) fn random_alphanumeric(entropy: &dyn Entropy, length: usize) -> String {
+    let bytes = std::iter::repeat_with(|| {
+        let mut byte = [0];
+        entropy.fill(&mut byte);
+        byte[0] & 0x7f
+    });
+    bytes.filter(u8::is_ascii_alphanumeric).take(length).map(char::from).collect()
 }
 
 /// PEM without indentation, carriage returns and byte order marks.

@@ -107,8 +107,10 @@ pub(crate) fn person(name: impl AsRef<str>) -> String {
     let login = name.split_once(" user ").filter(|(mount, _)| !mount.contains(' '));
     let login =
         login.or_else(|| name.strip_prefix("user:")?.rsplit_once('/').filter(|(mount, _)| *mount == "userpass"));
-    let of_token =
-        || name.split_once('-').filter(|(mount, _)| matches!(*mount, "userpass" | "oidc") && !name.contains(" role "));
+    let of_token = || {
+        name.split_once('-')
+            .filter(|(mount, _)| matches!(*mount, "userpass" | "ldap" | "oidc") && !name.contains(" role "))
+    };
     match login.or_else(of_token) {
         // A user must not look like a token.
         Some(("userpass", user)) if user != "root" && !user.starts_with("token") => user.to_owned(),

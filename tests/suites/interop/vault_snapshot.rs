@@ -267,7 +267,7 @@ fn rules(snapshot: &Snapshot, api: &mut Client) {
         (&*second.name, second.auth_method_accessors),
         ("second", vec![mount(snapshot, "guarded/").accessor.clone()])
     );
-    assert_eq!(all(snapshot.oidc_consumers()), ["role/app"]);
+    assert_eq!(all(snapshot.identity_token_roles())[0].path, "oidc/role/app");
     assert_eq!(snapshot.audit_devices().unwrap()[0].path, "void/");
 }
 

@@ -17,6 +17,7 @@ impl Reader<'_> {
     /// # Errors
     /// `sink` fails, or an entry cannot be read: it might be disabled or have a deny policy.
     pub(in super::super) fn identity(&self, sink: Sink<'_>) -> Result<(), Error> {
+        self.identity_tokens(sink)?;
         let mut known = HashSet::new();
         for entity in self.snapshot.entities() {
             let entity = entity?;

@@ -31,6 +31,11 @@ impl Reader<'_> {
     pub(super) fn method(&self, mount: &Mount, sink: Sink<'_>) -> Result<(), Error> {
         match mount.kind.as_str() {
             "approle" => return self.approles(mount, sink),
+            "ldap" => {
+                for user in self.snapshot.ldap_users(mount) {
+                    sink(or_unreadable(user, |user| self.definition_item("", &user, &[]))?)?;
+                }
+            }
             "userpass" => {
                 for user in self.snapshot.users(mount) {
                     sink(or_unreadable(user, |user| {
@@ -108,7 +113,7 @@ impl Reader<'_> {
         let Ok(Value::Object(mut body)) = serde_json::from_slice(definition.body.expose()) else {
             return Err(unreadable());
         };
-        for name in ["token_policies", "allowed_policies", "disallowed_policies"] {
+        for name in ["policies", "token_policies", "allowed_policies", "disallowed_policies"] {
             let Some(list) = body.get_mut(name) else { continue };
             let source_names: Vec<String> = serde_json::from_value(list.take()).map_err(|_| unreadable())?;
             *list = match name {

@@ -22,7 +22,7 @@ pub(crate) struct Method {
 }
 
 /// The methods of this kind that Keyward has.
-const METHODS: [Method; 2] = [
+const METHODS: [Method; 3] = [
     Method {
         name: "userpass",
         who: "username",
@@ -33,6 +33,18 @@ const METHODS: [Method; 2] = [
                An administrator adds them:\n\n\
                keyward auth enable userpass\n\
                keyward write auth/userpass/users/ann token_policies=NAME password=-\n",
+    },
+    Method {
+        name: "ldap",
+        who: "username",
+        secret: "password",
+        help: "People log in with their name and password in a directory.\n\n\
+               keyward login -method=ldap username=ann                            asks for the password\n\n\
+               An administrator connects the directory:\n\n\
+               keyward auth enable ldap\n\
+               keyward write auth/ldap/config url=ldaps://HOST binddn=DN bindpass=- userdn=DN userattr=uid groupdn=DN\n\
+               keyward write auth/ldap/groups/GROUP policies=NAME\n\
+               keyward auth test ldap ann\n",
     },
     Method {
         name: "approle",
@@ -50,7 +62,7 @@ const METHODS: [Method; 2] = [
 ];
 
 /// Methods of other servers that also take a user name and a password.
-const BY_PASSWORD: [&str; 3] = ["ldap", "okta", "radius"];
+const BY_PASSWORD: [&str; 2] = ["okta", "radius"];
 
 /// The other methods of OpenBao and Vault. Their parameters are sent unchanged.
 const OTHER_METHODS: [&str; 4] = ["alicloud", "azure", "gcp", "github"];
@@ -102,10 +114,9 @@ pub(super) fn suggest_method(words: &[String]) -> Option<String> {
     if let Some(method) = issued::METHODS.iter().find(|method| words.iter().any(|word| word == method.name)) {
         return Some(format!("-method={}", method.name));
     }
-    let means = |method: &&Method, word: &String| {
-        word == method.name || word.split_once('=').is_some_and(|(name, _)| name == method.who)
-    };
-    let method = METHODS.iter().find(|method| words.iter().any(|word| means(method, word)))?;
+    let means = |method: &&Method, word: &String| word.split_once('=').is_some_and(|(name, _)| name == method.who);
+    let named = METHODS.iter().find(|method| words.iter().any(|word| word == method.name));
+    let method = named.or_else(|| METHODS.iter().find(|method| words.iter().any(|word| means(method, word))))?;
     Some(format!("-method={} {}=…", method.name, method.who))
 }
 

@@ -217,6 +217,30 @@ pub struct SecretId {
     pub token_bound_cidrs: Vec<String>,
 }
 
+/// The members of a JSON Web Key.
+pub type Jwk = BTreeMap<String, Hidden>;
+
+/// A key of identity tokens.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct SigningKey {
+    /// The JOSE name of its algorithm.
+    pub algorithm: String,
+    /// The audiences for which it signs.
+    pub allowed_client_ids: Vec<String>,
+    /// The time between rotations.
+    pub rotation_period_s: i64,
+    /// The time for which a former key stays published.
+    pub verification_ttl_s: i64,
+    /// The time of its next rotation.
+    pub next_rotation: Timestamp,
+    /// The private key that signs.
+    pub current: Jwk,
+    /// Its successor.
+    pub next: Jwk,
+    /// Former public keys, each with the end of its publication.
+    pub retired: Vec<(Jwk, Timestamp)>,
+}
+
 /// An identity entity: a person or a machine.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Entity {

@@ -36,7 +36,7 @@ pub(super) fn check(worker: &Worker, trusted: &Trusted, text: &str, keys: Keys) 
     let issuer = &entry.settings;
     check_header(&jwt, &unverified, issuer)?;
     let material = source.get(keys)?;
-    if !jwt.has_key_id() && material.keys.len() > 1 {
+    if jwt.key_id().is_none() && material.keys.len() > 1 {
         return Err("the token has no key id, and its issuer has several keys".to_owned().into());
     }
     let claims = material.keys.verify(&jwt).map_err(|cause| source.reject(keys, cause))?;

@@ -17,6 +17,9 @@ pub(super) const IMPORTERS: &[Importer] = &[
     crate::mfa::import::METHOD,
     crate::mfa::import::KEY,
     crate::mfa::import::ENFORCEMENT,
+    super::oidc::import::ISSUER,
+    super::oidc::import::KEY,
+    super::oidc::import::ROLE,
     Importer {
         prefix: "entity/id/",
         object: "imported entities",

@@ -78,9 +78,9 @@ impl<'a> Jwt<'a> {
         self.header.typ.as_ref()
     }
 
-    /// Whether the header names a key.
-    pub(crate) fn has_key_id(&self) -> bool {
-        self.header.kid.is_some()
+    /// The key that the header names.
+    pub(crate) fn key_id(&self) -> Option<&str> {
+        self.header.kid.as_deref()
     }
 
     /// Whether header and payload are objects without duplicate members, which parsers resolve differently.

@@ -5,6 +5,7 @@ use keyward_core::identity::token;
 use keyward_core::identity::token::ttl::{SECOND, TtlLimits};
 use keyward_core::identity::token::{Token, ttl};
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::endpoint::Engine;
 use keyward_core::pipeline::login;
 use keyward_model::Id;
 use keyward_model::event::EventKind;
@@ -75,6 +76,7 @@ async fn extend(
     let increment = context.params.duration("increment")?.unwrap_or(0).saturating_mul(SECOND);
     let mount = context.mount()?;
     context.update_audit(|audit| audit.set(EventKind::TokenRenewed, "renew", "token"));
+    refresh_login(context, key).await?;
     let (token, warning) = context
         .write(|draft| {
             let now = draft.now();
@@ -108,6 +110,20 @@ async fn extend(
         response.warn(warning);
     }
     Ok(context.with_parameter_warnings(response, fields))
+}
+
+/// Lets the auth method of a token ask another system, which it cannot do within a command.
+async fn refresh_login(context: &Context<'_>, key: &[u8; 32]) -> Result<(), Refusal> {
+    let tables = context.worker.tables()?;
+    for mount in tables.mounts.iter() {
+        if let Some(refresh) = Engine::of(mount).and_then(|engine| engine.refresh)
+            && let Some(session) = context.worker.session_by_key(key)?
+            && session.token.login.as_ref().is_some_and(|login| login.mount == mount.id)
+        {
+            refresh(context, mount, &session.token).await?;
+        }
+    }
+    Ok(())
 }
 
 /// Returns the stricter of the token's own bounds and the current bounds of its role, if it has one.

@@ -5,6 +5,8 @@ mod database;
 mod egress;
 pub(super) mod field;
 pub(super) mod form;
+mod identity_tokens;
+mod ldap;
 mod logins;
 mod objects;
 pub(super) mod people;
@@ -36,6 +38,8 @@ pub(super) const ROUTES: &[Route] = &[
 
 const KINDS: &[&[Kind]] = &[
     logins::KINDS,
+    ldap::KINDS,
+    identity_tokens::KINDS,
     people::KINDS,
     objects::KINDS,
     aws::KINDS,

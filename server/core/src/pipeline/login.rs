@@ -175,7 +175,7 @@ pub fn is_valid_name(text: &str) -> bool {
 /// # Errors
 /// [`Refusal::Denied`]: the operation is not allowed on the canonical name.
 pub fn canonical_name(context: &Context<'_>, given: &str) -> Result<String, Refusal> {
-    let name = given.to_ascii_lowercase();
+    let name = given.to_lowercase();
     if name == given {
         return Ok(name);
     }

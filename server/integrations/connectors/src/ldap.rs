@@ -4,11 +4,13 @@
 
 mod ber;
 mod search;
+mod session;
 
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
 use self::ber::{ENUMERATED, INTEGER, OCTET_STRING, Reader, SEQUENCE, SET, element};
 pub use self::search::{ATTRIBUTES_MAX, ENTRIES_MAX, FILTER_BYTES_MAX, FILTER_DEPTH_MAX, Search};
+pub use self::session::{Filter, Query, SearchResult, Session};
 use crate::{Failure, broken};
 
 /// The result code of a success.
@@ -83,9 +85,7 @@ pub async fn run(
     search: Option<&Search>,
     bytes_max: usize,
 ) -> Result<Outcome, Failure> {
-    let (version, name) = (element(INTEGER, &[&[3]]), element(OCTET_STRING, &[bind_dn.as_bytes()]));
-    send(&mut stream, 2, &element(BIND_REQUEST, &[&version, &name, &element(FIRST_CHOICE, &[password.0])])).await?;
-    let code = result_code(&receive(&mut stream).await?, 2, BIND_RESPONSE)?;
+    let code = Session::new(&mut stream).bind(Some((bind_dn, password))).await?;
     let outcome = match search {
         Some(search) if code == SUCCESS => {
             send(&mut stream, 3, &search.request).await?;
@@ -99,7 +99,7 @@ pub async fn run(
 
 async fn read_entries(
     stream: &mut (impl AsyncRead + Unpin),
-    id: u8,
+    id: u32,
     entries_max: usize,
     bytes_max: usize,
 ) -> Result<Outcome, Failure> {
@@ -148,8 +148,8 @@ impl Entry {
     }
 }
 
-async fn send(stream: &mut (impl AsyncWrite + Unpin), id: u8, operation: &[u8]) -> Result<(), Failure> {
-    stream.write_all(&element(SEQUENCE, &[&element(INTEGER, &[&[id]]), operation])).await.map_err(broken)?;
+async fn send(stream: &mut (impl AsyncWrite + Unpin), id: u32, operation: &[u8]) -> Result<(), Failure> {
+    stream.write_all(&element(SEQUENCE, &[&ber::integer(id), operation])).await.map_err(broken)?;
     stream.flush().await.map_err(broken)
 }
 
@@ -169,12 +169,12 @@ async fn receive(stream: &mut (impl AsyncRead + Unpin)) -> Result<Vec<u8>, Failu
 }
 
 /// Returns the tag and content of the response to the request `id`.
-fn operation(message: &[u8], id: u8) -> Option<(u8, Reader<'_>)> {
+fn operation(message: &[u8], id: u32) -> Option<(u8, Reader<'_>)> {
     let mut message = Reader(message);
-    if message.read(INTEGER)?.number()? == u32::from(id) { message.read_any() } else { None }
+    if message.read(INTEGER)?.number()? == id { message.read_any() } else { None }
 }
 
-fn result_code(message: &[u8], id: u8, expected: u8) -> Result<u32, Failure> {
+fn result_code(message: &[u8], id: u32, expected: u8) -> Result<u32, Failure> {
     let response = operation(message, id).filter(|(tag, _)| *tag == expected);
     response.and_then(|(_, mut result)| result.read(ENUMERATED)?.number()).ok_or(Failure::Protocol)
 }
@@ -193,6 +193,7 @@ pub(crate) fn fuzz(bytes: &[u8]) {
             assert!(attributes.all(|(name, _)| !name.eq_ignore_ascii_case("userPassword")));
         }
     }
+    session::page_cookie(bytes);
     search::encode_filter(&String::from_utf8_lossy(bytes)).ok();
 }
 

@@ -5,8 +5,8 @@ use keyward_node::build::PLUGIN_VERSION;
 use keyward_wire::gotext::quote;
 
 /// Auth methods that are built into Vault or OpenBao but not into Keyward.
-const UNSUPPORTED_AUTH_METHODS: [&str; 10] =
-    ["alicloud", "azure", "cf", "gcp", "github", "kerberos", "ldap", "oci", "okta", "radius"];
+const UNSUPPORTED_AUTH_METHODS: [&str; 9] =
+    ["alicloud", "azure", "cf", "gcp", "github", "kerberos", "oci", "okta", "radius"];
 
 /// Secrets engines that are built into Vault or OpenBao but not into Keyward.
 const UNSUPPORTED_ENGINES: [&str; 17] = [
@@ -34,7 +34,7 @@ const UNSUPPORTED_ENGINES: [&str; 17] = [
 pub(super) fn not_found(auth: bool, name: &str) -> Refusal {
     let why = match auth {
         true if UNSUPPORTED_AUTH_METHODS.contains(&name) => {
-            ": Keyward does not offer this login method, there is nothing to install; use `approle`, `aws`, `cert`, `jwt`, `kubernetes`, `oidc`, `userpass` or tokens"
+            ": Keyward does not offer this login method, there is nothing to install; use `approle`, `aws`, `cert`, `jwt`, `kubernetes`, `ldap`, `oidc`, `userpass` or tokens"
         }
         false if UNSUPPORTED_ENGINES.contains(&name) => {
             ": Keyward does not offer this secrets engine, there is nothing to install; use `kv`, `aws`, `database` or `transit`"
@@ -115,7 +115,7 @@ mod tests {
             Refusal::Malformed(text) => text.into_owned(),
             other => unreachable!("{other:?}"),
         };
-        assert!(message(true, "ldap").starts_with("plugin not found in the catalog: ldap: Keyward does not offer"));
+        assert!(message(true, "okta").starts_with("plugin not found in the catalog: okta: Keyward does not offer"));
         assert!(message(false, "pki").contains("does not offer this secrets engine"));
         for (auth, name) in [(false, "ldap-x"), (true, "transit"), (true, "nope")] {
             assert_eq!(message(auth, name), format!("plugin not found in the catalog: {name}"));

@@ -28,6 +28,7 @@ impl Method {
     pub(super) fn folder(&self) -> String {
         let folder = match self.kind.as_str() {
             "userpass" => "users",
+            "ldap" => "groups",
             "cert" => "certs",
             "token" => "roles",
             _ => "role",
@@ -36,7 +37,11 @@ impl Method {
     }
 
     fn noun(&self) -> &'static str {
-        if self.kind == "userpass" { "user" } else { "role" }
+        match self.kind.as_str() {
+            "userpass" => "user",
+            "ldap" => "group",
+            _ => "role",
+        }
     }
 
     /// The name of a user or role in reports.
@@ -57,7 +62,9 @@ impl Method {
     }
 
     pub(super) fn account(&self, name: &str) -> Link {
-        Link::to("auth-account").with("mount", &self.mount).with("name", name)
+        let page =
+            if self.kind == "ldap" { Link::to("object").with("kind", "ldap-group") } else { Link::to("auth-account") };
+        page.with("mount", &self.mount).with("name", name)
     }
 }
 
@@ -88,7 +95,11 @@ pub(super) async fn list(context: &Context) -> Outcome {
     if context.permits([("read", "sys/auth")]).await == [false] {
         return Denied { what: "the login methods", capability: "read", path: "sys/auth" }.page(TITLE, command);
     }
-    let page = Page::new(TITLE, &List { methods: read(context).await? })?.command(command);
+    let mut page = Page::new(TITLE, &List { methods: read(context).await? })?.command(command);
+    if context.permits([("list", "identity/oidc/role/"), ("list", "identity/oidc/key/")]).await == [true, true] {
+        page = page.action("Identity token keys", Target::new("identity-token-key", "", "")?.home());
+        page = page.action("Identity token roles", Target::new("identity-token-role", "", "")?.home());
+    }
     Ok(Target::new("method", "", "")?.offer(context, page).await.reply())
 }
 
@@ -115,6 +126,9 @@ pub(super) async fn show(context: &Context) -> Outcome {
         page.names.iter().zip(&details).map(|(name, one)| (name, listing::policies(one), lifetime(one))).collect();
     let accounts = Accounts { method: &method, filter: context.typed("q"), rows, next: page.next.clone() };
     let mut page = Page::new(title, &accounts)?.below(TITLE, Link::to("auth-methods")).command(command);
+    if method.kind == "ldap" {
+        page = page.action("Users", Target::new("ldap-user", &method.mount, "")?.home());
+    }
     if method.kind != "token" {
         page = Target::new("method", "", &method.mount)?.offer(context, page).await;
     }

@@ -24,10 +24,11 @@ pub(super) enum Method {
     Userpass,
     Oidc,
     Token,
+    Ldap,
 }
 
 impl Method {
-    pub(super) const ALL: [Self; 3] = [Self::Userpass, Self::Oidc, Self::Token];
+    pub(super) const ALL: [Self; 4] = [Self::Userpass, Self::Ldap, Self::Oidc, Self::Token];
 
     pub(super) fn parse(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|method| method.name() == name)
@@ -37,6 +38,7 @@ impl Method {
     pub(super) fn name(self) -> &'static str {
         match self {
             Self::Userpass => "userpass",
+            Self::Ldap => "ldap",
             Self::Oidc => "oidc",
             Self::Token => "token",
         }
@@ -45,6 +47,7 @@ impl Method {
     pub(super) fn label(self) -> &'static str {
         match self {
             Self::Userpass => "Password",
+            Self::Ldap => "LDAP",
             Self::Oidc => "Single sign-on",
             Self::Token => "Token",
         }
@@ -153,7 +156,7 @@ impl Attempt {
 
     async fn name(&self, context: &Context, auth: &Auth, token: &Hidden) -> String {
         let user = auth.metadata.as_ref().and_then(|metadata| metadata.get("username"));
-        if let Some(user) = user.filter(|_| self.choice.method == Method::Userpass) {
+        if let Some(user) = user.filter(|_| matches!(self.choice.method, Method::Userpass | Method::Ldap)) {
             return user.clone();
         }
         let found =

@@ -81,7 +81,9 @@ pub(super) async fn password(context: &Context, attempt: Attempt) -> Outcome {
 }
 
 fn explain(failure: Failure, mount: &str) -> Failure {
-    if failure.is_absent() || failure.message.contains("invalid username or password") {
+    if failure.is_absent()
+        || ["invalid username or password", "invalid credentials"].iter().any(|text| failure.message.contains(text))
+    {
         Failure::invalid("The user name or the password is wrong.")
     } else if failure.is_denied() && failure.message == "permission denied" {
         Failure::new(failure.status, "The login was refused.").with_hint(format!(

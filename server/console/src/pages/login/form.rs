@@ -80,7 +80,7 @@ pub(super) async fn submit(context: &Context) -> Outcome {
     let attempt = Attempt::new(choice, context.param("next"));
     match method {
         Method::Token => credentials::token(context, attempt).await,
-        Method::Userpass => credentials::password(context, attempt).await,
+        Method::Userpass | Method::Ldap => credentials::password(context, attempt).await,
         Method::Oidc => oidc::begin(context, attempt).await,
     }
 }
@@ -118,7 +118,7 @@ fn command(choice: &Choice) -> Command {
     let path = if choice.mount == method { "" } else { choice.mount.as_str() };
     match choice.method {
         Method::Token => login,
-        Method::Userpass => login.flag("method", method).flag("path", path).arg("username=NAME"),
+        Method::Userpass | Method::Ldap => login.flag("method", method).flag("path", path).arg("username=NAME"),
         Method::Oidc if choice.role.is_empty() => login.flag("method", method).flag("path", path),
         Method::Oidc => login.flag("method", method).flag("path", path).arg(format!("role={}", choice.role)),
     }

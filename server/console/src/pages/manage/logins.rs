@@ -38,6 +38,7 @@ pub(super) const CONFIGURE: Form = Form {
 
 const METHODS: &[(&str, &str)] = &[
     ("userpass", "People with a password (userpass)"),
+    ("ldap", "People in a directory (ldap)"),
     ("oidc", "People with single sign-on (oidc)"),
     ("approle", "Programs with a role id and a secret id (approle)"),
     ("jwt", "CI jobs with a signed token (jwt)"),
@@ -215,7 +216,7 @@ async fn enable(context: &Context, mut submission: Submission) -> Outcome {
         return Err(Failure::invalid("The path of a login method cannot end in /tune."));
     }
     // The login page offers only listed methods.
-    if matches!(kind, "userpass" | "oidc") {
+    if matches!(kind, "userpass" | "ldap" | "oidc") {
         submission.body["config"] = json!({"listing_visibility": "unauth"});
     }
     submission.finish(context).await

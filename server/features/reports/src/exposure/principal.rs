@@ -200,7 +200,7 @@ fn entity(selection: &Selection<'_>, text: &str) -> Result<Option<Resolved>, Ref
             continue;
         };
         let account = match &*mount.kind {
-            "userpass" | "jwt" | "oidc" => Some(("user", &alias.place.name)),
+            _ if mount.admits_people() => Some(("user", &alias.place.name)),
             "approle" => alias.metadata.get("role_name").map(|name| ("role", name)),
             _ => None,
         };

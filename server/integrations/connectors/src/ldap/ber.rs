@@ -29,6 +29,12 @@ pub(super) fn element(tag: u8, parts: &[&[u8]]) -> Zeroizing<Vec<u8>> {
     out
 }
 
+/// Encodes a number in the fewest bytes that keep it positive.
+pub(super) fn integer(number: u32) -> Zeroizing<Vec<u8>> {
+    let number = u64::from(number);
+    element(INTEGER, &[&number.to_be_bytes()[(number.leading_zeros() as usize - 1) / 8..]])
+}
+
 /// Returns how many bytes follow the first byte of a length.
 pub(super) fn length_bytes(first: u8) -> Option<usize> {
     if first < 0x80 { Some(0) } else { Some(usize::from(first & 0x7f)).filter(|n| (1..=LENGTH_BYTES_MAX).contains(n)) }

@@ -15,7 +15,8 @@ pub const FILTER_BYTES_MAX: usize = 4096;
 /// The most parentheses within each other in a filter.
 pub const FILTER_DEPTH_MAX: usize = 16;
 
-const SEARCH_REQUEST: u8 = 0x63;
+pub(super) const SEARCH_REQUEST: u8 = 0x63;
+const MALFORMED: &str = r"the filter is malformed; in a value, write ( ) * \ as \28 \29 \2a \5c";
 /// Asks for no attributes.
 const NO_ATTRIBUTES: &str = "1.1";
 /// Attributes with passwords, their hashes or keys, in lower case. An access log repeats them in `reqMod` and `reqOld`.
@@ -90,7 +91,14 @@ fn is_description(text: &str) -> bool {
 }
 
 pub(super) fn encode_filter(text: &str) -> Result<Vec<u8>, &'static str> {
-    const MALFORMED: &str = r"the filter is malformed; in a value, write ( ) * \ as \28 \29 \2a \5c";
+    let filter = parse_filter(text)?;
+    if !tests_only_visible_attributes(&filter) {
+        return Err("the filter must name its attributes, not by OID, and must not test a password attribute");
+    }
+    encode(filter)
+}
+
+pub(super) fn parse_filter(text: &str) -> Result<StructureTag, &'static str> {
     // The parser recurses. A value cannot hold a bare parenthesis, so counting them gives the depth.
     let depths = text.bytes().scan(0_usize, |depth, byte| {
         *depth = (*depth + usize::from(byte == b'(')).saturating_sub(usize::from(byte == b')'));
@@ -99,10 +107,10 @@ pub(super) fn encode_filter(text: &str) -> Result<Vec<u8>, &'static str> {
     if text.len() > FILTER_BYTES_MAX || depths.max() > Some(FILTER_DEPTH_MAX) {
         return Err("the filter is longer than 4 KiB, or deeper than 16 levels");
     }
-    let filter = ldap3::parse_filter(text).map_err(|()| MALFORMED)?.into_structure();
-    if !tests_only_visible_attributes(&filter) {
-        return Err("the filter must name its attributes, not by OID, and must not test a password attribute");
-    }
+    Ok(ldap3::parse_filter(text).map_err(|()| MALFORMED)?.into_structure())
+}
+
+pub(super) fn encode(filter: StructureTag) -> Result<Vec<u8>, &'static str> {
     let mut encoded = BytesMut::new();
     write::encode_into(&mut encoded, filter).map_err(|_| MALFORMED)?;
     Ok(encoded.to_vec())

@@ -1,0 +1,62 @@
+//! `auth test`: the searches of a directory login, and the policies that follow.
+
+use clap::Args;
+use keyward_api::decode;
+use keyward_api::login_test::LoginTest;
+use serde_json::json;
+
+use super::mount_path;
+use crate::command::Session;
+use crate::error::CliError;
+use crate::input;
+
+/// Arguments of `auth test`.
+#[derive(Args, Debug)]
+#[command(
+    after_help = "It creates no token and no entity. The exit code is 2 if the login would fail.\n\nExample:\n  keyward auth test ldap ann"
+)]
+pub(crate) struct Test {
+    /// The mount path of an LDAP method
+    mount: String,
+    /// The name with which the user logs in
+    user: String,
+    /// Ask for the user's password and bind with it, as a mount without `binddn` may need
+    #[arg(long)]
+    password: bool,
+}
+
+pub(super) fn run(session: &mut Session, arguments: &Test) -> Result<(), CliError> {
+    let (mount, client) = (mount_path(&arguments.mount)?, session.client()?.plain());
+    let body =
+        if arguments.password { json!({ "password": input::hidden("password")?.to_string() }) } else { json!({}) };
+    let response = match client.post(&format!("auth/{mount}/test/{}", arguments.user), &body).map_err(CliError::from) {
+        Err(CliError::Refused(refusal)) if refusal.status == 404 => {
+            let hint = "`keyward auth list` shows the methods; for others, use `keyward authz explain`";
+            return Err(CliError::Absent(format!("there is no LDAP method at auth/{mount}/"), Some(hint.into())));
+        }
+        response => response?,
+    };
+    let (test, mut lines) = (decode::<LoginTest>(&response.body["data"]), Vec::new());
+    for step in &test.steps {
+        let request = format!("{} {}", step.target, step.filter);
+        lines.push((step.operation.as_str(), format!("{}: {}", request.trim(), step.result)));
+        lines.extend(step.entries.iter().map(|entry| ("  found", entry.clone())));
+    }
+    if !test.dn.is_empty() {
+        let list = |names: &[String]| if names.is_empty() { "none".to_owned() } else { names.join(", ") };
+        lines.push(("password", if test.password_checked { "accepted" } else { "not checked" }.to_owned()));
+        lines.extend([
+            ("alias", test.alias.clone()),
+            ("groups", list(&test.groups)),
+            ("policies", list(&test.policies)),
+        ]);
+        lines.extend(
+            test.sources.iter().map(|source| ("  from", format!("{}: {}", source.path, list(&source.policies)))),
+        );
+    }
+    for (_, text) in &mut lines {
+        *text = text.replace(char::is_control, "?");
+    }
+    session.output.print_details(&response.body["data"], &lines)?;
+    test.error.as_ref().map_or(Ok(()), |cause| Err(CliError::Absent(format!("the login would fail: {cause}"), None)))
+}

@@ -1,0 +1,224 @@
+//! `oidc/key/<name>`: a signing key, its published successor, and the public parts of its predecessors.
+
+use std::sync::Arc;
+
+use keyward_core::error::Refusal;
+use keyward_core::formats;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::login::parsed::Parsed;
+use keyward_core::runtime::app::App;
+use keyward_model::{Id, Table, Timestamp};
+use keyward_state::Draft;
+use keyward_wire::fields::{Field, Params};
+use keyward_wire::gotext::quote;
+use keyward_wire::response::ApiResponse;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::signer::{ALGORITHMS, Pair};
+use super::{DAY_S, KEYS, find, names, path, roles};
+use crate::entries;
+use crate::text::set;
+
+/// The key that always exists. It gets its row and its pairs on first use.
+pub(super) const DEFAULT: &str = "default";
+/// The most named keys. Anyone can ask for the list of their public parts.
+const NAMED_KEYS_MAX: usize = 256;
+/// The most former pairs of one key that still verify.
+const RETIRED_PAIRS_MAX: usize = 256;
+
+const FIELDS: [Field; 5] = [
+    Field::captured("name"),
+    Field::text("algorithm"),
+    Field::texts("allowed_client_ids"),
+    Field::duration("rotation_period"),
+    Field::duration("verification_ttl"),
+];
+
+/// The settings of a key, named after the API parameters.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Settings {
+    pub(super) algorithm: String,
+    pub(super) allowed_client_ids: Vec<String>,
+    pub(super) rotation_period: i64,
+    pub(super) verification_ttl: i64,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Key {
+    pub(super) settings: Settings,
+    pub(super) current: Pair,
+    pub(super) next: Pair,
+    /// Public JWKs, each with the end of its publication.
+    pub(super) retired: Vec<(Value, Timestamp)>,
+    pub(super) next_rotation: Timestamp,
+    /// The latest expiry of the tokens that `current` signed under earlier settings.
+    pub(super) signed_until: Timestamp,
+    /// Set by its first role. It stays set, because tokens outlive their role.
+    pub(super) is_published: bool,
+}
+
+impl entries::Stored for Key {
+    fn format(&self) -> u32 {
+        formats::IDENTITY_TOKENS
+    }
+}
+
+impl Settings {
+    pub(super) fn initial(name: &str) -> Self {
+        let allowed_client_ids = if name == DEFAULT { vec!["*".to_owned()] } else { Vec::new() };
+        Self { algorithm: "RS256".into(), allowed_client_ids, rotation_period: DAY_S, verification_ttl: DAY_S }
+    }
+
+    fn updated(mut self, params: &Params<'_>) -> Result<Self, Refusal> {
+        set(&mut self.algorithm, params.string("algorithm")?);
+        set(&mut self.allowed_client_ids, params.strings("allowed_client_ids")?);
+        set(&mut self.rotation_period, params.duration("rotation_period")?);
+        set(&mut self.verification_ttl, params.duration("verification_ttl")?);
+        self.check()?;
+        if self.verification_ttl > self.rotation_period.saturating_mul(10) {
+            return Err(Refusal::malformed("verification_ttl cannot be longer than 10x rotation_period"));
+        }
+        Ok(self)
+    }
+
+    pub(super) fn check(&self) -> Result<(), Refusal> {
+        if self.rotation_period < 60 {
+            return Err(Refusal::malformed("rotation_period must be at least one minute"));
+        }
+        if !ALGORITHMS.contains(&self.algorithm.as_str()) {
+            return Err(Refusal::malformed(format!("unknown signing algorithm {}", quote(&self.algorithm))));
+        }
+        Ok(())
+    }
+}
+
+impl Key {
+    pub(super) async fn generate(app: &App, settings: Settings) -> Result<Self, Refusal> {
+        Ok(Self {
+            current: Pair::generate(app, &settings.algorithm).await?,
+            next: Pair::generate(app, &settings.algorithm).await?,
+            retired: Vec::new(),
+            next_rotation: app.barrier.effective_now().plus_seconds(settings.rotation_period),
+            signed_until: Timestamp(0),
+            is_published: false,
+            settings,
+        })
+    }
+
+    /// Generates the key [`DEFAULT`] if `name` means it and it has no row.
+    pub(super) async fn on_first_use(context: &Context<'_>, name: &str) -> Result<Option<Self>, Refusal> {
+        if name != DEFAULT || find::<Self>(context.worker, context.mount()?.id, KEYS, name)?.is_some() {
+            return Ok(None);
+        }
+        Self::generate(&context.worker.app, Settings::initial(name)).await.map(Some)
+    }
+
+    /// The JWKs that verify tokens now.
+    pub(super) fn public(&self, now: Timestamp) -> impl Iterator<Item = &Value> {
+        let retired = self.retired.iter().filter(move |(_, until)| now < *until).map(|(jwk, _)| jwk);
+        [&self.current.public, &self.next.public].into_iter().chain(retired)
+    }
+
+    /// The latest expiry of all tokens that `current` has signed.
+    pub(super) fn last_expiry(&self, now: Timestamp) -> Timestamp {
+        self.signed_until.max(now.plus_seconds(self.settings.verification_ttl))
+    }
+
+    /// Signs with the next pair from now on. The present one verifies for `ttl_s`, or else until its last token ends.
+    pub(super) fn rotate(&mut self, next: &Pair, now: Timestamp, ttl_s: Option<i64>) -> Result<(), Refusal> {
+        if next.public["alg"] != self.settings.algorithm {
+            return Err(changed());
+        }
+        let until = ttl_s.map_or(self.last_expiry(now), |ttl_s| now.plus_seconds(ttl_s));
+        self.retired.push((self.current.public.take(), until));
+        self.retired.retain(|(_, until)| now < *until);
+        if self.retired.len() > RETIRED_PAIRS_MAX {
+            return Err(Refusal::malformed(format!(
+                "{RETIRED_PAIRS_MAX} former versions of the key still verify; wait, or give verification_ttl=0"
+            )));
+        }
+        self.current = std::mem::replace(&mut self.next, next.clone());
+        (self.next_rotation, self.signed_until) = (now.plus_seconds(self.settings.rotation_period), now);
+        Ok(())
+    }
+}
+
+/// The keys that may have signed a token.
+pub(super) fn published(context: &Context<'_>) -> Result<Vec<Arc<Parsed<Key>>>, Refusal> {
+    let (mount, mut keys) = (context.mount()?.id, Vec::new());
+    for name in names(context.worker, mount, KEYS)? {
+        keys.extend(find::<Key>(context.worker, mount, KEYS, &name)?.filter(|key| key.is_published));
+    }
+    Ok(keys)
+}
+
+pub(super) fn read(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
+    match find::<Key>(context.worker, context.mount()?.id, KEYS, name)? {
+        Some(key) => Ok(ApiResponse::data(&json!(key.settings))),
+        None if name == DEFAULT => Ok(ApiResponse::data(&json!(Settings::initial(name)))),
+        None => Err(Refusal::Absent),
+    }
+}
+
+pub(super) async fn write(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
+    context.params.check(&FIELDS)?;
+    let (mount, path) = (context.mount()?.id, path(KEYS, name)?);
+    let before = find::<Key>(context.worker, mount, KEYS, name)?.map(|key| key.settings.clone());
+    let settings = before.clone().unwrap_or_else(|| Settings::initial(name)).updated(context.params)?;
+    let needs_pairs = before.is_none_or(|before| before.algorithm != settings.algorithm);
+    let fresh = if needs_pairs { Some(Key::generate(&context.worker.app, settings).await?) } else { None };
+    let decide = |draft: &mut Draft<'_>| {
+        let Some(mut key) = entries::get::<Key>(draft, mount, &path)? else {
+            let folder = draft.keyring().names().folder(mount, KEYS.as_bytes());
+            if draft.keys_below(Table::Entries, &folder.0, None, NAMED_KEYS_MAX)?.len() >= NAMED_KEYS_MAX {
+                return Err(Refusal::malformed(format!(
+                    "there are {NAMED_KEYS_MAX} keys already; roles can share one"
+                )));
+            }
+            return entries::put(draft, mount, &path, fresh.as_ref().ok_or_else(changed)?);
+        };
+        let now = draft.now();
+        key.signed_until = key.last_expiry(now);
+        key.settings = key.settings.updated(context.params)?;
+        let ttl = key.settings.verification_ttl;
+        if roles::of_key(draft, mount, name)?.iter().any(|role| role.ttl > ttl) {
+            return Err(Refusal::malformed(format!(
+                "unable to update key \"{name}\" because it is currently referenced by one or more roles with a token \
+                 ttl greater than {ttl} seconds"
+            )));
+        }
+        key.next_rotation = key.next_rotation.min(now.plus_seconds(key.settings.rotation_period));
+        if key.current.public["alg"] != key.settings.algorithm {
+            let fresh = fresh.as_ref().ok_or_else(changed)?;
+            key.next = fresh.current.clone();
+            key.rotate(&fresh.next, now, None)?;
+        }
+        entries::put(draft, mount, &path, &key)
+    };
+    context.write_with_response(decide, |()| Ok(ApiResponse::no_content())).await
+}
+
+pub(super) async fn delete(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
+    if name == DEFAULT {
+        return Err(Refusal::malformed("deletion of key \"default\" not allowed"));
+    }
+    let mount = context.mount()?.id;
+    context.write_with_response(|draft| remove(draft, mount, name), |()| Ok(ApiResponse::no_content())).await
+}
+
+fn remove(draft: &mut Draft<'_>, mount: Id, name: &str) -> Result<(), Refusal> {
+    let mut roles: Vec<String> = roles::of_key(draft, mount, name)?.into_iter().map(|role| role.name).collect();
+    if roles.is_empty() {
+        return entries::remove(draft, mount, &path(KEYS, name)?);
+    }
+    roles.sort_unstable();
+    Err(Refusal::malformed(format!(
+        "unable to delete key \"{name}\" because it is currently referenced by these roles: {}",
+        roles.join(", ")
+    )))
+}
+
+pub(super) fn changed() -> Refusal {
+    Refusal::Unavailable("the key changed during this request; try again".into())
+}

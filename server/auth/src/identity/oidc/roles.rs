@@ -1,0 +1,119 @@
+//! `oidc/role/<name>`: the key, audience, lifetime and further claims of tokens.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use keyward_core::error::Refusal;
+use keyward_core::formats;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::login::parsed;
+use keyward_model::{Id, Table};
+use keyward_state::Draft;
+use keyward_wire::fields::{Field, Params};
+use keyward_wire::gotext::quote;
+use keyward_wire::response::ApiResponse;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use super::keys::Key;
+use super::{DAY_S, KEYS, ROLES, find, path, template};
+use crate::entries;
+use crate::text::{random_alphanumeric, set, string_or_empty};
+
+pub(super) const FIELDS: [Field; 5] = [
+    Field::captured("name"),
+    Field::text("client_id"),
+    Field::text("key"),
+    Field::text("template"),
+    Field::duration("ttl"),
+];
+const CLIENT_ID_CHARS: usize = 26;
+
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Role {
+    pub(super) name: String,
+    pub(super) client_id: String,
+    pub(super) key: String,
+    pub(super) template: String,
+    pub(super) ttl: i64,
+}
+
+impl entries::Stored for Role {
+    fn format(&self) -> u32 {
+        formats::IDENTITY_TOKENS
+    }
+}
+
+impl Role {
+    pub(super) fn new(name: &str) -> Self {
+        Self { name: name.to_owned(), ttl: DAY_S, ..Self::default() }
+    }
+
+    pub(super) fn updated(mut self, params: &Params<'_>) -> Result<Self, Refusal> {
+        set(&mut self.client_id, params.string("client_id")?);
+        set(&mut self.key, params.string("key")?);
+        set(&mut self.template, params.string("template")?);
+        set(&mut self.ttl, params.duration("ttl")?);
+        if self.key.is_empty() {
+            return Err(Refusal::malformed("the key parameter is required"));
+        }
+        let decoded = STANDARD.decode(self.template.replace(['\r', '\n'], "")).ok();
+        set(&mut self.template, decoded.and_then(|bytes| String::from_utf8(bytes).ok()));
+        template::check(&self.template).map_err(Refusal::malformed)?;
+        Ok(self)
+    }
+
+    pub(super) fn key_path(&self) -> String {
+        format!("{KEYS}/{}", self.key)
+    }
+
+    /// Stores the role, and publishes its key.
+    pub(super) fn put(&self, draft: &mut Draft<'_>, mount: Id, key: Key) -> Result<(), Refusal> {
+        if !key.is_published {
+            entries::put(draft, mount, &self.key_path(), &Key { is_published: true, ..key })?;
+        }
+        entries::put(draft, mount, &path(ROLES, &self.name)?, self)
+    }
+}
+
+/// The roles that sign with a key.
+pub(super) fn of_key(draft: &mut Draft<'_>, mount: Id, key: &str) -> Result<Vec<Role>, Refusal> {
+    let (folder, mut roles) = (draft.keyring().names().folder(mount, ROLES.as_bytes()), Vec::new());
+    for row in draft.keys_below(Table::Entries, &folder.0, None, usize::MAX >> 1)? {
+        let role = draft.get(Table::Entries, &row)?.map(|row| parsed::decode::<Role>(&row.body)).transpose()?;
+        roles.extend(role.filter(|role| role.key == key));
+    }
+    Ok(roles)
+}
+
+pub(super) fn read(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
+    let role = find::<Role>(context.worker, context.mount()?.id, ROLES, name)?.ok_or(Refusal::Absent)?;
+    let Role { client_id, key, template, ttl, .. } = &**role;
+    Ok(ApiResponse::data(&json!({ "client_id": client_id, "key": key, "template": template, "ttl": ttl })))
+}
+
+pub(super) async fn write(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
+    context.params.check(&FIELDS)?;
+    let (mount, path) = (context.mount()?.id, path(ROLES, name)?);
+    let first = Key::on_first_use(context, &string_or_empty(context.params, "key")?).await?;
+    let decide = |draft: &mut Draft<'_>| {
+        let mut role =
+            entries::get::<Role>(draft, mount, &path)?.unwrap_or_else(|| Role::new(name)).updated(context.params)?;
+        let key = entries::get::<Key>(draft, mount, &role.key_path())?.or_else(|| first.clone());
+        let key = key.ok_or_else(|| Refusal::malformed(format!("cannot find key {}", quote(&role.key))))?;
+        if role.ttl > key.settings.verification_ttl {
+            return Err(Refusal::malformed(
+                "a role's token ttl cannot be longer than the verification_ttl of the key it references",
+            ));
+        }
+        if role.client_id.is_empty() {
+            role.client_id = random_alphanumeric(draft.entropy(), CLIENT_ID_CHARS);
+        }
+        role.put(draft, mount, key)
+    };
+    context.write_with_response(decide, |()| Ok(ApiResponse::no_content())).await
+}
+
+pub(super) async fn delete(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
+    let (mount, path) = (context.mount()?.id, path(ROLES, name)?);
+    context.write_with_response(|draft| entries::remove(draft, mount, &path), |()| Ok(ApiResponse::no_content())).await
+}

@@ -1,0 +1,105 @@
+//! The LDAP auth method: people log in with their name and password in a directory.
+//!
+//! `directory` is the connection, `lookup` finds a user and their groups, `mappings` turns groups into policies, and
+//! `accounts` stores the last answer about each user.
+
+mod accounts;
+mod config;
+mod directory;
+mod login;
+mod lookup;
+mod mappings;
+mod passwords;
+mod rotate;
+mod syntax;
+mod trial;
+
+use keyward_core::formats;
+use keyward_core::metrics::RouteFamily;
+use keyward_core::pipeline::endpoint::{Effect, Endpoint, Engine, Handler, RunsOn, Safeguard};
+use keyward_core::pipeline::login::Accounts;
+use keyward_core::tables::engine::{Login, LoginForm};
+use keyward_policy::Operation;
+
+#[doc(hidden)]
+pub use self::syntax::fuzz;
+use crate::entries::{self, login_endpoint, reads, writes};
+use crate::import;
+
+const KIND: &str = "ldap";
+
+/// The LDAP auth method.
+pub static ENGINE: Engine = Engine {
+    kind: KIND,
+    login: &[Login { pattern: "login/**", form: LoginForm::Password }],
+    endpoints: &[ENDPOINTS, &USERS, &GROUPS],
+    importers: &[
+        import::rows(entries::CONFIG, config::import),
+        import::rows("users/", mappings::import),
+        import::rows("groups/", mappings::import),
+    ],
+    renew: Some(login::renew),
+    refresh: Some(|context, mount, token| Box::pin(login::refresh(context, mount, token))),
+    accounts: Some(Accounts {
+        noun: "user",
+        metadata_key: None,
+        names: accounts::names,
+        find: accounts::holder,
+        obstacle: None,
+    }),
+    min_format: formats::LDAP,
+    ..Engine::AUTH
+};
+
+const ENDPOINTS: &[Endpoint] = &[
+    Endpoint {
+        name: "ldap.login",
+        pattern: "login/**",
+        effect: Effect::Neutral,
+        family: Some(RouteFamily::Login),
+        handler: Handler::Login(|context, name| Box::pin(login::login(context, name))),
+        ..login_endpoint(KIND)
+    },
+    Endpoint {
+        name: "ldap.config.read",
+        pattern: "config",
+        handler: Handler::Sync(|context, _| config::read(context)),
+        ..reads(KIND, "ldap config")
+    },
+    Endpoint {
+        name: "ldap.config.write",
+        pattern: "config",
+        effect: Effect::Widens(Safeguard::Policy),
+        handler: Handler::Async(|context, _| Box::pin(config::write(context))),
+        ..writes(KIND, "ldap config")
+    },
+    Endpoint {
+        name: "ldap.config.rotate-root",
+        pattern: "config/rotate-root",
+        effect: Effect::Neutral,
+        verb: "rotate",
+        handler: Handler::Async(|context, _| Box::pin(rotate::rotate(context))),
+        ..writes(KIND, "ldap config")
+    },
+    Endpoint {
+        name: "ldap.test",
+        pattern: "test/**",
+        verbs: &[Operation::Update],
+        // Logins run there, and wrong passwords are counted there.
+        runs_on: RunsOn::Leader,
+        verb: "test",
+        handler: Handler::Async(|context, name| Box::pin(trial::run(context, name))),
+        ..reads(KIND, "ldap user")
+    },
+];
+
+const USERS: [Endpoint; 4] = mappings::endpoints(
+    "ldap user",
+    "users/**",
+    ["ldap.users.list", "ldap.user.read", "ldap.user.write", "ldap.user.delete"],
+);
+const GROUPS: [Endpoint; 4] = mappings::endpoints(
+    "ldap group",
+    "groups/**",
+    ["ldap.groups.list", "ldap.group.read", "ldap.group.write", "ldap.group.delete"],
+);

@@ -1,0 +1,174 @@
+//! The directory's last answer about each user. Approvals and reports read it, because they cannot wait for a directory.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use keyward_core::error::Refusal;
+use keyward_core::identity::subjects::asserted::IssuerClaims;
+use keyward_core::identity::subjects::records::{Alias, AliasName};
+use keyward_core::identity::subjects::rows::{self, Rows, StateView};
+use keyward_core::pipeline::login::{Account, parsed};
+use keyward_core::runtime::worker::Worker;
+use keyward_core::tables::engine::LoginForm;
+use keyward_core::tables::mounts::Mount;
+use keyward_model::{Table, Timestamp};
+use keyward_state::Draft;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
+
+use super::config::Config;
+use super::mappings::{self, Rights};
+use crate::entries;
+
+const FOLDER: &str = "accounts";
+/// The most values of an entry that are tried as its alias.
+const ALIASES_MAX: usize = 64;
+
+/// A user of the directory.
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct Record {
+    pub(super) alias: String,
+    /// The name of the last login, as the directory spells it.
+    pub(super) name: String,
+    pub(super) dn: String,
+    /// The directory's id of the entry, which survives a new name.
+    pub(super) id: Option<String>,
+    pub(super) groups: BTreeSet<String>,
+    /// The directory's time of the last change of password, if it shows one.
+    pub(super) password_time: String,
+    /// Older tokens are not renewed.
+    pub(super) valid_from: Option<Timestamp>,
+    /// Whether a renewal found the entry removed or disabled.
+    pub(super) is_gone: bool,
+}
+
+impl entries::Stored for Record {}
+
+impl Record {
+    pub(super) fn find(worker: &Worker, mount: &Mount, alias: &str) -> Result<Option<Self>, Refusal> {
+        read(worker, mount, &path(alias))
+    }
+
+    pub(super) fn get(draft: &mut Draft<'_>, mount: &Mount, alias: &str) -> Result<Option<Self>, Refusal> {
+        entries::get(draft, mount.id, &path(alias))
+    }
+
+    /// Replaces `known` if it differs. A new password ends the renewals of existing tokens, like `ends_renewals`.
+    pub(super) fn put(
+        &self,
+        draft: &mut Draft<'_>,
+        mount: &Mount,
+        known: Option<&Self>,
+        ends_renewals: bool,
+    ) -> Result<(), Refusal> {
+        let ends_renewals = ends_renewals || known.is_some_and(|known| known.password_time != self.password_time);
+        let valid_from = if ends_renewals { Some(draft.now()) } else { known.and_then(|known| known.valid_from) };
+        let record = Self { valid_from, ..self.clone() };
+        if known == Some(&record) { Ok(()) } else { entries::put(draft, mount.id, &path(&self.alias), &record) }
+    }
+
+    /// The cause if the alias belongs to another entry. Two people can have one `cn`, and must not share an entity.
+    pub(super) fn conflict(
+        &self,
+        rows: &mut impl Rows,
+        mount: &Mount,
+        known: Option<&Self>,
+    ) -> Result<Option<String>, Refusal> {
+        let is_other =
+            |known: &&Self| !known.is_same_entry(self) && known.name.to_lowercase() != self.name.to_lowercase();
+        let Some(other) = known.filter(is_other) else { return Ok(None) };
+        Ok(rows::entity_at(rows, mount.id, &self.alias)?.map(|_| {
+            format!("\"{}\" has the alias of \"{}\"; choose a unique userattr, or delete that alias", self.dn, other.dn)
+        }))
+    }
+
+    /// The alias metadata, and the groups that have an alias in any letter case.
+    pub(super) fn claims(
+        &self,
+        draft: &mut Draft<'_>,
+        mount: &Mount,
+        rights: &Rights,
+    ) -> Result<IssuerClaims, Refusal> {
+        let mut groups = Vec::new();
+        for name in rights.groups.iter().filter(|_| !self.is_gone) {
+            groups.extend(
+                rows::group_at(draft, mount.id, name)?.and_then(|group| group.alias).map(|alias| alias.place.name),
+            );
+        }
+        let metadata =
+            [("effectiveUsername", &self.alias), ("name", &rights.username), ("rawUsername", &rights.username)];
+        Ok(IssuerClaims { metadata: metadata.map(|(key, value)| (key.to_owned(), value.clone())).into(), groups })
+    }
+
+    fn is_same_entry(&self, other: &Self) -> bool {
+        (self.id.is_some() && self.id == other.id) || self.dn.eq_ignore_ascii_case(&other.dn)
+    }
+}
+
+/// Chooses the candidate that the entry had before, or else the first, in the letter case of an existing alias.
+pub(super) fn alias(
+    worker: &Worker,
+    mount: &Mount,
+    user: &Record,
+    candidates: &[String],
+) -> Result<Option<String>, Refusal> {
+    let Some(mut chosen) = candidates.first() else { return Ok(None) };
+    for candidate in candidates.iter().take(ALIASES_MAX).filter(|_| candidates.len() > 1) {
+        if Record::find(worker, mount, candidate)?.is_some_and(|known| known.is_same_entry(user)) {
+            chosen = candidate;
+            break;
+        }
+    }
+    Ok(Some(entity_alias(worker, mount, chosen)?.map_or_else(|| chosen.clone(), |alias| alias.place.name)))
+}
+
+/// The users who have logged in, and the others in `users/`.
+pub(super) fn names(worker: &Worker, mount: &Mount) -> Result<Vec<String>, Refusal> {
+    let (mut names, mut seen) = (BTreeSet::new(), BTreeSet::new());
+    for row in mappings::names(worker, mount, FOLDER)? {
+        if let Some(record) = read::<Record>(worker, mount, &format!("{FOLDER}/{row}"))? {
+            seen.extend([record.name.to_lowercase(), record.alias.to_lowercase()]);
+            names.extend((!record.is_gone).then_some(record.alias));
+        }
+    }
+    names.extend(
+        mappings::names(worker, mount, "users")?.into_iter().filter(|name| !seen.contains(&name.to_lowercase())),
+    );
+    Ok(names.into_iter().collect())
+}
+
+pub(super) fn holder(worker: &Worker, mount: &Mount, name: &str) -> Result<Option<Account>, Refusal> {
+    let Some(config) = Config::find(worker, mount)? else { return Ok(None) };
+    let stored = Record::find(worker, mount, name)?;
+    let is_stored = stored.is_some();
+    let record = stored.unwrap_or_else(|| Record { alias: name.into(), name: name.into(), ..Record::default() });
+    let rights = Rights::of(&config, &record, &mut |path| read(worker, mount, path))?;
+    let is_known = is_stored || !rights.mappings.is_empty() || entity_alias(worker, mount, name)?.is_some();
+    if record.is_gone || !is_known {
+        return Ok(None);
+    }
+    Ok(Some(Account {
+        alias: record.alias,
+        source_cluster: None,
+        form: LoginForm::Password,
+        metadata: BTreeMap::from([("username".to_owned(), rights.username)]),
+        settings: rights.settings,
+    }))
+}
+
+/// Reads a row without the cache, which a large directory would overflow.
+pub(super) fn read<T: DeserializeOwned>(worker: &Worker, mount: &Mount, path: &str) -> Result<Option<T>, Refusal> {
+    let barrier = &worker.app.barrier;
+    let key = entries::tree(mount.id).key(&*barrier.keyring()?, path);
+    barrier.read(worker.reader(), Table::Entries, &key)?.map(|row| parsed::decode(&row.body)).transpose()
+}
+
+fn entity_alias(worker: &Worker, mount: &Mount, name: &str) -> Result<Option<Alias>, Refusal> {
+    let keyring = worker.app.barrier.keyring()?;
+    rows::alias_at(&mut StateView { keyring: &keyring, reader: worker.reader() }, &AliasName::at(mount, name))
+}
+
+/// An alias may have slashes.
+fn path(alias: &str) -> String {
+    format!("{FOLDER}/{}", hex::encode(Sha256::digest(alias.to_lowercase())))
+}

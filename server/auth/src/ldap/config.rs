@@ -1,0 +1,356 @@
+//! `config`: the directory of a mount. A write changes only the settings that it gives.
+
+use std::sync::Arc;
+
+use keyward_api::Hidden;
+use keyward_approvals::administration::Administrator;
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::import::{ImportInput, ImportTarget, Prepared};
+use keyward_core::pipeline::login::parsed::{self, Parsed};
+use keyward_core::pipeline::login::{Settings, settings};
+use keyward_core::runtime::worker::Worker;
+use keyward_core::tables::mounts::Mount;
+use keyward_outbound::direct;
+use keyward_state::Draft;
+use keyward_wire::fields::{Field, Params};
+use keyward_wire::response::ApiResponse;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use super::directory::{Client, Server};
+use super::syntax::{escape_filter, render};
+use crate::entries::{self, CONFIG};
+use crate::import::prepared;
+use crate::text::{self, set, string_or_empty, unsupported};
+
+const USER_FILTER: &str = "({{.UserAttr}}={{.Username}})";
+const GROUP_FILTER: &str = "(|(memberUid={{.Username}})(member={{.UserDN}})(uniqueMember={{.UserDN}}))";
+const TLS_VERSIONS: [&str; 4] = ["tls10", "tls11", "tls12", "tls13"];
+
+const OTHER_FIELDS: [Field; 11] = [
+    Field::pairs("alias_metadata"),
+    Field::text("bindpass"),
+    Field::text("client_tls_cert"),
+    Field::text("client_tls_key"),
+    Field::duration("connection_timeout"),
+    Field::int("max_page_size"),
+    Field::duration("request_timeout"),
+    Field::duration("rotation_period"),
+    Field::text("rotation_policy"),
+    Field::text("rotation_schedule"),
+    Field::duration("rotation_window"),
+];
+
+/// The configuration of a mount.
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Config {
+    pub(super) public: PublicConfig,
+    pub(super) bindpass: Option<Hidden>,
+    /// The password of an unfinished rotation, which the directory may already have.
+    pub(super) next_bindpass: Option<Hidden>,
+    client_tls_cert: Option<Hidden>,
+    client_tls_key: Option<Hidden>,
+    pub(super) token: Settings,
+    #[serde(skip)]
+    pub(super) client: Client,
+}
+
+/// The settings that a read returns. Fields are named after the API parameters.
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct PublicConfig {
+    pub(super) binddn: String,
+    pub(super) certificate: String,
+    pub(super) dereference_aliases: String,
+    pub(super) groupattr: String,
+    pub(super) groupdn: String,
+    pub(super) groupfilter: String,
+    pub(super) password_policy: String,
+    pub(super) rotation_url: String,
+    pub(super) schema: String,
+    pub(super) tls_max_version: String,
+    pub(super) tls_min_version: String,
+    pub(super) upndomain: String,
+    pub(super) url: String,
+    pub(super) userattr: String,
+    pub(super) userdn: String,
+    pub(super) userfilter: String,
+    pub(super) anonymous_group_search: bool,
+    pub(super) case_sensitive_names: bool,
+    pub(super) deny_null_bind: bool,
+    pub(super) disable_automated_rotation: bool,
+    pub(super) discoverdn: bool,
+    pub(super) enable_samaccountname_login: bool,
+    pub(super) insecure_tls: bool,
+    pub(super) starttls: bool,
+    pub(super) use_pre111_group_cn_behavior: bool,
+    pub(super) use_token_groups: bool,
+    pub(super) username_as_alias: bool,
+    /// Whether the group search is repeated for each group. Vault lacks this setting.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) nested_groups: bool,
+    pub(super) connection_timeout: i64,
+    pub(super) max_page_size: i64,
+    pub(super) request_timeout: i64,
+}
+
+impl entries::Stored for Config {}
+
+impl Config {
+    fn initial() -> Self {
+        let public = PublicConfig {
+            dereference_aliases: "never".into(),
+            groupattr: "cn".into(),
+            groupfilter: GROUP_FILTER.into(),
+            schema: "openldap".into(),
+            tls_max_version: "tls12".into(),
+            tls_min_version: "tls12".into(),
+            url: "ldap://127.0.0.1".into(),
+            userattr: "cn".into(),
+            userfilter: USER_FILTER.into(),
+            deny_null_bind: true,
+            connection_timeout: 30,
+            request_timeout: 90,
+            ..PublicConfig::default()
+        };
+        Self { public, ..Self::default() }
+    }
+
+    pub(super) fn find(worker: &Worker, mount: &Mount) -> Result<Option<Arc<Parsed<Self>>>, Refusal> {
+        parsed::load(worker, mount.id, CONFIG)
+    }
+
+    pub(super) fn require(worker: &Worker, mount: &Mount) -> Result<Arc<Parsed<Self>>, Refusal> {
+        Self::find(worker, mount)?.ok_or(Refusal::malformed("ldap backend not configured"))
+    }
+
+    pub(super) fn get(draft: &mut Draft<'_>, mount: &Mount) -> Result<Self, Refusal> {
+        Ok(entries::get(draft, mount.id, CONFIG)?.unwrap_or_else(Self::initial))
+    }
+
+    pub(super) fn has_service_account(&self) -> bool {
+        !self.public.binddn.is_empty() && self.bindpass.is_some()
+    }
+
+    /// Whether a user's entry is searched before their bind.
+    pub(super) fn searches_first(&self) -> bool {
+        self.public.discoverdn || self.has_service_account()
+    }
+
+    pub(super) fn client_identity(&self) -> Option<(&str, &str)> {
+        Some((self.client_tls_cert.as_ref()?.expose(), self.client_tls_key.as_ref()?.expose()))
+    }
+
+    /// The form of a user's or group's name in `users/` and `groups/`.
+    pub(super) fn fold(&self, name: &str) -> String {
+        if self.public.case_sensitive_names { name.to_owned() } else { name.to_lowercase() }
+    }
+
+    /// The filter that finds a user by their escaped name. As in Vault, a direct bind ignores `userfilter`.
+    pub(super) fn user_filter(&self, name: &str) -> Result<String, String> {
+        let public = &self.public;
+        let template = if self.searches_first() { or(&public.userfilter, USER_FILTER) } else { USER_FILTER };
+        let filter = |attribute: &str, name: &str| render(template, &[("UserAttr", attribute), ("Username", name)]);
+        if public.upndomain.is_empty() {
+            return filter(&escape_filter(public.user_attribute()), name);
+        }
+        let by_principal = filter("userPrincipalName", &format!("{name}@{}", escape_filter(&public.upndomain)))?;
+        if public.enable_samaccountname_login {
+            return Ok(format!("(|{by_principal}{})", filter("sAMAccountName", name)?));
+        }
+        Ok(by_principal)
+    }
+
+    fn update(&mut self, params: &Params<'_>) -> Result<Vec<String>, Refusal> {
+        let public = &mut self.public;
+        for (name, setting) in public.texts() {
+            set(setting, params.string(name)?);
+        }
+        for (name, setting) in public.flags() {
+            set(setting, params.bool(name)?);
+        }
+        set(&mut public.connection_timeout, params.duration("connection_timeout")?);
+        set(&mut public.request_timeout, params.duration("request_timeout")?);
+        set(&mut public.max_page_size, params.int("max_page_size")?);
+        public.url.make_ascii_lowercase();
+        public.userattr.make_ascii_lowercase();
+        let hidden = |text: &str| (!text.is_empty()).then(|| Hidden::new(text));
+        if let Some(password) = params.string("bindpass")?.map(|text| hidden(&text)).filter(|new| *new != self.bindpass)
+        {
+            (self.bindpass, self.next_bindpass) = (password, None);
+        }
+        for (name, setting) in
+            [("client_tls_cert", &mut self.client_tls_cert), ("client_tls_key", &mut self.client_tls_key)]
+        {
+            if let Some(pem) = params.string(name)? {
+                *setting = hidden(&text::pem(&pem));
+            }
+        }
+        self.check().map_err(Refusal::malformed)?;
+        self.token.update(params, &[])
+    }
+
+    fn check(&self) -> Result<(), String> {
+        let public = &self.public;
+        render(&public.userfilter, &[("UserAttr", ""), ("Username", "")])
+            .map_err(|why| format!("invalid userfilter: {why}"))?;
+        public.group_filter("", "").map_err(|why| format!("invalid groupfilter: {why}"))?;
+        public.dereference().ok_or("invalid 'dereference_aliases': use never, searching, finding or always")?;
+        if !public.certificate.is_empty() {
+            direct::check_authorities(&public.certificate)
+                .map_err(|why| format!("failed to parse server tls cert: {why}"))?;
+        }
+        if let Some((chain, key)) = self.client_identity() {
+            direct::check_identity(chain, key).map_err(|why| format!("failed to parse client X509 key pair: {why}"))?;
+        } else if self.client_tls_cert.is_some() || self.client_tls_key.is_some() {
+            return Err("both client_tls_cert and client_tls_key must be set".into());
+        }
+        for (name, version) in [("min", &public.tls_min_version), ("max", &public.tls_max_version)] {
+            if !TLS_VERSIONS.contains(&version.as_str()) {
+                return Err(format!("invalid 'tls_{name}_version'"));
+            }
+        }
+        if public.tls_max_version < public.tls_min_version {
+            return Err("'tls_max_version' must be greater than or equal to 'tls_min_version'".into());
+        }
+        Ok(())
+    }
+
+    fn warning(&self) -> Option<String> {
+        let filter = or(&self.public.userfilter, USER_FILTER);
+        let text = if !filter.contains(".UserAttr") && !filter.to_ascii_lowercase().contains(&self.public.userattr) {
+            "userfilter configured does not consider userattr and may result in colliding entity aliases on logins"
+        } else if filter != USER_FILTER && !self.searches_first() {
+            "userfilter has no effect on a direct bind: set binddn and bindpass, or discoverdn"
+        } else {
+            return None;
+        };
+        Some(text.into())
+    }
+}
+
+impl PublicConfig {
+    pub(super) fn user_attribute(&self) -> &str {
+        or(&self.userattr, "cn")
+    }
+
+    pub(super) fn group_attribute(&self) -> &str {
+        or(&self.groupattr, "cn")
+    }
+
+    pub(super) fn group_filter(&self, dn: &str, name: &str) -> Result<String, String> {
+        let (dn, name) = (escape_filter(dn), escape_filter(name));
+        render(or(&self.groupfilter, GROUP_FILTER), &[("UserDN", dn.as_str()), ("Username", name.as_str())])
+    }
+
+    pub(super) fn dereference(&self) -> Option<u8> {
+        let mut modes = (0..).zip(["never", "searching", "finding", "always"]);
+        modes.find_map(|(code, mode)| mode.eq_ignore_ascii_case(or(&self.dereference_aliases, "never")).then_some(code))
+    }
+
+    fn texts(&mut self) -> [(&'static str, &mut String); 16] {
+        [
+            ("binddn", &mut self.binddn),
+            ("certificate", &mut self.certificate),
+            ("dereference_aliases", &mut self.dereference_aliases),
+            ("groupattr", &mut self.groupattr),
+            ("groupdn", &mut self.groupdn),
+            ("groupfilter", &mut self.groupfilter),
+            ("password_policy", &mut self.password_policy),
+            ("rotation_url", &mut self.rotation_url),
+            ("schema", &mut self.schema),
+            ("tls_max_version", &mut self.tls_max_version),
+            ("tls_min_version", &mut self.tls_min_version),
+            ("upndomain", &mut self.upndomain),
+            ("url", &mut self.url),
+            ("userattr", &mut self.userattr),
+            ("userdn", &mut self.userdn),
+            ("userfilter", &mut self.userfilter),
+        ]
+    }
+
+    fn flags(&mut self) -> [(&'static str, &mut bool); 12] {
+        [
+            ("anonymous_group_search", &mut self.anonymous_group_search),
+            ("case_sensitive_names", &mut self.case_sensitive_names),
+            ("deny_null_bind", &mut self.deny_null_bind),
+            ("disable_automated_rotation", &mut self.disable_automated_rotation),
+            ("discoverdn", &mut self.discoverdn),
+            ("enable_samaccountname_login", &mut self.enable_samaccountname_login),
+            ("insecure_tls", &mut self.insecure_tls),
+            ("starttls", &mut self.starttls),
+            ("use_pre111_group_cn_behavior", &mut self.use_pre111_group_cn_behavior),
+            ("use_token_groups", &mut self.use_token_groups),
+            ("username_as_alias", &mut self.username_as_alias),
+            ("nested_groups", &mut self.nested_groups),
+        ]
+    }
+}
+
+pub(super) fn read(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    let (stored, initial) = (Config::find(context.worker, context.mount()?)?, Config::initial());
+    let config: &Config = match &stored {
+        Some(stored) => stored,
+        None => &initial,
+    };
+    let mut data = json!(config.public);
+    for (name, value) in config.token.to_json() {
+        data[name] = value;
+    }
+    data["alias_metadata"] = json!({});
+    (data["rotation_period"], data["rotation_window"]) = (json!(0), json!(0));
+    (data["rotation_policy"], data["rotation_schedule"]) = (json!(""), json!(""));
+    let mut response = ApiResponse::data(&data);
+    if let Some(warning) = config.warning() {
+        response.warn(warning);
+    }
+    Ok(response)
+}
+
+pub(super) async fn write(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    let (fields, mount, administrator) = (fields(), context.mount()?, Administrator::of(context)?);
+    context.params.check(&fields)?;
+    text::reject_misspelt(context.params, &fields)?;
+    if let Some((setting, hint)) = unsupported_setting(context.params)? {
+        return Err(unsupported(setting, hint));
+    }
+    let decide = |draft: &mut Draft<'_>| {
+        let mut config = Config::get(draft, mount)?;
+        let mut warnings = config.update(context.params)?;
+        Server::all(&context.worker.app, &config.public, &config.public.url).map_err(Refusal::malformed)?;
+        warnings.extend(config.warning());
+        entries::put_trust(context, &administrator, draft, CONFIG, &config).map(|()| warnings)
+    };
+    let respond = |warnings| Ok(context.with_parameter_warnings(ApiResponse::with_warnings(warnings), &fields));
+    context.write_with_response(decide, respond).await
+}
+
+pub(super) fn import<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result<Prepared<'a>, Refusal> {
+    let ((params, note), mut config) = (given.params(&fields())?, Config::initial());
+    config.update(&params)?;
+    let unusable = Server::all(&at.worker.app, &config.public, &config.public.url).err();
+    let unusable = unusable.map(|why| format!("logins fail until the configuration is changed: {why}"));
+    let dropped = unsupported_setting(&params)?.map(|(setting, hint)| format!("Keyward has no {setting}; {hint}"));
+    prepared(at, config, unusable.or(dropped).or(note))
+}
+
+fn unsupported_setting(params: &Params<'_>) -> Result<Option<(&'static str, &'static str)>, Refusal> {
+    if params.pairs("alias_metadata")?.is_some_and(|pairs| !pairs.is_empty()) {
+        return Ok(Some(("alias_metadata", "set the custom metadata of each alias")));
+    }
+    let is_scheduled = params.duration("rotation_period")?.is_some_and(|period| period > 0)
+        || !string_or_empty(params, "rotation_schedule")?.is_empty()
+        || !string_or_empty(params, "rotation_policy")?.is_empty();
+    Ok(is_scheduled.then_some(("scheduled rotation of bindpass", "call config/rotate-root")))
+}
+
+fn fields() -> Vec<Field> {
+    let (mut public, mut fields) = (PublicConfig::default(), [&OTHER_FIELDS[..], &settings::FIELDS].concat());
+    fields.extend(public.texts().map(|(name, _)| Field::text(name)));
+    fields.extend(public.flags().map(|(name, _)| Field::bool(name)));
+    fields
+}
+
+pub(super) fn or<'a>(setting: &'a str, default: &'a str) -> &'a str {
+    if setting.is_empty() { default } else { setting }
+}

@@ -1,0 +1,251 @@
+//! Finds a user and their groups in the directory. Logins, renewals and trials all run this.
+
+use std::collections::BTreeSet;
+
+use keyward_api::login_test::Step;
+use keyward_connectors::ldap::{Entry, Password, SUCCESS};
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::login::lockout;
+use keyward_core::tables::mounts::Mount;
+
+use super::accounts::{self, Record};
+use super::config::Config;
+use super::directory::{self, Connection, DIRECTORY_GROUPS_MAX, Fault, NO_SUCH_OBJECT, REFERRAL, describe, summary};
+use super::syntax::{self, NAME_MARK, NameClause, escape_dn, escape_filter, without_extra_spaces};
+
+/// The error for an unknown name as for a wrong password.
+pub(super) const INVALID_CREDENTIALS: Refusal = Refusal::LoginFailed("invalid credentials");
+/// The longest name of a user.
+const USERNAME_BYTES_MAX: usize = 256;
+
+pub(super) const ANY_ENTRY: &str = "(objectClass=*)";
+pub(super) const NO_ATTRIBUTES: &[&str] = &["1.1"];
+const ID_ATTRIBUTES: [&str; 3] = ["entryUUID", "objectGUID", "nsUniqueId"];
+const PASSWORD_TIMES: [&str; 2] = ["pwdLastSet", "pwdChangedTime"];
+const STATE_ATTRIBUTES: [&str; 4] = ["userAccountControl", "accountExpires", "nsAccountLock", "pwdAccountLockedTime"];
+/// Active Directory counts tenths of microseconds since 1601.
+const SECONDS_FROM_1601_TO_1970: i64 = 11_644_473_600;
+
+/// A question about one user.
+pub(super) struct Lookup<'a> {
+    pub(super) context: &'a Context<'a>,
+    pub(super) mount: &'a Mount,
+    pub(super) config: &'a Config,
+    /// The name as the caller gave it.
+    pub(super) name: &'a str,
+    /// Without it, the searches run as `binddn` or anonymously.
+    pub(super) password: Option<Password<'a>>,
+    /// Whether the lockout applies, because the password is from this request.
+    pub(super) counts_failures: bool,
+}
+
+impl Lookup<'_> {
+    pub(super) async fn run(&self, steps: &mut Vec<Step>) -> Result<Record, Fault> {
+        let (name, public) = (without_extra_spaces(self.name), &self.config.public);
+        if name.is_empty() || name.len() > USERNAME_BYTES_MAX || name.contains(char::is_control) {
+            return Err(Fault::User("the name is empty or too long, or has control characters".into()));
+        }
+        self.check_lock(&name)?;
+        if !self.config.searches_first() && public.userdn.is_empty() {
+            return Err(Fault::Setup("userdn is not set".into()));
+        }
+        let work = async |connection: &mut Connection<'_>| self.ask(connection, &name).await;
+        directory::run(&self.context.worker.app, (self.config, public.url.as_str()), steps, work).await
+    }
+
+    async fn ask(&self, connection: &mut Connection<'_>, typed: &str) -> Result<Record, Fault> {
+        let (public, mut locked_as) = (&self.config.public, typed.to_owned());
+        let user = self.authenticate(connection, typed, &mut locked_as).await;
+        self.count(&locked_as, user.as_ref().err()).await?;
+        let mut user = user?;
+        if public.anonymous_group_search {
+            let code = connection.bind(None).await?;
+            if code != SUCCESS {
+                return Err(Fault::Setup(format!("the anonymous bind failed: {}", describe(code))));
+            }
+        } else if self.password.is_some() {
+            connection.bind_service().await?;
+        }
+        let entries = if public.use_token_groups {
+            token_groups(connection, &user).await?
+        } else {
+            groups(connection, &user).await?
+        };
+        for entry in &entries {
+            // The full list of a large attribute would need further requests.
+            if entry.attributes.iter().any(|(name, _)| name.contains(";range=")) {
+                return Err(too_many_groups());
+            }
+            let values = entry.texts(public.group_attribute());
+            for value in if values.is_empty() { vec![entry.dn.as_str()] } else { values } {
+                let name = syntax::common_name(value, public.use_pre111_group_cn_behavior);
+                user.groups.insert(name.unwrap_or_else(|| value.to_owned()));
+            }
+        }
+        if user.groups.len() > DIRECTORY_GROUPS_MAX { Err(too_many_groups()) } else { Ok(user) }
+    }
+
+    /// Finds the entry and checks the password. Sets `locked_as` to the alias if that is known before the bind.
+    async fn authenticate(
+        &self,
+        connection: &mut Connection<'_>,
+        typed: &str,
+        locked_as: &mut String,
+    ) -> Result<Record, Fault> {
+        let (config, public) = (self.config, &self.config.public);
+        let dn = format!("{}={},{}", public.user_attribute(), escape_dn(typed), public.userdn);
+        let is_dn_known = !config.searches_first() && public.upndomain.is_empty();
+        if config.searches_first() {
+            connection.bind_service().await?;
+        } else if is_dn_known {
+            self.bind(connection, &dn).await?;
+        } else {
+            self.bind(connection, &format!("{}@{}", escape_dn(typed), public.upndomain)).await?;
+        }
+        let clauses = NameClause::all(&config.user_filter(NAME_MARK).map_err(Fault::Setup)?);
+        if clauses.is_empty() {
+            return Err(Fault::Setup("userfilter does not use {{.Username}}".into()));
+        }
+        let mut attributes = BTreeSet::from([public.user_attribute()]);
+        attributes.extend(clauses.iter().map(|clause| clause.attribute.as_str()));
+        attributes.extend(ID_ATTRIBUTES.into_iter().chain(PASSWORD_TIMES).chain(STATE_ATTRIBUTES));
+        let filter = config.user_filter(&escape_filter(typed)).map_err(Fault::Setup)?;
+        let (base, filter) = if is_dn_known { (&dn, ANY_ENTRY) } else { (&public.userdn, filter.as_str()) };
+        let found = connection.search(base, !is_dn_known, filter, &Vec::from_iter(attributes)).await?;
+        // The typed name stays out of causes: it may be a password in the wrong field.
+        let [entry] = found.entries.as_slice() else {
+            let cause = format!("the search for the user in \"{}\" gave: {}", public.userdn, summary(&found));
+            return Err(if found.code == NO_SUCH_OBJECT && !is_dn_known {
+                Fault::Setup(cause)
+            } else {
+                Fault::User(cause)
+            });
+        };
+        let user = self.identify(entry, &clauses, typed)?;
+        let mut bound = Ok(());
+        if config.searches_first() {
+            locked_as.clone_from(&user.alias);
+            self.check_lock(locked_as)?;
+            bound = self.bind(connection, &entry.dn).await;
+        }
+        let is_unproved = self.password.is_none() || matches!(bound, Err(Fault::Password(_)));
+        if is_unproved && is_disabled(entry, self.context.worker.app.barrier.now().seconds()) {
+            return Err(Fault::User(format!("\"{}\" is disabled, locked or expired", entry.dn)));
+        }
+        bound.map(|()| user)
+    }
+
+    /// Takes the user's name and alias from the entry, so that all spellings are one person.
+    fn identify(&self, entry: &Entry, clauses: &[NameClause], typed: &str) -> Result<Record, Fault> {
+        let public = &self.config.public;
+        let mut names = Vec::new();
+        for clause in clauses {
+            names.extend(entry.texts(&clause.attribute).into_iter().filter_map(|value| clause.name_in(value)));
+        }
+        let name = match names.iter().find(|name| without_extra_spaces(name).to_lowercase() == typed.to_lowercase()) {
+            Some(name) => *name,
+            // The attribute can be searched but not read. ASCII has no other spellings than case and spaces.
+            None if names.is_empty() && typed.is_ascii() => typed,
+            None => return Err(Fault::User(format!("the name is spelt differently in \"{}\"", entry.dn))),
+        };
+        let aliases: Vec<String> = if public.username_as_alias {
+            std::iter::once(name).chain(names.iter().copied()).map(|name| self.config.fold(name)).collect()
+        } else {
+            entry.texts(public.user_attribute()).into_iter().map(str::to_owned).collect()
+        };
+        let mut user = Record {
+            name: name.to_owned(),
+            dn: entry.dn.clone(),
+            id: ID_ATTRIBUTES.iter().find_map(|name| entry.values(name).first()).map(hex::encode),
+            password_time: PASSWORD_TIMES.iter().flat_map(|name| entry.texts(name)).collect(),
+            ..Record::default()
+        };
+        // An empty name would bind anonymously.
+        let alias = accounts::alias(self.context.worker, self.mount, &user, &aliases)?.filter(|_| !entry.dn.is_empty());
+        user.alias = alias.ok_or_else(|| {
+            Fault::User(format!(
+                "\"{}\" has no readable {} for its alias; check userattr",
+                entry.dn,
+                public.user_attribute()
+            ))
+        })?;
+        Ok(user)
+    }
+
+    async fn bind(&self, connection: &mut Connection<'_>, name: &str) -> Result<(), Fault> {
+        let Some(password) = &self.password else { return Ok(()) };
+        let code = connection.bind(Some((name, password))).await?;
+        let who = if self.config.searches_first() { name } else { "the user" };
+        let cause = || format!("the bind as {who} failed: {}", describe(code));
+        match code {
+            SUCCESS => Ok(()),
+            8 | REFERRAL | 13 => Err(Fault::Setup(cause())),
+            _ => Err(Fault::Password(cause())),
+        }
+    }
+
+    fn check_lock(&self, name: &str) -> Result<(), Refusal> {
+        if self.counts_failures { lockout::check(self.context, &name.to_lowercase()) } else { Ok(()) }
+    }
+
+    /// Checks the lock once more, so that concurrent guesses learn nothing past the threshold.
+    async fn count(&self, name: &str, fault: Option<&Fault>) -> Result<(), Refusal> {
+        let outcome = match fault {
+            None if self.counts_failures => Ok(()),
+            Some(Fault::User(_) | Fault::Password(_)) if self.counts_failures => Err(INVALID_CREDENTIALS),
+            _ => return Ok(()),
+        };
+        match lockout::guard(self.context, &name.to_lowercase(), std::future::ready(outcome)).await {
+            Err(Refusal::LoginFailed(_)) => Ok(()),
+            other => other,
+        }
+    }
+}
+
+async fn groups(connection: &mut Connection<'_>, user: &Record) -> Result<Vec<Entry>, Fault> {
+    let public = &connection.config.public;
+    let (mut groups, mut seen, mut members) = (Vec::new(), BTreeSet::new(), vec![user.dn.clone()]);
+    while let Some(member) = members.pop().filter(|_| !public.groupdn.is_empty()) {
+        let filter = public.group_filter(&member, &user.name).map_err(Fault::Setup)?;
+        for entry in connection.search(&public.groupdn, true, &filter, &[public.group_attribute()]).await?.entries {
+            if seen.insert(entry.dn.clone()) {
+                members.extend(public.nested_groups.then(|| entry.dn.clone()));
+                groups.push(entry);
+            }
+        }
+        if groups.len() > DIRECTORY_GROUPS_MAX {
+            return Err(too_many_groups());
+        }
+    }
+    Ok(groups)
+}
+
+/// All security groups in Active Directory, nested ones too.
+async fn token_groups(connection: &mut Connection<'_>, user: &Record) -> Result<Vec<Entry>, Fault> {
+    let (found, mut groups) = (connection.search(&user.dn, false, ANY_ENTRY, &["tokenGroups"]).await?, Vec::new());
+    let sids = found.entries.first().map(|entry| entry.values("tokenGroups")).unwrap_or_default();
+    if sids.len() > DIRECTORY_GROUPS_MAX {
+        return Err(too_many_groups());
+    }
+    for sid in sids.iter().filter_map(|bytes| syntax::sid(bytes)) {
+        match connection.search(&format!("<SID={sid}>"), false, ANY_ENTRY, NO_ATTRIBUTES).await {
+            // A group of another domain is a referral. Vault leaves it out, too.
+            Err(Fault::Setup(cause)) if cause.ends_with(&describe(REFERRAL)) => {}
+            found => groups.extend(found?.entries.pop()),
+        }
+    }
+    Ok(groups)
+}
+
+fn is_disabled(entry: &Entry, now_s: i64) -> bool {
+    let [control, expires, lock, locked_at] = STATE_ATTRIBUTES.map(|name| entry.texts(name).pop().unwrap_or_default());
+    control.parse::<i64>().is_ok_and(|flags| flags & 2 != 0)
+        || expires.parse::<i64>().is_ok_and(|end| end > 0 && end / 10_000_000 - SECONDS_FROM_1601_TO_1970 < now_s)
+        || lock.eq_ignore_ascii_case("true")
+        || !locked_at.is_empty()
+}
+
+fn too_many_groups() -> Fault {
+    Fault::Setup(format!("the user has more groups than {DIRECTORY_GROUPS_MAX}, or than the directory returns at once"))
+}

@@ -1,0 +1,174 @@
+//! `users/<name>` and `groups/<name>`: the policies of a directory's users and groups. A write replaces the mapping.
+
+use std::collections::BTreeSet;
+
+use keyward_api::login_test::PolicySource;
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::endpoint::{Effect, Endpoint, Handler, Safeguard};
+use keyward_core::pipeline::import::{ImportInput, ImportTarget, Prepared, state_of};
+use keyward_core::pipeline::listing;
+use keyward_core::pipeline::login::{Settings, canonical_name};
+use keyward_core::runtime::worker::Worker;
+use keyward_core::tables::mounts::Mount;
+use keyward_policy::{Operation, sanitize_policies};
+use keyward_state::Draft;
+use keyward_wire::fields::{Field, Params};
+use keyward_wire::response::ApiResponse;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use super::KIND;
+use super::accounts::{self, Record};
+use super::config::Config;
+use crate::entries;
+
+/// The longest name of a mapping.
+const MAPPING_BYTES_MAX: usize = 1024;
+const USER_FIELDS: &[Field] = &[Field::captured("name"), Field::texts("policies"), Field::texts("groups")];
+const GROUP_FIELDS: &[Field] = USER_FIELDS.split_at(2).0;
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Mapping {
+    policies: Vec<String>,
+    /// Of a user: groups in addition to those of the directory.
+    groups: BTreeSet<String>,
+}
+
+/// Reads the mapping at a path.
+type ReadMapping<'a> = dyn FnMut(&str) -> Result<Option<Mapping>, Refusal> + 'a;
+
+/// The result of the mappings for one user.
+pub(super) struct Rights {
+    /// The name in `users/`.
+    pub(super) username: String,
+    pub(super) groups: BTreeSet<String>,
+    /// The mappings that apply, with paths below the mount.
+    pub(super) mappings: Vec<PolicySource>,
+    pub(super) settings: Settings,
+}
+
+impl entries::Stored for Mapping {}
+
+impl Rights {
+    pub(super) fn of(config: &Config, user: &Record, read: &mut ReadMapping<'_>) -> Result<Self, Refusal> {
+        let (username, mut groups, mut mappings) = (config.fold(&user.name), user.groups.clone(), Vec::new());
+        let path = format!("users/{username}");
+        if let Some(own) = read(&path)? {
+            groups.extend(own.groups);
+            mappings.push(PolicySource { path, policies: own.policies });
+        }
+        for path in groups.iter().map(|group| format!("groups/{}", config.fold(group))) {
+            mappings.extend(read(&path)?.map(|group| PolicySource { path, policies: group.policies }));
+        }
+        let policies: Vec<&String> =
+            mappings.iter().flat_map(|it| &it.policies).chain(&config.token.policies).collect();
+        let settings = Settings { policies: sanitize_policies(&policies, false), ..config.token.clone() };
+        Ok(Self { username, groups, mappings, settings })
+    }
+
+    pub(super) fn get(draft: &mut Draft<'_>, mount: &Mount, config: &Config, user: &Record) -> Result<Self, Refusal> {
+        Self::of(config, user, &mut |path| entries::get(draft, mount.id, path))
+    }
+}
+
+impl Mapping {
+    fn from_params(params: &Params<'_>, path: &str) -> Result<Self, Refusal> {
+        if path.len() > MAPPING_BYTES_MAX || path.split('/').any(str::is_empty) {
+            return Err(Refusal::malformed("the name is too long, or has an empty part"));
+        }
+        let groups = if is_user(path) { params.strings("groups")?.unwrap_or_default() } else { Vec::new() };
+        Ok(Self {
+            policies: sanitize_policies(&params.strings("policies")?.unwrap_or_default(), false),
+            groups: groups.iter().map(|group| group.trim().to_owned()).filter(|group| !group.is_empty()).collect(),
+        })
+    }
+}
+
+/// The endpoints to list, read, write and delete. `pattern` is `<folder>/**`.
+pub(super) const fn endpoints(object: &'static str, pattern: &'static str, names: [&'static str; 4]) -> [Endpoint; 4] {
+    let reads = Endpoint { pattern, ..entries::reads(KIND, object) };
+    // A deleted mapping may have had a policy that denies.
+    let writes = Endpoint { pattern, effect: Effect::Widens(Safeguard::Policy), ..entries::writes(KIND, object) };
+    [
+        Endpoint {
+            name: names[0],
+            pattern: pattern.split_at(pattern.len() - 2).0,
+            verbs: &[Operation::List],
+            handler: Handler::Sync(list),
+            ..reads
+        },
+        Endpoint { name: names[1], handler: Handler::Sync(read), ..reads },
+        Endpoint { name: names[2], handler: Handler::Async(|context, name| Box::pin(write(context, name))), ..writes },
+        Endpoint {
+            name: names[3],
+            verbs: &[Operation::Delete],
+            handler: Handler::Async(|context, name| Box::pin(delete(context, name))),
+            ..writes
+        },
+    ]
+}
+
+pub(super) fn names(worker: &Worker, mount: &Mount, folder: &str) -> Result<Vec<String>, Refusal> {
+    Ok(entries::tree(mount.id).scan(&*worker.app.barrier.keyring()?, worker.reader(), folder)?)
+}
+
+pub(super) fn import<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result<Prepared<'a>, Refusal> {
+    let (params, note) = given.params(USER_FIELDS)?;
+    let mapping = Mapping::from_params(&params, at.path)?;
+    let state = Some(state_of(&mapping)?);
+    Ok(Prepared { state, note, ..Prepared::new(move |draft| entries::put(draft, at.mount.id, at.path, &mapping)) })
+}
+
+fn list(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
+    context.params.check(&listing::FIELDS)?;
+    let folder = context.relative_path().trim_end_matches('/');
+    let names = listing::page(context, names(context.worker, context.mount()?, folder)?)?;
+    if names.is_empty() { Err(Refusal::Absent) } else { Ok(ApiResponse::data(&json!({ "keys": names }))) }
+}
+
+fn read(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
+    let path = path(context, name)?;
+    let mapping: Mapping = accounts::read(context.worker, context.mount()?, &path)?.ok_or(Refusal::Absent)?;
+    let mut data = json!({ "policies": mapping.policies });
+    if is_user(&path) {
+        data["groups"] = Vec::from_iter(mapping.groups).join(",").into();
+    }
+    Ok(ApiResponse::data(&data))
+}
+
+async fn write(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
+    let (mount, path) = (context.mount()?, path(context, name)?);
+    let fields = if is_user(&path) { USER_FIELDS } else { GROUP_FIELDS };
+    context.params.check(fields)?;
+    let decide = |draft: &mut Draft<'_>| {
+        let (config, mut mapping) = (Config::get(draft, mount)?, Mapping::from_params(context.params, &path)?);
+        mapping.groups = mapping.groups.iter().map(|group| config.fold(group)).collect();
+        entries::put(draft, mount.id, &path, &mapping)
+    };
+    context
+        .write_with_response(decide, |()| Ok(context.with_parameter_warnings(ApiResponse::no_content(), fields)))
+        .await
+}
+
+async fn delete(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
+    let (mount, path) = (context.mount()?.id, path(context, name)?);
+    let decide = |draft: &mut Draft<'_>| {
+        // The exact spelling may remain from a time with `case_sensitive_names`.
+        let is_exact = entries::get::<Mapping>(draft, mount, context.relative_path())?.is_some();
+        entries::remove(draft, mount, if is_exact { context.relative_path() } else { &path })
+    };
+    context.write_with_response(decide, |()| Ok(ApiResponse::no_content())).await
+}
+
+fn path(context: &Context<'_>, name: &str) -> Result<String, Refusal> {
+    if Config::find(context.worker, context.mount()?)?.is_some_and(|config| config.public.case_sensitive_names) {
+        return Ok(context.relative_path().to_owned());
+    }
+    let folder = context.relative_path().strip_suffix(name).unwrap_or_default();
+    Ok(format!("{folder}{}", canonical_name(context, name)?))
+}
+
+fn is_user(path: &str) -> bool {
+    path.starts_with("users/")
+}

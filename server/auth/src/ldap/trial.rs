@@ -1,0 +1,85 @@
+//! `test/<name>`: the searches of a login and its policies, without a token or an entity.
+
+use std::collections::BTreeSet;
+
+use keyward_api::login_test::{LoginTest, PolicySource};
+use keyward_connectors::ldap::Password;
+use keyward_core::error::Refusal;
+use keyward_core::identity::subjects::ancestors;
+use keyward_core::identity::subjects::rows::{self, StateView};
+use keyward_core::pipeline::context::Context;
+use keyward_policy::sanitize_policies;
+use keyward_wire::response::ApiResponse;
+use serde_json::json;
+
+use super::accounts::{self, Record};
+use super::config::Config;
+use super::directory::Fault;
+use super::login;
+use super::lookup::Lookup;
+use super::mappings::Rights;
+
+pub(super) async fn run(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
+    let (mount, given) = (context.mount()?, login::password(context)?);
+    let (config, password) = (Config::require(context.worker, mount)?, Password::new(given.expose().as_bytes()));
+    let (has_password, mut test) = (password.is_some(), LoginTest::default());
+    let lookup = Lookup { context, mount, config: &config, name, password, counts_failures: has_password };
+    match lookup.run(&mut test.steps).await {
+        Ok(user) => {
+            test.password_checked = has_password;
+            add_policies(context, &config, user, &mut test)?;
+        }
+        Err(Fault::Local(Refusal::Forbidden(_))) => test.error = Some("the user is locked after failed logins".into()),
+        Err(Fault::User(cause) | Fault::Setup(cause)) if !has_password && !config.has_service_account() => {
+            test.error = Some(format!("{cause}; the mount has no binddn, so try with the user's password"));
+        }
+        Err(fault) => test.error = Some(fault.cause()?.to_owned()),
+    }
+    Ok(ApiResponse::data(&json!(test)))
+}
+
+fn add_policies(context: &Context<'_>, config: &Config, user: Record, test: &mut LoginTest) -> Result<(), Refusal> {
+    let (worker, mount, keyring) = (context.worker, context.mount()?, context.keys()?);
+    let view = &mut StateView { keyring: &keyring, reader: worker.reader() };
+    let rights = Rights::of(config, &user, &mut |path| accounts::read(worker, mount, path))?;
+    test.error = user.conflict(view, mount, Record::find(worker, mount, &user.alias)?.as_ref())?;
+    if rights.settings.policies == ["root"] {
+        test.error = Some("auth methods cannot create root tokens".into());
+    }
+    let policies = sanitize_policies(&config.token.policies, !config.token.no_default_policy);
+    for source in std::iter::once(PolicySource { path: "config".into(), policies }).chain(rights.mappings) {
+        test.sources.push(PolicySource { path: format!("{}{}", mount.path, source.path), ..source });
+    }
+    let mut groups = BTreeSet::new();
+    if let Some(id) = rows::entity_at(view, mount.id, &user.alias)?
+        && let Some(entity) = rows::resolve_entity(view, id)?
+    {
+        if entity.disabled {
+            test.error = Some("the entity is disabled".into());
+        }
+        // A login replaces the memberships that came from this mount.
+        for id in rows::relations(view, entity.id)?.groups {
+            if rows::group(view, id)?.and_then(|group| group.alias).is_none_or(|alias| alias.place.mount != mount.id) {
+                groups.insert(id);
+            }
+        }
+        test.sources
+            .push(PolicySource { path: format!("identity/entity/name/{}", entity.name), policies: entity.policies });
+    }
+    for name in &rights.groups {
+        groups.extend(rows::group_at(view, mount.id, name)?.map(|group| group.id));
+    }
+    for id in groups.clone() {
+        groups.extend(ancestors::all(id, |of| Ok::<_, Refusal>(rows::relations(view, of)?.groups))?);
+    }
+    for id in groups {
+        if let Some(group) = rows::group(view, id)? {
+            test.sources
+                .push(PolicySource { path: format!("identity/group/name/{}", group.name), policies: group.policies });
+        }
+    }
+    test.sources.retain(|source| !source.policies.is_empty());
+    test.policies = sanitize_policies(&test.sources.iter().flat_map(|it| &it.policies).collect::<Vec<_>>(), false);
+    (test.dn, test.alias, test.groups) = (user.dn, user.alias, rights.groups.into_iter().collect());
+    Ok(())
+}
