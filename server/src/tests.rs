@@ -16,6 +16,7 @@ mod leases;
 mod notifications;
 pub(crate) mod regions;
 mod reports;
+mod revocation;
 mod schedules;
 mod secrets;
 mod tenant_features;

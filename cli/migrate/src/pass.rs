@@ -174,7 +174,7 @@ impl<'a, 'b> Pass<'a, 'b> {
             self.restrictions(reader, &fixed, |sink| reader.mfa(sink))?;
         }
         self.send_items(&fixed, |sink| reader.settings(sink))?;
-        let mut databases = Vec::new();
+        let mut with_leases = Vec::new();
         for mount in &mounts {
             let (outcome, content) = (self.outcome(None, &mount.item().name), &mount.content);
             if matches!(outcome, Some(Outcome::Refused | Outcome::Taken)) {
@@ -186,13 +186,13 @@ impl<'a, 'b> Pass<'a, 'b> {
             self.restrictions(reader, &scope, |sink| reader.aws_settings(mount.source, sink))?;
             self.restrictions(reader, &scope, |sink| reader.revocations(mount.source, sink))?;
             self.send_items(&scope, |sink| reader.contents(mount, sink))?;
-            if content.kind == "database" {
-                databases.push((scope, mount.source));
+            if matches!(content.kind.as_str(), "database" | "pki") {
+                with_leases.push((scope, mount.source));
             }
         }
         self.send_items(&fixed, |sink| reader.token_roles(sink).and_then(|()| reader.tokens(sink)))?;
         // Last, because a lease belongs to a token.
-        databases.iter().try_for_each(|(scope, mount)| self.send_items(scope, |sink| reader.leases(mount, sink)))
+        with_leases.iter().try_for_each(|(scope, mount)| self.send_items(scope, |sink| reader.leases(mount, sink)))
     }
 
     fn remove(&mut self, removed: &[(Scope, Vec<String>)], is_due: impl Fn(Category) -> bool) -> Result<(), Error> {

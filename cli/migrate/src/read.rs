@@ -17,6 +17,8 @@ mod ssh;
 
 mod database;
 
+mod pki;
+
 mod transit;
 
 use std::cell::RefCell;
@@ -83,6 +85,7 @@ impl<'a> Reader<'a> {
         let engine = match mount.kv_version() {
             _ if is_method => METHODS.contains(&mount.kind.as_str()).then_some(mount.kind.as_str()),
             None if mount.kind == "aws" => Some("aws-sts"),
+            None if mount.kind == "pki" => Some("pki"),
             Some(2) => Some("kv2"),
             Some(_) => Some(if mount.kind == "generic" { "generic" } else { "kv1" }),
             None if mount.kind == "ssh" => Some("ssh"),
@@ -167,6 +170,7 @@ impl<'a> Reader<'a> {
             "aws-sts" => self.aws_engine(mount.source, sink),
             _ if mount.path.starts_with("auth/") => self.method(mount.source, sink),
             "ssh" => self.ssh(mount.source, sink),
+            "pki" => self.pki(mount.source, sink),
             "database" => self.database(mount.source, sink),
             "transit" => self.transit(mount.source, sink),
             _ => self.secrets(mount.source, sink),

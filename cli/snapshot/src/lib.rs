@@ -67,6 +67,7 @@ mod aws;
 
 mod database;
 
+mod pki;
 mod ssh;
 
 mod transit;
@@ -80,6 +81,7 @@ pub use kv::{Actor, Kv1Secret, Kv2Config, Kv2Secret, Kv2Version};
 pub use logins::{AppRole, Crl, SecretId, User};
 pub use mfa::{TotpKey, TotpMethod, TotpParameters};
 pub use mounts::{Lockout, Mount, MountConfig};
+pub use pki::PkiCertificate;
 pub use sealed::{Cloud, Seal, Sealed};
 pub use snapshot::{Items, Product, Snapshot, SnapshotInfo};
 pub use system::{AuditDevice, MfaEnforcement, PasswordPolicy, Policy, PolicyKind, Quota};

@@ -103,6 +103,8 @@ pub struct Lease {
     pub renewable: bool,
     /// The token that requested it, in its stored form.
     pub token: Option<Secret<String>>,
+    /// The serial number of a certificate, or empty.
+    pub serial_number: String,
     /// The connection of a database account, or empty.
     pub connection: String,
     /// The statements that drop a database account.
@@ -140,6 +142,7 @@ impl Snapshot {
                 renewable: secret.flag("renewable")?,
                 token: stored.secret("client_token")?,
                 // Other engines may have fields of these names and other types.
+                serial_number: internal.text("serial_number").unwrap_or_default(),
                 connection: internal.text("db_name").unwrap_or_default(),
                 revocation_statements: internal.texts("revocation_statements").unwrap_or_default(),
             }))

@@ -20,8 +20,10 @@ mod dpop;
 mod egress_request;
 mod egress_rule;
 mod kafka;
+
 mod kv;
 mod native;
+mod ocsp;
 mod peers;
 mod proxy;
 mod redaction;
@@ -71,6 +73,7 @@ use keyward_node::config::Location;
 use keyward_policy::{Acl, AclRequest, Operation, Subject};
 use keyward_wire::fields::{Check, Params};
 use keyward_wire::json::{Limits, Object};
+pub use ocsp::ocsp;
 pub use relay::relay_frames;
 pub use snapshot::{long_token, vault_snapshot};
 pub use transit::transit;
@@ -107,6 +110,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "egress_request", run: egress_request, corpus: egress_request::corpus },
     Target { name: "egress_rule", run: egress_rule, corpus: egress_rule::corpus },
     Target { name: "kafka", run: kafka, corpus: kafka::corpus },
+    Target { name: "ocsp", run: ocsp, corpus: ocsp::corpus },
     Target { name: "dpop", run: dpop, corpus: proofs },
     Target { name: "jwt", run: jwt, corpus: jwts },
     Target { name: "spiffe_id", run: spiffe_id, corpus: spiffe_ids },

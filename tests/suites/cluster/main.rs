@@ -7,6 +7,7 @@ mod break_glass;
 
 mod any_node;
 mod authority;
+mod certificates;
 mod changes;
 mod chaos;
 mod client_reports;

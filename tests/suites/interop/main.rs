@@ -21,6 +21,7 @@ mod migrate_open;
 mod providers;
 mod replica_seals;
 mod reverse_proxies;
+mod revocation;
 mod run;
 mod run_use;
 mod static_roles;

@@ -1,5 +1,6 @@
 //! `keyward migrate open` with snapshots of a real HashiCorp Vault, whose API also provides the expected results.
 
+mod pki;
 mod seals;
 mod transit;
 
@@ -33,7 +34,7 @@ fn new_server_replaces_vault_and_clients_continue_working() {
     let plan = open(&keyward.address, &at, &snapshot, &keys, &["-without-mfa", "-dry-run"]).succeeds();
     for expected in [
         "HashiCorp Vault 2.",
-        "no pki engine",
+        "PKI issuers",
         "deploy: leases of ssh/creds/once",
         "imported only with -root-tokens",
         "batch tokens",

@@ -169,7 +169,10 @@ fn a_cluster_is_backed_up_under_load_lost_and_restored() {
     took("lost, and an empty node started");
     assert_contains(&keyward(0, "", "operator restore all.snap").unwrap_err(), &["no key is available", "a key file"]);
     let cli_output = keyward(0, "", "operator restore -key-file=safe.key all.snap").unwrap();
-    assert_contains(&cli_output, &["safe.key opens it", "revoked since then work again", "operator resume"]);
+    assert_contains(
+        &cli_output,
+        &["safe.key opens it", "revoked since then work again", "missing from CRLs", "operator resume"],
+    );
     took("restored");
     assert_ne!(cluster.server(0).seal_status()["cluster_id"], old_id);
     for node in [1, 2] {

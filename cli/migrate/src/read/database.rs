@@ -54,7 +54,7 @@ impl Reader<'_> {
         Ok(())
     }
 
-    /// Reads the leases of a database mount. Expired ones are included, so that their accounts are dropped.
+    /// Reads the leases of a database or PKI mount. Expired ones are included, so that their accounts are dropped.
     ///
     /// # Errors
     /// `sink` fails.
@@ -65,6 +65,7 @@ impl Reader<'_> {
             tokens.iter().map(|token| (&**token.id.expose(), &token.accessor)).collect();
         // A lease that cannot be read is reported with the unsupported ones.
         for lease in self.snapshot.leases().flatten() {
+            self.pki_lease(mount, &lease, &accessors).into_iter().try_for_each(&mut *sink)?;
             let Some((name, account)) = imported_lease(mount, &connections, &lease) else { continue };
             let content = content::DatabaseLease {
                 connection: lease.connection.clone(),
@@ -88,14 +89,19 @@ impl Reader<'_> {
 
     /// Returns a test for whether a lease of the snapshot is imported.
     pub(in super::super) fn imports_lease(&self) -> impl Fn(&Lease) -> bool {
-        let mounts = self.snapshot.mounts().iter().filter(|mount| self.engine(mount, false) == Some("database"));
+        let mounts =
+            self.snapshot.mounts().iter().filter(|mount| matches!(self.engine(mount, false), Some("database" | "pki")));
         let mounts: Vec<_> = mounts.map(|mount| (mount, self.connections(mount))).collect();
-        move |lease| mounts.iter().any(|(mount, connections)| imported_lease(mount, connections, lease).is_some())
+        move |lease| {
+            mounts.iter().any(|(mount, connections)| {
+                imported_lease(mount, connections, lease).is_some() || super::pki::lease_name(mount, lease).is_some()
+            })
+        }
     }
 
     /// The paths of the connections that are imported.
     fn connections(&self, mount: &Mount) -> BTreeSet<String> {
-        let all = self.snapshot.database_connections(mount).flatten();
+        let all = self.snapshot.database_connections(mount).take_while(|_| mount.kind == "database").flatten();
         all.filter(|one| body(one).is_ok_and(|body| foreign_plugin(&body).is_none())).map(|one| one.path).collect()
     }
 }

@@ -17,6 +17,9 @@ impl Reader<'_> {
     /// # Errors
     /// `sink` fails, or a list cannot be read.
     pub(in super::super) fn revocations(&self, mount: &Mount, sink: Sink<'_>) -> Result<(), Error> {
+        if mount.kind == "pki" {
+            return self.pki_certificates(mount, sink);
+        }
         if mount.kind != "cert" {
             return Ok(());
         }

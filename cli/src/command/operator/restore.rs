@@ -218,6 +218,9 @@ fn report(done: &Restored, response: &Value, revoked: bool, began: Instant) -> S
         (true, Some(token)) => format!("All tokens are revoked. The new root token is not shown again: {token}"),
         (true, None) => "All tokens are revoked. For a root token: keyward operator generate-root".to_owned(),
     });
+    lines.push(
+        "Certificates that were revoked since the backup are missing from CRLs and OCSP: revoke them again.".to_owned(),
+    );
     if let Some(path) = done.new_key_file.as_ref().map(cell_of) {
         lines.push(format!("The node unseals by its own key file from now on. Copy it to a safe place: {path}"));
     }

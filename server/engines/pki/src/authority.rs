@@ -16,7 +16,7 @@ use crate::x509::{Algorithm, Certificate, PrivateKey, PublicKey, usage};
 pub(crate) const DEFAULT: &str = "default";
 /// The most issuers of a mount, and the most keys. Each change reads all of them.
 pub(crate) const ISSUERS_MAX: usize = 512;
-const PATH: &str = "authority";
+pub(crate) const PATH: &str = "authority";
 /// Attempts to read all rows between two changes.
 const LOADS_MAX: usize = 8;
 
@@ -238,6 +238,7 @@ impl Authority {
         if has_changed {
             (self.config.revision, self.config.modified) = (before.config.revision + 1, draft.now());
             rows::put(draft, mount, PATH, &self.config)?;
+            crate::certificates::renew_crls(draft, mount)?;
         }
         Ok(())
     }

@@ -210,7 +210,11 @@ pub async fn has_local_secret(worker: &Worker, source: Id, mount: &Mount) -> Res
         if paths.is_empty() {
             return Ok(false);
         }
-        let is_item = |path: &String| mount.kind != keyward_transit::KIND || !keyward_transit::accompanies_key(path);
+        let is_item = |path: &String| match &*mount.kind {
+            keyward_transit::KIND => !keyward_transit::accompanies_key(path),
+            keyward_pki::KIND => !keyward_pki::accompanies_import(path),
+            _ => true,
+        };
         for path in paths.into_iter().filter(is_item) {
             let key = ledger::Ledger { source, mount: mount.id }.key(&*worker.app.barrier.keyring()?, &path);
             if worker.app.barrier.read(worker.reader(), Table::Works, &key)?.is_none() {

@@ -8,6 +8,7 @@ mod approvals;
 mod audit;
 mod backup;
 mod canary;
+mod certificates;
 mod events;
 mod expiry;
 mod grants;
@@ -34,6 +35,7 @@ pub const ALL: &[Entry] = &[
     expiry::ENTRY,
     events::ENTRY,
     transit::ENTRY,
+    certificates::ENTRY,
     leases::ENTRY,
     rotations::ENTRY,
     backup::ENTRY,

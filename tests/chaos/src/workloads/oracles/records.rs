@@ -122,7 +122,8 @@ fn may_fail_after_a_change(call: &Call) -> bool {
 fn is_exempt(call: &Call) -> bool {
     let path = call.path.split('?').next().unwrap_or_default();
     matches!(call.status, Some(307 | 429 | 431))
-        || ["sys/health", "sys/seal-status", "sys/leader", "sys/init"].contains(&path)
+        || ["sys/health", "sys/seal-status", "sys/leader", "sys/init", "pki/crl"].contains(&path)
+        || path.starts_with("pki/cert/")
 }
 
 #[cfg(test)]

@@ -1,0 +1,262 @@
+//! Builds and serves CRLs.
+//!
+//! No CRL is stored. Its content follows from the rows and the time, so any node builds it when it is first asked for
+//! after a change. Its number is its time in microseconds, which also grows across a restore and a migration.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+
+use bytes::Bytes;
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::context::Context;
+use keyward_core::runtime::app::App;
+use keyward_core::runtime::shared_limit::Permits;
+use keyward_core::runtime::state::NodeState;
+use keyward_core::runtime::worker::Worker;
+use keyward_model::{Id, Table};
+use keyward_state::draft::open;
+use keyward_state::error::storage;
+use keyward_storage::Reader;
+use keyward_wire::response::{ApiResponse, Body, ResponseBody};
+use serde_json::json;
+
+use super::config::CRL;
+use super::stored::{self, CHANGE, REVOKED, Revocation, Scope};
+use crate::authority::{Authority, DEFAULT, Issuer, changed_meanwhile};
+use crate::x509::{der, oid, to_pem};
+
+pub(super) const LABEL: &str = "X509 CRL";
+pub(super) const NUMBER: &[u8] = &[85, 29, 20];
+pub(super) const INTEGER: u8 = 0x02;
+pub(super) const ENUMERATED: u8 = 0x0a;
+const REASON_CODE: &[u8] = &[85, 29, 21];
+const MICROS: i64 = 1_000_000;
+/// The longest time for which an unchanged CRL is served.
+const RENEWAL_MAX_S: i64 = 3600;
+/// A time that is further ahead is that of a clock which has been corrected since.
+const CLOCK_SKEW_MAX_S: i64 = 60;
+const PAGE_ROWS: usize = 4096;
+/// Responses from this size on share their bytes, so that slow clients cost no memory.
+const SHARED_BYTES_MIN: usize = 256 << 10;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Form {
+    Der,
+    Pem,
+    Json,
+}
+
+/// The number and the validity of a CRL.
+#[derive(Clone, Copy)]
+pub(super) struct Edition {
+    pub(super) number: i64,
+    pub(super) this_update_s: i64,
+    pub(super) next_update_s: i64,
+}
+
+struct Crl {
+    edition: Edition,
+    authority_revision: u64,
+    der: Bytes,
+    /// Ends with a line break.
+    pem: Bytes,
+    /// The responses of `issuer/…/crl` and `cert/crl`, if they are large.
+    json: [OnceLock<Bytes>; 2],
+}
+
+struct Cache {
+    /// By mount and issuer.
+    lists: Mutex<BTreeMap<(Id, Id), Arc<Crl>>>,
+    builder: Permits,
+}
+
+/// An empty `reference` selects the older routes, which serve the default issuer in slightly different forms.
+pub(super) async fn read(context: &Context<'_>, reference: &str, form: Form) -> Result<ApiResponse, Refusal> {
+    let (mount, is_older) = (context.mount()?.id, reference.is_empty());
+    let media_type = match form {
+        Form::Der => "application/pkix-crl",
+        Form::Pem => "application/x-pem-file",
+        Form::Json => "application/json",
+    };
+    let authority = Authority::find(context.worker, mount)?;
+    let issuer =
+        match authority.issuer(if is_older { DEFAULT } else { reference }).and_then(|it| signer(&authority, it)) {
+            Ok(issuer) => issuer.id,
+            Err(_) if is_older && form != Form::Json => {
+                return Ok(ApiResponse::new(204, ResponseBody::Text(media_type, Vec::new())));
+            }
+            Err(why) => return Ok(ApiResponse::bare(500, &json!({ "errors": [why] }))),
+        };
+    let crl = current(context.worker, mount, authority, issuer).await?;
+    let pem = crl.pem.slice(..crl.pem.len() - usize::from(is_older));
+    let envelope = || {
+        let pem = String::from_utf8_lossy(&pem);
+        ApiResponse::data(&match is_older {
+            true => json!({ "certificate": pem, "revocation_time": 0, "revocation_time_rfc3339": "" }),
+            false => json!({ "crl": pem }),
+        })
+    };
+    let body = match form {
+        Form::Der => crl.der.clone(),
+        Form::Pem => pem.clone(),
+        Form::Json if pem.len() < SHARED_BYTES_MIN => return Ok(envelope()),
+        Form::Json => {
+            crl.json[usize::from(is_older)].get_or_init(|| envelope().body(context.request.id).into()).clone()
+        }
+    };
+    if body.len() < SHARED_BYTES_MIN || context.request.head {
+        return Ok(ApiResponse::new(200, ResponseBody::Text(media_type, body.to_vec())));
+    }
+    Ok(ApiResponse::new(200, ResponseBody::Stream(media_type, Box::pin(Body::new(body)))))
+}
+
+pub(super) async fn rotate(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    let mount = context.mount()?.id;
+    let response = |()| Ok(ApiResponse::data(&json!({ "success": true })));
+    context.write_with_response(|draft| stored::renew_crls(draft, mount), response).await
+}
+
+/// Issuers with the same name and key share the CRL that the first of them signs.
+pub(super) fn signer<'a>(authority: &'a Authority, issuer: &Issuer) -> Result<&'a Issuer, String> {
+    let mut able = authority.issuers.iter().filter(|other| other.signs_crls && other.key.is_some());
+    let own = &issuer.certificate;
+    able.find(|it| it.key == issuer.key && it.certificate.subject == own.subject && it.certificate.key_id == own.key_id)
+        .ok_or_else(|| {
+            format!("unable to find CRL for issuer {}: it lacks its key or crl-signing", issuer.id.to_uuid())
+        })
+}
+
+/// `serial` and `extensions` are encoded.
+pub(super) fn entry(serial: &[u8], revoked_s: i64, extensions: &[u8]) -> Vec<u8> {
+    der::sequence(&[serial, &der::time(revoked_s), &sequence_unless_empty(extensions)])
+}
+
+/// Signs a CRL with these encoded entries and further extensions.
+pub(super) fn sign(
+    authority: &Authority,
+    issuer: &Issuer,
+    edition: Edition,
+    entries: &[u8],
+    extensions: &[u8],
+) -> Result<Vec<u8>, Refusal> {
+    let (key, certificate) = (authority.signer(issuer)?, &issuer.certificate);
+    let algorithm = issuer.revocation_algorithm(&key);
+    let key_id = match certificate.key_id.as_slice() {
+        [] => Vec::new(),
+        id => der::extension(oid::AUTHORITY_KEY_ID, false, &der::sequence(&[&der::implicit(0, id)])),
+    };
+    let number = der::extension(NUMBER, false, &der::integer(&edition.number.to_be_bytes()));
+    let content = der::sequence(&[
+        &der::integer(&[1]),
+        &algorithm.identifier(),
+        &certificate.subject,
+        &der::time(edition.this_update_s),
+        &der::time(edition.next_update_s),
+        &sequence_unless_empty(entries),
+        &der::tagged(0, &der::sequence(&[&key_id, &number, extensions])),
+    ]);
+    key.sign(algorithm, &content).map_err(Refusal::internal)
+}
+
+async fn current(worker: &Worker, mount: Id, authority: Arc<Authority>, issuer: Id) -> Result<Arc<Crl>, Refusal> {
+    let (cache, (wanted, _)) = (worker.app.state::<Cache>(), edition(&worker.app, worker.reader(), mount)?);
+    let revision = authority.config.revision;
+    let cached = || {
+        let times = wanted.this_update_s..=worker.app.barrier.now().seconds() + CLOCK_SKEW_MAX_S;
+        let found = Arc::clone(cache.lists().get(&(mount, issuer))?);
+        let is_current = found.edition.number >= wanted.number && times.contains(&found.edition.this_update_s);
+        (is_current && found.authority_revision >= revision).then_some(found)
+    };
+    if let Some(found) = cached() {
+        return Ok(found);
+    }
+    let permit = cache.builder.acquire().await;
+    if let Some(found) = cached() {
+        return Ok(found);
+    }
+    let app = Arc::clone(&worker.app);
+    // The thread keeps the permit and stores the result, so a client that disconnects causes no second build.
+    let built = tokio::task::spawn_blocking(move || -> Result<Arc<Crl>, Refusal> {
+        let _permit = permit;
+        let crl = Arc::new(build(&app, mount, &authority, issuer)?);
+        let mut lists = app.state::<Cache>().lists();
+        lists.retain(|_, old| old.edition.this_update_s + 2 * RENEWAL_MAX_S > crl.edition.this_update_s);
+        lists.insert((mount, issuer), Arc::clone(&crl));
+        Ok(crl)
+    });
+    built.await.map_err(|error| Refusal::internal(format!("a CRL was not built: {error}")))?
+}
+
+/// Returns the edition that is due, and whether CRLs are disabled.
+fn edition(app: &App, reader: &Reader, mount: Id) -> Result<(Edition, bool), Refusal> {
+    let keys = app.barrier.keyring()?;
+    let changed = stored::decode_change(stored::read_with(&keys, reader, mount, CHANGE)?.as_ref());
+    let settings = CRL.decode(stored::read_with(&keys, reader, mount, CRL.path)?)?;
+    let (now, expiry_s) = (app.barrier.now().0 / 1000, settings.number("expiry"));
+    let period = (expiry_s / 4).clamp(1, RENEWAL_MAX_S) * MICROS;
+    // Renewed a little late, so that a node whose clock is ahead does not pass the number of the next change.
+    let renewed = changed + (now - period / 4 - changed).div_euclid(period) * period;
+    let number = renewed.max(changed);
+    let this_update_s = (if changed > now + CLOCK_SKEW_MAX_S * MICROS { renewed } else { number }) / MICROS;
+    Ok((Edition { number, this_update_s, next_update_s: this_update_s + expiry_s }, settings.is_on("disable")))
+}
+
+fn build(app: &App, mount: Id, authority: &Authority, issuer: Id) -> Result<Crl, Refusal> {
+    let issuer = authority.issuer_by_id(issuer).ok_or_else(changed_meanwhile)?;
+    let reader = app.store.reader().map_err(storage)?.with_scope(app.tenant().scope());
+    reader.pin().map_err(storage)?;
+    let (edition, is_disabled) = edition(app, &reader, mount)?;
+    let entries = if is_disabled { Vec::new() } else { entries(app, &reader, mount, authority, issuer)? };
+    drop(reader);
+    let der = sign(authority, issuer, edition, &entries, &[])?;
+    let pem = to_pem(LABEL, &der) + "\n";
+    let authority_revision = authority.config.revision;
+    Ok(Crl { edition, authority_revision, der: der.into(), pem: pem.into(), json: Default::default() })
+}
+
+fn entries(app: &App, reader: &Reader, mount: Id, authority: &Authority, issuer: &Issuer) -> Result<Vec<u8>, Refusal> {
+    let (keys, scope, own) = (app.barrier.keyring()?, Scope::of(authority, issuer), &issuer.certificate);
+    let folder = keys.names().folder(mount, REVOKED.as_bytes());
+    let (mut entries, mut after) = (Vec::new(), None::<Vec<u8>>);
+    loop {
+        let page = reader.children(Table::Entries, &folder.0, after.as_deref(), PAGE_ROWS).map_err(storage)?;
+        for row in &page {
+            let found = Revocation::decode(open(&keys, Table::Entries, row)?.body.expose())?;
+            let is_own = own.serial == der::without_leading_zeros(&found.serial) && own.is_self_issued();
+            if is_own || !scope.contains(&found) {
+                continue;
+            }
+            let reason = match found.reason {
+                0 => Vec::new(),
+                reason => der::extension(REASON_CODE, false, &[ENUMERATED, 1, reason]),
+            };
+            entries.append(&mut entry(&der::element(INTEGER, &[&found.serial]), found.at.seconds(), &reason));
+        }
+        let Some(last) = page.into_iter().nth(PAGE_ROWS - 1) else { return Ok(entries) };
+        after = Some(last.key);
+    }
+}
+
+fn sequence_unless_empty(members: &[u8]) -> Vec<u8> {
+    if members.is_empty() { Vec::new() } else { der::sequence(&[members]) }
+}
+
+impl Cache {
+    fn lists(&self) -> MutexGuard<'_, BTreeMap<(Id, Id), Arc<Crl>>> {
+        self.lists.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl NodeState for Cache {
+    fn new(app: &App) -> Self {
+        Self { lists: Mutex::default(), builder: Permits::new(app, "CRLs", 1) }
+    }
+
+    fn on_seal(&self) {
+        self.lists().clear();
+    }
+
+    fn on_snapshot(&self) {
+        self.lists().clear();
+    }
+}

@@ -1,0 +1,75 @@
+//! Describes a mount's certificates to reports, alerts and incidents.
+
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::certificates::{Certificate, Certificates, Kind, Page, Revocation};
+use keyward_core::runtime::worker::Worker;
+use keyward_model::{Id, Timestamp};
+use serde_json::json;
+
+use super::stored::{self, CERTS, StoredCertificate};
+use crate::authority::{Authority, DEFAULT, Issuer};
+use crate::role::{self, Role};
+use crate::{rows, x509};
+
+pub(crate) static DECLARATION: Certificates = Certificates {
+    list_route: "certs/",
+    issuers,
+    page,
+    unrecorded_roles: |worker, mount| roles(worker, mount, &|name, role| role.no_store.then_some(name)),
+    revocation: |found| Some(Revocation { path: "revoke".into(), body: json!({ "serial_number": found.serial }) }),
+};
+
+fn issuers(worker: &Worker, mount: Id) -> Result<Vec<Certificate>, Refusal> {
+    let authority = Authority::find(worker, mount)?;
+    let mut references = roles(worker, mount, &|_, role| Some(role.issuer_ref.clone()))?;
+    references.push(DEFAULT.to_owned());
+    let selected = references.iter().filter_map(|reference| authority.issuer(reference).ok());
+    let in_use: Vec<&Issuer> = selected.flat_map(|issuer| authority.chain(issuer)).collect();
+    let mut all = Vec::new();
+    for issuer in &authority.issuers {
+        let own = &issuer.certificate;
+        let is_outlasted = in_use.iter().any(|it| it.revoked.is_none() && it.certificate.not_after > own.not_after);
+        all.push(Certificate {
+            is_revoked: issuer.revoked.is_some(),
+            is_superseded: is_outlasted && in_use.iter().all(|used| used.id != issuer.id),
+            requester: stored::find(worker, mount, &own.serial)?.and_then(|found| found.requester),
+            ..describe(own)
+        });
+    }
+    Ok(all)
+}
+
+fn page(worker: &Worker, mount: Id, after: Option<&[u8]>) -> Result<Page, Refusal> {
+    let authority = Authority::find(worker, mount)?;
+    Page::of_folder(worker, mount, CERTS, after, &mut |body| {
+        let StoredCertificate { der, role, requester, revoked, .. } = StoredCertificate::decode(body)?;
+        let parsed = x509::Certificate::from_der(&der).map_err(Refusal::internal)?;
+        // A root that was deleted from the mount needs no successor.
+        let is_superseded = parsed.is_ca && parsed.is_self_issued();
+        let is_own = parsed.is_ca && authority.issuers.iter().any(|issuer| issuer.certificate.der == der);
+        let found = Certificate { role, requester, is_revoked: revoked.is_some(), is_superseded, ..describe(&parsed) };
+        Ok((!is_own).then_some(found))
+    })
+}
+
+fn roles(worker: &Worker, mount: Id, pick: &dyn Fn(String, &Role) -> Option<String>) -> Result<Vec<String>, Refusal> {
+    let mut picked = Vec::new();
+    for name in rows::list(worker, mount, role::FOLDER)? {
+        picked.extend(Role::find(worker, mount, &name)?.and_then(|role| pick(name, &role)));
+    }
+    Ok(picked)
+}
+
+fn describe(certificate: &x509::Certificate) -> Certificate {
+    Certificate {
+        serial: x509::colon_hex(&certificate.serial),
+        kind: if certificate.is_ca { Kind::Issuer } else { Kind::Leaf },
+        names: certificate.names.texts(),
+        role: None,
+        not_before: Timestamp(0).plus_seconds(certificate.not_before),
+        not_after: Timestamp(0).plus_seconds(certificate.not_after),
+        is_revoked: false,
+        is_superseded: false,
+        requester: None,
+    }
+}

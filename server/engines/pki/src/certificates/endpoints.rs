@@ -1,0 +1,213 @@
+//! The routes of stored certificates, revocation, CRLs, OCSP and `tidy`.
+
+use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Handler, RunsOn, Safeguard};
+use keyward_policy::Operation::{List, Read, Update};
+
+use super::config::{AUTO_TIDY, CRL, unsupported};
+use super::crl::{self, Form};
+use super::stored::{CERTS, REVOKED};
+use super::{fetch, ocsp, resign, revocation, tidy};
+use crate::KIND;
+
+const CERTIFICATE: &str = "certificate";
+const LIST: &str = "certificate revocation list";
+const TIDY: &str = "expired certificates";
+
+/// They must follow `cert/ca` and `cert/ca_chain`, which `cert/*` matches.
+pub(crate) const ENDPOINTS: &[Endpoint] = &[
+    Endpoint { name: "pki.crl.delta", pattern: "crl/delta**", ..DELTA },
+    Endpoint { name: "pki.crl.rotate-delta", pattern: "crl/rotate-delta", ..DELTA },
+    Endpoint { name: "pki.crl.delta.json", pattern: "cert/delta-crl**", ..DELTA },
+    Endpoint { name: "pki.crl.issuer.delta", pattern: "issuer/*/crl/delta", ..DELTA },
+    Endpoint { name: "pki.crl.issuer.delta.der", pattern: "issuer/*/crl/delta/der", ..DELTA },
+    Endpoint { name: "pki.crl.issuer.delta.pem", pattern: "issuer/*/crl/delta/pem", ..DELTA },
+    Endpoint { name: "pki.crl.unified", pattern: "unified-**", ..UNIFIED },
+    Endpoint { name: "pki.crl.unified.json", pattern: "cert/unified-**", ..UNIFIED },
+    Endpoint { name: "pki.crl.issuer.unified", pattern: "issuer/*/unified-crl", ..UNIFIED },
+    Endpoint { name: "pki.crl.issuer.unified.der", pattern: "issuer/*/unified-crl/der", ..UNIFIED },
+    Endpoint { name: "pki.crl.issuer.unified.pem", pattern: "issuer/*/unified-crl/pem", ..UNIFIED },
+    Endpoint { name: "pki.crl.issuer.unified.delta", pattern: "issuer/*/unified-crl/delta", ..UNIFIED },
+    Endpoint { name: "pki.crl.issuer.unified.delta.der", pattern: "issuer/*/unified-crl/delta/der", ..UNIFIED },
+    Endpoint { name: "pki.crl.issuer.unified.delta.pem", pattern: "issuer/*/unified-crl/delta/pem", ..UNIFIED },
+    Endpoint { name: "pki.certs.unified-revoked", pattern: "certs/unified-revoked/", verbs: &[List], ..UNIFIED },
+    Endpoint { name: "pki.certs.revocation-queue", pattern: "certs/revocation-queue/", verbs: &[List], ..UNIFIED },
+    Endpoint {
+        name: "pki.crl.der",
+        pattern: "crl",
+        handler: Handler::Async(|context, _| Box::pin(crl::read(context, "", Form::Der))),
+        ..Endpoint::PUBLISHED
+    },
+    Endpoint {
+        name: "pki.crl.issuer.der",
+        pattern: "issuer/*/crl/der",
+        handler: Handler::Async(|context, issuer| Box::pin(crl::read(context, issuer, Form::Der))),
+        ..Endpoint::PUBLISHED
+    },
+    Endpoint {
+        name: "pki.crl.pem",
+        pattern: "crl/pem",
+        handler: Handler::Async(|context, _| Box::pin(crl::read(context, "", Form::Pem))),
+        ..Endpoint::PUBLISHED
+    },
+    Endpoint {
+        name: "pki.crl.issuer.pem",
+        pattern: "issuer/*/crl/pem",
+        handler: Handler::Async(|context, issuer| Box::pin(crl::read(context, issuer, Form::Pem))),
+        ..Endpoint::PUBLISHED
+    },
+    Endpoint {
+        name: "pki.crl.json",
+        pattern: "cert/crl",
+        handler: Handler::Async(|context, _| Box::pin(crl::read(context, "", Form::Json))),
+        ..Endpoint::PUBLISHED
+    },
+    Endpoint {
+        name: "pki.crl.issuer.json",
+        pattern: "issuer/*/crl",
+        handler: Handler::Async(|context, issuer| Box::pin(crl::read(context, issuer, Form::Json))),
+        ..Endpoint::PUBLISHED
+    },
+    Endpoint {
+        name: "pki.ocsp.get",
+        pattern: "ocsp/**",
+        handler: Handler::Async(|context, request| Box::pin(ocsp::by_get(context, request))),
+        ..Endpoint::PUBLISHED
+    },
+    Endpoint {
+        name: "pki.ocsp.post",
+        pattern: "ocsp",
+        verbs: &[Update],
+        handler: Handler::Async(|context, _| Box::pin(ocsp::respond(context, &context.request.body))),
+        ..Endpoint::PUBLISHED
+    },
+    Endpoint { name: "pki.cert.read", pattern: "cert/*", handler: Handler::Sync(fetch::read), ..Endpoint::PUBLISHED },
+    Endpoint {
+        name: "pki.cert.der",
+        pattern: "cert/*/raw",
+        handler: Handler::Sync(fetch::read_der),
+        ..Endpoint::PUBLISHED
+    },
+    Endpoint {
+        name: "pki.cert.pem",
+        pattern: "cert/*/raw/pem",
+        handler: Handler::Sync(fetch::read_pem),
+        ..Endpoint::PUBLISHED
+    },
+    Endpoint {
+        name: "pki.certs.list",
+        pattern: "certs/",
+        verbs: &[List],
+        handler: Handler::Async(|context, _| Box::pin(fetch::list(context, CERTS))),
+        ..read(CERTIFICATE)
+    },
+    Endpoint {
+        name: "pki.certs.revoked",
+        pattern: "certs/revoked/",
+        verbs: &[List],
+        handler: Handler::Async(|context, _| Box::pin(fetch::list(context, REVOKED))),
+        ..read(CERTIFICATE)
+    },
+    Endpoint {
+        name: "pki.revoke",
+        pattern: "revoke",
+        handler: Handler::Async(|context, _| Box::pin(revocation::revoke(context, false))),
+        ..write(CERTIFICATE, "revoke")
+    },
+    Endpoint {
+        name: "pki.revoke-with-key",
+        pattern: "revoke-with-key",
+        handler: Handler::Async(|context, _| Box::pin(revocation::revoke(context, true))),
+        ..write(CERTIFICATE, "revoke")
+    },
+    Endpoint {
+        name: "pki.issuer.revoke",
+        pattern: "issuer/*/revoke",
+        handler: Handler::Async(|context, issuer| Box::pin(revocation::revoke_issuer(context, issuer))),
+        ..write("issuer", "revoke")
+    },
+    Endpoint {
+        name: "pki.issuer.resign-crls",
+        pattern: "issuer/*/resign-crls",
+        verbs: &[Update],
+        verb: "sign",
+        never_stale: true,
+        handler: Handler::Async(|context, issuer| Box::pin(resign::combine(context, issuer))),
+        ..read(LIST)
+    },
+    Endpoint {
+        name: "pki.issuer.sign-revocation-list",
+        pattern: "issuer/*/sign-revocation-list",
+        verbs: &[Update],
+        verb: "sign",
+        never_stale: true,
+        handler: Handler::Async(|context, issuer| Box::pin(resign::sign_given(context, issuer))),
+        ..read(LIST)
+    },
+    Endpoint {
+        name: "pki.crl.rotate",
+        pattern: "crl/rotate",
+        verbs: &[Read],
+        handler: Handler::Async(|context, _| Box::pin(crl::rotate(context))),
+        ..write(LIST, "rotate")
+    },
+    Endpoint {
+        name: "pki.config.crl.read",
+        pattern: "config/crl",
+        handler: Handler::Sync(|context, _| CRL.read(context)),
+        ..read(LIST)
+    },
+    Endpoint {
+        name: "pki.config.crl.write",
+        pattern: "config/crl",
+        effect: Effect::Widens(Safeguard::Policy),
+        handler: Handler::Async(|context, _| Box::pin(CRL.write(context))),
+        ..write(LIST, "")
+    },
+    Endpoint {
+        name: "pki.config.auto-tidy.read",
+        pattern: "config/auto-tidy",
+        handler: Handler::Sync(|context, _| AUTO_TIDY.read(context)),
+        ..read(TIDY)
+    },
+    Endpoint {
+        name: "pki.config.auto-tidy.write",
+        pattern: "config/auto-tidy",
+        handler: Handler::Async(|context, _| Box::pin(AUTO_TIDY.write(context))),
+        ..write(TIDY, "")
+    },
+    Endpoint {
+        name: "pki.tidy",
+        pattern: "tidy",
+        handler: Handler::Async(|context, _| Box::pin(tidy::start(context))),
+        ..write(TIDY, "tidy")
+    },
+    Endpoint {
+        name: "pki.tidy-cancel",
+        pattern: "tidy-cancel",
+        handler: Handler::Async(|context, _| Box::pin(tidy::cancel(context))),
+        ..write(TIDY, "cancel")
+    },
+    Endpoint {
+        name: "pki.tidy-status",
+        pattern: "tidy-status",
+        runs_on: RunsOn::Leader,
+        handler: Handler::Sync(tidy::status),
+        ..read(TIDY)
+    },
+];
+
+const DELTA: Endpoint = Endpoint { handler: Handler::Sync(|_, _| Err(unsupported("delta"))), ..Endpoint::PUBLISHED };
+const UNIFIED: Endpoint = Endpoint {
+    verbs: &[Read, Update],
+    handler: Handler::Sync(|_, _| Err(unsupported("unified"))),
+    ..Endpoint::PUBLISHED
+};
+
+const fn read(object: &'static str) -> Endpoint {
+    Endpoint { audit: AuditSpec { engine: KIND, ..AuditSpec::system(object) }, ..Endpoint::READ }
+}
+
+const fn write(object: &'static str, verb: &'static str) -> Endpoint {
+    let audit = AuditSpec { engine: KIND, ..AuditSpec::config(object) };
+    Endpoint { verb, audit, effect: Effect::Neutral, ..Endpoint::WRITE }
+}

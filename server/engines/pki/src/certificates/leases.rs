@@ -1,0 +1,86 @@
+//! Commits an issued certificate, with a lease if its role has `generate_lease`.
+
+use std::cell::RefCell;
+use std::future::ready;
+use std::time::Duration;
+
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::context::Context;
+use keyward_core::runtime::worker::Worker;
+use keyward_core::tables::mounts::background_audit_context;
+use keyward_leases::{Backend, Lease, Limits, NewLease, RevokeError, Terms};
+use keyward_state::Draft;
+
+use super::stored::{self, NewCertificate};
+use crate::KIND;
+
+/// The name of the mount's only system in lease rows.
+pub(super) const SYSTEM: &str = "certificates";
+/// The longest time between the two commands of a lease.
+const ACTIVATION_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The leases of certificates. Their data is the serial number in hex.
+pub static LEASES: Backend = Backend {
+    name: KIND,
+    valid_until: None,
+    limits: |_, _| Err(not_renewable()),
+    renew: |_, _, _| Box::pin(ready(Err(not_renewable()))),
+    revoke: |worker, lease| {
+        Box::pin(async move { revoke(worker, lease).await.map_err(|error| RevokeError::Refused(error.to_string())) })
+    },
+};
+
+/// Stores a certificate as the request's write. Pass the response through [`Terms::add_to`] if there is a lease.
+/// `check` runs in the same command.
+pub(crate) async fn commit(
+    context: &Context<'_>,
+    new: &NewCertificate<'_>,
+    generate_lease: bool,
+    check: &dyn Fn(&mut Draft<'_>) -> Result<(), Refusal>,
+) -> Result<Option<Terms>, Refusal> {
+    let mount = context.mount()?;
+    // Encoded outside the barrier's lock.
+    let (key, body) = new.row(&*context.keys()?, mount.id)?;
+    let insert = |draft: &mut Draft<'_>| {
+        check(draft)?;
+        stored::insert(draft, mount.id, &key, &body)
+    };
+    if !generate_lease {
+        return context.write(insert).await.map(|()| None);
+    }
+    let ttl_s = (new.not_after_s - context.worker.app.barrier.now().seconds()).max(1);
+    let lease = NewLease {
+        backend: &LEASES,
+        mount,
+        path: context.relative_path(),
+        system: SYSTEM,
+        role: new.role.unwrap_or_default(),
+        requester: None,
+        limits: Limits { default_s: ttl_s, max_s: ttl_s },
+        ttl_s: 0,
+        renewable: false,
+        timeout: ACTIVATION_TIMEOUT,
+        data: hex::encode(new.serial).into(),
+    };
+    let pending = Box::pin(keyward_leases::begin(context, lease, insert)).await?;
+    Box::pin(keyward_leases::activate(context, pending)).await.map(Some)
+}
+
+async fn revoke(worker: &Worker, lease: &Lease) -> Result<(), Refusal> {
+    let serial = hex::decode(lease.data::<String>()?).map_err(|_| Refusal::internal("a lease has no serial number"))?;
+    let mut audit = background_audit_context(worker);
+    (audit.engine, audit.object, audit.verb) = (Some(KIND), Some("certificate"), Some("revoke"));
+    audit.progress.is_revocation = true;
+    let decide = |draft: &mut Draft<'_>| match stored::get_certificate(draft, lease.mount, &serial)? {
+        // A lease can end in the last second of its certificate, which must not lengthen the CRL.
+        Some(found) if found.not_after_s > draft.wall_time().seconds() + 1 => {
+            stored::revoke(draft, lease.mount, &found.der, 0).map(drop)
+        }
+        _ => Ok(()),
+    };
+    worker.write(&RefCell::new(audit), decide).await.map(drop)
+}
+
+fn not_renewable() -> Refusal {
+    Refusal::malformed("lease is not renewable")
+}

@@ -1,0 +1,266 @@
+//! Removes expired certificates: at an interval without being asked, and on a `tidy` request.
+//!
+//! A request is stored, so the next leader finishes it. Only the position of a scan is in memory.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
+
+use keyward_core::audit::record::AuditContext;
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::context::Context;
+use keyward_core::runtime::app::App;
+use keyward_core::runtime::due::{AT_ONCE, Due, TenantRows};
+use keyward_core::runtime::job::{JOB_INTERVAL, Job, RunsOn, repeat};
+use keyward_core::runtime::state::NodeState;
+use keyward_core::runtime::worker::Worker;
+use keyward_core::tables::mounts::{self, Mount};
+use keyward_model::{Id, Table, Timestamp};
+use keyward_state::Draft;
+use keyward_state::draft::open;
+use keyward_state::error::storage;
+use keyward_wire::fields::Field;
+use keyward_wire::response::ApiResponse;
+use serde_json::Value;
+
+use super::config::{AUTO_TIDY, Settings, TIDY};
+use super::stored::{self, CERTS, StoredCertificate};
+use crate::KIND;
+use crate::authority::Authority;
+
+const NAME: &str = "expired certificates";
+/// The rows of one command, after which other requests of the thread get a turn.
+const PAGE_ROWS: usize = 128;
+/// The pages of one mount in each run of the job.
+const PAGES_PER_RUN: usize = 64;
+const RUNNING: &str = "Running";
+const REMOVED: &str = "cert_store_deleted_count";
+const REMOVED_REVOKED: &str = "revoked_cert_deleted_count";
+/// Vault's counts. Only the first two ever grow.
+const COUNTS: [&str; 11] = [
+    REMOVED,
+    REMOVED_REVOKED,
+    "missing_issuer_cert_count",
+    "revocation_queue_deleted_count",
+    "cross_revoked_cert_deleted_count",
+    "cert_metadata_deleted_count",
+    "cmpv2_nonce_deleted_count",
+    "total_acme_account_count",
+    "acme_account_deleted_count",
+    "acme_account_revoked_count",
+    "acme_orders_deleted_count",
+];
+
+pub(crate) const JOB: Job = Job {
+    name: NAME,
+    run: |worker, stop| Box::pin(repeat(worker, stop, NAME, (RunsOn::Leader, JOB_INTERVAL), tidy_due)),
+};
+
+/// The scan of each mount.
+#[derive(Default)]
+struct Scans(Mutex<BTreeMap<Id, Scan>>);
+
+#[derive(Clone, Default)]
+struct Scan {
+    /// The `time_started` of its request; empty for an automatic scan.
+    request: String,
+    /// The last key of an unfinished scan.
+    after: Option<Vec<u8>>,
+    /// The end of the last automatic scan. The interval is monotonic, so that a clock that jumps ahead does not at once
+    /// remove the revocations of valid certificates.
+    finished: Option<(Instant, Timestamp)>,
+}
+
+/// Continues the removal of expired certificates in each mount where it is due.
+///
+/// # Errors
+/// The last failure of a mount, after all others were tried.
+pub async fn tidy_due(worker: &Worker) -> Result<(), Refusal> {
+    let mut result = Ok(());
+    for mount in worker.tables()?.mounts.iter().filter(|mount| mount.kind == KIND && mount.closed.is_none()) {
+        result = advance(worker, mount).await.and(result);
+    }
+    result
+}
+
+pub(crate) fn next_due(rows: &TenantRows<'_>, mount: Id) -> Due {
+    let read = |path| stored::read_with(rows.keys, rows.reader, mount, path);
+    let is_scanning = rows.app.is_some_and(|app| scans(app).get(&mount).is_some_and(|scan| scan.after.is_some()));
+    if is_scanning || TIDY.decode(read(TIDY.path)?)?.text("state") == RUNNING {
+        return Ok(Some(AT_ONCE));
+    }
+    let interval_s = AUTO_TIDY.decode(read(AUTO_TIDY.path)?)?.number("interval_duration");
+    let any = rows.while_any(Table::Entries, &rows.keys.names().folder(mount, CERTS.as_bytes()).0)?;
+    Ok(any.map(|_| rows.every(interval_s)))
+}
+
+pub(super) async fn start(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    const ALIAS: &str = "tidy_revocation_list";
+    let (mount, mut status) = (context.mount()?, TIDY.defaults());
+    TIDY.update(&mut status, context.params)?;
+    if context.params.bool(ALIAS)? == Some(true) {
+        status.set("tidy_revoked_certs", true.into());
+    }
+    let fields = [TIDY.fields(), vec![Field::bool(ALIAS)]].concat();
+    let respond = |status: u16, text: &str| {
+        let response = ApiResponse { status, ..ApiResponse::with_warnings(vec![text.to_owned()]) };
+        Ok(context.with_parameter_warnings(response, &fields))
+    };
+    if !status.has_tidy_operation() {
+        return respond(
+            202,
+            "Manual tidy requested but no tidy operations were set. Enable one, such as tidy_cert_store.",
+        );
+    }
+    COUNTS.iter().for_each(|name| status.set(name, 0.into()));
+    status.set("state", RUNNING.into());
+    let decide = |draft: &mut Draft<'_>| {
+        if TIDY.get(draft, mount.id)?.text("state") == RUNNING {
+            return Ok(false);
+        }
+        status.set("time_started", draft.now().rfc3339().into());
+        TIDY.put(draft, mount.id, &status).map(|()| true)
+    };
+    if !context.write(decide).await? {
+        return respond(200, "Tidy operation already in progress.");
+    }
+    if let Err(refusal) = advance(context.worker, mount).await {
+        tracing::warn!(job = NAME, error = %refusal, "a job failed and will be retried");
+    }
+    respond(202, "Tidy operation successfully started. Read tidy-status for its result.")
+}
+
+pub(super) async fn cancel(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    let mount = context.mount()?.id;
+    let decide = |draft: &mut Draft<'_>| {
+        let mut status = TIDY.get(draft, mount)?;
+        if status.text("state") != RUNNING {
+            return Ok(false);
+        }
+        status.set("state", "Cancelled".into());
+        status.set("time_finished", draft.now().rfc3339().into());
+        TIDY.put(draft, mount, &status).map(|()| true)
+    };
+    if context.write(decide).await? {
+        return status(context, "");
+    }
+    Ok(ApiResponse::with_warnings(vec!["Tidy operation cannot be cancelled as none is currently running.".into()]))
+}
+
+pub(super) fn status(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
+    let mount = context.mount()?.id;
+    let mut status = TIDY.find(context.worker, mount)?;
+    if status.text("state").is_empty() {
+        status.0.values_mut().for_each(|value| *value = Value::Null);
+        status.set("state", "Inactive".into());
+    }
+    let others =
+        ["error", "message", "time_started", "time_finished", "current_cert_store_count", "current_revoked_cert_count"];
+    for name in COUNTS.into_iter().chain(others) {
+        status.0.entry(name).or_insert(Value::Null);
+    }
+    let finished = scans(&context.worker.app).get(&mount).and_then(|scan| scan.finished);
+    status.set("last_auto_tidy_finished", finished.map(|(_, at)| at.rfc3339()).into());
+    status.set("internal_backend_uuid", mount.to_uuid().into());
+    Ok(ApiResponse::data(&Value::Object(status.0)))
+}
+
+async fn advance(worker: &Worker, mount: &Mount) -> Result<(), Refusal> {
+    let mut scan = scans(&worker.app).get(&mount.id).cloned().unwrap_or_default();
+    let mut settings = TIDY.find(worker, mount.id)?;
+    if settings.text("state") != RUNNING {
+        settings = AUTO_TIDY.find(worker, mount.id)?;
+        let removes_issuers = settings.is_on("enabled") && settings.is_on("tidy_expired_issuers");
+        settings.set("tidy_expired_issuers", removes_issuers.into());
+        settings.set("tidy_cert_store", true.into());
+        settings.set("tidy_revoked_certs", true.into());
+    }
+    if scan.request != settings.text("time_started") {
+        (scan.request, scan.after) = (settings.text("time_started").to_owned(), None);
+    }
+    let interval_s = settings.number("interval_duration").unsigned_abs();
+    if scan.after.is_some() || scan.finished.is_none_or(|(at, _)| at.elapsed().as_secs() >= interval_s) {
+        for _ in 0..PAGES_PER_RUN {
+            scan.after = remove_page(worker, mount, &settings, &scan).await?;
+            if scan.after.is_none() {
+                break;
+            }
+            tokio::task::yield_now().await;
+        }
+        if scan.after.is_none() && scan.request.is_empty() {
+            scan.finished = Some((Instant::now(), worker.app.barrier.now()));
+        }
+    }
+    scans(&worker.app).insert(mount.id, scan);
+    Ok(())
+}
+
+/// Returns the position of the next page; `None` at the end, or if the request was cancelled.
+async fn remove_page(
+    worker: &Worker,
+    mount: &Mount,
+    settings: &Settings,
+    scan: &Scan,
+) -> Result<Option<Vec<u8>>, Refusal> {
+    let (keys, now_s) = (worker.app.barrier.keyring()?, worker.app.barrier.now().seconds());
+    let folder = keys.names().folder(mount.id, CERTS.as_bytes());
+    let page =
+        worker.reader().children(Table::Entries, &folder.0, scan.after.as_deref(), PAGE_ROWS).map_err(storage)?;
+    let (ended_before_s, mut serials) = (now_s.saturating_sub(settings.number("safety_buffer")), Vec::new());
+    for row in &page {
+        let found = StoredCertificate::decode(open(&keys, Table::Entries, row)?.body.expose())?;
+        let operation = if found.revoked.is_some() { "tidy_revoked_certs" } else { "tidy_cert_store" };
+        if found.not_after_s <= ended_before_s && settings.is_on(operation) {
+            serials.push(stored::serial_in_key(&keys, folder, &row.key)?);
+        }
+    }
+    let next = page.into_iter().nth(PAGE_ROWS - 1).map(|last| last.key);
+    let (is_requested, removes_issuers) = (!scan.request.is_empty(), settings.is_on("tidy_expired_issuers"));
+    if serials.is_empty() && (next.is_some() || !(is_requested || removes_issuers)) {
+        return Ok(next);
+    }
+    let decide = |draft: &mut Draft<'_>| {
+        mounts::ensure_unchanged(draft, mount)?;
+        let mut status = TIDY.get(draft, mount.id)?;
+        if is_requested && (status.text("state"), status.text("time_started")) != (RUNNING, scan.request.as_str()) {
+            return Ok(None);
+        }
+        let (removed, revoked) = stored::remove_certificates(draft, mount.id, &serials)?;
+        if next.is_none() && removes_issuers {
+            remove_issuers(draft, mount.id, now_s.saturating_sub(settings.number("issuer_safety_buffer")))?;
+        }
+        if is_requested {
+            status.set(REMOVED, (status.number(REMOVED) + removed).into());
+            status.set(REMOVED_REVOKED, (status.number(REMOVED_REVOKED) + revoked).into());
+            if next.is_none() {
+                status.set("state", "Finished".into());
+                status.set("time_finished", draft.now().rfc3339().into());
+            }
+            TIDY.put(draft, mount.id, &status)?;
+        }
+        Ok(next.clone())
+    };
+    let audit = AuditContext { engine: Some(KIND), object: Some(NAME), ..mounts::background_audit_context(worker) };
+    Ok(worker.write(&RefCell::new(audit), decide).await?.0)
+}
+
+/// Their keys and the default issuer stay, as in Vault.
+fn remove_issuers(draft: &mut Draft<'_>, mount: Id, ended_before_s: i64) -> Result<(), Refusal> {
+    let updated = Authority::update(draft, mount, |_, authority| {
+        let default = authority.config.default_issuer;
+        authority.issuers.retain(|issuer| issuer.certificate.not_after > ended_before_s || Some(issuer.id) == default);
+        Ok(())
+    });
+    updated.map(drop)
+}
+
+fn scans(app: &App) -> MutexGuard<'_, BTreeMap<Id, Scan>> {
+    app.state::<Scans>().0.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl NodeState for Scans {
+    fn new(_: &App) -> Self {
+        Self::default()
+    }
+}

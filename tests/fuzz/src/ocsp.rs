@@ -1,0 +1,16 @@
+//! OCSP requests, which anybody may send.
+
+/// Fuzzes the reader of OCSP requests.
+pub fn ocsp(bytes: &[u8]) {
+    if let Some(serials) = keyward_pki::ocsp_serials(bytes) {
+        assert!(!serials.is_empty() && serials.iter().all(|serial| !serial.is_empty()));
+    }
+}
+
+pub(crate) fn corpus() -> Vec<Vec<u8>> {
+    // From OpenSSL, with a nonce.
+    let request = "30673065303e303c303a300906052b0e03021a05000414424ef3366d8b17e4f9865ea7849fe102bad1a82e04146405f79ee0\
+        a7ae06e993fd1643d2415a6dbfcb54020105a2233021301f06092b060105050730010204120410d1ec3b73cf7f2f89ee4b49\
+        8a044f48e1";
+    hex::decode(request).into_iter().collect()
+}
