@@ -59,6 +59,8 @@ pub(crate) struct Urls {
 pub(crate) struct Key {
     pub(crate) id: Id,
     pub(crate) name: String,
+    /// Whether it was generated here and never shown.
+    pub(crate) is_internal: bool,
     /// The SubjectPublicKeyInfo, in hex.
     public: String,
     #[serde(serialize_with = "write_secret", deserialize_with = "read_secret")]
@@ -259,7 +261,7 @@ impl Authority {
 impl Key {
     pub(crate) fn new(id: Id, name: &str, key: &PrivateKey) -> Self {
         let public = hex::encode(&key.public().info);
-        Self { id, name: name.to_owned(), public, pem: key.to_pem(), parsed: OnceLock::new() }
+        Self { id, name: name.to_owned(), is_internal: false, public, pem: key.to_pem(), parsed: OnceLock::new() }
     }
 
     pub(crate) fn private(&self) -> Result<Arc<PrivateKey>, Refusal> {

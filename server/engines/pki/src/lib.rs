@@ -3,21 +3,30 @@
 //! `authority` holds a mount's keys and issuers. Every certificate is made in `issuance`, which checks its finished
 //! names against a `role`. `x509` has the formats and the cryptography.
 
-#![allow(dead_code, unused_imports, reason = "the handlers follow")]
-
 mod authority;
+mod bundle;
+mod ca;
 mod certificates;
+mod endpoints;
 mod issuance;
+mod issuers;
+mod keys;
+mod leaves;
 mod offload;
+mod resources;
 mod role;
+mod roles;
 mod rows;
+mod urls;
 mod x509;
 
+use keyward_core::error::Refusal;
 use keyward_core::formats;
 use keyward_core::metrics::RouteFamily;
 use keyward_core::pipeline::endpoint::Engine;
 
 pub use crate::certificates::{LEASES, accompanies_import, ocsp_serials, tidy_due};
+pub use crate::issuance::names_allowed_below;
 
 /// The engine's type in the mount table.
 pub const KIND: &str = "pki";
@@ -26,7 +35,17 @@ pub const KIND: &str = "pki";
 pub static ENGINE: Engine = Engine {
     kind: KIND,
     family: RouteFamily::Pki,
-    endpoints: &[certificates::ENDPOINTS],
+    resources: Some(&resources::ROLES),
+    fallback: &endpoints::FALLBACK,
+    endpoints: &[
+        endpoints::SIGNATURES,
+        endpoints::PUBLISHED,
+        endpoints::ISSUERS,
+        endpoints::KEYS,
+        endpoints::ROLES,
+        endpoints::CONFIG,
+        certificates::ENDPOINTS,
+    ],
     certificates: Some(&certificates::DECLARATION),
     importers: certificates::IMPORTERS,
     jobs: &[certificates::JOB],
@@ -34,3 +53,8 @@ pub static ENGINE: Engine = Engine {
     min_format: formats::PKI,
     ..Engine::SECRETS
 };
+
+/// A caller's mistake that Vault reports with status 500.
+fn failure(text: String) -> Refusal {
+    Refusal::MalformedAs500(text.into())
+}

@@ -9,7 +9,7 @@ const UNSUPPORTED_AUTH_METHODS: [&str; 9] =
     ["alicloud", "azure", "cf", "gcp", "github", "kerberos", "oci", "okta", "radius"];
 
 /// Secrets engines that are built into Vault or OpenBao but not into Keyward.
-const UNSUPPORTED_ENGINES: [&str; 17] = [
+const UNSUPPORTED_ENGINES: [&str; 16] = [
     "ad",
     "alicloud",
     "azure",
@@ -21,7 +21,6 @@ const UNSUPPORTED_ENGINES: [&str; 17] = [
     "mongodbatlas",
     "nomad",
     "openldap",
-    "pki",
     "rabbitmq",
     "terraform",
     "totp",

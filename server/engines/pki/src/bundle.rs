@@ -1,0 +1,137 @@
+//! Imports issuers and their keys from PEM, all or none.
+
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::context::Context;
+use keyward_core::runtime::worker::Worker;
+use keyward_model::{Id, Secret, SecretBytes};
+use keyward_state::Draft;
+use keyward_wire::fields::Field;
+use keyward_wire::response::ApiResponse;
+use serde_json::{Map, Value, json};
+
+use crate::authority::{Authority, Issuer, Key};
+use crate::issuance::request::{self, text};
+use crate::issuance::response::respond;
+use crate::x509::{Certificate, PrivateKey};
+use crate::{issuers, keys, offload, urls};
+
+#[derive(Default)]
+pub(crate) struct Bundle {
+    pub(crate) certificates: Vec<Certificate>,
+    pub(crate) keys: Vec<PrivateKey>,
+}
+
+/// The ids of a bundle's keys or issuers.
+#[derive(Default)]
+struct Ids {
+    imported: Vec<Id>,
+    existing: Vec<Id>,
+}
+
+/// Imports the bundle in the parameter `field`.
+pub(crate) async fn import(
+    context: &Context<'_>,
+    field: &'static str,
+    takes_keys: bool,
+) -> Result<ApiResponse, Refusal> {
+    let (mount, mut warnings) = (context.mount()?.id, request::check(context, &[&[Field::text(field)]])?);
+    let bundle = parse(context.worker, &text(context.params, field)?).await?;
+    if !takes_keys && !bundle.keys.is_empty() {
+        let text = "private keys found in the PEM bundle but not allowed by the path; use /issuers/import/bundle";
+        return Err(Refusal::malformed(text));
+    }
+    if let Some(index) = bundle.certificates.iter().position(|certificate| !certificate.is_ca) {
+        return Err(Refusal::malformed(format!("Error parsing issuer {index}: Refusing to import non-CA certificate")));
+    }
+    let (mut keys, mut issuers) = (Ids::default(), Ids::default());
+    let mut change = |draft: &mut Draft<'_>, authority: &mut Authority| -> Result<(), Refusal> {
+        keys = add_keys(draft, authority, &bundle.keys)?;
+        issuers = add_issuers(draft, authority, &bundle.certificates);
+        Ok(())
+    };
+    let authority = context.write(|draft| Authority::update(draft, mount, &mut change)).await?;
+
+    let all = issuers.imported.iter().chain(&issuers.existing).filter_map(|id| authority.issuer_by_id(*id));
+    let mapping: Map<String, Value> = all.clone().map(|it| (it.id.to_uuid(), issuers::uuid(it.key).into())).collect();
+    let with_key = all.filter(|issuer| issuer.key.is_some()).count();
+    if field == "certificate" && with_key == 0 {
+        warnings.push("This mount has the key of none of these certificates, so they cannot issue.".into());
+    }
+    if authority.config.default_follows_latest_issuer && with_key > 1 {
+        warnings.push("The bundle has several issuers with keys: check the default in config/issuers.".into());
+    }
+    warnings.extend(urls::warning(&authority.config.urls));
+    let data = json!({
+        "imported_keys": issuers::uuids(&keys.imported), "existing_keys": issuers::uuids(&keys.existing),
+        "imported_issuers": issuers::uuids(&issuers.imported), "existing_issuers": issuers::uuids(&issuers.existing),
+        "mapping": mapping,
+    });
+    Ok(respond(&data, warnings))
+}
+
+/// Parses on another thread, since the check of an RSA key is slow.
+pub(crate) async fn parse(worker: &Worker, text: &str) -> Result<Bundle, Refusal> {
+    let text = Secret::new(text.to_owned());
+    offload::run(worker, true, move || Bundle::parse(text.expose())).await?.map_err(Refusal::malformed)
+}
+
+impl Bundle {
+    pub(crate) fn parse(text: &str) -> Result<Self, String> {
+        let blocks = pem::parse_many(text).unwrap_or_default();
+        // The parser passes over a block without an end.
+        if blocks.is_empty() || blocks.len() != text.matches("-----BEGIN ").count() {
+            return Err(match text.len() {
+                0 => "'pem_bundle' and 'certificate' parameters were empty",
+                1..75 => {
+                    "provided data for import was too short; perhaps a path was passed to the API rather than the \
+                     contents of a PEM file"
+                }
+                _ => "provided PEM block contained no data",
+            }
+            .to_owned());
+        }
+        let mut bundle = Self::default();
+        for block in blocks {
+            let (label, bytes) = (block.tag().to_owned(), SecretBytes::new(block.into_contents()));
+            match label.as_str() {
+                "CERTIFICATE" | "X509 CERTIFICATE" => bundle.certificates.push(Certificate::from_der(bytes.expose())?),
+                "CRL" | "X509 CRL" | "EC PARAMS" | "EC PARAMETERS" => {}
+                _ => bundle.keys.push(PrivateKey::from_der(bytes.expose())?),
+            }
+        }
+        Ok(bundle)
+    }
+}
+
+fn add_keys(draft: &Draft<'_>, authority: &mut Authority, all: &[PrivateKey]) -> Result<Ids, Refusal> {
+    let mut ids = Ids::default();
+    for private in all {
+        if let Some(key) = authority.key_for(private.public()) {
+            ids.existing.push(key.id);
+            continue;
+        }
+        let id = Id::random(draft.entropy());
+        keys::add(authority, Key::new(id, "", private))?;
+        ids.imported.push(id);
+    }
+    Ok(ids)
+}
+
+fn add_issuers(draft: &Draft<'_>, authority: &mut Authority, all: &[Certificate]) -> Ids {
+    let (mut ids, mut with_key) = (Ids::default(), Vec::new());
+    for certificate in all {
+        if let Some(issuer) = authority.issuers.iter().find(|issuer| issuer.certificate.der == certificate.der) {
+            ids.existing.push(issuer.id);
+            continue;
+        }
+        let id = Id::random(draft.entropy());
+        with_key.extend(authority.key_for(&certificate.public_key).map(|_| id));
+        authority.issuers.push(Issuer::new(id, "", certificate.clone()));
+        ids.imported.push(id);
+    }
+    let config = &mut authority.config;
+    if config.default_issuer.is_none() || (config.default_follows_latest_issuer && with_key.len() == 1) {
+        config.default_issuer = with_key.first().copied();
+    }
+    ids
+}

@@ -1,0 +1,82 @@
+//! Certificates and keys in responses.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use keyward_core::error::Refusal;
+use keyward_wire::fields::Params;
+use keyward_wire::response::ApiResponse;
+use serde_json::{Value, json};
+
+use super::request::text;
+use super::{NewCertificate, Signer};
+use crate::x509::{Certificate, PrivateKey, colon_hex, to_pem};
+
+/// The parameters `format` and `private_key_format`.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Format {
+    is_der: bool,
+    is_bundle: bool,
+    is_pkcs8: bool,
+}
+
+pub(crate) fn respond(data: &Value, warnings: Vec<String>) -> ApiResponse {
+    let mut response = ApiResponse::data(data);
+    warnings.into_iter().for_each(|warning| response.warn(warning));
+    response
+}
+
+impl Format {
+    pub(crate) fn of(params: &Params<'_>) -> Result<Self, Refusal> {
+        let format = params.string("format")?.unwrap_or("pem".into());
+        if !matches!(&*format, "pem" | "der" | "pem_bundle") {
+            return Err(Refusal::malformed(r#"the "format" path parameter must be "pem", "der", or "pem_bundle""#));
+        }
+        let is_pkcs8 = text(params, "private_key_format")? == "pkcs8";
+        Ok(Self { is_der: format == "der", is_bundle: format == "pem_bundle", is_pkcs8 })
+    }
+
+    pub(crate) fn encode(self, label: &str, der: &[u8]) -> String {
+        if self.is_der { STANDARD.encode(der) } else { to_pem(label, der) }
+    }
+
+    pub(crate) fn certificate(self, certificate: &Certificate) -> String {
+        if self.is_der { STANDARD.encode(&certificate.der) } else { certificate.pem.clone() }
+    }
+
+    pub(crate) fn key(self, key: &PrivateKey) -> Result<String, Refusal> {
+        let (label, der) = key.export(self.is_pkcs8).map_err(Refusal::internal)?;
+        Ok(self.encode(label, der.expose()))
+    }
+
+    /// Describes a new certificate with its chain.
+    pub(crate) fn describe(self, new: &NewCertificate, signer: &Signer<'_>, without_roots: bool) -> Value {
+        let chain = signer.chain.iter().map(|issuer| &issuer.certificate);
+        let mut certificate = self.encode("CERTIFICATE", &new.der);
+        if self.is_bundle {
+            certificate.extend(chain.clone().flat_map(|it| ["\n", it.pem.as_str()]));
+        }
+        let is_root = |it: &Certificate| {
+            it.is_self_issued() && (it.authority_key_id.is_empty() || it.authority_key_id == it.key_id)
+        };
+        let chain: Vec<_> = chain.filter(|it| !(without_roots && is_root(it))).map(|it| self.certificate(it)).collect();
+        let mut data = json!({ "expiration": new.not_after, "serial_number": colon_hex(&new.serial) });
+        data["certificate"] = certificate.into();
+        data["issuing_ca"] = self.certificate(&signer.issuer.certificate).into();
+        if !chain.is_empty() {
+            data["ca_chain"] = chain.into();
+        }
+        data
+    }
+
+    /// Adds a private key, which a bundle also has at the start of `member`.
+    pub(crate) fn add_key(self, data: &mut Value, member: &str, key: &PrivateKey) -> Result<(), Refusal> {
+        let encoded = self.key(key)?;
+        if self.is_bundle {
+            let bundle = [encoded.as_str(), data[member].as_str().unwrap_or_default()].join("\n");
+            data[member] = bundle.into();
+        }
+        data["private_key"] = encoded.into();
+        data["private_key_type"] = key.kind().name().into();
+        Ok(())
+    }
+}

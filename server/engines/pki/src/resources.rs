@@ -1,0 +1,33 @@
+//! Roles, as rules and reports see them.
+
+use keyward_cedar::Action;
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::context::Context;
+use keyward_core::tables::resources::{AclRoute, Resources};
+use keyward_policy::Operation::{List, Read, Update};
+
+use crate::{KIND, role, rows};
+
+pub(crate) const ROLES: Resources = Resources {
+    type_name: KIND,
+    scheme: "keyward+pki",
+    noun: "PKI role",
+    actions: &[
+        (Action::IssueLease, &[AclRoute::new(Update, "issue"), AclRoute::new(Update, "sign")]),
+        (Action::ReadMetadata, &[AclRoute::new(Read, "roles")]),
+        (Action::List, &[AclRoute::new(List, "roles")]),
+        (Action::Administer, &[AclRoute::new(Update, "roles")]),
+    ],
+    leased_folder: Some("roles/"),
+    stored_folder: None,
+    serves_values: false,
+    predates_rules: false,
+    names: |worker, mount| rows::list(worker, mount, role::FOLDER),
+    standings: |_, _| Ok(Vec::new()),
+    scheduled: |_, _| Ok(Vec::new()),
+};
+
+/// For a route that escapes a role's limits: a rule can deny it, but only an ACL policy can allow it.
+pub(crate) fn require_acl(context: &Context<'_>) -> Result<(), Refusal> {
+    if context.permit.is_by_acl() { Ok(()) } else { Err(Refusal::Denied) }
+}

@@ -1,0 +1,168 @@
+//! Reads, writes and deletes roles.
+
+use ipnet::IpNet;
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::listing;
+use keyward_core::pipeline::login::is_valid_name;
+use keyward_core::runtime::events::change::Kind;
+use keyward_core::runtime::events::mark_resource;
+use keyward_policy::Operation;
+use keyward_state::Draft;
+use keyward_wire::fields::Params;
+use keyward_wire::response::ApiResponse;
+use serde_json::{Value, json};
+
+use crate::authority::{Authority, DEFAULT};
+use crate::issuance::extensions::{self, Policy};
+use crate::issuance::response::respond;
+use crate::issuance::{limits, request};
+use crate::role::{FOLDER, Role};
+use crate::x509::{KeyKind, parse_time};
+use crate::{failure, rows};
+
+pub(crate) fn list(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
+    listing::response(context, rows::list(context.worker, context.mount()?.id, FOLDER)?)
+}
+
+pub(crate) fn read(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
+    let role = Role::find(context.worker, context.mount()?.id, name)?.ok_or(Refusal::Absent)?;
+    Ok(ApiResponse::data(&describe(&role)))
+}
+
+/// A patch keeps the settings that it leaves out, and a write resets them.
+pub(crate) async fn write(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
+    if !is_valid_name(name) {
+        return Err(Refusal::UnsupportedPath);
+    }
+    let (mount, path, unknown) = (context.mount()?.id, Role::path(name), request::check(context, &[Role::FIELDS])?);
+    let authority = Authority::find(context.worker, mount)?;
+    let decide = |draft: &mut Draft<'_>| -> Result<(Role, Vec<String>), Refusal> {
+        let mut role = match context.request.operation {
+            Operation::Patch => rows::get::<Role>(draft, mount, &path)?
+                .ok_or(Refusal::malformed("Unable to fetch role entry to patch"))?,
+            _ => Role::default(),
+        };
+        let mut warnings = unknown.clone();
+        apply(context.params, &authority, &mut role, &mut warnings)?;
+        rows::put(draft, mount, &path, &role)?;
+        mark_resource(draft, mount, name, Kind::VersionCreated)?;
+        Ok((role, warnings))
+    };
+    context.write_with_response(decide, |(role, warnings)| Ok(respond(&describe(&role), warnings))).await
+}
+
+pub(crate) async fn delete(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
+    let (mount, path) = (context.mount()?.id, Role::path(name));
+    let decide = |draft: &mut Draft<'_>| {
+        if rows::get_body(draft, mount, &path)?.is_none() {
+            return Ok(());
+        }
+        mark_resource(draft, mount, name, Kind::SecretDestroyed)?;
+        rows::remove(draft, mount, &path)
+    };
+    context.write_with_response(decide, |()| Ok(ApiResponse::no_content())).await
+}
+
+fn apply(
+    params: &Params<'_>,
+    authority: &Authority,
+    role: &mut Role,
+    warnings: &mut Vec<String>,
+) -> Result<(), Refusal> {
+    role.apply(params, &|_| true)?;
+    // Policies with qualifiers come as one text with a JSON list, which must not be split at its commas.
+    if let Ok(Some(text)) = params.string("policy_identifiers")
+        && let Ok(policies) = serde_json::from_str::<Vec<Policy>>(&text)
+    {
+        role.policy_identifiers = policies.iter().filter_map(|policy| serde_json::to_string(policy).ok()).collect();
+    }
+    for policy in role.policy_identifiers.iter().filter(|policy| !policy.is_empty()) {
+        extensions::policy(policy).map_err(failure)?;
+    }
+    normalize(role).map_err(Refusal::malformed)?;
+    if role.no_store && std::mem::take(&mut role.generate_lease) {
+        let text = "mutually exclusive values no_store=true and generate_lease=true were both specified; \
+                    no_store=true takes priority";
+        warnings.push(text.to_owned());
+    }
+    let signs_with = match authority.issuer(&role.issuer_ref) {
+        Ok(issuer) => issuer.certificate.public_key.kind.map_or("", KeyKind::name),
+        Err(why) => {
+            warnings.push(format!("Issuing Certificate was set to {}, which cannot issue yet: {why}", role.issuer_ref));
+            role.key_type.as_str()
+        }
+    };
+    match role.signature_bits {
+        _ if signs_with != "rsa" => {}
+        0 => role.signature_bits = 256,
+        256 | 384 | 512 => {}
+        bits => return Err(Refusal::malformed(format!("unsupported hash signature algorithm: {bits}"))),
+    }
+    warnings.extend(extensions::unknown_usages(role));
+    Ok(())
+}
+
+/// Checks a role, and fills in the defaults that depend on other settings.
+fn normalize(role: &mut Role) -> Result<(), String> {
+    if role.max_ttl > 0 && role.ttl > role.max_ttl {
+        return Err(r#""ttl" value must be less than "max_ttl" value"#.to_owned());
+    }
+    if !matches!(role.key_type.as_str(), "any" | "ed25519") {
+        let (key_type, bits) = (&role.key_type, role.key_bits);
+        let invalid = |why| format!("error setting keyBits {bits} on role for keyType {key_type}: {why}");
+        role.key_bits = KeyKind::new(key_type, bits).map_err(invalid)?.bits();
+    }
+    if role.issuer_ref.is_empty() {
+        role.issuer_ref = DEFAULT.to_owned();
+    }
+    if !matches!(role.serial_number_source.as_str(), "" | "json" | "json-csr") {
+        return Err(format!("unknown serial_number_source {}", role.serial_number_source));
+    }
+    extensions::extended_usages(role)?;
+    for other in role.allowed_other_sans.iter().filter(|_| role.allowed_other_sans != ["*"]) {
+        limits::parse_other(other).map_err(|why| format!("error parsing allowed_other_sans: {why}"))?;
+    }
+    if let Some(network) = role.allowed_ip_sans_cidr.iter().find(|network| network.parse::<IpNet>().is_err()) {
+        return Err(format!("error parsing allowed_ip_sans_cidr: {network:?} is not a network"));
+    }
+    if !role.not_after.is_empty() {
+        parse_time(&role.not_after)?;
+    }
+    if !matches!(role.not_after_bound.as_str(), "" | "permit" | "forbid" | "ttl-limited") {
+        parse_time(&role.not_after_bound)?;
+    }
+    normalize_validations(&mut role.cn_validations).map_err(|why| format!("cn_validations value incorrect: {why}"))
+}
+
+fn normalize_validations(all: &mut Vec<String>) -> Result<(), String> {
+    if all.is_empty() {
+        *all = Role::default().cn_validations;
+    }
+    all.iter_mut().for_each(|name| name.make_ascii_lowercase());
+    for (index, name) in all.iter().enumerate() {
+        match name.as_str() {
+            _ if all[..index].contains(name) => return Err(format!("`{name}` specified multiple times")),
+            "disabled" if all.len() > 1 => {
+                return Err("cannot specify `disabled` along with `email` or `hostname`".to_owned());
+            }
+            "disabled" | "email" | "hostname" => {}
+            _ => return Err(format!("unknown type: `{name}`")),
+        }
+    }
+    Ok(())
+}
+
+fn describe(role: &Role) -> Value {
+    let mut data = json!(role);
+    data["allow_token_displayname"] = false.into();
+    // OpenBao's limits appear only where they are used.
+    if let Value::Object(members) = &mut data {
+        members.retain(|name, _| match name.as_str() {
+            "allowed_ip_sans_cidr" => !role.allowed_ip_sans_cidr.is_empty(),
+            "not_after_bound" => !role.not_after_bound.is_empty(),
+            _ => true,
+        });
+    }
+    data
+}
