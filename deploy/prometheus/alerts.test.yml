@@ -303,6 +303,32 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'keyward_certificates_due{job="keyward", instance="node1", kind="issuer"}', values: 0x10 1x70}
+    alert_rule_test:
+      - {alertname: KeywardIssuerNotReplaced, eval_time: 65m, exp_alerts: []}
+      - alertname: KeywardIssuerNotReplaced
+        eval_time: 75m
+        exp_alerts:
+          - exp_labels: {job: keyward, severity: critical}
+            exp_annotations:
+              summary: keyward has an issuer that ends soon; `keyward report certificates -due` shows who asked for it
+              runbook: docs/guides/certificates.md#find-certificates-that-end-soon
+
+  - interval: 1m
+    input_series:
+      - {series: 'keyward_certificates_due{job="keyward", instance="node1", kind="leaf"}', values: 0x10 1x70}
+    alert_rule_test:
+      - {alertname: KeywardCertificateNotReplaced, eval_time: 65m, exp_alerts: []}
+      - alertname: KeywardCertificateNotReplaced
+        eval_time: 75m
+        exp_alerts:
+          - exp_labels: {job: keyward, severity: warning}
+            exp_annotations:
+              summary: keyward has a certificate that ends soon; `keyward report certificates -due` shows who asked for it
+              runbook: docs/guides/certificates.md#find-certificates-that-end-soon
+
+  - interval: 1m
+    input_series:
       - {series: 'keyward_rotation_overdue{job="keyward", instance="node1", classification="4"}', values: 0x10 2x70}
     alert_rule_test:
       - {alertname: KeywardRotationOverdue, eval_time: 65m, exp_alerts: []}

@@ -235,6 +235,22 @@ groups:
           summary: "{{ $labels.job }} has not revoked a lease that ended over 15 minutes ago"
           runbook: docs/guides/databases.md#rotate-a-password-without-downtime
 
+      - alert: KeywardIssuerNotReplaced
+        expr: max by (job) (keyward_certificates_due{kind="issuer"}) > 0
+        for: 1h
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }} has an issuer that ends soon; `keyward report certificates -due` shows who asked for it"
+          runbook: docs/guides/certificates.md#find-certificates-that-end-soon
+
+      - alert: KeywardCertificateNotReplaced
+        expr: max by (job) (keyward_certificates_due{kind="leaf"}) > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} has a certificate that ends soon; `keyward report certificates -due` shows who asked for it"
+          runbook: docs/guides/certificates.md#find-certificates-that-end-soon
+
       - alert: KeywardRotationOverdue
         expr: max by (job) (keyward_rotation_overdue{classification=~"3|4"}) > 0
         for: 1h

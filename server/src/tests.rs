@@ -19,6 +19,7 @@ mod reports;
 mod revocation;
 mod schedules;
 mod secrets;
+mod ssh;
 mod tenant_features;
 mod tenants;
 mod transit;

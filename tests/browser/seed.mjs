@@ -189,6 +189,10 @@ async function addSecrets(admin) {
     rules: [{ ...https, id: 'gateway', host: 'gateway.example.com', path_prefix: '/v1/', methods: ['GET', 'POST'] }],
   });
   await admin.put('sys/egress/secret/prod/platform/dns', { rules: [{ ...https, id: 'dns', host: 'dns.example.com' }] });
+  await admin.post('sys/mounts/ssh', { type: 'ssh' });
+  await admin.post('ssh/issuers/import/first', { key_type: 'ed25519' });
+  await admin.post('ssh/roles/hosts', { key_type: 'ca', allow_host_certificates: true, allowed_domains: '*' });
+  await admin.post('ssh/issue/hosts', { key_type: 'ed25519', cert_type: 'host', valid_principals: 'web1.example.com' });
   await admin.post('sys/mounts/transit', { type: 'transit', description: 'Encrypts customer data' });
   await admin.post('transit/keys/orders', {});
 }

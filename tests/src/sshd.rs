@@ -6,6 +6,7 @@
 use std::fs::{self, File, Permissions};
 use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt as _;
+use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
@@ -31,6 +32,16 @@ pub struct Sshd {
 impl Sshd {
     /// Starts a server, or records a skip if it is not installed.
     pub fn start() -> Option<Self> {
+        Self::start_with(None)
+    }
+
+    /// Starts another server, which presents this certificate for the first of this one's [`HOST_KEYS`].
+    #[must_use]
+    pub fn with_host_certificate(self, certificate: &str) -> Self {
+        Self::start_with(Some((&self, certificate))).unwrap()
+    }
+
+    fn start_with(certified: Option<(&Self, &str)>) -> Option<Self> {
         let program = prerequisite::find_program("sshd").or_else(|_| prerequisite::find_program("/usr/sbin/sshd"));
         let program = prerequisite::require("sshd", program)?;
         let (folder, port) = (tempfile::tempdir().unwrap(), Port::reserve());
@@ -48,6 +59,13 @@ impl Sshd {
                 command = Command::new("unshare");
                 command.args(["-m", "sh", "-c", r#"mount --bind passwd /etc/passwd && exec "$@""#, "sh"]).arg(&program);
             }
+        }
+        if let Some((other, certificate)) = certified {
+            for name in [HOST_KEYS[0].to_owned(), format!("{}.pub", HOST_KEYS[0])] {
+                sshd.write(&name, &other.file(&name));
+            }
+            sshd.write("host-cert.pub", certificate);
+            command.arg("-c").arg(sshd.path("host-cert.pub"));
         }
         let (path, address, user) = (sshd.folder.path().display(), sshd.port.address(), &sshd.user);
         let (host_keys, has_password) = (HOST_KEYS.map(|name| format!("HostKey {path}/{name}\n")), &sshd.password);
@@ -78,6 +96,25 @@ impl Sshd {
     /// Reads a key, or with `.pub` its public half.
     pub fn file(&self, name: &str) -> String {
         suite::read(self.folder.path().join(name))
+    }
+
+    /// The path of one of its files.
+    pub fn path(&self, name: &str) -> PathBuf {
+        self.folder.path().join(name)
+    }
+
+    /// Writes a private file. `ca.pub` has the authorities that the server trusts.
+    pub fn write(&self, name: &str, content: &str) {
+        fs::write(self.path(name), content).unwrap();
+        fs::set_permissions(self.path(name), Permissions::from_mode(0o600)).unwrap();
+    }
+
+    /// Verifies the signature of a certificate, and returns what `ssh-keygen -L` prints.
+    pub fn describe(&self, certificate: &str) -> String {
+        self.write("described", certificate);
+        let text = self.keygen(&["-L", "-f", "described"]);
+        assert!(text.contains("Signing CA"), "{certificate}");
+        text
     }
 
     /// The fingerprint of a key, as `ssh-keygen -l` prints it.

@@ -104,7 +104,7 @@ pub(crate) struct Enable {
     /// Exclude the mount from replication between clusters
     #[arg(long)]
     local: bool,
-    /// The engine: `kv`, `kv-v2`, `database`, `transit`; `openbao`, `hashicorp`, `yaml` and `file` for external stores
+    /// The engine: `kv`, `kv-v2`, `database`, `ssh`, `transit`; `openbao`, `hashicorp`, `yaml` and `file` for external stores
     engine: String,
 }
 

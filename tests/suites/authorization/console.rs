@@ -271,6 +271,7 @@ fn objects() -> Vec<(&'static str, &'static str, &'static str, Value)> {
         ("database-role", "database", "database/roles/one", json!({"db_name": "absent", "member_of": "zqsetting"})),
         ("transit-key", "transit", "transit/keys/one", json!({})),
         ("egress", "", "sys/egress/secret/one", json!({ "rules": [rule] })),
+        ("ssh-role", "ssh", "ssh/roles/one", crate::ssh::role()),
         ("tenant", "", "sys/tenants/one", json!({"custom_metadata": {"note": "zqsetting"}})),
     ]
 }
@@ -279,7 +280,7 @@ fn objects() -> Vec<(&'static str, &'static str, &'static str, Value)> {
 fn declared_forms_need_the_rights_of_their_routes() {
     let server = Server::dev();
     let mut root = server.client();
-    for (table, kinds) in [("auth", "userpass approle jwt kubernetes cert"), ("mounts", "database transit")] {
+    for (table, kinds) in [("auth", "userpass approle jwt kubernetes cert"), ("mounts", "ssh database transit")] {
         for kind in kinds.split(' ') {
             root.post(&format!("sys/{table}/{kind}"), &json!({ "type": kind })).expect(204);
         }
@@ -302,6 +303,7 @@ fn declared_forms_need_the_rights_of_their_routes() {
             "kind={kind}&do={form}&mount={mount}&name={name}&confirm={name}&password=changed&token_policies=default\
              &policies=default&allowed_policies=default&role_type=jwt&user_claim=sub&bound_claims_type=string\
              &bound_service_account_names=a&db_name=other&deletion_allowed=true&rate_max=9&member=entity:one\
+             &key_type=ca&allowed_users=other\
              &rules=[]&url=https://a.example.com&placements=body&plaintext=a"
         )
     };

@@ -67,6 +67,7 @@ fn without_secrets() -> Names {
 /// The endpoints that the routes' requests resolve to. Routes do not declare them, so they cannot claim a wrong one.
 fn exercised() -> Names {
     let mut names = Names::new();
+    names.extend(crate::ssh::requests().iter().filter_map(|request| endpoint_of(request, ("ssh", "ssh"))));
     for route in routes::all() {
         let following = match route.check {
             Check::Read(_, Steps::Unwrap) => Some("sys/wrapping/unwrap"),

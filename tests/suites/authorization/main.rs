@@ -35,6 +35,8 @@ mod database;
 
 mod transit;
 
+mod ssh;
+
 mod console;
 
 mod tenants;

@@ -24,6 +24,7 @@ mod reverse_proxies;
 mod revocation;
 mod run;
 mod run_use;
+mod ssh;
 mod static_roles;
 mod store_leases;
 mod stores;

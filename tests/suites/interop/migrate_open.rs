@@ -2,6 +2,7 @@
 
 mod pki;
 mod seals;
+mod ssh;
 mod transit;
 
 use std::io::{BufRead as _, BufReader, Write as _};

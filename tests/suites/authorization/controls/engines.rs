@@ -83,6 +83,7 @@ pub(super) fn mount(
         let is_leased = action.name() == "issue_lease";
         let name = if is_leased { "leased" } else { "app" };
         let body = if routes[0].verb == Operation::Read { Value::Null } else { json!({ "plaintext": "eA==" }) };
+        let body = if kind == "ssh" { json!({ "public_key": crate::ssh::PUBLIC_KEY }) } else { body };
         target(action.name(), resources.folder(is_leased), name, routes[0].path(kind, name), body)
     });
     Ok(targets.collect())
@@ -93,6 +94,10 @@ fn fill(database: &Database, admin: &Api, kind: &str) {
     let post = |path: &str, body: Value| drop(admin.post(&format!("{kind}/{path}"), &body));
     match kind {
         "kv2" => post("data/app", json!({ "data": { "key": "value" } })),
+        "ssh" => {
+            post("config/ca", json!({ "key_type": "ed25519" }));
+            post("roles/leased", crate::ssh::role());
+        }
         "kv1" | "generic" => post("app", json!({ "key": "value" })),
         "transit" => post("keys/app", json!({ "exportable": true })),
         "database" => {

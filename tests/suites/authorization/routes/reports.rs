@@ -22,6 +22,7 @@ pub(super) fn routes() -> Vec<Route> {
         at_most("denied", &[]),
         at_most("controls", &[]),
         at_most("break-glass", &[]),
+        at_most("certificates", &[]),
         Route::new("POST sdk/report", WRITABLE_KV2, "", client_report, Check::ClientReport)
             .unsupported_on(&[YAML, FILE, KV1, STORE_KV1]),
     ]
