@@ -43,11 +43,12 @@ fn each_route_needs_its_capability_and_none_shows_the_key_of_an_issuer() {
     for (number, request) in requests().into_iter().enumerate() {
         let needed = request.verb.replace("POST", "update").replace("GET", "read").to_lowercase();
         let (path, others) = (request.path().trim_start_matches("/v1/"), ALL.replace(&needed, "sudo"));
-        let other = token(&mut root, &format!("others-{number}"), &[("ssh/*", ALL), (path, &others)]);
+        let other = token(&mut root, &format!("others-{number}"), &[("ssh/*", ALL), (path, others.as_str())]);
         for mut client in [root.without_token(), other] {
             assert_eq!(send(&mut client, &request, &[]).status, 403, "{request}");
         }
-        let response = send(&mut token(&mut root, &format!("allowed-{number}"), &[(path, &needed)]), &request, &[]);
+        let response =
+            send(&mut token(&mut root, &format!("allowed-{number}"), &[(path, needed.as_str())]), &request, &[]);
         assert!(response.status < 300, "{request}: {}", response.text());
         assert_eq!(response.text().contains("PRIVATE KEY"), path == "ssh/issue/app", "{request}");
     }

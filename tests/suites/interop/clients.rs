@@ -99,6 +99,11 @@ fn terraform_with_a_tenant() {
 }
 
 #[test]
+fn terraform_and_hvac_with_ssh() {
+    unittest("terraform", "test_ssh");
+}
+
+#[test]
 fn node_vault() {
     let Some(directory) = node_packages("node") else { return };
     run(Command::new("node").arg(directory.join("flow.js")));
