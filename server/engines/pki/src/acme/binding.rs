@@ -1,0 +1,101 @@
+//! Keys for external account binding. Each creates one account, in the directory for which it was made.
+
+use keyward_api::Hidden;
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::listing;
+use keyward_model::{Id, SecretBytes};
+use keyward_state::Draft;
+use keyward_wire::response::ApiResponse;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::directory::Directory;
+use super::jws::{AccountKey, Jws};
+use super::problem::{Failure, Outcome};
+use super::{decode, encode};
+use crate::rows;
+use crate::x509::format_time;
+
+const FOLDER: &str = "acme/bindings";
+/// Part of the key in base64url. Secret scanners know it.
+const PREFIX: &str = "vault-eab-0-";
+
+#[derive(Serialize, Deserialize)]
+struct BindingKey {
+    key: Hidden,
+    directory: String,
+    created_s: i64,
+}
+
+impl BindingKey {
+    fn describe(&self) -> Value {
+        let directory = format!("{}directory", self.directory);
+        json!({ "acme_directory": directory, "created_on": format_time(self.created_s), "key_type": "hs" })
+    }
+}
+
+pub(super) async fn create(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    let (barrier, mount) = (&context.worker.app.barrier, context.mount()?);
+    let (id, mut random) = (Id::random(barrier.entropy()).to_uuid(), SecretBytes::new(vec![0; 32]));
+    barrier.entropy().fill(random.expose_mut());
+    let new = BindingKey {
+        key: Hidden::new([PREFIX, Hidden::new(encode(random.expose())).expose()].concat()),
+        directory: context.relative_path().trim_end_matches("new-eab").to_owned(),
+        created_s: barrier.now().seconds(),
+    };
+    context.name_object(&format!("{}eab/{id}", mount.path), &new.directory);
+    context.write(|draft| rows::put(draft, mount.id, &path(&id), &new)).await?;
+    let mut data = new.describe();
+    data["id"] = id.into();
+    data["key"] = new.key.expose().into();
+    Ok(context.with_parameter_warnings(ApiResponse::data(&data), &[]))
+}
+
+pub(super) fn list(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
+    let (worker, mount, mut details) = (context.worker, context.mount()?.id, json!({}));
+    let ids = listing::page(context, rows::list(worker, mount, FOLDER)?)?;
+    for id in &ids {
+        details[id] = rows::find(worker, mount, &path(id))?.as_ref().map(BindingKey::describe).into();
+    }
+    if ids.is_empty() {
+        Err(Refusal::Absent)
+    } else {
+        Ok(ApiResponse::data(&json!({ "keys": ids, "key_info": details })))
+    }
+}
+
+pub(super) async fn delete(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
+    let mount = context.mount()?.id;
+    let decide = |draft: &mut Draft<'_>| match rows::get_body(draft, mount, &path(id))? {
+        Some(_) => rows::remove(draft, mount, &path(id)).map(|()| Vec::new()),
+        None => Ok(vec![format!("No key id found with id: {id}")]),
+    };
+    context.write_with_response(decide, |warnings| Ok(ApiResponse::with_warnings(warnings))).await
+}
+
+/// Removes the key whose MAC is on an account's key. Returns its id and the time of its creation.
+pub(super) fn consume(
+    directory: &Directory<'_>,
+    draft: &mut Draft<'_>,
+    proof: &Jws,
+    account_key: &AccountKey,
+) -> Outcome<(String, i64)> {
+    if AccountKey::parse(&proof.payload)? != *account_key {
+        return Err(Failure::malformed("the external account binding is for another key"));
+    }
+    let id = proof.header["kid"].as_str().unwrap_or_default();
+    let found = rows::get::<BindingKey>(draft, directory.mount, &path(id))?.filter(|found| {
+        decode(found.key.expose()).map(SecretBytes::new).is_some_and(|key| proof.has_mac_of(key.expose()))
+    });
+    let found = found.ok_or_else(|| Failure::unauthorized("the external account binding is unknown, used or wrong"))?;
+    if found.directory != directory.path {
+        return Err(Failure::unauthorized(format!("the external account binding is for {}directory", found.directory)));
+    }
+    rows::remove(draft, directory.mount, &path(id))?;
+    Ok((id.to_owned(), found.created_s))
+}
+
+fn path(id: &str) -> String {
+    format!("{FOLDER}/{id}")
+}

@@ -1,0 +1,214 @@
+//! `config/acme`.
+
+use std::net::{IpAddr, SocketAddr};
+
+use ipnet::IpNet;
+use keyward_approvals::changes::{self, Change};
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::context::Context;
+use keyward_core::runtime::worker::Worker;
+use keyward_model::Id;
+use keyward_state::Draft;
+use keyward_wire::fields::{Field, Params, parse_bool};
+use keyward_wire::response::ApiResponse;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use super::DAY_S;
+use crate::authority::Authority;
+use crate::role::Role;
+use crate::rows;
+
+pub(crate) const PATH: &str = "config/acme";
+pub(super) const OBJECT: &str = "acme settings";
+pub(super) const NOT_REQUIRED: &str = "not-required";
+pub(super) const ALWAYS_REQUIRED: &str = "always-required";
+pub(super) const VERBATIM: &str = "sign-verbatim";
+pub(super) const NO_ADDRESS: &str = "ACME feature requires local cluster 'path' field configuration to be set";
+/// Lets the operator of a server demand external account binding in all mounts.
+const DISABLE_PUBLIC: &str = "VAULT_DISABLE_PUBLIC_ACME";
+/// The longest list. Each request reads all of them.
+const ITEMS_MAX: usize = 1000;
+const FIELDS: [Field; 10] = [
+    Field::bool("enabled"),
+    Field::bool("allow_role_ext_key_usage"),
+    Field::texts("allowed_issuers"),
+    Field::texts("allowed_roles"),
+    Field::texts("challenge_excluded_ip_ranges"),
+    Field::texts("challenge_permitted_ip_ranges"),
+    Field::text("default_directory_policy"),
+    Field::text("dns_resolver"),
+    Field::text("eab_policy"),
+    Field::duration("max_ttl"),
+];
+
+/// The settings have the names and types of the API.
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Config {
+    enabled: bool,
+    pub(super) allow_role_ext_key_usage: bool,
+    pub(super) allowed_issuers: Vec<String>,
+    pub(super) allowed_roles: Vec<String>,
+    pub(super) challenge_excluded_ip_ranges: Option<Vec<String>>,
+    pub(super) challenge_permitted_ip_ranges: Option<Vec<String>>,
+    pub(super) default_directory_policy: String,
+    pub(super) dns_resolver: String,
+    pub(super) eab_policy: String,
+    pub(super) max_ttl: i64,
+}
+
+impl Default for Config {
+    fn default() -> Self {
+        Self {
+            enabled: false,
+            allow_role_ext_key_usage: false,
+            allowed_issuers: vec!["*".into()],
+            allowed_roles: vec!["*".into()],
+            challenge_excluded_ip_ranges: None,
+            challenge_permitted_ip_ranges: None,
+            default_directory_policy: VERBATIM.into(),
+            dns_resolver: String::new(),
+            eab_policy: NOT_REQUIRED.into(),
+            max_ttl: 90 * DAY_S,
+        }
+    }
+}
+
+impl Config {
+    pub(super) fn find(worker: &Worker, mount: Id) -> Result<Self, Refusal> {
+        Ok(rows::find(worker, mount, PATH)?.unwrap_or_default())
+    }
+
+    pub(super) fn get(draft: &mut Draft<'_>, mount: Id) -> Result<Self, Refusal> {
+        Ok(rows::get(draft, mount, PATH)?.unwrap_or_default())
+    }
+
+    pub(super) fn is_active(&self) -> bool {
+        let is_public_allowed = || std::env::var(DISABLE_PUBLIC).ok().is_none_or(|it| parse_bool(&it) == Some(false));
+        self.enabled && (self.eab_policy == ALWAYS_REQUIRED || is_public_allowed())
+    }
+
+    pub(super) fn default_role(&self) -> Option<&str> {
+        self.default_directory_policy.strip_prefix("role:").filter(|name| !name.is_empty())
+    }
+
+    pub(super) fn allows_role(&self, name: &str) -> bool {
+        self.allowed_roles == ["*"] || self.allowed_roles.iter().any(|allowed| allowed == name)
+    }
+
+    /// Returns these settings with those that the parameters have. Roles and issuers need not exist.
+    pub(crate) fn with(self, params: &Params<'_>) -> Result<Self, Refusal> {
+        let text = |name: &str, old: String| params.string(name).map(|new| new.map_or(old, String::from));
+        let config = Self {
+            enabled: params.bool("enabled")?.unwrap_or(self.enabled),
+            allow_role_ext_key_usage: params.bool("allow_role_ext_key_usage")?.unwrap_or(self.allow_role_ext_key_usage),
+            allowed_issuers: params.strings("allowed_issuers")?.unwrap_or(self.allowed_issuers),
+            allowed_roles: params.strings("allowed_roles")?.unwrap_or(self.allowed_roles),
+            challenge_excluded_ip_ranges: ranges(params, "challenge_excluded_ip_ranges")?
+                .or(self.challenge_excluded_ip_ranges),
+            challenge_permitted_ip_ranges: ranges(params, "challenge_permitted_ip_ranges")?
+                .or(self.challenge_permitted_ip_ranges),
+            default_directory_policy: text("default_directory_policy", self.default_directory_policy)?,
+            dns_resolver: text("dns_resolver", self.dns_resolver)?,
+            eab_policy: text("eab_policy", self.eab_policy)?.trim().to_lowercase(),
+            max_ttl: params.duration("max_ttl")?.unwrap_or(self.max_ttl),
+        };
+        config.check().map_err(invalid)?;
+        Ok(config)
+    }
+
+    fn check(&self) -> Result<(), String> {
+        for (name, list) in [("allowed_roles", &self.allowed_roles), ("allowed_issuers", &self.allowed_issuers)] {
+            if !(1..=ITEMS_MAX).contains(&list.len()) {
+                return Err(format!("{name} must take a non-zero length value: '*', or up to {ITEMS_MAX} names"));
+            }
+        }
+        let policy = self.default_directory_policy.as_str();
+        Err(if !self.dns_resolver.is_empty() && self.dns_resolver.parse::<SocketAddr>().is_err() {
+            "failed to parse DNS resolver address: expected an IP address with a port".into()
+        } else if ![NOT_REQUIRED, "new-account-required", ALWAYS_REQUIRED].contains(&self.eab_policy.as_str()) {
+            "invalid eab policy name provided, valid values are 'not-required', 'new-account-required', 'always-required'"
+                .into()
+        } else if self.max_ttl <= 0 {
+            "invalid max_ttl value, must be greater than 0".into()
+        } else if self.default_role().is_none() && !["forbid", VERBATIM].contains(&policy) {
+            format!("invalid default_directory_policy: string {policy} not a valid Default Directory Policy")
+        } else if self.default_role().is_some_and(|role| !self.allows_role(role)) {
+            format!("default directory policy {policy} was not specified in allowed_roles")
+        } else {
+            return Ok(());
+        })
+    }
+
+    fn check_references(&self, draft: &mut Draft<'_>, mount: Id) -> Result<(), Refusal> {
+        let listed = self.allowed_roles.iter().map(String::as_str).filter(|_| self.allowed_roles != ["*"]);
+        for name in listed.chain(self.default_role()) {
+            let cause = match rows::get::<Role>(draft, mount, &Role::path(name))? {
+                None => "role does not exist",
+                Some(role) if role.no_store => "role can not be used as NoStore is set to true",
+                Some(_) => continue,
+            };
+            return Err(invalid(format!("role {name} is not a valid ACME role: {cause}")));
+        }
+        let authority = Authority::get(draft, mount)?;
+        for name in self.allowed_issuers.iter().filter(|_| self.allowed_issuers != ["*"]) {
+            authority.issuer(name).map_err(|why| invalid(format!("failed validating allowed_issuers: {why}")))?;
+        }
+        if self.enabled && authority.config.cluster_path.is_empty() {
+            return Err(invalid(NO_ADDRESS.into()));
+        }
+        if self.enabled && !self.is_active() {
+            return Err(Refusal::malformed(format!(
+                "{DISABLE_PUBLIC} is set, so eab_policy must be {ALWAYS_REQUIRED}"
+            )));
+        }
+        Ok(())
+    }
+}
+
+pub(super) fn read(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
+    Ok(ApiResponse::data(&json!(Config::find(context.worker, context.mount()?.id)?)))
+}
+
+pub(super) async fn write(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    let mount = context.mount()?;
+    context.params.check(&FIELDS)?;
+    let decide = |draft: &mut Draft<'_>| {
+        let before = Config::get(draft, mount.id)?;
+        let config = before.clone().with(context.params)?;
+        // A deleted role must not keep ACME from being switched off.
+        if config != (Config { enabled: false, ..before.clone() }) {
+            config.check_references(draft, mount.id)?;
+        }
+        let after = json!(config);
+        if config.enabled && config != before {
+            let change = Change::new(OBJECT, format!("let ACME clients get certificates from {}", mount.path));
+            let change = change.with_texts(format!("{:#}", json!(before)), format!("{after:#}"));
+            changes::gate(draft, context.authorizer()?, &change.bound_to(&mount.id.0))?;
+        }
+        rows::put(draft, mount.id, PATH, &after).map(|()| after)
+    };
+    context
+        .write_with_response(decide, |data| Ok(context.with_parameter_warnings(ApiResponse::data(&data), &FIELDS)))
+        .await
+}
+
+pub(super) fn network(text: &str) -> Option<IpNet> {
+    text.parse().ok().or_else(|| text.parse::<IpAddr>().ok().map(IpNet::from))
+}
+
+fn ranges(params: &Params<'_>, name: &str) -> Result<Option<Vec<String>>, Refusal> {
+    let Some(list) = params.strings(name)? else { return Ok(None) };
+    if let Some(wrong) = list.iter().find(|text| network(text).is_none()) {
+        return Err(invalid(format!("invalid CIDR or IP address in {name}: {wrong}")));
+    }
+    if list.len() > ITEMS_MAX {
+        Err(invalid(format!("{name} has more than {ITEMS_MAX} items")))
+    } else {
+        Ok(Some(list))
+    }
+}
+
+fn invalid(text: String) -> Refusal {
+    Refusal::MalformedAs500(text.into())
+}

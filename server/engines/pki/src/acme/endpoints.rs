@@ -1,0 +1,83 @@
+//! The endpoints of ACME: those of operators, then those of clients.
+
+use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Handler, RunsOn, Safeguard};
+use keyward_policy::Operation;
+
+use super::{binding, config, handle, management};
+use crate::KIND;
+
+const ACCOUNT: &str = "acme account";
+const BINDING: &str = "acme binding key";
+
+pub(crate) const ENDPOINTS: &[Endpoint] = &[
+    Endpoint { handler: Handler::Sync(config::read), ..reads("pki.acme.config.read", config::PATH, config::OBJECT) },
+    Endpoint {
+        effect: Effect::Widens(Safeguard::Approval),
+        handler: Handler::Async(|context, _| Box::pin(config::write(context))),
+        ..writes("pki.acme.config.write", config::PATH, config::OBJECT)
+    },
+    Endpoint {
+        verbs: &[Operation::List],
+        handler: Handler::Sync(binding::list),
+        ..reads("pki.acme.eab.list", "eab/", BINDING)
+    },
+    Endpoint {
+        verbs: &[Operation::Delete],
+        handler: Handler::Async(|context, id| Box::pin(binding::delete(context, id))),
+        ..writes("pki.acme.eab.delete", "eab/*", BINDING)
+    },
+    Endpoint {
+        verbs: &[Operation::List],
+        handler: Handler::Sync(management::list),
+        ..reads("pki.acme.accounts.list", management::ACCOUNTS_ROUTE, ACCOUNT)
+    },
+    Endpoint {
+        handler: Handler::Sync(management::read),
+        ..reads("pki.acme.account.read", "acme/mgmt/account/keyid/*", ACCOUNT)
+    },
+    Endpoint {
+        handler: Handler::Async(|context, id| Box::pin(management::write(context, id))),
+        ..writes("pki.acme.account.write", "acme/mgmt/account/keyid/*", ACCOUNT)
+    },
+    new_binding("acme/new-eab"),
+    new_binding("roles/*/acme/new-eab"),
+    new_binding("issuer/*/acme/new-eab"),
+    new_binding("issuer/*/roles/*/acme/new-eab"),
+    protocol("acme/**"),
+    protocol("roles/*/acme/**"),
+    protocol("issuer/*/acme/**"),
+    protocol("issuer/*/roles/*/acme/**"),
+];
+
+const fn reads(name: &'static str, pattern: &'static str, object: &'static str) -> Endpoint {
+    Endpoint { name, pattern, audit: AuditSpec { engine: KIND, ..AuditSpec::system(object) }, ..Endpoint::READ }
+}
+
+const fn writes(name: &'static str, pattern: &'static str, object: &'static str) -> Endpoint {
+    let audit = AuditSpec { engine: KIND, ..AuditSpec::config(object) };
+    Endpoint { name, pattern, audit, effect: Effect::Neutral, ..Endpoint::WRITE }
+}
+
+const fn new_binding(pattern: &'static str) -> Endpoint {
+    Endpoint {
+        verb: "create",
+        handler: Handler::Async(|context, _| Box::pin(binding::create(context))),
+        ..writes("pki.acme.eab.create", pattern, BINDING)
+    }
+}
+
+/// A GET, too, needs the leader, which has the nonces.
+const fn protocol(pattern: &'static str) -> Endpoint {
+    Endpoint {
+        name: "pki.acme",
+        pattern,
+        verbs: &[Operation::Read, Operation::Update],
+        runs_on: RunsOn::Leader,
+        writes: true,
+        effect: Effect::Neutral,
+        verb: "request",
+        audit: AuditSpec { engine: KIND, action: "acme", ..AuditSpec::config(ACCOUNT) },
+        handler: Handler::Async(|context, route| Box::pin(handle(context, route))),
+        ..Endpoint::PUBLISHED
+    }
+}

@@ -1,0 +1,105 @@
+//! Removes expired orders and unused accounts.
+
+use std::cell::RefCell;
+use std::time::Duration;
+
+use keyward_core::audit::record::AuditContext;
+use keyward_core::error::Refusal;
+use keyward_core::runtime::due::{Due, TenantRows};
+use keyward_core::runtime::job::{Job, RunsOn, repeat};
+use keyward_core::runtime::worker::Worker;
+use keyward_core::tables::mounts::{self, Mount};
+use keyward_model::{Id, SecretBytes, Table};
+use keyward_state::Draft;
+use keyward_state::draft::open;
+use keyward_state::error::storage;
+
+use super::account::{Account, FOLDER};
+use super::order::Order;
+use crate::{KIND, rows};
+
+const NAME: &str = "expired acme orders";
+const INTERVAL: Duration = Duration::from_secs(3600);
+/// The rows that are read before other requests of the thread get a turn.
+const PAGE_ROWS: usize = 64;
+
+pub(crate) const JOB: Job = Job {
+    name: NAME,
+    run: |worker, stop| Box::pin(repeat(worker, stop, NAME, (RunsOn::Leader, INTERVAL), remove_expired)),
+};
+
+/// Removes the expired orders and accounts of all mounts.
+///
+/// # Errors
+/// The last failure of a mount, after all others were tried.
+pub async fn remove_expired(worker: &Worker) -> Result<(), Refusal> {
+    let mut result = Ok(());
+    for mount in worker.tables()?.mounts.iter().filter(|mount| mount.kind == KIND && mount.closed.is_none()) {
+        result = sweep_mount(worker, mount).await.and(result);
+    }
+    result
+}
+
+pub(crate) fn next_due(rows: &TenantRows<'_>, mount: Id) -> Due {
+    let any = rows.while_any(Table::Entries, &rows.keys.names().folder(mount, FOLDER.as_bytes()).0)?;
+    Ok(any.map(|_| rows.every(INTERVAL.as_secs().cast_signed())))
+}
+
+/// Reads the rows of a folder that follow `after`, and moves that on; to `None` at the end.
+pub(super) fn page(
+    worker: &Worker,
+    mount: Id,
+    folder: &str,
+    after: &mut Option<Vec<u8>>,
+    limit: usize,
+) -> Result<Vec<SecretBytes>, Refusal> {
+    let keys = worker.app.barrier.keyring()?;
+    let folder = keys.names().folder(mount, folder.as_bytes());
+    let found = worker.reader().children(Table::Entries, &folder.0, after.as_deref(), limit).map_err(storage)?;
+    *after = found.get(limit - 1).map(|last| last.key.clone());
+    found.iter().map(|row| Ok(open(&keys, Table::Entries, row)?.body)).collect()
+}
+
+async fn sweep_mount(worker: &Worker, mount: &Mount) -> Result<(), Refusal> {
+    let mut after = None;
+    loop {
+        for body in page(worker, mount.id, FOLDER, &mut after, PAGE_ROWS)? {
+            sweep_account(worker, mount, &rows::decode(&body)?).await?;
+        }
+        if after.is_none() {
+            return Ok(());
+        }
+    }
+}
+
+/// An account is always kept longer than its orders.
+async fn sweep_account(worker: &Worker, mount: &Mount, account: &Account) -> Result<(), Refusal> {
+    let (now_s, mut after) = (worker.app.barrier.now().seconds(), None);
+    loop {
+        let found = page(worker, mount.id, &Order::folder(account), &mut after, PAGE_ROWS)?;
+        let mut orders = found.iter().map(rows::decode).collect::<Result<Vec<Order>, _>>()?;
+        orders.retain(|order| order.kept_until_s() < now_s);
+        let is_unused = |account: &Account| after.is_none() && account.kept_until_s < now_s;
+        let decide = |draft: &mut Draft<'_>| {
+            mounts::ensure_unchanged(draft, mount)?;
+            for order in &orders {
+                rows::remove(draft, mount.id, &Order::path(account, &order.id))?;
+            }
+            if let Some(unused) = rows::get::<Account>(draft, mount.id, &Account::path(&account.id))?.filter(is_unused)
+            {
+                rows::remove(draft, mount.id, &unused.key_path())?;
+                rows::remove(draft, mount.id, &Account::path(&unused.id))?;
+            }
+            Ok(())
+        };
+        if !orders.is_empty() || is_unused(account) {
+            let audit =
+                AuditContext { engine: Some(KIND), object: Some(NAME), ..mounts::background_audit_context(worker) };
+            worker.write(&RefCell::new(audit), decide).await?;
+        }
+        tokio::task::yield_now().await;
+        if after.is_none() {
+            return Ok(());
+        }
+    }
+}
