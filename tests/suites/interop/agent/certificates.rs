@@ -1,0 +1,112 @@
+//! `keyward pki`, and certificates that the agent renews.
+
+use keyward_tests::prerequisite::{self, find_program};
+use keyward_tests::reservation::Port;
+use keyward_tests::server::{ROOT, Server};
+use keyward_tests::{guide, suite};
+use serde_json::json;
+
+use super::{BY_TOKEN, Process, WAIT_MAX, wait_until};
+
+/// Runs the opening of the guide. Returns the server, and a directory with its files and a token.
+fn start() -> Option<(Server, Process)> {
+    prerequisite::program("openssl")?;
+    let (server, process) = (Server::dev(), Process::with(&[("token", ROOT)]));
+    guide::run("certificates.md#start", &server, process.directory.path(), &[]);
+    Some((server, process))
+}
+
+fn template_of_guide() -> String {
+    let text = guide::section("guides/certificates.md#renew-with-the-agent");
+    text.split("```hcl\n").nth(1).unwrap().split("```").next().unwrap().replace("/etc/nginx/", "")
+}
+
+#[test]
+fn pki_init_replaces_nothing_and_completes_an_interrupted_run() {
+    let Some((server, process)) = start() else { return };
+    assert_eq!(process.mode("tls/web.example.internal.key"), 0o600);
+    let steps = "```console
+$ keyward patch pki/roles/example.internal ttl=1h
+$ keyward pki init example.internal
+kept the issuers …
+kept the role example.internal
+$ keyward read -format=json pki/roles/example.internal
+…\"ttl\": 3600,
+$ keyward pki issue localhost # exit code 2
+$ keyward pki issue a.b.example.internal -out=token # exit code 1
+$ keyward pki revoke tls/web.example.internal.crt
+revoked …
+$ keyward pki revoke 01:02 # exit code 2
+$ keyward pki init -mount=secret example.internal # exit code 1
+$ for at in own half; do keyward secrets enable -path=$at pki; done
+$ keyward write own/root/generate/internal common_name=own key_type=ec
+$ keyward pki init -mount=own example.internal
+kept the issuers …
+$ keyward write half/root/generate/internal common_name=half key_type=ec issuer_name=keyward-root not_after=2200-01-01T00:00:00Z
+$ keyward pki init -mount=half example.internal
+created the intermediate …
+$ keyward pki issue -mount=half a.b.example.internal -out=tls
+```";
+    let programs = keyward_tests::server::binary().parent().unwrap().display();
+    let export = format!("export PATH=\"{programs}:$PATH\" KEYWARD_ADDR={} KEYWARD_TOKEN={ROOT}", server.address);
+    guide::run_text("pki", steps, process.directory.path(), &export);
+    assert_eq!(server.client().list("pki/certs").json()["data"]["keys"].as_array().unwrap().len(), 3);
+}
+
+#[test]
+fn a_restart_keeps_the_certificate_unless_it_is_revoked() {
+    let Some((server, mut agent)) = start() else { return };
+    let template =
+        template_of_guide().replace("\"nginx\", \"-s\", \"reload\"", "\"true\"").replace(".Key", ".Data.Key");
+    let mut files = Vec::new();
+    for run in 0..3 {
+        agent = agent.agent(&server.address, &format!("exit_after_auth = true\n{BY_TOKEN}\n{template}"));
+        agent.expect_exit(0);
+        files.push(agent.read("web.pem"));
+        if run == 1 {
+            let leaf = files[1].split_inclusive("-----END CERTIFICATE-----").next();
+            server.client().post("pki/revoke", &json!({ "certificate": leaf })).expect(200);
+        }
+    }
+    assert!(files[0].contains("PRIVATE KEY") && files[0] == files[1] && files[1] != files[2]);
+}
+
+#[test]
+fn nginx_serves_a_certificate_that_the_agent_renews() {
+    let program = find_program("nginx").or_else(|_| find_program("/usr/sbin/nginx"));
+    let (Some(program), Some((server, agent))) = (prerequisite::require("nginx", program), start()) else { return };
+    let (port, mut nginx) = (Port::reserve(), Process::with(&[]));
+    let (address, prefix) = (port.address().to_string(), nginx.path("").display().to_string());
+    let reload = format!("{program:?}, \"-e\", \"stderr\", \"-c\", \"nginx.conf\", \"-p\", {prefix:?}");
+    let template = template_of_guide().replace("\"nginx\"", &reload).replace("ttl=72h", "ttl=3s");
+    let with_secret = r#"template {
+      destination = "serial"
+      contents = "{{ (secret \"pki/issue/example.internal\" \"common_name=example.internal\" \"ttl=3s\").Data.serial_number }}"
+    }"#;
+    let folders = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"].map(|name| format!("{name}_temp_path {name};"));
+    let (folders, pem) = (folders.concat(), agent.path("web.pem"));
+    let config = format!(
+        "daemon off; pid nginx.pid; events {{}} http {{ access_log off; {folders}
+           server {{ listen {address} ssl; ssl_certificate {pem:?}; ssl_certificate_key {pem:?}; }} }}"
+    );
+    nginx.write("nginx.conf", &config);
+    let agent = agent.agent(&server.address, &format!("{BY_TOKEN}\n{template}\n{with_secret}"));
+    agent.wait("web.pem", "PRIVATE KEY");
+    agent.wait("serial", ":");
+    let serial = agent.read("serial");
+    nginx.start(&program, &["-e", "stderr", "-c", "nginx.conf", "-p", &prefix]);
+    let served = || {
+        let check =
+            "s_client -CAfile tls/ca.crt -verify_return_error -no_check_time -verify_hostname web.example.internal";
+        let arguments: Vec<&str> = check.split(' ').chain(["-connect", address.as_str()]).collect();
+        let output = agent.command("openssl".as_ref(), &arguments).output().ok().filter(|it| it.status.success())?;
+        String::from_utf8_lossy(&output.stdout).split("CERTIFICATE-----").nth(1).map(str::to_owned)
+    };
+    let first = suite::try_wait(WAIT_MAX, served).map(|found| found.0);
+    let second = suite::try_wait(WAIT_MAX, || served().filter(|found| Some(found) != first.as_ref()));
+    // Killing the master would leave its worker running.
+    nginx.signal("-TERM");
+    nginx.expect_exit(0);
+    assert!(first.is_some() && second.is_some(), "{}\n{}", agent.read("log"), nginx.read("log"));
+    wait_until("a second certificate from `secret`", || agent.read("serial") != serial);
+}
