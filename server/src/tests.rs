@@ -1,6 +1,7 @@
 //! Tests of the feature crates that need a running node, which only this crate can start.
 
 mod access_requests;
+mod acme;
 mod audit_devices;
 mod auth;
 mod authzen;

@@ -275,7 +275,7 @@ it('shares a secret by a link that only its button uses up', async () => {
   assert.match(await guest.refused('Open it'), /already opened/);
 });
 
-it('adds an egress rule, a transit key and a tenant', async () => {
+it('adds an egress rule, a transit key, a certificate and a tenant', async () => {
   await admin.follow('Continue');
   await fill('Allow a destination', { url: 'https://api.example.com/v1' });
   await inspect('egress-new');
@@ -290,6 +290,26 @@ it('adds an egress rule, a transit key and a tenant', async () => {
   await fill('Encrypt', { plaintext: 'card' });
   await admin.press('Encrypt');
   assert.equal((await root.post('transit/decrypt/orders', { ciphertext: await shown(admin, 'Ciphertext') })).data.plaintext, btoa('card'));
+
+  await addEngine('pki');
+  await fill('New root', { common_name: 'Example Root', not_after: '2100-01-01T00:00:00Z' });
+  await admin.press('New root');
+  await admin.follow('Continue');
+  await inspect('pki-issuers');
+  await admin.open('objects?kind=pki-role&mount=pki');
+  await fill('New role', { name: 'web', allowed_domains: 'example.test' });
+  await admin.submit('Create');
+  await fill('Edit', { ttl: '1h' });
+  await admin.submit('Save');
+  assert.deepEqual((await root.get('pki/roles/web')).data.allowed_domains, ['example.test']);
+  await fill('Issue', { common_name: 'localhost' });
+  await admin.press('Issue');
+  const serial = await shown(admin, 'Serial number');
+  await admin.open(`object?kind=pki-certificate&mount=pki&name=${serial}`);
+  await inspect('pki-certificate');
+  await fill('Revoke', {});
+  await admin.submit('Revoke');
+  assert.ok((await root.get(`pki/cert/${serial}`)).data.revocation_time > 0);
 
   await admin.open('tenants');
   await fill('New tenant', { name: 'bank', secrets_max: '100' });

@@ -4,6 +4,7 @@
 
 #![expect(clippy::unwrap_used, clippy::expect_used, reason = "targets fail by panicking")]
 
+mod acme;
 mod agent;
 mod audit_dump;
 mod audit_record;
@@ -120,6 +121,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "ticket", run: ticket, corpus: tickets },
     Target { name: "remote_answer", run: remote_answer, corpus: remote_answers },
     Target { name: "template", run: template, corpus: template_texts },
+    Target { name: "acme", run: keyward_pki::acme::fuzz, corpus: acme::corpus },
     Target { name: "dotenv", run: dotenv::dotenv, corpus: dotenv::corpus },
     Target { name: "yaml", run: yaml, corpus: yaml::corpus },
     Target { name: "yaml_edit", run: yaml_edit, corpus: yaml::corpus },

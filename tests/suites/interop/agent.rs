@@ -1,5 +1,6 @@
 //! Tests `keyward agent` against a real server and compares it with HashiCorp's agent.
 
+mod certificates;
 mod functions;
 mod injector;
 mod leases;

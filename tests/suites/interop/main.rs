@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "tests fail by panicking")]
 #![expect(clippy::print_stderr, reason = "tests print their measurements")]
 
+mod acme;
 mod agent;
 mod aws_credentials;
 mod cerbos;

@@ -166,6 +166,18 @@ fn a_hook_is_held_if_values_can_reach_more_receivers() {
 }
 
 #[test]
+fn opening_acme_is_held_and_closing_it_is_not() {
+    with_team(async |team, address| {
+        team.passes("POST", "sys/mounts/pki", &json!({ "type": "pki" })).await;
+        team.passes("POST", "pki/config/cluster", &json!({ "path": format!("http://{address}/v1/pki") })).await;
+        team.require(1).await;
+        let summary = "let ACME clients get certificates from pki/";
+        team.needs_approval("POST", "pki/config/acme", &json!({ "enabled": true }), summary).await;
+        team.passes("POST", "pki/config/acme", &json!({ "enabled": false })).await;
+    });
+}
+
+#[test]
 fn a_tuning_is_held_if_it_widens_access() {
     with_team(async |team, _| {
         team.require(1).await;
