@@ -13,19 +13,13 @@ DIRECTORY = ACME + "directory"
 
 
 def run(command, **variables):
-    return subprocess.check_output(
-        shlex.split(command), env=os.environ | variables, text=True
-    )
+    return subprocess.check_output(shlex.split(command), env=os.environ | variables, text=True)
 
 
 def verified_serial(path, name):
     Path("ca.pem").write_text(admin("GET", "issuer/default")["ca_chain"][-1])
-    run(
-        f"openssl verify -CAfile ca.pem -untrusted {path} -purpose sslserver -verify_hostname {name} {path}"
-    )
-    return bytes.fromhex(
-        run(f"openssl x509 -noout -serial -in {path}").split("=")[1]
-    ).hex(":")
+    run(f"openssl verify -CAfile ca.pem -untrusted {path} -purpose sslserver -verify_hostname {name} {path}")
+    return bytes.fromhex(run(f"openssl x509 -noout -serial -in {path}").split("=")[1]).hex(":")
 
 
 def is_revoked(serial):
@@ -43,46 +37,29 @@ def certbot():
     first = verified_serial(f"{live}/fullchain.pem", "web.example.test")
     run(f"{base} renew --force-renewal --no-random-sleep-on-renew")
     second = verified_serial(f"{live}/fullchain.pem", "web.example.test")
-    run(
-        f"{base} revoke --cert-path {live}/cert.pem --key-path {live}/privkey.pem --no-delete-after-revoke"
-    )
+    run(f"{base} revoke --cert-path {live}/cert.pem --key-path {live}/privkey.pem --no-delete-after-revoke")
     assert is_revoked(second) and not is_revoked(first)
 
 
 def lego():
     Path("hook").write_text('#!/bin/sh\necho "$3" >>"${2%.}"\n')
     Path("hook").chmod(0o700)
-    base = (
-        f"lego --server {DIRECTORY} -a -m ann@example.test --dns.resolvers {RESOLVER}"
-    )
+    base = f"lego --server {DIRECTORY} -a -m ann@example.test --dns.resolvers {RESOLVER}"
     for flags, file in [
         (f"-d www.example.test --http --http.port {HOST}:80", "www"),
         ("-d *.example.test --dns exec --dns.disable-cp", "_"),
     ]:
         serials = []
         for command in ["run", "renew --days 999 --no-random-sleep"]:
-            run(
-                f"{base} {flags} {command}",
-                EXEC_PATH="./hook",
-                EXEC_POLLING_INTERVAL="0",
-            )
-            serials.append(
-                verified_serial(
-                    f".lego/certificates/{file}.example.test.crt", "www.example.test"
-                )
-            )
+            run(f"{base} {flags} {command}", EXEC_PATH="./hook", EXEC_POLLING_INTERVAL="0")
+            serials.append(verified_serial(f".lego/certificates/{file}.example.test.crt", "www.example.test"))
         run(f"{base} {flags} revoke")
         assert [is_revoked(serial) for serial in serials] == [False, True]
 
 
 def caddy():
     challenges = {"bind_host": HOST, "tls-alpn": {"disabled": True}}
-    issuer = {
-        "module": "acme",
-        "ca": DIRECTORY,
-        "test_ca": DIRECTORY,
-        "email": "ann@example.test",
-    }
+    issuer = {"module": "acme", "ca": DIRECTORY, "test_ca": DIRECTORY, "email": "ann@example.test"}
     policy = {
         "issuers": [issuer | {"challenges": challenges}],
         "renewal_window_ratio": 1,
@@ -93,21 +70,13 @@ def caddy():
         "automation": {"policies": [policy], "renew_interval": "1s"},
         "disable_ocsp_stapling": True,
     }
-    config = {
-        "admin": {"disabled": True},
-        "storage": {"module": "file_system", "root": "data"},
-        "apps": {"tls": tls},
-    }
+    config = {"admin": {"disabled": True}, "storage": {"module": "file_system", "root": "data"}, "apps": {"tls": tls}}
     Path("caddy.json").write_text(json.dumps(config))
     chains = set()
 
     def has_renewed():
-        texts = [
-            path.read_text() for path in Path("data/certificates").glob("*/*/*.crt")
-        ]
-        chains.update(
-            text for text in texts if text.endswith("-----END CERTIFICATE-----\n")
-        )
+        texts = [path.read_text() for path in Path("data/certificates").glob("*/*/*.crt")]
+        chains.update(text for text in texts if text.endswith("-----END CERTIFICATE-----\n"))
         return len(chains) > 1
 
     with subprocess.Popen(["caddy", "run", "--config", "caddy.json"]) as process:

@@ -45,10 +45,7 @@ def jws(header, payload, sign):
 
 
 def refused(response, kind):
-    assert response.json.get("type") == f"urn:ietf:params:acme:error:{kind}", (
-        response.status,
-        response.text,
-    )
+    assert response.json.get("type") == f"urn:ietf:params:acme:error:{kind}", (response.status, response.text)
     assert response.headers["Content-Type"] == "application/problem+json"
     assert response.headers["Replay-Nonce"] or "shared" in sys.argv
 
@@ -56,46 +53,25 @@ def refused(response, kind):
 def csr(names, key=None, subject=""):
     names = [x509.DNSName(name) if isinstance(name, str) else name for name in names]
     builder = x509.CertificateSigningRequestBuilder(
-        x509.Name.from_rfc4514_string(subject)
+        x509.Name.from_rfc4514_string(subject) if subject else x509.Name([])
     )
     builder = builder.add_extension(x509.SubjectAlternativeName(names), critical=False)
-    return {
-        "csr": b64(
-            builder.sign(key or Client().key, hashes.SHA256()).public_bytes(
-                Encoding.DER
-            )
-        )
-    }
+    return {"csr": b64(builder.sign(key or Client().key, hashes.SHA256()).public_bytes(Encoding.DER))}
 
 
 class Client:
     def __init__(self, base=ACME):
-        self.base, self.kid, self.key = (
-            base,
-            None,
-            ec.generate_private_key(ec.SECP256R1()),
-        )
+        self.base, self.kid, self.key = (base, None, ec.generate_private_key(ec.SECP256R1()))
         point = self.key.public_key().public_numbers()
-        self.jwk = {
-            "crv": "P-256",
-            "kty": "EC",
-            "x": b64(point.x.to_bytes(32)),
-            "y": b64(point.y.to_bytes(32)),
-        }
+        self.jwk = {"crv": "P-256", "kty": "EC", "x": b64(point.x.to_bytes(32)), "y": b64(point.y.to_bytes(32))}
 
     def sign(self, message):
-        r, s = utils.decode_dss_signature(
-            self.key.sign(message, ec.ECDSA(hashes.SHA256()))
-        )
+        r, s = utils.decode_dss_signature(self.key.sign(message, ec.ECDSA(hashes.SHA256())))
         return r.to_bytes(32) + s.to_bytes(32)
 
     def post(self, target, payload=b"", **changes):
         url = target if "://" in target else self.base + target
-        header = {
-            "alg": "ES256",
-            "url": url,
-            "nonce": send("HEAD", ACME + "new-nonce").headers["Replay-Nonce"],
-        }
+        header = {"alg": "ES256", "url": url, "nonce": send("HEAD", ACME + "new-nonce").headers["Replay-Nonce"]}
         header |= {"kid": self.kid} if self.kid else {"jwk": self.jwk}
         self.last = jws(header | changes, payload, self.sign)
         return send("POST", url, self.last, {"Content-Type": "application/jose+json"})
@@ -103,9 +79,7 @@ class Client:
     def bound(self, key):
         header = {"alg": "HS256", "kid": key["id"], "url": self.base + "new-account"}
         secret = base64.urlsafe_b64decode(key["key"] + "=")
-        proof = jws(
-            header, self.jwk, lambda message: hmac.digest(secret, message, "sha256")
-        )
+        proof = jws(header, self.jwk, lambda message: hmac.digest(secret, message, "sha256"))
         return self.post("new-account", {"externalAccountBinding": proof})
 
     def register(self):
@@ -115,24 +89,14 @@ class Client:
         return self
 
     def order(self, *names, kind="dns"):
-        return self.post(
-            "new-order",
-            {"identifiers": [{"type": kind, "value": name} for name in names]},
-        )
+        return self.post("new-order", {"identifiers": [{"type": kind, "value": name} for name in names]})
 
     def prove(self, url, kind="http-01", redirect=None):
         """Returns the authorization once it is final."""
         found = self.post(url).json
         (challenge,) = (one for one in found["challenges"] if one["type"] == kind)
-        proof = (
-            challenge["token"]
-            + "."
-            + sha256(json.dumps(self.jwk, separators=(",", ":")))
-        )
-        PAGES["/.well-known/acme-challenge/" + challenge["token"]], PAGES["/moved"] = (
-            redirect or proof,
-            proof,
-        )
+        proof = challenge["token"] + "." + sha256(json.dumps(self.jwk, separators=(",", ":")))
+        PAGES["/.well-known/acme-challenge/" + challenge["token"]], PAGES["/moved"] = (redirect or proof, proof)
         name = "_acme-challenge." + found["identifier"]["value"]
         # So many records need TCP.
         Path(ALIASES.get(name, name)).write_text("other-record " * 30 + sha256(proof))
@@ -143,28 +107,16 @@ class Client:
     def finalize(self, order, request):
         response = self.post(order["finalize"], request)
         assert response.json.get("status") == "valid", response.text
-        return x509.load_pem_x509_certificate(
-            self.post(response.json["certificate"]).text.encode()
-        )
+        return x509.load_pem_x509_certificate(self.post(response.json["certificate"]).text.encode())
 
     def revoke(self, certificate, **more):
-        return self.post(
-            "revoke-cert",
-            {"certificate": b64(certificate.public_bytes(Encoding.DER)), **more},
-        )
+        return self.post("revoke-cert", {"certificate": b64(certificate.public_bytes(Encoding.DER)), **more})
 
 
 def shared():
-    ann, bob, names = (
-        Client().register(),
-        Client().register(),
-        ["a.example.test", "*.b.example.test"],
-    )
+    ann, bob, names = (Client().register(), Client().register(), ["a.example.test", "*.b.example.test"])
     refused(send("POST", ACME + "new-account", ann.last), "badNonce")
-    refused(
-        Client().post("new-account", {"onlyReturnExisting": True}),
-        "accountDoesNotExist",
-    )
+    refused(Client().post("new-account", {"onlyReturnExisting": True}), "accountDoesNotExist")
     refused(ann.post("orders", url=ACME + "new-order"), "unauthorized")
     refused(ann.order("a.other.test"), "rejectedIdentifier")
     refused(ann.order(HOST, kind="ip"), "rejectedIdentifier")
@@ -182,12 +134,8 @@ def shared():
     issued = ann.finalize(order, csr(names, subject="CN=a.example.test,O=admins"))
     assert issued.subject.rfc4514_string() == "CN=a.example.test"
     extension = issued.extensions.get_extension_for_class
-    assert {name.value for name in extension(x509.SubjectAlternativeName).value} == set(
-        names
-    )
-    assert list(extension(x509.ExtendedKeyUsage).value) == [
-        x509.ExtendedKeyUsageOID.SERVER_AUTH
-    ]
+    assert {name.value for name in extension(x509.SubjectAlternativeName).value} == set(names)
+    assert list(extension(x509.ExtendedKeyUsage).value) == [x509.ExtendedKeyUsageOID.SERVER_AUTH]
     refused(ann.post(order["finalize"], csr(names)), "orderNotReady")
     assert bob.revoke(issued).status >= 400 and Client().revoke(issued).status >= 400
     assert ann.revoke(issued).status == 200
@@ -200,10 +148,7 @@ def shared():
     admin("POST", "config/acme", eab_policy="always-required")
     refused(bob.order(*names), "externalAccountRequired")
     refused(Client().post("new-account", {}), "externalAccountRequired")
-    key, elsewhere = (
-        admin("POST", "acme/new-eab"),
-        admin("POST", "issuer/default/acme/new-eab"),
-    )
+    key, elsewhere = (admin("POST", "acme/new-eab"), admin("POST", "issuer/default/acme/new-eab"))
     assert key["id"] in admin("LIST", "eab")["keys"]
     assert Client().bound(key | {"key": elsewhere["key"]}).status >= 400
     refused(Client().bound(elsewhere), "unauthorized")
@@ -222,43 +167,21 @@ def accounts():
     refused(ann.post(ann.kid, {"contact": ["x" * 70_000]}), "malformed")
     refused(ann.post(ACME.replace("acme/", "issuer/default/acme/orders")), "malformed")
     for closed in ["roles/example.test", "issuer/keyward-root"]:
-        refused(
-            send("GET", ACME.replace("acme/", f"{closed}/acme/directory")),
-            "serverInternal",
-        )
-    for name in [
-        "127.1",
-        "a.example.test:81",
-        "a/b.example.test",
-        "a*.example.test",
-        "",
-    ]:
+        refused(send("GET", ACME.replace("acme/", f"{closed}/acme/directory")), "serverInternal")
+    for name in ["127.1", "a.example.test:81", "a/b.example.test", "a*.example.test", ""]:
         refused(ann.order(name), "malformed")
     for other, status in [(bob, 409), (new, 200)]:
         header = {"alg": "ES256", "jwk": other.jwk, "url": ACME + "key-change"}
-        assert (
-            ann.post(
-                "key-change",
-                jws(header, {"account": ann.kid, "oldKey": ann.jwk}, other.sign),
-            ).status
-            == status
-        )
+        assert ann.post("key-change", jws(header, {"account": ann.kid, "oldKey": ann.jwk}, other.sign)).status == status
     refused(ann.post("orders"), "malformed")
-    assert (
-        new.post("new-account", {"onlyReturnExisting": True}).headers["Location"]
-        == ann.kid
-    )
+    assert new.post("new-account", {"onlyReturnExisting": True}).headers["Location"] == ann.kid
 
 
 def challenges():
-    ann = Client(
-        ACME.replace("acme/", "issuer/default/roles/example.test_acme/acme/")
-    ).register()
+    ann = Client(ACME.replace("acme/", "issuer/default/roles/example.test_acme/acme/")).register()
 
     def status(**how):
-        return ann.prove(ann.order("a.example.test").json["authorizations"][0], **how)[
-            "status"
-        ]
+        return ann.prove(ann.order("a.example.test").json["authorizations"][0], **how)["status"]
 
     pair, context = (
         admin("POST", "issue/example.test", common_name="example.test"),
@@ -274,30 +197,19 @@ def challenges():
     assert status(redirect="http://b.example.test:81/moved") == "invalid"
     ALIASES["_acme-challenge.a.example.test"] = "delegated.example.test"
     assert status(kind="dns-01") == "valid"
-    unanswered = ann.post(ann.order("a.example.test").json["authorizations"][0]).json[
-        "challenges"
-    ][0]
+    unanswered = ann.post(ann.order("a.example.test").json["authorizations"][0]).json["challenges"][0]
     failed = ann.post(unanswered["url"], {})
     assert "error" in failed.json and "private page" not in failed.text, failed.text
 
     admin("POST", "config/acme", default_directory_policy="sign-verbatim", max_ttl="1h")
-    bob, eve, address = (
-        Client().register(),
-        Client().register(),
-        x509.IPAddress(ipaddress.ip_address(HOST)),
-    )
+    bob, eve, address = (Client().register(), Client().register(), x509.IPAddress(ipaddress.ip_address(HOST)))
     order = bob.order(HOST, kind="ip").json
     bob.prove(order["authorizations"][0])
-    for other in [
-        x509.UniformResourceIdentifier("spiffe://example.test/a"),
-        x509.RFC822Name("a@example.test"),
-    ]:
+    for other in [x509.UniformResourceIdentifier("spiffe://example.test/a"), x509.RFC822Name("a@example.test")]:
         refused(bob.post(order["finalize"], csr([address, other])), "badCSR")
     issued = bob.finalize(order, csr([address]))
     assert (issued.not_valid_after - issued.not_valid_before).total_seconds() == 3630
-    assert not issued.extensions.get_extension_for_class(
-        x509.KeyUsage
-    ).value.key_encipherment
+    assert not issued.extensions.get_extension_for_class(x509.KeyUsage).value.key_encipherment
     refused(bob.revoke(issued, reason=2), "badRevocationReason")
     order = eve.order(HOST, kind="ip").json
     refused(eve.revoke(issued), "unauthorized")

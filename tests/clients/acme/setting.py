@@ -24,12 +24,7 @@ A, CNAME, TXT = 1, 5, 16
 def send(method, url, body=None, headers=None):
     assert url.startswith(ADDRESS + "/"), url
     connection = http.client.HTTPConnection(ADDRESS.removeprefix("http://"))
-    connection.request(
-        method,
-        url.removeprefix(ADDRESS),
-        None if body is None else json.dumps(body),
-        headers or {},
-    )
+    connection.request(method, url.removeprefix(ADDRESS), None if body is None else json.dumps(body), headers or {})
     response = connection.getresponse()
     response.text = response.read().decode()
     response.json = json.loads(response.text) if response.text.startswith("{") else {}
@@ -38,12 +33,7 @@ def send(method, url, body=None, headers=None):
 
 
 def admin(method, path, **body):
-    response = send(
-        method,
-        f"{ADDRESS}/v1/pki/{path}",
-        body or None,
-        {"X-Vault-Token": os.environ["VAULT_TOKEN"]},
-    )
+    response = send(method, f"{ADDRESS}/v1/pki/{path}", body or None, {"X-Vault-Token": os.environ["VAULT_TOKEN"]})
     assert response.status < 300, (path, response.text)
     return response.json.get("data")
 
@@ -67,28 +57,14 @@ def answer(query, bytes_max):
         at += 1 + query[at]
     name, kind, records = ".".join(labels), query[at + 2], []
     if name in ALIASES:
-        kind, records = (
-            CNAME,
-            [b"".join(counted(label) for label in [*ALIASES[name].split("."), ""])],
-        )
+        kind, records = (CNAME, [b"".join(counted(label) for label in [*ALIASES[name].split("."), ""])])
     elif kind == A:
         records = [socket.inet_aton(HOST)]
     elif kind == TXT and Path(name).is_file():
         records = [counted(text) for text in Path(name).read_text().split()]
-    answers = b"".join(
-        struct.pack(">HHHIH", 0xC00C, kind, 1, 0, len(data)) + data for data in records
-    )
-    flags, count, answers = (
-        (0x8380, 0, b"")
-        if len(answers) > bytes_max
-        else (0x8180, len(records), answers)
-    )
-    return (
-        query[:2]
-        + struct.pack(">5H", flags, 1, count, 0, 0)
-        + query[12 : at + 5]
-        + answers
-    )
+    answers = b"".join(struct.pack(">HHHIH", 0xC00C, kind, 1, 0, len(data)) + data for data in records)
+    flags, count, answers = (0x8380, 0, b"") if len(answers) > bytes_max else (0x8180, len(records), answers)
+    return query[:2] + struct.pack(">5H", flags, 1, count, 0, 0) + query[12 : at + 5] + answers
 
 
 def counted(text):
@@ -110,10 +86,5 @@ def start():
     socketserver.TCPServer.allow_reuse_address = True
     serve(socketserver.UDPServer((HOST, 1053), OverUdp))
     serve(socketserver.ThreadingTCPServer((HOST, 1053), OverTcp))
-    admin(
-        "POST",
-        "config/acme",
-        dns_resolver=RESOLVER,
-        challenge_permitted_ip_ranges=[HOST],
-    )
+    admin("POST", "config/acme", dns_resolver=RESOLVER, challenge_permitted_ip_ranges=[HOST])
     admin("POST", "config/urls", ocsp_servers=[])

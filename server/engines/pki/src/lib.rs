@@ -3,6 +3,7 @@
 //! `authority` holds a mount's keys and issuers. Every certificate is made in `issuance`, which checks its finished
 //! names against a `role`. `x509` has the formats and the cryptography.
 
+pub mod acme;
 mod authority;
 mod bundle;
 mod ca;
@@ -24,6 +25,7 @@ use keyward_core::error::Refusal;
 use keyward_core::formats;
 use keyward_core::metrics::RouteFamily;
 use keyward_core::pipeline::endpoint::Engine;
+use keyward_core::runtime::due::earliest;
 
 pub use crate::certificates::{LEASES, accompanies_import, ocsp_serials, tidy_due};
 pub use crate::issuance::names_allowed_below;
@@ -45,11 +47,12 @@ pub static ENGINE: Engine = Engine {
         endpoints::ROLES,
         endpoints::CONFIG,
         certificates::ENDPOINTS,
+        acme::ENDPOINTS,
     ],
     certificates: Some(&certificates::DECLARATION),
     importers: certificates::IMPORTERS,
-    jobs: &[certificates::JOB],
-    next_due: Some(certificates::next_due),
+    jobs: &[certificates::JOB, acme::JOB],
+    next_due: Some(|rows, mount| earliest([certificates::next_due(rows, mount), acme::next_due(rows, mount)])),
     min_format: formats::PKI,
     ..Engine::SECRETS
 };

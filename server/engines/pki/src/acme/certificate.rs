@@ -3,20 +3,22 @@
 use std::collections::BTreeSet;
 
 use keyward_core::error::Refusal;
+use keyward_model::event::EventKind;
 use keyward_state::Draft;
 use keyward_wire::response::{ApiResponse, ResponseBody};
 use serde_json::Value;
 
 use super::account::{self, Account};
 use super::challenge::Status;
+use super::config::VERBATIM;
 use super::directory::Directory;
 use super::jws::Jws;
 use super::order::{Order, OrderCertificate};
 use super::problem::{Failure, Outcome};
 use super::{DAY_S, budget, decode};
 use crate::certificates::{self, NewCertificate, RevokeOutcome};
-use crate::issuance;
 use crate::x509::{Certificate, Csr, Names, colon_hex, to_pem};
+use crate::{KIND, issuance};
 
 /// The life of an account after the end of its last certificate.
 const ACCOUNT_GRACE_S: i64 = 365 * DAY_S;
@@ -45,12 +47,17 @@ pub(super) async fn finalize(directory: &Directory<'_>, signer: &Account, id: &s
         let mut account = signer.reload(directory, draft)?;
         order = ready(directory, Order::get(directory, draft, signer, id)?)?;
         order.certificate =
-            Some(OrderCertificate { serial: issued.serial.clone(), issuer: directory.issuer, not_after_s });
+            Some(OrderCertificate { serial: issued.serial.clone(), issuer: issued.issuer, not_after_s });
         (account.is_proven, account.kept_until_s) = (true, account.kept_until_s.max(not_after_s + ACCOUNT_GRACE_S));
         budget::charge(directory, draft, &mut account, new.der.len() + order.bytes(), not_after_s + REMOVAL_S)?;
         certificates::store(draft, directory.mount, &new)?;
         order.put(directory, draft, signer)
     };
+    let references = context.mount()?.references(&*context.keys()?, role.unwrap_or(VERBATIM), None);
+    context.update_audit(|audit| {
+        audit.set(EventKind::KeyUsed, "sign_certificate", KIND);
+        audit.set_secret(references);
+    });
     directory.write(("issue", &signer.id, &colon_hex(new.serial)), &mut decide).await?;
     Ok(order.response(directory, 200))
 }
@@ -105,6 +112,7 @@ pub(super) async fn revoke(directory: &Directory<'_>, jws: &Jws) -> Outcome {
         }
         RevokeOutcome::Expired => Err(Failure::malformed("the certificate has expired")),
     };
+    directory.context.update_audit(|audit| audit.progress.is_revocation = true);
     directory.write(("revoke_certificate", &account, &colon_hex(&certificate.serial)), &mut decide).await?;
     Ok(ApiResponse::empty(200))
 }
