@@ -23,6 +23,7 @@ pub mod grants;
 pub mod health;
 pub mod help;
 pub mod import;
+pub mod incidents;
 pub mod kv;
 pub mod leases;
 pub mod login_test;

@@ -1,0 +1,373 @@
+//! Incidents: `sys/incidents`. The server writes these same types, in the `data` of Vault's envelope.
+//!
+//! | request | body | response |
+//! |---|---|---|
+//! | `POST sys/incidents/plan`, `POST sys/incidents` | [`Open`] | [`Incident`] |
+//! | `GET sys/incidents` | | [`Page`] |
+//! | `GET sys/incidents/ID` | | [`Incident`] |
+//! | `POST sys/incidents/ID/` `retry`, `rotate`, `confirm`, `lift`, `close` | [`Step`] | [`Incident`] |
+//!
+//! Members are required, so that no other response reads as a clean incident. Times are RFC 3339, in UTC. Each
+//! `request_id` is that of audit records.
+
+use serde::{Deserialize, Serialize};
+
+use crate::reports::ExposureStatus;
+
+/// The start of the id of an incident.
+pub const ID_PREFIX: &str = "inc_";
+
+/// A request to open an incident, about either a principal or a secret.
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct Open {
+    /// A name, an accessor or a token.
+    pub principal: Option<crate::Hidden>,
+    /// A path with its mount.
+    pub secret: Option<String>,
+    /// The start of the period whose reads and changes count: a time, a date, or a duration before now.
+    pub since: Option<String>,
+    /// The cause, in words.
+    pub reason: Option<String>,
+    /// Whether the principal leaves, and nothing is known to have leaked.
+    pub offboard: bool,
+    /// With `offboard`: the person who takes over schedules and the credentials of services.
+    pub successor: Option<String>,
+    /// Disables the secret's current version instead of rotating it.
+    pub disable: bool,
+    /// States that a random value can replace the secret.
+    pub generate: bool,
+    /// The time for which the old value stays readable after the rotation.
+    pub overlap: Option<String>,
+    /// Accepts the [`Incident::lockouts`].
+    pub allow_lockout: bool,
+}
+
+/// The parameters of a later step.
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct Step {
+    /// The cause, in words.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
+    /// For `rotate`: secrets that a random value can replace. For `confirm`: those that are safe.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub secrets: Vec<String>,
+    /// For `rotate`: see [`Open::overlap`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub overlap: Option<String>,
+    /// For `close`: closes an incident that is not clean.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub force: bool,
+}
+
+/// An incident, or the plan for one.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Incident {
+    /// Its subject and state.
+    pub summary: Summary,
+    /// Whether anything is left to do.
+    pub verdict: Verdict,
+    /// The steps so far, oldest first.
+    pub timeline: Vec<Event>,
+    /// The things that the principal holds or made.
+    pub items: Vec<Item>,
+    /// The versions that it read, exposed ones first.
+    pub secrets: Vec<Secret>,
+    /// The numbers of secrets, including any that the list has no room for.
+    pub totals: Totals,
+    /// Its changes, for review.
+    pub changes: Vec<Change>,
+    /// For an incident about a secret: its readers and holders, as sentences.
+    pub users: Vec<String>,
+    /// The searches that find the principal's audit records.
+    pub audit_filters: Vec<AuditFilter>,
+    /// In a plan: the reasons why it needs [`Open::allow_lockout`].
+    pub lockouts: Vec<String>,
+    /// The reasons why the lists may be incomplete, as sentences.
+    pub gaps: Vec<String>,
+    /// Further remarks for a person.
+    pub notes: Vec<String>,
+}
+
+/// The subject and state of an incident.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Summary {
+    /// `inc_…`; empty in a plan.
+    pub id: String,
+    /// The kind of its target.
+    pub kind: Kind,
+    /// The principal's name, or the secret's path.
+    pub target: String,
+    /// The cause that was given.
+    pub reason: Option<String>,
+    /// The start of the period whose reads and changes count.
+    pub since: Option<String>,
+    /// The name of the caller who opened it.
+    pub opened_by: String,
+    /// The time of that.
+    pub opened_at: String,
+    /// `None` while it is open.
+    pub closed_at: Option<String>,
+    /// Whether the principal is blocked now. Closing does not change that.
+    pub blocked: bool,
+}
+
+/// The kind of an incident.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Kind {
+    /// The credentials of a principal have leaked.
+    Principal,
+    /// A principal leaves.
+    Offboarding,
+    /// A value has leaked.
+    Secret,
+}
+
+/// The result of an incident so far.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Verdict {
+    /// A credential or a value still works.
+    Exposed,
+    /// None is known to, but there are gaps.
+    Incomplete,
+    /// Nothing is exposed.
+    Clean,
+}
+
+/// An entry of the timeline.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Event {
+    /// The time.
+    pub at: String,
+    /// The caller's name.
+    pub by: String,
+    /// The step, in words.
+    pub text: String,
+    /// The request that took it.
+    pub request_id: String,
+}
+
+/// Something that the principal holds or made. Tokens of one name are one item.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Item {
+    /// A noun, such as `token`, `secret id` or `certificate`.
+    pub kind: String,
+    /// Its name.
+    pub name: String,
+    /// The number of things.
+    pub count: u64,
+    /// Its state.
+    pub state: ItemState,
+    /// Whether an application or another person may depend on it.
+    pub shared: bool,
+    /// The cause of its state.
+    pub detail: Option<String>,
+    /// The time until which it works, if it cannot be revoked.
+    pub expires: Option<String>,
+    /// The time at which the incident ended it.
+    pub ended_at: Option<String>,
+    /// The request that did so.
+    pub request_id: Option<String>,
+}
+
+/// The state of an [`Item`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ItemState {
+    /// It has not ended yet.
+    Pending,
+    /// The step was denied, or failed.
+    Refused,
+    /// It works until it expires.
+    Irrevocable,
+    /// It no longer works.
+    Ended,
+    /// It belongs to the successor.
+    HandedOver,
+}
+
+/// A version of a secret that is or was exposed.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Secret {
+    /// The path with its mount.
+    pub path: String,
+    /// The version, where there are versions.
+    pub version: Option<u64>,
+    /// The owning team.
+    pub owner: Option<String>,
+    /// The principal's reads.
+    pub reads: u64,
+    /// The last one.
+    pub last_read: Option<String>,
+    /// The state of the value, as in the exposure report.
+    pub exposure: ExposureStatus,
+    /// The next step.
+    pub state: SecretState,
+    /// The cause of that state.
+    pub detail: Option<String>,
+    /// The id of the incident's rotation.
+    pub rotation: Option<String>,
+    /// The time at which it was replaced, or confirmed as safe.
+    pub replaced_at: Option<String>,
+    /// The incident's last request about it; `None` if its owner replaced it.
+    pub request_id: Option<String>,
+}
+
+/// The state of a [`Secret`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum SecretState {
+    /// The step `rotate` can replace it.
+    Automatic,
+    /// A person must replace it, or confirm that it is safe.
+    NeedsOwner,
+    /// Its rotation is under way.
+    Rotating,
+    /// Its rotation was denied, or failed.
+    Refused,
+    /// Another value has replaced it.
+    Replaced,
+    /// The server cannot tell, and a person has stated that it is safe.
+    Confirmed,
+}
+
+/// Numbers of secrets, whatever their number of versions.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Totals {
+    /// Those that are still exposed.
+    pub exposed: u64,
+    /// Those among them that can be rotated automatically.
+    pub automatic: u64,
+    /// Those that are being rotated.
+    pub rotating: u64,
+    /// Those that need their owner.
+    pub needs_owner: u64,
+    /// The names of these owners.
+    pub owners: Vec<String>,
+}
+
+/// The principal's last change of one kind to an object.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Change {
+    /// The time.
+    pub at: String,
+    /// The operation, such as `write`.
+    pub verb: String,
+    /// The kind of the object, such as `policy`.
+    pub object: String,
+    /// Its name, or its reference in audit records.
+    pub name: String,
+    /// The id of the audit record.
+    pub record_id: String,
+}
+
+/// A parameter of `sys/audit-search`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AuditFilter {
+    /// `subject` or `token_hash`.
+    pub parameter: String,
+    /// Its value.
+    pub value: String,
+}
+
+/// Incidents, the newest first.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Page {
+    /// The incidents.
+    pub incidents: Vec<Summary>,
+    /// The `after` of the next page.
+    pub next: Option<String>,
+}
+
+impl Incident {
+    /// The items in a state, such as `3 tokens, 2 grants`; empty if there are none.
+    pub fn count(&self, state: ItemState) -> String {
+        let mut counts: Vec<(&str, u64)> = Vec::new();
+        for item in self.items.iter().filter(|item| item.state == state) {
+            match counts.iter_mut().find(|(kind, _)| *kind == item.kind) {
+                Some((_, count)) => *count += item.count,
+                None => counts.push((&item.kind, item.count)),
+            }
+        }
+        counts.iter().map(|(kind, count)| counted(*count, kind)).collect::<Vec<_>>().join(", ")
+    }
+}
+
+impl Totals {
+    /// Such as `4 secrets; 3 can be rotated automatically, 1 needs its owner (payments)`.
+    pub fn sentence(&self) -> String {
+        let owners = if self.owners.is_empty() { String::new() } else { format!(" ({})", self.owners.join(", ")) };
+        let need = if self.needs_owner == 1 { "needs its owner" } else { "need their owners" };
+        let parts = [
+            (self.automatic, "can be rotated automatically".to_owned()),
+            (self.rotating, "in rotation".to_owned()),
+            (self.needs_owner, format!("{need}{owners}")),
+        ];
+        let parts: Vec<_> = parts.iter().filter(|part| part.0 > 0).map(|(count, text)| format!("{count} {text}")).collect();
+        format!("{}{}{}", counted(self.exposed, "secret"), if parts.is_empty() { "" } else { "; " }, parts.join(", "))
+    }
+}
+
+impl Kind {
+    /// The name in JSON.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Principal => "principal",
+            Self::Offboarding => "offboarding",
+            Self::Secret => "secret",
+        }
+    }
+}
+
+impl Verdict {
+    /// The name in JSON.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Exposed => "exposed",
+            Self::Incomplete => "incomplete",
+            Self::Clean => "clean",
+        }
+    }
+}
+
+impl ItemState {
+    /// The state in words.
+    pub const fn label(self) -> &'static str {
+        match self {
+            Self::Pending => "to end",
+            Self::Refused => "refused",
+            Self::Irrevocable => "cannot be revoked",
+            Self::Ended => "contained",
+            Self::HandedOver => "handed over",
+        }
+    }
+
+    /// Whether the item may still work for the principal.
+    pub const fn is_exposed(self) -> bool {
+        !matches!(self, Self::Ended | Self::HandedOver)
+    }
+}
+
+impl SecretState {
+    /// The state in words.
+    pub const fn label(self) -> &'static str {
+        match self {
+            Self::Automatic => "can be rotated",
+            Self::NeedsOwner => "needs its owner",
+            Self::Rotating => "in rotation",
+            Self::Refused => "refused",
+            Self::Replaced => "replaced",
+            Self::Confirmed => "confirmed as safe",
+        }
+    }
+
+    /// Whether the value may still work.
+    pub const fn is_exposed(self) -> bool {
+        !matches!(self, Self::Replaced | Self::Confirmed)
+    }
+}
+
+fn counted(count: u64, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
