@@ -139,6 +139,11 @@ pub(crate) enum Command {
     /// Read a secret in an emergency: request, read, close, review
     #[command(subcommand)]
     BreakGlass(crate::command::break_glass::Command),
+    /// After a leak: contain a principal or a secret, and replace what is exposed
+    #[command(subcommand)]
+    Incident(crate::command::incident::Command),
+    /// End the access of a person who leaves, and hand their schedules and service tokens to a successor
+    Offboard(crate::command::incident::Offboard),
     /// Reports: who reads what, denials, unread, stale and unowned secrets, exposure after a leak
     #[command(subcommand)]
     Report(report::Command),

@@ -24,6 +24,8 @@ pub(crate) mod rotate;
 
 pub(crate) mod break_glass;
 
+pub(crate) mod incident;
+
 pub(crate) mod report;
 
 pub(crate) mod egress;
@@ -117,6 +119,8 @@ pub(crate) fn run(session: &mut Session, command: Command) -> Result<(), CliErro
         Command::Alias(command) => alias::run(session, &command),
         Command::Rotate(command) => rotate::run(session, &command),
         Command::BreakGlass(command) => break_glass::run(session, &command),
+        Command::Incident(command) => incident::run(session, &command),
+        Command::Offboard(arguments) => incident::offboard(session, &arguments),
         Command::Report(command) => report::run(session, &command),
         Command::Egress(command) => egress::run(session, &command),
         Command::Read(arguments) => generic::read(session, &arguments),

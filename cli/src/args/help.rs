@@ -23,6 +23,8 @@ const GROUPS: [(&str, &[&str]); 5] = [
             "grant",
             "access",
             "break-glass",
+            "incident",
+            "offboard",
             "exec",
             "unwrap",
             "watch",

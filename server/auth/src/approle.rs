@@ -19,6 +19,8 @@ mod login;
 
 mod import;
 
+pub mod issued;
+
 use keyward_core::metrics::RouteFamily;
 use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Engine, Guard, Handler, Safeguard};
 use keyward_core::pipeline::login::{Accounts, is_valid_name};

@@ -38,7 +38,7 @@ pub use denied::ENDPOINTS as DENIED;
 pub(crate) use denied::deny_own;
 use keyward_core::pipeline::endpoint::Endpoint;
 pub(crate) use logins::{jwt_obstacle, svid_obstacle};
-pub use registered::registered_sessions;
+pub use registered::{IssuerNames, issuers, registered_sessions};
 pub use sessions::{JOB, failing_sources, verify};
 pub use spiffe_id::SpiffeId;
 

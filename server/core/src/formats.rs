@@ -29,6 +29,8 @@ pub const KEYS: u32 = 10;
 pub const TENANTS: u32 = 11;
 /// The format of issuers with their own audience or claim names.
 pub const ISSUER_PROFILES: u32 = 13;
+/// The format of incidents and their blocks.
+pub const INCIDENTS: u32 = 13;
 /// The format of read replicas and of mounts that are limited to regions.
 pub const REPLICAS: u32 = 12;
 /// The format of the static seal, and of Google's and Azure's.

@@ -4,6 +4,7 @@ pub mod credentials;
 pub mod external;
 pub mod grant_selector;
 pub mod lease_orders;
+pub mod origins;
 pub mod scopes;
 pub mod sender;
 pub mod subject_name;

@@ -1,5 +1,6 @@
 //! The control tables: mounts, ACL policies, rules and quotas.
 
+pub mod blocks;
 pub mod engine;
 pub mod ledger;
 pub mod lockout;
@@ -18,6 +19,7 @@ use keyward_model::Table;
 use keyward_node::config::PdpMode;
 use keyward_policy::Policy;
 
+use self::blocks::Blocks;
 use self::mounts::MountTable;
 use self::quotas::Quotas;
 use self::rules::active::ActiveRules;
@@ -42,6 +44,8 @@ pub struct Tables {
     pub shadow: Option<Arc<ShadowRules>>,
     /// The rate-limit quotas.
     pub quotas: Arc<Quotas>,
+    /// The blocked principals, if there are any.
+    pub blocks: Option<Arc<Blocks>>,
     /// Whether anything besides ACL policies controls access to secrets.
     pub guarded: bool,
     /// The generation at which the mounts were loaded.
@@ -127,7 +131,9 @@ impl Worker {
             Some(before) => Arc::clone(&before.quotas),
             None => Arc::new(Quotas::load(&keyring, reader, before.as_ref().map(|before| &*before.quotas))?),
         };
+        let blocks = Blocks::load(&keyring, reader, before.as_ref().and_then(|before| before.blocks.as_ref()))?;
         let tables = Arc::new(Tables {
+            blocks,
             quotas,
             format,
             mounts,

@@ -93,6 +93,7 @@ fn secret_id<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result<Prepare
     }
     let secret = SecretId {
         digest: Digest::RoleKey,
+        lineage: Vec::new(),
         accessor: accessor.to_owned(),
         created,
         updated,

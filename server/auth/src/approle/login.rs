@@ -62,6 +62,7 @@ pub(super) async fn login<'a>(context: &'a Context<'a>) -> Result<Claim<'a>, Ref
     let (generation, now) = (barrier.generations().of(Table::Credentials), barrier.effective_now());
     let proof = async { check_cached(context.worker, mount.id, &request, generation, now) };
     let mut found = Some(lockout::guard(context, &request.role_id, proof).await?);
+    let lineage = found.as_ref().and_then(|(_, secret)| secret.as_ref()).map(|(_, secret)| secret.lineage.clone());
     Ok(Claim::new(move |draft| {
         let now = draft.now();
         let is_current = |(_, secret): &Authenticated| {
@@ -74,7 +75,8 @@ pub(super) async fn login<'a>(context: &'a Context<'a>) -> Result<Claim<'a>, Ref
         };
         let used = secret.map(|(key, secret)| take_use(draft, mount.id, role.id, &key, secret)).transpose()?;
         Ok(login_identity(mount, role, used))
-    }))
+    })
+    .with_lineage(lineage.unwrap_or_default()))
 }
 
 /// Returns the role's current token settings for a renewal. The token retains its original policies.

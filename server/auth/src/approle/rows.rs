@@ -228,9 +228,17 @@ pub(super) fn remove_secret_id(draft: &mut Draft<'_>, mount: Id, key: &Key, secr
 /// # Errors
 /// A row cannot be read.
 pub(super) fn accessors(worker: &Worker, role: Id) -> Result<Vec<String>, Refusal> {
+    let mut accessors = Vec::new();
+    each_secret_id(worker, role, &mut |secret| accessors.push(secret.accessor))?;
+    accessors.sort_unstable();
+    Ok(accessors)
+}
+
+/// Visits a role's unexpired secret IDs.
+pub(super) fn each_secret_id(worker: &Worker, role: Id, visit: &mut dyn FnMut(SecretId)) -> Result<(), Refusal> {
     let keys = worker.app.barrier.keyring()?;
     let now = worker.app.barrier.effective_now();
-    let (mut accessors, mut after) = (Vec::new(), None::<Vec<u8>>);
+    let mut after = None::<Vec<u8>>;
     loop {
         let page = worker.reader().group(Table::Credentials, &role.0, after.as_deref(), PAGE_ROWS).map_err(storage)?;
         let Some(last) = page.last() else { break };
@@ -238,12 +246,11 @@ pub(super) fn accessors(worker: &Worker, role: Id) -> Result<Vec<String>, Refusa
         for row in page {
             let secret: SecretId = decode(open(&keys, Table::Credentials, &row)?.body.expose())?;
             if !secret.is_expired(now) {
-                accessors.push(secret.accessor);
+                visit(secret);
             }
         }
     }
-    accessors.sort_unstable();
-    Ok(accessors)
+    Ok(())
 }
 
 fn names(mount: Id) -> Tree {

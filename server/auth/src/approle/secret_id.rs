@@ -6,7 +6,7 @@ use std::net::IpAddr;
 
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::login::settings;
-use keyward_model::Timestamp;
+use keyward_model::{Id, Timestamp};
 use keyward_wire::cidr::{self, Cidr};
 use keyward_wire::fields::{Field, Params};
 use keyward_wire::gotext::quote;
@@ -48,6 +48,9 @@ pub(super) struct SecretId {
     pub cidr_list: Vec<String>,
     /// Addresses and CIDR blocks from which its tokens may be used; if empty, the role's apply.
     pub token_bound_cidrs: Vec<String>,
+    /// The origins of the caller who made it, and then its own id. Its tokens inherit them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lineage: Vec<Id>,
 }
 
 /// The way a secret ID is hashed into its row key.
@@ -117,6 +120,7 @@ impl SecretId {
             metadata,
             cidr_list,
             token_bound_cidrs,
+            lineage: Vec::new(),
         })
     }
 

@@ -2,7 +2,7 @@
 
 use keyward_approvals::administration::{Administrator, Target};
 use keyward_core::error::Refusal;
-use keyward_core::identity::credentials;
+use keyward_core::identity::{credentials, origins};
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::listing;
 use keyward_core::pipeline::login::canonical_name;
@@ -44,12 +44,15 @@ async fn issue(
     let (mount, name) = (context.mount()?, canonical_name(context, name)?);
     let accessor = Id::random(context.worker.app.barrier.entropy()).to_uuid();
     let administrator = Administrator::of(context)?;
+    let mut lineage = context.worker.lineage(context.session()?)?;
+    lineage.push(origins::of_accessor(&accessor));
     let secret = context
         .write(|draft| {
             let role =
                 rows::role(draft, mount.id, &name)?.ok_or_else(|| Refusal::AbsentBecause(no_role(&name).into()))?;
             let now = draft.now();
             let secret = SecretId::from_params(context.params, &role, accessor.clone(), mount.max_lease(), now)?;
+            let secret = SecretId { lineage: lineage.clone(), ..secret };
             let key = rows::secret_id_key(draft.keyring(), Some(&role), text.expose());
             if let Some(before) = rows::secret_id(draft, &key)? {
                 if !before.is_expired(now) {

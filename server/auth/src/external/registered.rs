@@ -10,6 +10,37 @@ use keyward_core::runtime::worker::Worker;
 use super::spiffe_id::{SCHEME, SpiffeId};
 use super::{sessions, svid};
 
+/// The way in which an issuer of access tokens names its callers.
+#[derive(Debug)]
+pub struct IssuerNames {
+    /// Its name below `sys/oauth/issuers`.
+    pub name: String,
+    /// Its `iss`.
+    pub issuer: String,
+    /// The text before a subject in rules and reports.
+    pub prefix: String,
+    /// The accessor of the auth mount at which its callers have aliases; may be empty.
+    pub entity_mount: String,
+    /// Whether those aliases are the subjects.
+    pub alias_is_subject: bool,
+}
+
+/// The configured issuers. None of them is called.
+///
+/// # Errors
+/// The server is sealed, or a row cannot be read.
+pub fn issuers(worker: &Worker) -> Result<Vec<IssuerNames>, Refusal> {
+    let trusted = sessions::trusted(worker)?;
+    let names = trusted.issuers.iter().map(|(entry, _)| IssuerNames {
+        name: entry.name.clone(),
+        issuer: entry.settings.issuer.clone(),
+        prefix: entry.settings.subject_prefix.clone().unwrap_or_default(),
+        entity_mount: entry.settings.entity_mount_accessor.clone(),
+        alias_is_subject: entry.settings.entity_claim == entry.settings.profile.subject(),
+    });
+    Ok(names.collect())
+}
+
 /// The sessions of new SVIDs with this SPIFFE ID, or with this name in rules. They cannot authenticate anybody.
 ///
 /// # Errors

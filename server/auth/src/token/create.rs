@@ -148,6 +148,7 @@ pub(super) async fn create(context: &Context<'_>, parentage: Parentage<'_>) -> R
         bound_cidrs: if role.bound_cidrs.is_empty() { parent.bound_cidrs.clone() } else { role.bound_cidrs },
         role: if let Parentage::Role(name) = parentage { Some(name.to_owned()) } else { None },
         entity: parent.entity.filter(|_| !orphan),
+        lineage: context.worker.lineage(session)?,
         // Unlike the second factor, which was proved for the parent alone.
         source_cluster: parent.source_cluster.clone(),
         scopes: scopes(context.params, parent)?,

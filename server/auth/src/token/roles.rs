@@ -114,6 +114,15 @@ pub(super) fn load(context: &Context<'_>, name: &str) -> Result<Option<Role>, Re
     row.map(|opened| Role::decode(opened.body.expose())).transpose()
 }
 
+/// Whether the token store with this mount has the role.
+///
+/// # Errors
+/// Its row cannot be read.
+pub fn is_defined(context: &Context<'_>, mount: Id, name: &str) -> Result<bool, Refusal> {
+    let key = rows(mount).key(&*context.keys()?, name);
+    Ok(context.worker.app.barrier.read(context.reader(), Table::Entries, &key)?.is_some())
+}
+
 /// Reads a role, including the effects of all earlier commands.
 ///
 /// # Errors

@@ -17,6 +17,7 @@ mod auth_response;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwapOption;
@@ -124,6 +125,9 @@ pub struct Token {
     /// The creators whose denials it would otherwise escape, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub restricted_by: Vec<Creator>,
+    /// The [origins](crate::identity::origins) of the caller who made it, or the secret id of its login.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lineage: Vec<Id>,
     /// Whether it can be renewed.
     pub renewable: bool,
     /// Id of its cubbyhole.
@@ -214,6 +218,7 @@ impl Token {
             creator: None,
             is_person: None,
             restricted_by: Vec::new(),
+            lineage: Vec::new(),
             renewable: false,
             cubbyhole: Id::random(entropy),
             imported: None,
@@ -303,6 +308,8 @@ pub struct Session {
     pub audit_id: Arc<TokenAuditId>,
     /// Cached earliest expiry of its ancestors (`None`: never), with the token generation that it was read at.
     pub ancestor_expiry: ArcSwapOption<(u64, Option<Timestamp>)>,
+    /// The generation of the table of blocks at which none covered it.
+    pub(crate) unblocked: AtomicU64,
 }
 
 impl Session {
@@ -319,6 +326,7 @@ impl Session {
             identity: ArcSwapOption::empty(),
             audit_id: name,
             ancestor_expiry: ArcSwapOption::empty(),
+            unblocked: AtomicU64::new(u64::MAX),
         }
     }
 

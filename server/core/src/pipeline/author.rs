@@ -20,12 +20,14 @@ pub use self::presence::{REMOVALS, Reissue, TOKEN_ROLES, note_account_removal, n
 use crate::audit::record::AuditContext;
 use crate::authorization::secret::Authorizer;
 use crate::error::Refusal;
-use crate::identity::token::{Session, Token};
+use crate::identity::origins;
+use crate::identity::token::{LoginOrigin, Session, Token};
 use crate::pipeline::context::Context;
 use crate::pipeline::login::parsed;
 use crate::request::consultation::Mode;
 use crate::request::{Head, Request};
 use crate::runtime::worker::Worker;
+use crate::tables::mounts::MountTable;
 
 /// The key prefix of schedules in [`Table::Works`].
 pub const SCHEDULES: &[u8] = b"~schedule/";
@@ -98,6 +100,40 @@ impl Author {
         Ok(Self { removals: author.count_removals(context.worker)?, ..author })
     }
 
+    /// A person as if they had just logged in, with this display name; `None` if they could not.
+    ///
+    /// # Errors
+    /// The server is sealed, or a row cannot be read.
+    pub fn of_login(
+        context: &Context<'_>,
+        login: LoginOrigin,
+        role: Option<&str>,
+        name: &str,
+    ) -> Result<Option<Self>, Refusal> {
+        let Some(session) = context.worker.repeated_login(&login, role)? else { return Ok(None) };
+        let meta = role.map(|role| [("role".to_owned(), role.to_owned())].into());
+        let author = Self {
+            token: Token { login: Some(login), display_name: name.to_owned(), meta, ..session.token },
+            source: context.request.source,
+            sender: Sender::Unbound,
+            ancestor: None,
+            removals: 0,
+            presence: Arc::default(),
+            session: OnceLock::new(),
+        };
+        Ok(Some(Self { removals: author.count_removals(context.worker)?, ..author }))
+    }
+
+    /// The [origins] of their token.
+    pub fn origins(&self, mounts: &MountTable) -> Vec<Id> {
+        self.ancestor.as_deref().into_iter().chain([&self.token]).flat_map(|it| origins::of_token(mounts, it)).collect()
+    }
+
+    /// The time at which their token was created.
+    pub fn issued(&self) -> Timestamp {
+        self.token.created
+    }
+
     /// The display name of their token.
     pub fn name(&self) -> &str {
         &self.token.display_name
@@ -143,6 +179,11 @@ impl Author {
 }
 
 impl Caller {
+    /// The author's session and a request of theirs, unless they are gone or their policies have changed.
+    pub(crate) fn into_unchanged(self) -> Option<(Arc<Session>, Request)> {
+        matches!(self.presence, Ok(None)).then_some((self.session, self.request))
+    }
+
     /// The reason why the author is gone, such as a deleted user.
     pub fn departure(&self) -> Option<&'static str> {
         self.presence.as_ref().err().copied()

@@ -120,6 +120,9 @@ pub struct Requester {
     /// The token's parent, its parent and so on, each without ancestors of its own.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub ancestors: Vec<Self>,
+    /// The caller's [origins](crate::identity::origins), by which an incident finds the certificate.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub origins: Vec<Id>,
 }
 
 impl Certificates {
@@ -202,7 +205,7 @@ impl Requester {
             requester.ancestors.push(Self::of_session(worker, &found));
             parent.clone_from(&found.parent);
         }
-        Ok(requester)
+        Ok(Self { origins: worker.lineage(session)?, ..requester })
     }
 
     /// A caller without a token, such as `acme account …`.
@@ -225,6 +228,7 @@ impl Requester {
             login: token.login.clone(),
             external: token.external.as_ref().map(|external| external.ids),
             ancestors: Vec::new(),
+            origins: Vec::new(),
         }
     }
 }

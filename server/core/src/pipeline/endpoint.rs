@@ -557,6 +557,10 @@ impl EngineType for Engine {
         self.login
     }
 
+    fn role_key(&self) -> Option<&'static str> {
+        self.accounts?.metadata_key
+    }
+
     fn mount_point(&self) -> MountPoint {
         self.mount_point
     }

@@ -82,7 +82,7 @@ impl Logins {
 }
 
 /// The second phase of a login. It may run several times; only the last run takes effect.
-pub struct Claim<'a>(Box<Confirm<'a>>);
+pub struct Claim<'a>(Box<Confirm<'a>>, Vec<keyward_model::Id>);
 
 /// Checks the login again, in the command that creates the token.
 type Confirm<'a> = dyn FnMut(&mut Draft<'_>) -> Result<LoginIdentity, Refusal> + 'a;
@@ -206,7 +206,13 @@ pub fn canonical_name(context: &Context<'_>, given: &str) -> Result<String, Refu
 impl<'a> Claim<'a> {
     /// Creates a claim from a closure.
     pub fn new(confirm: impl FnMut(&mut Draft<'_>) -> Result<LoginIdentity, Refusal> + 'a) -> Self {
-        Self(Box::new(confirm))
+        Self(Box::new(confirm), Vec::new())
+    }
+
+    /// Sets the [`Token::lineage`], for a credential that another caller made.
+    #[must_use]
+    pub fn with_lineage(self, lineage: Vec<keyward_model::Id>) -> Self {
+        Self(self.0, lineage)
     }
 }
 

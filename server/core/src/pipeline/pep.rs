@@ -23,6 +23,8 @@ pub mod lifecycle;
 
 mod decision_counts;
 
+pub mod delegate;
+
 mod external;
 
 mod permit;
@@ -90,6 +92,8 @@ pub struct Caller {
     consumes_use: bool,
     /// Whether this request consumed the token's last use, so that the token is revoked afterwards.
     last_use: bool,
+    /// Whether a [`delegate::Delegate`] made the request, which then has no token of its own.
+    is_delegated: bool,
     /// The sender proof that accompanied the token.
     sender: Sender,
 }

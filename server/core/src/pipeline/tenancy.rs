@@ -37,6 +37,7 @@ const TENANT_PATHS: &[&str] = &[
     "egress-test",
     "engines",
     "hooks",
+    "incidents",
     "internal",
     "leases",
     "locked-users",

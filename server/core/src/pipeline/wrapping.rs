@@ -131,6 +131,7 @@ pub struct WrapParams {
 /// # Errors
 /// `spent` no longer wraps anything, or the wrapped response cannot be written.
 pub async fn issue(context: &Context<'_>, params: WrapParams, spent: Option<[u8; 32]>) -> Result<ApiResponse, Refusal> {
+    let lineage = context.permit.session().map(|session| context.worker.lineage(session)).transpose()?;
     let info = context
         .write(|draft| {
             if let Some(spent) = &spent {
@@ -139,7 +140,7 @@ pub async fn issue(context: &Context<'_>, params: WrapParams, spent: Option<[u8;
                 }
                 token::revoke_one(draft, spent)?;
             }
-            store(draft, &params)
+            store_with(draft, &params, lineage.clone().unwrap_or_default())
         })
         .await?;
     Ok(ApiResponse::new(
@@ -153,6 +154,10 @@ pub async fn issue(context: &Context<'_>, params: WrapParams, spent: Option<[u8;
 /// # Errors
 /// A row cannot be read.
 pub fn store(draft: &mut Draft<'_>, params: &WrapParams) -> Result<serde_json::Value, Refusal> {
+    store_with(draft, params, Vec::new())
+}
+
+fn store_with(draft: &mut Draft<'_>, params: &WrapParams, lineage: Vec<Id>) -> Result<serde_json::Value, Refusal> {
     let (text, ttl_s) = (token::generate_in(draft), params.ttl_nanos / 1_000_000_000);
     let now = draft.now();
     let expires = Timestamp(now.0.saturating_add(params.ttl_nanos));
@@ -166,6 +171,7 @@ pub fn store(draft: &mut Draft<'_>, params: &WrapParams) -> Result<serde_json::V
         explicit_max_ttl_s: ttl_s,
         uses: 1,
         uses_made: 1,
+        lineage,
         ..Token::new(TokenKind::Wrapping, &params.path, policies, now, draft.entropy())
     };
     let key = token::key_of(draft.keyring(), text.expose());

@@ -93,6 +93,8 @@ pub trait EngineType: Any + Sync + fmt::Debug {
     fn kind(&self) -> &'static str;
     /// The logins of an auth method.
     fn logins(&self) -> &'static [Login];
+    /// The key of a token's metadata that names the role of its login.
+    fn role_key(&self) -> Option<&'static str>;
     /// Where the engine can be mounted.
     fn mount_point(&self) -> MountPoint;
     /// The table that holds the names of its secrets, if it stores any.

@@ -40,6 +40,9 @@ pub struct Lease {
     pub(crate) machine: Option<Id>,
     /// The entity or token that it was issued to; `None` for an imported lease without a token.
     pub holder: Option<Holder>,
+    /// The origins of its caller; empty if an earlier release or Vault issued it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) lineage: Vec<Id>,
     /// The binding, purpose and grant of a lease from the native API.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub requester: Option<Requester>,
@@ -119,6 +122,18 @@ impl Lease {
     /// The id on the native API: `ls_…`.
     pub fn name(&self) -> String {
         format!("ls_{}", String::from_utf8_lossy(&self.native_id.text()))
+    }
+
+    /// The [origins](keyward_core::identity::origins) of its caller, as far as they are known.
+    pub fn origins(&self) -> Vec<Id> {
+        let holder = self.holder.as_ref().and_then(|holder| holder.group().first_chunk::<16>());
+        let named = self.owner.as_chunks::<16>().0.iter().chain(holder).map(|bytes| Id(*bytes));
+        self.lineage.iter().copied().chain(named).chain(self.machine).collect()
+    }
+
+    /// The row key of the token whose end revokes it.
+    pub fn token(&self) -> Option<[u8; 32]> {
+        self.owner.as_slice().try_into().ok()
     }
 
     /// The path that issued it.

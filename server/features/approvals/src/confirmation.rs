@@ -37,6 +37,7 @@ pub static KIND: Kind = Kind {
     name: "identity",
     prefix: PREFIX,
     list,
+    open: |_| Ok(Vec::new()),
     show: |context, id| Box::pin(ready(show(context, id))),
     approve: |context, id, answer| Box::pin(confirm(context, id, answer)),
     reject: |context, id, _| Box::pin(ready(refuse(context, id))),

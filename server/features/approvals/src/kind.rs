@@ -46,6 +46,28 @@ pub struct Kind {
     pub withdraw: Respond,
     /// For each request that waits for an approval, the time since when it does.
     pub pending: fn(&Worker) -> Result<Vec<Timestamp>, Refusal>,
+    /// The requests that could still give their requester something. It checks no right.
+    pub open: fn(&Worker) -> Result<Vec<OpenRequest>, Refusal>,
+}
+
+/// A request that an incident about its requester ends.
+#[derive(Debug)]
+pub struct OpenRequest {
+    /// Its id.
+    pub id: String,
+    /// The requester, or one of its authors.
+    pub by: crate::Person,
+    /// The time of the request.
+    pub created: Timestamp,
+    /// Whether it is an active emergency access, which is closed instead of rejected.
+    pub is_window: bool,
+}
+
+impl OpenRequest {
+    /// A request that can be rejected.
+    pub const fn new(id: String, by: crate::Person, created: Timestamp) -> Self {
+        Self { id, by, created, is_window: false }
+    }
 }
 
 struct Kinds(OnceLock<&'static [&'static Kind]>);

@@ -55,6 +55,9 @@ pub struct Origin {
     pub role: Option<String>,
     /// The auth mounts at which an alias is a person's name; `None` for any.
     pub person_mounts: Option<BTreeSet<Id>>,
+    /// The origins of the token.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lineage: Vec<Id>,
 }
 
 /// A login at an auth method.
@@ -102,7 +105,11 @@ impl Person {
             is_human: worker.is_person(&oldest)? || origin.restricted_by.iter().any(|creator| creator.is_person),
             token: short(&session.key),
             family: short(&oldest.key),
-            origin: Origin { role: origin.login_role().map(str::to_owned), ..Origin::default() },
+            origin: Origin {
+                role: origin.login_role().map(str::to_owned),
+                lineage: worker.lineage(session)?,
+                ..Origin::default()
+            },
         };
         if let Some(external) = &token.external {
             // The issuer chooses the token's own time, and could put it before a note about that issuer.
@@ -169,8 +176,17 @@ impl Person {
     /// The node is sealed, or a row cannot be read.
     pub fn repeated_login(&self, worker: &Worker) -> Result<Option<Session>, Refusal> {
         let Some(login) = &self.login else { return Ok(None) };
+        if worker.blocks(&self.origins(), login.at)? {
+            return Ok(None);
+        }
         let login = LoginOrigin { mount: login.mount, alias: login.alias.clone() };
         worker.repeated_login(&login, self.origin.role.as_deref())
+    }
+
+    /// The [origins](keyward_core::identity::origins) of their token, as far as they are known.
+    pub fn origins(&self) -> Vec<Id> {
+        let named = self.entity.into_iter().chain(self.creator).chain([self.token, self.family]);
+        self.origin.lineage.iter().copied().chain(named).collect()
     }
 
     /// Whether an alias of theirs is a name under which a person logs in.

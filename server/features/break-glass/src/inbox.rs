@@ -2,6 +2,7 @@
 
 use keyward_api::approvals::{Answer, Detail, Request};
 use keyward_api::break_glass::{ID_PREFIX, State};
+use keyward_approvals::kind::OpenRequest;
 use keyward_approvals::{Applied, Kind, approver};
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::pipeline::context::Context;
@@ -22,6 +23,7 @@ pub static KIND: Kind = Kind {
     reject: |context, name, given| Box::pin(reject(context, name, given)),
     withdraw: |context, name, given| Box::pin(withdraw(context, name, given)),
     pending,
+    open,
 };
 
 /// With `all`, it adds the newest page of ended accesses. `GET /v1/break-glass` has the older ones.
@@ -60,6 +62,18 @@ async fn withdraw(context: &Context<'_>, name: &str, given: &Answer) -> Result<R
         _ => answer::reject(&viewer, name, &given.reason).await?,
     };
     describe(&viewer, &ended)
+}
+
+fn open(worker: &Worker) -> Result<Vec<OpenRequest>, Refusal> {
+    let mut open = rows::open(&mut Applied::of(worker)?)?;
+    open.retain(|it| matches!(it.state, State::Pending | State::Active));
+    let request = |it: Emergency| OpenRequest {
+        id: it.name(),
+        created: it.created,
+        is_window: it.state == State::Active,
+        by: it.requester,
+    };
+    Ok(open.into_iter().map(request).collect())
 }
 
 fn pending(worker: &Worker) -> Result<Vec<Timestamp>, Refusal> {

@@ -1,7 +1,7 @@
 //! The content of a notification.
 
 /// The first parts of the names of events.
-pub(crate) const TOPICS: [&str; 5] = ["approval", "break_glass", "channel", "mfa", "policy"];
+pub(crate) const TOPICS: [&str; 6] = ["approval", "break_glass", "channel", "incident", "mfa", "policy"];
 /// The most bytes of one field. Longer text is cut.
 const FIELD_BYTES_MAX: usize = 2000;
 /// The bytes of all fields, after which each further one is cut at [`FIELD_BYTES_MIN`]. Teams takes 28 KB.
@@ -30,7 +30,7 @@ pub struct Notification {
 
 impl Notification {
     /// `event` is `topic.verb`, such as `approval.requested`. The topics are `break_glass`, `approval` (all other kinds
-    /// of the inbox, and its settings), `policy` and `mfa`. `title` is a short sentence of the server's own.
+    /// of the inbox, and its settings), `incident`, `policy` and `mfa`. `title` is a short sentence of the server's own.
     /// Events of the topic `break_glass` are [urgent](Self::urgent).
     pub fn new(event: impl Into<String>, title: impl Into<String>) -> Self {
         let event = event.into();

@@ -29,6 +29,8 @@ const PRUNED_MAX: usize = 256;
 const TOKENS: &[u8] = b"denied-tokens/";
 const SUBJECTS: &[u8] = b"denied-subjects/";
 
+const BLOCKED: &str = "an incident has blocked it";
+
 /// An entry of a deny list.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Entry {
@@ -60,6 +62,9 @@ pub enum Target {
 /// # Errors
 /// Sealed, or a row cannot be read.
 pub fn cause(worker: &Worker, token: &Token) -> Result<Option<&'static str>, Refusal> {
+    if worker.blocks_token(token)? {
+        return Ok(Some(BLOCKED));
+    }
     // The restored lists lack the entries that were added after the backup.
     if token.external.as_ref().is_some_and(|it| it.jti.is_some()) && pause::is_revoked(worker, token.created)? {
         return Ok(Some("a restore has revoked the tokens of that time"));
@@ -97,6 +102,9 @@ pub fn cause_at_login(
     let keys = worker.app.barrier.keyring()?;
     let credential = jti.map(|jti| Ids::of_credential(&keys, issuer, jti));
     let subjects = subjects.map(|name| name.map(|name| Ids::of_subject(&keys, issuer, name)));
+    if worker.blocks(&subjects.into_iter().flatten().chain(credential).collect::<Vec<_>>(), issued)? {
+        return Ok(Some(BLOCKED));
+    }
     find_ids(credential, subjects, issued, |key| worker.app.barrier.read(worker.reader(), Table::Tenants, key))
 }
 

@@ -49,7 +49,7 @@ enum Payload {
 }
 
 /// [`Token::is_person`] and [`Token::restricted_by`]. They follow the payload, where earlier releases do not look, so
-/// that a login needs no newer format.
+/// that a login needs no newer format. [`Token::lineage`] follows them in turn.
 type Trailer = (Option<bool>, Vec<Creator>);
 
 /// The fields of [`Token`] that a batch token has.
@@ -129,10 +129,12 @@ pub fn issue_in(
         claims
     };
     let trailer: Trailer = (token.is_person, take(&mut token.restricted_by));
-    let body = postcard::to_extend(&(&claims, &trailer), Vec::with_capacity(512));
+    let lineage = take(&mut token.lineage);
+    let body = postcard::to_extend(&(&claims, &trailer, &lineage), Vec::with_capacity(512));
     let body = body.map_err(|error| Refusal::internal(error.to_string()))?;
     (*token, _) = claims.into_token();
     (token.is_person, token.restricted_by) = trailer;
+    token.lineage = lineage;
     let mut text = Secret::new(PREFIX.to_owned());
     URL_SAFE_NO_PAD.encode_string(draft.keyring().seal_token(&body, draft.entropy()), text.expose_mut());
     let text = super::with_tenant(text, draft.tenant());
@@ -156,7 +158,11 @@ pub fn open(keyring: &Keyring, text: &str) -> Option<(Token, Vec<u8>)> {
     let (payload, rest) = postcard::take_from_bytes::<Payload>(body.expose()).ok()?;
     let (mut token, parent) = payload.into_token();
     if !rest.is_empty() {
-        (token.is_person, token.restricted_by) = postcard::from_bytes::<Trailer>(rest).ok()?;
+        let (trailer, rest) = postcard::take_from_bytes::<Trailer>(rest).ok()?;
+        (token.is_person, token.restricted_by) = trailer;
+        if !rest.is_empty() {
+            token.lineage = postcard::from_bytes(rest).ok()?;
+        }
     }
     Some((token, parent))
 }
@@ -198,6 +204,7 @@ impl Payload {
             creator,
             is_person: None,
             restricted_by: Vec::new(),
+            lineage: Vec::new(),
             renewable: false,
             cubbyhole: Id::ZERO,
             imported: None,

@@ -107,7 +107,10 @@ impl Worker {
     fn is_batch_valid(&self, session: &Session) -> Result<bool, Refusal> {
         let (now, generation) =
             (self.app.barrier.effective_now(), self.app.state::<TokenCache>().sessions.generation());
-        if session.token.is_expired(now) || !self.are_ancestors_valid(session, generation, now)? {
+        if session.token.is_expired(now)
+            || self.blocks_session(session)?
+            || !self.are_ancestors_valid(session, generation, now)?
+        {
             return Ok(false);
         }
         let Some(login) = &session.token.login else { return Ok(true) };
@@ -122,7 +125,7 @@ impl Worker {
         let now = self.app.barrier.effective_now();
         let (session, generation) = self.load_token(key)?;
         let Some(session) = session else { return Ok(None) };
-        let invalid = session.token.uses < 0 || session.token.is_expired(now);
+        let invalid = session.token.uses < 0 || session.token.is_expired(now) || self.blocks_session(&session)?;
         Ok((!invalid && self.are_ancestors_valid(&session, generation, now)?).then_some(session))
     }
 

@@ -82,6 +82,9 @@ impl Author {
     /// `session` is that of the stored token.
     pub(super) fn find_presence(&self, worker: &Worker, session: &Session) -> Result<Presence, Refusal> {
         let (tables, origin, mut current) = (worker.tables()?, self.origin(), self.token.clone());
+        if worker.blocks(&self.origins(&tables.mounts), self.issued())? {
+            return Ok(Err("an incident or an offboarding has blocked them"));
+        }
         if let Some(external) = &origin.external {
             let reissued = Registry::of(&worker.app).reissue.map(|reissue| reissue(worker, origin)).transpose()?;
             let Some(reissued) = reissued.flatten() else {

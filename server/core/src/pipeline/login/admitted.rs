@@ -37,6 +37,8 @@ pub struct Admitted {
     /// The key that the login asked its token to be bound to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     binding: Option<Binding>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    lineage: Vec<Id>,
     /// The entity as this command found it; `None` in a stored login.
     #[serde(skip)]
     resolved: Option<Arc<ResolvedEntity>>,
@@ -70,6 +72,7 @@ impl Claim<'_> {
             entity: resolved.entity,
             caller,
             binding,
+            lineage: self.1.clone(),
             resolved: Some(resolved),
         })
     }
@@ -95,7 +98,7 @@ impl Admitted {
     ) -> Result<Issued, Refusal> {
         let resolved = self.resolved.take().map_or_else(|| entity::reload(draft, self.entity), Ok)?;
         self.audit(context);
-        let Self { path, source, caller, binding, .. } = self;
+        let Self { path, source, caller, binding, lineage, .. } = self;
         let settings = &caller.settings;
         let policies = sanitize_policies(&settings.policies, !settings.no_default_policy);
         if policies.iter().any(|name| name == "root") {
@@ -121,9 +124,13 @@ impl Admitted {
             mfa_at: caller.mfa_at.map(|at| at.min(draft.wall_time())),
             source_cluster: caller.source_cluster,
             scopes: settings.scopes,
+            lineage,
             binding,
             ..Token::new(TokenKind::Service, "", policies, draft.now(), draft.entropy())
         };
+        if context.worker.blocks_token(&token)? {
+            return Err(Refusal::Forbidden("permission denied".into()));
+        }
         let warning = token.start_lease(&settings.bounds(mount), settings.ttl_s.saturating_mul(SECOND), draft.now())?;
         let text = match settings.kind.resolve(mount.token_type.as_deref()) {
             settings::Kind::Batch => batch::issue_in(format, draft, &mut token, b"")?,

@@ -28,6 +28,7 @@ pub const EXEMPT: &[&str] = &[
     "sys.backups.status",
     "sys.cluster.members",
     "sys.ha-status",
+    "sys.incidents.open",
     "sys.leases.revoke",
     "sys.leases.revoke-force",
     "sys.leases.revoke-prefix",

@@ -179,7 +179,12 @@ fn is_open_on_weaker_node(worker: &Worker, route: &Route) -> bool {
 }
 
 /// Adds denial details to the audit record, writes it, and returns the error response.
-async fn fail(worker: &Worker, request: &Request, mut audit: AuditContext, refusal: &Refusal) -> ApiResponse {
+pub(super) async fn fail(
+    worker: &Worker,
+    request: &Request,
+    mut audit: AuditContext,
+    refusal: &Refusal,
+) -> ApiResponse {
     super::denial_details::cache(worker, request, refusal, &mut audit);
     let missing = super::denial_details::missing_condition(refusal, &audit);
     record_and_render(worker, request, &audit, missing.as_ref().unwrap_or(refusal)).await

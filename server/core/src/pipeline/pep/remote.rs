@@ -118,7 +118,7 @@ fn confirm_caller(worker: &Worker, request: &Request, caller: &Caller, audit: &A
     let Some(session) = &caller.session else { return Ok(()) };
     tenancy::check(worker, request)?;
     // A token with a number of uses has given this request one, which may have been its last.
-    if session.token.uses != 0 {
+    if session.token.uses != 0 || caller.is_delegated {
         return Ok(());
     }
     super::session(worker, request, &RefCell::new(audit.clone()))?.map(drop).ok_or(Refusal::Unauthenticated)

@@ -22,7 +22,7 @@ use sha2::{Digest as _, Sha256};
 use super::machine::{Event, Stage};
 use super::{Access, ROWS, WAIT_S};
 use crate::approval::{Approval, Approvals};
-use crate::kind::Kind;
+use crate::kind::{Kind, OpenRequest};
 use crate::person::Person;
 use crate::rows::{Applied, not_found};
 use crate::{approver, independence};
@@ -37,6 +37,7 @@ pub static KIND: Kind = Kind {
     reject: |context, id, answer| Box::pin(end(context, id, answer, Event::Reject)),
     withdraw: |context, id, answer| Box::pin(end(context, id, answer, Event::Withdraw)),
     pending,
+    open,
 };
 
 fn list(context: &Context<'_>, all: bool) -> Result<Vec<Request>, Refusal> {
@@ -53,6 +54,12 @@ fn list(context: &Context<'_>, all: bool) -> Result<Vec<Request>, Refusal> {
 fn show(context: &Context<'_>, id: &str) -> Result<Request, Refusal> {
     let (caller, access) = find(context, id)?;
     describe(context, &caller, &access)
+}
+
+fn open(worker: &Worker) -> Result<Vec<OpenRequest>, Refusal> {
+    let (now, all) = (worker.app.barrier.effective_now(), ROWS.all(&mut Applied::of(worker)?)?);
+    let open = all.into_iter().filter(|access| access.stage(now).is_open());
+    Ok(open.map(|access| OpenRequest::new(access.id, access.requester, access.created)).collect())
 }
 
 fn pending(worker: &Worker) -> Result<Vec<Timestamp>, Refusal> {

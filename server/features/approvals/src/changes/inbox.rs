@@ -12,6 +12,7 @@ use keyward_state::Draft;
 use super::request::{ChangeRequest, Event, Status, WAIT_S, approvals_needed};
 use super::rows::{self, REQUESTS};
 use crate::approver::{self, CHANGES_PATH};
+use crate::kind::OpenRequest;
 use crate::rows::not_found;
 use crate::{Applied, Kind, Person, State};
 
@@ -25,6 +26,7 @@ pub static KIND: Kind = Kind {
     reject: |context, id, answer| Box::pin(reject(context, id, answer)),
     withdraw: |context, id, _| Box::pin(withdraw(context, id)),
     pending,
+    open,
 };
 
 /// The caller, and the state that they look at.
@@ -43,6 +45,12 @@ fn list(context: &Context<'_>, all: bool) -> Result<Vec<Request>, Refusal> {
         }
     }
     Ok(shown)
+}
+
+fn open(worker: &Worker) -> Result<Vec<OpenRequest>, Refusal> {
+    let (now, all) = (worker.app.barrier.effective_now(), REQUESTS.all(&mut Applied::of(worker)?)?);
+    let open = all.into_iter().filter(|request| request.is_open(now));
+    Ok(open.map(|request| OpenRequest::new(request.name(), request.proposal.author, request.created)).collect())
 }
 
 fn pending(worker: &Worker) -> Result<Vec<Timestamp>, Refusal> {

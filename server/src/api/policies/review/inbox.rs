@@ -3,6 +3,7 @@
 use std::fmt::Write as _;
 
 use keyward_api::approvals::{Answer, Detail, Request};
+use keyward_approvals::kind::OpenRequest;
 use keyward_approvals::rows::not_found;
 use keyward_approvals::{Applied, Kind, Person, approver};
 use keyward_cedar::Language;
@@ -27,6 +28,7 @@ pub static KIND: Kind = Kind {
     reject: |context, id, given| Box::pin(reject(context, id, given)),
     withdraw: |context, id, _| Box::pin(withdraw(context, id)),
     pending,
+    open,
 };
 
 fn list(context: &Context<'_>, all: bool) -> Result<Vec<Request>, Refusal> {
@@ -73,6 +75,14 @@ async fn withdraw(context: &Context<'_>, id: &str) -> Result<Request, Refusal> {
     // Here the caller need not have the right to change rules, so this holds while approvals are off, too.
     Review { needed: 1, ..current.review }.require_author(&mut Applied::of(context.worker)?, &caller)?;
     context.write(|draft| answer::withdraw(context, draft, id, &caller)).await.map(|review| describe(&review))
+}
+
+fn open(worker: &Worker) -> Result<Vec<OpenRequest>, Refusal> {
+    let mut open = Vec::new();
+    for review in REVIEWS.all(&mut Applied::of(worker)?)?.into_iter().filter(is_submitted) {
+        open.extend(review.authors.iter().map(|by| OpenRequest::new(review.id.clone(), by.clone(), review.created)));
+    }
+    Ok(open)
 }
 
 fn pending(worker: &Worker) -> Result<Vec<Timestamp>, Refusal> {

@@ -42,6 +42,7 @@ pub static KIND: Kind = Kind {
     name: "rollback",
     prefix: "rb_",
     list,
+    open: |_| Ok(Vec::new()),
     show: |context, id| Box::pin(ready(show(context, id))),
     approve: |context, id, given| Box::pin(answer(context, id, given, Outcome::Confirmed)),
     reject: |context, id, given| Box::pin(answer(context, id, given, Outcome::Rejected)),

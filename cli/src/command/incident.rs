@@ -1,0 +1,290 @@
+//! `incident` and `offboard`: contain a principal or a secret, and replace what is exposed.
+
+mod describe;
+
+use clap::{Args, Subcommand};
+use keyward_api::Hidden;
+use keyward_api::incidents::{self as api, ID_PREFIX, Incident, ItemState, Page, SecretState, Step, Verdict};
+use keyward_model::text::pasted;
+use keyward_sdk::{Client, Response};
+use serde::de::DeserializeOwned;
+use serde_json::json;
+
+use super::Session;
+use crate::error::CliError;
+use crate::input;
+
+const PATH: &str = "sys/incidents";
+/// The exit code if something is still exposed, or a step was refused.
+const EXIT_EXPOSED: u8 = 3;
+/// The exit code if nothing is known to be exposed, but there are gaps.
+const EXIT_INCOMPLETE: u8 = 4;
+
+/// The `incident` subcommands.
+#[derive(Subcommand, Debug)]
+#[command(
+    after_help = "Example:\n  keyward incident open -principal=alice -since=7d\n  keyward incident rotate inc_01JD5Y8E3M5P7R9T1V3X5Z7B9D\n  keyward incident status inc_01JD5Y8E3M5P7R9T1V3X5Z7B9D"
+)]
+pub(crate) enum Command {
+    /// Block a principal and end all that it holds or made, or replace a leaked secret
+    Open(Open),
+    /// Rotate the exposed secrets that the server can replace, and notify the owners of the others
+    Rotate(Rotate),
+    /// Show an incident; exits with 0 if nothing is exposed, 3 if something is, and 4 if that is not certain
+    Status(Target),
+    /// List the open incidents
+    List {
+        /// Also the closed ones
+        #[arg(long)]
+        all: bool,
+    },
+    /// Repeat the refused steps of the containment with your own rights
+    Retry(Target),
+    /// State that secrets are safe, where the server cannot tell
+    Confirm(Confirm),
+    /// Let the principal log in again; its earlier tokens stay invalid
+    Lift(Lift),
+    /// Close an incident; its block stays
+    Close(Close),
+}
+
+/// An incident.
+#[derive(Args, Debug)]
+pub(crate) struct Target {
+    /// Its id: `inc_…`
+    #[arg(value_parser = id)]
+    id: String,
+}
+
+/// Arguments of `incident open`.
+#[derive(Args, Debug)]
+pub(crate) struct Open {
+    /// A person, a role, an accessor, a SPIFFE ID, `oauth:ISSUER:SUBJECT`, or `-` to read a token from standard input
+    #[arg(long, value_name = "NAME", required_unless_present = "secret")]
+    principal: Option<String>,
+    /// A secret or a static role, with its mount
+    #[arg(long, value_name = "PATH", conflicts_with = "principal")]
+    secret: Option<String>,
+    /// Disable the secret at once; reads fail until somebody writes a new value
+    #[arg(long, conflicts_with_all = ["principal", "generate", "overlap"])]
+    disable: bool,
+    /// State that no outside system issued the secret, so that a random value can replace it
+    #[arg(long, conflicts_with = "principal")]
+    generate: bool,
+    /// How long the secret's old value stays readable [default: 1m]
+    #[arg(long, value_name = "DURATION", conflicts_with = "principal")]
+    overlap: Option<String>,
+    #[command(flatten)]
+    common: Common,
+}
+
+/// Arguments of `offboard`.
+#[derive(Args, Debug)]
+#[command(after_help = "Example:\n  keyward offboard alice -successor=bob")]
+pub(crate) struct Offboard {
+    /// The person who takes over the schedules, service tokens and secret ids [default: they end]
+    #[arg(long, value_name = "NAME")]
+    successor: Option<String>,
+    #[command(flatten)]
+    common: Common,
+    /// The person who leaves
+    name: String,
+}
+
+#[derive(Args, Debug)]
+struct Common {
+    /// Count reads and changes from this time, date or duration ago [default: all]
+    #[arg(long, value_name = "TIME")]
+    since: Option<String>,
+    /// The cause, for the timeline and the notifications
+    #[arg(long, value_name = "TEXT")]
+    reason: Option<String>,
+    /// Show the plan, and change nothing
+    #[arg(long, conflicts_with = "yes")]
+    plan: bool,
+    /// Do not show the plan, and do not ask
+    #[arg(long)]
+    yes: bool,
+    /// Go ahead even if that blocks you or the last administrator
+    #[arg(long)]
+    allow_lockout: bool,
+}
+
+/// Arguments of `incident rotate`.
+#[derive(Args, Debug)]
+pub(crate) struct Rotate {
+    /// A secret that no outside system issued, so that a random value can replace it; can be repeated
+    #[arg(long, value_name = "PATH")]
+    generate: Vec<String>,
+    /// How long the old values stay readable [default: 1m; after `offboard`, 24h]
+    #[arg(long, value_name = "DURATION")]
+    overlap: Option<String>,
+    #[command(flatten)]
+    target: Target,
+}
+
+/// Arguments of `incident confirm`.
+#[derive(Args, Debug)]
+pub(crate) struct Confirm {
+    /// Why the values that were read no longer matter
+    #[arg(long, value_name = "TEXT")]
+    reason: String,
+    #[command(flatten)]
+    target: Target,
+    /// The secrets, as `status` names them
+    #[arg(required = true)]
+    paths: Vec<String>,
+}
+
+/// Arguments of `incident lift`.
+#[derive(Args, Debug)]
+pub(crate) struct Lift {
+    /// The cause, for the timeline
+    #[arg(long, value_name = "TEXT")]
+    reason: Option<String>,
+    #[command(flatten)]
+    target: Target,
+}
+
+/// Arguments of `incident close`.
+#[derive(Args, Debug)]
+pub(crate) struct Close {
+    /// Close it although it is exposed or incomplete
+    #[arg(long, requires = "reason")]
+    force: bool,
+    /// A comment for the timeline
+    #[arg(long, value_name = "TEXT")]
+    reason: Option<String>,
+    #[command(flatten)]
+    target: Target,
+}
+
+/// Runs an `incident` subcommand.
+///
+/// # Errors
+/// The server refuses the request or one of its steps, or `status` finds the incident not clean.
+pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliError> {
+    let because = |reason: Option<&String>| Step { reason: reason.cloned(), ..Step::default() };
+    match command {
+        Command::Open(Open { principal, secret, disable, generate, overlap, common }) => {
+            let principal = match principal.as_deref() {
+                Some("-") => Some(Hidden::new(input::secret("token")?.as_str())),
+                name => name.map(Hidden::new),
+            };
+            let (secret, overlap, disable, generate) = (secret.clone(), overlap.clone(), *disable, *generate);
+            open(session, api::Open { principal, secret, disable, generate, overlap, ..common.request() }, common)
+        }
+        Command::Status(target) => {
+            let incident = fetch(&session.client()?.plain(), &target.id)?;
+            describe::print(session, &incident, true)?;
+            match incident.verdict {
+                Verdict::Clean => Ok(()),
+                Verdict::Exposed => Err(CliError::Quiet(EXIT_EXPOSED)),
+                Verdict::Incomplete => Err(CliError::Quiet(EXIT_INCOMPLETE)),
+            }
+        }
+        Command::List { all } => list(session, *all),
+        Command::Rotate(Rotate { generate, overlap, target }) => {
+            let body = Step { secrets: generate.clone(), overlap: overlap.clone(), ..Step::default() };
+            check_steps(&step(session, target, "rotate", &body)?)
+        }
+        Command::Retry(target) => check_steps(&step(session, target, "retry", &Step::default())?),
+        Command::Confirm(Confirm { reason, target, paths }) => {
+            step(session, target, "confirm", &Step { secrets: paths.clone(), ..because(Some(reason)) }).map(drop)
+        }
+        Command::Lift(Lift { reason, target }) => step(session, target, "lift", &because(reason.as_ref())).map(drop),
+        Command::Close(Close { force, reason, target }) => {
+            step(session, target, "close", &Step { force: *force, ..because(reason.as_ref()) }).map(drop)
+        }
+    }
+}
+
+/// Runs `offboard`.
+///
+/// # Errors
+/// The server refuses the request or one of its steps.
+pub(crate) fn offboard(session: &mut Session, Offboard { successor, common, name }: &Offboard) -> Result<(), CliError> {
+    let (principal, successor) = (Some(Hidden::new(name.as_str())), successor.clone());
+    open(session, api::Open { principal, successor, offboard: true, ..common.request() }, common)
+}
+
+impl Common {
+    fn request(&self) -> api::Open {
+        let (since, reason) = (self.since.clone(), self.reason.clone());
+        api::Open { since, reason, allow_lockout: self.allow_lockout, ..api::Open::default() }
+    }
+}
+
+fn open(session: &mut Session, mut request: api::Open, common: &Common) -> Result<(), CliError> {
+    describe::check_field(session)?;
+    let client = session.client()?.plain();
+    if !common.yes {
+        let plan: Incident = decode(&client.post(&format!("{PATH}/plan"), &json!(request))?)?;
+        if common.plan {
+            return describe::print(session, &plan, true);
+        }
+        describe::lines(&plan, true).iter().for_each(|line| session.output.hint(line));
+        if !input::is_interactive() {
+            return Err(CliError::Usage("nothing was changed: add -yes to carry out this plan".into()));
+        }
+        request.allow_lockout |= !plan.lockouts.is_empty();
+        let is_agreed = if plan.lockouts.is_empty() {
+            input::prompt_yes_no("Carry out this plan? [y/N]")?
+        } else {
+            input::agreed("Type `lock out` to carry out this plan", "lock out")?
+        };
+        if !is_agreed {
+            return Err(CliError::Usage("nothing was changed".into()));
+        }
+    }
+    let incident = decode(&client.post(PATH, &json!(request))?)?;
+    describe::print(session, &incident, false)?;
+    check_steps(&incident)
+}
+
+fn step(session: &mut Session, target: &Target, name: &str, body: &Step) -> Result<Incident, CliError> {
+    describe::check_field(session)?;
+    let incident = decode(&session.client()?.plain().post(&format!("{PATH}/{}/{name}", target.id), &json!(body))?)?;
+    describe::print(session, &incident, false).map(|()| incident)
+}
+
+fn check_steps(incident: &Incident) -> Result<(), CliError> {
+    let is_refused = incident.items.iter().any(|item| item.state == ItemState::Refused)
+        || incident.secrets.iter().any(|secret| secret.state == SecretState::Refused);
+    if is_refused { Err(CliError::Quiet(EXIT_EXPOSED)) } else { Ok(()) }
+}
+
+fn list(session: &mut Session, all: bool) -> Result<(), CliError> {
+    let (client, mut incidents, mut after) = (session.client()?.plain(), Vec::new(), None::<String>);
+    loop {
+        let query: Vec<_> = after.iter().map(|after| ("after", after.as_str())).collect();
+        let response = client.get(PATH, &query)?;
+        let page: Page = decode(&response.ok_or_else(|| CliError::Unexpected("the server has no incidents".into()))?)?;
+        incidents.extend(page.incidents.into_iter().filter(|incident| all || incident.closed_at.is_none()));
+        after = page.next;
+        if after.is_none() {
+            return describe::table(session, &incidents);
+        }
+    }
+}
+
+fn fetch(client: &Client, id: &str) -> Result<Incident, CliError> {
+    let absent =
+        || CliError::Absent(format!("there is no incident {id}"), Some("see `keyward incident list -all`".into()));
+    decode(&client.get(&format!("{PATH}/{id}"), &[])?.ok_or_else(absent)?)
+}
+
+fn decode<T: DeserializeOwned>(response: &Response) -> Result<T, CliError> {
+    keyward_api::try_decode(&response.body["data"])
+        .ok_or_else(|| CliError::Unexpected("it is no incident that this release knows".into()))
+}
+
+fn id(text: &str) -> Result<String, String> {
+    let id = pasted(text);
+    let is_valid = id.strip_prefix(ID_PREFIX).is_some_and(|rest| rest.bytes().all(|byte| byte.is_ascii_alphanumeric()));
+    if is_valid {
+        Ok(id.to_owned())
+    } else {
+        Err("give an id like inc_01J…; `keyward incident list` shows them".into())
+    }
+}

@@ -1,0 +1,44 @@
+//! The secret IDs of a mount, for incidents.
+
+use keyward_core::error::Refusal;
+use keyward_core::identity::origins;
+use keyward_core::runtime::worker::Worker;
+use keyward_core::tables::mounts::Mount;
+use keyward_model::{Id, Timestamp};
+
+use super::rows::{self, ReaderRows};
+
+/// An unexpired secret ID.
+#[derive(Debug)]
+pub struct SecretIdInfo<'a> {
+    /// The name of its role.
+    pub role: &'a str,
+    /// Its accessor.
+    pub accessor: String,
+    /// Its creation time.
+    pub created: Timestamp,
+    /// The ids of the role and its alias.
+    pub holder: [Id; 2],
+    /// The origins of its creator; empty if an earlier release or Vault made it.
+    pub lineage: Vec<Id>,
+}
+
+/// Visits the secret IDs of a mount. Mounts of other types have none.
+///
+/// # Errors
+/// The server is sealed, or a row cannot be read.
+pub async fn each(worker: &Worker, mount: &Mount, visit: &mut dyn FnMut(SecretIdInfo<'_>)) -> Result<(), Refusal> {
+    if mount.kind != super::ENGINE.kind {
+        return Ok(());
+    }
+    for name in rows::role_names(worker, mount.id)? {
+        let Some(role) = rows::role(&mut ReaderRows::new(worker)?, mount.id, &name)? else { continue };
+        let holder = [origins::of_role(mount.id, &name), origins::of_alias(mount.id, &role.role_id)];
+        rows::each_secret_id(worker, role.id, &mut |secret| {
+            let (accessor, created, lineage) = (secret.accessor, secret.created, secret.lineage);
+            visit(SecretIdInfo { role: &name, accessor, created, holder, lineage });
+        })?;
+        tokio::task::yield_now().await;
+    }
+    Ok(())
+}

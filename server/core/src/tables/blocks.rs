@@ -1,0 +1,99 @@
+//! Blocked principals. One row ends every credential that has one of its [origins](crate::identity::origins).
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use keyward_crypto::Keyring;
+use keyward_model::{Id, Table, Timestamp};
+use keyward_state::draft::open;
+use keyward_state::error::storage;
+use keyward_state::{Columns, Draft};
+use keyward_storage::Reader;
+use serde::{Deserialize, Serialize};
+
+use crate::error::Refusal;
+use crate::formats;
+
+/// The key prefix of blocks, in [`Table::Tenants`].
+const PREFIX: &[u8] = b"blocks/";
+/// A row that is written with each block, so that other changes of the table do not reload them.
+const VERSION: &[u8] = b"blocks-version";
+
+/// The block of one incident.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Block {
+    /// The ids of the principal.
+    pub ids: Vec<Id>,
+    /// The credentials that were handed over. They keep working, with all that comes from them.
+    pub spared: Vec<Id>,
+    /// The entity that took them over.
+    pub successor: Option<Id>,
+    /// Set once it is lifted. It stays for earlier credentials, since batch and access tokens have no row to remove.
+    pub issued_before: Option<Timestamp>,
+}
+
+/// All blocks of a tenant.
+#[derive(Debug, Default)]
+pub struct Blocks {
+    version: Vec<u8>,
+    by_id: HashMap<Id, Vec<Arc<Block>>>,
+}
+
+impl Block {
+    /// Whether it ends a credential with these origins.
+    pub fn covers(&self, origins: &[Id], issued: Timestamp) -> bool {
+        self.issued_before.is_none_or(|end| issued < end)
+            && origins.iter().any(|id| self.ids.contains(id))
+            && !origins.iter().any(|id| self.spared.contains(id))
+    }
+
+    /// The key of the block of an incident.
+    pub fn key(incident: Id) -> Vec<u8> {
+        [PREFIX, &incident.0].concat()
+    }
+
+    /// Writes it.
+    ///
+    /// # Errors
+    /// A member would ignore it, or a row cannot be read.
+    pub fn put(&self, draft: &mut Draft<'_>, incident: Id) -> Result<(), Refusal> {
+        formats::require(draft, formats::INCIDENTS)?;
+        let body = serde_json::to_vec(self).map_err(|error| Refusal::internal(format!("block: {error}")))?;
+        let version = Id::random(draft.entropy());
+        draft.put(Table::Tenants, VERSION, Columns::default(), &version.0)?;
+        Ok(draft.put(Table::Tenants, &Self::key(incident), Columns::default(), &body)?)
+    }
+}
+
+impl Blocks {
+    /// `None` if there is no block.
+    pub(super) fn load(
+        keyring: &Keyring,
+        reader: &Reader,
+        before: Option<&Arc<Self>>,
+    ) -> Result<Option<Arc<Self>>, Refusal> {
+        let Some(row) = reader.row(Table::Tenants, VERSION).map_err(storage)? else { return Ok(None) };
+        let mut blocks =
+            Self { version: open(keyring, Table::Tenants, &row)?.body.expose().clone(), ..Self::default() };
+        if before.is_some_and(|before| before.version == blocks.version) {
+            return Ok(before.cloned());
+        }
+        for row in reader.children(Table::Tenants, PREFIX, None, usize::MAX).map_err(storage)? {
+            let block = serde_json::from_slice::<Block>(open(keyring, Table::Tenants, &row)?.body.expose());
+            let block = Arc::new(block.map_err(|error| Refusal::damaged("row of a block", error))?);
+            block.ids.iter().for_each(|id| blocks.by_id.entry(*id).or_default().push(Arc::clone(&block)));
+        }
+        Ok(Some(Arc::new(blocks)))
+    }
+
+    /// Whether any block ends a credential with these origins.
+    pub fn cover(&self, origins: &[Id], issued: Timestamp) -> bool {
+        origins.iter().filter_map(|id| self.by_id.get(id)).flatten().any(|block| block.covers(origins, issued))
+    }
+
+    /// The credentials that were handed over to one of these entities, possibly with repetitions.
+    pub fn handed_to(&self, entities: &[Id]) -> Vec<Id> {
+        let blocks = self.by_id.values().flatten().filter(|it| it.successor.is_some_and(|id| entities.contains(&id)));
+        blocks.flat_map(|block| block.spared.iter().copied()).collect()
+    }
+}
