@@ -64,8 +64,14 @@ class Control:
         """Creates or replaces a role that may do anything, and returns its ARN."""
         backend = iam_backends[account]["global"]
         backend.roles = {id: role for id, role in backend.roles.items() if role.name != name}
-        trust = {"Effect": "Allow", "Action": "sts:AssumeRole", "Principal": {"AWS": f"arn:aws:iam::{ACCOUNT}:user/{NAME}"}}
-        role = backend.create_role(name, json.dumps({"Version": "2012-10-17", "Statement": [trust]}), path, None, "", [], None)
+        trust = {
+            "Effect": "Allow",
+            "Action": "sts:AssumeRole",
+            "Principal": {"AWS": f"arn:aws:iam::{ACCOUNT}:user/{NAME}"},
+        }
+        role = backend.create_role(
+            name, json.dumps({"Version": "2012-10-17", "Statement": [trust]}), path, None, "", [], None
+        )
         statement = {"Effect": "Allow", "Action": "*", "Resource": "*"}
         backend.put_role_policy(name, name, json.dumps({"Version": "2012-10-17", "Statement": [statement]}))
         return role.arn
@@ -135,5 +141,8 @@ for service in ("kms", "sts"):
 logging.getLogger("werkzeug").setLevel(logging.ERROR)
 server = make_server("127.0.0.1", 0, application, threaded=True, request_handler=MotoRequestHandler)
 threading.Thread(target=server.serve_forever, daemon=True).start()
-print(json.dumps({"port": server.port, "id": access_key.access_key_id, "secret": access_key.secret_access_key}), flush=True)
+print(
+    json.dumps({"port": server.port, "id": access_key.access_key_id, "secret": access_key.secret_access_key}),
+    flush=True,
+)
 sys.stdin.read()

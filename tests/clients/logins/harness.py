@@ -136,13 +136,13 @@ class Node:
 
     namespace = None
 
-    def __init__(self, joins=None, listen="", **variables):
+    def __init__(self, joins=None, listen="", sections="", **variables):
         address, name = f"127.0.0.1:{port()}", f"node{next(NUMBERS)}"
         self.url, self.data = f"https://{address}", FOLDER / name
         config = file(
             f'data = "{self.data}"\n[listen]\naddress = "{address}"\ntls = "files"\n{listen}\n'
             f'certificate = "{SERVER.files[0]}"\nkey = "{SERVER.files[1]}"\n'
-            f'[cluster]\nlisten = "127.0.0.1:{port()}"\nnode_name = "{name}"\n'
+            f'[cluster]\nlisten = "127.0.0.1:{port()}"\nnode_name = "{name}"\n{sections}\n'
         )
         join = ["--join", joins.write("sys/cluster/join-token")["data"]["join_token"]] if joins else []
         self.process = Process(KEYWARD, "server", "--config", config, *join, **variables)
@@ -191,6 +191,28 @@ class Node:
         process = self.start(*words, **variables)
         assert process.wait(60) == status, process.log()
         return process.log()
+
+
+def start_vault():
+    """Returns the root client and the unseal key of a new Vault with Raft storage."""
+    address, folder = f"127.0.0.1:{port()}", FOLDER / "vault"
+    folder.mkdir()
+    peers = f"127.0.0.1:{port()}"
+    config = {
+        "storage": {"raft": {"path": str(folder), "performance_multiplier": "1"}},
+        "listener": {"tcp": {"address": address, "cluster_address": peers, "tls_disable": True}},
+        "api_addr": f"http://{address}",
+        "cluster_addr": f"https://{peers}",
+        "disable_mlock": True,
+    }
+    Process(program("vault", "KEYWARD_VAULT"), "server", f"-config={file(json.dumps(config))}")
+    vault = hvac.Client(config["api_addr"], timeout=120)
+    wait_for(vault.sys.read_seal_status)
+    made = vault.sys.initialize(1, 1)
+    vault.token = made["root_token"]
+    vault.sys.submit_unseal_key(made["keys"][0])
+    wait_for(vault.sys.list_auth_methods)
+    return vault, made["keys"][0]
 
 
 class Case(unittest.TestCase):

@@ -9,6 +9,7 @@ mod agent;
 mod audit_dump;
 mod audit_record;
 mod authzen;
+mod aws;
 mod certificate;
 mod client;
 mod client_address;
@@ -114,6 +115,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "ocsp", run: ocsp, corpus: ocsp::corpus },
     Target { name: "dpop", run: dpop, corpus: proofs },
     Target { name: "jwt", run: jwt, corpus: jwts },
+    Target { name: "aws_login", run: aws::login, corpus: aws::corpus },
     Target { name: "spiffe_id", run: spiffe_id, corpus: spiffe_ids },
     Target { name: "certificate", run: certificate, corpus: certificate::corpus },
     Target { name: "rules", run: rules, corpus: rule_texts },

@@ -75,8 +75,11 @@ fn read_all(snapshot: &Snapshot) -> usize {
         items.into_iter().filter(Result::is_err).count()
     }
     let mut count = errors(snapshot.policies()) + errors(snapshot.password_policies()) + errors(snapshot.quotas());
-    count +=
-        errors(snapshot.mfa_enforcements()) + errors([snapshot.audit_devices()]) + errors(snapshot.oidc_consumers());
+    count += errors(snapshot.mfa_enforcements())
+        + errors(snapshot.totp_methods())
+        + errors(snapshot.totp_keys())
+        + errors([snapshot.audit_devices()])
+        + errors(snapshot.oidc_consumers());
     count +=
         errors(snapshot.tokens()) + errors(snapshot.leases()) + errors(snapshot.entities()) + errors(snapshot.groups());
     for mount in snapshot.mounts().iter().filter(|mount| mount.kv_version().is_some()) {

@@ -264,6 +264,13 @@ fn objects() -> Vec<(&'static str, &'static str, &'static str, Value)> {
             json!({"role_type": "jwt", "user_claim": "zqsetting", "bound_subject": "a"}),
         ),
         ("kubernetes-role", "kubernetes", "auth/kubernetes/role/one", pod),
+        (
+            "aws-login-role",
+            "aws",
+            "auth/aws/role/one",
+            json!({"bound_iam_principal_arn": "arn:aws:iam::123456789012:user/zqsetting*"}),
+        ),
+        ("aws-role", "aws", "aws/roles/one", json!({"credential_type": "assumed_role", "external_id": "zqsetting"})),
         ("token-role", "token", "auth/token/roles/one", json!({"allowed_policies": "zqsetting"})),
         ("entity", "", "identity/entity/name/one", json!({"policies": "zqsetting"})),
         ("group", "", "identity/group/name/one", json!({"policies": "zqsetting"})),
@@ -280,7 +287,8 @@ fn objects() -> Vec<(&'static str, &'static str, &'static str, Value)> {
 fn declared_forms_need_the_rights_of_their_routes() {
     let server = Server::dev();
     let mut root = server.client();
-    for (table, kinds) in [("auth", "userpass approle jwt kubernetes cert"), ("mounts", "ssh database transit")] {
+    for (table, kinds) in [("auth", "userpass approle aws jwt kubernetes cert"), ("mounts", "ssh database aws transit")]
+    {
         for kind in kinds.split(' ') {
             root.post(&format!("sys/{table}/{kind}"), &json!({ "type": kind })).expect(204);
         }
@@ -302,6 +310,7 @@ fn declared_forms_need_the_rights_of_their_routes() {
         format!(
             "kind={kind}&do={form}&mount={mount}&name={name}&confirm={name}&password=changed&token_policies=default\
              &policies=default&allowed_policies=default&role_type=jwt&user_claim=sub&bound_claims_type=string\
+             &bound_iam_principal_arn=a*&credential_type=assumed_role&max_sts_ttl=2h\
              &bound_service_account_names=a&db_name=other&deletion_allowed=true&rate_max=9&member=entity:one\
              &key_type=ca&allowed_users=other\
              &rules=[]&url=https://a.example.com&placements=body&plaintext=a"

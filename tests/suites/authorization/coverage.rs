@@ -84,6 +84,7 @@ fn exercised() -> Names {
             names.extend(following.and_then(|path| endpoint_of(&Request::post(path, &json!({})), mounted)));
         }
     }
+    names.extend(crate::aws::routes().iter().filter_map(|(_, request)| endpoint_of(request, ("aws", "aws-sts"))));
     for mount in &database::MOUNTS {
         names.extend(mount.requests().iter().filter_map(|request| endpoint_of(request, (mount.name, mount.engine))));
     }

@@ -11,6 +11,7 @@ mod http;
 
 mod policy;
 
+mod aws;
 mod callers;
 
 mod property;

@@ -53,6 +53,16 @@ fn logins_by_kubernetes() {
     unittest("logins", "test_kubernetes");
 }
 
+/// The AWS login and engine with hvac, boto3, `vault`, Terraform and a snapshot of Vault, which also has TOTP keys.
+#[test]
+fn aws_mounts() {
+    let (Some(mut command), Some(moto)) = (python().map(Command::new), keyward_tests::moto::Moto::start()) else {
+        return;
+    };
+    command.args(["-B", "-m", "unittest", "test_aws"]).current_dir(suite::data("clients/logins"));
+    run_with_own_servers(command.envs(moto.variables()).env("PYTHONPATH", suite::data("clients/terraform")));
+}
+
 #[test]
 fn helm_chart() {
     unittest("logins", "test_helm");

@@ -31,7 +31,6 @@ fn new_server_replaces_vault_and_clients_continue_working() {
     let mut keyward = Server::durable(directory.path());
     let at = keyward.client();
 
-    open(&keyward.address, &at, &snapshot, &keys, &[]).fails("second factor (second)");
     let plan = open(&keyward.address, &at, &snapshot, &keys, &["-without-mfa", "-dry-run"]).succeeds();
     for expected in [
         "HashiCorp Vault 2.",

@@ -91,7 +91,7 @@ impl Role {
                 "matches nobody: only the end of an ARN can be a wildcard"
             }
             Some(start) if start.contains(":assumed-role/") => "matches nobody: bind arn:aws:iam::ACCOUNT:role/NAME",
-            Some(start) if start.splitn(6, ':').nth(4).is_none_or(|account| account.len() < 12) => {
+            Some(start) if start.split(':').nth(4).is_none_or(|account| account.len() < 12) => {
                 "names no account, so it admits principals of anybody's AWS account"
             }
             Some(start) if start.split_once(":role/").is_some_and(|(_, rest)| !rest.is_empty()) => {

@@ -104,23 +104,24 @@ async fn revoke(context: &Context) -> Outcome {
     if id.is_empty() {
         return Err(Failure::invalid("Name a lease or a folder of leases."));
     }
-    let notice = match context.param("how") {
-        "own" => match context.send(Call::post("leases").segment(id).path("revoke")).await?["state"].as_str() {
-            Some("revoked") => "The lease is revoked, and its account is gone.",
-            _ => "The lease has ended, but its account still exists. The server keeps trying to remove it.",
-        },
-        "prefix" => {
-            context.send(Call::post("sys/leases/revoke-prefix").path(id).body(json!({ "sync": true }))).await?;
-            "The leases of the folder are revoked."
-        }
-        "force" => {
-            context.send(Call::post("sys/leases/revoke-force").path(id)).await?;
-            "The lease is forgotten. If its credential still exists, remove it by hand."
-        }
-        _ => {
-            context.send(Call::post("sys/leases/revoke").body(json!({ "lease_id": id, "sync": true }))).await?;
-            "The lease is revoked."
-        }
+    let (call, mut notice) = match context.param("how") {
+        "own" => (Call::post("leases").segment(id).path("revoke"), "The lease is revoked, and its account is gone."),
+        "prefix" => (
+            Call::post("sys/leases/revoke-prefix").path(id).body(json!({ "sync": true })),
+            "The leases of the folder are revoked.",
+        ),
+        "force" => (
+            Call::post("sys/leases/revoke-force").path(id),
+            "The lease is forgotten. If its credential still exists, remove it by hand.",
+        ),
+        _ => (Call::post("sys/leases/revoke").body(json!({ "lease_id": id, "sync": true })), "The lease is revoked."),
     };
+    let response = context.send(call).await?;
+    if response["state"] == "revoking" {
+        notice = "The lease has ended, but its account still exists. The server keeps trying to remove it.";
+    }
+    let notice = response["warnings"][0]
+        .as_str()
+        .map_or_else(|| notice.to_owned(), |warning| format!("The lease has ended, but {warning}."));
     Ok(Reply::done(Link::to("leases").with("prefix", context.param("prefix")), notice))
 }

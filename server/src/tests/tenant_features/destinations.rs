@@ -29,7 +29,12 @@ async fn assert_unreachable(shop: TestTenant<'_>, listener: &TcpListener) {
     {
         shop.post("root", &format!("sys/{path}"), json!({ "type": kind })).await;
     }
+    for table in ["auth", "mounts"] {
+        shop.post("root", &format!("sys/{table}/aws"), json!({ "type": "aws" })).await;
+    }
     for (path, body) in [
+        ("auth/aws/config/client", json!({ "sts_endpoint": url, "iam_endpoint": url })),
+        ("aws/config/root", json!({ "sts_endpoint": url, "iam_endpoint": url })),
         ("sys/notifications/channels/own", json!({ "url": url, "events": "approval" })),
         ("sys/hooks/own", json!({ "url": url, "secrets": ["secret/db"] })),
         ("auth/jwt/config", json!({ "jwks_url": url })),

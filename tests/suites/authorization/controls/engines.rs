@@ -53,14 +53,14 @@ pub(super) fn mount(
             let store = json!({ "address": address, "mount": mount, "token": token, "ca_cert": world.certificate });
             json!({ "type": external.name, "store": store })
         }
-        (_, None) => json!({ "type": kind }),
+        (_, None) => json!({ "type": engine.resources.map_or(kind, |resources| resources.type_name) }),
     };
     let (status, answer) = admin.send("POST", &format!("sys/mounts/{kind}"), &settings);
     if status >= 300 {
         return Err(answer["errors"][0].as_str().unwrap().to_owned());
     }
     if engine.external_store.is_none() {
-        fill(database, admin, kind);
+        fill(world, database, admin, kind);
     }
     let info = admin.get(&format!("sys/internal/ui/mounts/{kind}"));
     let scheme =
@@ -90,7 +90,7 @@ pub(super) fn mount(
 }
 
 /// Creates `app`, and `leased` if the engine has leases.
-fn fill(database: &Database, admin: &Api, kind: &str) {
+fn fill(world: &World, database: &Database, admin: &Api, kind: &str) {
     let post = |path: &str, body: Value| drop(admin.post(&format!("{kind}/{path}"), &body));
     match kind {
         "kv2" => post("data/app", json!({ "data": { "key": "value" } })),
@@ -100,6 +100,14 @@ fn fill(database: &Database, admin: &Api, kind: &str) {
         }
         "kv1" | "generic" => post("app", json!({ "key": "value" })),
         "transit" => post("keys/app", json!({ "exportable": true })),
+        "aws-sts" => {
+            let url = format!("{}/sts", world.services.url);
+            post(
+                "config/root",
+                json!({ "access_key": "dummy", "secret_key": "dummy", "sts_endpoint": url, "iam_endpoint": url }),
+            );
+            post("roles/leased", json!({ "credential_type": "session_token" }));
+        }
         "database" => {
             let user = format!("user{}", database.accounts().len());
             database.sql(&format!("CREATE ROLE {user} LOGIN"));

@@ -1,5 +1,8 @@
 //! A caller for each login that an auth method declares, and for the credentials that need no login.
 
+use std::sync::Arc;
+
+use keyward_aws::{Environment, LoginSettings};
 use keyward_core::pipeline::endpoint::Handler;
 use keyward_core::tables::engine::{LoginForm, MountPoint};
 use keyward_model::{Clock as _, SystemClock};
@@ -114,6 +117,13 @@ fn log_in(world: &World, admin: &Api, kind: &str, form: LoginForm) -> Value {
             set("role/job", json!({ "role_id": "job" }));
             let made = set("role/job/secret-id", json!({}));
             post("login", json!({ "role_id": "job", "secret_id": made["data"]["secret_id"] }))
+        }
+        ("aws", LoginForm::Machine) => {
+            let url = format!("{}/sts", services.url);
+            set("config/client", json!({ "sts_endpoint": url, "iam_endpoint": url }));
+            set("role/job", json!({ "bound_iam_principal_arn": "arn:aws:iam::123456789012:*" }));
+            let key = Environment::isolated().with("AWS_ACCESS_KEY_ID", "dummy").with("AWS_SECRET_ACCESS_KEY", "dummy");
+            post("login", json!(LoginSettings::default().sign(key, Arc::new(SystemClock)).unwrap()))
         }
         ("cert", LoginForm::Machine) => {
             set("certs/job", json!({ "certificate": world.certificate }));

@@ -2,6 +2,7 @@
 
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
+use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
@@ -9,7 +10,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use keyward_model::{Clock as _, SystemClock};
 use keyward_tests::cluster::{Cluster, SETTLE_MAX};
-use keyward_tests::server::Server;
+use keyward_tests::server::{Server, binary};
 use keyward_tests::suite;
 use rcgen::{CertificateParams, KeyPair, PKCS_ED25519, SigningKey as _};
 use reqwest::blocking::{Client, RequestBuilder};
@@ -82,7 +83,12 @@ impl World {
                  [enforcement]\n{enforcement}"
             );
             std::fs::write(&file, text).unwrap();
-            servers.push(Server::start(&[&["--config", file.to_str().unwrap()][..], more].concat()));
+            let mut command = Command::new(binary());
+            command.args(["server", "--config"]).arg(&file).args(more);
+            // An AWS mount has no setting for a certificate authority.
+            servers.push(
+                Server::launch(command.env("SSL_CERT_FILE", &pem).env("AWS_EC2_METADATA_DISABLED", "true")).unwrap(),
+            );
             Api {
                 client: client.clone(),
                 address: format!("https://{ip}:8200"),
@@ -203,8 +209,13 @@ impl Services {
             let length = head.lines().find_map(|line| line.strip_prefix("content-length: "));
             let mut body = vec![0; length.map_or(0, |length| length.parse().unwrap())];
             stream.read_exact(&mut body)?;
-            let answer = self.answer(path, &String::from_utf8_lossy(&body)).to_string();
-            let head = format!("HTTP/1.1 200 OK\r\ncontent-type: application/json\r\ncontent-length: {}", answer.len());
+            let body = String::from_utf8_lossy(&body);
+            let (kind, answer) = if path == "/sts/" {
+                ("text/xml", sts(&body))
+            } else {
+                ("application/json", self.answer(path, &body).to_string())
+            };
+            let head = format!("HTTP/1.1 200 OK\r\ncontent-type: {kind}\r\ncontent-length: {}", answer.len());
             stream.get_mut().write_all(format!("{head}\r\n\r\n{answer}").as_bytes())?;
             stream.get_mut().flush()?;
         }
@@ -230,6 +241,16 @@ impl Services {
             _ => decision,
         }
     }
+}
+
+/// A response that serves for every action. The interop suite has the tests with real signatures.
+fn sts(form: &str) -> String {
+    let (action, end) = (parameter(form, "Action"), SystemClock.now().plus_seconds(3600).rfc3339());
+    format!(
+        "<{action}Response><{action}Result><Arn>arn:aws:iam::123456789012:user/job</Arn><UserId>1</UserId>\
+         <Account>123456789012</Account><Credentials><AccessKeyId>a</AccessKeyId><SecretAccessKey>b</SecretAccessKey>\
+         <SessionToken>c</SessionToken><Expiration>{end}</Expiration></Credentials></{action}Result></{action}Response>"
+    )
 }
 
 /// A parameter of a URL or form, decoded.

@@ -18,11 +18,13 @@ pub(super) const HIDDEN: &str = "marker-hidden";
 pub(super) const PASSWORD: &str = "password-of-owner";
 
 /// The engines that a tenant can mount: the name in the endpoint table, the path, and the type.
-pub(super) const MOUNTS: [(&str, &str, &str); 10] = [
+pub(super) const MOUNTS: [(&str, &str, &str); 12] = [
     ("kv2", "secret", "kv-v2"),
     ("kv1", "plain", "kv-v1"),
     ("transit", "transit", "transit"),
     ("database", "database", "database"),
+    ("aws-sts", "aws", "aws"),
+    ("aws", "auth/aws", "aws"),
     ("userpass", "auth/userpass", "userpass"),
     ("approle", "auth/approle", "approle"),
     ("jwt", "auth/jwt", "jwt"),
@@ -89,6 +91,8 @@ impl World {
             "auth/userpass/users",
             "auth/approle/role",
             "auth/jwt/role",
+            "auth/aws/role",
+            "aws/roles",
             "auth/kubernetes/role",
             "transit/keys",
             "identity/entity/name",
@@ -185,6 +189,11 @@ impl World {
             ),
             ("auth/token/roles", json!({ "allowed_policies": policies })),
             ("auth/userpass/users", json!({ "password": PASSWORD, "token_policies": policies })),
+            (
+                "auth/aws/role",
+                json!({ "bound_iam_principal_arn": format!("arn:aws:iam::123456789012:user/{HIDDEN}*") }),
+            ),
+            ("aws/roles", json!({ "credential_type": "assumed_role", "external_id": HIDDEN })),
             ("auth/approle/role", json!({ "token_policies": policies })),
             ("auth/jwt/role", json!({ "role_type": "jwt", "user_claim": "sub", "bound_subject": HIDDEN })),
             (
