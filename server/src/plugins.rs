@@ -82,7 +82,7 @@ pub static REGISTRY: Registry = Registry {
         keyward_rotation::JOBS,
         keyward_break_glass::JOBS,
     ],
-    workflows: &[&sys::mounts::closing::WORKFLOW, &keyward_secrets::migration::WORKFLOW],
+    workflows: &[&sys::mounts::closing::WORKFLOW, &keyward_secrets::migration::WORKFLOW, &keyward_incidents::WORKFLOW],
     calls: &[
         audit_heads::SUBMIT,
         keyward_cluster::clock::TIME,
@@ -104,6 +104,7 @@ pub static REGISTRY: Registry = Registry {
         keyward_usage::holders::HOLDERS,
         keyward_execute::relay::CANCEL,
         keyward_reports::PAGE,
+        keyward_incidents::HAS_BLOCK,
         keyward_audit_search::SEARCH,
         keyward_audit_search::CHAIN,
         keyward_audit_search::PROVE,

@@ -91,6 +91,7 @@ pub static ENGINE: Engine = Engine {
         tools::ENDPOINTS,
         readers::ENDPOINTS,
         keyward_reports::ENDPOINTS,
+        keyward_incidents::ENDPOINTS,
         keyward_authzen::STORE_ENDPOINTS,
         audit::ENDPOINTS,
         keyward_audit_search::ENDPOINTS,

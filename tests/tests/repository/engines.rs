@@ -3,11 +3,12 @@
 use crate::sources::product_sources;
 
 /// The code that decides, counts, reports or explains.
-const CONTROLS: [&str; 9] = [
+const CONTROLS: [&str; 10] = [
     "server/core/src",
     "server/features/approvals/src",
     "server/features/authzen/src",
     "server/features/break-glass/src",
+    "server/features/incidents/src",
     "server/features/reports/src",
     "server/features/rotation/src/schedules",
     "server/features/usage/src",

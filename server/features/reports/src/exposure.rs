@@ -2,6 +2,7 @@
 
 mod compare;
 mod held;
+pub(crate) mod inquiry;
 mod principal;
 mod status;
 

@@ -112,8 +112,11 @@ impl Input {
     }
 }
 
-/// Parses a time, a date, or a duration before now.
-fn start(text: &str, now: Timestamp) -> Result<Timestamp, Refusal> {
+/// Parses `since`: a time, a date, or a duration before now.
+///
+/// # Errors
+/// It is none of these, or in the future.
+pub fn start(text: &str, now: Timestamp) -> Result<Timestamp, Refusal> {
     let time = Timestamp::parse_rfc3339(text).or_else(|| Timestamp::parse_rfc3339(&format!("{text}T00:00:00Z")));
     match time.or_else(|| nanoseconds(text).map(|nanos| Timestamp(now.0.saturating_sub(nanos)))) {
         Some(start) if start > now => Err(Refusal::malformed("`since` is in the future")),

@@ -28,4 +28,6 @@ mod walk;
 
 pub use self::certificates::census::CertificateCensus;
 pub use self::endpoints::ENDPOINTS;
+pub use self::exposure::inquiry::{Inquiry, ValueState, VersionRead};
+pub use self::input::start as parse_since;
 pub use self::pages::PAGE;

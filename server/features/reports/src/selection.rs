@@ -48,13 +48,18 @@ pub(crate) struct Selection<'a> {
 impl<'a> Selection<'a> {
     /// A prefix that names no mount selects nothing, as one in a mount does where the caller has no right.
     pub(crate) fn new(context: &Context<'a>, input: &'a Input) -> Result<Self, Refusal> {
-        let (caller, worker, route) = (context.authorizer()?, context.worker, &context.request.path);
+        Self::of(context.authorizer()?, &context.request.path, input)
+    }
+
+    /// The selection of `caller` at the report with this route.
+    pub(crate) fn of(caller: Authorizer<'a>, route: &str, input: &'a Input) -> Result<Self, Refusal> {
+        let worker = caller.worker();
         let (tables, rights) = (worker.tables()?, caller.rights()?);
         let named = input.prefix.as_deref().and_then(|prefix| tables.mounts.resolve(prefix));
         let named = named.filter(|(_, below)| canonical_folder(below).is_some());
         if let Some((mount, below)) = named {
-            let references = mount.references(&*context.keys()?, below, None);
-            context.update_audit(|audit| audit.set_secret(references));
+            let references = mount.references(&*worker.app.barrier.keyring()?, below, None);
+            caller.audit().borrow_mut().set_secret(references);
         }
         // A token that may only read values sees nothing, and so must cause no scan.
         let has_access = |mount: &Mount| {
@@ -147,7 +152,7 @@ impl<'a> Selection<'a> {
         })
     }
 
-    fn may_see(&self, mount: &Arc<Mount>, family: &str, path: &str) -> Result<bool, Refusal> {
+    pub(crate) fn may_see(&self, mount: &Arc<Mount>, family: &str, path: &str) -> Result<bool, Refusal> {
         if !mount.has_resources() {
             return Ok(self.visibility.of(mount, path)?.is_some());
         }

@@ -3,7 +3,7 @@
 use std::fmt;
 
 pub use keyward_api::rotations::State;
-use keyward_api::rotations::{Canary, Hooks, Strategy, Ticket};
+use keyward_api::rotations::{Canary, Generator, Hooks, Strategy, Ticket};
 use keyward_model::event::Ulid;
 use keyward_model::{Id, Timestamp};
 use keyward_usage::SecretKey;
@@ -79,6 +79,9 @@ pub struct Plan {
     pub deadline: Option<Timestamp>,
     /// Its ticket.
     pub ticket: Option<Ticket>,
+    /// The generator of its value; `None` if the caller gave the value, or an earlier release started it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub generator: Option<Generator>,
 }
 
 /// The calls that a target needs.

@@ -15,6 +15,7 @@ mod runner;
 mod settings;
 mod survey;
 mod timing;
+pub mod unattended;
 pub mod walk;
 
 use std::cell::RefCell;
@@ -122,6 +123,31 @@ pub async fn set(
     };
     context.write(put).await?;
     Ok(api::Schedule { warnings, ..schedule.describe(worker, mount)? })
+}
+
+/// Makes `successor` the author of the schedule at `path`, if its author `is_leaving`.
+///
+/// # Errors
+/// The caller or the successor could not set that schedule.
+pub async fn hand_over(
+    caller: Authorizer<'_>,
+    (mount, path): (&Arc<Mount>, &str),
+    is_leaving: &dyn Fn(&Author) -> bool,
+    successor: &Author,
+) -> Result<(), Refusal> {
+    let worker = caller.worker();
+    let Some(schedule) = rows::schedule(worker, mount.id, path)?.filter(|it| is_leaving(&it.author)) else {
+        return Ok(());
+    };
+    let loaded = Loaded::new(worker, Schedule { author: successor.clone(), ..schedule })?;
+    loaded.authorize(caller, mount, path)?;
+    if !loaded.applies_to(worker, mount, path) {
+        return Err(Refusal::explained(
+            Problem::ACCESS_DENIED,
+            "the successor lacks the rights that the schedule needs",
+        ));
+    }
+    worker.write(caller.audit(), |draft| rows::update_schedule(draft, &loaded.schedule)).await.map(drop)
 }
 
 /// Removes the schedule of a secret or folder. Rotations that it has started continue.

@@ -28,7 +28,7 @@ const FORMAT: u32 = 7;
 /// The default of `overlap_seconds` and `rollback_seconds`.
 pub(crate) const OVERLAP_DEFAULT_S: u32 = 86_400;
 /// A shorter overlap can end while a client still uses its cache: 60 s fresh, 900 s stale, and a minute to spare.
-pub(crate) const OVERLAP_SAFE_S: u32 = 1020;
+pub const OVERLAP_SAFE_S: u32 = 1020;
 /// The most keys that one rotation changes.
 pub(crate) const KEYS_MAX: usize = 64;
 /// The longest reason, ticket id or name of a key, in bytes.
@@ -218,6 +218,7 @@ fn plan(request: &StartRequest, strategy: Strategy, now: Timestamp) -> Result<Pl
         auto_complete: request.auto_complete.unwrap_or(true),
         deadline: deadline.transpose()?,
         ticket: request.ticket.clone(),
+        generator: request.value.is_none().then(|| request.generator.clone().unwrap_or_default()),
     })
 }
 

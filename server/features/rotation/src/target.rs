@@ -63,6 +63,11 @@ pub trait Target {
         path.to_owned()
     }
 
+    /// Whether the server sets each new value in the system that checks it.
+    fn applies_values(&self) -> bool {
+        false
+    }
+
     /// Asks policies and rules. The result must not depend on whether the target exists.
     ///
     /// # Errors

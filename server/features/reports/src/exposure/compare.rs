@@ -48,7 +48,11 @@ pub(super) async fn all(selection: &Selection<'_>, rows: Vec<(&mut Exposure, &Re
     Ok(())
 }
 
-fn one(selection: &Selection<'_>, secret: &Replaced, version: u64) -> Result<Option<ExposureStatus>, Refusal> {
+pub(super) fn one(
+    selection: &Selection<'_>,
+    secret: &Replaced,
+    version: u64,
+) -> Result<Option<ExposureStatus>, Refusal> {
     let authorize =
         |version| selection.caller.try_authorize(&secret.mount, &secret.path, Read::new(version, Reason::Copy));
     let Some(read) = authorize(VersionSelector::Number(version))? else { return Ok(None) };

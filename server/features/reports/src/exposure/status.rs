@@ -4,6 +4,7 @@ use std::collections::HashMap;
 
 use keyward_api::reports::ExposureStatus;
 use keyward_core::error::Refusal;
+use keyward_core::tables::resources::Standing;
 use keyward_kv::{Operation, Resolution, SecretRecord, Selector, Status, Version};
 use keyward_model::{Id, Timestamp};
 use keyward_usage::{Kind, SubjectReads};
@@ -59,12 +60,7 @@ pub(super) fn of(
                 status => status,
             }
         }
-        (Some(Stored { state: State::Role(role), .. }), _) if role.current == Some(version) => ExposureStatus::Current,
-        (Some(Stored { state: State::Role(role), .. }), _) if role.in_use.contains(&version) => ExposureStatus::InUse,
-        // After a restore, the database may still have a later password than the role.
-        (Some(Stored { state: State::Role(role), .. }), _) if role.current < Some(version) => ExposureStatus::Unknown,
-        (Some(_), _) if version == 0 => ExposureStatus::Unknown,
-        (Some(_), _) => ExposureStatus::Rotated,
+        (Some(Stored { state: State::Role(role), .. }), _) => of_role(role, version),
         (None, _) if read.is_removed() => ExposureStatus::Deleted,
         // A mount can be removed by force, without its accounts.
         (None, Some(name)) if read.counts.kind == Some(Kind::DynamicRole) && selection.mount(name.mount).is_some() => {
@@ -78,6 +74,16 @@ pub(super) fn of(
     Ok(if reader.is_copied && is_replaced { ExposureStatus::Copied } else { status })
 }
 
+pub(super) fn of_role(role: &Standing, version: u64) -> ExposureStatus {
+    match role.current {
+        Some(current) if current == version => ExposureStatus::Current,
+        _ if role.in_use.contains(&version) => ExposureStatus::InUse,
+        // After a restore, the database may still have a later password than the role.
+        current if current < Some(version) || version == 0 => ExposureStatus::Unknown,
+        _ => ExposureStatus::Rotated,
+    }
+}
+
 /// Whether a version is pending, has an alias, or is held by a rotation.
 pub(super) fn is_in_use(record: &SecretRecord, number: u64) -> bool {
     let is_pending = record.version(number).is_some_and(|version| version.status == Status::Pending);
@@ -85,7 +91,7 @@ pub(super) fn is_in_use(record: &SecretRecord, number: u64) -> bool {
     is_pending || is_held || record.aliases.references(number)
 }
 
-fn of_version(record: &SecretRecord, (number, seen): (u64, Timestamp), now: Timestamp) -> ExposureStatus {
+pub(super) fn of_version(record: &SecretRecord, (number, seen): (u64, Timestamp), now: Timestamp) -> ExposureStatus {
     let current = record.current_number();
     if number == current {
         let is_live = matches!(record.resolve(Selector::Current, now), Resolution::Live(_));

@@ -28,6 +28,7 @@ fn plan() -> Plan {
         auto_complete: true,
         deadline: None,
         ticket: None,
+        generator: None,
     }
 }
 

@@ -50,7 +50,7 @@ pub(super) struct Assessor<'a> {
     has_schedules: bool,
     has_exposed: bool,
     /// Mounts that are known to have no rotations.
-    never_rotated: HashSet<Id>,
+    pub(super) never_rotated: HashSet<Id>,
     folders: HashMap<(Id, String), Option<Rc<Loaded>>>,
 }
 

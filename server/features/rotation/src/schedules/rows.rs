@@ -179,6 +179,13 @@ pub(super) fn put_schedule(draft: &mut Draft<'_>, schedule: &Schedule) -> Result
     put(draft, &key, schedule)
 }
 
+/// Writes a schedule, unless it was set again or removed since it was read.
+pub(super) fn update_schedule(draft: &mut Draft<'_>, schedule: &Schedule) -> Result<(), Refusal> {
+    let key = schedule_key(draft.keyring(), schedule.mount, &schedule.path);
+    let stored = draft.get(Table::Works, &key)?.map(|row| decode::<Schedule>(row.body.expose())).transpose()?;
+    if stored.is_some_and(|stored| stored.revision == schedule.revision) { put(draft, &key, schedule) } else { Ok(()) }
+}
+
 /// Returns whether there was one.
 pub(super) fn remove_schedule(draft: &mut Draft<'_>, mount: Id, path: &str) -> Result<bool, Refusal> {
     let key = schedule_key(draft.keyring(), mount, path);

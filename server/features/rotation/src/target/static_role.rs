@@ -29,6 +29,10 @@ impl Target for StaticRole {
         (matches!(folder, "static-roles" | "static-creds") && !name.contains('/')).then_some(name)
     }
 
+    fn applies_values(&self) -> bool {
+        true
+    }
+
     fn typed_path(&self, path: &str) -> String {
         format!("static-roles/{path}")
     }

@@ -1,0 +1,165 @@
+//! Lists a principal's changes from the audit log. Every member records each change, so a missing one causes no gap.
+
+use std::collections::{BTreeSet, HashSet};
+
+use keyward_api::incidents::Change;
+use keyward_core::audit::references::{self, OBJECTS};
+use keyward_core::error::Refusal;
+use keyward_model::Timestamp;
+use keyward_model::event::EventKind;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::record::{Record, time};
+use crate::run::{Run, cause, is_temporary};
+
+pub(crate) const SEARCH_PATH: &str = "sys/audit-search";
+pub(crate) const RESOLVE_PATH: &str = "audit/resolve";
+/// The actions of changes, in groups of the size that one search takes.
+const ACTIONS: [&[&str]; 2] = [
+    &["administer", "create", "policy_write", "policy_activate", "policy_approve", "owner_update"],
+    &["write", "write_metadata", "delete", "undelete", "destroy", "rotate", "promote"],
+];
+/// With more filters, one search goes through the changes of everybody.
+const SEARCHES_MAX: usize = 4;
+/// The most changes that are listed. Those of settings are searched first.
+const CHANGES_MAX: usize = 2000;
+const PAGE_RECORDS: usize = 500;
+const RESOLVED_MAX: usize = 256;
+const REFERENCE: &str = "rr1.";
+
+/// The progress of the searches.
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct Search {
+    pub(crate) is_running: bool,
+    /// The number of filters that it began with. Another one restarts it.
+    filters: usize,
+    /// The number of finished searches.
+    done: usize,
+    after: Option<String>,
+    /// The tokens that the principal created.
+    pub(crate) tokens_made: u64,
+    pub(crate) gap: Option<String>,
+}
+
+impl Search {
+    pub(crate) fn new(is_running: bool) -> Self {
+        Self { is_running, ..Self::default() }
+    }
+}
+
+pub(crate) async fn advance(run: &Run<'_>, record: &mut Record) -> Result<(), Refusal> {
+    let filters: Vec<_> = record.principal.filters.iter().chain(&record.lists.filters).cloned().collect();
+    if record.progress.search.filters != filters.len() {
+        record.progress.search = Search { filters: filters.len(), ..Search::new(true) };
+    }
+    let values: HashSet<&str> = filters.iter().map(|filter| filter.value.as_str()).collect();
+    let is_plain =
+        |text: &&str| text.len() <= 128 && text.bytes().all(|it| it.is_ascii_graphic() && !b"\"\\".contains(&it));
+    let is_narrow = filters.len() <= SEARCHES_MAX && values.iter().all(is_plain);
+    let per_group = if is_narrow { filters.len() } else { 1 };
+    while record.progress.search.is_running {
+        let search = &mut record.progress.search;
+        let Some(actions) = search.done.checked_div(per_group).and_then(|group| ACTIONS.get(group)) else {
+            search.is_running = false;
+            return resolve(run, record).await;
+        };
+        let mut query = json!({ "actions": actions, "skip_status": true, "limit": PAGE_RECORDS });
+        let filter = filters
+            .get(search.done % per_group)
+            .filter(|_| is_narrow)
+            .map(|it| (it.parameter.as_str(), it.value.clone()));
+        let others = [
+            record.since.map(|since| ("since", since.rfc3339())),
+            search.after.clone().map(|after| ("after", after)),
+            filter,
+        ];
+        others.into_iter().flatten().for_each(|(name, value)| query[name] = json!(value));
+        let page = match run.post(&record.summary.id, SEARCH_PATH, &query).await {
+            Ok((_, mut response)) => response["data"].take(),
+            Err(refusal) if is_temporary(&refusal) => return cause(&refusal).map(drop),
+            Err(refusal) => {
+                search.gap = Some(format!("its changes are not listed: POST {SEARCH_PATH}: {}", cause(&refusal)?));
+                search.is_running = false;
+                return Ok(());
+            }
+        };
+        search.after = page["next"].as_str().map(str::to_owned);
+        search.done += usize::from(search.after.is_none());
+        let own = run.worker.app.cluster.name();
+        let names_this_node = |list: &&str| page[*list].as_array().into_iter().flatten().any(|it| it["name"] == own);
+        if ["missing", "damaged", "beginnings"].iter().any(names_this_node) {
+            search.gap = Some(format!("changes may be missing: node `{own}` could not search the whole period"));
+        }
+        for found in page["records"].as_array().into_iter().flatten().map(|entry| &entry["record"]) {
+            let mut names =
+                [&found["subject"]["id"], &found["auth"]["token_jti_hash"]].into_iter().filter_map(Value::as_str);
+            if found["outcome"] == "success" && names.any(|name| values.contains(name)) {
+                add(record, found);
+            }
+        }
+        if run.is_over() {
+            break;
+        }
+    }
+    Ok(())
+}
+
+/// Whether the principal may have changed a hook, which would then send it the new value.
+pub(crate) fn may_have_changed(record: &Record, hook: &str) -> bool {
+    let is_meant = |name: &str| name.starts_with(REFERENCE) || name.split('/').nth(2) == Some(hook);
+    let search = &record.progress.search;
+    search.is_running
+        || search.gap.is_some()
+        || record.lists.changes.iter().any(|it| it.object == "hook" && is_meant(&it.name))
+}
+
+fn add(record: &mut Record, found: &Value) {
+    let (changes, search, described) = (&mut record.lists.changes, &mut record.progress.search, &found["change"]);
+    if found["event"] == EventKind::TokenIssued.name() {
+        search.tokens_made += 1;
+        return;
+    }
+    let text = |one: &Value, other: &Value| one.as_str().or(other.as_str()).unwrap_or_default().to_owned();
+    let change = Change {
+        at: found["ts"].as_str().and_then(Timestamp::parse_rfc3339).map(time).unwrap_or_default(),
+        verb: text(&described["verb"], &found["action"]),
+        object: text(&described["object"], &json!("secret")),
+        name: text(&described["ref"], &found["resource_ref"]),
+        record_id: text(&found["id"], &Value::Null),
+    };
+    let is_same = |other: &Change| {
+        let is_same_name = references::without_name(&other.name) == references::without_name(&change.name);
+        other.record_id == change.record_id
+            || (is_same_name && other.verb == change.verb && other.object == change.object)
+    };
+    if changes.iter().any(is_same) {
+        return;
+    }
+    if changes.len() < CHANGES_MAX {
+        changes.push(change);
+    } else {
+        search.gap = Some(format!("only {CHANGES_MAX} changes are listed: see `keyward audit search`"));
+    }
+}
+
+/// Replaces references by names, as far as the caller may.
+async fn resolve(run: &Run<'_>, record: &mut Record) -> Result<(), Refusal> {
+    for changes in record.lists.changes.chunks_mut(RESOLVED_MAX) {
+        let refs: BTreeSet<_> =
+            changes.iter().map(|it| it.name.clone()).filter(|name| name.starts_with(REFERENCE)).collect();
+        if refs.is_empty() {
+            continue;
+        }
+        let names = match run.post(&record.summary.id, RESOLVE_PATH, &json!({ "refs": refs })).await {
+            Ok((_, response)) => response,
+            Err(refusal) => return cause(&refusal).map(drop),
+        };
+        for change in changes {
+            if let Some(name) = names["data"]["uris"][&change.name].as_str() {
+                change.name = name.strip_prefix(OBJECTS).unwrap_or(name).to_owned();
+            }
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,225 @@
+//! Ends the things of an inventory. An item counts as ended only once a later inventory no longer finds it.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use keyward_api::incidents::{Item, ItemState};
+use keyward_core::error::Refusal;
+use keyward_core::identity::token;
+use keyward_core::pipeline::author::Author;
+use keyward_core::tables::mounts::Mount;
+use keyward_model::Id;
+use keyward_model::event::EventKind;
+use keyward_rotation::schedules;
+use keyward_state::Draft;
+use serde_json::json;
+
+use crate::inventory::{self, End, Holding, Inventory};
+use crate::principal::filter;
+use crate::record::{Record, time};
+use crate::run::{Run, cause, escaped, is_temporary};
+use crate::{changes, replicas, secrets};
+
+/// The most tokens and cubbyhole rows that one command removes.
+const REMOVED_ROWS_MAX: usize = 256;
+/// The time for which a run waits for the queue of revocations.
+const QUEUE_WAIT: Duration = Duration::from_secs(3);
+const QUEUE_POLL_INTERVAL: Duration = Duration::from_millis(50);
+pub(crate) const REPLICA: &str = "replica";
+
+/// The things that are left, each with the index of its item.
+type Remainder = Vec<(usize, End)>;
+
+/// Takes the steps of the containment that are due. The caller saves the record.
+pub(crate) async fn advance(run: &Run<'_>, record: &mut Record) -> Result<(), Refusal> {
+    if record.progress.is_containing {
+        let left = survey(run, record).await?;
+        // The names of tokens are lost with their rows.
+        run.save(record).await?;
+        if left.iter().any(|(index, _)| record.lists.items[*index].state == ItemState::Pending) {
+            Box::pin(end_all(run, record, &left)).await?;
+            survey(run, record).await?;
+        }
+    }
+    // The search finds altered hooks, on which the assessment depends.
+    secrets::discover(run, record).await?;
+    run.save(record).await?;
+    Box::pin(changes::advance(run, record)).await?;
+    secrets::assess(run, record).await?;
+    let is_waiting =
+        |item: &Item| item.state == ItemState::Pending || (item.kind == REPLICA && item.state.is_exposed());
+    record.progress.is_containing = record.lists.items.iter().any(is_waiting);
+    Ok(())
+}
+
+/// Brings the items up to date, in memory.
+pub(crate) async fn survey(run: &Run<'_>, record: &mut Record) -> Result<Remainder, Refusal> {
+    let (worker, mut found) = (run.worker, Inventory::default());
+    if record.has_principal() {
+        found = Box::pin(inventory::take(worker, record)).await?;
+    }
+    if let Some((id, version)) = record.progress.disable {
+        let end =
+            End::post(format!("secrets/{}/versions/{version}/disable", id.to_uuid()), json!({ "emergency": true }));
+        found.holdings.push(Holding::new("version", &version.to_string(), end));
+    }
+    if let Some(blocked) = record.progress.blocked_at.filter(|_| !record.progress.is_distributed) {
+        let (lacking, stale_s) =
+            (replicas::without_block(worker, record.id).await?, worker.app.config.replica.stale_max_s);
+        record.progress.is_distributed = lacking.is_empty();
+        found.holdings.extend(lacking.iter().map(|name| Holding {
+            expires: Some(blocked.plus_seconds(i64::try_from(stale_s).unwrap_or_default())),
+            detail: Some(format!(
+                "it is cut off, and serves the principal until then if its `replica.stale_max_s` is {stale_s}"
+            )),
+            ..Holding::new(REPLICA, name, End::Expiry)
+        }));
+    }
+    let (lists, progress) = (&mut record.lists, &mut record.progress);
+    for name in &lists.names {
+        found.names.remove(name);
+    }
+    for known in &lists.filters {
+        found.hashes.remove(&known.value);
+    }
+    lists.names.extend(found.names);
+    lists.filters.extend(found.hashes.iter().map(|hash| filter("token_hash", hash)));
+    (progress.tokens_found, progress.item_gaps) = (progress.tokens_found.max(found.tokens_made), found.gaps);
+    Ok(merge(record, found.holdings, &time(run.now())))
+}
+
+fn merge(record: &mut Record, holdings: Vec<Holding>, now: &str) -> Remainder {
+    let (items, is_plan, progress) = (&mut record.lists.items, record.summary.id.is_empty(), &record.progress);
+    let mut places: HashMap<_, _> =
+        items.iter().enumerate().map(|(at, it)| ((it.kind.clone(), it.name.clone()), at)).collect();
+    let (mut counts, mut left) = (vec![0_u64; items.len()], Vec::new());
+    for Holding { kind, name, end, is_shared, expires, detail } in holdings {
+        let index = *places.entry((kind.clone(), name.clone())).or_insert(items.len());
+        if index == items.len() {
+            items.push(item(kind, name));
+            counts.push(0);
+        }
+        counts[index] += 1;
+        let item = &mut items[index];
+        (item.count, item.shared) = (item.count.max(counts[index]), item.shared || is_shared);
+        (item.expires, item.detail) = (item.expires.take().max(expires.map(time)), detail.or(item.detail.take()));
+        item.state = match end {
+            End::Spared => ItemState::HandedOver,
+            End::HandOver(..) if is_plan => ItemState::HandedOver,
+            _ if is_plan && expires.is_some() => ItemState::Irrevocable,
+            End::Expiry => ItemState::Irrevocable,
+            End::Block if progress.blocked_at.is_some() => ItemState::Ended,
+            End::Block if progress.block_refusal.is_some() => ItemState::Refused,
+            _ if item.state == ItemState::Refused => ItemState::Refused,
+            _ => ItemState::Pending,
+        };
+        left.push((index, end));
+    }
+    for (item, _) in items.iter_mut().zip(counts).filter(|(item, count)| *count == 0 && item.state.is_exposed()) {
+        item.expires = item.expires.take().filter(|_| item.kind != REPLICA);
+        let lasts = item.expires.as_deref().is_some_and(|end| end >= now);
+        (item.state, item.detail) = (if lasts { ItemState::Irrevocable } else { ItemState::Ended }, None);
+        item.ended_at =
+            (!lasts).then(|| item.expires.clone().or(item.ended_at.clone()).unwrap_or_else(|| now.to_owned()));
+    }
+    left
+}
+
+pub(crate) fn item(kind: String, name: String) -> Item {
+    Item {
+        kind,
+        name,
+        count: 1,
+        state: ItemState::Pending,
+        shared: false,
+        detail: None,
+        expires: None,
+        ended_at: None,
+        request_id: None,
+    }
+}
+
+async fn end_all(run: &Run<'_>, record: &mut Record, left: &[(usize, End)]) -> Result<(), Refusal> {
+    for (index, end) in left {
+        if record.lists.items[*index].state != ItemState::Pending || run.is_over() {
+            continue;
+        }
+        let (result, step) = match end {
+            End::Request(method, path, body) => {
+                let sent =
+                    run.caller.send(run.worker, (method.clone(), &escaped(path)), body, &record.summary.id).await;
+                (sent.map(|(request, _)| request), format!("{method} {path}: "))
+            }
+            End::HandOver(mount, path) => (Box::pin(hand_over(run, record, mount, path)).await, String::new()),
+            _ => continue,
+        };
+        let item = &mut record.lists.items[*index];
+        match result {
+            Ok(request) => {
+                (item.request_id, item.ended_at) = (Some(request.to_uuid()), Some(time(run.now())));
+                if matches!(end, End::HandOver(..)) {
+                    item.state = ItemState::HandedOver;
+                }
+                record.progress.disable = None;
+            }
+            Err(refusal) => {
+                item.detail = Some(format!("{step}{}", cause(&refusal)?));
+                item.state = if is_temporary(&refusal) { ItemState::Pending } else { ItemState::Refused };
+            }
+        }
+    }
+    // Last, because a caller who contains themselves needs the rows of their token for the requests.
+    remove_tokens(run, record, left).await?;
+    let began = Instant::now();
+    for (index, end) in left {
+        while let End::Queue(lease) = end
+            && record.lists.items[*index].detail.is_none()
+            && began.elapsed() < QUEUE_WAIT
+            && keyward_leases::find_native(run.worker, lease)?.is_some()
+        {
+            tokio::time::sleep(QUEUE_POLL_INTERVAL).await;
+        }
+    }
+    Ok(())
+}
+
+/// Removes the tokens that the block has ended, which also ends their leases. The block's decision covers this.
+async fn remove_tokens(run: &Run<'_>, record: &mut Record, left: &[(usize, End)]) -> Result<(), Refusal> {
+    let (audit, mut keys) = (run.audit(record, "revoke"), Vec::new());
+    audit.borrow_mut().set(EventKind::TokenRevoked, "revoke", "token");
+    let ended = (Some(audit.borrow().request.to_uuid()), record.progress.blocked_at.map(time));
+    for (index, end) in left {
+        if let End::Token(key) = end {
+            let item = &mut record.lists.items[*index];
+            (item.request_id, item.ended_at) = ended.clone();
+            keys.push(key);
+        }
+    }
+    let mut rest = keys.as_slice();
+    while !rest.is_empty() {
+        let decide = |draft: &mut Draft<'_>| {
+            let (mut count, mut budget) = (0, REMOVED_ROWS_MAX);
+            while count < rest.len().min(REMOVED_ROWS_MAX) && token::revoke_some(draft, rest[count], &mut budget)? {
+                count += 1;
+            }
+            Ok(count)
+        };
+        let (count, _) = run.worker.write(&audit, decide).await?;
+        rest = &rest[count..];
+    }
+    Ok(())
+}
+
+async fn hand_over(run: &Run<'_>, record: &Record, mount: &Arc<Mount>, path: &str) -> Result<Id, Refusal> {
+    let successor = record.progress.successor.as_ref().ok_or_else(|| Refusal::internal("there is no successor"))?;
+    let (worker, tables, request, audit) =
+        (run.worker, run.worker.tables()?, run.caller.request(), run.audit(record, "hand over"));
+    audit.borrow_mut().consultation = worker.needs_remote_permit().then(|| Arc::clone(request.consultation()));
+    let is_leaving = |author: &Author| record.principal.block.covers(&author.origins(&tables.mounts), author.issued());
+    let caller = run.caller.authorizer(worker, &request, &audit);
+    worker
+        .consult(&request, async || schedules::hand_over(caller, (mount, path), &is_leaving, successor).await)
+        .await?;
+    Ok(request.id)
+}

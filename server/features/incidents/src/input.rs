@@ -1,0 +1,50 @@
+//! The parameters of requests. An unknown or blank one is an error, since it would silently change what is contained.
+
+use keyward_core::error::Refusal;
+use keyward_model::text::pasted;
+use keyward_wire::fields::{Input, Params};
+use keyward_wire::json::Kind;
+
+/// The longest reason, in bytes.
+const REASON_BYTES_MAX: usize = 500;
+/// The longest other text. An access token fits.
+const TEXT_BYTES_MAX: usize = 16 << 10;
+/// The most secrets that a request names.
+const SECRETS_MAX: usize = 1000;
+const OVERLAP_S_MAX: u32 = 30 * 86_400;
+
+pub(crate) fn check(params: &Params<'_>, known: &[&str]) -> Result<(), Refusal> {
+    if params.names().iter().all(|name| known.contains(&name.as_ref())) {
+        return Ok(());
+    }
+    Err(Refusal::malformed(format!("unknown parameter: this endpoint takes [{}]", known.join(", "))))
+}
+
+pub(crate) fn text(params: &Params<'_>, name: &str) -> Result<Option<String>, Refusal> {
+    if matches!(params.get(name), Some(Input::Json(raw)) if raw.kind() == Kind::Null) {
+        return Ok(None);
+    }
+    let Some(given) = params.string(name)? else { return Ok(None) };
+    let (text, bytes_max) = (pasted(&given), if name == "reason" { REASON_BYTES_MAX } else { TEXT_BYTES_MAX });
+    if text.is_empty() || text.len() > bytes_max || text.contains(char::is_control) {
+        return Err(Refusal::malformed(format!("`{name}` must be one line of 1 to {bytes_max} bytes")));
+    }
+    Ok(Some(text.to_owned()))
+}
+
+pub(crate) fn flag(params: &Params<'_>, name: &str) -> Result<bool, Refusal> {
+    Ok(params.bool(name)?.unwrap_or(false))
+}
+
+pub(crate) fn overlap_s(params: &Params<'_>) -> Result<Option<u32>, Refusal> {
+    let Some(text) = text(params, "overlap")? else { return Ok(None) };
+    let seconds =
+        keyward_wire::duration::parse(&text).ok().and_then(|nanos| u32::try_from(nanos.div_euclid(1_000_000_000)).ok());
+    let seconds = seconds.filter(|seconds| *seconds <= OVERLAP_S_MAX);
+    seconds.map(Some).ok_or(Refusal::malformed("`overlap` must be a duration from 0 to 30d"))
+}
+
+pub(crate) fn secrets(params: &Params<'_>) -> Result<Vec<String>, Refusal> {
+    let secrets = Some(params.strings("secrets")?.unwrap_or_default()).filter(|secrets| secrets.len() <= SECRETS_MAX);
+    secrets.ok_or_else(|| Refusal::malformed(format!("`secrets` can have at most {SECRETS_MAX} paths")))
+}

@@ -1,0 +1,352 @@
+//! Finds the things that a principal holds or made, and the way in which each ends. It changes nothing.
+
+use std::collections::{BTreeSet, HashSet};
+use std::sync::Arc;
+
+use http::Method;
+use keyward_auth::approle::issued;
+use keyward_core::audit::caller_name::Subject;
+use keyward_core::error::Refusal;
+use keyward_core::identity::origins;
+use keyward_core::identity::token::{self, Session, TokenKind};
+use keyward_core::pipeline::author::{Author, EGRESS_RULES, SCHEDULES};
+use keyward_core::pipeline::certificates::Certificates;
+use keyward_core::runtime::worker::Worker;
+use keyward_core::tables::blocks::Block;
+use keyward_core::tables::mounts::Mount;
+use keyward_model::{Id, Table, Timestamp};
+use keyward_state::draft::open;
+use keyward_state::error::storage;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use tokio::task::yield_now;
+
+use crate::principal::{REVOKE_PATH, counted_name};
+use crate::record::{self, Record};
+
+/// The rows that are read before other requests of the thread get a turn.
+const PAGE_ROWS: usize = 256;
+/// The most characters of an item's name, which the principal may have chosen.
+const NAME_CHARS_MAX: usize = 1100;
+pub(crate) const SCHEDULE: &str = "schedule";
+pub(crate) const EGRESS_LIST: &str = "egress rule list";
+
+/// One thing. Those of one kind and name form an item.
+pub(crate) struct Holding {
+    pub(crate) kind: String,
+    pub(crate) name: String,
+    pub(crate) end: End,
+    pub(crate) is_shared: bool,
+    /// The time until which it works in any case.
+    pub(crate) expires: Option<Timestamp>,
+    pub(crate) detail: Option<String>,
+}
+
+/// The way in which a thing ends.
+pub(crate) enum End {
+    /// The block has ended this token, and its row is removed.
+    Token([u8; 32]),
+    /// The caller sends this request.
+    Request(Method, String, Value),
+    /// The queue of revocations ends the lease with this id.
+    Queue(String),
+    /// The block alone ends it.
+    Block,
+    Expiry,
+    /// This schedule gets the successor as its author.
+    HandOver(Arc<Mount>, String),
+    /// It is the successor's.
+    Spared,
+}
+
+#[derive(Default)]
+pub(crate) struct Inventory {
+    pub(crate) holdings: Vec<Holding>,
+    /// The names in reports, and the hashes in audit records, of the tokens.
+    pub(crate) names: BTreeSet<String>,
+    pub(crate) hashes: BTreeSet<String>,
+    /// The number of tokens that the principal created in the period.
+    pub(crate) tokens_made: u64,
+    /// The secret ids and tokens that a successor could take over.
+    pub(crate) services: BTreeSet<Id>,
+    pub(crate) gaps: Vec<String>,
+}
+
+struct Scan<'a> {
+    worker: &'a Worker,
+    record: &'a Record,
+    block: &'a Block,
+    /// The block without its exceptions.
+    whole: Block,
+    /// The ids of the row keys of the tokens that end.
+    tokens: HashSet<Id>,
+    now: Timestamp,
+    found: Inventory,
+}
+
+/// The members that the rows of schedules and of egress rules share.
+#[derive(Deserialize)]
+struct Setting {
+    mount: Id,
+    path: String,
+    author: Author,
+    #[serde(default)]
+    kept: Vec<EarlierAuthor>,
+}
+
+#[derive(Deserialize)]
+struct EarlierAuthor {
+    author: Author,
+}
+
+pub(crate) async fn take(worker: &Worker, record: &Record) -> Result<Inventory, Refusal> {
+    let (block, now, tables) = (&record.principal.block, worker.app.barrier.effective_now(), worker.tables()?);
+    let whole = Block { spared: Vec::new(), ..block.clone() };
+    let mut scan = Scan { worker, record, block, whole, tokens: HashSet::new(), now, found: Inventory::default() };
+    for mount in tables.mounts.iter() {
+        issued::each(worker, mount, &mut |secret| scan.secret_id(mount, &secret)).await?;
+    }
+    let secret_ids = std::mem::take(&mut scan.found.holdings);
+    each_token(worker, &mut |session| scan.token(session)).await?;
+    scan.found.holdings.extend(secret_ids);
+    scan.grants().await?;
+    scan.leases().await?;
+    for mount in tables.mounts.iter() {
+        scan.certificates(mount).await?;
+    }
+    scan.requests()?;
+    scan.settings(SCHEDULE, SCHEDULES).await?;
+    scan.settings(EGRESS_LIST, EGRESS_RULES).await?;
+    Ok(scan.found)
+}
+
+/// Visits the stored tokens that have not expired, without filling the cache with them.
+pub(crate) async fn each_token(
+    worker: &Worker,
+    visit: &mut dyn FnMut(&Session) -> Result<(), Refusal>,
+) -> Result<(), Refusal> {
+    let mut after = None::<Vec<u8>>;
+    loop {
+        let (keys, now) = (worker.app.barrier.keyring()?, worker.app.barrier.effective_now());
+        let rows = worker.reader().scan(Table::Tokens, after.as_deref(), PAGE_ROWS).map_err(storage)?;
+        let Some(last) = rows.last() else { return Ok(()) };
+        after = Some(last.key.clone());
+        for row in rows.iter().filter(|row| row.due.is_none_or(|due| due > now.0)) {
+            let Ok(key) = <[u8; 32]>::try_from(row.key.as_slice()) else { continue };
+            let opened = open(&keys, Table::Tokens, row)?;
+            visit(&Session::new(key, token::decode(&opened)?, opened.group))?;
+        }
+        yield_now().await;
+    }
+}
+
+impl Holding {
+    pub(crate) fn new(kind: &str, name: &str, end: End) -> Self {
+        let name = name.chars().take(NAME_CHARS_MAX).collect();
+        Self { kind: kind.to_owned(), name, end, is_shared: false, expires: None, detail: None }
+    }
+}
+
+impl End {
+    pub(crate) fn post(path: impl Into<String>, body: Value) -> Self {
+        Self::Request(Method::POST, path.into(), body)
+    }
+}
+
+impl Scan<'_> {
+    fn covers(&self, ids: &[Id], issued: Timestamp) -> bool {
+        self.block.covers(ids, issued) || ids.iter().any(|id| self.tokens.contains(id))
+    }
+
+    fn secret_id(&mut self, mount: &Mount, secret: &issued::SecretIdInfo<'_>) {
+        let ids = [secret.lineage.as_slice(), &secret.holder].concat();
+        if !self.whole.covers(&ids, secret.created) {
+            return;
+        }
+        let role = counted_name(mount, "role", secret.role);
+        if !self.block.covers(&ids, secret.created) {
+            return self.found.holdings.push(Holding::new(
+                "secret id",
+                &format!("{} of {role}", secret.accessor),
+                End::Spared,
+            ));
+        }
+        let is_shared = !self.whole.covers(&secret.holder, secret.created);
+        self.found.services.extend(is_shared.then(|| origins::of_accessor(&secret.accessor)));
+        let path = format!("{}role/{}/secret-id-accessor/destroy", mount.path, secret.role);
+        let end = End::post(path, json!({ "secret_id_accessor": secret.accessor }));
+        self.found.holdings.push(Holding { is_shared, ..Holding::new("secret id", &format!("of {role}"), end) });
+        self.found.names.insert(role);
+    }
+
+    fn token(&mut self, session: &Session) -> Result<(), Refusal> {
+        let (token, ids, principal) = (&session.token, self.worker.origins(session)?, &self.record.principal);
+        if !self.whole.covers(&ids, token.created) {
+            return Ok(());
+        }
+        let (id, name) = (Id(session.audit_id.hash), Subject::of(self.worker, session).name());
+        let (is_wrapping, is_target) = (token.kind == TokenKind::Wrapping, self.block.ids.first() == Some(&id));
+        let is_recent = self.record.since.is_none_or(|since| token.created >= since);
+        self.found.tokens_made += u64::from(token.login.is_none() && !is_wrapping && !is_target && is_recent);
+        if !self.block.covers(&ids, token.created) {
+            let listed = self.block.spared.contains(&id).then(|| format!("{name} ({})", token.accessor));
+            self.found.holdings.extend(listed.map(|name| Holding::new("token", &name, End::Spared)));
+            return Ok(());
+        }
+        self.tokens.insert(origins::of_key(&session.key));
+        let end = match self.record.progress.blocked_at {
+            Some(_) => End::Token(session.key),
+            None => End::post(REVOKE_PATH, json!({ "accessor": token.accessor })),
+        };
+        if is_wrapping {
+            self.found.holdings.push(Holding::new("wrapped response", "not yet unwrapped", end));
+            return Ok(());
+        }
+        let is_own = token.entity.or(token.enrols).is_some_and(|entity| self.block.ids.contains(&entity));
+        let is_service = token.orphan && !is_own && !token.is_root();
+        if is_service && !ids.iter().any(|id| self.found.services.contains(id)) {
+            self.found.services.insert(id);
+        }
+        let subject = session.audit_id.subject().1;
+        if principal.filters.iter().all(|filter| filter.value != subject) && !is_target {
+            self.found.hashes.insert(session.audit_id.hex.clone());
+        }
+        self.found.names.insert(name.to_owned());
+        let is_shared = !is_target && (!is_own || token.login.is_none());
+        self.found.holdings.push(Holding { is_shared, ..Holding::new("token", name, end) });
+        Ok(())
+    }
+
+    async fn grants(&mut self) -> Result<(), Refusal> {
+        // A grant names only its token, which may be gone by now.
+        let known: HashSet<&str> = self.record.lists.items.iter().map(|item| item.name.as_str()).collect();
+        let mut after = None::<Vec<u8>>;
+        loop {
+            let (grants, next) = self.worker.grants_of(None, after.as_deref(), PAGE_ROWS)?;
+            for (_, grant) in grants.iter().filter(|(_, grant)| !grant.has_ended(self.now)) {
+                let (name, holder) =
+                    (grant.name(), Id(grant.holder.group().first_chunk().copied().unwrap_or_default()));
+                let is_shared =
+                    grant.approval.as_ref().is_some_and(|it| self.tokens.contains(&origins::of_key(&it.token)));
+                if is_shared
+                    || self.covers(&[holder, origins::of_key(&grant.made_with)], grant.issued)
+                    || known.contains(name.as_str())
+                {
+                    let end = End::Request(Method::DELETE, format!("grants/{name}"), Value::Null);
+                    self.found.holdings.push(Holding { is_shared, ..Holding::new("grant", &name, end) });
+                }
+            }
+            after = next;
+            if after.is_none() {
+                return Ok(());
+            }
+            yield_now().await;
+        }
+    }
+
+    async fn leases(&mut self) -> Result<(), Refusal> {
+        let (worker, tables, mut after) = (self.worker, self.worker.tables()?, None);
+        loop {
+            let selected =
+                keyward_leases::select(worker, after, usize::MAX, |it| self.covers(&it.origins(), it.issued));
+            let (leases, next) = selected.await?;
+            for lease in leases {
+                let mount =
+                    tables.mounts.iter().find(|mount| mount.id == lease.mount && Certificates::of(mount).is_none());
+                let expires = lease.irrevocable_until(worker);
+                let noun = if expires.is_some() { "credential" } else { "account" };
+                let kind = mount
+                    .and_then(|mount| mount.resources())
+                    .map_or_else(|| "lease".to_owned(), |it| format!("{} {noun}", it.type_name));
+                let ends_with_token = match lease.token() {
+                    Some(key) => worker.session_by_key(&key)?.is_none(),
+                    None => false,
+                };
+                let end = if ends_with_token || !lease.is_live(self.now) {
+                    End::Queue(lease.name())
+                } else {
+                    End::post("sys/leases/revoke", json!({ "lease_id": lease.id, "sync": false }))
+                };
+                self.found.holdings.push(Holding {
+                    expires,
+                    detail: lease.error.clone(),
+                    ..Holding::new(&kind, lease.path(), end)
+                });
+            }
+            after = next;
+            if after.is_none() {
+                return Ok(());
+            }
+        }
+    }
+
+    async fn certificates(&mut self, mount: &Mount) -> Result<(), Refusal> {
+        let (worker, Some(declared)) = (self.worker, Certificates::of(mount)) else { return Ok(()) };
+        if !(declared.unrecorded_roles)(worker, mount.id)?.is_empty() {
+            self.found.gaps.push(format!("some roles of `{}` do not store their certificates", mount.path));
+        }
+        // Validity is backdated, so after a lift only the certificates that were found before count.
+        let known: HashSet<&str> = self.record.lists.items.iter().map(|item| item.name.as_str()).collect();
+        declared
+            .each(worker, mount.id, &mut |certificate| {
+                let ids = certificate.requester.as_ref().map_or(&[][..], |requester| &requester.origins);
+                if !certificate.is_live(self.now) || !self.block.covers(ids, Timestamp(0)) {
+                    return;
+                }
+                let subject = certificate.names.first().map_or("", String::as_str);
+                let name = format!("{subject} ({}{})", mount.path, certificate.serial);
+                let (end, expires) = match (declared.revocation)(&certificate) {
+                    Some(request) => (End::post(format!("{}{}", mount.path, request.path), request.body), None),
+                    None => (End::Expiry, Some(certificate.not_after)),
+                };
+                let is_shared = certificate.kind != keyward_core::pipeline::certificates::Kind::User;
+                if self.block.issued_before.is_none() || known.contains(name.as_str()) {
+                    self.found.holdings.push(Holding { is_shared, expires, ..Holding::new("certificate", &name, end) });
+                }
+            })
+            .await
+    }
+
+    fn requests(&mut self) -> Result<(), Refusal> {
+        for kind in keyward_approvals::kind::installed(&self.worker.app) {
+            let mut open = (kind.open)(self.worker)?;
+            open.retain(|request| self.covers(&request.by.origins(), request.created));
+            open.dedup_by(|one, other| one.id == other.id);
+            for request in open {
+                let (noun, path) = if request.is_window {
+                    ("break-glass window", format!("break-glass/{}/close", request.id))
+                } else {
+                    ("pending approval", format!("sys/approvals/{}/reject", request.id))
+                };
+                let end = End::post(path, json!({ "reason": format!("incident {}", self.record.summary.id) }));
+                self.found.holdings.push(Holding::new(noun, &request.id, end));
+            }
+        }
+        Ok(())
+    }
+
+    /// Finds the settings that apply in the principal's name.
+    async fn settings(&mut self, kind: &str, prefix: &[u8]) -> Result<(), Refusal> {
+        let (tables, mut after) = (self.worker.tables()?, None::<Vec<u8>>);
+        loop {
+            let rows = record::read_rows(self.worker, prefix, after.as_deref(), PAGE_ROWS)?;
+            let Some((last, _)) = rows.last() else { return Ok(()) };
+            after = Some(last.clone());
+            for (_, body) in &rows {
+                let Setting { mount, path, author, kept } = record::decode(body)?;
+                let mut authors = kept.iter().map(|earlier| &earlier.author).chain([&author]);
+                // The egress rules of a single secret do not depend on their author.
+                if (kind == SCHEDULE || path.is_empty() || path.ends_with('/'))
+                    && authors.any(|author| self.block.covers(&author.origins(&tables.mounts), author.issued()))
+                    && let Some(mount) = tables.mounts.iter().find(|found| found.id == mount)
+                {
+                    let name = format!("{}{path}", mount.path);
+                    let is_shared = kind != SCHEDULE || self.record.progress.successor.is_none();
+                    let end = if is_shared { End::Block } else { End::HandOver(Arc::clone(mount), path) };
+                    self.found.holdings.push(Holding { is_shared, ..Holding::new(kind, &name, end) });
+                }
+            }
+            yield_now().await;
+        }
+    }
+}

@@ -1,0 +1,31 @@
+//! Incidents: one command contains a principal or a secret, and a stored record follows what is left to do.
+//!
+//! One write blocks the principal. The other steps are ordinary requests in the caller's name.
+//!
+//! | module | content |
+//! |---|---|
+//! | `endpoints`, `input`, `open`, `view` | the routes, their parameters, the start of an incident, the responses |
+//! | `record`, `run` | the stored form; the caller of the steps, and the workflow that continues them |
+//! | `principal`, `lockout` | the meaning of a name; blocks that need a confirmation |
+//! | `inventory`, `replicas`, `contain` | the things that a principal holds or made, and their end |
+//! | `changes` | its changes, from the audit log |
+//! | `secrets`, `rotate` | the exposed values, and their replacement |
+
+mod changes;
+mod contain;
+mod endpoints;
+mod input;
+mod inventory;
+mod lockout;
+mod open;
+mod principal;
+mod record;
+mod replicas;
+mod rotate;
+mod run;
+mod secrets;
+mod view;
+
+pub use self::endpoints::ENDPOINTS;
+pub use self::replicas::HAS_BLOCK;
+pub use self::run::WORKFLOW;

@@ -1,0 +1,62 @@
+//! Finds out whether a block would lock out its caller or the last administrator.
+
+use std::collections::HashSet;
+
+use keyward_core::error::Refusal;
+use keyward_core::identity::origins;
+use keyward_core::identity::token::{LoginOrigin, Session};
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::endpoint::Engine;
+use keyward_core::runtime::worker::Worker;
+use keyward_core::tables::blocks::Block;
+use keyward_model::Timestamp;
+use keyward_policy::Operation;
+
+use crate::inventory::each_token;
+
+/// The reasons for a confirmation. If the caller is an administrator who stays, it reads no other token.
+pub(crate) async fn of(context: &Context<'_>, block: &Block) -> Result<Vec<String>, Refusal> {
+    let (worker, session, mut reasons) = (context.worker, context.session()?, Vec::new());
+    if block.covers(&worker.origins(session)?, session.token.created) {
+        reasons.push("this ends the token that you are using".to_owned());
+    } else if is_administrator(worker, session)? {
+        return Ok(reasons);
+    }
+    // Whether an administrator stays, and whether one is blocked.
+    let (mut has, mut others) = ([false; 2], HashSet::new());
+    each_token(worker, &mut |session| {
+        let rights = (session.token.policies.clone(), session.token.entity);
+        if has[0] || session.token.scopes.is_some() || others.contains(&rights) {
+            return Ok(());
+        }
+        let side = usize::from(block.covers(&worker.origins(session)?, session.token.created));
+        if !has[side] && is_administrator(worker, session)? {
+            has[side] = worker.session_by_key(&session.key)?.is_some();
+        } else if !has[side] {
+            others.insert(rights);
+        }
+        Ok(())
+    })
+    .await?;
+    for mount in worker.tables()?.mounts.iter() {
+        let users =
+            Engine::of(mount).and_then(|engine| engine.accounts).filter(|it| !has[0] && it.metadata_key.is_none());
+        for alias in users.map(|users| (users.names)(worker, mount)).transpose()?.unwrap_or_default() {
+            let ids = [origins::of_alias(mount.id, &alias)];
+            if let Some(session) = worker.repeated_login(&LoginOrigin { mount: mount.id, alias }, None)? {
+                has[usize::from(block.covers(&ids, Timestamp::MAX))] |=
+                    is_administrator(worker, &session)? && !worker.blocks(&ids, Timestamp::MAX)?;
+            }
+        }
+    }
+    if has == [false, true] {
+        reasons.push(
+            "this blocks the last administrator: no other token or user is known that may change policies".into(),
+        );
+    }
+    Ok(reasons)
+}
+
+fn is_administrator(worker: &Worker, session: &Session) -> Result<bool, Refusal> {
+    Ok(worker.rights(session)?.allows(Operation::Update, "sys/policies/acl/default"))
+}

@@ -1,0 +1,312 @@
+//! Finds the principal that a name means, from this server's rows alone.
+
+use std::sync::Arc;
+
+use keyward_api::incidents::AuditFilter;
+use keyward_approvals::Applied;
+use keyward_auth::external::{self, SpiffeId};
+use keyward_core::audit::caller_name::Subject;
+use keyward_core::audit::token_name::TokenAuditId;
+use keyward_core::error::Refusal;
+use keyward_core::identity::external::Ids;
+use keyward_core::identity::origins;
+use keyward_core::identity::subjects::records::Entity;
+use keyward_core::identity::subjects::rows as subjects;
+use keyward_core::identity::token::{self, Session};
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::endpoint::Engine;
+use keyward_core::pipeline::login::is_valid_name;
+use keyward_core::runtime::worker::Worker;
+use keyward_core::tables::blocks::Block;
+use keyward_core::tables::mounts::Mount;
+use keyward_model::Id;
+use keyward_policy::Operation;
+use serde::{Deserialize, Serialize};
+
+use crate::inventory::each_token;
+
+/// The most candidates in an error.
+const CANDIDATES_MAX: usize = 10;
+/// The longest text that is looked up as a name, in bytes. Tokens can be longer.
+const NAME_BYTES_MAX: usize = 512;
+pub(crate) const REVOKE_PATH: &str = "auth/token/revoke-accessor";
+pub(crate) const DENY_PATH: &str = "sys/oauth/denied";
+
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct Principal {
+    /// A name that means only this principal.
+    pub(crate) name: String,
+    /// The first of its ids identifies it.
+    pub(crate) block: Block,
+    pub(crate) entity: Option<Id>,
+    /// The path on which `update` lets a caller stop its logins; `None` for a token.
+    pub(crate) login_path: Option<String>,
+    /// The names under which its reads are counted.
+    pub(crate) names: Vec<String>,
+    pub(crate) filters: Vec<AuditFilter>,
+    pub(crate) gaps: Vec<String>,
+}
+
+/// The only principal that `text` means; `None` if there is none.
+pub(crate) async fn find(context: &Context<'_>, text: &str) -> Result<Option<Principal>, Refusal> {
+    let (worker, mut found) = (context.worker, Vec::new());
+    let key = worker.token_key_by_accessor(text.strip_prefix("accessor:").unwrap_or(text))?;
+    let stored = worker.session_to_revoke(&key.unwrap_or(token::key_of(&*context.keys()?, text)))?;
+    let session = if stored.is_some() { stored } else { worker.session(text)? };
+    found.extend(session.map(|session| of_session(worker, &session)));
+    if text.len() <= NAME_BYTES_MAX {
+        add_named(context, text, &mut found)?;
+    }
+    if found.is_empty() && context.rights()?.allows(Operation::List, "auth/token/accessors/") {
+        each_token(worker, &mut |session| {
+            let name = session.token.display_name.as_str();
+            if found.len() <= CANDIDATES_MAX && (name == text || name.strip_prefix("token-") == Some(text)) {
+                found.push(of_session(worker, session));
+            }
+            Ok(())
+        })
+        .await?;
+    }
+    let mut distinct: Vec<Principal> = Vec::new();
+    for principal in found {
+        if distinct.iter().all(|other| other.block.ids.first() != principal.block.ids.first()) {
+            distinct.push(principal);
+        }
+    }
+    if distinct.len() > 1 {
+        let names: Vec<_> = distinct.iter().take(CANDIDATES_MAX).map(|it| format!("`{}`", it.name)).collect();
+        let more = if distinct.len() > CANDIDATES_MAX { " and more" } else { "" };
+        return Err(Refusal::malformed(format!(
+            "the name is ambiguous, so nothing was changed: give one of {}{more}",
+            names.join(", ")
+        )));
+    }
+    Ok(distinct.pop())
+}
+
+/// The text is not repeated, since it may be a token.
+pub(crate) fn unknown(worker: &Worker) -> Result<Refusal, Refusal> {
+    let issuers = external::issuers(worker)?;
+    let forms: Vec<_> = issuers
+        .iter()
+        .take(CANDIDATES_MAX)
+        .map(|it| format!("; a caller of `{0}` is `oauth:{0}:SUBJECT`", it.name))
+        .collect();
+    Ok(Refusal::malformed(format!(
+        "no person, role or token has this name, so nothing was changed: see `keyward report reads -by=principal`; a token that has ended is `accessor:ACCESSOR`{}",
+        forms.concat()
+    )))
+}
+
+pub(crate) fn filter(parameter: &str, value: &str) -> AuditFilter {
+    AuditFilter { parameter: parameter.to_owned(), value: value.to_owned() }
+}
+
+/// The name of a user or role in reports.
+pub(crate) fn counted_name(mount: &Mount, noun: &str, name: &str) -> String {
+    format!("{} {noun} {name}", mount.path.strip_prefix("auth/").unwrap_or(&mount.path).trim_end_matches('/'))
+}
+
+fn add_named(context: &Context<'_>, text: &str, found: &mut Vec<Principal>) -> Result<(), Refusal> {
+    let (worker, tables, mut state) = (context.worker, context.worker.tables()?, Applied::of(context.worker)?);
+    if let Some(accessor) = text.strip_prefix("accessor:").filter(|it| !it.is_empty()) {
+        found.push(Principal {
+            filters: vec![filter("token_hash", &TokenAuditId::of(accessor).hex)],
+            gaps: vec!["no token has this accessor, so its own reads are unknown: see `keyward audit search`".into()],
+            ..Principal::new(text.to_owned(), vec![origins::of_accessor(accessor)])
+        });
+        return Ok(());
+    }
+    let name = text.strip_prefix("entity:").unwrap_or(text);
+    let by_id = Id::from_uuid(name).map(|id| subjects::resolve_entity(&mut state, id)).transpose()?.flatten();
+    if let Some(entity) = by_id.or(subjects::entity_named(&mut state, name)?) {
+        found.push(of_entity(worker, &entity)?);
+        // Nobody can make this form ambiguous by choosing their own name.
+        if name != text {
+            return Ok(());
+        }
+    }
+    let subjects_found = add_subjects(worker, text, found)?;
+    for mount in tables.mounts.iter().filter(|mount| mount.is_auth()) {
+        let role = text.strip_prefix(&counted_name(mount, "role", "")).unwrap_or(text);
+        if is_valid_name(role) {
+            found.extend(of_role(context, mount, role)?);
+        }
+        let user = text.strip_prefix(&counted_name(mount, "user", ""));
+        if user.is_some() || !subjects_found {
+            found.extend(of_user(worker, mount, user.unwrap_or(text))?);
+        }
+    }
+    Ok(())
+}
+
+/// Adds callers without a login. Returns whether the text is the full name of one.
+fn add_subjects(worker: &Worker, text: &str, found: &mut Vec<Principal>) -> Result<bool, Refusal> {
+    let keys = worker.app.barrier.keyring()?;
+    let subject = |name: &str, issuer: &str, subject: &str, counted: String| Principal {
+        login_path: Some(DENY_PATH.into()),
+        names: vec![counted],
+        filters: vec![filter("subject", subject)],
+        ..Principal::new(name.to_owned(), vec![Ids::of_subject(&keys, issuer, subject)])
+    };
+    for issuer in external::issuers(worker)? {
+        let full = format!("oauth:{}:", issuer.name);
+        let own = text
+            .strip_prefix(&full)
+            .or_else(|| text.strip_prefix(&issuer.prefix).filter(|_| !issuer.prefix.is_empty()));
+        if let Some(own) = own.filter(|own| !own.is_empty()) {
+            found.push(subject(&format!("{full}{own}"), &issuer.issuer, own, format!("{}{own}", issuer.prefix)));
+        }
+    }
+    for session in external::registered_sessions(worker, text)? {
+        found.extend(
+            session.token.external.iter().map(|it| subject(&it.subject, &it.issuer, &it.subject, it.principal.clone())),
+        );
+    }
+    if SpiffeId::parse(text).is_some() {
+        let domain = text.match_indices('/').nth(2).map_or(text, |(end, _)| &text[..end]);
+        let gaps = vec!["no workload with this SPIFFE ID is admitted now, so its name in reports is unknown".into()];
+        found.push(Principal { gaps, ..subject(text, domain, text, text.to_owned()) });
+        // The same certificate may also log in.
+        let tables = worker.tables()?;
+        for principal in found.iter_mut().filter(|principal| principal.name == text) {
+            let methods = tables.mounts.iter().filter(|mount| mount.is_auth());
+            principal.block.ids.extend(methods.map(|mount| origins::of_alias(mount.id, text)));
+        }
+    }
+    Ok(found.iter().any(|principal| principal.name == text))
+}
+
+fn of_session(worker: &Worker, session: &Session) -> Principal {
+    let (token, hash) = (&session.token, &session.audit_id.hex);
+    let id = token.external.as_ref().map_or(Id(session.audit_id.hash), |external| external.ids.credential);
+    let name = if token.accessor.is_empty() { format!("token {hash}") } else { format!("accessor:{}", token.accessor) };
+    Principal {
+        login_path: token.external.as_ref().map(|_| DENY_PATH.into()),
+        names: vec![Subject::of(worker, session).name().to_owned()],
+        filters: vec![filter("token_hash", hash)],
+        ..Principal::new(name, vec![id, origins::of_key(&session.key)])
+    }
+}
+
+fn of_entity(worker: &Worker, entity: &Entity) -> Result<Principal, Refusal> {
+    let (tables, keys, issuers) = (worker.tables()?, worker.app.barrier.keyring()?, external::issuers(worker)?);
+    let ids: Vec<Id> = [entity.id].into_iter().chain(entity.merged.iter().copied()).collect();
+    let mut handed = tables.blocks.as_ref().map(|blocks| blocks.handed_to(&ids)).unwrap_or_default();
+    handed.sort_unstable();
+    handed.dedup();
+    let mut found = Principal {
+        entity: Some(entity.id),
+        login_path: Some(format!("identity/entity/id/{}", entity.id.to_uuid())),
+        filters: ids.iter().map(|id| filter("subject", &id.to_uuid())).collect(),
+        ..Principal::new(format!("entity:{}", entity.name), [ids, handed].concat())
+    };
+    for alias in subjects::aliases_of(&mut Applied::of(worker)?, entity.id)? {
+        let (place, name) = (&alias.place, alias.place.name.as_str());
+        found.block.ids.push(origins::of_alias(place.mount, name));
+        for issuer in issuers.iter().filter(|issuer| issuer.entity_mount == place.accessor) {
+            if issuer.alias_is_subject {
+                found.block.ids.push(Ids::of_subject(&keys, &issuer.issuer, name));
+                found.names.push(format!("{}{name}", issuer.prefix));
+                found.filters.push(filter("subject", name));
+            } else {
+                found.gaps.push(format!(
+                    "its access tokens are blocked, but counted by subject: contain `oauth:{}:SUBJECT`, too",
+                    issuer.name
+                ));
+            }
+        }
+        let mount = tables.mounts.iter().find(|mount| mount.id == place.mount);
+        found.check_moves(mount);
+        let Some(mount) = mount else { continue };
+        found.names.extend(mount.admits_people().then(|| counted_name(mount, "user", name)));
+        if let Some(key) = Engine::of(mount).and_then(|engine| engine.accounts?.metadata_key) {
+            match alias.metadata.get(key) {
+                Some(role) => found.names.push(counted_name(mount, "role", role)),
+                None => found.gaps.push(format!(
+                    "logins at `{}` are counted by role, and only the roles of live tokens are known",
+                    mount.path
+                )),
+            }
+        }
+    }
+    Ok(found)
+}
+
+fn of_user(worker: &Worker, mount: &Mount, name: &str) -> Result<Option<Principal>, Refusal> {
+    let (mut state, shown) = (Applied::of(worker)?, counted_name(mount, "user", name));
+    if let Some(id) = subjects::entity_at(&mut state, mount.id, name)?
+        && let Some(entity) = subjects::resolve_entity(&mut state, id)?
+    {
+        // The alias of a machine can be a part of its credentials.
+        let found = of_entity(worker, &entity)?;
+        return Ok(Some(if mount.admits_people() { Principal { name: shown, ..found } } else { found }));
+    }
+    let users = Engine::of(mount).and_then(|engine| engine.accounts).filter(|accounts| accounts.metadata_key.is_none());
+    let account =
+        users.filter(|_| !name.contains('/')).map(|it| (it.find)(worker, mount, &name.to_lowercase())).transpose()?;
+    Ok(account.flatten().map(|account| Principal {
+        login_path: Some(account_path(mount, "user", name)),
+        names: vec![shown.clone()],
+        ..Principal::new(shown, vec![origins::of_alias(mount.id, &account.alias)])
+    }))
+}
+
+fn of_role(context: &Context<'_>, mount: &Arc<Mount>, name: &str) -> Result<Option<Principal>, Refusal> {
+    let (worker, shown) = (context.worker, counted_name(mount, "role", name));
+    let is_token_role = mount.kind == keyward_auth::token::ENGINE.kind;
+    let id = origins::of_role(if is_token_role { Id::ZERO } else { mount.id }, name);
+    let mut found = Principal {
+        login_path: Some(account_path(mount, "role", name)),
+        names: vec![shown.clone()],
+        ..Principal::new(shown, vec![id])
+    };
+    if is_token_role {
+        return Ok(keyward_auth::token::roles::is_defined(context, mount.id, name)?.then_some(found));
+    }
+    let roles = Engine::of(mount).and_then(|engine| engine.accounts).filter(|accounts| accounts.metadata_key.is_some());
+    let Some(roles) = roles else { return Ok(None) };
+    let Some(account) = (roles.find)(worker, mount, &name.to_lowercase())? else { return Ok(None) };
+    if roles.obstacle.is_none()
+        && let Some(entity) = subjects::entity_at(&mut Applied::of(worker)?, mount.id, &account.alias)?
+    {
+        found.filters.push(filter("subject", &entity.to_uuid()));
+    }
+    if account.form.is_person() {
+        found.gaps.push("people's reads are counted by name, and only the names of live tokens are known".into());
+    }
+    found.check_moves(Some(mount));
+    Ok(Some(found))
+}
+
+/// The path of a user or role: in the folder that is named after it, or else in the first that has entries to delete.
+fn account_path(mount: &Mount, noun: &str, name: &str) -> String {
+    let endpoints = Engine::of(mount).into_iter().flat_map(|engine| engine.endpoints.iter().copied().flatten());
+    let entries =
+        endpoints.filter(|endpoint| endpoint.verbs.contains(&Operation::Delete) && endpoint.pattern.ends_with('*'));
+    let folder =
+        entries.map(|endpoint| endpoint.pattern.trim_end_matches('*')).min_by_key(|folder| !folder.starts_with(noun));
+    format!("{}{}{}", mount.path, folder.unwrap_or_default(), name.to_lowercase())
+}
+
+impl Principal {
+    fn new(name: String, ids: Vec<Id>) -> Self {
+        Self { name, block: Block { ids, ..Block::default() }, ..Self::default() }
+    }
+
+    fn check_moves(&mut self, mount: Option<&Arc<Mount>>) {
+        if mount.is_none_or(|mount| !mount.moves.is_empty()) {
+            self.gaps
+                .push("an auth method was moved or disabled, and earlier reads are counted under its old path".into());
+        }
+    }
+
+    /// The reason why the caller could not end its tokens and logins without an incident, if there is one.
+    pub(crate) fn missing_right(&self, context: &Context<'_>) -> Result<Option<String>, Refusal> {
+        let rights = context.rights()?;
+        let lacks =
+            |path: &&str| !rights.allows(Operation::Update, path) || rights.reads_parameters(Operation::Update, path);
+        let missing = [REVOKE_PATH].into_iter().chain(self.login_path.as_deref()).find(lacks);
+        Ok(missing.map(|path| format!("permission denied: this needs `update` on `{path}`, with any parameters")))
+    }
+}

@@ -1,0 +1,247 @@
+//! The rows of incidents, in `Table::Works`. Their lists can exceed a command, so these are stored in parts and only grow.
+
+use keyward_api::incidents::{AuditFilter, Change, Event, ID_PREFIX, Item, Kind, Summary, Verdict};
+use keyward_core::error::Refusal;
+use keyward_core::formats;
+use keyward_core::pipeline::author::Author;
+use keyward_core::runtime::due::AT_ONCE;
+use keyward_core::runtime::worker::Worker;
+use keyward_model::{Id, Table, Timestamp, Ulid};
+use keyward_notifications::Notification;
+use keyward_state::draft::open;
+use keyward_state::error::storage;
+use keyward_state::tenant::size::Allowance;
+use keyward_state::{Columns, Draft};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::changes::Search;
+use crate::principal::Principal;
+use crate::secrets::ExposedVersion;
+
+const HEADS: &[u8] = b"~incident/";
+const PARTS: &[u8] = b"~incident-part/";
+/// The incidents that are not closed. The body is the time of the workflow's next step, or null.
+pub(crate) const OPEN: &[u8] = b"~incident-open/";
+/// The entries of a list in one row.
+const PART_ENTRIES: usize = 64;
+/// The most entries of a timeline. The oldest and the newest half are kept.
+const EVENTS_MAX: usize = 200;
+/// Seconds after a block within which the reads that were under way are counted.
+const SETTLE_S: i64 = 5;
+
+/// The keys and bodies of rows.
+pub(crate) type Rows = Vec<(Vec<u8>, Vec<u8>)>;
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Record {
+    pub(crate) id: Id,
+    pub(crate) summary: Summary,
+    pub(crate) since: Option<Timestamp>,
+    pub(crate) opened: Timestamp,
+    /// Empty for an incident about a secret.
+    pub(crate) principal: Principal,
+    pub(crate) progress: Progress,
+    pub(crate) timeline: Vec<Event>,
+    #[serde(skip)]
+    pub(crate) lists: Lists,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Progress {
+    pub(crate) blocked_at: Option<Timestamp>,
+    /// The right that the block lacked.
+    pub(crate) block_refusal: Option<String>,
+    /// Whether every replica has the block.
+    pub(crate) is_distributed: bool,
+    /// Whether items are left to end.
+    pub(crate) is_containing: bool,
+    /// The id and version of the secret that is still to be disabled.
+    pub(crate) disable: Option<(Id, u64)>,
+    /// The last time at which the reads were counted, once they were complete.
+    pub(crate) counted_at: Option<Timestamp>,
+    pub(crate) count_gaps: Vec<String>,
+    pub(crate) item_gaps: Vec<String>,
+    /// The number of tokens that the principal made in the period, and that were found.
+    pub(crate) tokens_found: u64,
+    pub(crate) search: Search,
+    /// The time of the next step of a rotation.
+    pub(crate) rotation_due: Option<Timestamp>,
+    /// The callers in whose names the containment and the rotations continue.
+    pub(crate) responder: Option<Author>,
+    pub(crate) rotator: Option<Author>,
+    /// Counts the requests for rotations. Only the orders of the last one are the `rotator`'s.
+    pub(crate) round: u64,
+    /// The new author of the schedules.
+    pub(crate) successor: Option<Author>,
+    /// The result at the close.
+    pub(crate) verdict: Option<Verdict>,
+}
+
+#[derive(Default)]
+pub(crate) struct Lists {
+    pub(crate) items: Vec<Item>,
+    pub(crate) secrets: Vec<ExposedVersion>,
+    pub(crate) changes: Vec<Change>,
+    /// The audit filters and names in reports of the tokens that were found.
+    pub(crate) filters: Vec<AuditFilter>,
+    pub(crate) names: Vec<String>,
+}
+
+impl Record {
+    /// Reads an incident without its lists.
+    pub(crate) fn head(worker: &Worker, id: Id) -> Result<Self, Refusal> {
+        let row = worker.app.barrier.read(worker.reader(), Table::Works, &key(id))?;
+        decode(row.ok_or(Refusal::AbsentBecause("there is no such incident".into()))?.body.expose())
+    }
+
+    pub(crate) fn load(worker: &Worker, id: Id) -> Result<Self, Refusal> {
+        let lists = Lists {
+            items: read_parts(worker, id, b'i')?,
+            secrets: read_parts(worker, id, b's')?,
+            changes: read_parts(worker, id, b'c')?,
+            filters: read_parts(worker, id, b'f')?,
+            names: read_parts(worker, id, b'n')?,
+        };
+        Ok(Self { lists, ..Self::head(worker, id)? })
+    }
+
+    /// Up to `limit` incidents without their lists, newest first.
+    pub(crate) fn page(worker: &Worker, after: Option<Id>, limit: usize) -> Result<Vec<Self>, Refusal> {
+        read_rows(worker, HEADS, after.map(key).as_deref(), limit)?.iter().map(|(_, body)| decode(body)).collect()
+    }
+
+    /// The parts of its lists that differ from the stored ones.
+    pub(crate) fn changed_parts(&self, worker: &Worker) -> Result<Rows, Refusal> {
+        let (Lists { items, secrets, changes, filters, names }, mut changed) = (&self.lists, Vec::new());
+        let all = [
+            (b'f', parts(filters)),
+            (b'n', parts(names)),
+            (b'i', parts(items)),
+            (b's', parts(secrets)),
+            (b'c', parts(changes)),
+        ];
+        for (tag, bodies) in all {
+            for (number, body) in (0_u32..).zip(bodies?) {
+                let key = [PARTS, &self.id.0, &[tag], &number.to_be_bytes()].concat();
+                let stored = worker.app.barrier.read(worker.reader(), Table::Works, &key)?;
+                if stored.is_none_or(|row| *row.body.expose() != body) {
+                    changed.push((key, body));
+                }
+            }
+        }
+        Ok(changed)
+    }
+
+    /// Writes it without its lists, if it has changed.
+    pub(crate) fn put_head(&self, draft: &mut Draft<'_>) -> Result<(), Refusal> {
+        let (head, index, body) = (key(self.id), [OPEN, &self.id.0].concat(), encode(self)?);
+        if draft.get(Table::Works, &head)?.is_some_and(|row| *row.body.expose() == body) {
+            return Ok(());
+        }
+        formats::require(draft, formats::INCIDENTS)?;
+        put(draft, &head, &body)?;
+        if self.is_open() { put(draft, &index, &encode(&self.due())?) } else { Ok(draft.remove(Table::Works, &index)?) }
+    }
+
+    pub(crate) fn is_open(&self) -> bool {
+        self.summary.closed_at.is_none()
+    }
+
+    pub(crate) fn has_principal(&self) -> bool {
+        self.summary.kind != Kind::Secret
+    }
+
+    /// The time at which the reads must be counted once more.
+    pub(crate) fn recount_at(&self) -> Option<Timestamp> {
+        let settled = self.progress.blocked_at?.plus_seconds(SETTLE_S);
+        (self.progress.counted_at? < settled).then_some(settled)
+    }
+
+    /// The time of the next step of the containment.
+    pub(crate) fn containment_due(&self) -> Option<Timestamp> {
+        self.progress.responder.as_ref()?;
+        if self.progress.is_containing || self.progress.search.is_running { Some(AT_ONCE) } else { self.recount_at() }
+    }
+
+    fn due(&self) -> Option<Timestamp> {
+        self.containment_due().into_iter().chain(self.progress.rotation_due).min()
+    }
+
+    pub(crate) fn push_event(&mut self, event: Event) {
+        if self.timeline.len() >= EVENTS_MAX {
+            self.timeline.remove(EVENTS_MAX / 2);
+        }
+        self.timeline.push(event);
+    }
+
+    pub(crate) fn notification(&self, verb: &str, title: &str) -> Notification {
+        let Summary { id, kind, target, reason, .. } = &self.summary;
+        let notification = Notification::new(format!("incident.{verb}"), title)
+            .field("id", id)
+            .field("kind", kind.name())
+            .field("target", target)
+            .field("reason", reason.as_deref().unwrap_or_default())
+            .command(format!("keyward incident status {id}"));
+        if *kind == Kind::Offboarding { notification } else { notification.urgent() }
+    }
+}
+
+/// The incidents that are not closed, with the time of their next step.
+pub(crate) fn open_ids(worker: &Worker) -> Result<Vec<(Id, Option<Timestamp>)>, Refusal> {
+    let rows = read_rows(worker, OPEN, None, usize::MAX)?;
+    rows.iter().map(|(key, body)| Ok((Id(key.last_chunk().copied().unwrap_or_default()), decode(body)?))).collect()
+}
+
+pub(crate) fn name(id: Id) -> String {
+    format!("{ID_PREFIX}{}", String::from_utf8_lossy(&Ulid(u128::from_be_bytes(id.0)).text()))
+}
+
+pub(crate) fn parse_id(text: &str) -> Result<Id, Refusal> {
+    let id = text.strip_prefix(ID_PREFIX).and_then(Ulid::parse).map(|id| Id(id.0.to_be_bytes()));
+    // Policies see the text, so an id has one spelling.
+    id.filter(|id| name(*id) == text).ok_or(Refusal::malformed("name an incident by its id: inc_…"))
+}
+
+/// The bits are inverted, so that the newest incident has the first key.
+pub(crate) fn key(id: Id) -> Vec<u8> {
+    [HEADS, &id.0.map(|byte| !byte)].concat()
+}
+
+/// A tenant at its size limit must still be able to contain a leak.
+pub(crate) fn put(draft: &mut Draft<'_>, key: &[u8], body: &[u8]) -> Result<(), Refusal> {
+    draft.allow(Allowance::Unlimited);
+    Ok(draft.put(Table::Works, key, Columns::default(), body)?)
+}
+
+/// Formats a time to the second. The texts sort as the times do.
+pub(crate) fn time(at: Timestamp) -> String {
+    Timestamp(0).plus_seconds(at.seconds()).rfc3339()
+}
+
+pub(crate) fn read_rows(worker: &Worker, prefix: &[u8], after: Option<&[u8]>, limit: usize) -> Result<Rows, Refusal> {
+    let keys = worker.app.barrier.keyring()?;
+    let rows = worker.reader().children(Table::Works, prefix, after, limit).map_err(storage)?;
+    rows.iter().map(|row| Ok((row.key.clone(), open(&keys, Table::Works, row)?.body.expose().clone()))).collect()
+}
+
+pub(crate) fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, Refusal> {
+    serde_json::from_slice(body).map_err(|error| Refusal::damaged("row of an incident", error))
+}
+
+pub(crate) fn encode<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, Refusal> {
+    serde_json::to_vec(value).map_err(|error| Refusal::internal(error.to_string()))
+}
+
+fn parts<T: Serialize>(list: &[T]) -> Result<Vec<Vec<u8>>, Refusal> {
+    list.chunks(PART_ENTRIES).map(encode).collect()
+}
+
+fn read_parts<T: DeserializeOwned>(worker: &Worker, id: Id, tag: u8) -> Result<Vec<T>, Refusal> {
+    let mut list = Vec::new();
+    for (_, body) in read_rows(worker, &[PARTS, &id.0, &[tag]].concat(), None, usize::MAX)? {
+        list.extend(decode::<Vec<T>>(&body)?);
+    }
+    Ok(list)
+}

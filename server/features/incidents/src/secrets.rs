@@ -1,0 +1,224 @@
+//! The versions that are exposed, and the next step for each.
+
+use std::collections::{HashMap, HashSet};
+
+use keyward_api::incidents::{Secret, SecretState};
+use keyward_api::reports::ExposureStatus as Status;
+use keyward_core::audit::caller_name::Subject;
+use keyward_core::error::Refusal;
+use keyward_core::runtime::enforcement;
+use keyward_model::Timestamp;
+use keyward_reports::{Inquiry, ValueState, VersionRead};
+use keyward_rotation::schedules::unattended::Unattended;
+use serde::{Deserialize, Serialize};
+use tokio::task::yield_now;
+
+use crate::record::{Record, time};
+use crate::rotate::{self, Order, Replacement};
+use crate::run::{Run, cause};
+
+/// The secrets that are examined before other requests of the thread get a turn.
+const BATCH: usize = 128;
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ExposedVersion {
+    pub(crate) shown: Secret,
+    is_copied: bool,
+    /// Whether a rotation of the incident has replaced all of its keys.
+    pub(crate) is_rotated: bool,
+    /// The rotation that was asked for, until it ends.
+    pub(crate) order: Option<Box<Order>>,
+    /// The current version, once this run has assessed it.
+    #[serde(skip)]
+    pub(crate) current: Option<u64>,
+    /// Whether the caller of this run may know the secret.
+    #[serde(skip)]
+    pub(crate) is_visible: bool,
+}
+
+impl ExposedVersion {
+    pub(crate) fn new(path: String, version: Option<u64>, owner: Option<String>, exposure: Status) -> Self {
+        let state = SecretState::NeedsOwner;
+        let shown = Secret {
+            path,
+            version,
+            owner,
+            reads: 0,
+            last_read: None,
+            exposure,
+            state,
+            detail: None,
+            rotation: None,
+            replaced_at: None,
+            request_id: None,
+        };
+        Self { shown, is_copied: false, is_rotated: false, order: None, current: None, is_visible: false }
+    }
+
+    /// Whether the server is certain that it still serves the value.
+    pub(crate) fn is_served(&self) -> bool {
+        matches!(self.shown.exposure, Status::Current | Status::Unchanged | Status::InUse)
+    }
+
+    pub(crate) fn refuse(&mut self, cause: String) {
+        (self.shown.state, self.shown.detail, self.order) = (SecretState::Refused, Some(cause), None);
+    }
+
+    /// Takes over a new state. Returns whether the way to replace it must be determined.
+    fn update(&mut self, value: ValueState, now: Timestamp) -> bool {
+        let is_uncompared = matches!(value.status, Status::Replaced | Status::Patched | Status::Unknown);
+        let was_replaced = self.shown.state == SecretState::Replaced;
+        let is_replaced = value.status == Status::Rotated
+            || (is_uncompared && self.is_rotated)
+            || ((is_uncompared || value.status == Status::Deleted) && was_replaced);
+        self.shown.exposure = if is_replaced && self.is_copied { Status::Copied } else { value.status };
+        (self.shown.owner, self.current) = (value.owner, value.current);
+        match self.shown.state {
+            _ if self.order.is_some() => false,
+            _ if is_replaced && !self.is_copied => {
+                (self.shown.state, self.shown.detail) = (SecretState::Replaced, None);
+                self.shown.replaced_at.get_or_insert_with(|| time(value.changed.unwrap_or(now)));
+                false
+            }
+            SecretState::Confirmed => self.is_served(),
+            SecretState::Refused => !self.is_served() && value.status != Status::Unknown,
+            _ => true,
+        }
+    }
+}
+
+/// Asks about secrets in the caller's name. An outage of the remote decision point fails only this question.
+pub(crate) async fn inquire<T>(
+    run: &Run<'_>,
+    since: Option<Timestamp>,
+    mut ask: impl AsyncFnMut(Inquiry<'_>) -> Result<T, Refusal>,
+) -> Result<T, Refusal> {
+    let (worker, request) = (run.worker, run.caller.request());
+    if enforcement::is_weaker(worker) {
+        return Err(Refusal::Unavailable("this node lacks enforcement settings of its cluster".into()));
+    }
+    let audit = run.caller.audit(worker, &request);
+    let caller = run.caller.authorizer(worker, &request, &audit);
+    Box::pin(worker.consult(&request, async || ask(Inquiry::new(caller, since)?).await)).await
+}
+
+/// The paths among `paths` that the caller may know now.
+pub(crate) async fn visible(run: &Run<'_>, paths: &[&str]) -> Result<HashSet<String>, Refusal> {
+    let asked = inquire(run, None, async |inquiry| {
+        let mut found = HashSet::new();
+        for batch in paths.chunks(BATCH) {
+            for path in batch {
+                found.extend(inquiry.sees(path)?.then(|| (*path).to_owned()));
+            }
+            yield_now().await;
+        }
+        Ok(found)
+    });
+    asked.await.or_else(|refusal| cause(&refusal).map(|_| HashSet::new()))
+}
+
+/// Adds the versions that the principal has read. Once the list was complete, counts that are lost later do not matter.
+pub(crate) async fn discover(run: &Run<'_>, record: &mut Record) -> Result<(), Refusal> {
+    let (now, was_complete) = (run.now(), record.progress.counted_at.is_some());
+    if !record.has_principal() || (was_complete && record.recount_at().is_none()) {
+        return Ok(());
+    }
+    let names = record.principal.names.iter().chain(&record.lists.names);
+    let mut names: Vec<String> = names.map(|name| Subject::named(name).name().to_owned()).collect();
+    names.sort_unstable();
+    names.dedup();
+    let until = record.progress.blocked_at.unwrap_or(Timestamp::MAX);
+    let (mut reads, gaps) = match inquire(run, record.since, async |inquiry| inquiry.reads(&names, until).await).await {
+        Ok(found) => found,
+        Err(refusal) => (Vec::new(), vec![format!("its reads are not known: {}", cause(&refusal)?)]),
+    };
+    if was_complete || (gaps.is_empty() && record.progress.is_distributed) {
+        record.progress.counted_at = Some(now);
+    }
+    if !was_complete {
+        record.progress.count_gaps = gaps;
+    }
+    let secrets = &mut record.lists.secrets;
+    let known: HashMap<_, _> =
+        secrets.iter().enumerate().map(|(at, it)| ((it.shown.path.clone(), it.shown.version), at)).collect();
+    reads
+        .sort_unstable_by(|one, other| (&one.row.secret, one.row.version).cmp(&(&other.row.secret, other.row.version)));
+    for VersionRead { row, is_copied } in reads {
+        let key = (row.secret, row.version);
+        if let Some(index) = known.get(&key) {
+            secrets[*index].is_copied |= is_copied;
+            continue;
+        }
+        let mut secret =
+            ExposedVersion { is_copied, is_visible: true, ..ExposedVersion::new(key.0, key.1, row.owner, row.status) };
+        (secret.shown.reads, secret.shown.last_read) = (row.reads, Some(row.last_read));
+        secrets.push(secret);
+    }
+    Ok(())
+}
+
+/// Brings the states of the versions up to date, in memory. Those that the caller may not see keep theirs.
+pub(crate) async fn assess(run: &Run<'_>, record: &mut Record) -> Result<(), Refusal> {
+    let asked = inquire(run, None, async |mut inquiry| {
+        let mut states = Vec::new();
+        for batch in record.lists.secrets.chunks(BATCH) {
+            for ExposedVersion { shown, is_visible, .. } in batch {
+                // A plan has only just looked at them.
+                states.push(if record.summary.id.is_empty() && *is_visible && shown.exposure == Status::Current {
+                    Some(ValueState {
+                        status: shown.exposure,
+                        owner: shown.owner.clone(),
+                        id: None,
+                        current: shown.version,
+                        changed: None,
+                    })
+                } else {
+                    let seen = shown.last_read.as_deref().and_then(Timestamp::parse_rfc3339).unwrap_or(record.opened);
+                    inquiry.state(&shown.path, shown.version.unwrap_or_default(), seen)?
+                });
+            }
+            yield_now().await;
+        }
+        Ok(states)
+    });
+    let mut states = asked.await.or_else(|refusal| cause(&refusal).map(|_| Vec::new()))?.into_iter();
+    let (mut unattended, now) = (Unattended::new(run.worker)?, run.now());
+    for index in 0..record.lists.secrets.len() {
+        let (secret, state) = (&mut record.lists.secrets[index], states.next().flatten());
+        secret.is_visible = state.is_some();
+        if state.is_some_and(|state| secret.update(state, now)) {
+            let replacement = rotate::replacement(run.worker, &mut unattended, record, &record.lists.secrets[index])?;
+            let shown = &mut record.lists.secrets[index].shown;
+            let advice = match replacement {
+                Replacement::Start(_) | Replacement::Complete => None,
+                Replacement::DoubtfulHook(_) => {
+                    Some("the principal may have changed its hook: check that, then rotate it with `-generate`")
+                }
+                Replacement::Manual => Some(advice(shown.exposure)),
+            };
+            shown.state = if advice.is_some() { SecretState::NeedsOwner } else { SecretState::Automatic };
+            (shown.detail, shown.replaced_at) = (advice.map(str::to_owned), None);
+        }
+        if (index + 1).is_multiple_of(BATCH) {
+            yield_now().await;
+        }
+    }
+    Ok(())
+}
+
+const fn advice(status: Status) -> &'static str {
+    match status {
+        Status::Current => "revoke it where it was issued, and store a new value",
+        Status::Unchanged => "the current version has the same value",
+        Status::InUse => "it is no longer current, but still in use: retire that version",
+        Status::PartlyChanged => "some keys kept their values: replace them, or confirm that they are not secret",
+        Status::Copied => "the principal copied it: replace the copy, then confirm",
+        Status::Deleted => {
+            "it is deleted or disabled, but may work elsewhere: store a new value, or revoke it there and confirm"
+        }
+        Status::Replaced | Status::Patched => {
+            "the values were not compared: ask with a token that may read both, or confirm"
+        }
+        _ => "this store does not show whether it has changed: replace it, then confirm",
+    }
+}

@@ -1,0 +1,189 @@
+//! An incident as one caller may see it.
+
+use std::collections::{BTreeSet, HashSet};
+
+use http::Method;
+use keyward_api::incidents::{Incident, Item, ItemState, Kind, SecretState, Summary, Totals, Verdict};
+use keyward_api::readers::SecretReaders;
+use keyward_core::error::Refusal;
+use keyward_model::Timestamp;
+use keyward_policy::Operation;
+use serde_json::Value;
+
+use crate::changes::{RESOLVE_PATH, SEARCH_PATH};
+use crate::inventory::{EGRESS_LIST, SCHEDULE};
+use crate::record::{Record, time};
+use crate::run::{Run, cause, escaped};
+use crate::secrets::ExposedVersion;
+use crate::{contain, secrets};
+
+/// The most versions in a response.
+const SECRETS_MAX: usize = 10_000;
+/// The most owners and audit filters in a response.
+const NAMES_MAX: usize = 32;
+/// A reader of a secret still uses it for this many seconds after its last read.
+const IN_USE_S: i64 = 7 * 86_400;
+const HIDDEN: &str = "(hidden)";
+
+/// Brings an open incident up to date, in memory.
+pub(crate) async fn refresh(run: &Run<'_>, record: &mut Record) -> Result<(), Refusal> {
+    if record.is_open() {
+        contain::survey(run, record).await?;
+        secrets::discover(run, record).await?;
+        return secrets::assess(run, record).await;
+    }
+    let paths: Vec<_> = record.lists.secrets.iter().map(|secret| secret.shown.path.as_str()).collect();
+    let visible = secrets::visible(run, &paths).await?;
+    record.lists.secrets.iter_mut().for_each(|secret| secret.is_visible = visible.contains(&secret.shown.path));
+    Ok(())
+}
+
+/// Hides the paths of secrets that the caller may not see.
+pub(crate) async fn conceal(run: &Run<'_>, summaries: &mut [Summary], items: &mut [Item]) -> Result<(), Refusal> {
+    let targets = summaries.iter_mut().filter(|it| it.kind == Kind::Secret).map(|it| &mut it.target);
+    let settings = items.iter_mut().filter(|it| it.kind == SCHEDULE || it.kind == EGRESS_LIST).map(|it| &mut it.name);
+    let paths: Vec<&mut String> = targets.chain(settings).collect();
+    let visible = secrets::visible(run, &paths.iter().map(|path| path.as_str()).collect::<Vec<_>>()).await?;
+    paths.into_iter().filter(|path| !visible.contains(path.as_str())).for_each(|path| *path = HIDDEN.into());
+    Ok(())
+}
+
+/// Describes a record whose secrets this run has assessed.
+pub(crate) async fn of(run: &Run<'_>, record: &Record) -> Result<Incident, Refusal> {
+    let (lists, progress, mut gaps) = (&record.lists, &record.progress, gaps(record));
+    let block = progress.block_refusal.iter().map(|cause| Item {
+        state: ItemState::Refused,
+        detail: Some(cause.clone()),
+        ..contain::item("block".into(), format!("of {}", record.summary.target))
+    });
+    let (mut summary, mut items) =
+        (record.summary.clone(), block.chain(lists.items.iter().cloned()).collect::<Vec<_>>());
+    items.retain(|item| item.kind != contain::REPLICA || item.state.is_exposed());
+    conceal(run, std::slice::from_mut(&mut summary), &mut items).await?;
+    let has_users = !record.has_principal() && record.is_open() && summary.target != HIDDEN;
+    let users = if has_users { users(run, record, &mut gaps).await? } else { Vec::new() };
+    let rights = run.worker.rights(run.caller.session())?;
+    let sees_changes = [SEARCH_PATH, RESOLVE_PATH].iter().all(|path| rights.allows(Operation::Update, path));
+    if !sees_changes && !lists.changes.is_empty() {
+        gaps.push(format!("its changes are shown only with `update` on `{SEARCH_PATH}` and `{RESOLVE_PATH}`"));
+    }
+    let is_exposed =
+        items.iter().any(|it| it.state.is_exposed()) || lists.secrets.iter().any(|it| it.shown.state.is_exposed());
+    let verdict = match (is_exposed, gaps.is_empty()) {
+        (true, _) => Verdict::Exposed,
+        (false, false) => Verdict::Incomplete,
+        (false, true) => Verdict::Clean,
+    };
+    let part = |is_exposed: bool| {
+        lists.secrets.iter().filter(move |it| it.is_visible && it.shown.state.is_exposed() == is_exposed)
+    };
+    Ok(Incident {
+        summary,
+        verdict: progress.verdict.unwrap_or(verdict),
+        timeline: record.timeline.clone(),
+        items,
+        secrets: part(true).chain(part(false)).take(SECRETS_MAX).map(|secret| secret.shown.clone()).collect(),
+        totals: totals(part(true)),
+        changes: if sees_changes { lists.changes.clone() } else { Vec::new() },
+        users,
+        audit_filters: record.principal.filters.iter().chain(&lists.filters).take(NAMES_MAX).cloned().collect(),
+        lockouts: Vec::new(),
+        gaps,
+        notes: notes(record),
+    })
+}
+
+fn gaps(record: &Record) -> Vec<String> {
+    let (progress, search) = (&record.progress, &record.progress.search);
+    let stored =
+        [&record.principal.gaps, &progress.count_gaps, &progress.item_gaps].into_iter().flatten().chain(&search.gap);
+    let mut gaps: Vec<String> = stored.cloned().collect();
+    if search.is_running {
+        let next =
+            if progress.responder.is_some() { "is still running" } else { "has stopped: run `keyward incident retry`" };
+        gaps.push(format!("the search for its changes {next}"));
+    }
+    if search.tokens_made > progress.tokens_found {
+        let count = search.tokens_made - progress.tokens_found;
+        gaps.push(format!("tokens that it created have ended earlier or are batch tokens ({count}), so their reads may be missing: see `keyward audit search`"));
+    }
+    if record.lists.secrets.iter().any(|secret| !secret.is_visible) {
+        gaps.push("secrets are left out: this token may not see them, or the remote decision point is down".into());
+    }
+    gaps
+}
+
+fn notes(record: &Record) -> Vec<String> {
+    let principal = &record.principal;
+    let (is_token, is_plan) = (record.has_principal() && principal.login_path.is_none(), record.summary.id.is_empty());
+    let notes = [
+        (
+            record.has_principal() && principal.filters.is_empty(),
+            "changes are listed only for tokens that were still valid",
+        ),
+        (is_plan && principal.login_path.is_some(), "its logins, batch tokens and access tokens stop, too"),
+        (is_token, "only this token is blocked: if its password or secret id has leaked too, contain the user or role"),
+        (
+            is_token && !record.lists.secrets.is_empty(),
+            "reads are counted by user, role or display name, so those of other tokens are included",
+        ),
+        (
+            !principal.block.spared.is_empty(),
+            "the person may still know the tokens and secret ids that were handed over: replace them soon",
+        ),
+        (record.lists.secrets.len() > SECRETS_MAX, "not all versions are listed: see `keyward report exposure`"),
+    ];
+    notes.into_iter().filter(|(applies, _)| *applies).map(|(_, text)| text.to_owned()).collect()
+}
+
+fn totals<'a>(exposed: impl Iterator<Item = &'a ExposedVersion>) -> Totals {
+    let (mut totals, mut seen, mut owners) = (Totals::default(), HashSet::new(), BTreeSet::new());
+    // A secret counts by its newest version.
+    for secret in
+        exposed.map(|it| &it.shown).collect::<Vec<_>>().into_iter().rev().filter(|it| seen.insert(it.path.as_str()))
+    {
+        totals.exposed += 1;
+        totals.automatic += u64::from(secret.state == SecretState::Automatic);
+        totals.rotating += u64::from(secret.state == SecretState::Rotating);
+        if secret.state == SecretState::NeedsOwner {
+            totals.needs_owner += 1;
+            owners.extend(secret.owner.as_deref());
+        }
+    }
+    Totals { owners: owners.into_iter().take(NAMES_MAX).map(str::to_owned).collect(), ..totals }
+}
+
+/// The recent readers of the secret, and the clients that have it cached.
+async fn users(run: &Run<'_>, record: &Record, gaps: &mut Vec<String>) -> Result<Vec<String>, Refusal> {
+    let (path, since) = (&record.summary.target, record.opened.plus_seconds(-IN_USE_S));
+    let has_versions = run.worker.tables()?.mounts.resolve(path).is_some_and(|(mount, _)| mount.has_uris());
+    let route = if has_versions {
+        "sys/readers/".to_owned()
+    } else {
+        format!("sys/reports/reads?by=principal&since={}&prefix=", time(since))
+    };
+    let target = format!("{route}{}", escaped(path));
+    let data = match run.caller.send(run.worker, (Method::GET, &target), &Value::Null, &record.summary.id).await {
+        Ok((_, mut response)) => response["data"].take(),
+        Err(refusal) if refusal.problem().status == 404 => return Ok(Vec::new()),
+        Err(refusal) => {
+            gaps.push(format!("its users are not known: {}", cause(&refusal)?));
+            return Ok(Vec::new());
+        }
+    };
+    let found: SecretReaders = keyward_api::decode(&data);
+    let recent = |text: &str| Timestamp::parse_rfc3339(text).filter(|at| *at >= since).map(time);
+    if !found.missing_nodes.is_empty() || found.lost_until.as_deref().is_none_or(|until| recent(until).is_some()) {
+        gaps.extend(found.gaps);
+    }
+    let readers = found
+        .readers
+        .iter()
+        .filter_map(|it| Some(format!("{} read version {} at {}", it.subject, it.version, recent(&it.last_read)?)));
+    let holders =
+        found.holders.iter().map(|it| format!("{} has version {} cached ({})", it.subject, it.version, it.instances));
+    let rows = data["rows"].as_array().into_iter().flatten();
+    let others = rows
+        .filter_map(|row| Some(format!("{} read it at {}", row["principal"].as_str()?, row["last_read"].as_str()?)));
+    Ok(readers.chain(holders).chain(others).collect())
+}

@@ -1,0 +1,194 @@
+//! The exposure report in two parts, for an incident: it finds the reads once, and then follows their versions.
+
+use std::collections::hash_map::Entry;
+use std::collections::{HashMap, HashSet};
+
+use keyward_api::reports::{Exposure, ExposureStatus};
+use keyward_core::authorization::secret::Authorizer;
+use keyward_core::error::Refusal;
+use keyward_core::tables::resources::Standing;
+use keyward_model::{Id, Timestamp};
+use keyward_policy::Operation;
+use keyward_secrets::store::KV2;
+use keyward_usage::{Kind, Subjects, TEXTS_MAX};
+
+use super::compare::{self, Replaced};
+use super::status::{self, Leases};
+use crate::counted;
+use crate::input::{GroupBy, Input};
+use crate::output::Head;
+use crate::selection::Selection;
+use crate::walk::{State, Stored, Walk};
+
+const ROUTE: &str = "sys/reports/exposure";
+static EVERYTHING: Input = Input {
+    since: None,
+    prefix: None,
+    owner: None,
+    by: GroupBy::Secret,
+    principal: String::new(),
+    shadow: false,
+    expiring: None,
+    due: false,
+    after: None,
+    limit: 0,
+};
+
+/// Questions about the secrets that one caller may see.
+pub struct Inquiry<'a> {
+    selection: Selection<'a>,
+    standings: HashMap<Id, Vec<(String, Standing)>>,
+}
+
+/// The reads of one version.
+#[derive(Debug)]
+pub struct VersionRead {
+    /// Its row, in which no values were compared.
+    pub row: Exposure,
+    /// Whether a reader had it copied to another secret.
+    pub is_copied: bool,
+}
+
+/// The state of a version now.
+#[derive(Debug)]
+pub struct ValueState {
+    /// Whether its value still works.
+    pub status: ExposureStatus,
+    /// The owning team.
+    pub owner: Option<String>,
+    /// The id of a KV secret with versions.
+    pub id: Option<Id>,
+    /// The current version.
+    pub current: Option<u64>,
+    /// The time at which that was made.
+    pub changed: Option<Timestamp>,
+}
+
+impl<'a> Inquiry<'a> {
+    /// Starts an inquiry into the time from `since`.
+    ///
+    /// # Errors
+    /// A policy denies the exposure report.
+    pub fn new(caller: Authorizer<'a>, since: Option<Timestamp>) -> Result<Self, Refusal> {
+        if caller.rights()?.is_denied(Operation::Read, ROUTE) {
+            return Err(Refusal::Denied);
+        }
+        let mut selection = Selection::of(caller, ROUTE, &EVERYTHING)?;
+        selection.since = since;
+        Ok(Self { selection, standings: HashMap::new() })
+    }
+
+    /// The stored versions that these subjects have seen, and the reasons why there may be more. Versions that were made
+    /// after `until` are left out, since others may read under the same name.
+    ///
+    /// # Errors
+    /// The node is sealed, or a row cannot be read.
+    pub async fn reads(
+        &self,
+        subjects: &[String],
+        until: Timestamp,
+    ) -> Result<(Vec<VersionRead>, Vec<String>), Refusal> {
+        let (selection, mut walk) = (&self.selection, Walk::new(&self.selection));
+        let asked = if subjects.len() > TEXTS_MAX { Subjects::All } else { Subjects::Containing(subjects.to_vec()) };
+        let (mut counts, coverage) = counted::fetch(&mut walk, selection.query(asked)).await?;
+        let names: HashSet<_> = subjects.iter().map(|name| name.to_ascii_lowercase()).collect();
+        let mut has_dropped = false;
+        counts.retain(|_, secret| {
+            has_dropped |= secret.dropped_until.is_some();
+            secret.readers.retain(|it| it.last_seen.is_some() && names.contains(&it.subject.to_ascii_lowercase()));
+            !secret.readers.is_empty() && secret.kind != Some(Kind::DynamicRole)
+        });
+        let (mut unseen, mut found, leases) = (counts.len(), Vec::<VersionRead>::new(), Leases::default());
+        counted::join(walk, counts, |read| {
+            let first = found.len();
+            unseen = unseen.saturating_sub(1);
+            for reader in &read.counts.readers {
+                let version = reader.version.number;
+                if read.stored.and_then(|stored| created(stored, version)).is_some_and(|at| at > until) {
+                    continue;
+                }
+                let row = super::row(
+                    &read,
+                    version,
+                    status::of(selection, &leases, &read, reader)?,
+                    reader.reads,
+                    reader.last_read,
+                );
+                match found[first..].iter_mut().find(|other| other.row.version == row.version) {
+                    Some(other) => {
+                        other.row.reads += row.reads;
+                        other.row.last_read = row.last_read.max(other.row.last_read.clone());
+                        other.is_copied |= reader.is_copied;
+                    }
+                    None => found.push(VersionRead { row, is_copied: reader.is_copied }),
+                }
+            }
+            Ok(())
+        })
+        .await?;
+        let mut gaps = Head::new(selection).with_times(&coverage).with_uncounted_mounts()?.summary.gaps;
+        if has_dropped {
+            gaps.push("some readers were dropped at a limit: see `maybe_read` in `keyward report exposure`".into());
+        }
+        if selection.is_empty() || (unseen > 0 && selection.is_partial) {
+            gaps.push("the principal may have read secrets whose metadata this token may not list and read".into());
+        }
+        Ok((found, gaps))
+    }
+
+    /// Whether the caller may know the secret or folder at a path with its mount.
+    ///
+    /// # Errors
+    /// The node is sealed, or a row cannot be read.
+    pub fn sees(&self, name: &str) -> Result<bool, Refusal> {
+        let tables = self.selection.worker.tables()?;
+        let Some((mount, below)) = tables.mounts.resolve(name) else { return Ok(self.selection.has_orphans) };
+        let family =
+            mount.resources().and_then(|it| it.folders().find(|folder| below.starts_with(folder))).unwrap_or_default();
+        Ok(self.selection.mount(mount.id).is_some() && self.selection.may_see(mount, family, &below[family.len()..])?)
+    }
+
+    /// The state of a version that was last `seen` at that time; `None` if the caller may not know the secret.
+    ///
+    /// # Errors
+    /// The node is sealed, or a row cannot be read.
+    pub fn state(&mut self, name: &str, version: u64, seen: Timestamp) -> Result<Option<ValueState>, Refusal> {
+        if !self.sees(name)? {
+            return Ok(None);
+        }
+        let (selection, tables) = (&self.selection, self.selection.worker.tables()?);
+        let bare = |status| ValueState { status, owner: None, id: None, current: None, changed: None };
+        let Some((mount, path)) = tables.mounts.resolve(name) else { return Ok(Some(bare(ExposureStatus::Deleted))) };
+        if let Some(resources) = mount.resources().filter(|_| mount.is_local()) {
+            let standings = match self.standings.entry(mount.id) {
+                Entry::Occupied(known) => known.into_mut(),
+                Entry::Vacant(place) => place.insert((resources.standings)(selection.worker, mount.id)?),
+            };
+            let role =
+                standings.iter().find(|(own, _)| path.strip_prefix(resources.folder(false)) == Some(own.as_str()));
+            return Ok(Some(role.map_or(bare(ExposureStatus::Deleted), |(_, role)| ValueState {
+                current: role.current,
+                changed: role.rotated,
+                ..bare(status::of_role(role, version))
+            })));
+        }
+        let Some(record) = selection.record(mount, path)? else {
+            return Ok(Some(bare(if mount.kind == KV2 { ExposureStatus::Deleted } else { ExposureStatus::Unknown })));
+        };
+        let (stored, current) = (Stored { mount, path, state: State::Secret(&record) }, record.current_number());
+        let mut status = status::of_version(&record, (version, seen), selection.now);
+        if version > 0 && matches!(status, ExposureStatus::Patched | ExposureStatus::Replaced) {
+            status = compare::one(selection, &Replaced::new(stored, &record), version)?.unwrap_or(status);
+        }
+        let (owner, changed) = (stored.owner().map(str::to_owned), created(stored, current));
+        Ok(Some(ValueState { status, owner, id: Some(record.id), current: (current > 0).then_some(current), changed }))
+    }
+}
+
+/// The time at which a version was made, if that is known.
+fn created(stored: Stored<'_>, version: u64) -> Option<Timestamp> {
+    match stored.state {
+        State::Secret(record) => record.version(version).map(|version| version.created),
+        State::Role(role) => role.rotated.filter(|_| role.current == Some(version)),
+    }
+}
