@@ -199,7 +199,7 @@ fn auth_commands_accept_any_spelling_of_the_path() {
     let mounted = envelope(&json!({
         "people/": {"type": "userpass", "accessor": "auth_userpass_1", "description": "all of us", "uuid": "u",
             "config": {"default_lease_ttl": 3600, "max_lease_ttl": 0, "token_type": "batch"}},
-        "dir/": {"type": "ldap", "config": {}},
+        "dir/": {"type": "okta", "config": {}},
     }));
     let moving = |status: &str| envelope(&json!({"migration_info": {"status": status}}));
     let server = Responder::start()
@@ -257,4 +257,10 @@ fn setting_a_password_strips_the_line_ending() {
 fn the_guide_removes_a_person_who_left() {
     let folder = tempfile::tempdir().unwrap();
     guide::run("people.md", &Server::dev(), folder.path(), &[]);
+}
+
+#[test]
+fn the_guide_issues_an_identity_token() {
+    let folder = tempfile::tempdir().unwrap();
+    guide::run("identity-tokens.md", &Server::dev(), folder.path(), &[]);
 }

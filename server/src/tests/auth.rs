@@ -4,6 +4,7 @@ pub(super) mod access_tokens;
 mod approle;
 mod creators;
 mod identity;
+mod identity_tokens;
 mod last_root;
 mod mfa;
 mod persons;

@@ -9,6 +9,7 @@ how many of their tests pass, and why each of the others fails. Any other outcom
 import collections
 import datetime
 import fnmatch
+import importlib
 import os
 import pathlib
 import subprocess
@@ -17,6 +18,7 @@ import tarfile
 import tempfile
 import tomllib
 import types
+import unittest
 
 import pytest
 from cryptography import x509
@@ -65,6 +67,31 @@ class QuickStarts:
         return server
 
 
+class LdapServer:
+    """OpenLDAP in place of the suite's mock, which needs Java and a fixed port."""
+
+    def __init__(self, config):
+        self.config = config
+
+    def start(self):
+        directories, config = sys.modules["directories"], self.config
+        entries = "".join(
+            directories.entry(it["dn"], it["objectclass"], **it["attributes"]) for it in config["entries"]
+        )
+        self.slapd = directories.Slapd(entries, config["base"]["dn"], config["password"])
+        sys.modules["tests.utils.mock_ldap_server"].MockLdapServer.url = self.slapd.url
+
+    def stop(self):
+        self.slapd.process.kill()
+
+    @classmethod
+    def install(cls, folder):
+        sys.path.append(str(HERE.parent / "logins"))
+        # The suite only looks whether there is a program of this name.
+        (folder / "java").symlink_to(importlib.import_module("directories").system_program("slapd", "slapd"))
+        sys.modules["ldap_test"] = types.SimpleNamespace(LdapServer=cls)
+
+
 class Outcomes:
     """A pytest plugin that records each test's outcome and failure text."""
 
@@ -111,6 +138,10 @@ def main(cache, *arguments):
         source = unpack(pathlib.Path(cache).resolve(), folder)
         renew_client_certificate(source / "tests/config_files")
         (folder / "vault").symlink_to(binary)
+        try:
+            LdapServer.install(folder)
+        except unittest.SkipTest:
+            expected["group"] = [group for group in expected["group"] if group["name"] != "LDAP"]
         # Nothing else is on the PATH: with a `consul` there, some tests would use it as the storage backend.
         os.environ.clear()
         os.environ.update(PATH=str(folder), HOME=str(folder), TMPDIR=str(folder))

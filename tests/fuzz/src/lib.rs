@@ -107,6 +107,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "secret_uri", run: secret_uri, corpus: uris },
     Target { name: "destination", run: destination, corpus: destination_texts },
     Target { name: "connectors", run: connectors, corpus: connector_inputs },
+    Target { name: "login_templates", run: login_templates, corpus: login_template_texts },
     Target { name: "telemetry", run: telemetry, corpus: telemetry_texts },
     Target { name: "database", run: database, corpus: database_texts },
     Target { name: "egress_request", run: egress_request, corpus: egress_request::corpus },
@@ -327,6 +328,22 @@ fn telemetry_texts() -> Vec<Vec<u8>> {
 /// Fuzzes LDAP's responses and filters, and SSH's command templates and host keys.
 pub fn connectors(bytes: &[u8]) {
     keyward_connectors::fuzz_parsers(bytes);
+}
+
+/// Fuzzes the filter templates and names of LDAP logins, and the templates of identity tokens.
+pub fn login_templates(bytes: &[u8]) {
+    keyward_auth::ldap::fuzz(bytes);
+    keyward_auth::identity::oidc::fuzz(bytes);
+}
+
+fn login_template_texts() -> Vec<Vec<u8>> {
+    let inputs: [&[u8]; 4] = [
+        b"(|(uid={{ .Username -}} )(mail:dn:=x{{.Username}}@a))",
+        br"ou=a\,b+CN=c\c3\a4,dc=d",
+        b"\x01\x01\0\0\0\0\0\x05\x20\0\0\0",
+        br#"{"a\"": [{{identity.entity.aliases.a.metadata.b}}], "t": "{{time.now.plus.1h}}"}"#,
+    ];
+    inputs.map(<[u8]>::to_vec).into()
 }
 
 fn connector_inputs() -> Vec<Vec<u8>> {

@@ -79,7 +79,9 @@ fn read_all(snapshot: &Snapshot) -> usize {
         + errors(snapshot.totp_methods())
         + errors(snapshot.totp_keys())
         + errors([snapshot.audit_devices()])
-        + errors(snapshot.oidc_consumers());
+        + errors(snapshot.oidc_clients())
+        + errors(snapshot.signing_keys())
+        + errors(snapshot.identity_token_roles());
     count +=
         errors(snapshot.tokens()) + errors(snapshot.leases()) + errors(snapshot.entities()) + errors(snapshot.groups());
     for mount in snapshot.mounts().iter().filter(|mount| mount.kv_version().is_some()) {

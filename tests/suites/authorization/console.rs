@@ -271,6 +271,10 @@ fn objects() -> Vec<(&'static str, &'static str, &'static str, Value)> {
             json!({"bound_iam_principal_arn": "arn:aws:iam::123456789012:user/zqsetting*"}),
         ),
         ("aws-role", "aws", "aws/roles/one", json!({"credential_type": "assumed_role", "external_id": "zqsetting"})),
+        ("ldap-group", "ldap", "auth/ldap/groups/one", json!({"policies": "zqsetting"})),
+        ("ldap-user", "ldap", "auth/ldap/users/one", json!({"policies": "zqsetting"})),
+        ("identity-token-key", "", "identity/oidc/key/one", json!({"algorithm": "EdDSA"})),
+        ("identity-token-role", "", "identity/oidc/role/one", json!({"key": "one", "client_id": "zqsetting"})),
         ("token-role", "token", "auth/token/roles/one", json!({"allowed_policies": "zqsetting"})),
         ("entity", "", "identity/entity/name/one", json!({"policies": "zqsetting"})),
         ("group", "", "identity/group/name/one", json!({"policies": "zqsetting"})),
@@ -287,7 +291,8 @@ fn objects() -> Vec<(&'static str, &'static str, &'static str, Value)> {
 fn declared_forms_need_the_rights_of_their_routes() {
     let server = Server::dev();
     let mut root = server.client();
-    for (table, kinds) in [("auth", "userpass approle aws jwt kubernetes cert"), ("mounts", "ssh database aws transit")]
+    for (table, kinds) in
+        [("auth", "userpass ldap approle aws jwt kubernetes cert"), ("mounts", "ssh database aws transit")]
     {
         for kind in kinds.split(' ') {
             root.post(&format!("sys/{table}/{kind}"), &json!({ "type": kind })).expect(204);
@@ -313,6 +318,7 @@ fn declared_forms_need_the_rights_of_their_routes() {
              &bound_iam_principal_arn=a*&credential_type=assumed_role&max_sts_ttl=2h\
              &bound_service_account_names=a&db_name=other&deletion_allowed=true&rate_max=9&member=entity:one\
              &key_type=ca&allowed_users=other\
+             &algorithm=EdDSA&allowed_client_ids=other&key=one&client_id=other&rotation_period=24h&verification_ttl=24h\
              &rules=[]&url=https://a.example.com&placements=body&plaintext=a"
         )
     };

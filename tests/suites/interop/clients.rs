@@ -64,6 +64,21 @@ fn aws_mounts() {
 }
 
 #[test]
+fn logins_by_ldap() {
+    unittest("logins", "test_ldap");
+}
+
+#[test]
+fn identity_tokens() {
+    unittest("logins", "test_identity_tokens");
+}
+
+#[test]
+fn terraform_with_a_directory() {
+    unittest("terraform", "test_directory");
+}
+
+#[test]
 fn helm_chart() {
     unittest("logins", "test_helm");
 }

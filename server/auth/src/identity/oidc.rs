@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Guard, Handler, Safeguard, ScopeRule};
+use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Guard, Handler, Safeguard};
 use keyward_core::pipeline::listing;
 use keyward_core::pipeline::login::is_valid_name;
 use keyward_core::pipeline::login::parsed::{self, Parsed};
@@ -42,8 +42,7 @@ const ISSUER: &str = "identity token issuer";
 const KEY: &str = "identity token key";
 const ROLE: &str = "identity token role";
 const WIDENS: Effect = Effect::Widens(Safeguard::Policy);
-const PUBLISHED: Endpoint =
-    Endpoint { guard: Guard::Custom, scopes: ScopeRule::Open, audit: AuditSpec::lookup(ISSUER), ..Endpoint::READ };
+const PUBLISHED: Endpoint = Endpoint { guard: Guard::Custom, audit: AuditSpec::lookup(ISSUER), ..Endpoint::READ };
 /// A replica must not sign with a retired key, or vouch for a disabled entity.
 const TOKEN: Endpoint = Endpoint { never_stale: true, ..reads("identity token") };
 const PROVIDER: Endpoint = Endpoint {

@@ -1,5 +1,6 @@
 //! `config`: the directory of a mount. A write changes only the settings that it gives.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use keyward_api::Hidden;
@@ -248,6 +249,11 @@ impl PublicConfig {
         modes.find_map(|(code, mode)| mode.eq_ignore_ascii_case(or(&self.dereference_aliases, "never")).then_some(code))
     }
 
+    fn urls(&self) -> BTreeSet<String> {
+        let urls = self.url.split(',').chain(self.rotation_url.split(',')).map(str::trim);
+        urls.filter(|url| !url.is_empty()).map(str::to_owned).collect()
+    }
+
     fn texts(&mut self) -> [(&'static str, &mut String); 16] {
         [
             ("binddn", &mut self.binddn),
@@ -316,7 +322,14 @@ pub(super) async fn write(context: &Context<'_>) -> Result<ApiResponse, Refusal>
     }
     let decide = |draft: &mut Draft<'_>| {
         let mut config = Config::get(draft, mount)?;
+        let known = config.public.urls();
         let mut warnings = config.update(context.params)?;
+        let keeps_password = config.bindpass.is_some() && context.params.string("bindpass")?.is_none();
+        if keeps_password && !config.public.urls().is_subset(&known) {
+            return Err(Refusal::malformed(
+                "give bindpass again with a new url: the stored one is not sent to another server",
+            ));
+        }
         Server::all(&context.worker.app, &config.public, &config.public.url).map_err(Refusal::malformed)?;
         warnings.extend(config.warning());
         entries::put_trust(context, &administrator, draft, CONFIG, &config).map(|()| warnings)

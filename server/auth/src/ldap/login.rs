@@ -51,7 +51,8 @@ pub(super) async fn login<'a>(context: &'a Context<'a>, name: &str) -> Result<Cl
         Ok(user) => user,
         Err(fault) => return Err(causes::reject(context, refusal(&fault), fault.cause()?)),
     };
-    let is_new_password = Passwords::get(app, mount.id, &user.alias).is_some_and(|saved| saved != password);
+    let is_new_password =
+        Passwords::get(app, mount.id, &user.alias, &config.public.url).is_some_and(|saved| saved != password);
     Ok(Claim::new(move |draft| {
         config.confirm(draft)?;
         let known = Record::get(draft, mount, &user.alias)?;
@@ -86,7 +87,9 @@ pub(super) fn password(context: &Context<'_>) -> Result<Hidden, Refusal> {
 /// Asks the directory again. Its answer is a command of its own, so that lost groups are lost even if the renewal fails.
 pub(super) async fn refresh(context: &Context<'_>, mount: &Mount, token: &Token) -> Result<(), Refusal> {
     let (worker, (alias, name)) = (context.worker, names(token));
-    let (config, saved) = (Config::require(worker, mount)?, Passwords::get(&worker.app, mount.id, alias));
+    let config = Config::require(worker, mount)?;
+    let saved_password = || Passwords::get(&worker.app, mount.id, alias, &config.public.url);
+    let saved = saved_password();
     let before = Record::find(worker, mount, alias)?;
     if before.as_ref().is_some_and(|record| is_ended(record, token)) {
         return Err(not_renewed(NOT_CONFIRMED));
@@ -135,7 +138,7 @@ pub(super) async fn refresh(context: &Context<'_>, mount: &Mount, token: &Token)
         Ok(())
     };
     worker.write(&RefCell::new(audit), store).await?;
-    match saved.filter(|saved| Passwords::get(&worker.app, mount.id, alias).as_ref() == Some(saved)) {
+    match saved.filter(|saved| saved_password().as_ref() == Some(saved)) {
         Some(_) if is_refused => Passwords::set(&worker.app, mount.id, alias, None),
         Some(saved) => save_password(&worker.app, mount, &config, alias, &saved),
         None => {}
@@ -156,6 +159,7 @@ fn save_password(app: &App, mount: &Mount, config: &Config, alias: &str, passwor
     let is_renewable = config.token.kind.resolve(mount.token_type.as_deref()) != Kind::Batch;
     let saved = is_renewable.then(|| SavedPassword {
         password: password.clone(),
+        url: config.public.url.clone(),
         expires: app.barrier.now().plus_seconds(config.token.bounds(mount).max / SECOND),
         is_needed: !config.has_service_account(),
         term: passwords::term(app),

@@ -28,6 +28,8 @@ struct State {
 #[derive(Clone)]
 pub(super) struct SavedPassword {
     pub(super) password: Hidden,
+    /// The servers of the login. No others get the password.
+    pub(super) url: String,
     pub(super) expires: Timestamp,
     /// Whether the mount has no account of its own to search with.
     pub(super) is_needed: bool,
@@ -36,10 +38,10 @@ pub(super) struct SavedPassword {
 }
 
 impl Passwords {
-    pub(super) fn get(app: &App, mount: Id, alias: &str) -> Option<Hidden> {
+    pub(super) fn get(app: &App, mount: Id, alias: &str, url: &str) -> Option<Hidden> {
         let state = app.state::<Self>().lock(app);
         let saved = state.by_alias.get(&(mount, alias.to_lowercase()))?;
-        (saved.term == term(app)).then(|| saved.password.clone())
+        (saved.term == term(app) && saved.url == url).then(|| saved.password.clone())
     }
 
     pub(super) fn set(app: &App, mount: Id, alias: &str, saved: Option<SavedPassword>) {

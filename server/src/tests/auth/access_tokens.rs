@@ -368,9 +368,11 @@ fn rules_see_the_actor() {
 fn no_scope_opens_the_endpoints_that_hand_out_identities() {
     let endpoints = REGISTRY.engines.iter().flat_map(|engine| engine.endpoints.iter().copied().flatten());
     let closed = ["identity.", "approle.", "userpass.", "jwt.", "cert.", "kubernetes.", "token.role", "sys.auth."];
-    let closed =
-        [&closed[..], &["sys.oauth.", "sys.spiffe.", "sys.tenants", "sys.namespaces", "sys.policies.acl.write"]]
-            .concat();
+    let closed = [
+        &closed[..],
+        &["ldap.", "sys.oauth.", "sys.spiffe.", "sys.tenants", "sys.namespaces", "sys.policies.acl.write"],
+    ]
+    .concat();
     let mut count = 0;
     for endpoint in endpoints {
         if closed.iter().any(|prefix| endpoint.name.starts_with(prefix)) {

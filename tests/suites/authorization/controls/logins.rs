@@ -7,6 +7,7 @@ use keyward_core::pipeline::endpoint::Handler;
 use keyward_core::tables::engine::{LoginForm, MountPoint};
 use keyward_model::{Clock as _, SystemClock};
 use keyward_server::plugins::REGISTRY;
+use keyward_tests::slapd::{ALICE_PASSWORD, PEOPLE};
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, KeyUsagePurpose, SanType};
 use serde_json::{Value, json};
 
@@ -37,6 +38,9 @@ pub(super) fn all(world: &World, admin: &Api) -> Vec<Caller> {
                 "declare the login {}",
                 endpoint.name
             );
+        }
+        if kind == "ldap" && world.directory.is_none() {
+            continue;
         }
         admin.post(&format!("sys/auth/{kind}"), &json!({ "type": kind }));
         for login in engine.login {
@@ -112,6 +116,12 @@ fn log_in(world: &World, admin: &Api, kind: &str, form: LoginForm) -> Value {
                 set("users/ann", json!({ "password": "for-a-test" }));
             }
             post("login/ann", json!({ "password": "for-a-test" }))
+        }
+        ("ldap", LoginForm::Password) => {
+            let directory = world.directory.as_ref().unwrap();
+            let url = format!("ldaps://127.0.0.1:{}", directory.ldaps_port());
+            set("config", json!({ "url": url, "certificate": directory.ca(), "userdn": PEOPLE, "userattr": "uid" }));
+            post("login/alice", json!({ "password": ALICE_PASSWORD }))
         }
         ("approle", LoginForm::Machine) => {
             set("role/job", json!({ "role_id": "job" }));

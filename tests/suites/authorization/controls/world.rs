@@ -11,6 +11,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use keyward_model::{Clock as _, SystemClock};
 use keyward_tests::cluster::{Cluster, SETTLE_MAX};
 use keyward_tests::server::{Server, binary};
+use keyward_tests::slapd::Slapd;
 use keyward_tests::suite;
 use rcgen::{CertificateParams, KeyPair, PKCS_ED25519, SigningKey as _};
 use reqwest::blocking::{Client, RequestBuilder};
@@ -29,6 +30,8 @@ pub(super) struct World {
     /// The certificate of every server and client, as PEM.
     pub(super) certificate: String,
     pub(super) services: Arc<Services>,
+    /// `None` after a recorded skip.
+    pub(super) directory: Option<Slapd>,
     _servers: Vec<Server>,
     _addresses: Cluster,
 }
@@ -108,7 +111,15 @@ impl World {
             let node = start(nodes.len(), &enforcement, &["--join", made["data"]["join_token"].as_str().unwrap()]);
             nodes.push(Api { token: nodes[0].token.clone(), ..node });
         }
-        let world = Self { nodes, store, certificate, services, _servers: servers, _addresses: addresses };
+        let world = Self {
+            nodes,
+            store,
+            certificate,
+            services,
+            directory: Slapd::start(),
+            _servers: servers,
+            _addresses: addresses,
+        };
         world.settle();
         world
     }

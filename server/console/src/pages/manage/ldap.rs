@@ -13,7 +13,7 @@ const DIRECTORY: &[Field] = &[
     Field::new("starttls", "Use StartTLS", Input::Flag),
     Field::new("certificate", "CA certificate", Input::Lines),
     Field::text("binddn", "Account that searches"),
-    Field::new("bindpass", "Its password", Input::Password).hint("Leave it empty to keep it."),
+    Field::new("bindpass", "Its password", Input::Password).hint("Give it again with a new server."),
     Field::text("userdn", "Base of users"),
     Field::text("userattr", "Attribute with the user name").hint("Usually uid or sAMAccountName."),
     Field::text("groupdn", "Base of groups"),

@@ -1,0 +1,98 @@
+//! Identity tokens over time, and in tenants.
+
+use std::rc::Rc;
+
+use keyward_auth::identity::oidc::rotate_due;
+use keyward_auth::jose::{Jwt, KeySet};
+use keyward_core::runtime::worker::Worker;
+use serde_json::{Value, json};
+
+use crate::testing::people::{as_root, person, policy};
+use crate::testing::{on_a_node, send_request, tenant};
+
+const KEY: &str = "identity/oidc/key/k";
+const ROLE: &str = "identity/oidc/role/r";
+
+/// Returns the token of a person who may get identity tokens, which last ten minutes.
+async fn set_up(worker: &Rc<Worker>) -> String {
+    let key =
+        json!({ "algorithm": "EdDSA", "allowed_client_ids": "*", "rotation_period": 60, "verification_ttl": 600 });
+    as_root(worker, "POST", KEY, key).await;
+    as_root(worker, "POST", ROLE, json!({ "key": "k", "ttl": 600 })).await;
+    policy(worker, "tokens", r#"path "identity/oidc/token/*" { capabilities = ["read"] }"#).await;
+    person(worker, "ann", &["tokens"], &[], false).await.token
+}
+
+async fn issue(worker: &Rc<Worker>, caller: &str) -> String {
+    let (_, body) = send_request(worker, caller, "GET", "identity/oidc/token/r", "").await;
+    body["data"]["token"].as_str().unwrap().to_owned()
+}
+
+async fn published(worker: &Rc<Worker>) -> Value {
+    send_request(worker, "", "GET", "identity/oidc/.well-known/keys", "").await.1
+}
+
+fn verifies(keys: &Value, token: &str) -> bool {
+    KeySet::from_jwks(keys).unwrap().verify(&Jwt::parse(token).unwrap()).is_ok()
+}
+
+#[test]
+fn key_is_published_before_its_first_token_and_until_its_last_ends() {
+    on_a_node(async |worker, clock| {
+        let ann = set_up(worker).await;
+        let (first, cached) = (issue(worker, &ann).await, published(worker).await);
+        as_root(worker, "POST", ROLE, json!({ "ttl": 10 })).await;
+        as_root(worker, "POST", KEY, json!({ "verification_ttl": 10 })).await;
+        clock.advance(61);
+        rotate_due(worker).await.unwrap();
+        assert_eq!(published(worker).await["keys"].as_array().unwrap().len(), 3);
+        assert!(verifies(&cached, &issue(worker, &ann).await));
+        as_root(worker, "DELETE", ROLE, json!({})).await;
+        clock.advance(538);
+        assert!(verifies(&published(worker).await, &first));
+        clock.advance(2);
+        assert!(!verifies(&published(worker).await, &first));
+    });
+}
+
+#[test]
+fn introspection_names_each_defect() {
+    on_a_node(async |worker, clock| {
+        let token = issue(worker, &set_up(worker).await).await;
+        let expect = async |client_id: &str, text: &str| {
+            let body = json!({ "token": token, "client_id": client_id });
+            let answer = as_root(worker, "POST", "identity/oidc/introspect", body).await.to_string();
+            assert!(answer.contains(text), "{answer}");
+        };
+        expect("", r#""active":true"#).await;
+        expect("other", "(aud)").await;
+        let claims = Jwt::parse(&token).unwrap().unverified_claims().unwrap();
+        let entity = format!("identity/entity/id/{}", claims.text("sub").unwrap().unwrap());
+        as_root(worker, "POST", &entity, json!({ "disabled": true })).await;
+        expect("", "entity is disabled").await;
+        clock.advance(601);
+        expect("", "(exp)").await;
+        as_root(worker, "POST", "identity/oidc/config", json!({ "issuer": "https://id.invalid" })).await;
+        expect("", "(iss)").await;
+    });
+}
+
+#[test]
+fn rotation_can_end_all_tokens() {
+    on_a_node(async |worker, _| {
+        let token = issue(worker, &set_up(worker).await).await;
+        as_root(worker, "POST", &format!("{KEY}/rotate"), json!({ "verification_ttl": 0 })).await;
+        assert!(!verifies(&published(worker).await, &token));
+    });
+}
+
+#[test]
+fn tenant_has_its_own_issuer_and_keys() {
+    on_a_node(async |worker, _| {
+        set_up(worker).await;
+        let (shop, _) = tenant(worker, "shop").await;
+        assert_eq!(published(&shop).await, json!({ "keys": [] }));
+        let (_, found) = send_request(&shop, "", "GET", "identity/oidc/.well-known/openid-configuration", "").await;
+        assert!(found["issuer"].as_str().unwrap().ends_with("/v1/shop/identity/oidc"), "{found}");
+    });
+}
