@@ -393,7 +393,7 @@ fn finds_any_record_in_long_segment() {
     let hashes: Vec<_> =
         bytes.trim_ascii_end().split(|&b| b == b'\n').map(|at| line::parse(at).unwrap().hash).collect();
     let name = format!("{NODE}-0001");
-    let found = |seq| recover::hash_of(dir.path(), &name, seq).unwrap();
+    let found = |seq| hash_of(dir.path(), &name, seq).unwrap();
     for seq in (1..=hashes.len()).step_by(97).chain([hashes.len()]) {
         assert_eq!(found(seq as u64), Some(hashes[seq - 1]), "record {seq}");
     }
