@@ -1,6 +1,7 @@
 //! `incident` and `offboard`: contain a principal or a secret, and replace what is exposed.
 
 mod describe;
+mod report;
 
 use clap::{Args, Subcommand};
 use keyward_api::Hidden;
@@ -32,6 +33,8 @@ pub(crate) enum Command {
     Rotate(Rotate),
     /// Show an incident; exits with 0 if nothing is exposed, 3 if something is, and 4 if that is not certain
     Status(Target),
+    /// Write one page with the timeline and the secrets that were read, and proofs of its audit records
+    Report(report::Report),
     /// List the open incidents
     List {
         /// Also the closed ones
@@ -183,6 +186,7 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
                 Verdict::Incomplete => Err(CliError::Quiet(EXIT_INCOMPLETE)),
             }
         }
+        Command::Report(arguments) => report::run(session, arguments),
         Command::List { all } => list(session, *all),
         Command::Rotate(Rotate { generate, overlap, target }) => {
             let body = Step { secrets: generate.clone(), overlap: overlap.clone(), ..Step::default() };
