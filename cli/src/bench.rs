@@ -27,6 +27,8 @@
 //!
 //! *Encryption* uses a temporary transit mount with one AES-256-GCM key, and one value of `--value-size` per request.
 //!
+//! *Signing* sends one P-256 request to a temporary PKI mount with a P-256 root, which stores each certificate.
+//!
 //! *CPU time per request* covers the whole server process during warm-up and measurement, read from `/proc`. It is less
 //! noisy than the rate, and needs `--server-pid`.
 //!
@@ -52,7 +54,7 @@ mod logins;
 
 mod access_token;
 
-mod transit;
+mod engines;
 
 mod workload;
 
@@ -98,7 +100,8 @@ pub(crate) struct Arguments {
     also: Vec<String>,
     /// Workloads to run: `mix` is 90 % reads and 10 % writes; `list` lists folders of ten; `grant` reads with unlimited
     /// grants, `counted-grant` with use-limited ones; `approle`, `jwt` and `kubernetes` log in for service tokens, or
-    /// with a suffix for batch tokens, as in `jwt-batch`; `encrypt` uses a transit key; `evaluation` asks through
+    /// with a suffix for batch tokens, as in `jwt-batch`; `encrypt` uses a transit key; `sign` has a PKI role sign
+    /// P-256 requests; `evaluation` asks through
     /// AuthZEN whether this token may read a secret; `access-token` reads with an
     /// OAuth access token
     #[arg(long, value_enum, value_delimiter = ',', default_value = "read")]
@@ -259,12 +262,14 @@ fn measure_all(
 ) -> Result<Vec<Line>, CliError> {
     let mut lines = Vec::new();
     for &workload in &arguments.workload {
-        if let (Workload::Encrypt, Some(client)) = (workload, clients.first()) {
+        if let (Workload::Encrypt | Workload::Sign, Some(client)) = (workload, clients.first()) {
             let path = arguments.temporary_mount(workload);
-            for (node, client) in nodes.iter_mut().zip(clients) {
-                node.requests.set_encrypt(client, &path, arguments.value_size);
-            }
-            lines.extend(transit::with_mount(client, &path, || measure(session, arguments, workload, 1, nodes))?);
+            lines.extend(engines::with_mount(client, &path, workload, arguments.value_size, |route, body| {
+                for (node, client) in nodes.iter_mut().zip(clients) {
+                    node.requests.set_engine(client, &path, route, body);
+                }
+                measure(session, arguments, workload, 1, nodes)
+            })?);
             continue;
         }
         if let (Workload::AccessToken, Some(client)) = (workload, clients.first()) {

@@ -180,7 +180,7 @@ pub(crate) fn sample(node: &Node, operation: Operation) -> Result<Sizes, CliErro
             }
             Ok(response.body_bytes)
         };
-        if matches!(operation, Operation::Login | Operation::Encrypt | Operation::Evaluation) {
+        if matches!(operation, Operation::Login | Operation::Engine | Operation::Evaluation) {
             return Ok(Sizes { write: size(operation).await?, read: 0, list: 0 });
         }
         let write = size(Operation::Write).await?;

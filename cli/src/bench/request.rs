@@ -2,15 +2,12 @@
 
 use std::sync::Arc;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use keyward_model::Secret;
 use keyward_sdk::{Client, encode_path};
 use serde_json::{Value, json};
 
 use super::grants::Grant;
 use super::logins::Mount;
-use super::transit;
 
 /// Digits of a folder's number.
 const FOLDER_DIGITS: usize = 7;
@@ -36,8 +33,8 @@ pub(crate) enum Operation {
     CountedGrant,
     /// Log in.
     Login,
-    /// Encrypt with a transit key.
-    Encrypt,
+    /// Encrypt with a transit key, or sign a certificate.
+    Engine,
     /// Ask through AuthZEN whether it may be read.
     Evaluation,
 }
@@ -55,7 +52,7 @@ pub(crate) struct Requests {
     /// Whole requests, one for each credential. Shared, since each connection has a copy of this.
     logins: Arc<[Vec<u8>]>,
     /// The whole request.
-    encrypt: Vec<u8>,
+    engine: Vec<u8>,
     evaluation: Option<Template>,
 }
 
@@ -84,7 +81,7 @@ impl Requests {
             grants: Vec::new(),
             counted_grants: Vec::new(),
             logins: Arc::default(),
-            encrypt: Vec::new(),
+            engine: Vec::new(),
             evaluation: None,
         }
     }
@@ -121,11 +118,11 @@ impl Requests {
         self.logins = mount.credentials.iter().map(|body| render(body.expose())).collect();
     }
 
-    /// Renders the request that encrypts a value with the key of this transit mount.
-    pub(crate) fn set_encrypt(&mut self, client: &Client, mount: &str, value_bytes: usize) {
-        let head = head(client, "POST", &format!("{}/encrypt/{}", encode_path(mount), transit::KEY));
-        let body = json!({ "plaintext": STANDARD.encode(value(value_bytes)) }).to_string();
-        self.encrypt = format!("{head}content-type: application/json\r\ncontent-length: {}\r\n\r\n{body}", body.len())
+    /// Renders the request to a route of a temporary mount.
+    pub(crate) fn set_engine(&mut self, client: &Client, mount: &str, route: &str, body: &Value) {
+        let head = head(client, "POST", &format!("{}/{route}", encode_path(mount)));
+        let body = body.to_string();
+        self.engine = format!("{head}content-type: application/json\r\ncontent-length: {}\r\n\r\n{body}", body.len())
             .into_bytes();
     }
 
@@ -148,7 +145,7 @@ impl Requests {
             Operation::Grant => return &self.grants[number % self.grants.len()],
             Operation::CountedGrant => return &self.counted_grants[number % self.counted_grants.len()],
             Operation::Login => return &self.logins[number % self.logins.len()],
-            Operation::Encrypt => return &self.encrypt,
+            Operation::Engine => return &self.engine,
             Operation::Evaluation => match &mut self.evaluation {
                 Some(template) => template,
                 None => return &[],
@@ -193,7 +190,7 @@ impl Template {
 }
 
 /// Arbitrary letters that vary by position, to avoid trivial compression.
-fn value(bytes: usize) -> String {
+pub(super) fn value(bytes: usize) -> String {
     (0..bytes).map(|position| char::from(b'a' + (position * 7 % 26) as u8)).collect()
 }
 

@@ -23,6 +23,7 @@ pub(super) enum Workload {
     Kubernetes,
     KubernetesBatch,
     Encrypt,
+    Sign,
     Evaluation,
 }
 
@@ -35,7 +36,7 @@ impl Workload {
             Self::List => Operation::List,
             Self::Grant => Operation::Grant,
             Self::CountedGrant => Operation::CountedGrant,
-            Self::Encrypt => Operation::Encrypt,
+            Self::Encrypt | Self::Sign => Operation::Engine,
             Self::Evaluation => Operation::Evaluation,
             Self::Approle
             | Self::ApproleBatch
@@ -63,13 +64,14 @@ impl Workload {
             | Self::CountedGrant
             | Self::AccessToken
             | Self::Encrypt
+            | Self::Sign
             | Self::Evaluation => None,
         }
     }
 
     /// Whether it needs secrets in a KV mount.
     pub(super) const fn uses_secrets(self) -> bool {
-        !matches!(self.operation(), Operation::Login | Operation::Encrypt)
+        !matches!(self.operation(), Operation::Login | Operation::Engine)
     }
 
     /// The key order of this workload.

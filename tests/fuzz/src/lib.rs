@@ -23,8 +23,10 @@ mod egress_request;
 mod egress_rule;
 mod kafka;
 
+mod certificate_names;
 mod kv;
 mod native;
+
 mod ocsp;
 mod peers;
 mod proxy;
@@ -56,6 +58,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 pub use certificate::certificate;
+pub use certificate_names::certificate_names;
 pub use destructions::destructions;
 pub use egress_request::egress_request;
 pub use egress_rule::egress_rule;
@@ -113,6 +116,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "egress_request", run: egress_request, corpus: egress_request::corpus },
     Target { name: "egress_rule", run: egress_rule, corpus: egress_rule::corpus },
     Target { name: "kafka", run: kafka, corpus: kafka::corpus },
+    Target { name: "certificate_names", run: certificate_names, corpus: certificate_names::corpus },
     Target { name: "ocsp", run: ocsp, corpus: ocsp::corpus },
     Target { name: "dpop", run: dpop, corpus: proofs },
     Target { name: "jwt", run: jwt, corpus: jwts },

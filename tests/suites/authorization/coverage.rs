@@ -85,6 +85,7 @@ fn exercised() -> Names {
         }
     }
     names.extend(crate::aws::routes().iter().filter_map(|(_, request)| endpoint_of(request, ("aws", "aws-sts"))));
+    names.extend(crate::pki::requests().iter().filter_map(|request| endpoint_of(request, ("pki", "pki"))));
     for mount in &database::MOUNTS {
         names.extend(mount.requests().iter().filter_map(|request| endpoint_of(request, (mount.name, mount.engine))));
     }

@@ -9,6 +9,7 @@ mod state;
 
 mod http;
 
+mod pki;
 mod policy;
 
 mod aws;

@@ -129,6 +129,30 @@ fn terraform_and_hvac_with_ssh() {
 }
 
 #[test]
+fn terraform_with_pki() {
+    unittest("terraform", "test_pki");
+}
+
+#[test]
+fn pki_certificates_pass_verifiers() {
+    unittest("pki", "test_verifiers");
+}
+
+#[test]
+fn pki_issues_no_name_that_vault_refuses() {
+    unittest("pki", "test_names");
+}
+
+#[test]
+fn pki_issuers_and_roles_work_as_in_the_guide() {
+    let Some(_) = prerequisite::program("openssl") else { return };
+    let (server, folder) = (Server::dev(), tempfile::tempdir().unwrap());
+    for section in ["start", "limit-the-names", "use-your-own-root", "rotate-an-issuer"] {
+        keyward_tests::guide::run(&format!("certificates.md#{section}"), &server, folder.path(), &[]);
+    }
+}
+
+#[test]
 fn node_vault() {
     let Some(directory) = node_packages("node") else { return };
     run(Command::new("node").arg(directory.join("flow.js")));
@@ -290,6 +314,7 @@ fn run_against(server: &Server, client: &mut Command) {
 fn unittest(directory: &str, module: &str) {
     let Some(mut command) = python().map(Command::new) else { return };
     command.args(["-B", "-m", "unittest", module]).current_dir(suite::data("clients").join(directory));
+    command.env("PKILINT_PYTHON", suite::cache_dir("programs").join("pkilint/bin/python"));
     run_with_own_servers(command.env("PYTHONPATH", suite::data("clients/logins")));
 }
 

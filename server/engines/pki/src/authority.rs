@@ -15,7 +15,7 @@ use crate::x509::{Algorithm, Certificate, PrivateKey, PublicKey, usage};
 /// The reference to the default issuer or key.
 pub(crate) const DEFAULT: &str = "default";
 /// The most issuers of a mount, and the most keys. Each change reads all of them.
-pub(crate) const ISSUERS_MAX: usize = 512;
+pub(crate) const MOUNT_ISSUERS_MAX: usize = 512;
 pub(crate) const PATH: &str = "authority";
 /// Attempts to read all rows between two changes.
 const LOADS_MAX: usize = 8;
@@ -214,8 +214,8 @@ impl Authority {
     }
 
     fn store(&mut self, draft: &mut Draft<'_>, mount: Id) -> Result<(), Refusal> {
-        if self.issuers.len().max(self.keys.len()) > ISSUERS_MAX {
-            let text = format!("a mount has at most {ISSUERS_MAX} issuers and as many keys: delete unused ones");
+        if self.issuers.len().max(self.keys.len()) > MOUNT_ISSUERS_MAX {
+            let text = format!("a mount has at most {MOUNT_ISSUERS_MAX} issuers and as many keys: delete unused ones");
             return Err(Refusal::malformed(text));
         }
         self.repair_references();

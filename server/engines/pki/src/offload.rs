@@ -14,7 +14,7 @@ use crate::x509::{KeyKind, PrivateKey};
 /// The most requests that run or wait for a slow signature. Exceeding the limit gives 503.
 const SLOW_OPERATIONS_MAX: usize = 4096;
 /// The most requests that generate an RSA key or wait for it. Exceeding the limit gives 503.
-const RSA_GENERATIONS_MAX: usize = 256;
+const WAITING_RSA_KEYS_MAX: usize = 256;
 /// The same for keys of more than 4096 bits, which can take minutes.
 const LARGE_GENERATIONS_MAX: usize = 4;
 
@@ -58,7 +58,7 @@ impl NodeState for Queues {
         };
         Self {
             operations: queue(SLOW_OPERATIONS_MAX, "pki signatures", cores),
-            generations: queue(RSA_GENERATIONS_MAX, "pki keys", cores.div_ceil(2)),
+            generations: queue(WAITING_RSA_KEYS_MAX, "pki keys", cores.div_ceil(2)),
             large_generations: queue(LARGE_GENERATIONS_MAX, "large pki keys", 1),
         }
     }

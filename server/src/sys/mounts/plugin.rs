@@ -115,7 +115,7 @@ mod tests {
             other => unreachable!("{other:?}"),
         };
         assert!(message(true, "okta").starts_with("plugin not found in the catalog: okta: Keyward does not offer"));
-        assert!(message(false, "pki").contains("does not offer this secrets engine"));
+        assert!(message(false, "nomad").contains("does not offer this secrets engine"));
         for (auth, name) in [(false, "ldap-x"), (true, "transit"), (true, "nope")] {
             assert_eq!(message(auth, name), format!("plugin not found in the catalog: {name}"));
         }

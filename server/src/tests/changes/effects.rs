@@ -16,10 +16,11 @@ const NONE: &Value = &Value::Null;
 const HOOK: &str = "sys/hooks/deploy";
 
 /// Starts of names. These endpoints need a second server, a backup or much setup, and are held in tests of their own.
-const HELD_ELSEWHERE: [&str; 11] = [
+const HELD_ELSEWHERE: [&str; 12] = [
     "bulk",
     "identity.mfa.",
     "native.change",
+    "pki.",
     "store.kv2.",
     "sys.authzen.",
     "sys.cluster.join-token",

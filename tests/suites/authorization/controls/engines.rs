@@ -98,6 +98,10 @@ fn fill(world: &World, database: &Database, admin: &Api, kind: &str) {
             post("config/ca", json!({ "key_type": "ed25519" }));
             post("roles/leased", crate::ssh::role());
         }
+        "pki" => {
+            post("root/generate/internal", json!({ "common_name": "Root", "key_type": "ec" }));
+            post("roles/leased", json!({ "require_cn": false, "ou": "app", "key_type": "ec", "ttl": "1h" }));
+        }
         "kv1" | "generic" => post("app", json!({ "key": "value" })),
         "transit" => post("keys/app", json!({ "exportable": true })),
         "aws-sts" => {

@@ -172,9 +172,10 @@ impl Builder<'_> {
                 Operation::Delete => "DELETE",
                 _ => "POST",
             };
-            // At a login the namespace selects the tenant, and the owner's credentials are valid there.
-            let is_login = matches!(endpoint.guard, Guard::Login);
-            self.add_path(endpoint.name, verb, &pattern.replace("**", "*"), endpoint.writes, !is_login);
+            // At a login the namespace selects the tenant, and the owner's credentials are valid there. Published data
+            // is for everybody who names the tenant.
+            let is_open = matches!(endpoint.guard, Guard::Login) || endpoint.is_published;
+            self.add_path(endpoint.name, verb, &pattern.replace("**", "*"), endpoint.writes, !is_open);
         }
     }
 

@@ -18,9 +18,10 @@ pub(super) const HIDDEN: &str = "marker-hidden";
 pub(super) const PASSWORD: &str = "password-of-owner";
 
 /// The engines that a tenant can mount: the name in the endpoint table, the path, and the type.
-pub(super) const MOUNTS: [(&str, &str, &str); 12] = [
+pub(super) const MOUNTS: [(&str, &str, &str); 13] = [
     ("kv2", "secret", "kv-v2"),
     ("kv1", "plain", "kv-v1"),
+    ("pki", "pki", "pki"),
     ("transit", "transit", "transit"),
     ("database", "database", "database"),
     ("aws-sts", "aws", "aws"),
@@ -164,6 +165,7 @@ impl World {
         self.make("rotation", "rotations", &rotation, "/id");
         let grant = self.make("grant", "grants", &json!({ "uri": URI, "ttl_seconds": 3600 }), "/grant_id");
         self.keep("handle", &grant["handle"]);
+        self.post(&format!("pki/roles/{NAME}"), &json!({ "ou": HIDDEN }));
         self.post(&format!("transit/keys/{NAME}"), &json!({ "exportable": true }));
         self.make(
             "ciphertext",

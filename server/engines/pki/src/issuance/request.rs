@@ -12,7 +12,7 @@ use crate::role::Role;
 use crate::x509::{Csr, Names};
 
 /// The largest body of a request for a certificate, or for a change of settings.
-const BODY_BYTES_MAX: usize = 256 << 10;
+const PKI_BODY_BYTES_MAX: usize = 256 << 10;
 
 pub(crate) const FIELDS: &[Field] = &[
     Field::text("common_name"),
@@ -30,8 +30,8 @@ pub(crate) const FIELDS: &[Field] = &[
 
 /// Checks the size of a request and the types of its parameters. Returns the warnings about unknown ones.
 pub(crate) fn check(context: &Context<'_>, fields: &[&[Field]]) -> Result<Vec<String>, Refusal> {
-    if context.request.body.len() > BODY_BYTES_MAX {
-        return Err(Refusal::malformed(format!("the request is larger than {BODY_BYTES_MAX} bytes")));
+    if context.request.body.len() > PKI_BODY_BYTES_MAX {
+        return Err(Refusal::malformed(format!("the request is larger than {PKI_BODY_BYTES_MAX} bytes")));
     }
     let fields = fields.concat();
     context.params.check(&fields)?;
