@@ -5,6 +5,7 @@ mod approvals;
 mod audit;
 mod browse;
 mod cluster;
+mod incidents;
 mod leases;
 mod login;
 mod manage;
@@ -24,6 +25,7 @@ pub(crate) const ROUTES: &[&[Route]] = &[
     rotations::ROUTES,
     leases::ROUTES,
     approvals::ROUTES,
+    incidents::ROUTES,
     access::ROUTES,
     reports::ROUTES,
     audit::ROUTES,
@@ -101,6 +103,12 @@ const SECTIONS: &[Section] = &[
         icon: "M2.5 2.5h11v11h-11zM5 8l2 2 4-4",
         tabs: &[("Inbox", "approvals"), ("Break-glass", "break-glass")],
         others: &["approval", "break-glass"],
+    },
+    Section {
+        label: "Incidents",
+        icon: "M8 2l6.5 11.5h-13zM8 6.5v3M8 11v.5",
+        tabs: &[("Incidents", "incidents")],
+        others: &["incident"],
     },
     Section {
         label: "Access",

@@ -1,0 +1,139 @@
+//! Incidents: the list, the plan for a new one, and one incident with its steps.
+
+use askama::Template;
+use keyward_api::Hidden;
+use keyward_api::incidents::{self as api, Incident, ItemState, Kind, Open, SecretState, Step, Verdict};
+use serde_json::json;
+
+use crate::call::{Call, Failure};
+use crate::context::Context;
+use crate::paging::strictly;
+use crate::reply::{Outcome, Page, Reply};
+use crate::routes::Route;
+use crate::view::{Command, Link, Time};
+
+const PATH: &str = "sys/incidents";
+/// The most rows of one table.
+const ROWS_MAX: usize = 200;
+/// The fields of the form that a plan passes on, besides the target.
+const FIELDS: [&str; 4] = ["kind", "since", "successor", "reason"];
+
+pub(super) const ROUTES: &[Route] = &[
+    Route::get("incidents", |context| Box::pin(list(context))),
+    Route::get("incident", |context| Box::pin(page(context))),
+    Route::post("incident-plan", |context| Box::pin(plan(context))),
+    Route::post("incident-open", |context| Box::pin(open(context))),
+    Route::post("incident-step", |context| Box::pin(step(context))),
+];
+
+#[derive(Template)]
+#[template(path = "incidents/list.html")]
+struct List {
+    /// `None` if the person may not list them.
+    page: Option<api::Page>,
+}
+
+#[derive(Template)]
+#[template(path = "incidents/detail.html")]
+struct Detail<'a> {
+    incident: Incident,
+    /// In a plan: the fields that open the incident.
+    fields: Vec<(&'static str, &'a str)>,
+    is_cut: bool,
+    /// The secrets that a person could confirm.
+    undecided: Vec<String>,
+}
+
+async fn list(context: &Context) -> Outcome {
+    let mut page = None;
+    if context.permits([("read", PATH)]).await == [true] {
+        page = Some(strictly(&context.send(Call::get(PATH).query("after", context.param("after"))).await?["data"])?);
+    }
+    let page = Page::new("Incidents", &List { page })?.command(Command::new("incident list -all"));
+    Ok(page.command(Command::new("incident open").flag("principal", "NAME")).reply())
+}
+
+async fn page(context: &Context) -> Outcome {
+    let id = context.typed("id");
+    if id.is_empty() {
+        return Ok(Reply::done(Link::to("incidents"), ""));
+    }
+    let incident: Incident = strictly(&context.send(Call::get(PATH).segment(id)).await?["data"])?;
+    let noun = if incident.summary.kind == Kind::Offboarding { "Offboarding" } else { "Incident" };
+    let page = Page::new(format!("{noun}: {}", incident.summary.target), &Detail::new(incident, Vec::new()))?;
+    Ok(page.below("Incidents", Link::to("incidents")).command(Command::new("incident status").arg(id)).reply())
+}
+
+async fn plan(context: &Context) -> Outcome {
+    let incident = strictly(&context.send(Call::ask(PATH).path("plan").body(json!(request(context)))).await?["data"])?;
+    Reply::fragment(&Detail::new(incident, FIELDS.map(|name| (name, context.typed(name))).to_vec()))
+}
+
+async fn open(context: &Context) -> Outcome {
+    let incident: Incident = strictly(&context.send(Call::post(PATH).body(json!(request(context)))).await?["data"])?;
+    Ok(Reply::done(Link::to("incident").with("id", &incident.summary.id), ""))
+}
+
+async fn step(context: &Context) -> Outcome {
+    let name = ["retry", "rotate", "confirm", "lift", "close"].into_iter().find(|name| *name == context.param("step"));
+    let name = name.ok_or_else(|| Failure::invalid("An incident has no such step."))?;
+    let secrets = context.params("secret").into_iter().map(str::to_owned).collect();
+    let body = Step {
+        reason: text(context, "reason"),
+        secrets,
+        overlap: text(context, "overlap"),
+        force: text(context, "force").is_some(),
+    };
+    context.send(Call::post(PATH).segment(context.param("id")).path(name).body(json!(body))).await?;
+    Ok(Reply::done(Link::to("incident").with("id", context.param("id")), ""))
+}
+
+fn request(context: &Context) -> Open {
+    let (kind, target) = (context.param("kind"), text(context, "target"));
+    let is_secret = matches!(kind, "secret" | "disable");
+    Open {
+        principal: target.as_deref().filter(|_| !is_secret).map(Hidden::new),
+        secret: target.filter(|_| is_secret),
+        since: text(context, "since"),
+        reason: text(context, "reason"),
+        offboard: kind == "offboard",
+        successor: text(context, "successor"),
+        disable: kind == "disable",
+        allow_lockout: text(context, "allow_lockout").is_some(),
+        ..Open::default()
+    }
+}
+
+fn text(context: &Context, name: &str) -> Option<String> {
+    Some(context.typed(name).to_owned()).filter(|text| !text.is_empty())
+}
+
+impl<'a> Detail<'a> {
+    fn new(mut incident: Incident, fields: Vec<(&'static str, &'a str)>) -> Self {
+        let is_cut = incident.items.len().max(incident.secrets.len()).max(incident.changes.len()) > ROWS_MAX;
+        let (exposed, ended): (Vec<_>, Vec<_>) = incident.items.drain(..).partition(|item| item.state.is_exposed());
+        incident.items = exposed.into_iter().chain(ended).take(ROWS_MAX).collect();
+        incident.secrets.truncate(ROWS_MAX);
+        incident.changes.truncate(ROWS_MAX);
+        let owned = incident.secrets.iter().filter(|secret| secret.state == SecretState::NeedsOwner);
+        let mut undecided: Vec<_> = owned.map(|secret| secret.path.clone()).collect();
+        undecided.dedup();
+        Self { incident, fields, is_cut, undecided }
+    }
+
+    fn verdict(&self) -> (&'static str, &'static str) {
+        match self.incident.verdict {
+            Verdict::Exposed => ("bad", "Exposed: a credential or a value still works."),
+            Verdict::Incomplete => ("warn", "Incomplete: nothing is known to be exposed, but some facts are missing."),
+            Verdict::Clean => ("ok", "Clean: nothing is exposed."),
+        }
+    }
+
+    fn can_retry(&self) -> bool {
+        !self.incident.gaps.is_empty() || self.incident.items.iter().any(|item| item.state == ItemState::Refused)
+    }
+
+    fn is_clean(&self) -> bool {
+        self.incident.verdict == Verdict::Clean
+    }
+}
