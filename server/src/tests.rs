@@ -13,6 +13,7 @@ mod core;
 mod egress_rules;
 mod http;
 mod inbox;
+mod incidents;
 mod leases;
 mod notifications;
 pub(crate) mod pki;

@@ -9,6 +9,7 @@ use std::io::{BufRead as _, BufReader};
 use std::sync::atomic::Ordering;
 
 use keyward_model::event::EventKind;
+use keyward_tests::cluster::SETTLE_MAX;
 use keyward_tests::database::{Database, Product};
 use keyward_tests::suite;
 use serde_json::{Value, json};
@@ -21,7 +22,7 @@ use self::world::{Api, NODES, World};
 const REFUSALS: [&str; 2] = ["not allowed in this environment", "only available in root namespace"];
 
 /// These vary a control that is crossed in full. A short run gives each pair of login and engine one node, in turn.
-const VARIANTS: [&str; 4] = ["explain", "deny *", "allow", "ACL deny"];
+const VARIANTS: [&str; 5] = ["block", "explain", "deny *", "allow", "ACL deny"];
 
 /// The result of one cell.
 enum Cell {
@@ -93,6 +94,7 @@ fn every_control_holds_for_every_engine_login_tenant_and_node() {
         tenant.check_access(&mut table);
         tenant.check_evidence(&mut table);
         tenant.check_denials(&mut table);
+        tenant.check_containment(&mut table);
     }
     table.print();
     assert!(table.failures.is_empty(), "{} cells fail:\n{}", table.failures.len(), table.failures.join("\n"));
@@ -212,6 +214,45 @@ impl<'a> Tenant<'a> {
         self.check_served(table, "allow");
         set_policy(&self.admin, r#""deny""#);
         denies(table, "ACL deny", "permission denied");
+    }
+
+    /// An incident lists each value that its principal got, ends or names each credential, and stops its logins.
+    fn check_containment(&self, table: &mut Table) {
+        set_policy(&self.admin, r#""read", "update""#);
+        for caller in &self.callers {
+            assert_eq!(self.targets[0].request(&caller.api).0, 200, "{} was blocked with another", caller.name);
+            let mut latest = Some(self.admin.post("sys/incidents", &json!({ "principal": caller.principal() })));
+            let path = format!("sys/incidents/{}", latest.as_ref().unwrap()["data"]["summary"]["id"].as_str().unwrap());
+            let (incident, _) = suite::wait_for("the containment ends", SETTLE_MAX, || {
+                let incident = latest.take().unwrap_or_else(|| self.admin.get(&path))["data"].take();
+                let is_done = incident["items"].as_array().unwrap().iter().all(|item| item["state"] != "pending");
+                (is_done && incident["gaps"] == json!([])).then_some(incident)
+            });
+            for target in &self.targets {
+                let mount = format!("{}/", target.engine.kind);
+                let is_own = |item: &&Value| item["name"].as_str().unwrap().split('(').any(|it| it.starts_with(&mount));
+                let items: Vec<_> = incident["items"].as_array().unwrap().iter().filter(is_own).collect();
+                let is_covered = if target.action == "issue_lease" {
+                    !items.is_empty()
+                        && items.iter().all(|it| {
+                            it["state"] == "ended" || (it["state"] == "irrevocable" && it["expires"].is_string())
+                        })
+                } else {
+                    incident["secrets"].as_array().unwrap().iter().any(|secret| secret["path"] == target.name)
+                };
+                table.add(
+                    "incident",
+                    (target, Some(&caller.name), self.admin.tenant, NODES[0]),
+                    &holds(is_covered, &json!(items)),
+                );
+            }
+            if let Some(login) = caller.log_in_again(self.world, &self.admin) {
+                assert_eq!(login["errors"], json!(["permission denied"]), "{}", caller.name);
+            }
+        }
+        self.cross(table, "block", |caller, node, target| {
+            refusal(&target.request(&caller.api.at(node)), "permission denied")
+        });
     }
 
     fn set_rule(&self, effect: &str, actions: &[&str], resources: &Value) {

@@ -68,6 +68,7 @@ fn without_secrets() -> Names {
 fn exercised() -> Names {
     let mut names = Names::new();
     names.extend(crate::ssh::requests().iter().filter_map(|request| endpoint_of(request, ("ssh", "ssh"))));
+    names.extend(crate::incidents::requests("id").iter().filter_map(|request| endpoint_of(request, ("", ""))));
     for route in routes::all() {
         let following = match route.check {
             Check::Read(_, Steps::Unwrap) => Some("sys/wrapping/unwrap"),

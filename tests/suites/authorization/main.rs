@@ -27,6 +27,7 @@ mod cell;
 
 mod audit;
 
+mod incidents;
 mod matrix;
 
 mod report;

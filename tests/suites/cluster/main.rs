@@ -18,6 +18,7 @@ mod egress_speed;
 mod events;
 mod faults;
 mod grants;
+mod incidents;
 mod join;
 mod kafka;
 mod kubernetes;

@@ -44,7 +44,7 @@ const ROLE: &str = "identity token role";
 const WIDENS: Effect = Effect::Widens(Safeguard::Policy);
 const PUBLISHED: Endpoint = Endpoint { guard: Guard::Custom, audit: AuditSpec::lookup(ISSUER), ..Endpoint::READ };
 /// A replica must not sign with a retired key, or vouch for a disabled entity.
-const TOKEN: Endpoint = Endpoint { never_stale: true, ..reads("identity token") };
+const TOKEN: Endpoint = Endpoint { never_stale: true, ..reads(TOKEN_OBJECT) };
 const PROVIDER: Endpoint = Endpoint {
     verbs: &[Operation::Read, Operation::List, Operation::Update, Operation::Delete],
     handler: Handler::Sync(|_, _| Err(Refusal::malformed(NO_PROVIDER))),
@@ -171,6 +171,22 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
 ];
 
 /// The path of a key or a role. Its name keeps its letter case.
+/// The object in the audit records of identity tokens.
+pub const TOKEN_OBJECT: &str = "identity token";
+
+/// The longest life that a role gives its tokens, in seconds; `None` without a role.
+///
+/// # Errors
+/// The server is sealed, or a row cannot be read.
+pub fn longest_ttl_s(worker: &Worker) -> Result<Option<i64>, Refusal> {
+    let Some(mount) = worker.tables()?.mounts.get("identity/").map(|mount| mount.id) else { return Ok(None) };
+    let mut longest = None;
+    for name in names(worker, mount, ROLES)? {
+        longest = longest.max(find::<roles::Role>(worker, mount, ROLES, &name)?.map(|role| role.ttl));
+    }
+    Ok(longest)
+}
+
 fn path(folder: &str, name: &str) -> Result<String, Refusal> {
     if is_valid_name(name) { Ok(format!("{folder}/{name}")) } else { Err(Refusal::UnsupportedPath) }
 }

@@ -121,6 +121,12 @@ impl Lease {
     }
 }
 
+/// Whether the credentials of the backend with this name end only by expiry.
+pub fn is_irrevocable(app: &App, name: &str) -> bool {
+    let backends = app.state::<Backends>().0.lock().unwrap_or_else(PoisonError::into_inner);
+    backends.iter().any(|backend| backend.name == name && backend.valid_until.is_some())
+}
+
 /// The names of the node's backends.
 pub(crate) fn names(app: &App) -> Vec<&'static str> {
     let backends = app.state::<Backends>().0.lock().unwrap_or_else(PoisonError::into_inner);

@@ -20,7 +20,7 @@ pub mod roles;
 pub mod rows;
 pub mod status;
 
-pub use backend::{Backend, Limits, Revocation, RevokeError, install};
+pub use backend::{Backend, Limits, Revocation, RevokeError, install, is_irrevocable};
 pub use changes::retry_system;
 pub use issue::{Created, Imported, NewLease, Pending, abandon, activate, active_until, begin, end, import};
 pub use keyward_core::identity::lease_orders::{Selector, revoke_selected};

@@ -1,8 +1,11 @@
 //! Lists a principal's changes from the audit log. Every member records each change, so a missing one causes no gap.
+//!
+//! A last search finds the credentials that work without a row, and cannot be revoked.
 
 use std::collections::{BTreeSet, HashSet};
 
-use keyward_api::incidents::Change;
+use keyward_api::incidents::{Change, Item, ItemState};
+use keyward_auth::identity::oidc;
 use keyward_core::audit::references::{self, OBJECTS};
 use keyward_core::error::Refusal;
 use keyward_model::Timestamp;
@@ -10,16 +13,22 @@ use keyward_model::event::EventKind;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use crate::contain;
 use crate::record::{Record, time};
 use crate::run::{Run, cause, is_temporary};
 
 pub(crate) const SEARCH_PATH: &str = "sys/audit-search";
 pub(crate) const RESOLVE_PATH: &str = "audit/resolve";
 /// The actions of changes, in groups of the size that one search takes.
-const ACTIONS: [&[&str]; 2] = [
+const ACTIONS: [&[&str]; 3] = [
     &["administer", "create", "policy_write", "policy_activate", "policy_approve", "owner_update"],
     &["write", "write_metadata", "delete", "undelete", "destroy", "rotate", "promote"],
+    &["administer", "issue_lease"],
 ];
+/// The index of the group for credentials.
+const CREDENTIALS: usize = 2;
+/// The longest life of a leased credential that cannot be revoked, in seconds.
+const CREDENTIAL_LIFE_S: i64 = 36 * 3600;
 /// With more filters, one search goes through the changes of everybody.
 const SEARCHES_MAX: usize = 4;
 /// The most changes that are listed. Those of settings are searched first.
@@ -58,22 +67,31 @@ pub(crate) async fn advance(run: &Run<'_>, record: &mut Record) -> Result<(), Re
         |text: &&str| text.len() <= 128 && text.bytes().all(|it| it.is_ascii_graphic() && !b"\"\\".contains(&it));
     let is_narrow = filters.len() <= SEARCHES_MAX && values.iter().all(is_plain);
     let per_group = if is_narrow { filters.len() } else { 1 };
+    let (app, identity_s) = (&run.worker.app, oidc::longest_ttl_s(run.worker)?);
+    let has_leased = run
+        .worker
+        .tables()?
+        .mounts
+        .iter()
+        .filter_map(|it| it.resources())
+        .any(|it| keyward_leases::is_irrevocable(app, it.type_name));
+    let life_s = identity_s.max(has_leased.then_some(CREDENTIAL_LIFE_S));
+    let groups = &ACTIONS[..CREDENTIALS + usize::from(life_s.is_some())];
     while record.progress.search.is_running {
         let search = &mut record.progress.search;
-        let Some(actions) = search.done.checked_div(per_group).and_then(|group| ACTIONS.get(group)) else {
+        let Some(actions) = search.done.checked_div(per_group).and_then(|group| groups.get(group)) else {
             search.is_running = false;
             return resolve(run, record).await;
         };
-        let mut query = json!({ "actions": actions, "skip_status": true, "limit": PAGE_RECORDS });
+        let life_s = life_s.filter(|_| search.done / per_group == CREDENTIALS);
+        let since = life_s.map(|life_s| record.opened.plus_seconds(-life_s).max(Timestamp(0))).or(record.since);
+        let mut query = json!({ "actions": actions, "skip_status": life_s.is_none(), "limit": PAGE_RECORDS });
         let filter = filters
             .get(search.done % per_group)
             .filter(|_| is_narrow)
             .map(|it| (it.parameter.as_str(), it.value.clone()));
-        let others = [
-            record.since.map(|since| ("since", since.rfc3339())),
-            search.after.clone().map(|after| ("after", after)),
-            filter,
-        ];
+        let others =
+            [since.map(|since| ("since", since.rfc3339())), search.after.clone().map(|after| ("after", after)), filter];
         others.into_iter().flatten().for_each(|(name, value)| query[name] = json!(value));
         let page = match run.post(&record.summary.id, SEARCH_PATH, &query).await {
             Ok((_, mut response)) => response["data"].take(),
@@ -91,11 +109,14 @@ pub(crate) async fn advance(run: &Run<'_>, record: &mut Record) -> Result<(), Re
         if ["missing", "damaged", "beginnings"].iter().any(names_this_node) {
             search.gap = Some(format!("changes may be missing: node `{own}` could not search the whole period"));
         }
+        if life_s.and(identity_s).is_some() && !page["missing"][0].is_null() {
+            search.gap = Some("identity tokens may be missing, because a node did not answer".into());
+        }
         for found in page["records"].as_array().into_iter().flatten().map(|entry| &entry["record"]) {
             let mut names =
                 [&found["subject"]["id"], &found["auth"]["token_jti_hash"]].into_iter().filter_map(Value::as_str);
             if found["outcome"] == "success" && names.any(|name| values.contains(name)) {
-                add(record, found);
+                if life_s.is_some() { add_credential(run, record, found, identity_s) } else { add(record, found) }
             }
         }
         if run.is_over() {
@@ -140,6 +161,27 @@ fn add(record: &mut Record, found: &Value) {
         changes.push(change);
     } else {
         search.gap = Some(format!("only {CHANGES_MAX} changes are listed: see `keyward audit search`"));
+    }
+}
+
+/// Lists an identity token, or a credential whose lease has ended without it, unless an item covers its kind and time.
+fn add_credential(run: &Run<'_>, record: &mut Record, found: &Value, identity_s: Option<i64>) {
+    let engine = found["engine"].as_str().unwrap_or_default();
+    let (kind, life_s) = if found["change"]["object"] == oidc::TOKEN_OBJECT && found["change"]["verb"] == "issue" {
+        (oidc::TOKEN_OBJECT.to_owned(), identity_s)
+    } else if found["event"] == EventKind::LeaseIssued.name() && keyward_leases::is_irrevocable(&run.worker.app, engine)
+    {
+        (format!("{engine} credential"), found["lease"]["ttl_s"].as_i64())
+    } else {
+        return;
+    };
+    let Some((issued, life_s)) = found["ts"].as_str().and_then(Timestamp::parse_rfc3339).zip(life_s) else { return };
+    let (end, items) = (issued.plus_seconds(life_s), &mut record.lists.items);
+    // The record and the lease round the time differently.
+    let covered = Some(time(end.plus_seconds(-2)));
+    if end > run.now() && !items.iter().any(|item| item.kind == kind && item.expires >= covered) {
+        let name = format!("last issued at {}", time(issued));
+        items.push(Item { state: ItemState::Irrevocable, expires: Some(time(end)), ..contain::item(kind, name) });
     }
 }
 

@@ -26,6 +26,26 @@ pub(super) struct Caller {
     pub(super) without_scope: Option<Api>,
 }
 
+impl Caller {
+    /// The name by which an incident contains it.
+    pub(super) fn principal(&self) -> String {
+        match self.name.split(' ').collect::<Vec<_>>()[..] {
+            ["token"] => self.api.token.clone(),
+            ["SVID"] => format!("spiffe://{}.test/wide", self.api.tenant),
+            ["access", "token", subject] => format!("oauth:sso:{subject}"),
+            [kind, "machine"] => format!("{kind} role job"),
+            _ => self.api.get("auth/token/lookup-self")["data"]["entity_id"].as_str().unwrap().to_owned(),
+        }
+    }
+
+    /// The response to another login, if it has one.
+    pub(super) fn log_in_again(&self, world: &World, admin: &Api) -> Option<Value> {
+        let (kind, form) = self.name.split_once(' ')?;
+        let login = REGISTRY.engine(kind)?.login.iter().find(|it| format!("{:?}", it.form).to_lowercase() == form)?;
+        Some(log_in(world, admin, kind, login.form))
+    }
+}
+
 pub(super) fn all(world: &World, admin: &Api) -> Vec<Caller> {
     let mut callers = Vec::new();
     for engine in REGISTRY.engines.iter().filter(|engine| engine.mount_point == MountPoint::Auth) {
@@ -109,7 +129,7 @@ fn log_in(world: &World, admin: &Api, kind: &str, form: LoginForm) -> Value {
         body["token_policies"] = json!("app");
         admin.post(&format!("auth/{kind}/{path}"), &body)
     };
-    let post = |path: &str, body: Value| nobody.post(&format!("auth/{kind}/{path}"), &body);
+    let post = |path: &str, body: Value| nobody.send("POST", &format!("auth/{kind}/{path}"), &body).1;
     match (kind, form) {
         ("userpass", LoginForm::Password) => {
             if admin.send("GET", "auth/userpass/users/ann", &Value::Null).0 != 200 {
@@ -158,7 +178,7 @@ fn log_in(world: &World, admin: &Api, kind: &str, form: LoginForm) -> Value {
             let [nonce, state] =
                 ["nonce", "state"].map(|name| parameter(begun["data"]["auth_url"].as_str().unwrap(), name));
             let code = services.sign("JWT", &json!({ "sub": "ann", "nonce": nonce }));
-            nobody.get(&format!("auth/{kind}/oidc/callback?code={code}&state={state}"))
+            nobody.send("GET", &format!("auth/{kind}/oidc/callback?code={code}&state={state}"), &Value::Null).1
         }
         ("kubernetes", LoginForm::Machine) => {
             let config = json!({

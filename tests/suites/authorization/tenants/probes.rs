@@ -20,8 +20,9 @@ const METADATA: &str = "/.well-known/authzen-configuration/";
 const FOLDER: &str = "keyward+kv2://secret/prod/";
 
 /// The kind of id for a wildcard, by a part of the path before it. A long run tries every id on every wildcard.
-const IDS_IN_PATHS: [(&str, &str); 19] = [
+const IDS_IN_PATHS: [(&str, &str); 20] = [
     ("oauth/denied/", "denial"),
+    ("sys/incidents/", "incident"),
     ("secrets/", "secret"),
     ("grants/", "grant"),
     ("rotations/", "rotation"),
@@ -120,6 +121,8 @@ fn parameters(world: &World) -> Vec<(&'static str, Value)> {
         ("sys/remount", json!({ "from": format!("{OWNER}/secret"), "to": "moved" })),
         ("sys/audit-", json!({ "input": id("accessor"), "accessor": id("accessor") })),
         ("audit/resolve", json!({ "refs": [id("reference")], "accessor": id("accessor"), "uri": URI })),
+        ("sys/incidents", json!({ "principal": id("accessor") })),
+        ("sys/incidents", json!({ "principal": id("token") })),
         ("sys/reports/", json!({ "prefix": "secret/prod/" })),
         ("sys/reports/exposure", json!({ "principal": NAME })),
         ("sys/reports/exposure", json!({ "principal": "root" })),

@@ -119,6 +119,7 @@ impl World {
                 "policies/drafts",
                 "sys/approvals",
                 "sys/oauth/denied",
+                "sys/incidents",
                 "sys/authz/store",
                 "break-glass",
             ]
@@ -236,6 +237,8 @@ impl World {
         let issuer = json!({ "issuer": format!("https://{HIDDEN}.invalid"), "public_keys": [key] });
         self.post(&format!("sys/oauth/issuers/{NAME}"), &issuer);
         self.make("denial", "sys/oauth/denied", &json!({ "issuer": NAME, "jti": HIDDEN }), "/data/id");
+        let incident = json!({ "principal": format!("oauth:{NAME}:{HIDDEN}") });
+        self.make("incident", "sys/incidents", &incident, "/data/summary/id");
     }
 
     /// Rules, and a person's denial and open requests.

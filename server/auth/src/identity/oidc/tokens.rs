@@ -2,7 +2,7 @@
 
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
-use keyward_model::Id;
+use keyward_model::{Id, Timestamp};
 use keyward_wire::fields::Field;
 use keyward_wire::gotext::quote;
 use keyward_wire::response::ApiResponse;
@@ -80,6 +80,9 @@ fn defect(context: &Context<'_>) -> Result<Option<String>, Refusal> {
     ];
     if let Some((_, cause)) = checks.into_iter().find(|(fails, _)| *fails) {
         return Ok(Some(format!("error validating claims: validation failed, {cause}")));
+    }
+    if context.worker.blocks(Id::from_uuid(text("sub")).as_slice(), Timestamp(0).plus_seconds(time("iat")))? {
+        return Ok(Some("entity is disabled".into()));
     }
     let identity = Id::from_uuid(text("sub")).map(|id| context.worker.identity_of(id)).transpose()?;
     Ok(match identity.filter(|identity| identity.subject.entity.is_some()) {

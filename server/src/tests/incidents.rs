@@ -1,0 +1,351 @@
+//! Incidents and offboarding.
+
+use std::rc::Rc;
+
+use keyward_core::runtime::worker::Worker;
+use keyward_core::runtime::workflow::Runner;
+use keyward_model::ManualClock;
+use serde_json::{Value, json};
+
+use super::conditions::remote::engine::{Engine, Reply};
+use super::notifications::{Receiver, deliver};
+use crate::testing::people::{PASSWORD, log_in, person, policy};
+use crate::testing::{activate_rules, execute_request, on_a_node_with, records, request_with, send_request};
+
+const ALL: &str = r#"path "*" { capabilities = ["create", "read", "update", "delete", "list", "sudo"] }"#;
+const PATH: &str = "sys/incidents";
+
+#[derive(Clone)]
+struct Client<'a> {
+    worker: &'a Rc<Worker>,
+    token: String,
+}
+
+impl<'a> Client<'a> {
+    /// Root, and Alice, who may do anything.
+    async fn start(worker: &'a Rc<Worker>) -> (Self, Self) {
+        policy(worker, "all", ALL).await;
+        let (root, alice) =
+            (Self { worker, token: "root".into() }, person(worker, "alice", &["all"], &[], false).await);
+        root.post("sys/auth/approle", json!({ "type": "approle" })).await;
+        root.post("auth/approle/role/web", json!({ "role_id": "the-role-id", "token_policies": "all" })).await;
+        root.write("a", "first").await;
+        (root, Self { worker, token: alice.token })
+    }
+
+    /// A POST, or a GET if the body is null.
+    async fn send(&self, path: &str, body: Value) -> (u16, Value) {
+        let (verb, body) = if body.is_null() { ("GET", String::new()) } else { ("POST", body.to_string()) };
+        Box::pin(send_request(self.worker, &self.token, verb, path, &body)).await
+    }
+
+    async fn post(&self, path: &str, body: Value) -> Value {
+        let (status, response) = self.send(path, body).await;
+        assert!(status < 300, "{path}: {status} {response}");
+        response
+    }
+
+    async fn fails(&self, path: &str, body: Value, part: &str) {
+        let (status, response) = self.send(path, body).await;
+        assert!((400..500).contains(&status) && response.to_string().contains(part), "{path}: {status} {response}");
+    }
+
+    async fn token(&self, path: &str, body: Value) -> Self {
+        Self { token: self.post(path, body).await["auth"]["client_token"].as_str().unwrap().into(), ..*self }
+    }
+
+    /// The body of a login with a new secret id.
+    async fn secret_id(&self) -> Value {
+        let made = self.post("auth/approle/role/web/secret-id", json!({})).await;
+        json!({ "role_id": "the-role-id", "secret_id": made["data"]["secret_id"] })
+    }
+
+    async fn works(&self) -> bool {
+        self.send("auth/token/lookup-self", Value::Null).await.0 == 200
+    }
+
+    async fn write(&self, name: &str, value: &str) {
+        self.post(&format!("secret/data/prod/{name}"), json!({ "data": { "value": value } })).await;
+    }
+
+    async fn read(&self, name: &str) -> Value {
+        self.send(&format!("secret/data/prod/{name}"), Value::Null).await.1["data"]["data"]["value"].clone()
+    }
+
+    async fn schedule(&self, name: &str) {
+        self.post(
+            "rotations/schedule",
+            json!({ "uri": format!("keyward+kv2://secret/prod/{name}"), "interval": "30d" }),
+        )
+        .await;
+    }
+
+    /// Returns the path of the incident.
+    async fn open(&self, body: Value) -> String {
+        format!("{PATH}/{}", self.post(PATH, body).await["data"]["summary"]["id"].as_str().unwrap())
+    }
+
+    /// The incident, after a turn of a leader that has just taken over.
+    async fn status(&self, path: &str) -> Value {
+        Box::pin(Runner::new(&keyward_incidents::WORKFLOW).turn(self.worker)).await.unwrap();
+        self.post(path, Value::Null).await["data"].take()
+    }
+}
+
+fn with_alice(test: impl AsyncFnOnce(Client<'_>, Client<'_>, &ManualClock)) {
+    on_a_node_with(
+        |config| {
+            config.notifications.destinations = vec!["127.0.0.1".into()];
+            config.rotation.hook_destinations = vec!["127.0.0.1".into()];
+        },
+        async |worker, clock| {
+            let (root, alice) = Box::pin(Client::start(worker)).await;
+            Box::pin(test(root, alice, clock)).await;
+        },
+    );
+}
+
+/// The distinct pairs of two members of a list, sorted.
+fn pairs(list: &Value, one: &str, other: &str) -> String {
+    let pair = |entry: &Value| format!("{} {}", entry[one].as_str().unwrap(), entry[other].as_str().unwrap());
+    let pairs: std::collections::BTreeSet<_> = list.as_array().unwrap().iter().map(pair).collect();
+    Vec::from_iter(pairs).join(", ")
+}
+
+#[test]
+fn all_that_a_person_holds_or_made_ends_and_stays_ended_after_a_lift() {
+    with_alice(async |root, alice, clock| {
+        let link = alice.token("auth/token/create-orphan", json!({})).await;
+        let orphan = link.token("auth/token/create-orphan", json!({})).await;
+        link.post("auth/token/revoke-self", json!({})).await;
+        let batch = orphan.token("auth/token/create-orphan", json!({ "type": "batch" })).await;
+        let (hers, others) = (batch.secret_id().await, root.secret_id().await);
+        let (machine, bystander) =
+            (root.token("auth/approle/login", hers.clone()).await, root.token("auth/approle/login", others).await);
+        let headers = [("x-vault-token", alice.token.as_str()), ("x-vault-wrap-ttl", "1h")];
+        let (_, wrapped) =
+            execute_request(root.worker, request_with(root.worker, &headers, "GET", "secret/data/prod/a", "")).await;
+        let uri = "keyward+kv2://secret/prod/a";
+        alice.post("grants/batch", json!({ "items": [{ "uri": uri, "required": true }] })).await;
+        alice.post("sys/access-requests", json!({ "uri": uri })).await;
+        let rule = json!({ "effect": "allow", "principal": "policy:all", "actions": ["secrets:read-break-glass"], "resources": ["prod/*"] });
+        activate_rules(root.worker, &rule.to_string()).await;
+        let emergency = alice.post("break-glass", json!({ "uri": uri, "reason": "production incident" })).await;
+        let bob = Client { token: person(root.worker, "bob", &["all"], &[], true).await.token, ..root };
+        bob.post(&format!("break-glass/{}/approve", emergency["id"].as_str().unwrap()), json!({})).await;
+        alice.schedule("a").await;
+        orphan.post("sys/policies/acl/backdoor", json!({ "policy": ALL })).await;
+        root.post("identity/oidc/key/k", json!({ "algorithm": "EdDSA", "allowed_client_ids": "*" })).await;
+        root.post("identity/oidc/role/r", json!({ "key": "k", "ttl": "10m" })).await;
+        let identity = alice.post("identity/oidc/token/r", Value::Null).await["data"]["token"].take();
+
+        let plan = root.post("sys/incidents/plan", json!({ "principal": "alice" })).await;
+        assert!(plan["data"]["items"][0]["state"] == "pending" && machine.works().await, "{plan}");
+        let path = root.open(json!({ "principal": "alice" })).await;
+        assert_eq!(root.open(json!({ "principal": "userpass user alice" })).await, path);
+        let incident = root.status(&path).await;
+        assert_eq!(
+            pairs(&incident["items"], "kind", "state"),
+            "break-glass window ended, grant ended, identity token irrevocable, pending approval ended, schedule ended, secret id ended, token ended, wrapped response ended"
+        );
+        assert_eq!(pairs(&incident["secrets"], "path", "state"), "secret/prod/a needs_owner");
+        assert!(pairs(&incident["changes"], "verb", "name").contains("write sys/policies/acl/backdoor"), "{incident}");
+        assert!(incident["gaps"].to_string().contains("are batch tokens (2)"), "{incident}");
+        assert!(
+            records(root.worker).iter().any(|record| record["request_id"] == incident["timeline"][0]["request_id"])
+        );
+        root.fails("auth/userpass/login/alice", json!({ "password": PASSWORD }), "permission denied").await;
+
+        clock.advance(10);
+        root.post(&format!("{path}/lift"), json!({})).await;
+        for ended in [&alice, &orphan, &batch, &machine] {
+            assert!(!ended.works().await);
+        }
+        root.fails("auth/approle/login", hers, "invalid").await;
+        root.fails("sys/wrapping/unwrap", json!({ "token": wrapped["wrap_info"]["token"] }), "not valid").await;
+        assert_eq!(root.post("identity/oidc/introspect", json!({ "token": identity })).await["active"], false);
+        let again = Client { token: log_in(root.worker, "userpass", "alice").await.token, ..root };
+        clock.advance(600);
+        root.write("a", "second").await;
+        root.post(&format!("{path}/retry"), json!({})).await;
+        assert_eq!(root.status(&path).await["verdict"], "incomplete");
+        assert!(again.works().await && bystander.works().await);
+        root.fails(&format!("{path}/close"), json!({ "force": true }), "is incomplete").await;
+        let closed = root.post(&format!("{path}/close"), json!({ "force": true, "reason": "searched by hand" })).await;
+        assert_eq!(closed["data"]["verdict"], "incomplete");
+    });
+}
+
+#[test]
+fn only_values_of_the_server_are_rotated_and_the_rest_waits_for_a_change() {
+    with_alice(async |root, _, clock| {
+        let login = root.secret_id().await;
+        let (stolen, app) =
+            (root.token("auth/approle/login", login.clone()).await, root.token("auth/approle/login", login).await);
+        for (name, value) in [("generated", json!({ "generator": {} })), ("given", json!({ "value": "issued" }))] {
+            root.write(name, "first").await;
+            let mut body = value;
+            (body["path"], body["auto_promote"]) = (json!(format!("secret/prod/{name}")), json!(true));
+            root.post("rotations", body).await;
+        }
+        root.post("rotations/latest/complete", json!({ "path": "secret/prod/given", "force": true, "reason": "done" }))
+            .await;
+        root.post("secret/data/prod/pair", json!({ "data": { "user": "app", "value": "first" } })).await;
+        root.schedule("a").await;
+        let (owners, _) = Receiver::add(root.worker, "ops", "incident.needs_owner").await;
+        clock.advance(100);
+        for name in ["a", "generated", "given", "pair"] {
+            stolen.read(name).await;
+        }
+        let path = root.open(json!({ "principal": stolen.token, "since": "7d" })).await;
+        let (rotate, confirm) = (format!("{path}/rotate"), format!("{path}/confirm"));
+        let states = async || pairs(&root.status(&path).await["secrets"], "path", "state").replace("secret/prod/", "");
+        assert_eq!(states().await, "a automatic, generated automatic, given needs_owner, pair needs_owner");
+        clock.advance(1);
+        root.fails(&rotate, json!({ "secrets": ["secret/prod/typo"] }), "nothing was changed").await;
+        root.post(&rotate, json!({ "secrets": ["secret/prod/pair#value"] })).await;
+        deliver(root.worker).await;
+        assert!(json!(owners.take()).to_string().contains("secret/prod/given"));
+        assert_eq!(states().await, "a rotating, generated rotating, given needs_owner, pair rotating");
+        assert!(app.read("a").await != "first" && app.read("a?version=1").await == "first");
+        assert_eq!(app.read("given").await, "issued");
+
+        clock.advance(61);
+        root.write("given", "issued").await;
+        assert_eq!(states().await, "a replaced, generated replaced, given needs_owner, pair needs_owner");
+        assert!(app.read("a?version=1").await.is_null());
+        root.fails(&confirm, json!({ "secrets": ["secret/prod/given"], "reason": "no time" }), "still has").await;
+        root.post(&confirm, json!({ "secrets": ["secret/prod/pair"], "reason": "the name is public" })).await;
+        root.fails(&format!("{path}/close"), json!({}), "is exposed").await;
+        root.write("given", "another").await;
+        assert_eq!(root.post(&format!("{path}/close"), json!({})).await["data"]["verdict"], "clean");
+    });
+}
+
+#[test]
+fn a_hook_that_the_principal_changed_gets_no_new_value() {
+    with_alice(async |root, alice, _| {
+        let (receiver, _) = Receiver::add(root.worker, "unused", "mfa").await;
+        alice.post("sys/hooks/deploy", json!({ "url": receiver.url, "secrets": ["secret/*"] })).await;
+        let settings =
+            json!({ "uri": "keyward+kv2://secret/prod/a", "interval": "30d", "hooks": { "apply": "deploy" } });
+        root.post("rotations/schedule", settings).await;
+        alice.read("a").await;
+        let path = root.open(json!({ "principal": "alice" })).await;
+        let secret = root.post(&format!("{path}/rotate"), json!({})).await["data"]["secrets"][0].take();
+        assert!(secret["rotation"].is_null() && secret["detail"].to_string().contains("changed its hook"), "{secret}");
+    });
+}
+
+#[test]
+fn a_leaked_secret_is_rotated_or_disabled() {
+    with_alice(async |root, alice, _| {
+        alice.read("a").await;
+        let path = root.open(json!({ "secret": "secret/prod/a" })).await;
+        assert!(root.status(&path).await["users"].to_string().contains("userpass user alice read version 1"));
+        assert_eq!(alice.read("a").await, "first");
+        assert_eq!(root.open(json!({ "secret": "secret/prod/a", "disable": true })).await, path);
+        assert!(root.status(&path).await["verdict"] == "exposed" && alice.read("a").await.is_null());
+        root.write("a", "second").await;
+        assert_eq!(root.status(&path).await["verdict"], "clean");
+
+        let path = root.open(json!({ "secret": "secret/prod/a", "generate": true, "overlap": "0" })).await;
+        assert_eq!(root.status(&path).await["verdict"], "clean");
+        assert!(alice.read("a?version=2").await.is_null() && alice.read("a").await.is_string());
+    });
+}
+
+#[test]
+fn a_successor_takes_over_schedules_and_services() {
+    with_alice(async |root, alice, _| {
+        person(root.worker, "bob", &["all"], &[], false).await;
+        let (service, login) = (alice.token("auth/token/create-orphan", json!({})).await, alice.secret_id().await);
+        let child = alice.token("auth/token/create", json!({})).await;
+        alice.schedule("a").await;
+        let path = root.open(json!({ "principal": "alice", "offboard": true, "successor": "bob" })).await;
+        let incident = root.status(&path).await;
+        assert_eq!(
+            pairs(&incident["items"], "kind", "state"),
+            "schedule handed_over, secret id handed_over, token ended, token handed_over"
+        );
+        assert_eq!(incident["verdict"], "clean", "{incident}");
+        let machine = root.token("auth/approle/login", login).await;
+        assert!(service.works().await && machine.works().await && !alice.works().await && !child.works().await);
+        let schedule = root.post("rotations/schedule?uri=keyward%2Bkv2://secret/prod/a", Value::Null).await;
+        assert!(
+            schedule["schedule"]["set_by"] == "entity:bob" && schedule["secret"]["next_rotation"].is_string(),
+            "{schedule}"
+        );
+        root.open(json!({ "principal": "bob" })).await;
+        assert!(!service.works().await && !machine.works().await);
+    });
+}
+
+#[test]
+fn bad_input_and_lockouts_change_nothing() {
+    with_alice(async |root, alice, _| {
+        root.post("auth/approle/role/alice", json!({})).await;
+        for (body, part) in [
+            (json!({ "principal": "alice" }), "give one of `entity:alice`, `approle role alice`"),
+            (json!({ "principal": "alcie" }), "no person, role or token"),
+            (json!({ "principal": " " }), "one line"),
+            (json!({}), "give either"),
+            (json!({ "principal": "web", "secret": "secret/prod/a" }), "give either"),
+            (json!({ "principal": "web", "snice": "7d" }), "unknown parameter"),
+            (json!({ "principal": "web", "since": "7" }), "like 30d"),
+            (json!({ "principal": "entity:alice", "offboard": true, "successor": "web" }), "two people"),
+            (json!({ "secret": "secret/prod/none" }), "no secret at this path"),
+            (json!({ "secret": "secret/prod/a", "overlap": "-1s" }), "from 0 to 30d"),
+            (json!({ "principal": "root" }), "the token that you are using"),
+        ] {
+            root.fails(PATH, body, part).await;
+        }
+        root.post("auth/token/revoke-self", json!({})).await;
+        alice.fails(PATH, json!({ "principal": "entity:alice" }), "the last administrator").await;
+        assert_eq!(alice.post(PATH, Value::Null).await["data"]["incidents"], json!([]));
+        alice.open(json!({ "principal": "entity:alice", "allow_lockout": true })).await;
+        assert!(!alice.works().await);
+    });
+}
+
+#[test]
+fn refused_steps_are_shown_and_another_caller_repeats_them() {
+    with_alice(async |root, _, _| {
+        let rights = r#"path "sys/incidents*" { capabilities = ["read", "update"] }
+                        path "auth/token/revoke-accessor" { capabilities = ["update"] }"#;
+        policy(root.worker, "oncall", rights).await;
+        let (oncall, login) =
+            (root.token("auth/token/create", json!({ "policies": ["oncall"] })).await, root.secret_id().await);
+        root.token("auth/approle/login", login.clone()).await;
+        let path = oncall.open(json!({ "principal": "web" })).await;
+        let incident = oncall.status(&path).await;
+        assert_eq!(pairs(&incident["items"], "kind", "state"), "block refused, secret id refused, token ended");
+        assert!(incident["items"][0]["detail"].to_string().contains("`auth/approle/role/web`"), "{incident}");
+        root.fails(&format!("{path}/rotate"), json!({}), "not blocked").await;
+        let later = root.token("auth/approle/login", login).await;
+        root.post(&format!("{path}/retry"), json!({})).await;
+        assert!(root.status(&path).await["verdict"] == "clean" && !later.works().await);
+        oncall.fails(&format!("{path}/lift"), json!({}), "permission denied").await;
+    });
+}
+
+#[test]
+fn an_outage_of_the_remote_engine_stops_neither_a_block_nor_a_disabling() {
+    let engine = Engine::start();
+    on_a_node_with(
+        |config| engine.configure(config),
+        async |worker, clock| {
+            let (root, alice) = Box::pin(Client::start(worker)).await;
+            let bob = Client { token: person(worker, "bob", &["all"], &[], false).await.token, worker };
+            alice.read("a").await;
+            engine.reply(Reply::status(500));
+            let path = bob.open(json!({ "principal": "alice" })).await;
+            bob.open(json!({ "secret": "secret/prod/a", "disable": true })).await;
+            assert!(bob.status(&path).await["verdict"] == "incomplete" && !alice.works().await);
+            engine.decide(|_| true);
+            clock.advance(60);
+            assert_eq!(pairs(&bob.status(&path).await["secrets"], "path", "exposure"), "secret/prod/a deleted");
+            assert!(root.read("a").await.is_null());
+        },
+    );
+}

@@ -1,0 +1,185 @@
+//! A stolen token on three nodes and a replica, from the command to the closed incident.
+
+use std::process::{Command, Stdio};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+use keyward_tests::client::Client;
+use keyward_tests::cluster::Cluster;
+use keyward_tests::server::binary;
+use keyward_tests::suite;
+use serde_json::{Value, json};
+
+const POLICY: &str =
+    r#"path "secret/data/*" { capabilities = ["read"] } path "auth/token/create*" { capabilities = ["update"] }"#;
+const SESSION: &str = "secret/data/app/session";
+const STRIPE: &str = "secret/data/app/stripe";
+const CLIENTS: usize = 16;
+
+/// A thread that reads one secret until it is denied, or this is dropped.
+struct Reader {
+    reads: Arc<AtomicU64>,
+    /// Returns the end of the last accepted request.
+    thread: JoinHandle<Instant>,
+}
+
+impl Reader {
+    fn start(cluster: &Cluster, node: usize, token: &str) -> Self {
+        let (mut client, reads) = (cluster.client(node).with_token(token), Arc::new(AtomicU64::new(0)));
+        cluster.wait("the node knows the token", || (client.get(SESSION).status == 200).then_some(()));
+        let (counted, mut last) = (Arc::downgrade(&reads), Instant::now());
+        let thread = std::thread::spawn(move || {
+            while let Some(reads) = counted.upgrade() {
+                match client.try_call("GET", SESSION, &[], None).map(|response| response.status) {
+                    Ok(200) => {
+                        last = Instant::now();
+                        reads.fetch_add(1, Ordering::Relaxed);
+                    }
+                    Ok(400..500) => break,
+                    _ => {}
+                }
+                suite::rest(Duration::from_millis(if suite::long() { 1 } else { 50 }));
+            }
+            last
+        });
+        Self { reads, thread }
+    }
+
+    fn await_read(&self, cluster: &Cluster) {
+        let before = self.reads.load(Ordering::Relaxed);
+        cluster.wait("the application still reads", || (self.reads.load(Ordering::Relaxed) > before).then_some(()));
+    }
+}
+
+/// Returns the cluster, whose replica is node 3, and the tokens of an application and of Alice.
+fn start() -> (Cluster, String, String) {
+    let mut cluster = Cluster::start(3);
+    let replica = cluster.add_distant(Duration::from_millis(20));
+    cluster.join_as_replica(replica, "far");
+    post(&cluster, 0, "sys/policies/acl/app", &json!({ "policy": POLICY }));
+    for path in [SESSION, STRIPE] {
+        post(&cluster, 0, path, &json!({ "data": { "value": "first" } }));
+    }
+    post(&cluster, 0, "secret/metadata/app/stripe", &json!({ "custom_metadata": { "owner": "payments" } }));
+    post(&cluster, 0, "rotations/schedule", &json!({ "uri": "keyward+kv2://secret/app/session", "interval": "30d" }));
+    let [app, alice] = ["app", "alice"].map(|name| {
+        let made = post(&cluster, 0, "auth/token/create", &json!({ "policies": ["app"], "display_name": name }));
+        made["auth"]["client_token"].as_str().unwrap().to_owned()
+    });
+    (cluster, app, alice)
+}
+
+/// Repeats a request through a change of leader.
+fn post(cluster: &Cluster, node: usize, path: &str, body: &Value) -> Value {
+    let (response, _) =
+        cluster.wait(path, || Some(cluster.client(node).post(path, body)).filter(|it| it.status != 503));
+    assert!(response.status < 300, "{path}: {}", response.text());
+    serde_json::from_str(&response.text()).unwrap_or_default()
+}
+
+/// Repeats a command until it exits with `code` and prints `part`, and returns its output.
+fn run(cluster: &Cluster, node: usize, line: &str, (code, part): (i32, &str)) -> String {
+    let mut command = Command::new(binary());
+    command.args(line.split(' ')).env_clear().env("HOME", cluster.folder()).stdin(Stdio::null());
+    command.env("KEYWARD_ADDR", &cluster.nodes[node].address).env("KEYWARD_TOKEN", &cluster.root);
+    let mut previous = String::new();
+    let attempt = || {
+        let output = command.output().unwrap();
+        let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        if std::mem::replace(&mut previous, text.clone()) != text {
+            eprintln!("$ keyward {line}\n{text}");
+        }
+        let is_done = output.status.code() == Some(code) && text.contains(part);
+        suite::rest(Duration::from_millis(if is_done { 0 } else { 300 }));
+        is_done.then_some(text)
+    };
+    cluster.wait(line, attempt).0
+}
+
+/// The end of the last request that any of them had accepted.
+fn await_denial(cluster: &Cluster, thieves: Vec<Reader>) -> Instant {
+    cluster.wait("every node denies the token", || thieves.iter().all(|it| it.thread.is_finished()).then_some(()));
+    thieves.into_iter().map(|thief| thief.thread.join().unwrap()).max().unwrap()
+}
+
+#[test]
+fn a_stolen_token_is_contained_although_the_leader_dies() {
+    let (mut cluster, app, alice) = start();
+    let [apps, mut thieves] =
+        [&app, &alice].map(|token| (0..4).map(|node| Reader::start(&cluster, node, token)).collect::<Vec<_>>());
+    cluster.wait("the thief reads", || (cluster.client(3).with_token(&alice).get(STRIPE).status == 200).then_some(()));
+    let totals = "to replace: 2 secrets; 1 can be rotated automatically, 1 needs its owner (payments)";
+    let open = format!("incident open -principal={alice} -since=7d");
+    run(&cluster, 1, &open, (1, totals));
+    thieves[0].await_read(&cluster);
+
+    cluster.link(3).cut();
+    let opened = run(&cluster, 1, &format!("{open} -yes"), (0, "contained: 1 token"));
+    assert!(opened.contains("replica node3, until") && opened.contains("incomplete: node `node3`"), "{opened}");
+    let (id, at_replica) = (opened.split(' ').next().unwrap(), thieves.split_off(3));
+    await_denial(&cluster, thieves);
+    cluster.link(3).restore();
+    await_denial(&cluster, at_replica);
+    cluster.wait("the counts of all nodes are stored", || {
+        let incident = post(&cluster, 1, &format!("sys/incidents/{id}/retry"), &json!({}))["data"].take();
+        (incident["gaps"] == json!([]) && incident["items"][1].is_null()).then_some(())
+    });
+
+    let leader = cluster.await_leader(&[0, 1, 2]).0;
+    let others = cluster.others(&[leader, 3]);
+    run(&cluster, leader, &format!("incident rotate -overlap=2s {id}"), (0, "needs its owner"));
+    cluster.kill(leader);
+    eprintln!("the leader, node{leader}, was killed");
+    let status = format!("incident status {id}");
+    run(&cluster, others[0], &status, (3, "to replace: 1 secret; 1 needs its owner (payments)"));
+    run(&cluster, others[0], &format!("incident close {id}"), (2, "stays open"));
+    run(&cluster, others[0], "kv get -field=value secret/app/stripe", (0, "first"));
+    run(&cluster, others[0], "kv put secret/app/stripe value=from-the-provider", (0, ""));
+    for node in cluster.others(&[leader]) {
+        apps[node].await_read(&cluster);
+    }
+    run(&cluster, others[1], &status, (0, "clean"));
+    run(&cluster, others[1], &format!("incident close {id}"), (0, "closed, blocked; clean"));
+    run(&cluster, others[0], "incident list -all", (0, id));
+}
+
+/// `KEYWARD_SECRETS` sets the number of secrets; there are a tenth as many tokens, and the thief has read a tenth.
+#[test]
+fn speed_of_a_plan_and_a_block() {
+    let default = if suite::long() { 100_000 } else { 100 };
+    let secrets = std::env::var("KEYWARD_SECRETS").map_or(default, |count| count.parse::<usize>().unwrap());
+    let (cluster, app, alice) = start();
+    let leader = cluster.await_leader(&[0, 1, 2]).0;
+    let create = |thief: &mut Client| {
+        let made = thief.post("auth/token/create-orphan", &json!({})).expect(200).json();
+        made["auth"]["client_token"].as_str().unwrap().to_owned()
+    };
+    std::thread::scope(|scope| {
+        for first in 0..CLIENTS {
+            let (mut root, mut thief) = (cluster.client(leader), cluster.client(leader).with_token(&alice));
+            scope.spawn(move || {
+                for number in (first..secrets).step_by(CLIENTS) {
+                    let path = format!("secret/data/many/{}/{number}", number / 100);
+                    root.post(&path, &json!({ "data": { "value": "x" } })).expect(200);
+                    if number % 10 == 0 {
+                        thief.get(&path).expect(200);
+                        create(&mut thief);
+                    }
+                }
+            });
+        }
+    });
+    let orphan = create(&mut cluster.client(leader).with_token(&alice));
+    let [apps, thieves] =
+        [&app, &orphan].map(|token| (0..4).map(|node| Reader::start(&cluster, node, token)).collect::<Vec<_>>());
+    let (open, began) = (format!("incident open -principal={alice} -field=verdict"), Instant::now());
+    run(&cluster, leader, &format!("{open} -plan"), (0, "exposed"));
+    let (plan, began) = (began.elapsed(), Instant::now());
+    run(&cluster, leader, &format!("{open} -yes"), (0, "exposed"));
+    let (command, block) = (began.elapsed(), await_denial(&cluster, thieves).saturating_duration_since(began));
+    apps.iter().for_each(|app| app.await_read(&cluster));
+    eprintln!("{secrets} secrets: plan {plan:?}, last accepted request {block:?}, whole command {command:?}");
+    suite::assert_speed(plan < Duration::from_secs(3) && block < Duration::from_secs(1), (plan, block));
+}
