@@ -22,6 +22,7 @@ export const pages = (ids) => [
   ['leases', /leases/i],
   ['approvals', 'Load the orders of last month again'],
   [`approval?id=${ids.breakGlass}`, 'INC-1842'],
+  ['incidents', 'New incident'],
   ['break-glass', 'Checkout fails'],
   ['policies', 'payments-staging'],
   ['policy?name=deploy', 'ci-deploy'],

@@ -322,3 +322,24 @@ it('adds an egress rule, a transit key, a certificate and a tenant', async () =>
   await guest.submit('Log in');
   await guest.page.getByRole('banner').getByText('bank').first().waitFor();
 });
+
+it('contains a stolen token, and closes the incident once the secret is replaced', async () => {
+  await root.post('secret/data/leaked', { data: { key: 'first' } });
+  await root.put('sys/policies/acl/leaked', { policy: 'path "secret/data/leaked" { capabilities = ["read"] }' });
+  const { auth } = await root.post('auth/token/create', { policies: ['leaked'], display_name: 'stolen' });
+  const read = () => client(server.address, auth.client_token).status('GET', 'secret/data/leaked');
+  assert.equal(await read(), 200);
+  await admin.open('incidents');
+  await fill(null, { target: auth.accessor });
+  await admin.press('Show the plan');
+  await admin.shows('secret/leaked', 'Nothing has changed yet');
+  await inspect('incident-plan');
+  await admin.confirm('Carry out');
+  assert.equal(await read(), 403);
+  await admin.shows('needs its owner');
+  await inspect('incident', { always: true });
+  await root.post('secret/data/leaked', { data: { key: 'second' } });
+  await reloadUntil(async () => (await admin.main.locator('[name="force"]').count()) === 0);
+  await admin.submit('Close incident');
+  await admin.shows('The incident is closed');
+});
