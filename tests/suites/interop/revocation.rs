@@ -1,4 +1,4 @@
-//! CRLs and OCSP responses, as OpenSSL, Go and pkilint see them.
+//! CRLs and OCSP responses, as OpenSSL and Go see them.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -44,7 +44,7 @@ fn post(client: &mut Client, path: &str, body: &Value) -> Value {
     client.post(path, body).expect(200).json()["data"].take()
 }
 
-/// Mounts an authority under the name of its key type. Writes its certificates, its CRLs and an OCSP response.
+/// Mounts an authority under the name of its key type. Writes its certificates and CRLs, and checks OCSP by POST.
 fn authority(server: &Server, kind: &str) -> Option<OpenSsl> {
     let (openssl, client) = (OpenSsl::new()?, &mut server.client());
     let crl = || server.client().without_token().get(&format!("{kind}/crl/pem")).expect(200).text().into();
@@ -60,7 +60,7 @@ fn authority(server: &Server, kind: &str) -> Option<OpenSsl> {
     });
     post(client, &format!("{kind}/revoke"), &json!({ "serial_number": revoked["serial_number"] }));
     openssl.write("list.pem", &crl());
-    let ask = "ocsp -CAfile ca.pem -issuer ca.pem -cert good.pem -cert revoked.pem -respout ocsp.der";
+    let ask = "ocsp -CAfile ca.pem -issuer ca.pem -cert good.pem -cert revoked.pem";
     let expected = ["Response verify OK", "good.pem: good", "revoked.pem: revoked"];
     openssl.prints(&format!("{ask} -url {}/v1/{kind}/ocsp", server.address), &expected);
     Some(openssl)

@@ -29,7 +29,7 @@ pub(super) const NO_ADDRESS: &str = "ACME feature requires local cluster 'path' 
 const DISABLE_PUBLIC: &str = "VAULT_DISABLE_PUBLIC_ACME";
 /// The longest list. Each request reads all of them.
 const ITEMS_MAX: usize = 1000;
-const FIELDS: [Field; 10] = [
+pub(crate) const FIELDS: [Field; 10] = [
     Field::bool("enabled"),
     Field::bool("allow_role_ext_key_usage"),
     Field::texts("allowed_issuers"),

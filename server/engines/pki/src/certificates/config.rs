@@ -16,6 +16,7 @@ use crate::rows;
 
 const HOUR: i64 = 3600;
 const ENTRIES_DEFAULT: i64 = 100_000;
+const ACCOUNT_BUFFER_DEFAULT_S: i64 = 30 * 24 * HOUR;
 
 pub(super) static CRL: Schema = Schema {
     path: "config/crl",
@@ -62,7 +63,7 @@ const TIDY_SETTINGS: &[(&str, Setting)] = &[
     ("tidy_cmpv2_nonce_store", Flag),
     ("safety_buffer", Seconds(72 * HOUR)),
     ("issuer_safety_buffer", Seconds(365 * 24 * HOUR)),
-    ("acme_account_safety_buffer", Seconds(30 * 24 * HOUR)),
+    ("acme_account_safety_buffer", Seconds(ACCOUNT_BUFFER_DEFAULT_S)),
     ("revocation_queue_safety_buffer", Seconds(48 * HOUR)),
     ("pause_duration", Duration("0s")),
 ];
@@ -238,11 +239,12 @@ fn check_tidy(settings: &mut Settings) -> Checked {
         return Err(Refusal::malformed("tidy_cert_metadata: certificate metadata is not supported"));
     }
     settings.set("pause_duration", duration::format(settings.nanos("pause_duration")).into());
-    Ok(None)
+    let is_changed = settings.number("acme_account_safety_buffer") != ACCOUNT_BUFFER_DEFAULT_S;
+    Ok(is_changed.then_some("acme_account_safety_buffer has no effect: unused ACME accounts expire by themselves"))
 }
 
 fn check_auto_tidy(settings: &mut Settings) -> Checked {
-    check_tidy(settings)?;
+    let warning = check_tidy(settings)?;
     if settings.is_on("enabled") && !settings.has_tidy_operation() {
         return Err(Refusal::malformed(
             "Auto-tidy enabled but no tidy operations were requested. Enable one, such as tidy_cert_store.",
@@ -264,5 +266,7 @@ fn check_auto_tidy(settings: &mut Settings) -> Checked {
             "expired certificates are removed even without auto-tidy; raise safety_buffer to keep them longer",
         ));
     }
-    Ok(has_counts.then_some("stored certificates are not counted; `keyward report certificates` lists them"))
+    Ok(has_counts
+        .then_some("stored certificates are not counted; `keyward report certificates` lists them")
+        .or(warning))
 }

@@ -15,8 +15,8 @@ use super::leases::{LEASES, SYSTEM};
 use super::stored::{self, CERTS, CHANGE, StoredCertificate};
 use crate::authority::{self, Authority, Config, Issuer, Key, Urls};
 use crate::role::Role;
-use crate::rows;
 use crate::x509::{Certificate, PrivateKey};
+use crate::{acme, rows};
 
 const ISSUER_FIELDS: [Field; 12] = [
     Field::text("certificate"),
@@ -87,6 +87,7 @@ pub(crate) const IMPORTERS: &[Importer] = &[
     },
     Importer { prefix: "config/crl", prepare: |at, given| prepare_schema(&CRL, at, given), ..ROW },
     Importer { prefix: "config/auto-tidy", prepare: |at, given| prepare_schema(&AUTO_TIDY, at, given), ..ROW },
+    Importer { prefix: acme::config::PATH, prepare: prepare_acme, ..ROW },
     Importer {
         prefix: "config/",
         read_state: setting_state,
@@ -173,6 +174,12 @@ fn prepare_role<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result<Prep
     role.apply(&params, &|_| true)?;
     let state = Some(state_of(&role)?);
     Ok(Prepared { state, note, ..Prepared::new(move |draft| rows::put(draft, at.mount.id, at.path, &role)) })
+}
+
+fn prepare_acme<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result<Prepared<'a>, Refusal> {
+    let (params, note) = given.params(&acme::config::FIELDS)?;
+    let config = acme::config::Config::default().with(&params)?;
+    Ok(Prepared { note, ..Prepared::new(move |draft| rows::put(draft, at.mount.id, acme::config::PATH, &config)) })
 }
 
 fn prepare_certificate<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result<Prepared<'a>, Refusal> {

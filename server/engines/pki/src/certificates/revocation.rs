@@ -10,8 +10,8 @@ use serde_json::json;
 use super::config::CRL;
 use super::stored::{self, RevokeOutcome};
 use crate::authority::Authority;
-use crate::offload;
 use crate::x509::{Certificate, DER_BYTES_MAX, PrivateKey, colon_hex};
+use crate::{issuers, offload};
 
 const FIELDS: [Field; 3] = [Field::text("serial_number"), Field::text("certificate"), Field::text("private_key")];
 
@@ -67,7 +67,7 @@ pub(super) async fn revoke_issuer(context: &Context<'_>, reference: &str) -> Res
     };
     let respond = |authority: Authority| {
         let issuer = authority.issuer(reference).map_err(as_500)?;
-        let mut response = ApiResponse::data(&json!({ "revoked": true }));
+        let mut response = ApiResponse::data(&issuers::describe(&authority, issuer));
         if !authority.issuers_of(&issuer.certificate).iter().any(|it| it.key.is_some() && it.key != issuer.key) {
             let text = "this issuer is on no CRL of this mount, so clients still trust it: revoke it where it was signed, \
                         or remove a root from their trust stores";

@@ -98,13 +98,14 @@ pub(crate) fn next_due(rows: &TenantRows<'_>, mount: Id) -> Due {
 pub(super) async fn start(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     const ALIAS: &str = "tidy_revocation_list";
     let (mount, mut status) = (context.mount()?, TIDY.defaults());
-    TIDY.update(&mut status, context.params)?;
+    let warning = TIDY.update(&mut status, context.params)?;
     if context.params.bool(ALIAS)? == Some(true) {
         status.set("tidy_revoked_certs", true.into());
     }
     let fields = [TIDY.fields(), vec![Field::bool(ALIAS)]].concat();
     let respond = |status: u16, text: &str| {
-        let response = ApiResponse { status, ..ApiResponse::with_warnings(vec![text.to_owned()]) };
+        let mut response = ApiResponse { status, ..ApiResponse::with_warnings(vec![text.to_owned()]) };
+        warning.into_iter().for_each(|warning| response.warn(warning.to_owned()));
         Ok(context.with_parameter_warnings(response, &fields))
     };
     if !status.has_tidy_operation() {
