@@ -14,7 +14,7 @@ use rsa::pkcs8::{DecodePrivateKey as _, LineEnding};
 use russh::keys::signature::{self, Signer};
 use russh::keys::ssh_key::private::{Ed25519Keypair, KeypairData, RsaKeypair};
 use russh::keys::ssh_key::public::KeyData;
-use russh::keys::ssh_key::{self, Mpint, Signature};
+use russh::keys::ssh_key::{Mpint, Signature};
 use russh::keys::{Algorithm, Certificate, EcdsaCurve, HashAlg, PrivateKey, PublicKey, decode_secret_key};
 use zeroize::Zeroizing;
 
@@ -229,7 +229,7 @@ fn generate_pem(key_type: KeyType, entropy: &dyn Entropy) -> Option<Zeroizing<St
             p521::SecretKey::from_slice(seed.as_slice()).ok()?.to_sec1_pem(LineEnding::LF).ok()
         }
         KeyType::Ed25519 => {
-            PrivateKey::from(Ed25519Keypair::from_seed(seed.first_chunk()?)).to_openssh(ssh_key::LineEnding::LF).ok()
+            PrivateKey::from(Ed25519Keypair::from_seed(seed.first_chunk()?)).to_openssh(LineEnding::LF).ok()
         }
     }
 }
