@@ -43,14 +43,19 @@ pub(crate) const ROLES: &[Endpoint] = &[
         pattern: "roles/",
         verbs: &[Operation::List],
         handler: Handler::Sync(role::list),
-        ..reads(ROLE)
+        ..on_role(reads(ROLE), Action::List)
     },
-    Endpoint { name: "ssh.role.read", pattern: "roles/*", handler: Handler::Sync(role::read), ..reads(ROLE) },
+    Endpoint {
+        name: "ssh.role.read",
+        pattern: "roles/*",
+        handler: Handler::Sync(role::read),
+        ..on_role(reads(ROLE), Action::ReadMetadata)
+    },
     Endpoint {
         name: "ssh.role.write",
         pattern: "roles/*",
         handler: Handler::Async(|context, name| Box::pin(role::write(context, name))),
-        ..writes(ROLE)
+        ..on_role(writes(ROLE), Action::Administer)
     },
     Endpoint {
         name: "ssh.role.delete",
@@ -58,7 +63,7 @@ pub(crate) const ROLES: &[Endpoint] = &[
         verbs: &[Operation::Delete],
         effect: Effect::Neutral,
         handler: Handler::Async(|context, name| Box::pin(role::delete(context, name))),
-        ..writes(ROLE)
+        ..on_role(writes(ROLE), Action::Administer)
     },
 ];
 
@@ -172,9 +177,13 @@ const REFUSED: Endpoint = Endpoint {
 };
 
 const fn signs(action: &'static str) -> Endpoint {
-    let resource = Some(ResourceAccess { action: Action::IssueLease, name: |role| role });
-    let audit = AuditSpec { resource, ..AuditSpec::new(EventKind::KeyUsed, action, KIND) };
-    Endpoint { audit, effect: Effect::Neutral, ..Endpoint::WRITE }
+    let audit = AuditSpec::new(EventKind::KeyUsed, action, KIND);
+    on_role(Endpoint { audit, effect: Effect::Neutral, ..Endpoint::WRITE }, Action::IssueLease)
+}
+
+const fn on_role(mut endpoint: Endpoint, action: Action) -> Endpoint {
+    endpoint.audit.resource = Some(ResourceAccess { action, name: |role| role });
+    endpoint
 }
 
 const fn reads(object: &'static str) -> Endpoint {

@@ -20,7 +20,7 @@ use keyward_core::formats;
 use keyward_core::metrics::RouteFamily;
 use keyward_core::pipeline::endpoint::Engine;
 use keyward_core::tables::resources::{AclRoute, Resources};
-use keyward_policy::Operation::Update;
+use keyward_policy::Operation::{Delete, List, Read, Update};
 
 pub use crate::keys::{KeyPair, has_extensions};
 pub use crate::records::remove_expired;
@@ -48,7 +48,12 @@ const ROLES: Resources = Resources {
     type_name: KIND,
     scheme: "keyward+ssh",
     noun: "role for SSH certificates",
-    actions: &[(Action::IssueLease, &[AclRoute::new(Update, "sign"), AclRoute::new(Update, "issue")])],
+    actions: &[
+        (Action::IssueLease, &[AclRoute::new(Update, "sign"), AclRoute::new(Update, "issue")]),
+        (Action::ReadMetadata, &[AclRoute::new(Read, "roles")]),
+        (Action::List, &[AclRoute::new(List, "roles")]),
+        (Action::Administer, &[AclRoute::new(Update, "roles"), AclRoute::new(Delete, "roles")]),
+    ],
     leased_folder: Some("roles/"),
     stored_folder: None,
     serves_values: false,

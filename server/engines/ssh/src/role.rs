@@ -6,6 +6,8 @@ use std::collections::BTreeMap;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::{listing, login};
+use keyward_core::runtime::events::change::Kind;
+use keyward_core::runtime::events::mark_resource;
 use keyward_state::Draft;
 use keyward_wire::fields::{Field, Params};
 use keyward_wire::gotext::quote;
@@ -176,13 +178,22 @@ pub(crate) async fn write(context: &Context<'_>, name: &str) -> Result<ApiRespon
     let (role, mount) = (Role::parse(context.params)?, context.mount()?.id);
     let warning = "cidr_list does not limit certificates: set source-address in default_critical_options";
     let warnings = if text(context.params, "cidr_list")?.is_empty() { Vec::new() } else { vec![warning.to_owned()] };
-    let put = |draft: &mut Draft<'_>| rows::put(draft, mount, &path(name), &role);
+    let put = |draft: &mut Draft<'_>| {
+        mark_resource(draft, mount, name, Kind::VersionCreated)?;
+        rows::put(draft, mount, &path(name), &role)
+    };
     context.write_with_response(put, |()| Ok(ApiResponse::with_warnings(warnings.clone()))).await
 }
 
 pub(crate) async fn delete(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
     let mount = context.mount()?.id;
-    let remove = |draft: &mut Draft<'_>| rows::remove(draft, mount, &path(name));
+    let remove = |draft: &mut Draft<'_>| {
+        if rows::get::<Role>(draft, mount, &path(name))?.is_none() {
+            return Ok(());
+        }
+        mark_resource(draft, mount, name, Kind::SecretDestroyed)?;
+        rows::remove(draft, mount, &path(name))
+    };
     context.write_with_response(remove, |()| Ok(ApiResponse::no_content())).await
 }
 

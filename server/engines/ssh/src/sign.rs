@@ -112,6 +112,9 @@ impl<'a> Order<'a> {
         });
         data["signed_key"] = (signed.await? + "\n").into();
         data["serial_number"] = record.serial_number().into();
+        if context.worker.blocks(&record.requester.origins, context.session()?.token.created)? {
+            return Err(Refusal::Unauthenticated);
+        }
         let store = |draft: &mut Draft<'_>| {
             self.confirm(context, draft)?;
             rows::put(draft, mount, &records::path(&record.serial_number()), &record)

@@ -36,7 +36,7 @@ pub(super) fn not_found(auth: bool, name: &str) -> Refusal {
             ": Keyward does not offer this login method, there is nothing to install; use `approle`, `aws`, `cert`, `jwt`, `kubernetes`, `ldap`, `oidc`, `userpass` or tokens"
         }
         false if UNSUPPORTED_ENGINES.contains(&name) => {
-            ": Keyward does not offer this secrets engine, there is nothing to install; use `kv`, `aws`, `database` or `transit`"
+            ": Keyward does not offer this secrets engine, there is nothing to install; use `kv`, `aws`, `database`, `pki`, `ssh` or `transit`"
         }
         _ => "",
     };
