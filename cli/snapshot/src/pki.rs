@@ -52,7 +52,7 @@ type Convert = fn(&mut Json) -> Result<(), Error>;
 impl Snapshot {
     /// The keys, issuers, settings and roles of a `pki` mount, in this order. Empty settings are left out.
     pub fn pki_definitions(&self, mount: &Mount) -> Items<'_, Definition> {
-        let sources: [(&str, &str, Convert); 10] = [
+        let sources: [(&str, &str, Convert); 11] = [
             ("config/key/", "keys/", |_| Ok(())),
             ("config/issuer/", "issuers/", issuer),
             ("config/keys", "config/keys", |_| Ok(())),
@@ -63,6 +63,7 @@ impl Snapshot {
             ("config/auto-tidy", "config/auto-tidy", auto_tidy),
             ("role/", "roles/", role),
             ("config/acme", "config/acme", acme),
+            ("acme/accounts/", "acme/accounts/", acme_account),
         ];
         let all = sources.map(|(stored, path, convert)| {
             present(self.store.objects(&format!("{}{stored}", mount.folder), move |name, mut body| {
@@ -105,13 +106,12 @@ impl Snapshot {
         Ok(count("ca_bundle")? > 0 && count("legacyMigrationBundleLog")? == 0)
     }
 
-    /// Whether a `pki` mount has ACME accounts, or unused keys for binding one.
+    /// Whether a `pki` mount has unused keys for binding an ACME account.
     ///
     /// # Errors
     /// [`Error::Spool`].
-    pub fn pki_has_acme_accounts(&self, mount: &Mount) -> Result<bool, Error> {
-        let count = |path: &str| self.store.count(&format!("{}acme/{path}/", mount.folder));
-        Ok(count("accounts")? + count("eab")? > 0)
+    pub fn pki_has_binding_keys(&self, mount: &Mount) -> Result<bool, Error> {
+        Ok(self.store.count(&format!("{}acme/eab/", mount.folder))? > 0)
     }
 }
 
@@ -193,6 +193,15 @@ fn auto_tidy(body: &mut Json) -> Result<(), Error> {
             nanos => body.set(name, format!("{nanos}ns").into()),
         }
     }
+    Ok(())
+}
+
+/// Of a used binding key only the id is kept.
+fn acme_account(body: &mut Json) -> Result<(), Error> {
+    let key = STANDARD.decode(body.text("jwk")?).ok().and_then(|bytes| serde_json::from_slice::<Value>(&bytes).ok());
+    body.set("jwk", key.ok_or_else(|| Error::field("jwk"))?);
+    let binding = body.take_object("eab")?.map(|binding| binding.text("key-id")).transpose()?;
+    body.set("eab", binding.into());
     Ok(())
 }
 

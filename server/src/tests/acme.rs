@@ -108,6 +108,8 @@ fn clients_cannot_fill_the_disk_and_their_rows_expire() {
         clock.advance(15 * DAY_S);
         keyward_pki::acme::remove_expired(worker).await.unwrap();
         assert_eq!(stored().0, empty + 1, "only the budget stays");
+        send_request(worker, "root", "POST", "pki/config/acme", r#"{"enabled":false}"#).await;
+        assert_eq!((stored().0, client.send("GET", "pki/acme/directory", "").await.status), (empty, 404));
     });
 }
 

@@ -41,9 +41,9 @@ impl Reader<'_> {
                 Ok(ImportItem::new(definition.path, &body).with_note(note))
             })?)?;
         }
-        if self.snapshot.pki_has_acme_accounts(mount)? {
-            let why = "ACME accounts and their binding keys are not imported; clients must register again";
-            sink(ImportItem::with_state("acme/accounts".into(), State::Skipped(why.into())))?;
+        if self.snapshot.pki_has_binding_keys(mount)? {
+            let why = "unused binding keys for ACME are not imported; make new ones with acme/new-eab";
+            sink(ImportItem::with_state("eab".into(), State::Skipped(why.into())))?;
         }
         Ok(())
     }

@@ -20,6 +20,7 @@ pub(crate) mod config;
 mod directory;
 mod endpoints;
 mod expiry;
+pub(crate) mod import;
 mod jws;
 mod management;
 mod nonce;
@@ -46,6 +47,8 @@ use self::jws::Jws;
 use self::nonce::Nonces;
 use self::problem::{Failure, Outcome};
 
+/// The folder that finds an account by its key.
+pub(crate) const KEYS: &str = "acme/keys/";
 const DAY_S: i64 = 86_400;
 /// The largest request. A CSR with the most and longest names fits.
 const BODY_BYTES_MAX: usize = 64 << 10;

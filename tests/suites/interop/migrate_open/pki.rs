@@ -1,8 +1,11 @@
 //! A PKI mount after `keyward migrate open`: those who trust Vault's root accept what Keyward issues and revokes.
 
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use keyward_tests::client::Client;
 use keyward_tests::hashicorp::Vault;
 use keyward_tests::server::Server;
+use rcgen::{KeyPair, PKCS_ED25519, SigningKey as _};
 use serde_json::{Value, json};
 
 use super::{assert_same, open, remarks};
@@ -18,6 +21,17 @@ fn issue(client: &mut Client, role: &str) -> Value {
 
 fn revoke(client: &mut Client, issued: &Value) {
     post(client, "pki/revoke", &json!({ "serial_number": issued["data"]["serial_number"] }));
+}
+
+/// Returns the address of the key's ACME account. The status says whether it is new.
+fn acme_account(client: &mut Client, key: &KeyPair, status: u16) -> String {
+    let jwk = json!({ "kty": "OKP", "crv": "Ed25519", "x": URL_SAFE_NO_PAD.encode(key.public_key_raw()) });
+    let (nonce, url) = (client.get("pki/acme/new-nonce"), "http://127.0.0.1/v1/pki/acme/new-account");
+    let header = json!({ "alg": "EdDSA", "jwk": jwk, "nonce": nonce.header("replay-nonce"), "url": url });
+    let (header, payload) = (URL_SAFE_NO_PAD.encode(header.to_string()), URL_SAFE_NO_PAD.encode("{}"));
+    let signature = URL_SAFE_NO_PAD.encode(key.sign(format!("{header}.{payload}").as_bytes()).unwrap());
+    let body = json!({ "protected": header, "payload": payload, "signature": signature });
+    client.post("pki/acme/new-account", &body).expect(status).header("location").unwrap().to_owned()
 }
 
 /// Creates a root in `top/` and its intermediate in `pki/`, and returns their certificates.
@@ -67,6 +81,13 @@ fn the_authority_of_vault_issues_and_keeps_its_revocations() {
     openssl.write("sub.pem", &intermediate);
     let [early, late, here, leased] = ["web", "web", "web", "leased"].map(|role| issue(theirs, role));
     revoke(theirs, &early);
+    theirs
+        .post("sys/mounts/pki/tune", &json!({ "allowed_response_headers": ["Replay-Nonce", "Location"] }))
+        .expect(204);
+    post(theirs, "pki/config/acme", &json!({ "eab_policy": "not-required" }));
+    let key = KeyPair::generate_for(&PKCS_ED25519).unwrap();
+    let account = acme_account(theirs, &key, 201);
+    post(theirs, "pki/config/acme", &json!({ "eab_policy": "new-account-required" }));
     let migrate = |flags: &[&str]| {
         let flags = [&["-format=json"], flags].concat();
         open(&keyward.address, &keyward.client(), &vault.snapshot(), &vault.keys.join("\n"), &flags).succeeds().json()
@@ -85,6 +106,7 @@ fn the_authority_of_vault_issues_and_keeps_its_revocations() {
     for path in paths.split(' ').chain([certificate.as_str()]).map(|path| format!("pki/{path}")) {
         assert_same(&path, &theirs.get(&path).expect(200).json()["data"], &ours.get(&path).expect(200).json()["data"]);
     }
+    assert_eq!(acme_account(ours, &key, 200), account);
     verify(&issue(ours, "web"), "leaf.pem: OK");
     verify(&late, "leaf.pem: OK");
     ours.post("pki/issue/web", &json!({ "common_name": "localhost" })).expect(400);

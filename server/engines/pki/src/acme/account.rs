@@ -15,13 +15,15 @@ use super::config::{ALWAYS_REQUIRED, NOT_REQUIRED};
 use super::directory::Directory;
 use super::jws::{AccountKey, Jws};
 use super::problem::{Failure, Outcome};
-use super::{DAY_S, binding, hash, located, with_header};
+use super::{DAY_S, KEYS, binding, hash, located, with_header};
 use crate::rows;
 
 pub(super) const FOLDER: &str = "acme/accounts";
 pub(super) const VALID: &str = "valid";
 /// The life of an account that gets no certificate, after its last order.
 pub(super) const UNUSED_S: i64 = 14 * DAY_S;
+/// The life of an account after the end of its last certificate.
+pub(super) const GRACE_S: i64 = 365 * DAY_S;
 const CONTACTS_MAX: usize = 8;
 const CONTACT_BYTES_MAX: usize = 256;
 
@@ -51,7 +53,7 @@ impl Account {
     }
 
     pub(super) fn key_path(&self) -> String {
-        format!("acme/keys/{}", hash(&format!("{}{}", self.directory, self.key)))
+        format!("{KEYS}{}", hash(&format!("{}{}", self.directory, self.key)))
     }
 
     pub(super) fn find(worker: &Worker, mount: Id, id: &str) -> Result<Option<Self>, Refusal> {
@@ -60,6 +62,11 @@ impl Account {
 
     pub(super) fn put(&self, draft: &mut Draft<'_>, mount: Id) -> Result<(), Refusal> {
         rows::put(draft, mount, &Self::path(&self.id), self)
+    }
+
+    pub(super) fn remove(&self, draft: &mut Draft<'_>, mount: Id) -> Result<(), Refusal> {
+        rows::remove(draft, mount, &self.key_path())?;
+        rows::remove(draft, mount, &Self::path(&self.id))
     }
 
     /// Reads it again in a command, in case it has lost its key or its status since the request was verified.

@@ -20,7 +20,7 @@ use crate::rows;
 
 /// The charge for one command: its audit record, and the keys and fixed fields of its rows.
 pub(super) const COMMAND_BYTES: usize = 1 << 10;
-const PATH: &str = "acme/budget";
+pub(super) const PATH: &str = "acme/budget";
 const PROVEN_BYTES_MAX: usize = 512 << 20;
 const UNPROVEN_BYTES_MAX: usize = 64 << 20;
 /// One account may use this part of its budget.
@@ -75,6 +75,10 @@ fn add_to_source(directory: &Directory<'_>, today: i64, bytes: usize) -> usize {
 }
 
 impl Ledger {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     /// Returns the new total.
     fn add(&mut self, today: i64, last_day: i64, bytes: usize) -> usize {
         // Rounded up by at most an eighth of the lifetime, so that the row has few entries.

@@ -20,8 +20,6 @@ use crate::certificates::{self, NewCertificate, RevokeOutcome};
 use crate::x509::{Certificate, Csr, Names, colon_hex, to_pem};
 use crate::{KIND, issuance};
 
-/// The life of an account after the end of its last certificate.
-const ACCOUNT_GRACE_S: i64 = 365 * DAY_S;
 /// The usual time until an expired certificate is removed.
 const REMOVAL_S: i64 = 4 * DAY_S;
 const COMMON_NAME_BYTES_MAX: usize = 64;
@@ -48,7 +46,7 @@ pub(super) async fn finalize(directory: &Directory<'_>, signer: &Account, id: &s
         order = ready(directory, Order::get(directory, draft, signer, id)?)?;
         order.certificate =
             Some(OrderCertificate { serial: issued.serial.clone(), issuer: issued.issuer, not_after_s });
-        (account.is_proven, account.kept_until_s) = (true, account.kept_until_s.max(not_after_s + ACCOUNT_GRACE_S));
+        (account.is_proven, account.kept_until_s) = (true, account.kept_until_s.max(not_after_s + account::GRACE_S));
         budget::charge(directory, draft, &mut account, new.der.len() + order.bytes(), not_after_s + REMOVAL_S)?;
         certificates::store(draft, directory.mount, &new)?;
         order.put(directory, draft, signer)

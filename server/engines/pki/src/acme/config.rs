@@ -14,7 +14,7 @@ use keyward_wire::response::ApiResponse;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::DAY_S;
+use super::{DAY_S, budget};
 use crate::authority::Authority;
 use crate::role::Role;
 use crate::rows;
@@ -185,6 +185,10 @@ pub(super) async fn write(context: &Context<'_>) -> Result<ApiResponse, Refusal>
             let change = Change::new(OBJECT, format!("let ACME clients get certificates from {}", mount.path));
             let change = change.with_texts(format!("{:#}", json!(before)), format!("{after:#}"));
             changes::gate(draft, context.authorizer()?, &change.bound_to(&mount.id.0))?;
+        }
+        // The operator's way out if clients have used up the space.
+        if !config.enabled && rows::get_body(draft, mount.id, budget::PATH)?.is_some() {
+            rows::remove(draft, mount.id, budget::PATH)?;
         }
         rows::put(draft, mount.id, PATH, &after).map(|()| after)
     };

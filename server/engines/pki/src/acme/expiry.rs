@@ -87,8 +87,7 @@ async fn sweep_account(worker: &Worker, mount: &Mount, account: &Account) -> Res
             }
             if let Some(unused) = rows::get::<Account>(draft, mount.id, &Account::path(&account.id))?.filter(is_unused)
             {
-                rows::remove(draft, mount.id, &unused.key_path())?;
-                rows::remove(draft, mount.id, &Account::path(&unused.id))?;
+                unused.remove(draft, mount.id)?;
             }
             Ok(())
         };

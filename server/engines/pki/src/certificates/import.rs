@@ -87,6 +87,7 @@ pub(crate) const IMPORTERS: &[Importer] = &[
     },
     Importer { prefix: "config/crl", prepare: |at, given| prepare_schema(&CRL, at, given), ..ROW },
     Importer { prefix: "config/auto-tidy", prepare: |at, given| prepare_schema(&AUTO_TIDY, at, given), ..ROW },
+    acme::import::ACCOUNTS,
     Importer { prefix: acme::config::PATH, prepare: prepare_acme, ..ROW },
     Importer {
         prefix: "config/",
@@ -119,7 +120,7 @@ const ROW: Importer = Importer {
 
 /// Whether the row at this path of a PKI mount only accompanies others, and so has no entry in the import ledger.
 pub fn accompanies_import(path: &str) -> bool {
-    path == authority::PATH || path == CHANGE || path.starts_with(stored::REVOKED)
+    path == authority::PATH || path == CHANGE || path.starts_with(stored::REVOKED) || path.starts_with(acme::KEYS)
 }
 
 fn prepare_key<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result<Prepared<'a>, Refusal> {
