@@ -78,6 +78,18 @@ fn cosigned_proofs_pass_an_outside_verifier_and_altered_ones_fail() {
     cluster.kill(1);
     cluster.restart(1);
     cluster.wait("a later checkpoint", || cosigned("audit prove -extends=first -out=later"));
+
+    // One witness remembers other histories.
+    cluster.kill(2);
+    for file in fs::read_dir(cluster.nodes[2].data.join("audit-tree/witness")).unwrap() {
+        let path = file.unwrap().path();
+        let text = fs::read_to_string(&path).unwrap();
+        let Some(root) = text.lines().nth(3) else { continue };
+        fs::write(&path, text.replace(root, &STANDARD.encode([0; 32]))).unwrap();
+    }
+    cluster.restart(2);
+    let refusal = || Some(cli("audit checkpoint")).filter(|(_, _, err)| err.contains("does not extend"));
+    expect(1, cluster.wait("a refusal", refusal).0);
     drop(cluster);
 
     assert!(expect(0, cli("audit verify -keys=keys -witnesses=2 first")).contains(&id));
