@@ -47,7 +47,15 @@ pub(super) async fn rotate(context: &Context<'_>) -> Result<ApiResponse, Refusal
     };
     let value = SecretBytes::new(value);
     let change = async |connection: &mut Connection<'_>| -> Result<(), Fault> {
-        let current = connection.bind_service().await?;
+        // Active Directory accepts a former password for a while, so that of an interrupted rotation goes first.
+        let pending = config.next_bindpass.as_ref().and_then(|next| Password::new(next.expose().as_bytes()));
+        let current = if let Some(pending) = &pending
+            && connection.bind(Some((public.binddn.as_str(), pending))).await? == SUCCESS
+        {
+            config.next_bindpass.clone()
+        } else {
+            connection.bind_service().await?
+        };
         let prepare = |draft: &mut Draft<'_>| {
             config.confirm(draft)?;
             let mut stored = Config::get(draft, mount)?;

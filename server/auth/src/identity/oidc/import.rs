@@ -25,7 +25,10 @@ pub(in crate::identity) const KEY: Importer = Importer {
     object: OBJECT,
     // A rotation here is no conflict with the source.
     read_state: |draft, at| {
-        entries::get::<Key>(draft, at.mount.id, at.path)?.map(|key| state_of(&key.settings)).transpose()
+        entries::get::<Key>(draft, at.mount.id, at.path)?
+            .filter(|key| !key.is_implicit)
+            .map(|key| state_of(&key.settings))
+            .transpose()
     },
     ..rows("oidc/key/", key)
 };
@@ -73,6 +76,7 @@ fn key<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result<Prepared<'a>,
         next_rotation: source.next_rotation,
         signed_until: Timestamp(0),
         is_published: false,
+        is_implicit: false,
         settings,
     };
     Ok(Prepared::new(move |draft| {

@@ -13,8 +13,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use url::Url;
 
+use super::keys::{self, Key};
 use super::signer::ALGORITHMS;
-use super::{CONFIG, keys};
+use super::{CONFIG, KEYS, path};
 use crate::{entries, namespace};
 
 /// The longest time for which a verifier may cache a document.
@@ -84,7 +85,22 @@ pub(super) async fn write(context: &Context<'_>) -> Result<ApiResponse, Refusal>
     context.params.check(&[Field::text("issuer")])?;
     let Some(issuer) = context.params.string("issuer")? else { return Ok(ApiResponse::no_content()) };
     let (mount, config) = (context.mount()?.id, Config::new(&issuer)?);
-    let decide = |draft: &mut Draft<'_>| entries::put(draft, mount, CONFIG, &config);
+    // Verifiers refuse an issuer without keys, and may be set up before the first role.
+    let first = Key::on_first_use(context, keys::DEFAULT).await?;
+    let (first, path) =
+        (first.map(|key| Key { is_published: true, is_implicit: true, ..key }), path(KEYS, keys::DEFAULT)?);
+    let decide = |draft: &mut Draft<'_>| {
+        if let Some(first) = &first
+            && entries::get::<Key>(draft, mount, &path)?.is_none()
+        {
+            entries::put(draft, mount, &path, first)?;
+        }
+        if issuer.is_empty() {
+            entries::remove(draft, mount, CONFIG)
+        } else {
+            entries::put(draft, mount, CONFIG, &config)
+        }
+    };
     let warnings = if issuer.is_empty() { Vec::new() } else { vec![EXPLICIT.to_owned()] };
     context.write_with_response(decide, |()| Ok(ApiResponse::with_warnings(warnings.clone()))).await
 }

@@ -56,6 +56,8 @@ pub(super) struct Key {
     pub(super) signed_until: Timestamp,
     /// Set by its first role. It stays set, because tokens outlive their role.
     pub(super) is_published: bool,
+    /// Whether it exists only because the issuer was set. An import replaces it without a conflict.
+    pub(super) is_implicit: bool,
 }
 
 impl entries::Stored for Key {
@@ -102,6 +104,7 @@ impl Key {
             next_rotation: app.barrier.effective_now().plus_seconds(settings.rotation_period),
             signed_until: Timestamp(0),
             is_published: false,
+            is_implicit: false,
             settings,
         })
     }
@@ -179,7 +182,7 @@ pub(super) async fn write(context: &Context<'_>, name: &str) -> Result<ApiRespon
             return entries::put(draft, mount, &path, fresh.as_ref().ok_or_else(changed)?);
         };
         let now = draft.now();
-        key.signed_until = key.last_expiry(now);
+        (key.signed_until, key.is_implicit) = (key.last_expiry(now), false);
         key.settings = key.settings.updated(context.params)?;
         let ttl = key.settings.verification_ttl;
         if roles::of_key(draft, mount, name)?.iter().any(|role| role.ttl > ttl) {

@@ -68,8 +68,8 @@ impl Role {
 
     /// Stores the role, and publishes its key.
     pub(super) fn put(&self, draft: &mut Draft<'_>, mount: Id, key: Key) -> Result<(), Refusal> {
-        if !key.is_published {
-            entries::put(draft, mount, &self.key_path(), &Key { is_published: true, ..key })?;
+        if !key.is_published || key.is_implicit {
+            entries::put(draft, mount, &self.key_path(), &Key { is_published: true, is_implicit: false, ..key })?;
         }
         entries::put(draft, mount, &path(ROLES, &self.name)?, self)
     }
