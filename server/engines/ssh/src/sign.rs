@@ -112,7 +112,8 @@ impl<'a> Order<'a> {
         });
         data["signed_key"] = (signed.await? + "\n").into();
         data["serial_number"] = record.serial_number().into();
-        if context.worker.blocks(&record.requester.origins, context.session()?.token.created)? {
+        let (worker, session) = (context.worker, context.session()?);
+        if worker.blocks(&worker.origins(session)?, session.token.created)? {
             return Err(Refusal::Unauthenticated);
         }
         let store = |draft: &mut Draft<'_>| {
