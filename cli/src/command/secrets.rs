@@ -83,6 +83,12 @@ pub(crate) struct Settings {
     /// Serve the mount only on voters and on read replicas in these regions, such as `eu,uk`; empty for everywhere
     #[arg(long, value_name = "NAMES")]
     regions: Option<String>,
+    /// Stored for scripts that set up ACME in Vault; Keyward needs none
+    #[arg(long, value_name = "NAME")]
+    allowed_response_headers: Vec<String>,
+    /// Stored for the same scripts
+    #[arg(long, value_name = "NAME")]
+    passthrough_request_headers: Vec<String>,
     /// The version of the kv engine: 1 or 2
     #[arg(long, value_name = "NUMBER")]
     version: Option<u64>,
@@ -104,7 +110,7 @@ pub(crate) struct Enable {
     /// Exclude the mount from replication between clusters
     #[arg(long)]
     local: bool,
-    /// The engine: `kv`, `kv-v2`, `database`, `ssh`, `transit`; `openbao`, `hashicorp`, `yaml` and `file` for external stores
+    /// The engine: `kv`, `kv-v2`, `database`, `pki`, `ssh`, `transit`; `openbao`, `hashicorp`, `yaml` and `file` for external stores
     engine: String,
 }
 
@@ -270,6 +276,12 @@ impl Settings {
             if let Some(value) = value {
                 config.insert(name.into(), value.as_str().into());
             }
+        }
+        for (name, values) in [
+            ("allowed_response_headers", &self.allowed_response_headers),
+            ("passthrough_request_headers", &self.passthrough_request_headers),
+        ] {
+            config.extend((!values.is_empty()).then(|| (name.to_owned(), json!(values))));
         }
         let mut options = input::labels(&self.options)?;
         if let Some(version) = self.version {

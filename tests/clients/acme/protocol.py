@@ -26,6 +26,7 @@ class Site(BaseHTTPRequestHandler):
         text = PAGES.get(self.path, "private page")
         self.send_response_only(302 if "://" in text else 200)
         self.send_header("Location", text)
+        self.send_header("Content-Length", str(len(text) + 1))
         self.end_headers()
         self.wfile.write(f"{text}\n".encode())
 
