@@ -29,6 +29,7 @@ fn seals_of_the_other_clouds_and_the_static_one_open() {
     for (number, (kind, id, wrapped, flag, value)) in cases.into_iter().enumerate() {
         let mut forged = Forged::new(&[], &[]);
         forged.json(&format!("sys/policy/p{number}"), &json!({ "Raw": "path \"a\" { capabilities = [\"read\"] }" }));
+        forged.json("core/cluster/local/info", &json!({ "name": "old", "id": "0b9f6a52-6a3e-4c57-9d0e-3f1c2a7b8d41" }));
         forged.seal_with(kind, id, &data_key, &wrapped);
         std::fs::write(&snapshot, forged.file()).unwrap();
         let import = |flags: &[&str]| {
