@@ -238,6 +238,20 @@ fn a_hook_that_the_principal_changed_gets_no_new_value() {
 }
 
 #[test]
+fn an_ended_token_between_a_person_and_an_orphan_is_searched_and_is_a_gap() {
+    with_alice(async |root, alice, _| {
+        let link = alice.token("auth/token/create-orphan", json!({})).await;
+        link.token("auth/token/create-orphan", json!({})).await;
+        alice.token("auth/token/create-orphan", json!({})).await;
+        link.post("sys/policies/acl/backdoor", json!({ "policy": ALL })).await;
+        link.post("auth/token/revoke-self", json!({})).await;
+        let incident = root.status(&root.open(json!({ "principal": "alice" })).await).await;
+        assert!(incident["gaps"].to_string().contains("are batch tokens (1)"), "{incident}");
+        assert!(incident["changes"].to_string().contains("acl/backdoor"), "{incident}");
+    });
+}
+
+#[test]
 fn a_leaked_secret_is_rotated_or_disabled() {
     with_alice(async |root, alice, _| {
         alice.read("a").await;

@@ -102,6 +102,7 @@ pub(crate) async fn advance(run: &Run<'_>, record: &mut Record) -> Result<(), Re
                 return Ok(());
             }
         };
+        let searched = &filters[..search.done % per_group];
         search.after = page["next"].as_str().map(str::to_owned);
         search.done += usize::from(search.after.is_none());
         let own = run.worker.app.cluster.name();
@@ -113,9 +114,10 @@ pub(crate) async fn advance(run: &Run<'_>, record: &mut Record) -> Result<(), Re
             search.gap = Some("identity tokens may be missing, because a node did not answer".into());
         }
         for found in page["records"].as_array().into_iter().flatten().map(|entry| &entry["record"]) {
-            let mut names =
-                [&found["subject"]["id"], &found["auth"]["token_jti_hash"]].into_iter().filter_map(Value::as_str);
-            if found["outcome"] == "success" && names.any(|name| values.contains(name)) {
+            let names = [&found["subject"]["id"], &found["auth"]["token_jti_hash"]].map(Value::as_str);
+            let is_new = searched.iter().all(|filter| !names.contains(&Some(filter.value.as_str())));
+            if found["outcome"] == "success" && is_new && names.into_iter().flatten().any(|name| values.contains(name))
+            {
                 if life_s.is_some() { add_credential(run, record, found, identity_s) } else { add(record, found) }
             }
         }

@@ -187,7 +187,9 @@ impl Scan<'_> {
         let (id, name) = (Id(session.audit_id.hash), Subject::of(self.worker, session).name());
         let (is_wrapping, is_target) = (token.kind == TokenKind::Wrapping, self.block.ids.first() == Some(&id));
         let is_recent = self.record.since.is_none_or(|since| token.created >= since);
-        self.found.tokens_made += u64::from(token.login.is_none() && !is_wrapping && !is_target && is_recent);
+        let has_own_creator = token.lineage.is_empty() || self.whole.covers(&token.lineage, token.created);
+        let is_made = token.login.is_none() && !is_wrapping && !is_target && has_own_creator;
+        self.found.tokens_made += u64::from(is_made && is_recent);
         if !self.block.covers(&ids, token.created) {
             let listed = self.block.spared.contains(&id).then(|| format!("{name} ({})", token.accessor));
             self.found.holdings.extend(listed.map(|name| Holding::new("token", &name, End::Spared)));
@@ -210,6 +212,9 @@ impl Scan<'_> {
         let subject = session.audit_id.subject().1;
         if principal.filters.iter().all(|filter| filter.value != subject) && !is_target {
             self.found.hashes.insert(session.audit_id.hex.clone());
+            // Its creator may have ended. Without that one's records, this token would be counted in its place.
+            let creator = token.lineage.last().filter(|id| is_made && !self.block.ids.contains(id));
+            self.found.hashes.extend(creator.map(|id| format!("{:032x}", u128::from_be_bytes(id.0))));
         }
         self.found.names.insert(name.to_owned());
         let is_shared = !is_target && (!is_own || token.login.is_none());
