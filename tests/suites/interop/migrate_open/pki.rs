@@ -5,7 +5,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use keyward_tests::client::Client;
 use keyward_tests::hashicorp::Vault;
 use keyward_tests::server::Server;
-use rcgen::{KeyPair, PKCS_ED25519, SigningKey as _};
+use rcgen::{KeyPair, SigningKey as _};
 use serde_json::{Value, json};
 
 use super::{assert_same, open, remarks};
@@ -25,11 +25,16 @@ fn revoke(client: &mut Client, issued: &Value) {
 
 /// Returns the address of the key's ACME account. The status says whether it is new.
 fn acme_account(client: &mut Client, key: &KeyPair, status: u16) -> String {
-    let jwk = json!({ "kty": "OKP", "crv": "Ed25519", "x": URL_SAFE_NO_PAD.encode(key.public_key_raw()) });
+    let [x, y] = [1..33, 33..65].map(|part| URL_SAFE_NO_PAD.encode(&key.public_key_raw()[part]));
+    let jwk = json!({ "kty": "EC", "crv": "P-256", "x": x, "y": y });
     let (nonce, url) = (client.get("pki/acme/new-nonce"), "http://127.0.0.1/v1/pki/acme/new-account");
-    let header = json!({ "alg": "EdDSA", "jwk": jwk, "nonce": nonce.header("replay-nonce"), "url": url });
+    let header = json!({ "alg": "ES256", "jwk": jwk, "nonce": nonce.header("replay-nonce"), "url": url });
     let (header, payload) = (URL_SAFE_NO_PAD.encode(header.to_string()), URL_SAFE_NO_PAD.encode("{}"));
-    let signature = URL_SAFE_NO_PAD.encode(key.sign(format!("{header}.{payload}").as_bytes()).unwrap());
+    let der = key.sign(format!("{header}.{payload}").as_bytes()).unwrap();
+    // JWS has the two integers of the DER sequence as 32 bytes each.
+    let (first, rest) = der[4..].split_at(der[3].into());
+    let numbers = [first, &rest[2..]].map(|number| [&[0; 32][..], number].concat().split_off(number.len()));
+    let signature = URL_SAFE_NO_PAD.encode(numbers.concat());
     let body = json!({ "protected": header, "payload": payload, "signature": signature });
     client.post("pki/acme/new-account", &body).expect(status).header("location").unwrap().to_owned()
 }
@@ -85,7 +90,7 @@ fn the_authority_of_vault_issues_and_keeps_its_revocations() {
         .post("sys/mounts/pki/tune", &json!({ "allowed_response_headers": ["Replay-Nonce", "Location"] }))
         .expect(204);
     post(theirs, "pki/config/acme", &json!({ "eab_policy": "not-required" }));
-    let key = KeyPair::generate_for(&PKCS_ED25519).unwrap();
+    let key = KeyPair::generate().unwrap();
     let account = acme_account(theirs, &key, 201);
     post(theirs, "pki/config/acme", &json!({ "eab_policy": "new-account-required" }));
     let migrate = |flags: &[&str]| {

@@ -93,6 +93,7 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
         handler: Handler::Sync(fetch::read_pem),
         ..Endpoint::PUBLISHED
     },
+    Endpoint { name: "pki.certs", pattern: "certs", verbs: &[], ..read(CERTIFICATE) },
     Endpoint {
         name: "pki.certs.list",
         pattern: "certs/",
