@@ -19,7 +19,7 @@ const STEP_WINDOW_S: i64 = 120;
 /// Records that are cited for one step, which may have thousands.
 const STEP_RECORDS_MAX: usize = 3;
 /// The actions that replace or end a value.
-const CHANGES: [&str; 5] = ["write", "rotate", "promote", "delete", "destroy"];
+const CHANGES: [&str; 6] = ["write", "rotate", "promote", "delete", "destroy", "administer"];
 
 /// The audit records that the page cites.
 #[derive(Default)]

@@ -50,7 +50,8 @@ pub(super) fn render(incident: &Incident, evidence: &Evidence, now: Timestamp) -
 impl Page<'_> {
     fn summary(&mut self, now: Timestamp) {
         let (incident, summary) = (self.incident, &self.incident.summary);
-        let (is_secret, is_complete) = (summary.kind == Kind::Secret, self.evidence.gaps.is_empty());
+        let is_secret = summary.kind == Kind::Secret;
+        let is_complete = incident.gaps.is_empty() && self.evidence.gaps.is_empty();
         let block = if summary.blocked { "blocked" } else { "not blocked" };
         let facts = [
             (if is_secret { "Secret" } else { "Principal" }, escape(&summary.target)),
@@ -106,7 +107,7 @@ impl Page<'_> {
                 escape(&secret.path),
                 number(secret.version),
                 optional(secret.owner.as_deref()),
-                number(Some(secret.reads)),
+                number((secret.reads > 0).then_some(secret.reads)),
                 time(secret.last_read.as_deref()),
                 self.links(reads.map(|group| text(&group.last["id"])).collect()),
                 state(secret.state.label(), secret.detail.as_deref(), secret.state.is_exposed()),
