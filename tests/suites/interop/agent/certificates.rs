@@ -12,7 +12,7 @@ use super::{BY_TOKEN, Process, WAIT_MAX, wait_until};
 fn start() -> Option<(Server, Process)> {
     prerequisite::program("openssl")?;
     let (server, process) = (Server::dev(), Process::with(&[("token", ROOT)]));
-    guide::run("certificates.md#start", &server, process.directory.path(), &[]);
+    guide::run("certificates.md#", &server, process.directory.path(), &[]);
     Some((server, process))
 }
 

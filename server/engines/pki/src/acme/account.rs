@@ -152,7 +152,7 @@ pub(super) async fn create(directory: &Directory<'_>, jws: &Jws) -> Outcome {
         rows::put(draft, mount, &new.key_path(), &new.id)?;
         budget::charge(directory, draft, &mut account, new.bytes(), new.kept_until_s)
     };
-    directory.write(("create", &new.id, ""), &mut decide).await?;
+    directory.write(("create_account", &new.id, ""), &mut decide).await?;
     Ok(account.response(directory, if account.id == new.id { 201 } else { 200 }))
 }
 
@@ -172,7 +172,7 @@ pub(super) async fn update(directory: &Directory<'_>, signer: &Account, id: &str
         let bytes = account.bytes();
         budget::charge(directory, draft, &mut account, bytes, directory.now_s + UNUSED_S)
     };
-    directory.write((if deactivates { "deactivate" } else { "write" }, id, ""), &mut decide).await?;
+    directory.write((if deactivates { "deactivate_account" } else { "update_account" }, id, ""), &mut decide).await?;
     Ok(account.response(directory, 200))
 }
 

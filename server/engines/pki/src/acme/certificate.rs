@@ -17,8 +17,8 @@ use super::order::{Order, OrderCertificate};
 use super::problem::{Failure, Outcome};
 use super::{DAY_S, budget, decode};
 use crate::certificates::{self, NewCertificate, RevokeOutcome};
+use crate::issuance;
 use crate::x509::{Certificate, Csr, Names, colon_hex, to_pem};
-use crate::{KIND, issuance};
 
 /// The usual time until an expired certificate is removed.
 const REMOVAL_S: i64 = 4 * DAY_S;
@@ -53,10 +53,10 @@ pub(super) async fn finalize(directory: &Directory<'_>, signer: &Account, id: &s
     };
     let references = context.mount()?.references(&*context.keys()?, role.unwrap_or(VERBATIM), None);
     context.update_audit(|audit| {
-        audit.set(EventKind::KeyUsed, "sign_certificate", KIND);
+        audit.kind = EventKind::KeyUsed;
         audit.set_secret(references);
     });
-    directory.write(("issue", &signer.id, &colon_hex(new.serial)), &mut decide).await?;
+    directory.write(("sign_certificate", &signer.id, &colon_hex(new.serial)), &mut decide).await?;
     Ok(order.response(directory, 200))
 }
 

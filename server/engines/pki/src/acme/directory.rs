@@ -80,7 +80,7 @@ impl<'a> Directory<'a> {
         decide: &mut dyn FnMut(&mut Draft<'_>) -> Outcome<()>,
     ) -> Outcome<()> {
         let (context, mut failure) = (self.context, None);
-        context.update_audit(|audit| audit.verb = Some(verb));
+        context.update_audit(|audit| (audit.action, audit.verb) = (Some(verb), Some(verb)));
         context.name_object(&format!("{}{ACCOUNTS_ROUTE}{account}", context.mount()?.path), label);
         let transaction = |draft: &mut Draft<'_>| {
             if Config::get(draft, self.mount)? != self.config {
