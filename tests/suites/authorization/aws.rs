@@ -26,7 +26,7 @@ fn each_route_needs_its_capability_and_follows_rules() {
             root.post("sys/policies/acl/app", &json!({ "policy": policy }));
             for (needed, request) in routes() {
                 let is_allowed = (needed, request.path()) == (capability, allowed.path());
-                caller.send(request.verb, request.path(), &[], None).unwrap().expect(if is_allowed {
+                caller.call(request.verb, request.path().trim_start_matches("/v1/"), None).expect(if is_allowed {
                     permitted
                 } else {
                     403

@@ -241,6 +241,8 @@ impl Connection {
             .append_pair("Version", version)
             .extend_pairs(parameters)
             .finish();
+        // Encoded as AWS's libraries do, because some emulators encode the form again to check its signature.
+        let form = form.replace('*', "%2A").replace("%7E", "~");
         let headers = signed_headers(endpoint, &[FORM], form.as_bytes(), key, self.host.clock.now().seconds());
         let headers =
             headers.ok_or_else(|| Error::Credentials("the AWS credentials have characters that no key has".into()))?;

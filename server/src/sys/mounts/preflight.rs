@@ -1,13 +1,13 @@
 //! `sys/internal/ui/mounts[/<path>]`: the preflight request that clients send before using a mount.
 
-use keyward_cedar::Attributes;
+use keyward_cedar::{Action, Attributes};
 use keyward_core::audit::denial::Outcome;
 use keyward_core::authorization::rights::Rights;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::request::access::AccessRequest;
 use keyward_core::tables::mounts::Mount;
-use keyward_policy::Operation;
+use keyward_policy::{Destination, Operation};
 use keyward_wire::fields::Field;
 use keyward_wire::response::ApiResponse;
 use serde_json::{Map, Value, json};
@@ -47,9 +47,16 @@ pub(super) fn read_mount(context: &Context<'_>, path: &str) -> Result<ApiRespons
         }
         None => may(Operation::Read, &format!("{}data/{rest}", mount.path)),
     };
+    let has_rule_to_use = || {
+        let name = rest.trim_end_matches('/').rsplit('/').next().unwrap_or_default();
+        let question = AccessRequest::for_secret(mount, name, Action::Use).with_destination(Destination::UNSPECIFIED);
+        mount.has_resources() && could_be_allowed(context, &rights, &question)
+    };
     let mut info = if rights.has_access_under(&mount.path) || is_permitted() {
         mount.info()
-    } else if mount.has_egress_rules() && rights.has_access_under(&format!("execute/{}", mount.path)) {
+    } else if mount.has_egress_rules()
+        && (rights.has_access_under(&format!("execute/{}", mount.path)) || has_rule_to_use())
+    {
         // A caller who may only use secrets needs the scheme of their URIs.
         let info = mount.info();
         json!({ "type": info["type"], "options": info["options"], "scheme": info["scheme"] })
@@ -67,10 +74,15 @@ pub(super) fn read_mount(context: &Context<'_>, path: &str) -> Result<ApiRespons
 /// read to learn that it needs them. The lowest class is assumed, so the answer reveals nothing about the secret.
 fn could_do(context: &Context<'_>, rights: &Rights<'_>, verb: Operation, path: &str) -> bool {
     let Some(evaluator) = rights.rule_evaluator() else { return false };
-    let Some(question) = AccessRequest::from_path(evaluator.mounts, verb, path) else { return false };
-    let best = evaluator.circumstances(Some(context.request), &question).with_second_factor().with_ticket();
+    AccessRequest::from_path(evaluator.mounts, verb, path)
+        .is_some_and(|question| could_be_allowed(context, rights, &question))
+}
+
+fn could_be_allowed(context: &Context<'_>, rights: &Rights<'_>, question: &AccessRequest<'_>) -> bool {
+    let Some(evaluator) = rights.rule_evaluator() else { return false };
+    let best = evaluator.circumstances(Some(context.request), question).with_second_factor().with_ticket();
     let (acl, public) = (rights.acl(&question.acl_request()), Attributes { classification: 0, ..Attributes::DEFAULT });
-    matches!(evaluator.simulate_in(&acl, &best, &question, Some(public)), Ok((Outcome::Allowed, _)))
+    matches!(evaluator.simulate_in(&acl, &best, question, Some(public)), Ok((Outcome::Allowed, _)))
 }
 
 /// Lists the mounts that the token can access, plus those with unauthenticated listing visibility.
