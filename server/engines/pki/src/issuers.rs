@@ -130,7 +130,7 @@ pub(crate) async fn delete(context: &Context<'_>, reference: &str) -> Result<Api
     if names.iter().any(|name| name == DEFAULT) {
         warnings.insert(0, "The deleted issuer was the default issuer: set another with config/issuers.".into());
     }
-    Ok(ApiResponse::with_warnings(warnings))
+    Ok(if warnings.is_empty() { ApiResponse::ok_empty() } else { ApiResponse::with_warnings(warnings) })
 }
 
 /// Deletes all issuers and keys.

@@ -60,18 +60,23 @@ fn check_one(issuer: &Certificate, names: &Names, is_ca: bool) -> Result<(), Str
     let Some(extension) = issuer.extensions.iter().find(|it| it.id == oid::NAME_CONSTRAINTS) else { return Ok(()) };
     let (_, constraints) = NameConstraints::from_der(&extension.value)
         .map_err(|_| "x509: the name constraints of an issuer cannot be read".to_owned())?;
+    let may_be_host = !names.common_name.is_empty() && !names.common_name.contains([' ', '@']);
     // Some verifiers would then trust the common name, which no constraint covers.
-    if !is_ca && names.encode_alternative().is_ok_and(|members| members.is_empty()) {
+    if !is_ca && may_be_host && names.encode_alternative().is_ok_and(|members| members.is_empty()) {
         return Err("x509: issuer has name constraints but leaf doesn't have a SAN extension".to_owned());
     }
     for name in &names.dns {
+        if !is_dotted(name) {
+            return Err(format!("x509: cannot parse dnsName {name:?}"));
+        }
         check_name(&constraints, "DNS name", name, &|base| match base {
             GeneralName::DNSName(base) => Some(is_within(name, base)),
             _ => None,
         })?;
     }
     for name in &names.emails {
-        let (user, host) = name.rsplit_once('@').ok_or_else(|| format!("x509: cannot parse rfc822Name {name:?}"))?;
+        let parts = name.split_once('@').filter(|(user, host)| is_dotted(user) && is_dotted(host));
+        let (user, host) = parts.ok_or_else(|| format!("x509: cannot parse rfc822Name {name:?}"))?;
         check_name(&constraints, "email address", name, &|base| match base {
             GeneralName::RFC822Name(base) => Some(match base.rsplit_once('@') {
                 Some((base_user, base_host)) => user == base_user && host.eq_ignore_ascii_case(base_host),
@@ -115,9 +120,15 @@ fn check_name(constraints: &NameConstraints<'_>, noun: &str, name: &str, covers:
     ))
 }
 
+/// Whether a text is a `dot-atom` of RFC 5322. No other name can be compared safely.
+fn is_dotted(text: &str) -> bool {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"!#$%&'*+-/=?^_`{|}~".contains(&byte);
+    text.split('.').all(|part| !part.is_empty() && part.bytes().all(is_allowed))
+}
+
 /// A `base` that begins with a dot covers only the names below it.
 fn is_within(name: &str, base: &str) -> bool {
-    let name = name.trim_end_matches('.').to_ascii_lowercase();
+    let name = name.to_ascii_lowercase();
     match name.strip_suffix(base.to_ascii_lowercase().as_str()) {
         Some(front) if base.starts_with('.') => !front.is_empty(),
         Some(front) => base.is_empty() || front.is_empty() || front.ends_with('.'),

@@ -7,7 +7,7 @@ use keyward_core::tables::mounts::Mount;
 use keyward_policy::Subject;
 use keyward_wire::duration::format_seconds;
 
-use super::syntax::{glob, is_hostname, is_label, to_ascii, uri_host};
+use super::syntax::{glob, is_hostname, is_wildcard_label, to_ascii, uri_host};
 use crate::role::Role;
 use crate::x509::{KeyKind, Names, TIME_MAX, format_time, parse_time};
 
@@ -23,6 +23,9 @@ pub(super) fn check_names(role: &Role, caller: Option<&Subject>, names: &Names) 
     let texts = [common_name, serial_number].into_iter().chain(user_ids).chain(dns).chain(emails);
     if texts.chain(others.iter().filter_map(|(_, text)| text.as_ref())).any(|text| text.contains(char::is_control)) {
         return Err("a name must not contain control characters".to_owned());
+    }
+    if let Some(name) = dns.iter().chain(emails).find(|name| name.trim() != name.as_str()) {
+        return Err(format!("the name {name:?} begins or ends with a space"));
     }
     let domains = patterns(&role.allowed_domains, role.allowed_domains_template, caller);
     if !common_name.is_empty() && !allows_common_name(role, &domains, common_name) {
@@ -164,7 +167,7 @@ fn allows(role: &Role, domains: &[Cow<'_, str>], name: &str) -> bool {
         return false;
     }
     let is_well_formed = || {
-        wildcard.split('*').all(|part| part.is_empty() || is_label(part))
+        (!is_wildcard || is_wildcard_label(wildcard))
             && (base.is_empty() || to_ascii(base).is_ok_and(|ascii| is_hostname(&ascii)))
     };
     if role.enforce_hostnames && !is_well_formed() {
@@ -176,7 +179,9 @@ fn allows(role: &Role, domains: &[Cow<'_, str>], name: &str) -> bool {
         (role.allow_bare_domains && (name.eq_ignore_ascii_case(domain) || host.eq_ignore_ascii_case(domain)))
             || is_below(domain)
             || (role.allow_subdomains && is_wildcard && base.eq_ignore_ascii_case(domain))
-            || (role.allow_glob_domains && domain.contains('*') && glob(domain, name))
+            || (role.allow_glob_domains
+                && domain.contains('*')
+                && glob(&domain.to_ascii_lowercase(), &name.to_ascii_lowercase()))
     };
     role.allow_any_name
         || (role.allow_localhost && ["localhost", "localdomain"].into_iter().any(|it| base == it || is_below(it)))

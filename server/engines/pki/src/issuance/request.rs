@@ -7,7 +7,7 @@ use keyward_core::pipeline::context::Context;
 use keyward_wire::fields::{Field, Params};
 
 use super::limits;
-use super::syntax::{is_hostname, to_ascii};
+use super::syntax::{is_hostname, to_ascii, uri_host};
 use crate::role::Role;
 use crate::x509::{Csr, Names};
 
@@ -55,6 +55,9 @@ pub(crate) fn csr(params: &Params<'_>, role: &Role) -> Result<Csr, Refusal> {
         return Err(Refusal::malformed("\"csr\" is empty"));
     }
     let csr = Csr::from_pem(&pem).map_err(Refusal::malformed)?;
+    if let Some(uri) = csr.names.uris.iter().find(|uri| uri_host(uri).is_none()) {
+        return Err(Refusal::malformed(format!("certificate request could not be parsed: {uri:?} is not a valid URI")));
+    }
     limits::check_key(role, csr.kind).map_err(Refusal::malformed)?;
     Ok(csr)
 }

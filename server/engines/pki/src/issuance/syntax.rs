@@ -34,13 +34,17 @@ pub(super) fn to_ascii(name: &str) -> Result<String, String> {
     Ok(out)
 }
 
-/// Whether an ASCII name is a host name, which may begin with `*.` and end with a dot.
+/// Whether an ASCII name is a host name, which may have a wildcard in its first label and end with a dot.
 pub(super) fn is_hostname(name: &str) -> bool {
-    let name = name.strip_prefix("*.").unwrap_or(name);
+    let name = name.split_once('.').filter(|(first, _)| is_wildcard_label(first)).map_or(name, |(_, rest)| rest);
     name.strip_suffix('.').unwrap_or(name).split('.').all(is_label)
 }
 
-pub(super) fn is_label(label: &str) -> bool {
+pub(super) fn is_wildcard_label(label: &str) -> bool {
+    label.split_once('*').is_some_and(|(start, end)| [start, end].iter().all(|it| it.is_empty() || is_label(it)))
+}
+
+fn is_label(label: &str) -> bool {
     !label.is_empty()
         && label.trim_matches('-') == label
         && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
