@@ -32,8 +32,6 @@ pub(crate) struct Authority {
 pub(crate) struct Config {
     /// Counts the changes of the authority.
     pub(crate) revision: u64,
-    /// The time of the last one.
-    pub(crate) modified: Timestamp,
     pub(crate) default_issuer: Option<Id>,
     pub(crate) default_follows_latest_issuer: bool,
     pub(crate) default_key: Option<Id>,
@@ -238,7 +236,7 @@ impl Authority {
             rows::remove(draft, mount, &key_path(*id))?;
         }
         if has_changed {
-            (self.config.revision, self.config.modified) = (before.config.revision + 1, draft.now());
+            self.config.revision = before.config.revision + 1;
             rows::put(draft, mount, PATH, &self.config)?;
             crate::certificates::renew_crls(draft, mount)?;
         }

@@ -286,7 +286,7 @@ fn remove_part(draft: &mut Draft<'_>, at: ImportTarget<'_>, remove: &dyn Fn(&mut
         Ok(())
     })?;
     let mut config = Authority::get(draft, at.mount.id)?.config;
-    (config.revision, config.modified) = (0, Timestamp::default());
+    config.revision = 0;
     if config == Config::default() {
         rows::remove(draft, at.mount.id, authority::PATH)?;
         rows::remove(draft, at.mount.id, CHANGE)?;
