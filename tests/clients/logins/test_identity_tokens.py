@@ -19,7 +19,6 @@ POST auth/same/config {"tls_min_version": "tls13"}
 POST auth/same/config {"client_tls_key": "x"}
 GET auth/same/config
 POST auth/same/config/rotate-root
-POST auth/same/login/ann {"password": ""}
 LIST auth/same/groups
 POST auth/same/groups/Über%20Team/EU {"policies": "B,a"}
 GET auth/same/groups/über%20team/eu

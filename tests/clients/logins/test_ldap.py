@@ -81,6 +81,13 @@ class OpenLdap(Directory):
         self.configure(**self.slapd.config, userfilter="(|(uid={{.Username}})(mail={{.Username}}))")
         self.assertEqual({self.auth(name)["entity_id"] for name in ("a.lee", "ann@example.org")}, {first["entity_id"]})
 
+    def test_username_as_alias_keeps_the_aliases_of_earlier_vaults(self):
+        self.configure(userattr="sn", userfilter="(uid={{.Username}})", username_as_alias=True)
+        self.assertEqual(self.trial()["alias"], "example")
+        entity = self.node.write("identity/entity", name="imported")["data"]["id"]
+        self.node.write("identity/entity-alias", name="ann", mount_accessor=self.accessor, canonical_id=entity)
+        self.assertEqual([self.auth(name)["entity_id"] for name in ("ann", "a.lee")], [entity] * 2)
+
     def test_spellings_share_a_lock(self):
         self.node.write(f"sys/{self.at}/tune", user_lockout_config={"lockout_threshold": "3"})
         for name in "ann", " ANN", "a.lee":

@@ -106,13 +106,22 @@ impl Record {
 }
 
 /// Chooses the candidate that the entry had before, or else the first, in the letter case of an existing alias.
+/// With `adopts_name`, an unused alias with the user's name, as an import leaves it, is preferred to a new one.
 pub(super) fn alias(
     worker: &Worker,
     mount: &Mount,
     user: &Record,
     candidates: &[String],
+    adopts_name: bool,
 ) -> Result<Option<String>, Refusal> {
     let Some(mut chosen) = candidates.first() else { return Ok(None) };
+    if adopts_name
+        && entity_alias(worker, mount, chosen)?.is_none()
+        && entity_alias(worker, mount, &user.name)?.is_some()
+        && Record::find(worker, mount, &user.name)?.is_none()
+    {
+        chosen = &user.name;
+    }
     for candidate in candidates.iter().take(ALIASES_MAX).filter(|_| candidates.len() > 1) {
         if Record::find(worker, mount, candidate)?.is_some_and(|known| known.is_same_entry(user)) {
             chosen = candidate;

@@ -149,10 +149,12 @@ impl Lookup<'_> {
             None if names.is_empty() && typed.is_ascii() => typed,
             None => return Err(Fault::User(format!("the name is spelt differently in \"{}\"", entry.dn))),
         };
+        let values = entry.texts(public.user_attribute()).into_iter();
         let aliases: Vec<String> = if public.username_as_alias {
-            std::iter::once(name).chain(names.iter().copied()).map(|name| self.config.fold(name)).collect()
+            // Vault 2 prefers `userattr` here, too. Its earlier releases took the name.
+            values.take(1).chain([name]).chain(names.iter().copied()).map(|name| self.config.fold(name)).collect()
         } else {
-            entry.texts(public.user_attribute()).into_iter().map(str::to_owned).collect()
+            values.map(str::to_owned).collect()
         };
         let mut user = Record {
             name: name.to_owned(),
@@ -162,7 +164,8 @@ impl Lookup<'_> {
             ..Record::default()
         };
         // An empty name would bind anonymously.
-        let alias = accounts::alias(self.context.worker, self.mount, &user, &aliases)?.filter(|_| !entry.dn.is_empty());
+        let alias = accounts::alias(self.context.worker, self.mount, &user, &aliases, public.username_as_alias)?
+            .filter(|_| !entry.dn.is_empty());
         user.alias = alias.ok_or_else(|| {
             Fault::User(format!(
                 "\"{}\" has no readable {} for its alias; check userattr",
