@@ -69,6 +69,7 @@ const RULES: [(&[&str], &[&str]); 6] = [
         &[
             "auth/src/",                              // roles and users are entries of their own mounts
             "core/src/pipeline/login/",               // reads those
+            "core/src/pipeline/certificates.rs",      // an engine pages through its own records
             "core/src/pipeline/provider/external.rs", // the settings of an external store
             "core/src/identity/token/revoke.rs",      // removes a cubbyhole
             "engines/secrets/src/engines/kv1.rs",     // declares the table of its engine

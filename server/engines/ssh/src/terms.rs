@@ -99,7 +99,7 @@ pub(crate) fn check_key(role: &Role, (family, bits): (&str, i64)) -> Result<(), 
 fn principals(given: &str, role: &Role, is_host: bool, subject: Option<&Subject>) -> Result<Vec<String>, Refusal> {
     let commas = role.allow_commas_in_identity_templates;
     let requested = match subject {
-        _ if is_host || !given.is_empty() => given.to_owned(),
+        _ if is_host || given.contains(|c: char| c != ',' && !c.is_whitespace()) => given.to_owned(),
         _ if !(role.default_user_template && role.default_user.contains("{{")) => role.default_user.clone(),
         Some(subject) => {
             render(&role.default_user, subject, commas).map_err(|text| Refusal::MalformedAs500(text.into()))?

@@ -159,8 +159,7 @@ fn measure_unloaded(worker: &Worker, id: Id) -> Result<Option<(Gauges, bool)>, R
     let is_near = |used: u64, limit: u64| limit > 0 && used.saturating_mul(100) >= limit.saturating_mul(NEAR_PERCENT);
     let is_near_limit = is_near(Size::load(&keys, &reader)?.bytes(), record.settings.bytes_max.unwrap_or(0))
         || counts.named().into_iter().zip(limits.named()).any(|((_, used), (_, limit))| is_near(*used, *limit));
-    let mut has_features = reader.has_child(Table::Entries, &[]).map_err(storage)?
-        && CertificateCensus::applies_to(&MountTable::load(&keys, &reader, &worker.app)?);
+    let mut has_features = CertificateCensus::applies_to(&MountTable::load(&keys, &reader, &worker.app)?);
     for table in [Table::Works, Table::Leases, Table::Grants, Table::PolicySets] {
         has_features |= reader.has_child(table, &[]).map_err(storage)?;
     }

@@ -72,7 +72,10 @@ impl Held {
                 certificate: Some(Box::new(certificates::row(&mount, it, CertificateStatus::Valid))),
             });
         }
-        rows.retain(|row| row.status != ExposureStatus::Revoked || !roles.contains(&row.secret));
+        // A certificate without a role is counted under the name of its route, which its record lacks.
+        let covers =
+            |role: &String, name: &String| role == name || (role.ends_with('/') && name.starts_with(role.as_str()));
+        rows.retain(|row| row.status != ExposureStatus::Revoked || !roles.iter().any(|role| covers(role, &row.secret)));
     }
 }
 
