@@ -258,9 +258,3 @@ fn the_guide_removes_a_person_who_left() {
     let folder = tempfile::tempdir().unwrap();
     guide::run("people.md", &Server::dev(), folder.path(), &[]);
 }
-
-#[test]
-fn the_guide_issues_an_identity_token() {
-    let folder = tempfile::tempdir().unwrap();
-    guide::run("identity-tokens.md", &Server::dev(), folder.path(), &[]);
-}

@@ -11,6 +11,7 @@ import time
 import unittest
 from urllib.parse import quote
 
+import requests
 from cryptography.hazmat.primitives.hashes import SHA1
 from cryptography.hazmat.primitives.twofactor.totp import TOTP
 from directories import GROUPS, PASSWORD, PEOPLE, Samba, Slapd, Vault, entry, group, person
@@ -246,6 +247,18 @@ class OpenLdap(Directory):
         self.node.run(KEYWARD, "agent", "-config", file(json.dumps({"exit_after_auth": True, "auto_auth": auto_auth})))
         self.assertTrue(self.reads(pathlib.Path(sink).read_text()))
         self.assertFalse(os.path.exists(password))
+
+    def test_console(self):
+        self.node.write("sys/policies/acl/viewer", policy='path "auth/*" { capabilities = ["read", "update"] }')
+        self.configure(token_policies="viewer")
+        with requests.Session() as browser:
+            options = {"verify": CA.files[0], "headers": {"X-Keyward-CSRF": "x"}}
+            for password, status in ("wrong", 400), (PASSWORD, 204):
+                form = {"method": "ldap", "mount": self.mount, "username": "ann", "password": password}
+                self.assertEqual(browser.post(f"{self.node.url}/ui/login", form, **options).status_code, status)
+            page = browser.get(f"{self.node.url}/ui/form?kind=ldap-group&mount={self.mount}&do=configure", **options)
+        self.assertIn(PEOPLE, page.text)
+        self.assertNotIn(PASSWORD, page.text)
 
     def test_a_user_enrols_a_second_factor_and_approves(self):
         self.node.write("sys/policies/acl/approver", policy='path "sys/approvals/access" { capabilities = ["update"] }')

@@ -250,6 +250,7 @@ async fn find(context: &Context) -> Result<(&'static Form, Target), Failure> {
 /// The values that a form changes; null if it starts empty.
 async fn stored(context: &Context, form: &Form, target: &Target) -> Result<Value, Failure> {
     let path = match form.verb {
+        Verb::Edit if form.scope == Scope::List => target.path(form.path),
         Verb::Edit | Verb::Patch => target.path("{object}"),
         Verb::Replace => target.path(form.path),
         _ => return Ok(Value::Null),

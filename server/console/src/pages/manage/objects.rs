@@ -128,7 +128,9 @@ pub(super) async fn list(context: &Context, kind: &str) -> Outcome {
         list.unlisted = Some(target.named(""));
     }
     let mut page = Page::new(target.list_title(), &list)?.within(kind.tab).command(Command::new("list").arg(&folder));
-    if !kind.engines.is_empty() {
+    if kind.tab == "auth-methods" {
+        page = page.below("Login methods", Link::to(kind.tab));
+    } else if !kind.engines.is_empty() {
         page = page.below("Engines", Link::to("engines"));
     }
     Ok(target.offer(context, page).await.reply())
