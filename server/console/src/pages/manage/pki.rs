@@ -9,6 +9,7 @@ use super::Kind;
 use super::field::{Field, Input, OTHERS};
 use super::form::{Form, Scope, Submission, Verb};
 use crate::context::Context;
+use crate::pages::access::listing::texts;
 use crate::reply::Outcome;
 
 pub(super) const KINDS: &[Kind] = &[ISSUERS, ROLES, CERTIFICATES, ACME_ACCOUNTS];
@@ -255,6 +256,9 @@ async fn send_name(context: &Context, mut submission: Submission, parameter: &'s
 fn describe(object: &mut Value) {
     let pem = object["certificate"].as_str().and_then(|pem| Some(parse_x509_pem(pem.as_bytes()).ok()?.1));
     let Some(certificate) = pem.as_ref().and_then(|pem| pem.parse_x509().ok()) else { return };
+    if let Some(chain) = object.get_mut("ca_chain") {
+        *chain = texts(chain).concat().into();
+    }
     object["subject"] = certificate.subject().to_string().into();
     object["signed_with"] = certificate.issuer().to_string().into();
     object["expires"] = Timestamp(0).plus_seconds(certificate.validity().not_after.timestamp()).rfc3339().into();
