@@ -51,7 +51,7 @@ async def log_in_until(end, root, body):
 
 def start_keyward():
     address = f"127.0.0.1:{port()}"
-    config = f'data = "{FOLDER}/keyward"\n[listen]\naddress = "{address}"\ntls = "off"\n[cluster]\nlisten = "127.0.0.1:{port()}"\n'
+    config = f'data = "{FOLDER}/keyward"\n[listen]\naddress = "{address}"\ntls = "plain"\n[cluster]\nlisten = "127.0.0.1:{port()}"\n'
     Process(KEYWARD, "server", "--config", file(config))
     root = hvac.Client(f"http://{address}")
     wait_for(root.sys.read_seal_status)
