@@ -13,6 +13,8 @@ use super::Collector;
 
 /// The statuses that exist from zero for each method of a route. All combinations would be 7,000 series.
 const USUAL_STATUSES: [u16; 6] = [200, 400, 403, 404, 500, 503];
+/// The routes whose series appear with their first request, so that they cost nothing where they are not used.
+const OPTIONAL_ROUTES: [RouteFamily; 3] = [RouteFamily::Pki, RouteFamily::Ssh, RouteFamily::Aws];
 /// The codes of requests that are rejected before they are routed.
 const EARLY_CODES: [&str; 5] =
     ["INVALID_FIELD", "METHOD_NOT_ALLOWED", "PAYLOAD_TOO_LARGE", "SECRET_NOT_FOUND", "UNSUPPORTED_MEDIA_TYPE"];
@@ -22,7 +24,11 @@ static STATUS_NAMES: LazyLock<[String; STATUSES.len()]> = LazyLock::new(|| STATU
 impl Collector {
     pub(super) fn requests(&mut self, app: &App, totals: &Totals) {
         let (usual, mut counts) = (usual_methods(Registry::of(app)), Vec::new());
-        for &route in RouteFamily::ALL {
+        let times = |route: RouteFamily| totals.distribution(|shard| Some(&shard.requests.durations[route]));
+        let is_used = |route| times(route).buckets.iter().any(|(_, count)| *count > 0);
+        let routes =
+            || RouteFamily::ALL.iter().copied().filter(|route| !OPTIONAL_ROUTES.contains(route) || is_used(*route));
+        for route in routes() {
             for &method in HttpMethod::ALL {
                 let is_usual = usual.contains(&(route, method));
                 for (at, (status, name)) in STATUSES.iter().zip(STATUS_NAMES.iter()).enumerate() {
@@ -35,12 +41,9 @@ impl Collector {
             }
         }
         self.counters("http_requests", "Requests that clients sent to this node", counts);
-        let durations = RouteFamily::ALL.iter().filter_map(|&route| {
-            let times = totals.distribution(|shard| Some(&shard.requests.durations[route]));
-            // Few installations use AuthZEN, so its series appear with its first request.
-            let is_shown = route != RouteFamily::Authzen || times.buckets.iter().any(|(_, count)| *count > 0);
-            is_shown.then_some(([("route", route.name())], times))
-        });
+        // The durations of AuthZEN also appear with its first request.
+        let shown = routes().filter(|route| *route != RouteFamily::Authzen || is_used(*route));
+        let durations = shown.map(|route| ([("route", route.name())], times(route)));
         self.histograms("http_request_duration_seconds", "Time from a request to the head of its response", durations);
 
         let known = UriError::ALL.iter().map(|error| error.code()).chain(EARLY_CODES);
