@@ -54,7 +54,8 @@ struct Caller {
 
 #[test]
 fn another_tenant_is_like_one_that_does_not_exist() {
-    let folder = tempfile::tempdir().unwrap();
+    // Responses name this path, and `shape` masks a word that has a digit.
+    let folder = tempfile::Builder::new().prefix("0").tempdir().unwrap();
     let config = folder.path().join("keyward.toml");
     std::fs::write(&config, tenant::MAY_CALL_LOOPBACK).unwrap();
     let [(shared, mut operator), (alone, other_operator)] = ["shared", "alone"].map(|name| {
