@@ -137,7 +137,11 @@ pub(super) async fn list(context: &Context, kind: &str) -> Outcome {
 }
 
 fn cells(kind: &Kind, object: &Value) -> Vec<String> {
-    kind.columns.iter().map(|(_, at)| display_as(at, object.pointer(at).unwrap_or(&Value::Null))).collect()
+    let cell = |at: &str| match object.pointer(at).unwrap_or(&Value::Null) {
+        Value::String(name) if at.ends_with("_by") => person(name),
+        value => display_as(at, value),
+    };
+    kind.columns.iter().map(|(_, at)| cell(at)).collect()
 }
 
 #[derive(Template)]
