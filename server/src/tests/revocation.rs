@@ -72,6 +72,8 @@ impl Pki<'_> {
         let data = Pki(self.0, "").get(&format!("issuer/{issuer}/crl")).await;
         let (_, block) = x509_parser::pem::parse_x509_pem(data["crl"].as_str().unwrap().as_bytes()).unwrap();
         let (_, list) = x509_parser::parse_x509_crl(&block.contents).unwrap();
+        let updated_s = list.last_update().timestamp();
+        assert!(list.iter_revoked_certificates().all(|entry| entry.revocation_date.timestamp() <= updated_s));
         let serials = list.iter_revoked_certificates().map(|entry| entry.raw_serial_as_string());
         Crl {
             number: list.crl_number().unwrap().to_string().parse().unwrap(),
@@ -185,7 +187,9 @@ fn expired_certificates_go_without_a_request_or_earlier_by_tidy() {
         }
         let (recent, valid) = (pki.issue("issue/web", "70h").await, pki.issue("issue/web", "99h").await);
         pki.revoke(&valid).await;
-        clock.advance(74 * HOUR);
+        clock.advance(2 * HOUR);
+        keyward_pki::tidy_due(worker).await.unwrap();
+        clock.advance(72 * HOUR);
         assert_eq!(pki.crl("default").await.serials.len(), 131);
         keyward_pki::tidy_due(worker).await.unwrap();
         assert_eq!(pki.crl("default").await.serials, [serial(&valid)]);
@@ -198,6 +202,29 @@ fn expired_certificates_go_without_a_request_or_earlier_by_tidy() {
         assert_eq!((&status["state"], &status["cert_store_deleted_count"]), (&json!("Finished"), &json!(1)));
         assert!(!pki.is_stored(&recent).await && pki.is_stored(&valid).await);
         assert!(pki.get("issuer/short").await.is_null());
+    });
+}
+
+#[test]
+fn a_clock_that_is_far_ahead_removes_nothing_valid() {
+    on_a_node(async |worker, clock| {
+        let pki = Pki(worker, "root").mount().await;
+        pki.root("second", "700h").await;
+        pki.post("config/auto-tidy", json!({ "enabled": true, "tidy_expired_issuers": true })).await;
+        let (revoked, valid) = (pki.issue("issue/web", "99h").await, pki.issue("issue/web", "99h").await);
+        pki.revoke(&revoked).await;
+        // Wrong for nearly three days, corrected, and wrong again.
+        for hours in [20_000, 71, -20_000, 30_000, -30_000] {
+            clock.advance(hours * HOUR);
+            keyward_pki::tidy_due(worker).await.unwrap();
+        }
+        assert_eq!(pki.crl("default").await.serials, [serial(&revoked)]);
+        assert!(pki.is_stored(&valid).await && !pki.get("issuer/second").await.is_null());
+        for _ in 0..2 {
+            clock.advance(72 * HOUR);
+            keyward_pki::tidy_due(worker).await.unwrap();
+        }
+        assert!(pki.crl("default").await.serials.is_empty() && !pki.is_stored(&valid).await);
     });
 }
 

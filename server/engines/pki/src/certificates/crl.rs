@@ -206,7 +206,7 @@ fn build(app: &App, mount: Id, authority: &Authority, issuer: Id) -> Result<Crl,
     let reader = app.store.reader().map_err(storage)?.with_scope(app.tenant().scope());
     reader.pin().map_err(storage)?;
     let (edition, is_disabled) = edition(app, &reader, mount)?;
-    let entries = if is_disabled { Vec::new() } else { entries(app, &reader, mount, authority, issuer)? };
+    let entries = if is_disabled { Vec::new() } else { entries(app, &reader, mount, authority, issuer, edition)? };
     drop(reader);
     let der = sign(authority, issuer, edition, &entries, &[])?;
     let pem = to_pem(LABEL, &der) + "\n";
@@ -214,7 +214,14 @@ fn build(app: &App, mount: Id, authority: &Authority, issuer: Id) -> Result<Crl,
     Ok(Crl { edition, authority_revision, der: der.into(), pem: pem.into(), json: Default::default() })
 }
 
-fn entries(app: &App, reader: &Reader, mount: Id, authority: &Authority, issuer: &Issuer) -> Result<Vec<u8>, Refusal> {
+fn entries(
+    app: &App,
+    reader: &Reader,
+    mount: Id,
+    authority: &Authority,
+    issuer: &Issuer,
+    edition: Edition,
+) -> Result<Vec<u8>, Refusal> {
     let (keys, scope, own) = (app.barrier.keyring()?, Scope::of(authority, issuer), &issuer.certificate);
     let folder = keys.names().folder(mount, REVOKED.as_bytes());
     let (mut entries, mut after) = (Vec::new(), None::<Vec<u8>>);
@@ -230,7 +237,9 @@ fn entries(app: &App, reader: &Reader, mount: Id, authority: &Authority, issuer:
                 0 => Vec::new(),
                 reason => der::extension(REASON_CODE, false, &[ENUMERATED, 1, reason]),
             };
-            entries.append(&mut entry(&der::element(INTEGER, &[&found.serial]), found.at.seconds(), &reason));
+            // Some verifiers ignore a revocation that a wrong clock has dated in the future.
+            let revoked_s = found.at.seconds().min(edition.this_update_s);
+            entries.append(&mut entry(&der::element(INTEGER, &[&found.serial]), revoked_s, &reason));
         }
         let Some(last) = page.into_iter().nth(PAGE_ROWS - 1) else { return Ok(entries) };
         after = Some(last.key);

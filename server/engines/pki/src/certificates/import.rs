@@ -12,7 +12,7 @@ use serde_json::json;
 
 use super::config::{AUTO_TIDY, CRL, Schema};
 use super::leases::{LEASES, SYSTEM};
-use super::stored::{self, CERTS, CHANGE, StoredCertificate};
+use super::stored::{self, CERTS, CHANGE, NOTICED, StoredCertificate};
 use crate::authority::{self, Authority, Config, Issuer, Key, Urls};
 use crate::role::Role;
 use crate::x509::{Certificate, PrivateKey};
@@ -120,7 +120,9 @@ const ROW: Importer = Importer {
 
 /// Whether the row at this path of a PKI mount only accompanies others, and so has no entry in the import ledger.
 pub fn accompanies_import(path: &str) -> bool {
-    path == authority::PATH || path == CHANGE || path.starts_with(stored::REVOKED) || path.starts_with(acme::KEYS)
+    [authority::PATH, CHANGE, NOTICED].contains(&path)
+        || path.starts_with(stored::REVOKED)
+        || path.starts_with(acme::KEYS)
 }
 
 fn prepare_key<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result<Prepared<'a>, Refusal> {
@@ -290,6 +292,7 @@ fn remove_part(draft: &mut Draft<'_>, at: ImportTarget<'_>, remove: &dyn Fn(&mut
     if config == Config::default() {
         rows::remove(draft, at.mount.id, authority::PATH)?;
         rows::remove(draft, at.mount.id, CHANGE)?;
+        rows::remove(draft, at.mount.id, NOTICED)?;
     }
     Ok(())
 }

@@ -85,7 +85,7 @@ pub(super) async fn respond(context: &Context<'_>, request: &[u8]) -> Result<Api
     };
     let mut responses = Vec::new();
     for id in &request.certificates {
-        let status = status(worker, mount, &authority, issuer, id)?;
+        let status = status(worker, mount, &authority, issuer, id, now_s)?;
         responses.extend(der::sequence(&[id.encoded, &status, &now, &next_update]));
     }
     let nonce = request.nonce.map(|nonce| der::tagged(1, &der::sequence(&[&der::extension(NONCE, false, nonce)])));
@@ -127,6 +127,7 @@ fn status(
     authority: &Authority,
     issuer: &Issuer,
     id: &CertId<'_>,
+    now_s: i64,
 ) -> Result<Vec<u8>, Refusal> {
     if !id.is_of(issuer) {
         return Ok(der::implicit(2, &[]));
@@ -137,7 +138,7 @@ fn status(
     if !Scope::of(authority, issuer).contains(&revocation) {
         return Ok(der::implicit(2, &[]));
     }
-    let mut info = der::generalized_time(revocation.at.seconds());
+    let mut info = der::generalized_time(revocation.at.seconds().min(now_s));
     if revocation.reason != 0 {
         info.extend(der::tagged(0, &[ENUMERATED, 1, revocation.reason]));
     }

@@ -22,6 +22,8 @@ use crate::x509::der::without_leading_zeros;
 pub(super) const CERTS: &str = "certs";
 pub(super) const REVOKED: &str = "revoked";
 pub(super) const CHANGE: &str = "crl-change";
+/// The time, in Unix seconds, at which an automatic scan found expired certificates and kept them.
+pub(super) const NOTICED: &str = "expiry-noticed";
 /// RFC 5280 allows 20 bytes, but some authorities wrote more.
 const SERIAL_BYTES_MAX: usize = 64;
 

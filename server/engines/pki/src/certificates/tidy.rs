@@ -1,11 +1,13 @@
 //! Removes expired certificates: at an interval without being asked, and on a `tidy` request.
 //!
 //! A request is stored, so the next leader finishes it. Only the position of a scan is in memory.
+//!
+//! A clock that is far ahead makes valid certificates look expired. An automatic scan therefore first stores its time,
+//! and a later one removes what had ended by then, unless the clock was set back in between.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::Instant;
 
 use keyward_core::audit::record::AuditContext;
 use keyward_core::error::Refusal;
@@ -20,20 +22,23 @@ use keyward_model::{Id, Table, Timestamp};
 use keyward_state::Draft;
 use keyward_state::draft::open;
 use keyward_state::error::storage;
+use keyward_state::tenant::size::Allowance;
 use keyward_wire::fields::Field;
 use keyward_wire::response::ApiResponse;
 use serde_json::Value;
 
 use super::config::{AUTO_TIDY, Settings, TIDY};
-use super::stored::{self, CERTS, StoredCertificate};
-use crate::KIND;
+use super::stored::{self, CERTS, NOTICED, StoredCertificate};
 use crate::authority::Authority;
+use crate::{KIND, rows};
 
 const NAME: &str = "expired certificates";
 /// The rows of one command, after which other requests of the thread get a turn.
 const PAGE_ROWS: usize = 128;
 /// The pages of one mount in each run of the job.
 const PAGES_PER_RUN: usize = 64;
+/// The time in which a wrong clock can be corrected without a loss, unless `safety_buffer` is shorter.
+const CORRECTION_S: i64 = 72 * 3600;
 const RUNNING: &str = "Running";
 const REMOVED: &str = "cert_store_deleted_count";
 const REMOVED_REVOKED: &str = "revoked_cert_deleted_count";
@@ -67,9 +72,10 @@ struct Scan {
     request: String,
     /// The last key of an unfinished scan.
     after: Option<Vec<u8>>,
-    /// The end of the last automatic scan. The interval is monotonic, so that a clock that jumps ahead does not at once
-    /// remove the revocations of valid certificates.
-    finished: Option<(Instant, Timestamp)>,
+    /// Whether the pages so far have an expired certificate that stays.
+    keeps_expired: bool,
+    /// The end of the last automatic scan.
+    finished: Option<Timestamp>,
 }
 
 /// Continues the removal of expired certificates in each mount where it is due.
@@ -162,7 +168,7 @@ pub(super) fn status(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refu
         status.0.entry(name).or_insert(Value::Null);
     }
     let finished = scans(&context.worker.app).get(&mount).and_then(|scan| scan.finished);
-    status.set("last_auto_tidy_finished", finished.map(|(_, at)| at.rfc3339()).into());
+    status.set("last_auto_tidy_finished", finished.map(Timestamp::rfc3339).into());
     status.set("internal_backend_uuid", mount.to_uuid().into());
     Ok(ApiResponse::data(&Value::Object(status.0)))
 }
@@ -181,16 +187,18 @@ async fn advance(worker: &Worker, mount: &Mount) -> Result<(), Refusal> {
         (scan.request, scan.after) = (settings.text("time_started").to_owned(), None);
     }
     let interval_s = settings.number("interval_duration").unsigned_abs();
-    if scan.after.is_some() || scan.finished.is_none_or(|(at, _)| at.elapsed().as_secs() >= interval_s) {
+    let now_s = worker.app.barrier.now().seconds();
+    if scan.after.is_some() || scan.finished.is_none_or(|at| at.seconds().abs_diff(now_s) >= interval_s) {
+        scan.keeps_expired &= scan.after.is_some();
         for _ in 0..PAGES_PER_RUN {
-            scan.after = remove_page(worker, mount, &settings, &scan).await?;
+            scan.after = remove_page(worker, mount, &settings, &mut scan).await?;
             if scan.after.is_none() {
                 break;
             }
             tokio::task::yield_now().await;
         }
         if scan.after.is_none() && scan.request.is_empty() {
-            scan.finished = Some((Instant::now(), worker.app.barrier.now()));
+            scan.finished = Some(worker.app.barrier.now());
         }
     }
     scans(&worker.app).insert(mount.id, scan);
@@ -202,23 +210,38 @@ async fn remove_page(
     worker: &Worker,
     mount: &Mount,
     settings: &Settings,
-    scan: &Scan,
+    scan: &mut Scan,
 ) -> Result<Option<Vec<u8>>, Refusal> {
     let (keys, now_s) = (worker.app.barrier.keyring()?, worker.app.barrier.now().seconds());
     let folder = keys.names().folder(mount.id, CERTS.as_bytes());
     let page =
         worker.reader().children(Table::Entries, &folder.0, scan.after.as_deref(), PAGE_ROWS).map_err(storage)?;
-    let (ended_before_s, mut serials) = (now_s.saturating_sub(settings.number("safety_buffer")), Vec::new());
+    let noticed = rows::find::<i64>(worker, mount.id, NOTICED)?;
+    let wait_s = settings.number("safety_buffer").min(CORRECTION_S);
+    let trusted_s = match Timestamp::parse_rfc3339(&scan.request) {
+        Some(requested) => requested.seconds(),
+        None => noticed.filter(|at| now_s - *at >= wait_s).unwrap_or(i64::MIN),
+    };
+    let limit_s = |buffer: &str| now_s.saturating_sub(settings.number(buffer)).min(trusted_s);
+    let (ended_before_s, mut serials) = (limit_s("safety_buffer"), Vec::new());
     for row in &page {
         let found = StoredCertificate::decode(open(&keys, Table::Entries, row)?.body.expose())?;
         let operation = if found.revoked.is_some() { "tidy_revoked_certs" } else { "tidy_cert_store" };
         if found.not_after_s <= ended_before_s && settings.is_on(operation) {
             serials.push(stored::serial_in_key(&keys, folder, &row.key)?);
+        } else if found.not_after_s <= now_s {
+            scan.keeps_expired = true;
         }
     }
     let next = page.into_iter().nth(PAGE_ROWS - 1).map(|last| last.key);
     let (is_requested, removes_issuers) = (!scan.request.is_empty(), settings.is_on("tidy_expired_issuers"));
-    if serials.is_empty() && (next.is_some() || !(is_requested || removes_issuers)) {
+    let is_waiting = noticed.is_some_and(|at| (0..wait_s).contains(&(now_s - at)));
+    let notice = if is_waiting || is_requested || next.is_some() {
+        noticed
+    } else {
+        (scan.keeps_expired || removes_issuers).then_some(now_s)
+    };
+    if serials.is_empty() && notice == noticed && (next.is_some() || !(is_requested || removes_issuers)) {
         return Ok(next);
     }
     let decide = |draft: &mut Draft<'_>| {
@@ -229,7 +252,16 @@ async fn remove_page(
         }
         let (removed, revoked) = stored::remove_certificates(draft, mount.id, &serials)?;
         if next.is_none() && removes_issuers {
-            remove_issuers(draft, mount.id, now_s.saturating_sub(settings.number("issuer_safety_buffer")))?;
+            remove_issuers(draft, mount.id, limit_s("issuer_safety_buffer"))?;
+        }
+        if notice != noticed {
+            // Without this row, a full tenant or disk would never get its space back.
+            draft.mark_urgent();
+            draft.allow(Allowance::Unlimited);
+            match notice {
+                Some(at) => rows::put(draft, mount.id, NOTICED, &at)?,
+                None => rows::remove(draft, mount.id, NOTICED)?,
+            }
         }
         if is_requested {
             status.set(REMOVED, (status.number(REMOVED) + removed).into());
