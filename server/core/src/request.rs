@@ -252,9 +252,7 @@ impl Head {
             return Err(Refusal::MalformedSilent.into());
         }
         let (list, scan) = (list && !is_status(below), scan && !is_status(below));
-        let is_verbatim =
-            || VERBATIM_BELOW.iter().any(|at| raw.starts_with(at)) || (*method == Method::GET && is_ocsp_request(raw));
-        if let Some(clean) = canonical_path(raw).filter(|_| !is_verbatim()) {
+        if let Some(clean) = canonical_path(raw).filter(|_| !VERBATIM_BELOW.iter().any(|at| raw.starts_with(at))) {
             return Err(redirect(clean));
         }
         let mut head = false;
@@ -606,13 +604,6 @@ fn has_optional_slash(path: &str) -> bool {
 /// Returns whether this is a node status path, where `GET` is a read even if the query asks for a list.
 fn is_status(path: &str) -> bool {
     matches!(path, "sys/health" | "sys/seal-status" | "sys/leader")
-}
-
-/// Returns whether a path ends in an OCSP request. Many clients do not escape its base64, which may contain `//`.
-fn is_ocsp_request(raw: &str) -> bool {
-    let is_base64 = |text: &str| text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+/=%".contains(&byte));
-    raw.split_once("/ocsp/M")
-        .is_some_and(|(mount, rest)| rest.len() >= 80 && is_base64(rest) && canonical_path(mount).is_none())
 }
 
 /// Returns the canonical form of a path that has empty, `.` or `..` segments, or is a folder without its slash; `None`

@@ -561,6 +561,18 @@ fn head_too_large() -> Response<Body> {
     response
 }
 
+/// Escapes the slashes in a request to a mount's OCSP responder. Many clients do not, and base64 may contain `//`.
+fn escape_ocsp_request(worker: &Worker, path: &str) -> Option<Uri> {
+    let tables = worker.tables().ok()?;
+    let (mount, below) = tables.mounts.resolve(path.strip_prefix("/v1/")?)?;
+    let encoded = below.strip_prefix("ocsp/")?.trim_start_matches('/').replace('/', "%2F");
+    let engine = Registry::of(&worker.app).engine(&mount.kind)?;
+    if !engine.families().any(|(endpoint, _)| endpoint.is_published && endpoint.pattern == "ocsp/**") {
+        return None;
+    }
+    format!("/v1/{}ocsp/{encoded}", mount.path).parse().ok()
+}
+
 /// Parses the method and target.
 type ReadHead = fn(&Method, &Uri) -> Result<Head, EarlyResponse>;
 
@@ -604,7 +616,14 @@ async fn read(
             Err(_) => return Err(Refusal::malformed("the body took too long to arrive").into()),
         }
     };
-    let head = head(&parts.method, &parts.uri)?.with_strings_max(limits.body_strings_max);
+    let mut parsed = head(&parts.method, &parts.uri);
+    if matches!(parsed, Err(EarlyResponse::Redirect(_)))
+        && parts.method == Method::GET
+        && let Some(escaped) = escape_ocsp_request(worker, parts.uri.path())
+    {
+        parsed = head(&parts.method, &escaped);
+    }
+    let head = parsed?.with_strings_max(limits.body_strings_max);
     Ok(head.with_body(id, worker.app.barrier.now(), parts.headers, body, source)?.with_reservation(reservation))
 }
 

@@ -105,6 +105,16 @@ fn ocsp_by_get_accepts_unescaped_slashes_and_knows_only_its_issuers() {
 }
 
 #[test]
+fn only_an_ocsp_responder_takes_empty_segments() {
+    let server = Server::dev();
+    server.client().post("sys/mounts/pki", &json!({ "type": "pki" })).expect(204);
+    for (folder, status) in [("pki", 400), ("pki/roles", 307), ("secret", 307), ("secret/data", 307), ("sys", 307)] {
+        let target = format!("/v1/{folder}/ocsp/M{}//A", "A".repeat(80));
+        server.client().send("GET", &target, &[], None).unwrap().expect(status);
+    }
+}
+
+#[test]
 fn given_entries_are_signed_and_combined() {
     let server = Server::dev();
     let (Some(openssl), client) = (authority(&server, "ec"), &mut server.client()) else { return };
