@@ -244,7 +244,7 @@ fn requests_without_a_token_write_nothing() {
         for (method, path, status) in [("GET", "crl", 200), ("GET", "cert/01", 404), ("POST", "ocsp", 400)] {
             assert_eq!(anybody.send(method, path, json!("not an object")).await.0, status, "{path}");
         }
-        anybody.refuses("GET", "issuer/first/crl/delta/pem", json!({}), "delta CRLs").await;
+        anybody.refuses("GET", "issuer/first/crl/delta/pem", json!({}), "unsupported path: delta CRLs").await;
         anybody.refuses("GET", "unified-crl", json!({}), "unified CRLs").await;
         assert_eq!(written(), before);
     });

@@ -1,5 +1,6 @@
 //! The routes of stored certificates, revocation, CRLs, OCSP and `tidy`.
 
+use keyward_core::error::Refusal;
 use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Handler, RunsOn, Safeguard};
 use keyward_policy::Operation::{List, Read, Update};
 
@@ -197,7 +198,11 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
     },
 ];
 
-const DELTA: Endpoint = Endpoint { handler: Handler::Sync(|_, _| Err(unsupported("delta"))), ..Endpoint::PUBLISHED };
+/// `vault pki health-check` continues only after an error with the first two words.
+const NO_DELTA: &str =
+    "unsupported path: delta CRLs are not supported, and the complete CRL has every revocation at once";
+const DELTA: Endpoint =
+    Endpoint { handler: Handler::Sync(|_, _| Err(Refusal::malformed(NO_DELTA))), ..Endpoint::PUBLISHED };
 const UNIFIED: Endpoint = Endpoint {
     verbs: &[Read, Update],
     handler: Handler::Sync(|_, _| Err(unsupported("unified"))),
