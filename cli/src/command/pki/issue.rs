@@ -72,10 +72,14 @@ pub(super) fn run(session: &mut Session, client: &Client, arguments: &Issue) -> 
     let data = &response.body["data"];
     let text = |name: &str| data[name].as_str().ok_or_else(|| CliError::Unexpected(format!("it has no {name}")));
     let chain = texts(&data["ca_chain"]);
-    let root = chain.last().copied().map_or_else(|| text("issuing_ca"), Ok)?;
+    // A root that was renewed or cross-signed is in the chain several times, and the last one may have expired.
+    let mut roots: Vec<&str> = chain.iter().copied().filter(|pem| is_root(pem)).collect();
+    if roots.is_empty() {
+        roots.push(chain.last().copied().map_or_else(|| text("issuing_ca"), Ok)?);
+    }
     let mut served = vec![text("certificate")?];
     served.extend(chain.into_iter().filter(|pem| !is_root(pem)));
-    for (pending, blocks) in files.iter().zip([vec![text("private_key")?], served, vec![root]]) {
+    for (pending, blocks) in files.iter().zip([vec![text("private_key")?], served, roots]) {
         pending.write(&blocks).map_err(|error| failed(&pending.path, &error))?;
     }
     for PendingFile { path, file } in files {

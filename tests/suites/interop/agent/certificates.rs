@@ -45,11 +45,13 @@ kept the issuers …
 $ keyward write half/root/generate/internal common_name=half key_type=ec issuer_name=keyward-root not_after=2200-01-01T00:00:00Z
 $ keyward pki init -mount=half example.internal
 created the intermediate …
+$ keyward write half/root/generate/existing common_name=half key_ref=default ttl=1h
 $ keyward pki issue -mount=half a.b.example.internal -out=tls
 ```";
     let programs = keyward_tests::server::binary().parent().unwrap().display();
     let export = format!("export PATH=\"{programs}:$PATH\" KEYWARD_ADDR={} KEYWARD_TOKEN={ROOT}", server.address);
     guide::run_text("pki", steps, process.directory.path(), &export);
+    assert_eq!(process.read("tls/ca.crt").matches("BEGIN").count(), 2, "both certificates of the root");
     assert_eq!(server.client().list("pki/certs").json()["data"]["keys"].as_array().unwrap().len(), 3);
 }
 
