@@ -22,13 +22,13 @@ pub(crate) struct Test {
     user: String,
     /// Ask for the user's password and bind with it, as a mount without `binddn` may need
     #[arg(long)]
-    password: bool,
+    ask_password: bool,
 }
 
 pub(super) fn run(session: &mut Session, arguments: &Test) -> Result<(), CliError> {
     let (mount, client) = (mount_path(&arguments.mount)?, session.client()?.plain());
     let body =
-        if arguments.password { json!({ "password": input::hidden("password")?.to_string() }) } else { json!({}) };
+        if arguments.ask_password { json!({ "password": input::hidden("password")?.to_string() }) } else { json!({}) };
     let response = match client.post(&format!("auth/{mount}/test/{}", arguments.user), &body).map_err(CliError::from) {
         Err(CliError::Refused(refusal)) if refusal.status == 404 => {
             let hint = "`keyward auth list` shows the methods; for others, use `keyward authz explain`";
