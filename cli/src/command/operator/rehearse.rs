@@ -94,13 +94,12 @@ pub(crate) fn run(session: &mut Session, arguments: &Rehearse) -> Result<(), Cli
     };
 
     let duration_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
-    let line = |text: &String| printable(text).chars().take(TEXT_CHARS_MAX).collect::<String>();
     let result = json!({
         "cluster_id": cluster.map(Id::to_uuid),
         "location": line(&fetched.name),
         "entries": restored.as_ref().map_or(0, entries),
         "duration_ms": duration_ms,
-        "error": restored.as_ref().err().map(line),
+        "error": restored.as_ref().err().map(String::as_str).map(line),
     });
     let recorded = report(&client, cluster, &result);
     if let Ok(summary) = &restored {
@@ -110,6 +109,11 @@ pub(crate) fn run(session: &mut Session, arguments: &Rehearse) -> Result<(), Cli
         session.output.hint(&format!("warning: the result is not recorded for `keyward status`: {why}"));
     }
     restored.map(drop).map_err(|why| CliError::Local(format!("the rehearsal of {} failed: {why}", fetched.name)))
+}
+
+/// A text in the form that the server records.
+fn line(text: &str) -> String {
+    printable(text).replace('\n', "; ").chars().take(TEXT_CHARS_MAX).collect()
 }
 
 /// The destination of the schedule.
@@ -151,4 +155,14 @@ fn show(session: &mut Session, name: &str, summary: &Summary, seconds: f64, reco
     (document["entries"], document["seconds"], document["recorded"]) =
         (json!(entries), json!(seconds), json!(recorded));
     session.output.document(&document)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::line;
+
+    #[test]
+    fn a_failure_of_several_lines_is_reported_as_one() {
+        assert_eq!(line("the key is disabled\nuse other keys"), "the key is disabled; use other keys");
+    }
 }
