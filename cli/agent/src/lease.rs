@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use keyward_api::Envelope;
 use keyward_model::OsEntropy;
+use keyward_model::text::printable;
 use keyward_sdk::time::{Backoff, jitter, now};
 use keyward_sdk::{Client, Error};
 use serde_json::{Map, Value, json};
@@ -90,12 +91,13 @@ impl HeldLease {
     }
 
     /// Revokes the lease. The default policy allows only renewals, so without the right the lease is cut to a second.
-    pub(crate) fn revoke(&self, client: &Client) -> Result<(), Error> {
+    /// Returns the server's warning, as for credentials that outlast their lease.
+    pub(crate) fn revoke(&self, client: &Client) -> Result<Option<String>, Error> {
         match client.put("sys/leases/revoke", &json!({ "lease_id": self.id })) {
             Err(Error::Refused(refusal)) if refusal.status == 403 => {
-                self.renew(client, Duration::from_secs(1)).map(drop)
+                self.renew(client, Duration::from_secs(1)).map(|_| None)
             }
-            other => other.map(drop),
+            other => other.map(|response| response.body["warnings"][0].as_str().map(printable)),
         }
     }
 

@@ -119,11 +119,15 @@ pub fn run(
     }
     // A program that did not start uses no lease.
     if options.revoke || !matches!(exit, Ok(Exit::Code(_))) {
-        for (secret, error) in lock(&source).revoke() {
-            let cause = reporter.describe(&error);
-            reporter.report(&format!(
-                "cannot revoke the lease of `{secret}`, which ends with its TTL or its token: {cause}"
-            ));
+        for (secret, outcome) in lock(&source).revoke() {
+            let message = match outcome {
+                Ok(warning) => format!("`{secret}`: {warning}"),
+                Err(error) => {
+                    let cause = reporter.describe(&error);
+                    format!("cannot revoke the lease of `{secret}`, which ends with its TTL or its token: {cause}")
+                }
+            };
+            reporter.report(&message);
         }
     }
     exit

@@ -101,12 +101,12 @@ impl Source {
         warnings
     }
 
-    /// Revokes all leases. Returns the secrets whose lease stays, with the cause.
-    pub(super) fn revoke(&mut self) -> Vec<(String, Error)> {
+    /// Revokes all leases. Returns the secrets with a warning, and those whose lease stays.
+    pub(super) fn revoke(&mut self) -> Vec<(String, Result<String, Error>)> {
         self.is_closed = true;
         let leased = std::mem::take(&mut self.leased).into_iter().map(|(name, (_, lease))| (name, lease));
         let live = leased.chain(self.replaced.drain(..)).filter(|(_, lease)| !lease.remaining().is_zero());
-        live.filter_map(|(name, lease)| Some((name, lease.revoke(&self.client).err()?))).collect()
+        live.filter_map(|(name, lease)| Some((name, lease.revoke(&self.client).transpose()?))).collect()
     }
 }
 
