@@ -148,6 +148,21 @@ class Aws(Case):
         self.bind("job", control("create_role", OWN, "/", "job"))
         self.fails(self.log_in(assume(control("create_role", OWN, "/", "job")), "job"), "does not belong")
 
+    def test_a_renewal_finds_a_path_that_the_login_did_not_need(self):
+        token = self.token(self.log_in(self.key))
+        for start, status in ("team/", 200), ("web", 500):
+            self.bind("web", f"arn:aws:iam::{OWN}:role/{start}*")
+            self.assertEqual(self.node.call("POST", "auth/token/renew-self", token=token).status_code, status, start)
+
+    def test_a_policy_loses_no_repeated_condition(self):
+        condition = '"Condition": {"StringEquals": {"a": "1"}, "StringEquals": {"b": "2"}}, "Effect"'
+        with self.invalid("repeats a key"):
+            self.node.write(f"{self.mount}/roles/web", policy_document=POLICY.replace('"Effect"', condition))
+
+    def test_run_warns_that_revoked_credentials_still_work(self):
+        words = "run", f"-env=KEY={self.mount}/creds/web#access_key", "-revoke", "--", "true"
+        self.assertIn("end only by expiry", self.node.run(KEYWARD, *words, VAULT_TOKEN=self.node.root.token))
+
     def test_missing_types_are_refused_by_name(self):
         for path, body, name in (
             (f"{self.at}/role/x", {"auth_type": "ec2"}, "ec2"),
@@ -286,6 +301,8 @@ class Aws(Case):
         write("aws/roles/guest", credential_type="federation_token", policy_document=POLICY, default_sts_ttl="20m")
         write("aws/sts/web")
         before = write("auth/aws/login", **signed(self.key))["auth"]
+        write("auth/aws/role/team", bound_iam_principal_arn=f"arn:aws:iam::{OWN}:role/team/*")
+        by_path = write("auth/aws/login", role="team", **signed(self.key))["auth"]
         write("auth/userpass/users/ann", password="for-a-test")
         ann = write("auth/userpass/login/ann", password="for-a-test")["auth"]["entity_id"]
 
@@ -311,7 +328,8 @@ class Aws(Case):
             theirs, ours = vault.read(path)["data"], node.root.read(path)["data"]
             theirs.pop("policies", None)
             self.assertEqual({name: ours[name] for name in theirs}, theirs, path)
-        node.client(before["client_token"]).auth.token.renew_self()
+        for auth in before, by_path:
+            node.client(auth["client_token"]).auth.token.renew_self()
         self.assertEqual(node.write("auth/aws/login", **signed(self.key))["auth"]["entity_id"], before["entity_id"])
         self.assertIn(":assumed-role/web/", session_of(node.write("aws/sts/web")["data"]))
         self.assertFalse(self.token(log_in(None)))

@@ -1,5 +1,7 @@
 //! `config/sts/<account>`: the role with which a mount asks IAM about the principals of another account.
 
+use std::sync::PoisonError;
+
 use keyward_aws::{Arn, Principal};
 use keyward_core::error::Refusal;
 use keyward_core::formats;
@@ -13,6 +15,9 @@ use serde_json::{Value, json};
 use super::client::Client;
 use crate::entries::{self, Entry, Stored};
 use crate::text::{check_name, set};
+
+/// Most roles whose paths a mount remembers. At the limit it forgets all.
+const FULL_ARNS_MAX: usize = 4096;
 
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Account {
@@ -47,8 +52,13 @@ impl Entry for Account {
 }
 
 /// Looks up a user or role in its own account.
-pub(super) async fn principal(context: &Context<'_>, client: &Client, arn: &Arn<'_>) -> Result<Principal, String> {
-    let account = context.mount().and_then(|mount| entries::find::<Account>(context.worker, mount, arn.account));
+pub(super) async fn principal(
+    context: &Context<'_>,
+    mount: &Mount,
+    client: &Client,
+    arn: &Arn<'_>,
+) -> Result<Principal, String> {
+    let account = entries::find::<Account>(context.worker, mount, arn.account);
     let (connection, mut key) = (client.connection(&context.worker.app), None);
     if let Some(account) = account.map_err(|refusal| refusal.to_string())? {
         let mut parameters = vec![
@@ -62,6 +72,32 @@ pub(super) async fn principal(context: &Context<'_>, client: &Client, arn: &Arn<
         key = Some(assumed.map_err(|error| format!("cannot assume {}: {error}", account.sts_role))?.credentials);
     }
     connection.principal(arn, key.as_ref()).await.map_err(|error| error.to_string())
+}
+
+/// Returns the ARN of the principal `id` with its path, which STS omits for a role. The error may name the mount's own
+/// identity, so it is only for the log.
+pub(super) async fn full_arn(
+    context: &Context<'_>,
+    mount: &Mount,
+    client: &Client,
+    arn: &Arn<'_>,
+    id: &str,
+) -> Result<String, String> {
+    let (key, cache) =
+        ((arn.canonical(), id.to_owned()), || client.full_arns.lock().unwrap_or_else(PoisonError::into_inner));
+    if let Some(known) = cache().get(&key) {
+        return Ok(known.clone());
+    }
+    let found = principal(context, mount, client, arn).await?;
+    if found.id != id {
+        return Err("the name belongs to another principal now".into());
+    }
+    let mut cache = cache();
+    if cache.len() >= FULL_ARNS_MAX {
+        cache.clear();
+    }
+    cache.insert(key, found.arn.clone());
+    Ok(found.arn)
 }
 
 pub(super) fn import<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result<Prepared<'a>, Refusal> {

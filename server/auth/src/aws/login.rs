@@ -1,9 +1,8 @@
 //! `login`: exchanges a signed `GetCallerIdentity` for a token.
 
 use std::collections::BTreeMap;
-use std::sync::PoisonError;
 
-use keyward_aws::{Arn, Caller, SignedRequest};
+use keyward_aws::{Arn, SignedRequest};
 use keyward_core::error::Refusal;
 use keyward_core::identity::subjects::asserted::IssuerClaims;
 use keyward_core::pipeline::context::Context;
@@ -20,8 +19,6 @@ use crate::entries;
 use crate::text::{credential, quoted, string_or_empty};
 
 const OF_EC2: [Field; 3] = [Field::text("identity"), Field::text("pkcs7"), Field::text("signature")];
-/// Most roles whose paths a mount remembers. At the limit it forgets all.
-const FULL_ARNS_MAX: usize = 4096;
 
 pub(super) async fn login<'a>(context: &'a Context<'a>) -> Result<Claim<'a>, Refusal> {
     let (worker, mount) = (context.worker, context.mount()?);
@@ -42,7 +39,11 @@ pub(super) async fn login<'a>(context: &'a Context<'a>) -> Result<Claim<'a>, Ref
     entries::check_source(context, &name, &role.token)?;
     let mut full_arn = arn.session.is_none().then(|| caller.arn.clone());
     if full_arn.is_none() && role.needs_path(&arn) && !role.admits(&arn, &caller.id, None) {
-        full_arn = Some(Box::pin(look_up(context, client, &arn, &caller)).await?);
+        let found = Box::pin(accounts::full_arn(context, mount, client, &arn, &caller.id)).await;
+        full_arn = Some(found.map_err(|why| {
+            let error = format!("error looking up full ARN of entity {}", arn.canonical());
+            causes::reject(context, Refusal::malformed(error.clone()), &format!("{error}: {why}"))
+        })?);
     }
     if !role.admits(&arn, &caller.id, full_arn.as_deref()) {
         return Err(refuse(context, &format!("IAM Principal {:?} does not belong to the role {name:?}", caller.arn)));
@@ -66,7 +67,7 @@ pub(super) async fn login<'a>(context: &'a Context<'a>) -> Result<Claim<'a>, Ref
     let asserted = Some(IssuerClaims { metadata: metadata.clone(), groups: Vec::new() });
     metadata
         .extend(principal.into_iter().chain([("role", name.as_str()), ("role_id", role.role_id.as_str())]).map(member));
-    metadata.extend(full_arn.filter(|full| *full != canonical).map(|full| ("full_arn".to_owned(), full)));
+    metadata.extend(full_arn.map(|full| ("full_arn".to_owned(), full)));
     let session = arn.session.map(|session| format!("/{session}")).unwrap_or_default();
     let who = LoginIdentity {
         alias: alias.clone(),
@@ -106,30 +107,6 @@ fn signed_request(context: &Context<'_>, client: &Client) -> Result<SignedReques
     SignedRequest::parse(&method, url.expose(), body.expose(), headers.expose(), &client.allowed_headers)
         .and_then(|signed| signed.check(&client.server_id, context.worker.app.barrier.now()).map(|()| signed))
         .map_err(|why| refuse(context, &why))
-}
-
-/// Returns the ARN of the caller's role with its path, which STS omits.
-async fn look_up(context: &Context<'_>, client: &Client, arn: &Arn<'_>, caller: &Caller) -> Result<String, Refusal> {
-    let (key, cache) =
-        ((arn.canonical(), caller.id.clone()), || client.full_arns.lock().unwrap_or_else(PoisonError::into_inner));
-    if let Some(known) = cache().get(&key) {
-        return Ok(known.clone());
-    }
-    // The cause may name the mount's own identity, so only the log has it.
-    let failed = |why: &str| {
-        let error = format!("error looking up full ARN of entity {}", key.0);
-        causes::reject(context, Refusal::malformed(error.clone()), &format!("{error}: {why}"))
-    };
-    let found = accounts::principal(context, client, arn).await.map_err(|why| failed(&why))?;
-    if found.id != caller.id {
-        return Err(failed("the name belongs to another role now"));
-    }
-    let mut cache = cache();
-    if cache.len() >= FULL_ARNS_MAX {
-        cache.clear();
-    }
-    cache.insert(key, found.arn.clone());
-    Ok(found.arn)
 }
 
 /// As in Vault, the caller learns the cause.

@@ -26,6 +26,7 @@ use crate::text::{quoted, reject_misspelt, set, string_or_empty, unsupported};
 const ARNS: &str = "bound_iam_principal_arn";
 const IDS: &str = "bound_iam_principal_id";
 const RESOLVE: &str = "resolve_aws_unique_ids";
+const NOT_BOUND: &str = "failed to renew entry: role no longer bound to ARN";
 /// Most ARNs of a role. A write asks IAM for each.
 const ARNS_MAX: usize = 256;
 /// The restrictions that need EC2's API.
@@ -79,10 +80,12 @@ impl Role {
         self.arns.iter().any(|bound| bound.ends_with('*') && bound.starts_with(&folder))
     }
 
-    fn admits_holder(&self, token: &Token) -> bool {
-        let meta = |key: &str| token.meta.as_ref().and_then(|meta| meta.get(key)).map(String::as_str);
-        let (full_arn, id) = (meta("full_arn").or(meta("canonical_arn")), meta("client_user_id").unwrap_or_default());
-        full_arn.and_then(Arn::parse).is_some_and(|arn| self.admits(&arn, id, full_arn))
+    /// Whether the principal of a token may still log in; `None` if that depends on a path that the token lacks.
+    fn admits_holder(&self, token: &Token) -> Option<bool> {
+        let Some((arn, id)) = holder(token) else { return Some(false) };
+        let full_arn = meta(token, "full_arn");
+        let admits = self.admits(&arn, id, full_arn);
+        (admits || full_arn.is_some() || !self.needs_path(&arn)).then_some(admits)
     }
 
     fn warning(&self, bound: &str) -> Option<String> {
@@ -107,7 +110,8 @@ impl Role {
     }
 
     async fn resolve(&mut self, context: &Context<'_>) -> Result<(), Refusal> {
-        let stored = client::find(context.worker, context.mount()?)?;
+        let mount = context.mount()?;
+        let stored = client::find(context.worker, mount)?;
         let client = Client::or_default(stored.as_deref(), &context.worker.app);
         self.ids.clear();
         for bound in self.arns.iter().filter(|bound| !bound.ends_with('*')) {
@@ -115,7 +119,7 @@ impl Role {
                 Refusal::malformed(format!("unable to resolve ARN {} to internal ID: {why}", quoted(bound)))
             };
             let arn = Arn::parse(bound).ok_or_else(|| failed("it is not the ARN of an IAM user or role"))?;
-            let found = Box::pin(accounts::principal(context, client, &arn)).await.map_err(|why| {
+            let found = Box::pin(accounts::principal(context, mount, client, &arn)).await.map_err(|why| {
                 failed(&format!(
                     "{why}; the mount needs iam:GetRole and iam:GetUser in that account (for another than its own, \
                      write config/sts/{}), or the role needs {RESOLVE}=false",
@@ -134,7 +138,7 @@ impl TokenRole for Role {
     }
 
     fn obstacle(&self, _: &Worker, _: &Mount, token: &Token) -> Result<Option<&'static str>, Refusal> {
-        Ok((!self.admits_holder(token)).then_some("their role no longer admits their IAM principal"))
+        Ok((self.admits_holder(token) == Some(false)).then_some("their role no longer admits their IAM principal"))
     }
 
     fn token(&self) -> &Settings {
@@ -227,10 +231,34 @@ pub(super) async fn write(context: &Context<'_>, name: &str) -> Result<ApiRespon
     context.write_with_response(decide, render).await
 }
 
+fn meta<'a>(token: &'a Token, key: &str) -> Option<&'a str> {
+    token.meta.as_ref()?.get(key).map(String::as_str)
+}
+
+/// The principal of a token, and its unique id.
+fn holder(token: &Token) -> Option<(Arn<'_>, &str)> {
+    Some((Arn::parse(meta(token, "canonical_arn")?)?, meta(token, "client_user_id").unwrap_or_default()))
+}
+
+/// Decides the renewals that [`renew`] cannot, by asking IAM. A token lacks the path if it is from Vault, or if its role
+/// needed none at the login.
+pub(super) async fn check_path(context: &Context<'_>, mount: &Mount, token: &Token) -> Result<(), Refusal> {
+    let role = entries::find::<Role>(context.worker, mount, meta(token, "role").unwrap_or_default())?;
+    let undecided = role.filter(|role| role.admits_holder(token).is_none());
+    let Some((role, (arn, id))) = undecided.zip(holder(token)) else { return Ok(()) };
+    let stored = client::find(context.worker, mount)?;
+    let client = Client::or_default(stored.as_deref(), &context.worker.app);
+    let full_arn = Box::pin(accounts::full_arn(context, mount, client, &arn, id)).await.map_err(|cause| {
+        tracing::warn!(mount = %mount.path, %cause, "renewal rejected");
+        Refusal::MalformedAs500("failed to renew entry: error looking up full ARN of entity".into())
+    })?;
+    if role.admits(&arn, id, Some(full_arn.as_str())) { Ok(()) } else { Err(Refusal::MalformedAs500(NOT_BOUND.into())) }
+}
+
 pub(super) fn renew(draft: &mut Draft<'_>, mount: &Mount, token: &Token, _: &Context<'_>) -> Result<Settings, Refusal> {
     let role: Role = entries::role_of(draft, mount, token, "role")?;
-    if !role.admits_holder(token) {
-        return Err(Refusal::MalformedAs500("failed to renew entry: role no longer bound to ARN".into()));
+    if role.admits_holder(token) == Some(false) {
+        return Err(Refusal::MalformedAs500(NOT_BOUND.into()));
     }
     Ok(role.token.with_policies_of(token))
 }

@@ -9,6 +9,7 @@ use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::import::{Importer, Prepared, state_of, unknown_format};
 use keyward_core::pipeline::login::is_valid_name;
 use keyward_core::pipeline::login::parsed::Parsed;
+use keyward_core::request::is_strict_object;
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::Mount;
 use keyward_dynamic::rows::{self, Row};
@@ -136,6 +137,10 @@ impl Role {
         if !self.policy_document.is_empty() {
             let document: Map<String, Value> = serde_json::from_str(&self.policy_document)
                 .map_err(|error| Refusal::malformed(format!("cannot parse policy document: {error}")))?;
+            // The parser keeps only the last of two conditions with the same operator, which would widen the policy.
+            if !is_strict_object(self.policy_document.as_bytes()) {
+                return Err(Refusal::malformed("cannot parse policy document: it repeats a key, or exceeds a limit"));
+            }
             self.policy_document = Value::Object(document).to_string();
         }
         self.fault()
