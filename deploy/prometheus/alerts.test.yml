@@ -617,8 +617,26 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'keyward_audit_checkpoint_refused{job="keyward", instance="node1"}', values: 0x10 1x10}
+      - {series: 'keyward_audit_tree_failing{job="keyward", instance="node1"}', values: 0x10 1x10}
       - {series: 'keyward_audit_verify_exit_code{job="keyward", instance="node1"}', values: 0x10 1x10}
     alert_rule_test:
+      - {alertname: KeywardAuditCheckpointRefused, eval_time: 10m, exp_alerts: []}
+      - alertname: KeywardAuditCheckpointRefused
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {job: keyward, instance: node1, severity: critical}
+            exp_annotations:
+              summary: node1 has refused an audit checkpoint or had one refused, so a log was rewritten or rolled back
+              runbook: docs/operate/incidents.md#audit-proofs-fail
+      - {alertname: KeywardAuditTreeFailing, eval_time: 15m, exp_alerts: []}
+      - alertname: KeywardAuditTreeFailing
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {job: keyward, instance: node1, severity: warning}
+            exp_annotations:
+              summary: node1 cannot extend its audit tree, or cannot cosign
+              runbook: docs/operate/incidents.md#audit-proofs-fail
       - {alertname: KeywardAuditChainBroken, eval_time: 10m, exp_alerts: []}
       - alertname: KeywardAuditChainBroken
         eval_time: 20m

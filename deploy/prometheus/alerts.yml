@@ -492,6 +492,21 @@ groups:
           summary: "{{ $labels.instance }} rejects requests because of its audit sinks"
           runbook: docs/operate/incidents.md#an-audit-sink-is-down
 
+      - alert: KeywardAuditCheckpointRefused
+        expr: keyward_audit_checkpoint_refused == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has refused an audit checkpoint or had one refused, so a log was rewritten or rolled back"
+          runbook: docs/operate/incidents.md#audit-proofs-fail
+
+      - alert: KeywardAuditTreeFailing
+        expr: keyward_audit_tree_failing == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot extend its audit tree, or cannot cosign"
+          runbook: docs/operate/incidents.md#audit-proofs-fail
+
       - alert: KeywardAuditChainBroken
         expr: keyward_audit_verify_exit_code == 1
         labels: {severity: critical}

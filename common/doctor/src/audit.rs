@@ -1,4 +1,4 @@
-//! Checks of a node's audit sinks, of its retention and of its export of traces, from its metrics.
+//! Checks of a node's audit sinks and trees, of its retention and of its export of traces, from its metrics.
 
 use crate::node::LOG;
 use crate::report::{Check, Report};
@@ -16,6 +16,7 @@ pub(crate) fn check(node: &Node, report: &mut Report) {
         delivery(node, sink, up > 0, report);
     }
     retention(node, report);
+    trees(node, report);
     traces(node, report);
 }
 
@@ -92,6 +93,19 @@ fn retention(node: &Node, report: &mut Report) {
     };
     let why = "the files take more space than [audit] allows";
     report.warn(Check::Audit, what, why, &fix).on(node.name.as_deref()).see("docs/guides/audit.md#remove-old-records");
+}
+
+fn trees(node: &Node, report: &mut Report) {
+    let (name, page) = (node.name.as_deref(), "docs/operate/incidents.md#audit-proofs-fail");
+    let fix = "keyward audit checkpoint -out=checkpoints    # names the stream and the cause, as does the log";
+    if node.metric("audit_checkpoint_refused") == Some(1.0) {
+        let what = "the node has refused an audit checkpoint in the last hour, or had one refused";
+        report.fail(Check::Audit, what, "a member's audit log was rewritten or rolled back", fix).on(name).see(page);
+    }
+    if node.metric("audit_tree_failing") == Some(1.0) {
+        let what = "the node cannot extend its audit tree, or cannot cosign";
+        report.warn(Check::Audit, what, "new records lack proofs or cosignatures", fix).on(name).see(page);
+    }
 }
 
 fn traces(node: &Node, report: &mut Report) {

@@ -159,6 +159,7 @@ fn text(worker: &Worker, cluster: Option<&ClusterHealth>) -> Result<String, Refu
     collector.cluster_health(cluster);
     collector.sinks(app, &totals);
     collector.retention(app);
+    collector.audit_trees(app);
     collector.log(&status);
     collector.raft(app, &status, &totals);
     collector.disk(app);

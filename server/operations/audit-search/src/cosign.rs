@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use keyward_api::audit::Proofs;
 use keyward_audit::Journal;
-use keyward_audit::tlog::{Note, TreeId, TrustedKey, WitnessResponse};
+use keyward_audit::tlog::{Note, Progress, TreeId, TrustedKey, WitnessResponse};
 use keyward_core::runtime::app::App;
 use keyward_core::runtime::job::{Job, Stop};
 use keyward_core::runtime::node_call::NodeCall;
@@ -19,6 +19,7 @@ use keyward_core::runtime::worker::Worker;
 use keyward_peers::rows;
 use tokio::sync::Mutex;
 
+use crate::health::TreeHealth;
 use crate::members::{self, Cause};
 
 /// Time between two looks at the stream.
@@ -66,6 +67,15 @@ pub(crate) async fn with_journal<T: Send + 'static>(
     tokio::task::spawn_blocking(move || work(&journal)).await.map_err(io::Error::other)?
 }
 
+/// Adds a limited number of new records to the trees.
+pub(crate) async fn update(worker: &Worker) -> io::Result<Progress> {
+    let progress = with_journal(worker, |journal| Ok(journal.trees().update())).await?;
+    if !progress.errors.is_empty() {
+        TreeHealth::note_failure(&worker.app);
+    }
+    Ok(progress)
+}
+
 /// Returns the head of a tree with the cosignatures that are available. Adds their keys to `out`, and the members
 /// that gave none.
 pub(crate) async fn checkpoint(worker: &Worker, tree: &TreeId, out: &mut Proofs) -> io::Result<Note> {
@@ -93,6 +103,7 @@ pub(crate) async fn checkpoint(worker: &Worker, tree: &TreeId, out: &mut Proofs)
                 }
             }
             Ok(WitnessResponse::Refused(why)) => {
+                TreeHealth::note_refusal(app);
                 out.refusals.push(format!("node `{}` refuses the checkpoint of {}: {why}", row.name, tree.stream));
             }
             Ok(WitnessResponse::Conflict(_)) => out.absent_witnesses.push(absent(Cause::Busy.phrase())),
@@ -116,6 +127,7 @@ async fn ask(worker: &Worker, member: u64, note: &Note) -> Result<WitnessRespons
     for _ in 0..3 {
         let signed = note.clone();
         let request = with_journal(worker, move |journal| journal.trees().consistency(old, &signed)).await;
+        let request = request.inspect_err(|_| TreeHealth::note_failure(&worker.app));
         let request = (worker.app.journal().public_key(), request.map_err(|error| error.to_string())?.to_string());
         let response: Result<WitnessResponse, Cause> = members::ask(worker, member, &COSIGN, &request).await;
         match response.map_err(Cause::phrase)? {
@@ -136,9 +148,13 @@ async fn answer(worker: &Worker, peer: u64, body: Bytes) -> Result<WitnessRespon
     let response = with_journal(worker, move |journal| journal.witness().cosign(&node, public, &request, now)).await;
     match &response {
         Ok(WitnessResponse::Refused(reason)) => {
+            TreeHealth::note_refusal(&worker.app);
             tracing::error!(node = %row.name, %reason, "a node's audit checkpoint was refused: compare its files");
         }
-        Err(error) => tracing::warn!(error = %error, "an audit checkpoint could not be cosigned"),
+        Err(error) => {
+            TreeHealth::note_failure(&worker.app);
+            tracing::warn!(error = %error, "an audit checkpoint could not be cosigned");
+        }
         Ok(_) => {}
     }
     response.map_err(|_| Cause::Unreadable)
@@ -154,7 +170,10 @@ async fn run(worker: Rc<Worker>, mut stop: Stop) {
                 continue;
             }
             updated = head;
-            let problems = round(&worker, cosigns).await.unwrap_or_else(|error| vec![error.to_string()]);
+            let problems = round(&worker, cosigns).await.unwrap_or_else(|error| {
+                TreeHealth::note_failure(&worker.app);
+                vec![error.to_string()]
+            });
             if cosigns && problems != logged {
                 problems.iter().for_each(|error| tracing::warn!(%error, "audit records cannot be proved"));
                 logged = problems;
@@ -170,7 +189,7 @@ async fn run(worker: Rc<Worker>, mut stop: Stop) {
 /// Returns the problems.
 async fn round(worker: &Worker, cosigns: bool) -> io::Result<Vec<String>> {
     let errors = loop {
-        let progress = with_journal(worker, |journal| Ok(journal.trees().update())).await?;
+        let progress = update(worker).await?;
         if !progress.is_behind {
             break progress.errors;
         }

@@ -9,6 +9,7 @@
 //! | `merge` | one page from the answers of all members |
 //! | `chain` | `sys/audit-chain` |
 //! | `proofs`, `cosign` | `sys/audit-proofs` and `sys/audit-checkpoints`; the signatures of other members |
+//! | `health` | refusals and failures, for the metrics |
 //! | `members` | calls to the members, and the limit of work on each |
 
 mod chain;
@@ -16,6 +17,7 @@ mod cosign;
 mod cursor;
 mod filter;
 mod fuzz;
+mod health;
 mod input;
 mod members;
 mod merge;
@@ -31,6 +33,7 @@ use keyward_model::event::EventKind;
 pub use self::chain::CHAIN;
 pub use self::cosign::{COSIGN, JOB};
 pub use self::fuzz::fuzz_parsers;
+pub use self::health::TreeHealth;
 pub use self::proofs::PROVE;
 pub use self::search::SEARCH;
 

@@ -28,6 +28,8 @@ use crate::members::{self, Cause};
 
 /// The time after which a member opens no further file for one request.
 const FIND_TIME_MAX: Duration = Duration::from_secs(3);
+/// The time after which a request no longer waits for the trees to catch up.
+const UPDATE_TIME_MAX: Duration = Duration::from_secs(3);
 /// Time for a member to find the records and to ask its witnesses.
 const PROOF_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -135,11 +137,19 @@ async fn answer(worker: &Worker, query: &Query) -> Proofs {
     out
 }
 
+/// Fails while a tree is incomplete, since witnesses would take a partly rebuilt one for a shortened log.
 async fn update(worker: &Worker, out: &mut Proofs) -> io::Result<()> {
-    let progress = with_journal(worker, |journal| Ok(journal.trees().update())).await?;
-    out.failures.extend(progress.errors);
-    out.failures.extend(progress.is_behind.then(|| "its tree is still being built: try again later".to_owned()));
-    Ok(())
+    let started = Instant::now();
+    loop {
+        let progress = cosign::update(worker).await?;
+        if !progress.is_behind {
+            out.failures.extend(progress.errors);
+            return Ok(());
+        }
+        if started.elapsed() >= UPDATE_TIME_MAX {
+            return Err(io::Error::other("its tree is still being built: try again later"));
+        }
+    }
 }
 
 async fn own_checkpoints(worker: &Worker, query: &Query, out: &mut Proofs) -> io::Result<()> {

@@ -91,6 +91,7 @@ impl Retention {
         let removed = if *remover.limits == config::Retention::default() { Ok(()) } else { remover.run() };
         let obstacle = match removed {
             Ok(()) => compressor.failure().map(Obstacle::Failed),
+            Err(RemoveError::Unacknowledged) if *is_tree_behind => None,
             Err(RemoveError::Unacknowledged) => Some(Obstacle::Sink),
             Err(RemoveError::Journal(JournalError::Fatal(error))) => {
                 return app.fail(&format!("the audit journal could not be flushed: {error}"));

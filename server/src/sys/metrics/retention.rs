@@ -1,5 +1,6 @@
-//! Metrics of the retention of this node's audit files.
+//! Metrics of the retention and the Merkle trees of this node's audit files.
 
+use keyward_audit_search::TreeHealth;
 use keyward_core::runtime::app::App;
 use keyward_sinks::retention::{Obstacle, Retention};
 
@@ -13,5 +14,11 @@ impl Collector {
         self.counter("audit_retention_removed", "Audit files that retention removed", retention.removed());
         self.gauge("audit_retention_waiting", "Whether a sink lacks a file that is due", u64::from(waits));
         self.gauge("audit_retention_failing", "Whether an error keeps a file that is due", u64::from(fails));
+    }
+
+    pub(super) fn audit_trees(&mut self, app: &App) {
+        let (refused, fails) = (u64::from(TreeHealth::has_refusal(app)), u64::from(TreeHealth::is_failing(app)));
+        self.gauge("audit_checkpoint_refused", "Whether a checkpoint was refused in the last hour", refused);
+        self.gauge("audit_tree_failing", "Whether an error prevents proofs or cosignatures", fails);
     }
 }
