@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::Path;
 use std::process::Command;
+use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -11,6 +12,8 @@ use keyward_tests::cluster::Cluster;
 use keyward_tests::server::{Server, binary};
 use keyward_tests::{prerequisite, suite};
 use serde_json::{Value, json};
+
+const WAIT_MAX: Duration = Duration::from_secs(120);
 
 /// Runs the command line in `dir`. Returns the exit code, standard output and standard error.
 fn run(dir: &Path, (address, token): (&str, &str), line: &str) -> (i32, String, String) {
@@ -32,6 +35,22 @@ fn new_record(client: &mut Client) -> Option<String> {
     client.get("cubbyhole/missing");
     let page = client.post("sys/audit-search", &json!({ "actions": ["read"], "limit": 1 })).json();
     page["data"]["records"][0]["record"]["id"].as_str().map(str::to_owned)
+}
+
+fn has_metric(client: &mut Client, line: &str) -> Option<()> {
+    let token = client.token().to_owned();
+    let text = client.send("GET", "/metrics", &[("X-Vault-Token", &token)], None).ok()?.text();
+    text.lines().any(|found| found == line).then_some(())
+}
+
+/// Opens an incident, and returns its id once the search for changes has ended.
+fn open_incident(client: &mut Client, body: &Value) -> String {
+    let opened = client.post("sys/incidents", body).expect(200).json();
+    let id = opened["data"]["summary"]["id"].as_str().unwrap().to_owned();
+    suite::wait_for("an incident without gaps", WAIT_MAX, || {
+        client.get(&format!("sys/incidents/{id}")).expect(200).json()["data"]["gaps"][0].is_null().then_some(())
+    });
+    id
 }
 
 /// Returns copies of a proof, each with one line changed.
@@ -90,6 +109,12 @@ fn cosigned_proofs_pass_an_outside_verifier_and_altered_ones_fail() {
     cluster.restart(2);
     let refusal = || Some(cli("audit checkpoint")).filter(|(_, _, err)| err.contains("does not extend"));
     expect(1, cluster.wait("a refusal", refusal).0);
+    for node in [0, 2] {
+        cluster.wait("the refusal in the metrics of the signer and the witness", || {
+            cli("audit keys");
+            has_metric(&mut cluster.client(node), "keyward_audit_checkpoint_refused 1")
+        });
+    }
     drop(cluster);
 
     assert!(expect(0, cli("audit verify -keys=keys -witnesses=2 first")).contains(&id));
@@ -143,8 +168,7 @@ fn an_incident_report_has_proofs_but_no_value_and_no_markup_from_names() {
         login["auth"]["client_token"].as_str().unwrap().to_owned()
     });
     root.with_token(&alice).get(path).expect(200);
-    let opened = root.post("sys/incidents", &json!({ "principal": "alice", "reason": "<script>" })).expect(200).json();
-    let id = opened["data"]["summary"]["id"].as_str().unwrap();
+    let id = open_incident(&mut root, &json!({ "principal": "alice", "reason": "<script>" }));
     root.post(path, &json!({ "data": { "key": "fresh-value" } })).expect(200);
 
     let cli = |line: &str| run(dir, (&server.address, root.token()), line);
@@ -161,4 +185,56 @@ fn an_incident_report_has_proofs_but_no_value_and_no_markup_from_names() {
 
     expect(4, run(dir, (&server.address, &bob), &format!("incident report -out=partial {id}")));
     assert!(fs::read_to_string(dir.join("partial/report.html")).unwrap().contains("could not be searched"));
+}
+
+#[test]
+fn a_report_covers_many_tokens_despite_a_rate_limit_and_fails_for_hidden_secrets() {
+    let (server, folder) = (Server::dev(), tempfile::tempdir().unwrap());
+    let (dir, mut root) = (folder.path(), server.client());
+    root.post("secret/data/app", &json!({ "data": { "key": "value" } })).expect(200);
+    let [ci, auditor] = [
+        ("ci", r#"path "auth/token/create" { capabilities = ["update"] } path "secret/*" { capabilities = ["read"] }"#),
+        (
+            "auditor",
+            r#"path "sys/incidents/*" { capabilities = ["read", "sudo"] }
+            path "sys/audit-*" { capabilities = ["update"] } path "audit/resolve" { capabilities = ["update"] }"#,
+        ),
+    ]
+    .map(|(name, policy)| {
+        root.put(&format!("sys/policies/acl/{name}"), &json!({ "policy": policy })).expect(204);
+        root.post("auth/token/create", &json!({ "policies": [name], "display_name": name })).expect(200).json()
+    });
+    let token = |response: &Value| response["auth"]["client_token"].as_str().unwrap().to_owned();
+    for _ in 0..40 {
+        let child = root.with_token(&token(&ci)).post("auth/token/create", &json!({})).expect(200).json();
+        root.with_token(&token(&child)).get("secret/data/app").expect(200);
+    }
+    let id = open_incident(&mut root, &json!({ "principal": ci["auth"]["accessor"] }));
+    let hidden = run(dir, (&server.address, &token(&auditor)), &format!("incident report -out=hidden {id}"));
+    assert!(expect(4, hidden).contains("secrets are left out"));
+
+    root.post("sys/quotas/rate-limit/all", &json!({ "rate": 15 })).expect(204);
+    let cli = |line: &str| expect(0, run(dir, (&server.address, root.token()), line));
+    cli(&format!("incident report -out=report {id}"));
+    assert_eq!(cli("audit verify -keys=report/keys.txt report/proofs").matches("SECRET_PERMIT").count(), 40);
+}
+
+#[test]
+fn a_tree_that_cannot_be_written_shows_in_the_metrics_and_catches_up() {
+    let folder = tempfile::tempdir().unwrap();
+    let (dir, data) = (folder.path(), folder.path().join("data"));
+    let server = Server::durable(&data);
+    let root = server.initialise();
+    let mut client = server.client().with_token(&root);
+    let cli = |line: &str| run(dir, (&server.address, &root), line);
+    expect(0, cli("audit keys"));
+    let obstacle = fs::read_dir(data.join("audit-tree")).unwrap().next().unwrap().unwrap().path().join("next");
+    suite::wait_for("a directory in place of the temporary file", WAIT_MAX, || fs::create_dir(&obstacle).ok());
+    let id = new_record(&mut client).unwrap();
+    suite::wait_for("the metric", WAIT_MAX, || {
+        expect(3, cli("audit keys"));
+        has_metric(&mut client, "keyward_audit_tree_failing 1")
+    });
+    fs::remove_dir(&obstacle).unwrap();
+    expect(0, cli(&format!("audit prove {id}")));
 }

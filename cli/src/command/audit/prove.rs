@@ -106,7 +106,10 @@ pub(super) fn checkpoint(session: &mut Session, arguments: &Checkpoint) -> Resul
         if path.exists() && !read(&path)?.is_ok_and(|saved| saved.note.checkpoint.root == head.root) {
             return Err(CliError::Local(format!("`{}` differs from today's checkpoint of that size", path.display())));
         }
-        save(&path, text)?;
+        // The saved copy may have the cosignature of a member that is now absent.
+        if !path.exists() || (answer.absent_witnesses.is_empty() && answer.refusals.is_empty()) {
+            save(&path, text)?;
+        }
         if witnesses == 0 {
             session.output.hint(&format!("{}: {NO_WITNESS}", head.tree.stream));
         }

@@ -85,8 +85,12 @@ pub(super) fn run(session: &mut Session, arguments: &Verify) -> Result<(), CliEr
 
 /// Shows the report and the limits of this check. Returns whether everything is intact.
 fn check(session: &mut Session, arguments: &Verify) -> Result<bool, CliError> {
-    let (documents, paths): (Vec<PathBuf>, Vec<PathBuf>) =
-        arguments.from.iter().chain(&arguments.paths).cloned().partition(|path| proofs::is_document(path));
+    let (documents, paths): (Vec<PathBuf>, Vec<PathBuf>) = arguments
+        .from
+        .iter()
+        .chain(&arguments.paths)
+        .flat_map(|path| proofs::expand(path))
+        .partition(|path| proofs::is_document(path));
     let &Verify { first, last, since, until, .. } = arguments;
     if first.zip(last).is_some_and(|(first, last)| first > last)
         || since.zip(until).is_some_and(|(since, until)| since > until)

@@ -19,7 +19,7 @@ use crate::error::CliError;
 /// Arguments of `incident report`.
 #[derive(Args, Debug)]
 #[command(
-    after_help = "Exit codes: 0 written, 4 written, but audit records or proofs are missing.\n\nExample:\n  keyward incident report -out=report inc_01JD5Y8E3M5P7R9T1V3X5Z7B9D\n  keyward audit verify -keys=report/keys.txt report/proofs/*"
+    after_help = "Exit codes: 0 written, 4 written, but with gaps.\n\nExample:\n  keyward incident report -out=report inc_01JD5Y8E3M5P7R9T1V3X5Z7B9D\n  keyward audit verify -keys=report/keys.txt report/proofs"
 )]
 pub(crate) struct Report {
     /// The directory for report.html, keys.txt and proofs/; it must be new or empty [default: ID-report]

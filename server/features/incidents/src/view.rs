@@ -19,7 +19,9 @@ use crate::{contain, secrets};
 
 /// The most versions in a response.
 const SECRETS_MAX: usize = 10_000;
-/// The most owners and audit filters in a response.
+/// The most audit filters in a response: more than `incident report` searches, so that it notices the rest.
+const FILTERS_MAX: usize = 1000;
+/// The most owners in a response.
 const NAMES_MAX: usize = 32;
 /// A reader of a secret still uses it for this many seconds after its last read.
 const IN_USE_S: i64 = 7 * 86_400;
@@ -86,7 +88,7 @@ pub(crate) async fn of(run: &Run<'_>, record: &Record) -> Result<Incident, Refus
         totals: totals(part(true)),
         changes: if sees_changes { lists.changes.clone() } else { Vec::new() },
         users,
-        audit_filters: record.principal.filters.iter().chain(&lists.filters).take(NAMES_MAX).cloned().collect(),
+        audit_filters: record.principal.filters.iter().chain(&lists.filters).take(FILTERS_MAX).cloned().collect(),
         lockouts: Vec::new(),
         gaps,
         notes: notes(record),

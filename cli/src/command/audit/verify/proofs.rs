@@ -1,7 +1,7 @@
 //! `audit verify` for proofs and checkpoints.
 
 use std::fs::File;
-use std::io::Read as _;
+use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
 use keyward_audit::tlog::{Cosignature, Document, Proof, ProofError, Record, TrustedKey};
@@ -41,6 +41,18 @@ pub(crate) fn read(path: &Path) -> Result<Result<Document, ProofError>, CliError
     done.map_err(|error| CliError::file(path, "cannot read", &error))?;
     // Mail and Git may change the ends of lines.
     Ok(Document::parse(&String::from_utf8_lossy(&bytes).trim_start_matches('\u{feff}').replace("\r\n", "\n")))
+}
+
+/// Replaces a directory that holds only proofs by its files, which may be too many for a command line.
+pub(super) fn expand(path: &Path) -> Vec<PathBuf> {
+    let files: io::Result<Vec<PathBuf>> =
+        path.read_dir().and_then(|entries| entries.map(|entry| entry.map(|entry| entry.path())).collect());
+    let mut files = files.unwrap_or_default();
+    if files.is_empty() || !files.iter().all(|file| file.extension().is_some_and(|end| end == "tlog-proof")) {
+        return vec![path.to_owned()];
+    }
+    files.sort_unstable();
+    files
 }
 
 /// Whether a path is a proof or checkpoint, by its name or its beginning. A pipe is left unread.

@@ -1,6 +1,8 @@
 //! Finds the audit records of an incident and their proofs, with the caller's rights. Each failure becomes a gap.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::thread;
+use std::time::Duration;
 
 use keyward_api::audit::{PROOF_RECORDS_MAX, Resolved};
 use keyward_api::incidents::{Incident, Kind};
@@ -14,6 +16,10 @@ use crate::error::CliError;
 
 /// References in one request.
 const REFS_MAX: usize = 64;
+/// Names and tokens of a principal that are searched. Each search reads the whole period.
+const FILTERS_MAX: usize = 256;
+/// Attempts of a request that the server's rate limit refuses, one each second.
+const ATTEMPTS_MAX: usize = 65;
 /// The records of a step are searched this many seconds around its time.
 const STEP_WINDOW_S: i64 = 120;
 /// Records that are cited for one step, which may have thousands.
@@ -52,7 +58,10 @@ pub(super) struct RecordProof {
 
 impl Evidence {
     pub(super) fn collect(session: &Session, incident: &Incident, limit: usize) -> Self {
-        let mut evidence = Self::default();
+        let mut evidence = Self { gaps: incident.gaps.iter().cloned().collect(), ..Self::default() };
+        if incident.totals.exposed > incident.secrets.len() as u64 {
+            evidence.gaps.insert("not all exposed secrets are listed: see `keyward report exposure`".to_owned());
+        }
         let result = evidence.find_references(session, incident);
         evidence.note("names could not be looked up", result);
         let result = evidence.find_records(session, incident, limit);
@@ -119,7 +128,10 @@ impl Evidence {
 
         let (since, refs) = (&incident.summary.since, self.names.keys().cloned().collect::<Vec<_>>());
         let mut queries = Vec::new();
-        for filter in &incident.audit_filters {
+        if incident.audit_filters.len() > FILTERS_MAX {
+            self.gaps.insert(format!("only the requests of {FILTERS_MAX} of its names and tokens are listed"));
+        }
+        for filter in incident.audit_filters.iter().take(FILTERS_MAX) {
             let mut query = json!({ "since": since, "skip_status": true });
             query[&filter.parameter] = json!(filter.value);
             queries.push(query);
@@ -181,7 +193,7 @@ impl Evidence {
         query["limit"] = json!(limit.clamp(1, 500));
         let (client, mut count) = (session.client()?.plain(), 0);
         loop {
-            let response = client.post("sys/audit-search", &query)?;
+            let response = retry(|| Ok(client.post("sys/audit-search", &query)?))?;
             let page = &response.body["data"];
             let records = page["records"].as_array().ok_or_else(|| CliError::Unexpected("it has no records".into()))?;
             records.iter().for_each(|hit| found(hit["record"].clone()));
@@ -217,7 +229,7 @@ impl Evidence {
                 let mut wanted = batch.to_vec();
                 // A member searches for a limited time, so ask again while that brings more.
                 while !wanted.is_empty() {
-                    let answer = prove::fetch(session, PROOFS, json!({ "records": wanted }), *stream)?;
+                    let answer = retry(|| prove::fetch(session, PROOFS, json!({ "records": wanted }), *stream))?;
                     self.keys.extend(answer.keys.iter().cloned());
                     self.gaps.extend(answer.refusals.iter().cloned());
                     let proved: Vec<_> = wanted.extract_if(.., |id| answer.proofs.contains_key(*id)).collect();
@@ -254,5 +266,17 @@ fn reference(record: &Value) -> Option<&str> {
 }
 
 fn resolve(session: &Session, body: &Value) -> Result<Resolved, CliError> {
-    Ok(session.client()?.plain().post("audit/resolve", body)?.data().unwrap_or_default())
+    retry(|| Ok(session.client()?.plain().post("audit/resolve", body)?.data().unwrap_or_default()))
+}
+
+/// Waits out a rate limit, since a large report takes thousands of requests.
+#[expect(clippy::disallowed_methods, reason = "a rate limit ends only with time")]
+fn retry<T>(request: impl Fn() -> Result<T, CliError>) -> Result<T, CliError> {
+    for _ in 1..ATTEMPTS_MAX {
+        match request() {
+            Err(CliError::Refused(refusal)) if refusal.status == 429 => thread::sleep(Duration::from_secs(1)),
+            result => return result,
+        }
+    }
+    request()
 }

@@ -19,7 +19,7 @@ struct Page<'a> {
 pub(super) fn render(incident: &Incident, evidence: &Evidence, now: Timestamp) -> String {
     let mut page = Page { out: String::new(), incident, evidence };
     page.summary(now);
-    page.list("Gaps in this report", incident.gaps.iter().chain(&evidence.gaps).collect());
+    page.list("Gaps in this report", evidence.gaps.iter().collect());
     page.timeline();
     page.secrets();
     page.items();
@@ -51,7 +51,7 @@ impl Page<'_> {
     fn summary(&mut self, now: Timestamp) {
         let (incident, summary) = (self.incident, &self.incident.summary);
         let is_secret = summary.kind == Kind::Secret;
-        let is_complete = incident.gaps.is_empty() && self.evidence.gaps.is_empty();
+        let is_complete = self.evidence.gaps.is_empty();
         let block = if summary.blocked { "blocked" } else { "not blocked" };
         let facts = [
             (if is_secret { "Secret" } else { "Principal" }, escape(&summary.target)),
@@ -175,7 +175,7 @@ impl Page<'_> {
         self.out += &format!(
             "<h2>Verify the proofs</h2>\n<p>The {} files in <code>proofs</code> each hold one audit record, in the \
              format c2sp.org/tlog-proof. {witnesses}</p>\n\
-             <p><code>keyward audit verify -keys=keys.txt -witnesses={least} proofs/*</code></p>\n\
+             <p><code>keyward audit verify -keys=keys.txt -witnesses={least} proofs</code></p>\n\
              <p>Compare <code>keys.txt</code> with keys that you got by another way. A proof shows that its record is \
              in the log, not that there are no others. Names, counts and states are the server's statements, since \
              records hold only references. This page is not signed.</p>\n",
