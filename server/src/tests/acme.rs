@@ -12,6 +12,7 @@ use keyward_wire::response::ApiResponse;
 use rcgen::{KeyPair, PKCS_ED25519, SigningKey as _};
 use serde_json::{Value, json};
 
+use crate::testing::people::{person, policy};
 use crate::testing::{count_rows, on_a_node, records, request_with, send_request, tenant};
 
 const SERVER: &str = "http://127.0.0.1/v1/";
@@ -148,5 +149,43 @@ fn a_tenant_cannot_name_an_internal_name_server() {
         let challenge = client.post(&client.challenge().await, "{}").await;
         assert_eq!(challenge["status"], "invalid", "{challenge}");
         assert!(name_server.recv(&mut [0; 512]).is_err());
+    });
+}
+
+#[test]
+fn binding_keys_and_their_accounts_are_handed_over_or_revoked() {
+    on_a_node(async |worker, _| {
+        let _name_server = enable(worker, "root").await;
+        policy(worker, "pki", r#"path "pki/*" { capabilities = ["update"] }"#).await;
+        let alice = person(worker, "alice", &["pki"], &[], false).await.token;
+        person(worker, "bob", &["pki"], &[], false).await;
+        send_request(worker, &alice, "POST", "pki/acme/new-eab", "{}").await;
+        let (_, made) = send_request(worker, &alice, "POST", "pki/acme/new-eab", "{}").await;
+        let mut client = Client { worker, key: KeyPair::generate_for(&PKCS_ED25519).unwrap(), kid: None };
+        let [protected, payload] = [
+            json!({ "alg": "HS256", "kid": made["data"]["id"], "url": format!("{SERVER}pki/acme/new-account") }),
+            json!({ "kty": "OKP", "crv": "Ed25519", "x": URL_SAFE_NO_PAD.encode(client.key.public_key_raw()) }),
+        ]
+        .map(|part| URL_SAFE_NO_PAD.encode(part.to_string()));
+        let key = URL_SAFE_NO_PAD.decode(made["data"]["key"].as_str().unwrap()).unwrap();
+        let key = aws_lc_rs::hmac::Key::new(aws_lc_rs::hmac::HMAC_SHA256, &key);
+        let mac = URL_SAFE_NO_PAD.encode(aws_lc_rs::hmac::sign(&key, format!("{protected}.{payload}").as_bytes()));
+        let body =
+            json!({ "externalAccountBinding": { "protected": protected, "payload": payload, "signature": mac } });
+        let account = client.post("pki/acme/new-account", &body.to_string()).await;
+        client.kid = Some(account["orders"].as_str().unwrap().replace("/orders", ""));
+        for (body, state, works) in [
+            (r#"{"principal":"alice","offboard":true,"successor":"bob"}"#, "handed_over", true),
+            (r#"{"principal":"bob"}"#, "ended", false),
+        ] {
+            // The second request continues the steps for which the first had no time.
+            Box::pin(send_request(worker, "root", "POST", "sys/incidents", body)).await;
+            let (_, incident) = Box::pin(send_request(worker, "root", "POST", "sys/incidents", body)).await;
+            for kind in ["acme binding key", "acme account"] {
+                let items = incident["data"]["items"].as_array().unwrap();
+                assert!(items.iter().any(|item| item["kind"] == kind && item["state"] == state), "{incident}");
+            }
+            assert_eq!(client.order(1).await["status"] == "pending", works);
+        }
     });
 }

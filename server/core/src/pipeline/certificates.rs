@@ -35,6 +35,23 @@ pub struct Certificates {
     pub unrecorded_roles: fn(&Worker, Id) -> Result<Vec<String>, Refusal>,
     /// The request that revokes one; `None` if it stays valid until its end.
     pub revocation: fn(&Certificate) -> Option<Revocation>,
+    /// Lists the valid credentials that callers made, and that get certificates without a token.
+    pub enrolments: fn(&Worker, Id) -> Result<Vec<Enrolment>, Refusal>,
+}
+
+/// A credential that gets certificates without a token.
+#[derive(Debug)]
+pub struct Enrolment {
+    /// Its kind, such as `acme account`.
+    pub noun: &'static str,
+    /// Its path below the mount.
+    pub path: String,
+    /// The parameters of the `update` that ends it; `None` if a `delete` does.
+    pub revocation: Option<Value>,
+    /// The origins of its creator, and then its own id. Its certificates inherit them.
+    pub origins: Vec<Id>,
+    /// The time at which the caller made it.
+    pub created: Timestamp,
 }
 
 /// Reads the first page of a mount, or the one after a [`Page::next`].

@@ -38,6 +38,7 @@ use keyward_policy::Operation;
 use keyward_wire::response::ApiResponse;
 use serde_json::Value;
 
+pub(crate) use self::binding::enrolments;
 use self::config::Config;
 use self::directory::Directory;
 pub(crate) use self::endpoints::ENDPOINTS;

@@ -39,6 +39,7 @@ pub(crate) const CERTIFICATES: Certificates = Certificates {
     unrecorded_roles: |_, _| Ok(Vec::new()),
     // No host asks this server about a certificate.
     revocation: |_| None,
+    enrolments: |_, _| Ok(Vec::new()),
 };
 
 pub(crate) const JOB: Job = Job {

@@ -10,7 +10,7 @@ use keyward_core::error::Refusal;
 use keyward_core::identity::origins;
 use keyward_core::identity::token::{self, Session, TokenKind};
 use keyward_core::pipeline::author::{Author, EGRESS_RULES, SCHEDULES};
-use keyward_core::pipeline::certificates::Certificates;
+use keyward_core::pipeline::certificates::{Certificates, Enrolment};
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::blocks::Block;
 use keyward_core::tables::mounts::Mount;
@@ -67,7 +67,7 @@ pub(crate) struct Inventory {
     pub(crate) hashes: BTreeSet<String>,
     /// The number of tokens that the principal created in the period.
     pub(crate) tokens_made: u64,
-    /// The secret ids and tokens that a successor could take over.
+    /// The credentials that a successor could take over.
     pub(crate) services: BTreeSet<Id>,
     pub(crate) gaps: Vec<String>,
 }
@@ -285,10 +285,26 @@ impl Scan<'_> {
         }
     }
 
+    fn enrolment(&mut self, mount: &Mount, enrolment: Enrolment) {
+        let Enrolment { noun, path, revocation, origins, created } = enrolment;
+        let path = format!("{}{path}", mount.path);
+        if self.block.covers(&origins, created) {
+            self.found.services.extend(origins.last().copied());
+            let method = if revocation.is_some() { Method::POST } else { Method::DELETE };
+            let end = End::Request(method, path.clone(), revocation.unwrap_or_default());
+            self.found.holdings.push(Holding { is_shared: true, ..Holding::new(noun, &path, end) });
+        } else if self.whole.covers(&origins, created) {
+            self.found.holdings.push(Holding::new(noun, &path, End::Spared));
+        }
+    }
+
     async fn certificates(&mut self, mount: &Mount) -> Result<(), Refusal> {
         let (worker, Some(declared)) = (self.worker, Certificates::of(mount)) else { return Ok(()) };
         if !(declared.unrecorded_roles)(worker, mount.id)?.is_empty() {
             self.found.gaps.push(format!("some roles of `{}` do not store their certificates", mount.path));
+        }
+        for enrolment in (declared.enrolments)(worker, mount.id)? {
+            self.enrolment(mount, enrolment);
         }
         // Validity is backdated, so after a lift only the certificates that were found before count.
         let known: HashSet<&str> = self.record.lists.items.iter().map(|item| item.name.as_str()).collect();

@@ -42,6 +42,9 @@ pub(super) struct Account {
     pub(super) kept_until_s: i64,
     /// The id of its binding key, and when that was created.
     pub(super) binding: Option<(String, i64)>,
+    /// The origins of its binding key.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) origins: Vec<Id>,
     /// Whether it has a binding, or has had a certificate.
     pub(super) is_proven: bool,
     pub(super) usage: Ledger,
@@ -80,7 +83,7 @@ impl Account {
     }
 
     pub(super) fn requester(&self) -> Requester {
-        Requester::named(&format!("acme account {}", self.id))
+        Requester { origins: self.origins.clone(), ..Requester::named(&format!("acme account {}", self.id)) }
     }
 
     fn admitted(self, directory: &Directory<'_>) -> Outcome<Self> {
@@ -145,7 +148,7 @@ pub(super) async fn create(directory: &Directory<'_>, jws: &Jws) -> Outcome {
             Value::Null if directory.config.eab_policy == NOT_REQUIRED => {}
             Value::Null => return Err(binding_required()),
             proof => {
-                account.binding = Some(binding::consume(directory, draft, &jws.inner(proof)?, &key)?);
+                binding::consume(directory, draft, &jws.inner(proof)?, &key, &mut account)?;
                 (account.is_proven, account.kept_until_s) = (true, i64::MAX);
             }
         }

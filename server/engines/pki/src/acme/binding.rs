@@ -2,16 +2,21 @@
 
 use keyward_api::Hidden;
 use keyward_core::error::Refusal;
+use keyward_core::identity::origins;
+use keyward_core::pipeline::certificates::Enrolment;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::listing;
-use keyward_model::{Id, SecretBytes};
+use keyward_core::runtime::worker::Worker;
+use keyward_model::{Id, SecretBytes, Timestamp};
 use keyward_state::Draft;
 use keyward_wire::response::ApiResponse;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use super::account::{self, Account};
 use super::directory::Directory;
 use super::jws::{AccountKey, Jws};
+use super::management::ACCOUNTS_ROUTE;
 use super::problem::{Failure, Outcome};
 use super::{decode, encode};
 use crate::rows;
@@ -26,6 +31,9 @@ struct BindingKey {
     key: Hidden,
     directory: String,
     created_s: i64,
+    /// See [`Enrolment::origins`].
+    #[serde(default)]
+    origins: Vec<Id>,
 }
 
 impl BindingKey {
@@ -43,6 +51,7 @@ pub(super) async fn create(context: &Context<'_>) -> Result<ApiResponse, Refusal
         key: Hidden::new([PREFIX, Hidden::new(encode(random.expose())).expose()].concat()),
         directory: context.relative_path().trim_end_matches("new-eab").to_owned(),
         created_s: barrier.now().seconds(),
+        origins: [context.worker.lineage(context.session()?)?, vec![origins::of_accessor(&id)]].concat(),
     };
     context.name_object(&format!("{}eab/{id}", mount.path), &new.directory);
     context.write(|draft| rows::put(draft, mount.id, &path(&id), &new)).await?;
@@ -74,13 +83,14 @@ pub(super) async fn delete(context: &Context<'_>, id: &str) -> Result<ApiRespons
     context.write_with_response(decide, |warnings| Ok(ApiResponse::with_warnings(warnings))).await
 }
 
-/// Removes the key whose MAC is on an account's key. Returns its id and the time of its creation.
+/// Removes the key whose MAC is on an account's key, and binds the account to it.
 pub(super) fn consume(
     directory: &Directory<'_>,
     draft: &mut Draft<'_>,
     proof: &Jws,
     account_key: &AccountKey,
-) -> Outcome<(String, i64)> {
+    account: &mut Account,
+) -> Outcome<()> {
     if AccountKey::parse(&proof.payload)? != *account_key {
         return Err(Failure::malformed("the external account binding is for another key"));
     }
@@ -93,7 +103,35 @@ pub(super) fn consume(
         return Err(Failure::unauthorized(format!("the external account binding is for {}directory", found.directory)));
     }
     rows::remove(draft, directory.mount, &path(id))?;
-    Ok((id.to_owned(), found.created_s))
+    (account.binding, account.origins) = (Some((id.to_owned(), found.created_s)), found.origins);
+    Ok(())
+}
+
+/// The unused keys, and the valid accounts that were created with one.
+pub(crate) fn enrolments(worker: &Worker, mount: Id) -> Result<Vec<Enrolment>, Refusal> {
+    let mut all = Vec::new();
+    for id in rows::list(worker, mount, FOLDER)? {
+        let Some(key) = rows::find::<BindingKey>(worker, mount, &path(&id))? else { continue };
+        all.push(Enrolment {
+            noun: "acme binding key",
+            path: format!("eab/{id}"),
+            revocation: None,
+            origins: key.origins,
+            created: Timestamp(0).plus_seconds(key.created_s),
+        });
+    }
+    for id in rows::list(worker, mount, account::FOLDER)? {
+        let valid = Account::find(worker, mount, &id)?.filter(|found| found.status == account::VALID);
+        let Some(Account { binding: Some((_, created_s)), origins, .. }) = valid else { continue };
+        all.push(Enrolment {
+            noun: "acme account",
+            path: format!("{ACCOUNTS_ROUTE}{id}"),
+            revocation: Some(json!({ "status": "revoked" })),
+            origins,
+            created: Timestamp(0).plus_seconds(created_s),
+        });
+    }
+    Ok(all)
 }
 
 fn path(id: &str) -> String {

@@ -17,6 +17,7 @@ pub(crate) static DECLARATION: Certificates = Certificates {
     page,
     unrecorded_roles: |worker, mount| roles(worker, mount, &|name, role| role.no_store.then_some(name)),
     revocation: |found| Some(Revocation { path: "revoke".into(), body: json!({ "serial_number": found.serial }) }),
+    enrolments: crate::acme::enrolments,
 };
 
 fn issuers(worker: &Worker, mount: Id) -> Result<Vec<Certificate>, Refusal> {
