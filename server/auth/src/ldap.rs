@@ -21,6 +21,7 @@ use keyward_core::pipeline::login::Accounts;
 use keyward_core::tables::engine::{Login, LoginForm};
 use keyward_policy::Operation;
 
+pub use self::accounts::aliases_of_login;
 #[doc(hidden)]
 pub use self::syntax::fuzz;
 use crate::entries::{self, login_endpoint, reads, writes};

@@ -363,3 +363,14 @@ fn an_outage_of_the_remote_engine_stops_neither_a_block_nor_a_disabling() {
         },
     );
 }
+
+#[test]
+fn a_deleted_role_is_found_by_its_tokens() {
+    with_alice(async |root, _, _| {
+        let machine = root.token("auth/approle/login", root.secret_id().await).await;
+        Box::pin(send_request(root.worker, "root", "DELETE", "auth/approle/role/web", "")).await;
+        assert!(machine.works().await);
+        let incident = root.status(&root.open(json!({ "principal": "web" })).await).await;
+        assert!(incident["gaps"].to_string().contains("role was deleted") && !machine.works().await, "{incident}");
+    });
+}

@@ -146,6 +146,21 @@ pub(super) fn names(worker: &Worker, mount: &Mount) -> Result<Vec<String>, Refus
     Ok(names.into_iter().collect())
 }
 
+/// The aliases of the users whose last login had this name. Mounts of other types have none.
+///
+/// # Errors
+/// The server is sealed, or a row cannot be read.
+pub fn aliases_of_login(worker: &Worker, mount: &Mount, name: &str) -> Result<Vec<String>, Refusal> {
+    let (name, mut aliases) = (name.to_lowercase(), Vec::new());
+    if mount.kind == super::KIND {
+        for row in mappings::names(worker, mount, FOLDER)? {
+            let record = read::<Record>(worker, mount, &format!("{FOLDER}/{row}"))?;
+            aliases.extend(record.filter(|record| record.name.to_lowercase() == name).map(|record| record.alias));
+        }
+    }
+    Ok(aliases)
+}
+
 pub(super) fn holder(worker: &Worker, mount: &Mount, name: &str) -> Result<Option<Account>, Refusal> {
     let Some(config) = Config::find(worker, mount)? else { return Ok(None) };
     let stored = Record::find(worker, mount, name)?;

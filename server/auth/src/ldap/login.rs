@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use keyward_api::Hidden;
 use keyward_connectors::ldap::Password;
 use keyward_core::error::Refusal;
+use keyward_core::identity::origins;
 use keyward_core::identity::subjects::identity::Identity;
 use keyward_core::identity::subjects::records::AliasName;
 use keyward_core::identity::subjects::rows;
@@ -53,6 +54,8 @@ pub(super) async fn login<'a>(context: &'a Context<'a>, name: &str) -> Result<Cl
     };
     let is_new_password =
         Passwords::get(app, mount.id, &user.alias, &config.public.url).is_some_and(|saved| saved != password);
+    // A block from before the first login knows only the name.
+    let by_name = (user.name != user.alias).then(|| origins::of_alias(mount.id, &user.name));
     Ok(Claim::new(move |draft| {
         config.confirm(draft)?;
         let known = Record::get(draft, mount, &user.alias)?;
@@ -70,7 +73,8 @@ pub(super) async fn login<'a>(context: &'a Context<'a>, name: &str) -> Result<Cl
             settings: rights.settings,
             ..LoginIdentity::default()
         })
-    }))
+    })
+    .with_lineage(by_name.into_iter().collect()))
 }
 
 /// The password of a login or a trial; empty if there is none.

@@ -58,7 +58,13 @@ pub(crate) async fn find(context: &Context<'_>, text: &str) -> Result<Option<Pri
         add_named(context, text, &mut found)?;
     }
     if found.is_empty() && context.rights()?.allows(Operation::List, "auth/token/accessors/") {
+        // Tokens outlast the deletion of their user or role.
+        let mut deleted = deleted_accounts(worker, text)?;
         each_token(worker, &mut |session| {
+            let ids = worker.origins(session)?;
+            while let Some(index) = deleted.iter().position(|it| it.block.covers(&ids, session.token.created)) {
+                found.push(deleted.swap_remove(index));
+            }
             let name = session.token.display_name.as_str();
             if found.len() <= CANDIDATES_MAX && (name == text || name.strip_prefix("token-") == Some(text)) {
                 found.push(of_session(worker, session));
@@ -134,10 +140,40 @@ fn add_named(context: &Context<'_>, text: &str, found: &mut Vec<Principal>) -> R
         }
         let user = text.strip_prefix(&counted_name(mount, "user", ""));
         if user.is_some() || !subjects_found {
-            found.extend(of_user(worker, mount, user.unwrap_or(text))?);
+            add_users(worker, mount, user.unwrap_or(text), found)?;
         }
     }
     Ok(())
+}
+
+/// A directory may give a user an alias that is not the name with which they log in.
+fn add_users(worker: &Worker, mount: &Mount, name: &str, found: &mut Vec<Principal>) -> Result<(), Refusal> {
+    let (named, aliases) = (of_user(worker, mount, name)?, keyward_auth::ldap::aliases_of_login(worker, mount, name)?);
+    found.extend(named.filter(|named| named.entity.is_some() || aliases.is_empty()));
+    for alias in aliases {
+        found.extend(of_user(worker, mount, &alias)?);
+    }
+    Ok(())
+}
+
+/// The users and roles that the text could have meant before they were deleted.
+fn deleted_accounts(worker: &Worker, text: &str) -> Result<Vec<Principal>, Refusal> {
+    let (tables, mut all) = (worker.tables()?, Vec::new());
+    for mount in tables.mounts.iter().filter(|mount| mount.is_auth()) {
+        for noun in ["role", "user"].into_iter().filter(|noun| *noun == "role" || mount.admits_people()) {
+            let name = text.strip_prefix(&counted_name(mount, noun, "")).unwrap_or(text);
+            let place = if mount.kind == keyward_auth::token::ENGINE.kind { Id::ZERO } else { mount.id };
+            let id = if noun == "role" { origins::of_role(place, name) } else { origins::of_alias(place, name) };
+            let shown = counted_name(mount, noun, name);
+            all.push(Principal {
+                login_path: Some(account_path(mount, noun, name)),
+                names: vec![shown.clone()],
+                gaps: vec![format!("the {noun} was deleted, so only the changes of its live tokens are known")],
+                ..Principal::new(shown, vec![id])
+            });
+        }
+    }
+    Ok(all)
 }
 
 /// Adds callers without a login. Returns whether the text is the full name of one.
