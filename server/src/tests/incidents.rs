@@ -374,3 +374,29 @@ fn a_deleted_role_is_found_by_its_tokens() {
         assert!(incident["gaps"].to_string().contains("role was deleted") && !machine.works().await, "{incident}");
     });
 }
+
+#[test]
+fn its_own_write_replaces_nothing_and_a_spent_secret_id_hides_no_read() {
+    with_alice(async |root, alice, clock| {
+        alice.read("a").await;
+        alice.write("a", "known to the thief").await;
+        root.write("b", "first").await;
+        root.post("auth/approle/role/web", json!({ "secret_id_num_uses": 1 })).await;
+        let machine = root.token("auth/approle/login", alice.secret_id().await).await;
+        machine.read("b").await;
+        machine.post("auth/token/revoke-self", json!({})).await;
+        root.post("sys/mounts/pki", json!({ "type": "pki" })).await;
+        alice.post("pki/root/generate/exported", json!({ "common_name": "root", "key_type": "ec" })).await;
+        clock.advance(1);
+        let path = root.open(json!({ "principal": "alice" })).await;
+        assert_eq!(
+            pairs(&root.status(&path).await["secrets"], "path", "state").replace("secret/prod/", ""),
+            "a needs_owner, a replaced, b needs_owner"
+        );
+        root.write("a", "second").await;
+        root.write("b", "second").await;
+        let incident = root.status(&path).await;
+        assert_eq!(incident["verdict"], "incomplete", "{incident}");
+        assert!(incident["gaps"].to_string().contains("certificate authority"), "{incident}");
+    });
+}

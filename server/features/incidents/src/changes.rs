@@ -2,9 +2,10 @@
 //!
 //! A last search finds the credentials that work without a row, and cannot be revoked.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use keyward_api::incidents::{Change, Item, ItemState};
+use keyward_api::reports::ExposureStatus;
 use keyward_auth::identity::oidc;
 use keyward_core::audit::references::{self, OBJECTS};
 use keyward_core::error::Refusal;
@@ -15,7 +16,8 @@ use serde_json::{Value, json};
 
 use crate::contain;
 use crate::record::{Record, time};
-use crate::run::{Run, cause, is_temporary};
+use crate::run::{Run, cause, escaped, is_temporary};
+use crate::secrets::ExposedVersion;
 
 pub(crate) const SEARCH_PATH: &str = "sys/audit-search";
 pub(crate) const RESOLVE_PATH: &str = "audit/resolve";
@@ -36,6 +38,7 @@ const CHANGES_MAX: usize = 2000;
 const PAGE_RECORDS: usize = 500;
 const RESOLVED_MAX: usize = 256;
 const REFERENCE: &str = "rr1.";
+const APPROLE_ROLE: &str = "approle role";
 
 /// The progress of the searches.
 #[derive(Default, Serialize, Deserialize)]
@@ -48,6 +51,9 @@ pub(crate) struct Search {
     after: Option<String>,
     /// The tokens that the principal created.
     pub(crate) tokens_made: u64,
+    /// Whether it got the private key of a certificate authority.
+    #[serde(default)]
+    has_authority_key: bool,
     pub(crate) gap: Option<String>,
 }
 
@@ -113,14 +119,20 @@ pub(crate) async fn advance(run: &Run<'_>, record: &mut Record) -> Result<(), Re
         if life_s.and(identity_s).is_some() && !page["missing"][0].is_null() {
             search.gap = Some("identity tokens may be missing, because a node did not answer".into());
         }
+        let mut written = BTreeMap::new();
         for found in page["records"].as_array().into_iter().flatten().map(|entry| &entry["record"]) {
             let names = [&found["subject"]["id"], &found["auth"]["token_jti_hash"]].map(Value::as_str);
             let is_new = searched.iter().all(|filter| !names.contains(&Some(filter.value.as_str())));
             if found["outcome"] == "success" && is_new && names.into_iter().flatten().any(|name| values.contains(name))
             {
+                if let Some((reference, version)) = version_written(record, found) {
+                    let newest = written.entry(reference).or_insert(version);
+                    *newest = version.max(*newest);
+                }
                 if life_s.is_some() { add_credential(run, record, found, identity_s) } else { add(record, found) }
             }
         }
+        Box::pin(add_written(run, record, &Vec::from_iter(written))).await?;
         if run.is_over() {
             break;
         }
@@ -137,17 +149,88 @@ pub(crate) fn may_have_changed(record: &Record, hook: &str) -> bool {
         || record.lists.changes.iter().any(|it| it.object == "hook" && is_meant(&it.name))
 }
 
+/// The changes that may have left the principal a credential which no inventory finds.
+pub(crate) fn gaps(record: &Record) -> Vec<String> {
+    let mut gaps = Vec::new();
+    // Earlier releases recorded neither the role nor the kind of change.
+    let is_earlier = |change: &Change| change.object == APPROLE_ROLE && change.name.is_empty();
+    if record.progress.successor.is_none() && record.lists.changes.iter().any(is_earlier) {
+        gaps.push("it may have made secret ids before 0.17, which still work: contain their roles".to_owned());
+    }
+    if record.progress.search.has_authority_key {
+        gaps.push("it exported the key of a certificate authority, and can sign with it: replace that issuer".into());
+    }
+    gaps
+}
+
+/// Adds the roles for which it made secret ids, which may have been used up. Returns whether one is new.
+pub(crate) fn add_roles(record: &mut Record) -> bool {
+    let (lists, is_handed_over) = (&mut record.lists, record.progress.successor.is_some());
+    let before = lists.names.len();
+    for change in lists.changes.iter().filter(|it| it.object == APPROLE_ROLE && !is_handed_over) {
+        if matches!(change.verb.as_str(), "create_secret_id" | "create_custom_secret_id")
+            && let Some((mount, role)) = change.name.strip_prefix("auth/").and_then(|it| it.rsplit_once("/role/"))
+        {
+            let name = format!("{mount} role {role}");
+            if !lists.names.contains(&name) {
+                lists.names.push(name);
+            }
+        }
+    }
+    lists.names.len() > before
+}
+
+/// The reference and number of a version that was written before the block.
+fn version_written<'a>(record: &Record, found: &'a Value) -> Option<(&'a str, u64)> {
+    let at = Timestamp::parse_rfc3339(found["ts"].as_str()?)?;
+    let counts = found["event"] == EventKind::VersionCreated.name()
+        && found["action"] == "write"
+        && record.progress.blocked_at.is_none_or(|blocked| at <= blocked)
+        && !record.lists.secrets.is_empty();
+    found["resource_ref"].as_str().zip(found["kv_version"].as_u64()).filter(|_| counts)
+}
+
+/// Lists the versions with which the principal overwrote exposed ones, since it knows them too.
+async fn add_written(run: &Run<'_>, record: &mut Record, written: &[(&str, u64)]) -> Result<(), Refusal> {
+    for batch in written.chunks(RESOLVED_MAX) {
+        let refs: Vec<&str> = batch.iter().map(|(reference, _)| *reference).collect();
+        let names = match run.post(&record.summary.id, RESOLVE_PATH, &json!({ "refs": refs })).await {
+            Ok((_, response)) => response,
+            Err(refusal) => {
+                let gap = format!("the values that it wrote are not known: POST {RESOLVE_PATH}: {}", cause(&refusal)?);
+                record.progress.search.gap = Some(gap);
+                return Ok(());
+            }
+        };
+        let mut newest = BTreeMap::<String, (u64, String)>::new();
+        for shown in record.lists.secrets.iter().map(|secret| &secret.shown) {
+            let known = newest.entry(escaped(&shown.path)).or_insert_with(|| (0, shown.path.clone()));
+            known.0 = known.0.max(shown.version.unwrap_or(u64::MAX));
+        }
+        for &(reference, version) in batch {
+            let uri = names["data"]["uris"][reference].as_str().and_then(|uri| uri.split_once("://"));
+            if let Some((_, path)) = uri.and_then(|(_, path)| newest.get(path)).filter(|known| known.0 < version) {
+                let secret = ExposedVersion::new(path.clone(), Some(version), None, ExposureStatus::Current);
+                record.lists.secrets.push(secret);
+            }
+        }
+    }
+    Ok(())
+}
+
 fn add(record: &mut Record, found: &Value) {
     let (changes, search, described) = (&mut record.lists.changes, &mut record.progress.search, &found["change"]);
     if found["event"] == EventKind::TokenIssued.name() {
         search.tokens_made += 1;
         return;
     }
+    search.has_authority_key |= found["event"] == EventKind::KeyExported.name() && found["engine"] == "pki";
+    let object = if found["event"] == EventKind::WrapIssued.name() { "wrapped response" } else { "secret" };
     let text = |one: &Value, other: &Value| one.as_str().or(other.as_str()).unwrap_or_default().to_owned();
     let change = Change {
         at: found["ts"].as_str().and_then(Timestamp::parse_rfc3339).map(time).unwrap_or_default(),
         verb: text(&described["verb"], &found["action"]),
-        object: text(&described["object"], &json!("secret")),
+        object: text(&described["object"], &json!(object)),
         name: text(&described["ref"], &found["resource_ref"]),
         record_id: text(&found["id"], &Value::Null),
     };

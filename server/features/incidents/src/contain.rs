@@ -46,6 +46,10 @@ pub(crate) async fn advance(run: &Run<'_>, record: &mut Record) -> Result<(), Re
     secrets::discover(run, record).await?;
     run.save(record).await?;
     Box::pin(changes::advance(run, record)).await?;
+    if changes::add_roles(record) {
+        record.progress.counted_at = None;
+        secrets::discover(run, record).await?;
+    }
     secrets::assess(run, record).await?;
     let is_waiting =
         |item: &Item| item.state == ItemState::Pending || (item.kind == REPLICA && item.state.is_exposed());

@@ -15,7 +15,7 @@ use crate::inventory::{EGRESS_LIST, SCHEDULE};
 use crate::record::{Record, time};
 use crate::run::{Run, cause, escaped};
 use crate::secrets::ExposedVersion;
-use crate::{contain, secrets};
+use crate::{changes, contain, secrets};
 
 /// The most versions in a response.
 const SECRETS_MAX: usize = 10_000;
@@ -99,7 +99,7 @@ fn gaps(record: &Record) -> Vec<String> {
     let (progress, search) = (&record.progress, &record.progress.search);
     let stored =
         [&record.principal.gaps, &progress.count_gaps, &progress.item_gaps].into_iter().flatten().chain(&search.gap);
-    let mut gaps: Vec<String> = stored.cloned().collect();
+    let mut gaps: Vec<String> = stored.cloned().chain(changes::gaps(record)).collect();
     if search.is_running {
         let next =
             if progress.responder.is_some() { "is still running" } else { "has stopped: run `keyward incident retry`" };
@@ -107,7 +107,7 @@ fn gaps(record: &Record) -> Vec<String> {
     }
     if search.tokens_made > progress.tokens_found {
         let count = search.tokens_made - progress.tokens_found;
-        gaps.push(format!("tokens that it created have ended earlier or are batch tokens ({count}), so their reads may be missing: see `keyward audit search`"));
+        gaps.push(format!("tokens that it created have ended earlier or are batch tokens ({count}), so their reads may be missing, and orphans from before 0.17 may still work: see `keyward audit search`"));
     }
     if record.lists.secrets.iter().any(|secret| !secret.is_visible) {
         gaps.push("secrets are left out: this token may not see them, or the remote decision point is down".into());
