@@ -400,3 +400,20 @@ fn its_own_write_replaces_nothing_and_a_spent_secret_id_hides_no_read() {
         assert!(incident["gaps"].to_string().contains("certificate authority"), "{incident}");
     });
 }
+
+#[test]
+fn a_value_that_was_put_below_a_scheduled_folder_needs_its_owner() {
+    with_alice(async |root, alice, clock| {
+        clock.advance(1);
+        root.schedule("").await;
+        clock.advance(1);
+        root.write("vendor", "issued").await;
+        alice.read("a").await;
+        alice.read("vendor").await;
+        let incident = root.status(&root.open(json!({ "principal": "alice" })).await).await;
+        assert_eq!(
+            pairs(&incident["secrets"], "path", "state"),
+            "secret/prod/a automatic, secret/prod/vendor needs_owner"
+        );
+    });
+}

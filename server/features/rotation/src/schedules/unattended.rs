@@ -10,7 +10,7 @@ use keyward_core::tables::mounts::Mount;
 use keyward_secrets::store::KV2;
 use keyward_usage::SecretKey;
 
-use super::assess::{self, Assessor};
+use super::assess::{self, Assessor, Loaded};
 use crate::target;
 
 /// Examines many targets, and reads the schedule of each folder once. It checks no right of a caller.
@@ -50,6 +50,7 @@ impl<'a> Unattended<'a> {
             {
                 None
             }
+            Some(it) if self.may_be_foreign(&it, mount, path)? => None,
             Some(it) => {
                 Some(it.rules.start_request(&it.schedule.settings, self.worker.app.barrier.effective_now(), false))
             }
@@ -61,6 +62,19 @@ impl<'a> Unattended<'a> {
             request.hooks.as_ref().is_some_and(|hooks| hooks.apply.is_some())
                 || (request.auto_promote == Some(true) && request.strategy != Some(Strategy::ManualOverlap))
         }))
+    }
+
+    /// Whether somebody stored the value after its folder got a schedule without a hook, whose author never saw it.
+    fn may_be_foreign(&self, loaded: &Loaded, mount: &Arc<Mount>, path: &str) -> Result<bool, Refusal> {
+        let schedule = &loaded.schedule;
+        let hooks =
+            loaded.rules.start_request(&schedule.settings, self.worker.app.barrier.effective_now(), false).hooks;
+        if schedule.path == path || hooks.is_some_and(|hooks| hooks.apply.is_some()) {
+            return Ok(false);
+        }
+        let record = assess::record(self.worker, mount, path)?;
+        let stored = record.and_then(|it| it.version(it.current_number()).map(|version| version.created));
+        Ok(stored.is_none_or(|at| at > schedule.set_at) && self.repetition(mount, path)?.is_none())
     }
 
     fn repetition(&self, mount: &Arc<Mount>, path: &str) -> Result<Option<StartRequest>, Refusal> {
