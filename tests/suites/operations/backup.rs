@@ -171,7 +171,13 @@ fn a_cluster_is_backed_up_under_load_lost_and_restored() {
     let cli_output = keyward(0, "", "operator restore -key-file=safe.key all.snap").unwrap();
     assert_contains(
         &cli_output,
-        &["safe.key opens it", "revoked since then work again", "missing from CRLs", "operator resume"],
+        &[
+            "safe.key opens it",
+            "revoked since then work again",
+            "missing from CRLs",
+            "blocked or offboarded",
+            "operator resume",
+        ],
     );
     took("restored");
     assert_ne!(cluster.server(0).seal_status()["cluster_id"], old_id);

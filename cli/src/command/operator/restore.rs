@@ -221,6 +221,8 @@ fn report(done: &Restored, response: &Value, revoked: bool, began: Instant) -> S
     lines.push(
         "Certificates that were revoked since the backup are missing from CRLs and OCSP: revoke them again.".to_owned(),
     );
+    lines
+        .push("Principals that were blocked or offboarded since the backup can log in: contain them again.".to_owned());
     if let Some(path) = done.new_key_file.as_ref().map(cell_of) {
         lines.push(format!("The node unseals by its own key file from now on. Copy it to a safe place: {path}"));
     }
