@@ -5,6 +5,7 @@ use std::rc::Rc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use hmac::{Hmac, KeyInit as _, Mac as _};
 use keyward_core::pipeline::pep;
 use keyward_core::runtime::worker::Worker;
 use keyward_model::{Id, Table};
@@ -168,8 +169,8 @@ fn binding_keys_and_their_accounts_are_handed_over_or_revoked() {
         ]
         .map(|part| URL_SAFE_NO_PAD.encode(part.to_string()));
         let key = URL_SAFE_NO_PAD.decode(made["data"]["key"].as_str().unwrap()).unwrap();
-        let key = aws_lc_rs::hmac::Key::new(aws_lc_rs::hmac::HMAC_SHA256, &key);
-        let mac = URL_SAFE_NO_PAD.encode(aws_lc_rs::hmac::sign(&key, format!("{protected}.{payload}").as_bytes()));
+        let key = Hmac::<sha2::Sha256>::new_from_slice(&key).unwrap();
+        let mac = URL_SAFE_NO_PAD.encode(key.chain_update(format!("{protected}.{payload}")).finalize().into_bytes());
         let body =
             json!({ "externalAccountBinding": { "protected": protected, "payload": payload, "signature": mac } });
         let account = client.post("pki/acme/new-account", &body.to_string()).await;

@@ -98,6 +98,16 @@ class OpenLdap(Directory):
         self.auth()
         self.assertNotIn("Pw7", self.node.process.log())
 
+    def test_an_incident_blocks_a_login_name_that_is_not_the_alias(self):
+        self.configure(userattr="entryUUID", userfilter="(uid={{.Username}})")
+        self.node.write(f"{self.at}/users/joiner", policies="app")
+        token = self.auth("jo")["client_token"]
+        for name in "jo", "joiner":
+            self.node.write("sys/incidents", principal=f"{self.mount} user {name}")
+            self.assertEqual(self.login(name).status_code, 403)
+        self.assertFalse(self.reads(token))
+        self.assertTrue(self.reads(self.auth()["client_token"]))
+
     def test_two_entries_do_not_share_an_alias(self):
         self.configure(userattr="sn", userfilter="(uid={{.Username}})")
         self.auth()
