@@ -149,7 +149,14 @@ fn add_named(context: &Context<'_>, text: &str, found: &mut Vec<Principal>) -> R
 /// A directory may give a user an alias that is not the name with which they log in.
 fn add_users(worker: &Worker, mount: &Mount, name: &str, found: &mut Vec<Principal>) -> Result<(), Refusal> {
     let (named, aliases) = (of_user(worker, mount, name)?, keyward_auth::ldap::aliases_of_login(worker, mount, name)?);
-    found.extend(named.filter(|named| named.entity.is_some() || aliases.is_empty()));
+    if aliases.iter().all(|alias| alias.to_lowercase() == name.to_lowercase()) {
+        found.extend(named);
+    } else if let Some(named) = named
+        && let Some(entity) = named.entity
+    {
+        // As a candidate, it needs a name that means nobody else.
+        found.push(Principal { name: format!("entity:{}", entity.to_uuid()), ..named });
+    }
     for alias in aliases {
         found.extend(of_user(worker, mount, &alias)?);
     }
