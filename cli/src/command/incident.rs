@@ -117,7 +117,7 @@ struct Common {
 #[derive(Args, Debug)]
 pub(crate) struct Rotate {
     /// A secret that no outside system issued, so that a random value can replace it; can be repeated
-    #[arg(long, value_name = "PATH")]
+    #[arg(long = "generate-for", value_name = "PATH")]
     generate: Vec<String>,
     /// How long the old values stay readable [default: 1m; after `offboard`, 24h]
     #[arg(long, value_name = "DURATION")]

@@ -192,7 +192,7 @@ pub(crate) async fn assess(run: &Run<'_>, record: &mut Record) -> Result<(), Ref
             let advice = match replacement {
                 Replacement::Start(_) | Replacement::Complete => None,
                 Replacement::DoubtfulHook(_) => {
-                    Some("the principal may have changed its hook: check that, then rotate it with `-generate`")
+                    Some("the principal may have changed its hook: check that, then rotate it with `-generate-for`")
                 }
                 Replacement::Manual => Some(advice(shown.exposure)),
             };
