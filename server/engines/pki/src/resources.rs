@@ -13,7 +13,18 @@ pub(crate) const ROLES: Resources = Resources {
     scheme: "keyward+pki",
     noun: "PKI role",
     actions: &[
-        (Action::IssueLease, &[AclRoute::new(Update, "issue"), AclRoute::new(Update, "sign")]),
+        (
+            Action::IssueLease,
+            &[
+                AclRoute::new(Update, "issue"),
+                AclRoute::new(Update, "sign"),
+                AclRoute::new(Update, "sign-verbatim"),
+                // Policies may name any issuer.
+                AclRoute::new(Update, "issuer/default/issue"),
+                AclRoute::new(Update, "issuer/default/sign"),
+                AclRoute::new(Update, "issuer/default/sign-verbatim"),
+            ],
+        ),
         (Action::ReadMetadata, &[AclRoute::new(Read, "roles")]),
         (Action::List, &[AclRoute::new(List, "roles")]),
         (Action::Administer, &[AclRoute::new(Update, "roles")]),
