@@ -69,9 +69,12 @@ fn every_engine_declares_its_resources_and_their_routes() {
                 assert!(is_setting, "{} declares no action", endpoint.name);
                 continue;
             };
+            // The wildcard may stand for something else than the resource, such as an issuer.
+            let has_name = endpoint.pattern.contains('*')
+                && endpoint.audit.resource.is_none_or(|it| (it.name)("a") != (it.name)("b"));
             let is_declared = resources.routes(action).iter().any(|route| {
                 endpoint.verbs.contains(&route.verb)
-                    && (!endpoint.pattern.contains('*') || endpoint.captures(&route.path("", "name")[1..]).is_some())
+                    && (!has_name || endpoint.captures(&route.path("", "name")[1..]).is_some())
             });
             assert!(is_declared, "{} is not among the routes of {}", endpoint.name, action.name());
         }

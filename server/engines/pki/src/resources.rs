@@ -4,7 +4,7 @@ use keyward_cedar::Action;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::tables::resources::{AclRoute, Resources};
-use keyward_policy::Operation::{List, Read, Update};
+use keyward_policy::Operation::{Delete, List, Read, Update};
 
 use crate::{KIND, role, rows};
 
@@ -27,7 +27,7 @@ pub(crate) const ROLES: Resources = Resources {
         ),
         (Action::ReadMetadata, &[AclRoute::new(Read, "roles")]),
         (Action::List, &[AclRoute::new(List, "roles")]),
-        (Action::Administer, &[AclRoute::new(Update, "roles")]),
+        (Action::Administer, &[AclRoute::new(Update, "roles"), AclRoute::new(Delete, "roles")]),
     ],
     leased_folder: Some("roles/"),
     stored_folder: None,
