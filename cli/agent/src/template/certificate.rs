@@ -5,12 +5,17 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use keyward_model::Timestamp;
+use keyward_wire::duration;
 use serde_json::{Map, Value};
+use x509_parser::asn1_rs::FromDer as _;
 use x509_parser::certificate::X509Certificate;
-use x509_parser::extensions::GeneralName;
+use x509_parser::certification_request::X509CertificationRequest;
+use x509_parser::extensions::{GeneralName, ParsedExtension};
 use x509_parser::pem::parse_x509_pem;
 
 const NAME_PARAMETERS: [&str; 4] = ["common_name", "alt_names", "ip_sans", "uri_sans"];
+/// Seconds by which the server's clock may be ahead.
+const SKEW_S: i64 = 60;
 
 /// A call of `pkiCert`. As in Vault, each template has its own certificate.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -29,8 +34,8 @@ pub(super) struct StoredCertificate {
 }
 
 impl StoredCertificate {
-    /// Returns `None` unless the text has the `fields` and one certificate, with the names in the `name=value` pairs and
-    /// more than a third of its lifetime left.
+    /// Returns `None` unless the text has the `fields` and one certificate, which fits the names, `csr` and `ttl` in the
+    /// `name=value` pairs and has more than a third of its lifetime left.
     pub(super) fn parse(text: &str, pairs: &[String], fields: &[&str], now: Timestamp) -> Option<Self> {
         let (mut found, mut key, mut chain, mut has_root) = (None, None, Vec::new(), false);
         for block in blocks(text) {
@@ -54,6 +59,12 @@ impl StoredCertificate {
             }
             let validity = certificate.validity();
             let (start, end) = (validity.not_before.timestamp(), validity.not_after.timestamp());
+            let ttl_ns = parameter(pairs, "ttl").and_then(|ttl| duration::parse(ttl).ok());
+            if ttl_ns.is_some_and(|ttl| ttl > 0 && end - now.seconds() > ttl / 1_000_000_000 + SKEW_S)
+                || parameter(pairs, "csr").is_some_and(|csr| matches_csr(&certificate, csr) != Some(true))
+            {
+                return None;
+            }
             let left = u64::try_from(end - (end - start) / 3 - now.seconds()).ok()?;
             found = Some(Self {
                 data: Map::from_iter([("certificate".to_owned(), Value::from(block))]),
@@ -67,6 +78,12 @@ impl StoredCertificate {
         found.data.insert("issuing_ca".into(), chain.first().copied().into());
         found.data.insert("ca_chain".into(), chain.into());
         Some(found)
+    }
+
+    /// Whether it names the key of this PEM certificate as its issuer's.
+    pub(super) fn is_issued_by(&self, issuer: &str) -> bool {
+        let own = self.data.get("certificate").and_then(Value::as_str).and_then(key_ids);
+        own.zip(key_ids(issuer)).is_some_and(|(own, issuer)| own[1] == issuer[0])
     }
 }
 
@@ -90,17 +107,53 @@ fn requested_names(pairs: &[String]) -> BTreeSet<String> {
 fn names(certificate: &X509Certificate<'_>) -> Option<BTreeSet<String>> {
     let common = certificate.subject().iter_common_name().filter_map(|name| name.as_str().ok());
     let mut all: BTreeSet<String> = common.map(str::to_lowercase).collect();
-    for name in certificate.subject_alternative_name().ok()?.iter().flat_map(|found| &found.value.general_names) {
-        all.insert(match name {
-            GeneralName::DNSName(name) | GeneralName::RFC822Name(name) | GeneralName::URI(name) => name.to_lowercase(),
-            GeneralName::IPAddress(bytes) => match <[u8; 4]>::try_from(*bytes) {
-                Ok(v4) => IpAddr::from(v4).to_string(),
-                Err(_) => IpAddr::from(<[u8; 16]>::try_from(*bytes).ok()?).to_string(),
-            },
-            _ => continue,
-        });
-    }
+    let alternative = certificate.subject_alternative_name().ok()?;
+    all.extend(alternative.iter().flat_map(|found| &found.value.general_names).filter_map(name_text));
     Some(all)
+}
+
+fn name_text(name: &GeneralName<'_>) -> Option<String> {
+    Some(match name {
+        GeneralName::DNSName(name) | GeneralName::RFC822Name(name) | GeneralName::URI(name) => name.to_lowercase(),
+        GeneralName::IPAddress(bytes) => match <[u8; 4]>::try_from(*bytes) {
+            Ok(v4) => IpAddr::from(v4).to_string(),
+            Err(_) => IpAddr::from(<[u8; 16]>::try_from(*bytes).ok()?).to_string(),
+        },
+        _ => return None,
+    })
+}
+
+fn parameter<'a>(pairs: &'a [String], name: &str) -> Option<&'a str> {
+    let mut all = pairs.iter().filter_map(|pair| pair.split_once('='));
+    all.rfind(|pair| pair.0.trim() == name).map(|pair| pair.1.trim())
+}
+
+/// Whether the certificate has the key and the alternative names of a CSR. `None` if that cannot be read.
+fn matches_csr(certificate: &X509Certificate<'_>, csr: &str) -> Option<bool> {
+    let (_, pem) = parse_x509_pem(csr.as_bytes()).ok()?;
+    let (_, request) = X509CertificationRequest::from_der(&pem.contents).ok()?;
+    let mut asked: BTreeSet<String> = BTreeSet::new();
+    for extension in request.requested_extensions().into_iter().flatten() {
+        if let ParsedExtension::SubjectAlternativeName(found) = extension {
+            asked.extend(found.general_names.iter().filter_map(name_text));
+        }
+    }
+    let has_key = request.certification_request_info.subject_pki.raw == certificate.public_key().raw;
+    Some(has_key && asked.is_subset(&names(certificate)?))
+}
+
+/// The identifiers of a PEM certificate's own key and of its issuer's.
+fn key_ids(text: &str) -> Option<[Vec<u8>; 2]> {
+    let (_, pem) = parse_x509_pem(text.as_bytes()).ok()?;
+    let (certificate, mut ids) = (pem.parse_x509().ok()?, [Vec::new(), Vec::new()]);
+    for extension in certificate.extensions() {
+        match extension.parsed_extension() {
+            ParsedExtension::SubjectKeyIdentifier(id) => ids[0] = id.0.to_vec(),
+            ParsedExtension::AuthorityKeyIdentifier(id) => ids[1] = id.key_identifier.as_ref()?.0.to_vec(),
+            _ => {}
+        }
+    }
+    Some(ids)
 }
 
 #[cfg(test)]
@@ -130,6 +183,21 @@ mod tests {
             let now = Timestamp::parse_rfc3339(&format!("2030-01-{day}T00:00:00Z")).unwrap();
             let found = StoredCertificate::parse(text, &pairs, &[field], now);
             assert_eq!(found.map(|found| found.renew_in.as_secs() / 86_400), days_left, "{pairs:?} {field} {day}");
+        }
+
+        let csr = |params: &CertificateParams, key: &KeyPair| {
+            format!("csr={}", params.serialize_request(key).unwrap().pem().unwrap())
+        };
+        for (pair, is_reused) in [
+            ("ttl=720h".to_owned(), true),
+            ("ttl=72h".to_owned(), false),
+            (csr(&params, &key), true),
+            (csr(&params, &KeyPair::generate().unwrap()), false),
+            (csr(&CertificateParams::new(["b.test".to_owned()]).unwrap(), &key), false),
+        ] {
+            let pairs: Vec<String> = same.split(' ').map(str::to_owned).chain([pair]).collect();
+            let now = Timestamp::parse_rfc3339("2030-01-11T00:00:00Z").unwrap();
+            assert_eq!(StoredCertificate::parse(&alone, &pairs, &[], now).is_some(), is_reused, "{pairs:?}");
         }
     }
 }

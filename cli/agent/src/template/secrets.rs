@@ -166,7 +166,7 @@ impl Secrets {
         }
     }
 
-    /// For the first call of `pkiCert`: the certificate of an earlier run, unless the server says that it is revoked.
+    /// For the first call of `pkiCert`: the certificate of an earlier run, unless it is revoked or of another authority.
     fn stored_certificate(&mut self, call: &Call, destination: &Destination) -> Option<CachedResponse> {
         let Call::Certificate(path, pairs, used) = call else { return None };
         if self.searched.len() >= CALLS_MAX || !self.searched.insert(call.clone()) {
@@ -175,8 +175,17 @@ impl Secrets {
         let stored = StoredCertificate::parse(&destination.read()?, pairs, &used.fields, SystemClock.now())?;
         let path = path.trim_matches('/');
         let (mount, _) = ["/issuer/", "/issue/", "/sign/"].iter().find_map(|route| path.split_once(*route))?;
-        let status = self.token.client.get(&format!("{mount}/cert/{}", stored.serial), &[]).ok().flatten();
-        if status.is_some_and(|status| status.body["data"]["revocation_time"].as_u64() > Some(0)) {
+        let client = &self.token.client;
+        let is_usable = match client.get(&format!("{mount}/cert/{}", stored.serial), &[]) {
+            Ok(Some(found)) if found.status != 404 => found.body["data"]["revocation_time"].as_u64() <= Some(0),
+            // A role with `no_store` leaves no record.
+            Ok(_) => {
+                let issuer = client.get(&format!("{mount}/cert/ca"), &[]).ok()??;
+                stored.is_issued_by(issuer.body["data"]["certificate"].as_str()?)
+            }
+            Err(_) => true,
+        };
+        if !is_usable {
             return None;
         }
         let envelope = Envelope { data: Some(SecretData::new(stored.data)), ..Envelope::default() };

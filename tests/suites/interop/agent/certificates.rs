@@ -74,6 +74,28 @@ fn a_restart_keeps_the_certificate_unless_it_is_revoked() {
 }
 
 #[test]
+fn a_restart_keeps_an_unrecorded_certificate_unless_the_authority_is_another() {
+    let (server, mut agent) = (Server::dev(), Process::with(&[("token", ROOT)]));
+    let mut root = server.client();
+    for mount in ["old", "new"] {
+        root.post(&format!("sys/mounts/{mount}"), &json!({ "type": "pki" })).expect(204);
+        let issuer = json!({ "common_name": "ca", "key_type": "ec" });
+        root.post(&format!("{mount}/root/generate/internal"), &issuer).expect(200);
+        let role = json!({ "allow_any_name": true, "key_type": "ec", "no_store": true });
+        root.post(&format!("{mount}/roles/example.internal"), &role).expect(200);
+    }
+    let template = template_of_guide().replace("\"nginx\", \"-s\", \"reload\"", "\"true\"");
+    let mut files = Vec::new();
+    for mount in ["old/", "old/", "new/"] {
+        let template = template.replace("pki/", mount);
+        agent = agent.agent(&server.address, &format!("exit_after_auth = true\n{BY_TOKEN}\n{template}"));
+        agent.expect_exit(0);
+        files.push(agent.read("web.pem"));
+    }
+    assert!(files[0] == files[1] && files[1] != files[2]);
+}
+
+#[test]
 fn nginx_serves_a_certificate_that_the_agent_renews() {
     let program = find_program("nginx").or_else(|_| find_program("/usr/sbin/nginx"));
     let (Some(program), Some((server, agent))) = (prerequisite::require("nginx", program), start()) else { return };
