@@ -3,14 +3,17 @@
 use std::io::{self, IsTerminal as _};
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::PathBuf;
-use std::process::{Command, Stdio};
+use std::process::{Command, ExitStatus, Stdio};
+use std::time::Duration;
 
 use clap::Args;
 use keyward_model::OsEntropy;
 use keyward_platform::SecretFile;
 use keyward_sdk::Client;
 use keyward_ssh::{KeyPair, has_extensions};
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
+use tokio::signal::unix::{self, SignalKind};
 
 use crate::command::{Session, trim};
 use crate::error::CliError;
@@ -102,9 +105,37 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), Cl
     options.push("IdentitiesOnly=yes".to_owned());
     let mut ssh = Command::new(&program);
     ssh.arg("-i").arg(identity).args(options.iter().flat_map(|option| ["-o", option.as_str()])).args(&arguments.rest);
-    let status = ssh.status().map_err(|error| CliError::file(program.as_ref(), "cannot run", &error))?;
+    let status = supervise(&mut ssh).map_err(|error| CliError::file(program.as_ref(), "cannot run", &error))?;
     let code = status.code().or(status.signal().map(|signal| 128 + signal)).and_then(|code| u8::try_from(code).ok());
     if status.success() { Ok(()) } else { Err(CliError::Quiet(code.unwrap_or(u8::MAX))) }
+}
+
+/// Passes on the signals that would end this process, which would leave the connection open and its key behind.
+fn supervise(ssh: &mut Command) -> io::Result<ExitStatus> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let _context = runtime.enter();
+    let (mut ended, mut terminate) = (unix::signal(SignalKind::child())?, unix::signal(SignalKind::terminate())?);
+    let mut child = ssh.spawn()?;
+    // Only now, so that ssh ignores these two if this process did, as under `nohup`.
+    let (mut hangup, mut interrupt) = (unix::signal(SignalKind::hangup())?, unix::signal(SignalKind::interrupt())?);
+    loop {
+        if let Some(status) = child.try_wait()? {
+            return Ok(status);
+        }
+        let received = runtime.block_on(async {
+            tokio::select! {
+                _ = ended.recv() => None,
+                // The caller may have blocked SIGCHLD.
+                () = tokio::time::sleep(Duration::from_secs(1)) => None,
+                _ = terminate.recv() => Some(Signal::TERM),
+                _ = hangup.recv() => Some(Signal::HUP),
+                _ = interrupt.recv() => Some(Signal::INT),
+            }
+        });
+        if let Some(signal) = received {
+            kill_process(Pid::from_child(&child), signal).ok();
+        }
+    }
 }
 
 fn setting(session: &Session, flag: Option<&str>, variable: &str) -> Option<String> {

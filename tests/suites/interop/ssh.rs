@@ -1,5 +1,6 @@
 //! SSH certificates with a real sshd, and beside a real Vault.
 
+use std::io::Read as _;
 use std::process::{Command, Output, Stdio};
 
 use keyward_tests::client::Client;
@@ -7,6 +8,7 @@ use keyward_tests::hashicorp::Vault;
 use keyward_tests::server::{self, ROOT, Server};
 use keyward_tests::sshd::{HOST_KEYS, Sshd};
 use keyward_tests::{guide, suite};
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
 /// Without a certificate of the host.
@@ -28,6 +30,10 @@ pub(crate) fn trust(sshd: &Sshd, client: &Client, mount: &str) {
 }
 
 fn run(server: &Server, sshd: &Sshd, token: &str, flags: &[&str]) -> Output {
+    command(server, sshd, token, flags).args(["echo", "-la;", "exit", "7"]).output().unwrap()
+}
+
+fn command(server: &Server, sshd: &Sshd, token: &str, flags: &[&str]) -> Command {
     let mut command = Command::new(server::binary());
     command.env_clear().env("PATH", std::env::var("PATH").unwrap()).env("HOME", sshd.path(""));
     command.env("KEYWARD_ADDR", &server.address).env("KEYWARD_TOKEN", token).stdin(Stdio::null());
@@ -38,7 +44,8 @@ fn run(server: &Server, sshd: &Sshd, token: &str, flags: &[&str]) -> Output {
         "-p",
         &sshd.port().to_string(),
     ]);
-    command.args([format!("{}@127.0.0.1", sshd.user).as_str(), "echo", "-la;", "exit", "7"]).output().unwrap()
+    command.arg(format!("{}@127.0.0.1", sshd.user));
+    command
 }
 
 fn assert_ran(output: &Output) {
@@ -60,6 +67,22 @@ fn the_guide_works() {
     for section in ["ssh", "find-certificates-that-end-soon"] {
         guide::run(&format!("certificates.md#{section}"), &server, folder.path(), &[]);
     }
+}
+
+#[test]
+fn a_signal_ends_the_connection() {
+    let Some(sshd) = Sshd::start() else { return };
+    let server = Server::dev();
+    let mut root = server.client();
+    mount(&mut root, "ssh");
+    post(&mut root, "ssh/config/ca", &json!({ "key_type": "ed25519" }));
+    trust(&sshd, &root, "ssh");
+    let mut login = command(&server, &sshd, ROOT, &ANY_HOST);
+    let mut child = login.arg("while echo; do sleep 1; done").stdout(Stdio::piped()).spawn().unwrap();
+    child.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+    kill_process(Pid::from_child(&child), Signal::TERM).unwrap();
+    let status = child.wait().unwrap();
+    assert!(status.code().is_some(), "it ended before ssh: {status}");
 }
 
 #[test]
