@@ -1,5 +1,6 @@
 //! Decides which certificates were replaced, and which of the others need a person.
 
+use std::borrow::Cow;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
@@ -85,10 +86,16 @@ fn of_issued(issued: &[Certificate], now: Timestamp) -> Vec<Option<CertificateSt
 }
 
 /// Many people log in as one account, so only its own requester replaces a user certificate.
-fn keys(certificate: &Certificate) -> impl Iterator<Item = (Kind, &str, &str)> {
+fn keys(certificate: &Certificate) -> impl Iterator<Item = (Kind, &str, Cow<'_, str>)> {
     let holder = certificate.requester.as_ref().filter(|_| certificate.kind == Kind::User);
     let holder = holder.map_or("", |requester| requester.subject.as_str());
-    certificate.names.iter().map(move |name| (certificate.kind, holder, name.as_str()))
+    certificate.names.iter().map(move |name| (certificate.kind, holder, comparable(certificate.kind, name)))
+}
+
+/// Case does not count in a DNS name. It does in a URI, an address or an SSH principal.
+fn comparable(kind: Kind, name: &str) -> Cow<'_, str> {
+    let is_dns = kind == Kind::Leaf && name.contains('.') && !name.contains([':', '@', ' ']);
+    if is_dns && name.contains(char::is_uppercase) { name.to_ascii_lowercase().into() } else { name.into() }
 }
 
 /// `None` if it has ended and nobody needs to know.
@@ -135,6 +142,9 @@ mod tests {
             (Kind::Leaf, "a b", "x", [-80, 10], "due"),
             (Kind::Leaf, "a", "x", [-80, 10], "replaced"),
             (Kind::Leaf, "a c", "y", [-1, 89], "valid"),
+            (Kind::Leaf, "WEB.test", "x", [-80, 10], "replaced"),
+            (Kind::Leaf, "spiffe://a.test/A", "x", [-80, 10], "due"),
+            (Kind::Leaf, "web.test spiffe://a.test/a", "x", [-1, 89], "valid"),
             (Kind::Leaf, "renews-soon", "x", [-61, 29], "valid"),
             (Kind::Leaf, "", "x", [-80, 10], "due"),
             (Kind::Leaf, "job", "x", [-6, 1], "short_lived"),
