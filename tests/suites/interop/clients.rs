@@ -147,7 +147,7 @@ fn pki_issues_no_name_that_vault_refuses() {
 fn pki_issuers_and_roles_work_as_in_the_guide() {
     let Some(_) = prerequisite::program("openssl") else { return };
     let (server, folder) = (Server::dev(), tempfile::tempdir().unwrap());
-    for section in ["start", "limit-the-names", "use-your-own-root", "rotate-an-issuer", "revoke-a-certificate"] {
+    for section in ["", "limit-the-names", "use-your-own-root", "rotate-an-issuer", "revoke-a-certificate"] {
         keyward_tests::guide::run(&format!("certificates.md#{section}"), &server, folder.path(), &[]);
     }
 }
