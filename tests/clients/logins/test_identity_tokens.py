@@ -90,6 +90,7 @@ class IdentityTokens(unittest.TestCase):
         self.fill_vault(slapd)
         self.migrate()
         self.federate()
+        self.contain_by_login_name()
 
     def compare(self):
         for line in ['POST sys/auth/same {"type": "ldap"}', *REQUESTS.strip().splitlines(), "DELETE sys/auth/same"]:
@@ -100,6 +101,10 @@ class IdentityTokens(unittest.TestCase):
 
     def fill_vault(self, slapd):
         write = self.vault.write
+        write("sys/auth/surnames", type="ldap")
+        write("auth/surnames/config", **slapd.config | {"userattr": "sn", "userfilter": "(uid={{.Username}})"})
+        write("auth/surnames/users/ann", policies="own")
+        self.by_surname = self.vault.client().auth.ldap.login("Ann", PASSWORD, mount_point="surnames")["auth"]
         write("sys/auth/ldap", type="ldap")
         chain, key = (pathlib.Path(path).read_text() for path in SERVER.files)
         tls = {"starttls": True, "certificate": CA.pem, "client_tls_cert": chain, "client_tls_key": key}
@@ -149,6 +154,12 @@ class IdentityTokens(unittest.TestCase):
         self.open_snapshot()
         for signed in own, issue(self.vault, token, "ES256"):
             verify(self.node, signed)
+
+    def contain_by_login_name(self):
+        imported = self.node.client(self.by_surname["client_token"])
+        self.assertTrue(imported.is_authenticated())
+        self.node.write("sys/incidents", principal="surnames user ann")
+        self.assertFalse(imported.is_authenticated())
 
     def federate(self):
         """Vault stands for a cloud: it knows only the issuer's URL."""

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use keyward_core::error::Refusal;
 use keyward_core::identity::subjects::asserted::IssuerClaims;
 use keyward_core::identity::subjects::records::{Alias, AliasName};
-use keyward_core::identity::subjects::rows::{self, Rows, StateView};
+use keyward_core::identity::subjects::rows::{self, AliasKind, Rows, StateView};
 use keyward_core::pipeline::login::{Account, parsed};
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::engine::LoginForm;
@@ -156,6 +156,17 @@ pub fn aliases_of_login(worker: &Worker, mount: &Mount, name: &str) -> Result<Ve
         for row in mappings::names(worker, mount, FOLDER)? {
             let record = read::<Record>(worker, mount, &format!("{FOLDER}/{row}"))?;
             aliases.extend(record.filter(|record| record.name.to_lowercase() == name).map(|record| record.alias));
+        }
+        // An imported user has no record before their next login or renewal.
+        let keyring = worker.app.barrier.keyring()?;
+        let mut view = StateView { keyring: &keyring, reader: worker.reader() };
+        for key in view.keys_with_prefix(&rows::alias_prefix(&keyring, AliasKind::Aliases, mount.id).0)? {
+            if let Some(alias) = rows::alias_by_key(&mut view, &key)?
+                && alias.metadata.get("name").is_some_and(|login| login.trim().to_lowercase() == name)
+                && !aliases.contains(&alias.place.name)
+            {
+                aliases.push(alias.place.name);
+            }
         }
     }
     Ok(aliases)
