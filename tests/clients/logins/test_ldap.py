@@ -118,6 +118,15 @@ class OpenLdap(Directory):
             with self.invalid("bindpass again"):
                 self.node.write(f"{self.at}/config", **{setting: f"{self.slapd.url},{self.slapd.ldaps_url}"})
 
+    def test_a_trial_shows_locks_and_blocks(self):
+        self.node.write(f"sys/{self.at}/tune", user_lockout_config={"lockout_threshold": "1"})
+        self.login(password="wrong")
+        self.node.write(self.trial()["error"].split('"')[1])
+        self.assertIsNone(self.trial().get("error"))
+        self.auth()
+        self.node.write("sys/incidents", principal=f"{self.mount} user ann")
+        self.assertIn("blocked", self.trial()["error"])
+
     def test_empty_password(self):
         self.configure(deny_null_bind=False)
         for password in "", None:

@@ -5,9 +5,11 @@ use std::collections::BTreeSet;
 use keyward_api::login_test::{LoginTest, PolicySource};
 use keyward_connectors::ldap::Password;
 use keyward_core::error::Refusal;
+use keyward_core::identity::origins;
 use keyward_core::identity::subjects::ancestors;
 use keyward_core::identity::subjects::rows::{self, StateView};
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::login::Logins;
 use keyward_policy::sanitize_policies;
 use keyward_wire::response::ApiResponse;
 use serde_json::json;
@@ -49,6 +51,20 @@ fn add_policies(context: &Context<'_>, config: &Config, user: Record, test: &mut
     let policies = sanitize_policies(&config.token.policies, !config.token.no_default_policy);
     for source in std::iter::once(PolicySource { path: "config".into(), policies }).chain(rights.mappings) {
         test.sources.push(PolicySource { path: format!("{}{}", mount.path, source.path), ..source });
+    }
+    let (now, names) = (worker.app.barrier.effective_now(), [user.alias.to_lowercase(), user.name.to_lowercase()]);
+    // A lock is for one address, which need not be the administrator's.
+    let locks = worker.app.state::<Logins>().failures.locked(worker.app.barrier.now());
+    if let Some(lock) = locks.iter().find(|lock| lock.mount == mount.id && names.contains(&lock.name))
+        && mount.lockout.as_ref().is_none_or(|rules| !rules.disabled)
+    {
+        let path = format!("sys/locked-users/{}/unlock/{}", mount.accessor, lock.name);
+        test.error = Some(format!("the user is locked for an address with failed logins; to unlock, write \"{path}\""));
+    }
+    let mut ids: Vec<_> = names.iter().map(|name| origins::of_alias(mount.id, name)).collect();
+    ids.extend(rows::entity_at(view, mount.id, &user.alias)?);
+    if worker.blocks(&ids, now)? {
+        test.error = Some("the user is blocked by an incident or an offboarding".into());
     }
     let mut groups = BTreeSet::new();
     if let Some(id) = rows::entity_at(view, mount.id, &user.alias)?
