@@ -127,6 +127,22 @@ class OpenLdap(Directory):
         self.node.write("sys/incidents", principal=f"{self.mount} user ann")
         self.assertIn("blocked", self.trial()["error"])
 
+    def test_filters_and_urls_that_vault_accepts(self):
+        self.configure(url=f"{self.slapd.url}/{PEOPLE}", groupfilter="(&((cn=*))(member={{.UserDN}}))")
+        self.assertTrue(self.reads(self.token(self.login())))
+
+    def test_a_malformed_filter_does_not_log_the_typed_name(self):
+        self.configure(userfilter="(&(uid={{.Username}})")
+        self.refused(self.login("misplaced-word"), "malformed")
+        self.assertNotIn("misplaced-word", self.node.process.log())
+        self.assertEqual(self.trial()["steps"][-1]["filter"], "(&(uid=ann)")
+
+    def test_posix_groups_may_name_a_user_in_lower_case(self):
+        self.slapd.change(person("Bob"))
+        for name, member in ("exact", "Bob"), ("lower", "bob"):
+            self.slapd.change(entry(f"cn={name},{GROUPS}", "posixGroup", cn=name, gidNumber="5", memberUid=member))
+        self.assertEqual(self.trial("BOB")["groups"], ["exact", "lower"])
+
     def test_empty_password(self):
         self.configure(deny_null_bind=False)
         for password in "", None:

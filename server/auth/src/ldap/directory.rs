@@ -22,6 +22,7 @@ use tokio::time::{Instant, timeout_at};
 use url::Url;
 
 use super::config::{Config, PublicConfig};
+use super::syntax::without_doubled_parentheses;
 
 /// The most groups of one user, and entries of one search. Each group is looked up while other writes wait.
 pub(super) const DIRECTORY_GROUPS_MAX: usize = 2000;
@@ -126,8 +127,9 @@ pub(super) async fn run<T>(
 impl Server {
     /// Parses a list of URLs, and checks that this node may use them.
     pub(super) fn all(app: &App, public: &PublicConfig, urls: &str) -> Result<Vec<Self>, String> {
-        let servers: Option<Vec<Self>> =
-            urls.split(',').map(str::trim).filter(|url| !url.is_empty()).map(Self::parse).collect();
+        // As in Vault, a URL may end in a distinguished name, which has commas too.
+        let is_url = |part: &&str| !part.is_empty() && (part.contains("://") || !part.contains('='));
+        let servers: Option<Vec<Self>> = urls.split(',').map(str::trim).filter(is_url).map(Self::parse).collect();
         let servers = servers.filter(|servers| (1..=SERVERS_MAX).contains(&servers.len())).ok_or_else(|| {
             format!(
                 "invalid url: give 1 to {SERVERS_MAX} of ldap://HOST[:PORT] or ldaps://HOST[:PORT], separated by commas"
@@ -213,12 +215,17 @@ impl Connection<'_> {
         filter: &str,
         attributes: &[&str],
     ) -> Result<SearchResult, Fault> {
+        let parsed = Filter::parse(&without_doubled_parentheses(filter)).map_err(|why| {
+            self.steps.push(Step { filter: filter.to_owned(), ..step("search", base, "not sent".into()) });
+            // The filter has the typed name, which may be a password in the wrong field.
+            Fault::Setup(format!("the search in \"{base}\" failed: {why}"))
+        })?;
         let public = &self.config.public;
         let query = Query {
             base,
             is_subtree,
             dereference: public.dereference().unwrap_or_default(),
-            filter: &Filter::parse(filter).map_err(|why| Fault::Setup(format!("{why}: {filter}")))?,
+            filter: &parsed,
             attributes,
             page_size: if is_subtree { u32::try_from(public.max_page_size).unwrap_or_default() } else { 0 },
             entries_max: DIRECTORY_GROUPS_MAX,

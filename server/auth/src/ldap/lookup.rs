@@ -211,7 +211,14 @@ async fn groups(connection: &mut Connection<'_>, user: &Record) -> Result<Vec<En
     let (mut groups, mut seen, mut members) = (Vec::new(), BTreeSet::new(), vec![user.dn.clone()]);
     while let Some(member) = members.pop().filter(|_| !public.groupdn.is_empty()) {
         let filter = public.group_filter(&member, &user.name).map_err(Fault::Setup)?;
-        for entry in connection.search(&public.groupdn, true, &filter, &[public.group_attribute()]).await?.entries {
+        let folded = public.group_filter(&member, &connection.config.fold(&user.name)).map_err(Fault::Setup)?;
+        let attributes = [public.group_attribute()];
+        let mut found = connection.search(&public.groupdn, true, &filter, &attributes).await?.entries;
+        // Unlike `uid`, `memberUid` is compared with its letter case.
+        if member == user.dn && folded != filter && filter.to_ascii_lowercase().contains("memberuid") {
+            found.extend(connection.search(&public.groupdn, true, &folded, &attributes).await?.entries);
+        }
+        for entry in found {
             if seen.insert(entry.dn.clone()) {
                 members.extend(public.nested_groups.then(|| entry.dn.clone()));
                 groups.push(entry);

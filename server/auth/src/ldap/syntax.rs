@@ -47,6 +47,24 @@ pub(super) fn render(template: &str, values: &[(&str, &str)]) -> Result<String, 
     Ok(filter + rest)
 }
 
+/// Turns `((a=b))` into `(a=b)`, since Vault accepts both. A value has no bare parenthesis.
+pub(super) fn without_doubled_parentheses(filter: &str) -> String {
+    let (mut opened, mut last_pair, mut is_kept) = (Vec::<usize>::new(), None, vec![true; filter.len()]);
+    for (at, byte) in filter.bytes().enumerate() {
+        if byte == b'(' {
+            opened.push(at);
+        } else if byte == b')'
+            && let Some(start) = opened.pop()
+        {
+            if last_pair == Some((start + 1, at - 1)) {
+                (is_kept[start], is_kept[at]) = (false, false);
+            }
+            last_pair = Some((start, at));
+        }
+    }
+    filter.char_indices().filter(|(at, _)| is_kept[*at]).map(|(_, c)| c).collect()
+}
+
 /// Escapes a value in a filter (RFC 4515, 3).
 pub(super) fn escape_filter(value: &str) -> String {
     escape(value, "()*\\\0")
@@ -113,6 +131,7 @@ pub(super) fn sid(bytes: &[u8]) -> Option<String> {
 pub fn fuzz(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
     sid(bytes);
+    without_doubled_parentheses(&text);
     common_name(&text, false);
     for clause in NameClause::all(&render(&text, &[("Username", NAME_MARK)]).unwrap_or_default()) {
         clause.name_in(&text);
@@ -131,6 +150,14 @@ mod tests {
         assert_eq!(render("(a={{ .A }})(b= {{- .B}})", &[("A", "{{.B}}"), ("B", "b")]).unwrap(), "(a={{.B}})(b=b)");
         for template in ["{{.C}}", "{{.A", "{{if .A}}"] {
             assert!(render(template, &[("A", "a")]).is_err(), "{template}");
+        }
+    }
+
+    #[test]
+    fn only_doubled_parentheses_are_removed() {
+        assert_eq!(without_doubled_parentheses("((&(((a=ä)))(!(b=c))))"), "(&(a=ä)(!(b=c)))");
+        for filter in ["(|((a=b)(c=d)))", "((a=b)", ")("] {
+            assert_eq!(without_doubled_parentheses(filter), filter);
         }
     }
 
