@@ -44,8 +44,9 @@ pub(super) fn unsupported(setting: &str, hint: &str) -> Refusal {
 /// more permissive than intended. Other unknown parameters are ignored, as in OpenBao.
 pub(super) fn reject_misspelt(params: &Params<'_>, fields: &[Field]) -> Result<(), Refusal> {
     let known = || fields.iter().map(Field::name);
-    let restricts =
-        |name: &&str| ["bound_", "allowed_", "required_", "audience"].iter().any(|part| name.contains(part));
+    let restricts = |name: &&str| {
+        ["bound_", "allowed_", "required_", "audience", "verification_ttl"].iter().any(|part| name.contains(part))
+    };
     for string_or_empty in params.names().iter().filter(|string_or_empty| known().all(|name| name != *string_or_empty))
     {
         let is_near = |name: &&str| {

@@ -170,7 +170,6 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint { name: "identity.oidc.assignment", pattern: "oidc/assignment/**", ..PROVIDER },
 ];
 
-/// The path of a key or a role. Its name keeps its letter case.
 /// The object in the audit records of identity tokens.
 pub const TOKEN_OBJECT: &str = "identity token";
 
@@ -187,6 +186,7 @@ pub fn longest_ttl_s(worker: &Worker) -> Result<Option<i64>, Refusal> {
     Ok(longest)
 }
 
+/// The path of a key or a role. Its name keeps its letter case.
 fn path(folder: &str, name: &str) -> Result<String, Refusal> {
     if is_valid_name(name) { Ok(format!("{folder}/{name}")) } else { Err(Refusal::UnsupportedPath) }
 }

@@ -87,6 +87,17 @@ fn rotation_can_end_all_tokens() {
 }
 
 #[test]
+fn misspelt_restriction_is_refused() {
+    on_a_node(async |worker, _| {
+        set_up(worker).await;
+        for (suffix, body) in [("", r#"{"allowed_client_id": "a"}"#), ("/rotate", r#"{"verification-ttl": 0}"#)] {
+            let (status, answer) = send_request(worker, "root", "POST", &format!("{KEY}{suffix}"), body).await;
+            assert!(status == 400 && answer.to_string().contains("did you mean"), "{answer}");
+        }
+    });
+}
+
+#[test]
 fn tenant_has_its_own_issuer_and_keys() {
     on_a_node(async |worker, _| {
         set_up(worker).await;

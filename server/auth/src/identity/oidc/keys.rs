@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 use super::signer::{ALGORITHMS, Pair};
 use super::{DAY_S, KEYS, find, names, path, roles};
 use crate::entries;
-use crate::text::set;
+use crate::text::{reject_misspelt, set};
 
 /// The key that always exists. It gets its row and its pairs on first use.
 pub(super) const DEFAULT: &str = "default";
@@ -166,6 +166,7 @@ pub(super) fn read(context: &Context<'_>, name: &str) -> Result<ApiResponse, Ref
 
 pub(super) async fn write(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
     context.params.check(&FIELDS)?;
+    reject_misspelt(context.params, &FIELDS)?;
     let (mount, path) = (context.mount()?.id, path(KEYS, name)?);
     let before = find::<Key>(context.worker, mount, KEYS, name)?.map(|key| key.settings.clone());
     let settings = before.clone().unwrap_or_else(|| Settings::initial(name)).updated(context.params)?;

@@ -18,6 +18,7 @@ use super::keys::{Key, changed};
 use super::signer::Pair;
 use super::{KEY, KEYS, find, names, path};
 use crate::entries;
+use crate::text::reject_misspelt;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -59,7 +60,9 @@ async fn rotate_if_due(worker: &Worker, mount: Id, name: &str) -> Result<(), Ref
 }
 
 pub(super) async fn rotate(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
-    context.params.check(&[Field::captured("name"), Field::duration("verification_ttl")])?;
+    let fields = [Field::captured("name"), Field::duration("verification_ttl")];
+    context.params.check(&fields)?;
+    reject_misspelt(context.params, &fields)?;
     let (mount, path, ttl_s) = (context.mount()?.id, path(KEYS, name)?, context.params.duration("verification_ttl")?);
     let first = Key::on_first_use(context, name).await?;
     let found = find::<Key>(context.worker, mount, KEYS, name)?;
