@@ -99,7 +99,7 @@ class OpenLdap(Directory):
         self.assertNotIn("Pw7", self.node.process.log())
 
     def test_an_incident_blocks_a_login_name_that_is_not_the_alias(self):
-        self.configure(userattr="entryUUID", userfilter="(uid={{.Username}})")
+        self.configure(userattr="entryUUID", userfilter="(uid={{.Username}})", max_page_size=50)
         self.node.write(f"{self.at}/users/joiner", policies="app")
         token = self.auth("jo")["client_token"]
         for name in "jo", "joiner":
