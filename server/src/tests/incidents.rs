@@ -1,10 +1,14 @@
 //! Incidents and offboarding.
 
+use std::cell::RefCell;
 use std::rc::Rc;
 
+use keyward_core::pipeline::wrapping;
 use keyward_core::runtime::worker::Worker;
 use keyward_core::runtime::workflow::Runner;
+use keyward_core::tables::mounts::background_audit_context;
 use keyward_model::ManualClock;
+use keyward_state::Draft;
 use serde_json::{Value, json};
 
 use super::conditions::remote::engine::{Engine, Reply};
@@ -416,4 +420,111 @@ fn a_value_that_was_put_below_a_scheduled_folder_needs_its_owner() {
             "secret/prod/a automatic, secret/prod/vendor needs_owner"
         );
     });
+}
+
+/// Mounts `pki` with the role `web`.
+async fn add_authority(root: &Client<'_>, no_store: bool) {
+    root.post("sys/mounts/pki", json!({ "type": "pki" })).await;
+    root.post("pki/root/generate/internal", json!({ "common_name": "root", "key_type": "ec" })).await;
+    let role = json!({ "allow_any_name": true, "key_type": "ec", "ttl": "20m", "no_store": no_store });
+    root.post("pki/roles/web", role).await;
+}
+
+#[test]
+fn credentials_without_a_row_count_until_their_expiry_although_their_role_or_token_is_gone() {
+    with_alice(async |root, alice, clock| {
+        Box::pin(add_authority(&root, true)).await;
+        root.post("identity/oidc/key/k", json!({ "algorithm": "EdDSA", "allowed_client_ids": "*" })).await;
+        root.post("identity/oidc/role/r", json!({ "key": "k", "ttl": "10m" })).await;
+        root.post("auth/token/roles/ci", json!({ "allowed_policies": "all" })).await;
+        let job = root.token("auth/token/create/ci", json!({})).await;
+        alice.post("identity/oidc/token/r", Value::Null).await;
+        for caller in [&alice, &job] {
+            caller.post("pki/issue/web", json!({ "common_name": "a.test" })).await;
+        }
+        job.post("auth/token/revoke-self", json!({})).await;
+        for role in ["identity/oidc/role/r", "pki/roles/web"] {
+            Box::pin(send_request(root.worker, "root", "DELETE", role, "")).await;
+        }
+        clock.advance(1);
+        let hers = root.open(json!({ "principal": "alice" })).await;
+        assert_eq!(
+            pairs(&root.status(&hers).await["items"], "kind", "state"),
+            "identity token irrevocable, token ended, unstored certificate irrevocable"
+        );
+        let of_role = root.open(json!({ "principal": "token role ci" })).await;
+        for (seconds, verdicts) in [(900, ["exposed", "incomplete"]), (400, ["clean", "clean"])] {
+            clock.advance(seconds);
+            for (path, verdict) in [&hers, &of_role].into_iter().zip(verdicts) {
+                let incident = root.status(path).await;
+                assert_eq!(incident["verdict"], verdict, "{incident}");
+            }
+        }
+    });
+}
+
+#[test]
+fn a_wrapped_response_without_a_creator_is_a_gap_until_it_expires() {
+    with_alice(async |root, _, clock| {
+        let params = wrapping::WrapParams {
+            status: 200,
+            body: "{}".into(),
+            path: "sys/wrapping/wrap".into(),
+            ttl_nanos: 600_000_000_000,
+            wrapped_accessor: None,
+            origin: None,
+        };
+        let audit = RefCell::new(background_audit_context(root.worker));
+        root.worker.write(&audit, |draft: &mut Draft<'_>| wrapping::store(draft, &params)).await.unwrap();
+        let path = root.open(json!({ "principal": "alice" })).await;
+        assert!(root.status(&path).await["gaps"].to_string().contains("wrapped responses before 0.17"));
+        clock.advance(601);
+        assert_eq!(root.status(&path).await["verdict"], "clean");
+    });
+}
+
+#[test]
+fn certificate_names_and_accessors_need_the_right_to_list_them() {
+    with_alice(async |root, alice, _| {
+        Box::pin(add_authority(&root, false)).await;
+        person(root.worker, "bob", &["all"], &[], false).await;
+        alice.post("pki/issue/web", json!({ "common_name": "a.test" })).await;
+        let token = alice.post("auth/token/create-orphan", json!({})).await["auth"]["accessor"].take();
+        let made = alice.post("auth/approle/role/web/secret-id", json!({})).await;
+        let names = ["a.test", token.as_str().unwrap(), made["data"]["secret_id_accessor"].as_str().unwrap()];
+        let mut rights = r#"path "sys/incidents*" { capabilities = ["read", "update"] }"#.to_owned();
+        policy(root.worker, "oncall", &rights).await;
+        let oncall = root.token("auth/token/create", json!({ "policies": ["oncall"] })).await;
+        let path = root.open(json!({ "principal": "alice", "offboard": true, "successor": "bob" })).await;
+        let lists = ["pki/certs", "auth/token/accessors", "auth/approle/role/web/secret-id"];
+        for (name, list) in names.into_iter().zip(lists) {
+            assert!(!oncall.status(&path).await.to_string().contains(name), "{list}");
+            rights = format!("{rights}\npath \"{list}*\" {{ capabilities = [\"list\", \"sudo\"] }}");
+            policy(root.worker, "oncall", &rights).await;
+            assert!(oncall.status(&path).await.to_string().contains(name), "{list}");
+        }
+    });
+}
+
+#[test]
+fn an_outage_of_the_remote_engine_fails_a_rotation_and_hides_no_write() {
+    let engine = Engine::start();
+    on_a_node_with(
+        |config| engine.configure(config),
+        async |worker, clock| {
+            let (_, alice) = Box::pin(Client::start(worker)).await;
+            let bob = Client { token: person(worker, "bob", &["all"], &[], false).await.token, worker };
+            alice.read("a").await;
+            alice.write("a", "known to the thief").await;
+            clock.advance(1);
+            engine.reply(Reply::status(500));
+            let path = bob.open(json!({ "principal": "alice" })).await;
+            bob.fails(&format!("{path}/rotate"), json!({}), "nothing was rotated").await;
+            engine.decide(|_| true);
+            clock.advance(60);
+            assert_ne!(bob.status(&path).await["verdict"], "clean");
+            bob.post(&format!("{path}/retry"), json!({})).await;
+            assert_eq!(bob.status(&path).await["verdict"], "exposed");
+        },
+    );
 }

@@ -173,15 +173,16 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
 /// The object in the audit records of identity tokens.
 pub const TOKEN_OBJECT: &str = "identity token";
 
-/// The longest life that a role gives its tokens, in seconds; `None` without a role.
+/// The longest life that a key allows its tokens, in seconds; `None` if no key has ever had a role.
 ///
 /// # Errors
 /// The server is sealed, or a row cannot be read.
 pub fn longest_ttl_s(worker: &Worker) -> Result<Option<i64>, Refusal> {
     let Some(mount) = worker.tables()?.mounts.get("identity/").map(|mount| mount.id) else { return Ok(None) };
     let mut longest = None;
-    for name in names(worker, mount, ROLES)? {
-        longest = longest.max(find::<roles::Role>(worker, mount, ROLES, &name)?.map(|role| role.ttl));
+    for name in names(worker, mount, KEYS)? {
+        let key = find::<keys::Key>(worker, mount, KEYS, &name)?.filter(|key| key.is_published);
+        longest = longest.max(key.map(|key| key.settings.verification_ttl));
     }
     Ok(longest)
 }

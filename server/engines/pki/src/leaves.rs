@@ -5,6 +5,7 @@ use std::sync::Arc;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::certificates::Requester;
 use keyward_core::pipeline::context::Context;
+use keyward_model::event::LeaseDetails;
 use keyward_wire::fields::{Field, Params};
 use keyward_wire::response::ApiResponse;
 
@@ -102,6 +103,10 @@ pub(crate) async fn create(context: &Context<'_>, mode: Mode, role_name: &str) -
     }
     let response = respond(&data, warnings);
     if role.no_store {
+        // Only the audit record tells an incident how long the certificate works.
+        let ttl_s = u64::try_from(new.not_after.saturating_sub(now)).unwrap_or_default();
+        let life = LeaseDetails { id: "".into(), ttl_s, renewable: false };
+        context.update_audit(|audit| audit.details.get_or_insert_default().lease = Some(life));
         return Ok(response);
     }
     let stored = certificates::NewCertificate {

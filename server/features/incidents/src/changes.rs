@@ -22,13 +22,12 @@ use crate::secrets::ExposedVersion;
 pub(crate) const SEARCH_PATH: &str = "sys/audit-search";
 pub(crate) const RESOLVE_PATH: &str = "audit/resolve";
 /// The actions of changes, in groups of the size that one search takes.
-const ACTIONS: [&[&str]; 3] = [
+const ACTIONS: [&[&str]; 2] = [
     &["administer", "create", "policy_write", "policy_activate", "policy_approve", "owner_update"],
     &["write", "write_metadata", "delete", "undelete", "destroy", "rotate", "promote"],
-    &["administer", "issue_lease"],
 ];
-/// The index of the group for credentials.
-const CREDENTIALS: usize = 2;
+/// The actions that may issue a certificate without storing it.
+const SIGNING_ACTIONS: [&str; 3] = ["issue_certificate", "sign_certificate", "sign_verbatim"];
 /// The longest life of a leased credential that cannot be revoked, in seconds.
 const CREDENTIAL_LIFE_S: i64 = 36 * 3600;
 /// With more filters, one search goes through the changes of everybody.
@@ -54,6 +53,12 @@ pub(crate) struct Search {
     /// Whether it got the private key of a certificate authority.
     #[serde(default)]
     has_authority_key: bool,
+    /// Whether a node did not answer the search for credentials, which is repeated once it does.
+    #[serde(default)]
+    pub(crate) lacks_node: bool,
+    /// For a role: the last expiry of the credentials that one of its ended tokens may have got.
+    #[serde(default)]
+    unattributed_until: Option<Timestamp>,
     pub(crate) gap: Option<String>,
 }
 
@@ -73,28 +78,32 @@ pub(crate) async fn advance(run: &Run<'_>, record: &mut Record) -> Result<(), Re
         |text: &&str| text.len() <= 128 && text.bytes().all(|it| it.is_ascii_graphic() && !b"\"\\".contains(&it));
     let is_narrow = filters.len() <= SEARCHES_MAX && values.iter().all(is_plain);
     let per_group = if is_narrow { filters.len() } else { 1 };
-    let (app, identity_s) = (&run.worker.app, oidc::longest_ttl_s(run.worker)?);
-    let has_leased = run
-        .worker
-        .tables()?
-        .mounts
-        .iter()
-        .filter_map(|it| it.resources())
-        .any(|it| keyward_leases::is_irrevocable(app, it.type_name));
-    let life_s = identity_s.max(has_leased.then_some(CREDENTIAL_LIFE_S));
-    let groups = &ACTIONS[..CREDENTIALS + usize::from(life_s.is_some())];
+    let (issuing, issued_since) = credential_search(run, record)?;
+    // Audit records do not name the role of a token.
+    let is_role = record.principal.filters.is_empty() && record.principal.name.split(' ').nth(1) == Some("role");
+    let of_changes = ACTIONS.len() * per_group;
+    let total = of_changes + usize::from(!issuing.is_empty()) * if is_role { 1 } else { per_group };
+    if record.progress.search.lacks_node && !record.progress.search.is_running && all_nodes_answer(run, record).await {
+        let search = &mut record.progress.search;
+        (search.is_running, search.lacks_node, search.done, search.after) = (true, false, of_changes, None);
+    }
     while record.progress.search.is_running {
         let search = &mut record.progress.search;
-        let Some(actions) = search.done.checked_div(per_group).and_then(|group| groups.get(group)) else {
+        if search.done >= total {
             search.is_running = false;
             return resolve(run, record).await;
+        }
+        let (for_credentials, index) = (search.done >= of_changes, search.done % per_group.max(1));
+        let for_everybody = for_credentials && is_role;
+        let (actions, since) = if for_credentials {
+            (issuing.as_slice(), issued_since)
+        } else {
+            (ACTIONS[search.done / per_group], record.since)
         };
-        let life_s = life_s.filter(|_| search.done / per_group == CREDENTIALS);
-        let since = life_s.map(|life_s| record.opened.plus_seconds(-life_s).max(Timestamp(0))).or(record.since);
-        let mut query = json!({ "actions": actions, "skip_status": life_s.is_none(), "limit": PAGE_RECORDS });
+        let mut query = json!({ "actions": actions, "skip_status": !for_credentials, "limit": PAGE_RECORDS });
         let filter = filters
-            .get(search.done % per_group)
-            .filter(|_| is_narrow)
+            .get(index)
+            .filter(|_| is_narrow && !for_everybody)
             .map(|it| (it.parameter.as_str(), it.value.clone()));
         let others =
             [since.map(|since| ("since", since.rfc3339())), search.after.clone().map(|after| ("after", after)), filter];
@@ -108,7 +117,7 @@ pub(crate) async fn advance(run: &Run<'_>, record: &mut Record) -> Result<(), Re
                 return Ok(());
             }
         };
-        let searched = &filters[..search.done % per_group];
+        let searched = &filters[..index];
         search.after = page["next"].as_str().map(str::to_owned);
         search.done += usize::from(search.after.is_none());
         let own = run.worker.app.cluster.name();
@@ -116,20 +125,27 @@ pub(crate) async fn advance(run: &Run<'_>, record: &mut Record) -> Result<(), Re
         if ["missing", "damaged", "beginnings"].iter().any(names_this_node) {
             search.gap = Some(format!("changes may be missing: node `{own}` could not search the whole period"));
         }
-        if life_s.and(identity_s).is_some() && !page["missing"][0].is_null() {
-            search.gap = Some("identity tokens may be missing, because a node did not answer".into());
-        }
+        search.lacks_node |= for_credentials && issuing != ["issue_lease"] && !page["missing"][0].is_null();
         let mut written = BTreeMap::new();
         for found in page["records"].as_array().into_iter().flatten().map(|entry| &entry["record"]) {
             let names = [&found["subject"]["id"], &found["auth"]["token_jti_hash"]].map(Value::as_str);
             let is_new = searched.iter().all(|filter| !names.contains(&Some(filter.value.as_str())));
-            if found["outcome"] == "success" && is_new && names.into_iter().flatten().any(|name| values.contains(name))
-            {
+            if found["outcome"] != "success" || !is_new {
+                continue;
+            }
+            if names.into_iter().flatten().any(|name| values.contains(name)) {
                 if let Some((reference, version)) = version_written(record, found) {
                     let newest = written.entry(reference).or_insert(version);
                     *newest = version.max(*newest);
                 }
-                if life_s.is_some() { add_credential(run, record, found, identity_s) } else { add(record, found) }
+                if for_credentials { add_credential(run, record, found) } else { add(record, found) }
+            } else if for_everybody
+                && is_unstored(found)
+                && let Some((issued, end)) = validity(found)
+                && record.progress.blocked_at.is_none_or(|blocked| issued <= blocked)
+            {
+                let search = &mut record.progress.search;
+                search.unattributed_until = search.unattributed_until.max(Some(end));
             }
         }
         Box::pin(add_written(run, record, &Vec::from_iter(written))).await?;
@@ -138,6 +154,30 @@ pub(crate) async fn advance(run: &Run<'_>, record: &mut Record) -> Result<(), Re
         }
     }
     Ok(())
+}
+
+/// The actions and the start of the search for credentials. Roles do not decide, since they may have been deleted.
+fn credential_search(run: &Run<'_>, record: &Record) -> Result<(Vec<&'static str>, Option<Timestamp>), Refusal> {
+    let (tables, identity_s) = (run.worker.tables()?, oidc::longest_ttl_s(run.worker)?);
+    let has_leased = tables
+        .mounts
+        .iter()
+        .filter_map(|it| it.resources())
+        .any(|it| keyward_leases::is_irrevocable(&run.worker.app, it.type_name));
+    let mut actions: Vec<&'static str> = Vec::new();
+    actions.extend(identity_s.is_some().then_some("administer"));
+    actions.extend(has_leased.then_some("issue_lease"));
+    if tables.mounts.iter().any(|mount| mount.kind == "pki") {
+        actions.extend(SIGNING_ACTIONS);
+    }
+    let life_s = identity_s.max(has_leased.then_some(CREDENTIAL_LIFE_S)).unwrap_or_default();
+    Ok((actions, record.since.min(Some(record.opened.plus_seconds(-life_s).max(Timestamp(0))))))
+}
+
+async fn all_nodes_answer(run: &Run<'_>, record: &Record) -> bool {
+    let query = json!({ "since": time(run.now()), "limit": 1 });
+    let answer = run.post(&record.summary.id, SEARCH_PATH, &query).await;
+    answer.is_ok_and(|(_, response)| response["data"]["missing"][0].is_null())
 }
 
 /// Whether the principal may have changed a hook, which would then send it the new value.
@@ -150,8 +190,17 @@ pub(crate) fn may_have_changed(record: &Record, hook: &str) -> bool {
 }
 
 /// The changes that may have left the principal a credential which no inventory finds.
-pub(crate) fn gaps(record: &Record) -> Vec<String> {
-    let mut gaps = Vec::new();
+pub(crate) fn gaps(record: &Record, now: Timestamp) -> Vec<String> {
+    let mut gaps: Vec<String> = Vec::new();
+    if record.progress.search.lacks_node {
+        gaps.push("identity tokens and unstored certificates may be missing, because a node did not answer".into());
+    }
+    if let Some(end) = record.progress.search.unattributed_until.filter(|end| *end > now) {
+        gaps.push(format!(
+            "ended tokens of the role may have got identity tokens or unstored certificates, which work until {}",
+            time(end)
+        ));
+    }
     // Earlier releases recorded neither the role nor the kind of change.
     let is_earlier = |change: &Change| change.object == APPROLE_ROLE && change.name.is_empty();
     if record.progress.successor.is_none() && record.lists.changes.iter().any(is_earlier) {
@@ -227,9 +276,10 @@ fn add(record: &mut Record, found: &Value) {
     search.has_authority_key |= found["event"] == EventKind::KeyExported.name() && found["engine"] == "pki";
     let object = if found["event"] == EventKind::WrapIssued.name() { "wrapped response" } else { "secret" };
     let text = |one: &Value, other: &Value| one.as_str().or(other.as_str()).unwrap_or_default().to_owned();
+    let stage = if found["event"] == EventKind::ApprovalRequested.name() { "request to " } else { "" };
     let change = Change {
         at: found["ts"].as_str().and_then(Timestamp::parse_rfc3339).map(time).unwrap_or_default(),
-        verb: text(&described["verb"], &found["action"]),
+        verb: format!("{stage}{}", text(&described["verb"], &found["action"])),
         object: text(&described["object"], &json!(object)),
         name: text(&described["ref"], &found["resource_ref"]),
         record_id: text(&found["id"], &Value::Null),
@@ -249,19 +299,30 @@ fn add(record: &mut Record, found: &Value) {
     }
 }
 
-/// Lists an identity token, or a credential whose lease has ended without it, unless an item covers its kind and time.
-fn add_credential(run: &Run<'_>, record: &mut Record, found: &Value, identity_s: Option<i64>) {
+/// Whether the record is that of an identity token, or of a certificate that is not stored.
+fn is_unstored(found: &Value) -> bool {
+    found["lease"]["id"].as_str().is_some_and(str::is_empty)
+}
+
+/// The issue and the expiry of a record's credential.
+fn validity(found: &Value) -> Option<(Timestamp, Timestamp)> {
+    let issued = Timestamp::parse_rfc3339(found["ts"].as_str()?)?;
+    Some((issued, issued.plus_seconds(found["lease"]["ttl_s"].as_i64()?)))
+}
+
+/// Lists a credential that never had a row, or whose lease has ended without it, unless an item covers its kind and time.
+fn add_credential(run: &Run<'_>, record: &mut Record, found: &Value) {
     let engine = found["engine"].as_str().unwrap_or_default();
-    let (kind, life_s) = if found["change"]["object"] == oidc::TOKEN_OBJECT && found["change"]["verb"] == "issue" {
-        (oidc::TOKEN_OBJECT.to_owned(), identity_s)
+    let kind = if is_unstored(found) {
+        String::from(if found["action"] == "administer" { oidc::TOKEN_OBJECT } else { "unstored certificate" })
     } else if found["event"] == EventKind::LeaseIssued.name() && keyward_leases::is_irrevocable(&run.worker.app, engine)
     {
-        (format!("{engine} credential"), found["lease"]["ttl_s"].as_i64())
+        format!("{engine} credential")
     } else {
         return;
     };
-    let Some((issued, life_s)) = found["ts"].as_str().and_then(Timestamp::parse_rfc3339).zip(life_s) else { return };
-    let (end, items) = (issued.plus_seconds(life_s), &mut record.lists.items);
+    let Some((issued, end)) = validity(found) else { return };
+    let items = &mut record.lists.items;
     // The record and the lease round the time differently.
     let covered = Some(time(end.plus_seconds(-2)));
     if end > run.now() && !items.iter().any(|item| item.kind == kind && item.expires >= covered) {

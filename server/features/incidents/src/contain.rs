@@ -53,7 +53,7 @@ pub(crate) async fn advance(run: &Run<'_>, record: &mut Record) -> Result<(), Re
     secrets::assess(run, record).await?;
     let is_waiting =
         |item: &Item| item.state == ItemState::Pending || (item.kind == REPLICA && item.state.is_exposed());
-    record.progress.is_containing = record.lists.items.iter().any(is_waiting);
+    record.progress.is_containing = record.lists.items.iter().any(is_waiting) || record.progress.search.lacks_node;
     Ok(())
 }
 
@@ -163,7 +163,7 @@ async fn end_all(run: &Run<'_>, record: &mut Record, left: &[(usize, End)]) -> R
             Ok(request) => {
                 (item.request_id, item.ended_at) = (Some(request.to_uuid()), Some(time(run.now())));
                 if matches!(end, End::HandOver(..)) {
-                    item.state = ItemState::HandedOver;
+                    (item.state, item.detail) = (ItemState::HandedOver, None);
                 }
                 record.progress.disable = None;
             }

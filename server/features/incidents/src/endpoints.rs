@@ -122,7 +122,8 @@ async fn rotate(context: &Context<'_>, id: &str) -> Result<Incident, Refusal> {
     }
     view::refresh(&update.run, &mut update.record).await?;
     let all = &update.record.lists.secrets;
-    if all.iter().all(|secret| !secret.is_visible) && !all.is_empty() {
+    let is_unknown = update.record.progress.count_gaps.iter().any(|gap| gap.starts_with(secrets::READS_UNKNOWN));
+    if all.iter().all(|secret| !secret.is_visible) && (is_unknown || !all.is_empty()) {
         return Err(Refusal::Forbidden(
             "nothing was rotated: this token may not see the secrets, or the remote decision point is down".into(),
         ));

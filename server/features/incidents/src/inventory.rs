@@ -80,6 +80,8 @@ struct Scan<'a> {
     whole: Block,
     /// The ids of the row keys of the tokens that end.
     tokens: HashSet<Id>,
+    /// The last expiry of the wrapped responses whose creator is not known.
+    wrapped_until: Option<Timestamp>,
     now: Timestamp,
     found: Inventory,
 }
@@ -102,13 +104,25 @@ struct EarlierAuthor {
 pub(crate) async fn take(worker: &Worker, record: &Record) -> Result<Inventory, Refusal> {
     let (block, now, tables) = (&record.principal.block, worker.app.barrier.effective_now(), worker.tables()?);
     let whole = Block { spared: Vec::new(), ..block.clone() };
-    let mut scan = Scan { worker, record, block, whole, tokens: HashSet::new(), now, found: Inventory::default() };
+    let mut scan = Scan {
+        worker,
+        record,
+        block,
+        whole,
+        tokens: HashSet::new(),
+        wrapped_until: None,
+        now,
+        found: Inventory::default(),
+    };
     for mount in tables.mounts.iter() {
         issued::each(worker, mount, &mut |secret| scan.secret_id(mount, &secret)).await?;
     }
     let secret_ids = std::mem::take(&mut scan.found.holdings);
     each_token(worker, &mut |session| scan.token(session)).await?;
     scan.found.holdings.extend(secret_ids);
+    if let Some(end) = scan.wrapped_until.map(record::time) {
+        scan.found.gaps.push(format!("it may have made wrapped responses before 0.17, which work until {end}"));
+    }
     scan.grants().await?;
     scan.leases().await?;
     for mount in tables.mounts.iter() {
@@ -138,6 +152,12 @@ pub(crate) async fn each_token(
         }
         yield_now().await;
     }
+}
+
+/// Whether a caller of this tenant has made the wrapped response of a path. Logins and invitations have none.
+fn has_creator(path: &str) -> bool {
+    let is_login = path.starts_with("auth/") && (path.contains("/login/") || path.ends_with("/login"));
+    !is_login && path != "sys/mfa/validate" && !path.starts_with("sys/tenants")
 }
 
 impl Holding {
@@ -182,6 +202,9 @@ impl Scan<'_> {
     fn token(&mut self, session: &Session) -> Result<(), Refusal> {
         let (token, ids, principal) = (&session.token, self.worker.origins(session)?, &self.record.principal);
         if !self.whole.covers(&ids, token.created) {
+            if token.kind == TokenKind::Wrapping && token.lineage.is_empty() && has_creator(&token.path) {
+                self.wrapped_until = self.wrapped_until.max(token.expires);
+            }
             return Ok(());
         }
         let (id, name) = (Id(session.audit_id.hash), Subject::of(self.worker, session).name());

@@ -19,6 +19,7 @@ use crate::run::{Run, cause};
 
 /// The secrets that are examined before other requests of the thread get a turn.
 const BATCH: usize = 128;
+pub(crate) const READS_UNKNOWN: &str = "its reads are not known";
 
 #[derive(Serialize, Deserialize)]
 pub(crate) struct ExposedVersion {
@@ -130,7 +131,7 @@ pub(crate) async fn discover(run: &Run<'_>, record: &mut Record) -> Result<(), R
     let until = record.progress.blocked_at.unwrap_or(Timestamp::MAX);
     let (mut reads, gaps) = match inquire(run, record.since, async |inquiry| inquiry.reads(&names, until).await).await {
         Ok(found) => found,
-        Err(refusal) => (Vec::new(), vec![format!("its reads are not known: {}", cause(&refusal)?)]),
+        Err(refusal) => (Vec::new(), vec![format!("{READS_UNKNOWN}: {}", cause(&refusal)?)]),
     };
     if was_complete || (gaps.is_empty() && record.progress.is_distributed) {
         record.progress.counted_at = Some(now);
@@ -138,6 +139,9 @@ pub(crate) async fn discover(run: &Run<'_>, record: &mut Record) -> Result<(), R
     if !was_complete {
         record.progress.count_gaps = gaps;
     }
+    // The search for changes has matched the principal's writes only with the secrets that were known then.
+    let has_unmatched_writes = !record.progress.search.is_running
+        && record.lists.changes.iter().any(|it| it.object == "secret" && it.verb == "write");
     let secrets = &mut record.lists.secrets;
     let known: HashMap<_, _> =
         secrets.iter().enumerate().map(|(at, it)| ((it.shown.path.clone(), it.shown.version), at)).collect();
@@ -148,6 +152,10 @@ pub(crate) async fn discover(run: &Run<'_>, record: &mut Record) -> Result<(), R
         if let Some(index) = known.get(&key) {
             secrets[*index].is_copied |= is_copied;
             continue;
+        }
+        if has_unmatched_writes && row.status != Status::Current {
+            record.progress.search.gap =
+                Some("it may have written the newer values itself: run `keyward incident retry`".into());
         }
         let mut secret =
             ExposedVersion { is_copied, is_visible: true, ..ExposedVersion::new(key.0, key.1, row.owner, row.status) };

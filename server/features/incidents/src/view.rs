@@ -12,6 +12,7 @@ use serde_json::Value;
 
 use crate::changes::{RESOLVE_PATH, SEARCH_PATH};
 use crate::inventory::{EGRESS_LIST, SCHEDULE};
+use crate::principal::REVOKE_PATH;
 use crate::record::{Record, time};
 use crate::run::{Run, cause, escaped};
 use crate::secrets::ExposedVersion;
@@ -25,6 +26,7 @@ const FILTERS_MAX: usize = 1000;
 const NAMES_MAX: usize = 32;
 /// A reader of a secret still uses it for this many seconds after its last read.
 const IN_USE_S: i64 = 7 * 86_400;
+const ACCESSORS_PATH: &str = "auth/token/accessors/";
 const HIDDEN: &str = "(hidden)";
 
 /// Brings an open incident up to date, in memory.
@@ -40,8 +42,43 @@ pub(crate) async fn refresh(run: &Run<'_>, record: &mut Record) -> Result<(), Re
     Ok(())
 }
 
-/// Hides the paths of secrets that the caller may not see.
+/// The path on which `list` shows the accessor or certificate that an item names.
+fn list_path(item: &Item) -> Option<String> {
+    let (name, is_spared) = (item.name.as_str(), item.state == ItemState::HandedOver);
+    let folder = name.rsplit_once('/').map_or("", |(folder, _)| folder);
+    match item.kind.as_str() {
+        "certificate" => Some(format!("{}/certs/", folder.rsplit_once(" (").map_or("", |(_, mount)| mount))),
+        "acme account" | "acme binding key" => Some(format!("{folder}/")),
+        "token" if is_spared => Some(ACCESSORS_PATH.to_owned()),
+        "secret id" if is_spared => {
+            let role = name.split_once(" of ").map_or("", |(_, role)| role);
+            Some(format!("auth/{}/secret-id/", role.replace(" role ", "/role/")))
+        }
+        _ => None,
+    }
+}
+
+fn conceal_credentials(run: &Run<'_>, summaries: &mut [Summary], items: &mut [Item]) -> Result<(), Refusal> {
+    let rights = run.worker.rights(run.caller.session())?;
+    // A caller who may contain a token must be able to tell the incidents apart.
+    let sees_target = rights.allows(Operation::List, ACCESSORS_PATH) || rights.allows(Operation::Update, REVOKE_PATH);
+    for summary in summaries.iter_mut().filter(|it| !sees_target && it.target.starts_with("accessor:")) {
+        summary.target = HIDDEN.into();
+    }
+    for item in items {
+        if list_path(item).is_some_and(|path| !rights.allows(Operation::List, &path))
+            || (!sees_target && item.name.starts_with("of accessor:"))
+        {
+            let name = std::mem::replace(&mut item.name, HIDDEN.into());
+            item.detail = item.detail.take().map(|detail| detail.replace(&name, HIDDEN));
+        }
+    }
+    Ok(())
+}
+
+/// Hides the paths of secrets, the certificates and the accessors that the caller may not see.
 pub(crate) async fn conceal(run: &Run<'_>, summaries: &mut [Summary], items: &mut [Item]) -> Result<(), Refusal> {
+    conceal_credentials(run, summaries, items)?;
     let targets = summaries.iter_mut().filter(|it| it.kind == Kind::Secret).map(|it| &mut it.target);
     let settings = items.iter_mut().filter(|it| it.kind == SCHEDULE || it.kind == EGRESS_LIST).map(|it| &mut it.name);
     let paths: Vec<&mut String> = targets.chain(settings).collect();
@@ -52,7 +89,7 @@ pub(crate) async fn conceal(run: &Run<'_>, summaries: &mut [Summary], items: &mu
 
 /// Describes a record whose secrets this run has assessed.
 pub(crate) async fn of(run: &Run<'_>, record: &Record) -> Result<Incident, Refusal> {
-    let (lists, progress, mut gaps) = (&record.lists, &record.progress, gaps(record));
+    let (lists, progress, mut gaps) = (&record.lists, &record.progress, gaps(record, run.now()));
     let block = progress.block_refusal.iter().map(|cause| Item {
         state: ItemState::Refused,
         detail: Some(cause.clone()),
@@ -95,11 +132,11 @@ pub(crate) async fn of(run: &Run<'_>, record: &Record) -> Result<Incident, Refus
     })
 }
 
-fn gaps(record: &Record) -> Vec<String> {
+fn gaps(record: &Record, now: Timestamp) -> Vec<String> {
     let (progress, search) = (&record.progress, &record.progress.search);
     let stored =
         [&record.principal.gaps, &progress.count_gaps, &progress.item_gaps].into_iter().flatten().chain(&search.gap);
-    let mut gaps: Vec<String> = stored.cloned().chain(changes::gaps(record)).collect();
+    let mut gaps: Vec<String> = stored.cloned().chain(changes::gaps(record, now)).collect();
     if search.is_running {
         let next =
             if progress.responder.is_some() { "is still running" } else { "has stopped: run `keyward incident retry`" };

@@ -2,6 +2,7 @@
 
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
+use keyward_model::event::LeaseDetails;
 use keyward_model::{Id, Timestamp};
 use keyward_wire::fields::Field;
 use keyward_wire::gotext::quote;
@@ -45,6 +46,9 @@ pub(super) fn issue(context: &Context<'_>, name: &str) -> Result<ApiResponse, Re
     claims["exp"] = json!(now.saturating_add(ttl));
     claims["namespace"] = json!(namespace::id(worker.app.tenant()));
     let token = key.current.sign(&claims).ok_or_else(|| Refusal::internal("an identity token could not be signed"))?;
+    // Only the audit record tells an incident how long the token works.
+    let life = LeaseDetails { id: "".into(), ttl_s: ttl.unsigned_abs(), renewable: false };
+    context.update_audit(|audit| audit.details.get_or_insert_default().lease = Some(life));
     Ok(issuer.with_warning(ApiResponse::data(&json!({ "client_id": client_id, "token": token, "ttl": ttl }))))
 }
 
