@@ -60,6 +60,10 @@ fn describe_mount(client: &Client, table: &str, path: &str) -> Result<Option<Str
 /// The request or the move fails.
 pub(super) fn relocate(session: &mut Session, client: &Client, from: &str, to: &str) -> Result<(), CliError> {
     let reply = client.post("sys/remount", &json!({"from": from, "to": to}))?;
+    // The notice that the move is queued is needless, since this waits for it.
+    let all = reply.body["warnings"].as_array().into_iter().flatten().filter_map(serde_json::Value::as_str);
+    let warnings: Vec<&str> = all.filter(|text| !text.starts_with("Mount move has been queued")).collect();
+    session.output.warnings(&json!({ "warnings": warnings }));
     let id = reply.data::<Remount>().unwrap_or_default().migration_id;
     let status = format!("sys/remount/status/{id}");
     for _ in 0..POLLS_MAX {

@@ -251,6 +251,15 @@ fn requests_without_a_token_write_nothing() {
 }
 
 #[test]
+fn a_move_warns_that_published_addresses_end() {
+    on_a_node(async |worker, _| {
+        Pki(worker, "root").mount().await;
+        let moved = as_root(worker, "POST", "sys/remount", json!({ "from": "pki", "to": "ca" })).await;
+        assert!(moved["warnings"].to_string().contains("ca/config/cluster"), "{moved}");
+    });
+}
+
+#[test]
 fn a_full_tenant_can_still_revoke() {
     on_a_node(async |worker, _| {
         let (shop, token) = tenant(worker, "shop").await;

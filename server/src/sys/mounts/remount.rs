@@ -46,8 +46,15 @@ pub(super) async fn remount(context: &Context<'_>) -> Result<ApiResponse, Refusa
     context.params.check(&FIELDS)?;
     let (from, to) = paths(context)?;
     super::name_in_audit(context, &from, &format!("to {to}"));
+    let mut warning = None;
     if let Some(mount) = context.worker.tables()?.mounts.get(&from) {
         check_rules(context.worker, &to, mount.scheme())?;
+        warning = (mount.type_name() == "pki").then(|| {
+            format!(
+                "certificates with a lease are revoked, and the addresses of CRLs, OCSP and ACME below {from} no longer \
+                 work: for new certificates, change them in {to}config/cluster, {to}config/urls and the issuers"
+            )
+        });
     }
     let id = Id::random(context.worker.app.barrier.entropy());
     context
@@ -72,7 +79,7 @@ pub(super) async fn remount(context: &Context<'_>) -> Result<ApiResponse, Refusa
                 // As in Vault, since their ids have the old path.
                 keyward_leases::revoke_with_mount(draft, mount.id)
             },
-            |()| Ok(context.with_parameter_warnings(moved(id), &FIELDS)),
+            |()| Ok(context.with_parameter_warnings(moved(id, warning.clone()), &FIELDS)),
         )
         .await
 }
@@ -135,12 +142,15 @@ fn check_destination(to: &str) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn moved(id: Id) -> ApiResponse {
+fn moved(id: Id, warning: Option<String>) -> ApiResponse {
     let mut response = ApiResponse::injected(&json!({ "migration_id": id.to_uuid() }));
     response.warn(
         "Mount move has been queued. Progress will be reported in OpenBao's server log, tagged with the returned migration_id"
             .into(),
     );
+    if let Some(warning) = warning {
+        response.warn(warning);
+    }
     response
 }
 
