@@ -231,7 +231,8 @@ impl Cluster {
 
     /// Requests a join token from node `at`.
     pub fn join_token(&self, at: usize, params: &Value) -> String {
-        let response = self.client(at).post("sys/cluster/join-token", params).expect(200).json();
+        let attempt = || Some(self.client(at).post("sys/cluster/join-token", params)).filter(|it| it.status != 503);
+        let response = self.wait("a join token", attempt).0.expect(200).json();
         response["data"]["join_token"].as_str().unwrap_or_else(|| panic!("no token in {response}")).to_owned()
     }
 

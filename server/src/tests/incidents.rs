@@ -91,7 +91,14 @@ impl<'a> Client<'a> {
 
     /// The incident, after a turn of a leader that has just taken over.
     async fn status(&self, path: &str) -> Value {
-        Box::pin(Runner::new(&keyward_incidents::WORKFLOW).turn(self.worker)).await.unwrap();
+        loop {
+            let began = std::time::Instant::now();
+            Box::pin(Runner::new(&keyward_incidents::WORKFLOW).turn(self.worker)).await.unwrap();
+            // A longer turn may have left steps for the next one.
+            if began.elapsed().as_secs() < 10 {
+                break;
+            }
+        }
         self.post(path, Value::Null).await["data"].take()
     }
 }
@@ -236,6 +243,7 @@ fn a_hook_that_the_principal_changed_gets_no_new_value() {
         root.post("rotations/schedule", settings).await;
         alice.read("a").await;
         let path = root.open(json!({ "principal": "alice" })).await;
+        root.status(&path).await;
         let secret = root.post(&format!("{path}/rotate"), json!({})).await["data"]["secrets"][0].take();
         assert!(secret["rotation"].is_null() && secret["detail"].to_string().contains("changed its hook"), "{secret}");
     });

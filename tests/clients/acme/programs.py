@@ -7,7 +7,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from setting import ACME, HOST, RESOLVER, admin, start, wait_for
+from setting import ACME, HOST, admin, start, wait_for
 
 DIRECTORY = ACME + "directory"
 
@@ -89,5 +89,5 @@ def caddy():
         verified_serial("chain.pem", "shop.example.test")
 
 
-start()
+RESOLVER = start()
 {"certbot": certbot, "lego": lego, "caddy": caddy}[sys.argv[1]]()

@@ -193,9 +193,9 @@ def challenges():
     secure = ThreadingTCPServer((HOST, 443), Site)
     secure.socket = context.wrap_socket(secure.socket, server_side=True)
     serve(secure)
-    serve(ThreadingTCPServer((HOST, 81), Site))
+    serve(elsewhere := ThreadingTCPServer((HOST, 0), Site))
     assert status(redirect="https://b.example.test/moved") == "valid"
-    assert status(redirect="http://b.example.test:81/moved") == "invalid"
+    assert status(redirect=f"http://b.example.test:{elsewhere.server_address[1]}/moved") == "invalid"
     ALIASES["_acme-challenge.a.example.test"] = "delegated.example.test"
     assert status(kind="dns-01") == "valid"
     unanswered = ann.post(ann.order("a.example.test").json["authorizations"][0]).json["challenges"][0]

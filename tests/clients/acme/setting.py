@@ -16,7 +16,6 @@ from pathlib import Path
 
 ADDRESS, HOST = os.environ["VAULT_ADDR"], os.environ["HOST"]
 ACME = f"{ADDRESS}/v1/pki/acme/"
-RESOLVER = f"{HOST}:1053"
 ALIASES = {}
 A, CNAME, TXT = 1, 5, 16
 
@@ -82,9 +81,22 @@ class OverTcp(socketserver.StreamRequestHandler):
         self.wfile.write(len(reply).to_bytes(2) + reply)
 
 
+def start_name_server():
+    """Returns None if the port that the system chose for TCP is taken for UDP."""
+    tcp = socketserver.ThreadingTCPServer((HOST, 0), OverTcp)
+    try:
+        serve(socketserver.UDPServer(tcp.server_address, OverUdp))
+    except OSError:
+        tcp.server_close()
+        return None
+    serve(tcp)
+    return f"{HOST}:{tcp.server_address[1]}"
+
+
 def start():
+    """Returns the address of the name server."""
     socketserver.TCPServer.allow_reuse_address = True
-    serve(socketserver.UDPServer((HOST, 1053), OverUdp))
-    serve(socketserver.ThreadingTCPServer((HOST, 1053), OverTcp))
-    admin("POST", "config/acme", dns_resolver=RESOLVER, challenge_permitted_ip_ranges=[HOST])
+    resolver = wait_for(start_name_server)
+    admin("POST", "config/acme", dns_resolver=resolver, challenge_permitted_ip_ranges=[HOST])
     admin("POST", "config/urls", ocsp_servers=[])
+    return resolver

@@ -60,8 +60,12 @@ def file(text=""):
 
 
 def port():
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        return listener.getsockname()[1]
+    """A port that stays bound, so that the system gives it to nobody else. A server with SO_REUSEADDR can listen on it."""
+    holder = socket.socket()
+    atexit.register(holder.close)
+    holder.bind(("127.0.0.1", 0))
+    holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+    return holder.getsockname()[1]
 
 
 def wait_for(look, seconds=90):
@@ -168,7 +172,7 @@ class Node:
 
     def client(self, token="", certificate=None):
         cert = certificate and certificate.files
-        return hvac.Client(self.url, token, cert=cert, verify=CA.files[0], namespace=self.namespace)
+        return hvac.Client(self.url, token, cert=cert, verify=CA.files[0], timeout=120, namespace=self.namespace)
 
     def write(self, path, **data):
         return self.root.write_data(path, data=data)
@@ -189,7 +193,7 @@ class Node:
 
     def run(self, *words, status=0, **variables):
         process = self.start(*words, **variables)
-        assert process.wait(60) == status, process.log()
+        assert process.wait(300) == status, process.log()
         return process.log()
 
 

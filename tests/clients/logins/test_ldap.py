@@ -96,7 +96,7 @@ class OpenLdap(Directory):
         self.assertEqual(self.login().status_code, 403)
         self.node.write(f"sys/locked-users/{self.accessor}/unlock/ann")
         self.auth()
-        self.assertNotIn("Pw7", self.node.process.log())
+        self.assertNotRegex(self.node.process.log(), f"wrong-Pw7|{PASSWORD}")
 
     def test_an_incident_blocks_a_login_name_that_is_not_the_alias(self):
         self.configure(userattr="entryUUID", userfilter="(uid={{.Username}})", max_page_size=50)

@@ -228,7 +228,13 @@ impl<'a> Tenant<'a> {
             let path = format!("sys/incidents/{}", latest.as_ref().unwrap()["data"]["summary"]["id"].as_str().unwrap());
             let (incident, _) = suite::wait_for("the containment ends", SETTLE_MAX, || {
                 let incident = latest.take().unwrap_or_else(|| self.admin.get(&path))["data"].take();
-                let is_done = incident["items"].as_array().unwrap().iter().all(|item| item["state"] != "pending");
+                // A replica is listed until it has the block.
+                let is_settled = |item: &Value| item["state"] != "pending" && item["kind"] != "replica";
+                let is_done = incident["items"].as_array().unwrap().iter().all(is_settled);
+                // The gap of a search that a node answered too late stays until a retry.
+                if incident["gaps"].to_string().contains("may be missing") {
+                    latest = Some(self.admin.post(&format!("{path}/retry"), &json!({})));
+                }
                 (is_done && incident["gaps"] == json!([])).then_some(incident)
             });
             for target in &self.targets {

@@ -7,7 +7,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use keyward_tests::client::Client;
-use keyward_tests::cluster::Cluster;
+use keyward_tests::cluster::{Cluster, SETTLE_MAX};
 use keyward_tests::server::binary;
 use keyward_tests::suite;
 use serde_json::{Value, json};
@@ -37,7 +37,7 @@ impl Reader {
                         last = Instant::now();
                         reads.fetch_add(1, Ordering::Relaxed);
                     }
-                    Ok(400..500) => break,
+                    Ok(400..=404) => break,
                     _ => {}
                 }
                 suite::rest(Duration::from_millis(if suite::long() { 1 } else { 50 }));
@@ -71,10 +71,14 @@ fn start() -> (Cluster, String, String) {
     (cluster, app, alice)
 }
 
-/// Repeats a request through a change of leader.
 fn post(cluster: &Cluster, node: usize, path: &str, body: &Value) -> Value {
-    let (response, _) =
-        cluster.wait(path, || Some(cluster.client(node).post(path, body)).filter(|it| it.status != 503));
+    insist(&mut cluster.client(node), "POST", path, Some(body))
+}
+
+/// Repeats a request through a change of leader.
+fn insist(client: &mut Client, verb: &str, path: &str, body: Option<&Value>) -> Value {
+    let attempt = || client.try_call(verb, path, &[], body).ok().filter(|it| it.status != 503);
+    let (response, _) = suite::wait_for(path, SETTLE_MAX, attempt);
     assert!(response.status < 300, "{path}: {}", response.text());
     serde_json::from_str(&response.text()).unwrap_or_default()
 }
@@ -153,7 +157,7 @@ fn speed_of_a_plan_and_a_block() {
     let (cluster, app, alice) = start();
     let leader = cluster.await_leader(&[0, 1, 2]).0;
     let create = |thief: &mut Client| {
-        let made = thief.post("auth/token/create-orphan", &json!({})).expect(200).json();
+        let made = insist(thief, "POST", "auth/token/create-orphan", Some(&json!({})));
         made["auth"]["client_token"].as_str().unwrap().to_owned()
     };
     std::thread::scope(|scope| {
@@ -162,9 +166,9 @@ fn speed_of_a_plan_and_a_block() {
             scope.spawn(move || {
                 for number in (first..secrets).step_by(CLIENTS) {
                     let path = format!("secret/data/many/{}/{number}", number / 100);
-                    root.post(&path, &json!({ "data": { "value": "x" } })).expect(200);
+                    insist(&mut root, "POST", &path, Some(&json!({ "data": { "value": "x" } })));
                     if number % 10 == 0 {
-                        thief.get(&path).expect(200);
+                        insist(&mut thief, "GET", &path, None);
                         create(&mut thief);
                     }
                 }

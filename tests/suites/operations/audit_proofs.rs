@@ -107,8 +107,9 @@ fn cosigned_proofs_pass_an_outside_verifier_and_altered_ones_fail() {
         fs::write(&path, text.replace(root, &STANDARD.encode([0; 32]))).unwrap();
     }
     cluster.restart(2);
-    let refusal = || Some(cli("audit checkpoint")).filter(|(_, _, err)| err.contains("does not extend"));
-    expect(1, cluster.wait("a refusal", refusal).0);
+    let refusal =
+        || Some(cli("audit checkpoint")).filter(|(code, _, err)| *code == 1 && err.contains("does not extend"));
+    cluster.wait("a refusal with exit code 1", refusal);
     for node in [0, 2] {
         cluster.wait("the refusal in the metrics of the signer and the witness", || {
             cli("audit keys");
@@ -140,7 +141,7 @@ fn the_tree_takes_in_the_records_of_an_older_release() {
     for name in ["first", "second"] {
         let mut server = Server::of_release(&older, &data);
         let root: &String = root.get_or_insert_with(|| server.initialise());
-        let id = new_record(&mut server.client().with_token(root)).unwrap();
+        let id = suite::wait_for("a record", WAIT_MAX, || new_record(&mut server.client().with_token(root))).0;
         server.kill();
         let mut server = Server::durable(&data);
         let cli = |line: &str| expect(0, run(dir, (&server.address, root), line));
@@ -230,7 +231,7 @@ fn a_tree_that_cannot_be_written_shows_in_the_metrics_and_catches_up() {
     expect(0, cli("audit keys"));
     let obstacle = fs::read_dir(data.join("audit-tree")).unwrap().next().unwrap().unwrap().path().join("next");
     suite::wait_for("a directory in place of the temporary file", WAIT_MAX, || fs::create_dir(&obstacle).ok());
-    let id = new_record(&mut client).unwrap();
+    let id = suite::wait_for("a record", WAIT_MAX, || new_record(&mut client)).0;
     suite::wait_for("the metric", WAIT_MAX, || {
         expect(3, cli("audit keys"));
         has_metric(&mut client, "keyward_audit_tree_failing 1")

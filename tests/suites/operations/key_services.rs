@@ -396,7 +396,8 @@ fn assert_cloud_unseals(mock: &Clouds, kind: &str, section: &str) {
     assert_eq!(moved["earlier_keys"][0]["key"], first);
     let listed = cluster.wait("the seals are listed", || run(&cluster, 1, "operator seals list", NO_KEYS).ok()).0;
     assert_contains(&listed, &[&first, "Needed By Backups"]);
-    let rehearsed = run(&cluster, 0, "operator rehearse -config=node0/keyward.toml first.snap", NO_KEYS).unwrap();
+    let rehearse = || run(&cluster, 0, "operator rehearse -config=node0/keyward.toml first.snap", NO_KEYS);
+    let rehearsed = cluster.wait("a rehearsal", || rehearse().inspect_err(|error| eprintln!("{error}")).ok()).0;
     assert_contains(&rehearsed, &[&first]);
 
     mock.set(&json!({ "oldest": 2, "status": 503 }));

@@ -118,6 +118,8 @@ fn nginx_serves_a_certificate_that_the_agent_renews() {
     agent.wait("web.pem", "PRIVATE KEY");
     agent.wait("serial", ":");
     let serial = agent.read("serial");
+    // nginx opens the file once for the certificate and once for the key, and does not start if they differ.
+    agent.signal("-STOP");
     nginx.start(&program, &["-e", "stderr", "-c", "nginx.conf", "-p", &prefix]);
     let served = || {
         let check =
@@ -127,6 +129,7 @@ fn nginx_serves_a_certificate_that_the_agent_renews() {
         String::from_utf8_lossy(&output.stdout).split("CERTIFICATE-----").nth(1).map(str::to_owned)
     };
     let first = suite::try_wait(WAIT_MAX, served).map(|found| found.0);
+    agent.signal("-CONT");
     let second = suite::try_wait(WAIT_MAX, || served().filter(|found| Some(found) != first.as_ref()));
     // Killing the master would leave its worker running.
     nginx.signal("-TERM");
