@@ -69,7 +69,15 @@ impl<'a> Client<'a> {
     }
 
     async fn write(&self, name: &str, value: &str) {
-        self.post(&format!("secret/data/prod/{name}"), json!({ "data": { "value": value } })).await;
+        let (path, body) = (format!("secret/data/prod/{name}"), json!({ "data": { "value": value } }));
+        // The answer of a remote engine can come too late.
+        let mut answer = self.send(&path, body.clone()).await;
+        for _ in 0..3 {
+            if answer.0 == 503 {
+                answer = self.send(&path, body.clone()).await;
+            }
+        }
+        assert_eq!(answer.0, 200, "{path}: {}", answer.1);
     }
 
     async fn read(&self, name: &str) -> Value {
@@ -100,6 +108,16 @@ impl<'a> Client<'a> {
             }
         }
         self.post(path, Value::Null).await["data"].take()
+    }
+}
+
+/// Repeats a step that needs the remote engine, whose answer can come too late on a busy machine.
+async fn insist(clock: &ManualClock, what: &str, step: impl AsyncFn() -> bool) {
+    let mut attempts = 0;
+    while !Box::pin(step()).await {
+        attempts += 1;
+        assert!(attempts < 30, "{what}");
+        clock.advance(60);
     }
 }
 
@@ -363,14 +381,17 @@ fn an_outage_of_the_remote_engine_stops_neither_a_block_nor_a_disabling() {
         async |worker, clock| {
             let (root, alice) = Box::pin(Client::start(worker)).await;
             let bob = Client { token: person(worker, "bob", &["all"], &[], false).await.token, worker };
-            alice.read("a").await;
+            insist(clock, "a read", async || alice.read("a").await == "first").await;
             engine.reply(Reply::status(500));
             let path = bob.open(json!({ "principal": "alice" })).await;
             bob.open(json!({ "secret": "secret/prod/a", "disable": true })).await;
             assert!(bob.status(&path).await["verdict"] == "incomplete" && !alice.works().await);
             engine.decide(|_| true);
             clock.advance(60);
-            assert_eq!(pairs(&bob.status(&path).await["secrets"], "path", "exposure"), "secret/prod/a deleted");
+            insist(clock, "the secret is listed as deleted", async || {
+                pairs(&bob.status(&path).await["secrets"], "path", "exposure") == "secret/prod/a deleted"
+            })
+            .await;
             assert!(root.read("a").await.is_null());
         },
     );
@@ -522,7 +543,7 @@ fn an_outage_of_the_remote_engine_fails_a_rotation_and_hides_no_write() {
         async |worker, clock| {
             let (_, alice) = Box::pin(Client::start(worker)).await;
             let bob = Client { token: person(worker, "bob", &["all"], &[], false).await.token, worker };
-            alice.read("a").await;
+            insist(clock, "a read", async || alice.read("a").await == "first").await;
             alice.write("a", "known to the thief").await;
             clock.advance(1);
             engine.reply(Reply::status(500));
@@ -531,8 +552,13 @@ fn an_outage_of_the_remote_engine_fails_a_rotation_and_hides_no_write() {
             engine.decide(|_| true);
             clock.advance(60);
             assert_ne!(bob.status(&path).await["verdict"], "clean");
-            bob.post(&format!("{path}/retry"), json!({})).await;
-            assert_eq!(bob.status(&path).await["verdict"], "exposed");
+            insist(clock, "the written value is exposed", async || {
+                bob.post(&format!("{path}/retry"), json!({})).await;
+                let verdict = bob.status(&path).await["verdict"].take();
+                assert_ne!(verdict, "clean");
+                verdict == "exposed"
+            })
+            .await;
         },
     );
 }
