@@ -23,7 +23,7 @@ pub(crate) enum Command {
     /// List the enabled secrets engines
     List(List),
     /// Enable a secrets engine
-    Enable(Enable),
+    Enable(Box<Enable>),
     /// Disable a secrets engine and delete all its data
     Disable(Disable),
     /// Move a secrets engine to another path
