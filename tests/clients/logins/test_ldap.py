@@ -143,6 +143,16 @@ class OpenLdap(Directory):
             self.slapd.change(entry(f"cn={name},{GROUPS}", "posixGroup", cn=name, gidNumber="5", memberUid=member))
         self.assertEqual(self.trial("BOB")["groups"], ["exact", "lower"])
 
+    def test_a_second_name_has_the_policies_of_the_first(self):
+        self.slapd.change(person("cy", mail=["cy@example.org", "dee"]) + person("dee"))
+        self.slapd.change(entry(f"cn=posix,{GROUPS}", "posixGroup", cn="posix", gidNumber="6", memberUid="cy"))
+        for path, policy in ("users/cy", "own"), ("groups/posix", "posix"), ("users/dee", "foreign"):
+            self.node.write(f"{self.at}/{path}", policies=policy)
+        self.configure(userfilter="(|(uid={{.Username}})(mail={{.Username}}))")
+        for auth in self.auth("cy@example.org"), self.auth("cy"):
+            self.assertEqual(auth["policies"], ["default", "own", "posix"])
+            self.token(self.renew(auth["client_token"]))
+
     def test_empty_password(self):
         self.configure(deny_null_bind=False)
         for password in "", None:

@@ -30,6 +30,9 @@ pub(super) struct Record {
     pub(super) alias: String,
     /// The name of the last login, as the directory spells it.
     pub(super) name: String,
+    /// All names with which the entry can log in.
+    #[serde(default)]
+    pub(super) names: BTreeSet<String>,
     pub(super) dn: String,
     /// The directory's id of the entry, which survives a new name.
     pub(super) id: Option<String>,
@@ -137,6 +140,7 @@ pub(super) fn names(worker: &Worker, mount: &Mount) -> Result<Vec<String>, Refus
     for row in mappings::names(worker, mount, FOLDER)? {
         if let Some(record) = read::<Record>(worker, mount, &format!("{FOLDER}/{row}"))? {
             seen.extend([record.name.to_lowercase(), record.alias.to_lowercase()]);
+            seen.extend(record.names.iter().map(|name| name.to_lowercase()));
             names.extend((!record.is_gone).then_some(record.alias));
         }
     }

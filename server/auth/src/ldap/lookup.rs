@@ -18,6 +18,8 @@ use super::syntax::{self, NAME_MARK, NameClause, escape_dn, escape_filter, witho
 pub(super) const INVALID_CREDENTIALS: Refusal = Refusal::LoginFailed("invalid credentials");
 /// The longest name of a user.
 const USERNAME_BYTES_MAX: usize = 256;
+/// The most further login names of an entry. Each takes a search.
+const OTHER_NAMES_MAX: usize = 64;
 
 pub(super) const ANY_ENTRY: &str = "(objectClass=*)";
 pub(super) const NO_ATTRIBUTES: &[&str] = &["1.1"];
@@ -122,7 +124,11 @@ impl Lookup<'_> {
                 Fault::User(cause)
             });
         };
-        let user = self.identify(entry, &clauses, typed)?;
+        let mut user = self.identify(entry, &clauses, typed)?;
+        // Before the bind, since the user may see fewer entries than the first search did.
+        if !is_dn_known {
+            user.names = Box::pin(self.login_names(connection, entry, &clauses, &user)).await?;
+        }
         let mut bound = Ok(());
         if config.searches_first() {
             locked_as.clone_from(&user.alias);
@@ -136,13 +142,39 @@ impl Lookup<'_> {
         bound.map(|()| user)
     }
 
+    /// Users may edit attributes such as `mail`, so a further name counts only if it finds no other entry.
+    async fn login_names(
+        &self,
+        connection: &mut Connection<'_>,
+        entry: &Entry,
+        clauses: &[NameClause],
+        user: &Record,
+    ) -> Result<BTreeSet<String>, Fault> {
+        let (mut names, mut others) = (BTreeSet::from([user.name.clone()]), BTreeSet::new());
+        for name in names_in(entry, clauses).into_iter().filter(|name| !name.is_empty()) {
+            if name == user.name || name.to_lowercase() == user.alias.to_lowercase() {
+                names.insert(name.to_owned());
+            } else {
+                others.insert(name);
+            }
+        }
+        if others.len() > OTHER_NAMES_MAX {
+            return Err(Fault::Setup(format!("\"{}\" has more than {OTHER_NAMES_MAX} further names", entry.dn)));
+        }
+        for name in others {
+            let filter = self.config.user_filter(&escape_filter(name)).map_err(Fault::Setup)?;
+            let found = connection.search(&self.config.public.userdn, true, &filter, NO_ATTRIBUTES).await?;
+            if matches!(found.entries.as_slice(), [only] if only.dn == entry.dn) {
+                names.insert(name.to_owned());
+            }
+        }
+        Ok(names)
+    }
+
     /// Takes the user's name and alias from the entry, so that all spellings are one person.
     fn identify(&self, entry: &Entry, clauses: &[NameClause], typed: &str) -> Result<Record, Fault> {
         let public = &self.config.public;
-        let mut names = Vec::new();
-        for clause in clauses {
-            names.extend(entry.texts(&clause.attribute).into_iter().filter_map(|value| clause.name_in(value)));
-        }
+        let names = names_in(entry, clauses);
         let name = match names.iter().find(|name| without_extra_spaces(name).to_lowercase() == typed.to_lowercase()) {
             Some(name) => *name,
             // The attribute can be searched but not read. ASCII has no other spellings than case and spaces.
@@ -206,17 +238,30 @@ impl Lookup<'_> {
     }
 }
 
+fn names_in<'a>(entry: &'a Entry, clauses: &'a [NameClause]) -> Vec<&'a str> {
+    let mut names = Vec::new();
+    for clause in clauses {
+        names.extend(entry.texts(&clause.attribute).into_iter().filter_map(|value| clause.name_in(value)));
+    }
+    names
+}
+
 async fn groups(connection: &mut Connection<'_>, user: &Record) -> Result<Vec<Entry>, Fault> {
     let public = &connection.config.public;
     let (mut groups, mut seen, mut members) = (Vec::new(), BTreeSet::new(), vec![user.dn.clone()]);
     while let Some(member) = members.pop().filter(|_| !public.groupdn.is_empty()) {
-        let filter = public.group_filter(&member, &user.name).map_err(Fault::Setup)?;
-        let folded = public.group_filter(&member, &connection.config.fold(&user.name)).map_err(Fault::Setup)?;
+        let (mut filters, mut found) = (BTreeSet::<String>::new(), Vec::<Entry>::new());
+        for name in user.names.iter().filter(|_| member == user.dn).chain([&user.name]) {
+            let filter = public.group_filter(&member, name).map_err(Fault::Setup)?;
+            // Unlike `uid`, `memberUid` is compared with its letter case.
+            if member == user.dn && filter.to_ascii_lowercase().contains("memberuid") {
+                filters.insert(public.group_filter(&member, &connection.config.fold(name)).map_err(Fault::Setup)?);
+            }
+            filters.insert(filter);
+        }
         let attributes = [public.group_attribute()];
-        let mut found = connection.search(&public.groupdn, true, &filter, &attributes).await?.entries;
-        // Unlike `uid`, `memberUid` is compared with its letter case.
-        if member == user.dn && folded != filter && filter.to_ascii_lowercase().contains("memberuid") {
-            found.extend(connection.search(&public.groupdn, true, &folded, &attributes).await?.entries);
+        for filter in filters {
+            found.extend(connection.search(&public.groupdn, true, &filter, &attributes).await?.entries);
         }
         for entry in found {
             if seen.insert(entry.dn.clone()) {

@@ -53,8 +53,9 @@ impl entries::Stored for Mapping {}
 impl Rights {
     pub(super) fn of(config: &Config, user: &Record, read: &mut ReadMapping<'_>) -> Result<Self, Refusal> {
         let (username, mut groups, mut mappings) = (config.fold(&user.name), user.groups.clone(), Vec::new());
-        let path = format!("users/{username}");
-        if let Some(own) = read(&path)? {
+        let names: BTreeSet<String> = user.names.iter().chain([&user.name]).map(|name| config.fold(name)).collect();
+        for path in names.iter().map(|name| format!("users/{name}")) {
+            let Some(own) = read(&path)? else { continue };
             groups.extend(own.groups);
             mappings.push(PolicySource { path, policies: own.policies });
         }
