@@ -125,6 +125,7 @@ def shared():
     order = ann.order(*names).json
     plain, wildcard = order["authorizations"]
     assert [one["type"] for one in ann.post(wildcard).json["challenges"]] == ["dns-01"]
+    assert "wildcard" not in ann.post(plain).json and ann.post(wildcard).json["wildcard"] is True
     assert ann.prove(plain)["status"] == "valid"
     refused(ann.post(order["finalize"], csr(names)), "orderNotReady")
     assert ann.prove(wildcard, "dns-01")["status"] == "valid"

@@ -82,6 +82,12 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         ..PUBLISHED
     },
     Endpoint {
+        name: "identity.oidc.jwks.slash",
+        pattern: "oidc/.well-known/keys/",
+        handler: Handler::Sync(issuer::key_set),
+        ..PUBLISHED
+    },
+    Endpoint {
         name: "identity.oidc.config.read",
         pattern: CONFIG,
         handler: Handler::Sync(issuer::read),

@@ -107,3 +107,12 @@ fn tenant_has_its_own_issuer_and_keys() {
         assert!(found["issuer"].as_str().unwrap().ends_with("/v1/shop/identity/oidc"), "{found}");
     });
 }
+
+#[test]
+fn keys_are_also_published_with_a_trailing_slash() {
+    on_a_node(async |worker, _| {
+        set_up(worker).await;
+        let answer = send_request(worker, "", "GET", "identity/oidc/.well-known/keys/", "").await;
+        assert_eq!(answer, (200, published(worker).await));
+    });
+}

@@ -137,8 +137,10 @@ pub(super) async fn authorization(directory: &Directory<'_>, signer: &Account, i
         "status": found.status,
         "expires": format_time(order.expires_s),
         "challenges": kinds.map(|kind| found.challenge(directory, id, kind)).collect::<Value>(),
-        "wildcard": found.name.starts_with('*'),
     });
+    if found.name.starts_with('*') {
+        body["wildcard"] = true.into();
+    }
     if directory.now_s >= order.expires_s && matches!(found.status, Status::Pending | Status::Valid) {
         body["status"] = "expired".into();
     }
