@@ -332,11 +332,11 @@ async fn disable(context: &Context<'_>, auth: bool, mount_path: &str) -> Result<
     };
     context.write_step(check).await?;
     // The mount stays open if a revocation fails, so that an operator can repair its connection.
-    let open =
-        context.worker.tables()?.mounts.get(mount_path).filter(|mount| mount.closed.is_none()).map(|mount| mount.id);
-    if let Some(id) = open {
-        revoke_leases(context, id).await?;
-        keyward_dynamic::static_roles::delete_with_created_users(context.worker, id, context.audit()).await?;
+    let open = context.worker.tables()?.mounts.get(mount_path).filter(|mount| mount.closed.is_none()).cloned();
+    if let Some(mount) = &open {
+        revoke_leases(context, mount.id).await?;
+        keyward_dynamic::static_roles::delete_with_created_users(context.worker, mount.id, context.audit()).await?;
+        Box::pin(keyward_incidents::remember_mount(context.worker, mount)).await?;
     }
     // Close the mount first to block writes, then delete its data in bounded commands.
     let mut found = None;
@@ -356,6 +356,9 @@ async fn disable(context: &Context<'_>, auth: bool, mount_path: &str) -> Result<
     let response = context.write_with_response(close, |()| Ok(ApiResponse::no_content())).await?;
     if let Some(mount) = found {
         // Some may have been issued before the mount was closed.
+        if let Some(mount) = &open {
+            Box::pin(keyward_incidents::remember_mount(context.worker, mount)).await?;
+        }
         revoke_leases(context, mount.id).await?;
         if keyward_leases::in_mount(context.worker, mount.id)? {
             return Err(Refusal::Unavailable(

@@ -562,3 +562,44 @@ fn an_outage_of_the_remote_engine_fails_a_rotation_and_hides_no_write() {
         },
     );
 }
+
+#[test]
+fn certificates_of_a_removed_mount_count_until_their_expiry() {
+    for (no_store, verdict) in [(false, "incomplete"), (true, "exposed")] {
+        with_alice(async |root, alice, clock| {
+            Box::pin(add_authority(&root, no_store)).await;
+            person(root.worker, "bob", &["all"], &[], false).await;
+            alice.post("pki/issue/web", json!({ "common_name": "a.test" })).await;
+            assert_eq!(Box::pin(send_request(root.worker, "root", "DELETE", "sys/mounts/pki", "")).await.0, 204);
+            clock.advance(1);
+            let hers = root.open(json!({ "principal": "alice" })).await;
+            let his = root.open(json!({ "principal": "bob" })).await;
+            for (seconds, path, verdict) in [(900, &hers, verdict), (0, &his, "clean"), (400, &hers, "clean")] {
+                clock.advance(seconds);
+                let incident = root.status(path).await;
+                assert_eq!(incident["verdict"], verdict, "{incident}");
+            }
+        });
+    }
+}
+
+#[test]
+fn a_certificate_of_a_revoked_issuer_replaces_none_and_is_still_revoked() {
+    with_alice(async |root, alice, _| {
+        Box::pin(add_authority(&root, false)).await;
+        root.post("pki/issue/web", json!({ "common_name": "a.test", "ttl": "10m" })).await;
+        let second = json!({ "common_name": "root", "key_type": "ec", "issuer_name": "second" });
+        root.post("pki/root/generate/internal", second).await;
+        let later = alice.post("pki/issuer/second/issue/web", json!({ "common_name": "a.test" })).await;
+        let replaced = async || {
+            let report = root.post("sys/reports/certificates", Value::Null).await;
+            pairs(&report["data"]["rows"], "kind", "status").contains("leaf replaced")
+        };
+        assert!(replaced().await);
+        root.post("pki/issuer/second/revoke", json!({})).await;
+        assert!(!replaced().await);
+        root.status(&root.open(json!({ "principal": "alice" })).await).await;
+        let path = format!("pki/cert/{}", later["data"]["serial_number"].as_str().unwrap());
+        assert!(root.post(&path, Value::Null).await["data"]["revocation_time"].as_i64().unwrap() > 0);
+    });
+}

@@ -16,7 +16,20 @@ from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.twofactor.totp import TOTP
-from harness import ENVIRONMENT, FOLDER, KEYWARD, Case, Node, file, http_call, program, start_vault
+from harness import (
+    CA,
+    ENVIRONMENT,
+    FOLDER,
+    KEYWARD,
+    Case,
+    Issuer,
+    Node,
+    file,
+    http_call,
+    program,
+    start_vault,
+    wait_for,
+)
 from test_terraform import Configuration
 
 MOTO = os.environ["AWS_ENDPOINT_URL_STS"]
@@ -229,6 +242,25 @@ class Aws(Case):
             self.node.write("keyless/sts/own")
         self.configure(shop.root, "keyless")
         self.assertIn(":assumed-role/web/", session_of(shop.write("keyless/sts/web")["data"]))
+
+    def test_an_incident_counts_the_sessions_of_a_roles_ended_tokens(self):
+        node, issuer = self.node, Issuer()
+        node.write("sys/policies/acl/sts", policy=f'path "{self.mount}/sts/web" {{ capabilities = ["update"] }}')
+        node.write("sys/auth/jobs", type="jwt")
+        node.write("auth/jobs/config", oidc_discovery_url=issuer.url, oidc_discovery_ca_pem=CA.pem)
+        node.write("auth/jobs/role/ci", role_type="jwt", user_claim="sub", bound_audiences="keyward", policies="sts")
+        token = node.write("auth/jobs/login", role="ci", jwt=issuer.sign())["auth"]["client_token"]
+        self.assertEqual(node.call("POST", f"{self.mount}/sts/web", {}, token).status_code, 200)
+        node.write("auth/token/revoke", token=token)
+        wait_for(lambda: node.root.list(f"sys/leases/lookup/{self.mount}") is None)
+        path = "sys/incidents/" + node.write("sys/incidents", principal="jobs role ci")["data"]["summary"]["id"]
+
+        def is_counted():
+            # A lease that is still in the queue makes an item instead of a gap.
+            incident = str(node.root.read(path))
+            return "AWS sessions" in incident or "aws credential" in incident
+
+        wait_for(is_counted)
 
     def test_a_mount_replaces_its_key(self):
         iam, user = aws("iam"), {"UserName": self.mount}

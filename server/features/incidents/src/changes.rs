@@ -16,6 +16,7 @@ use serde_json::{Value, json};
 
 use crate::contain;
 use crate::record::{Record, time};
+use crate::removed::RemovedMounts;
 use crate::run::{Run, cause, escaped, is_temporary};
 use crate::secrets::ExposedVersion;
 
@@ -30,6 +31,8 @@ const ACTIONS: [&[&str]; 2] = [
 const SIGNING_ACTIONS: [&str; 3] = ["issue_certificate", "sign_certificate", "sign_verbatim"];
 /// The longest life of a leased credential that cannot be revoked, in seconds.
 const CREDENTIAL_LIFE_S: i64 = 36 * 3600;
+/// The shortest life of such a credential, even if its lease is shorter.
+const CREDENTIAL_LIFE_MIN_S: i64 = 900;
 /// With more filters, one search goes through the changes of everybody.
 const SEARCHES_MAX: usize = 4;
 /// The most changes that are listed. Those of settings are searched first.
@@ -140,9 +143,9 @@ pub(crate) async fn advance(run: &Run<'_>, record: &mut Record) -> Result<(), Re
                 }
                 if for_credentials { add_credential(run, record, found) } else { add(record, found) }
             } else if for_everybody
-                && is_unstored(found)
                 && let Some((issued, end)) = validity(found)
                 && record.progress.blocked_at.is_none_or(|blocked| issued <= blocked)
+                && (is_unstored(found) || has_lost_lease(run, found)?)
             {
                 let search = &mut record.progress.search;
                 search.unattributed_until = search.unattributed_until.max(Some(end));
@@ -159,15 +162,14 @@ pub(crate) async fn advance(run: &Run<'_>, record: &mut Record) -> Result<(), Re
 /// The actions and the start of the search for credentials. Roles do not decide, since they may have been deleted.
 fn credential_search(run: &Run<'_>, record: &Record) -> Result<(Vec<&'static str>, Option<Timestamp>), Refusal> {
     let (tables, identity_s) = (run.worker.tables()?, oidc::longest_ttl_s(run.worker)?);
-    let has_leased = tables
-        .mounts
-        .iter()
-        .filter_map(|it| it.resources())
-        .any(|it| keyward_leases::is_irrevocable(&run.worker.app, it.type_name));
+    let removed = RemovedMounts::all(run.worker)?;
+    let mut engines: Vec<&str> = tables.mounts.iter().filter_map(|it| it.resources()).map(|it| it.type_name).collect();
+    engines.extend(removed.iter().map(|it| it.engine.as_str()));
+    let has_leased = engines.iter().any(|engine| keyward_leases::is_irrevocable(&run.worker.app, engine));
     let mut actions: Vec<&'static str> = Vec::new();
     actions.extend(identity_s.is_some().then_some("administer"));
     actions.extend(has_leased.then_some("issue_lease"));
-    if tables.mounts.iter().any(|mount| mount.kind == "pki") {
+    if engines.contains(&"pki") {
         actions.extend(SIGNING_ACTIONS);
     }
     let life_s = identity_s.max(has_leased.then_some(CREDENTIAL_LIFE_S)).unwrap_or_default();
@@ -197,7 +199,7 @@ pub(crate) fn gaps(record: &Record, now: Timestamp) -> Vec<String> {
     }
     if let Some(end) = record.progress.search.unattributed_until.filter(|end| *end > now) {
         gaps.push(format!(
-            "ended tokens of the role may have got identity tokens or unstored certificates, which work until {}",
+            "ended tokens of the role may have got AWS sessions, identity tokens or unstored certificates, which work until {}",
             time(end)
         ));
     }
@@ -304,10 +306,22 @@ fn is_unstored(found: &Value) -> bool {
     found["lease"]["id"].as_str().is_some_and(str::is_empty)
 }
 
+fn is_irrevocable_lease(run: &Run<'_>, found: &Value) -> bool {
+    found["event"] == EventKind::LeaseIssued.name()
+        && keyward_leases::is_irrevocable(&run.worker.app, found["engine"].as_str().unwrap_or_default())
+}
+
+/// Whether the credential cannot be revoked, and the lease that named its holder is gone.
+fn has_lost_lease(run: &Run<'_>, found: &Value) -> Result<bool, Refusal> {
+    let lease = found["lease"]["id"].as_str().unwrap_or_default();
+    Ok(is_irrevocable_lease(run, found) && keyward_leases::find_native(run.worker, lease)?.is_none())
+}
+
 /// The issue and the expiry of a record's credential.
 fn validity(found: &Value) -> Option<(Timestamp, Timestamp)> {
     let issued = Timestamp::parse_rfc3339(found["ts"].as_str()?)?;
-    Some((issued, issued.plus_seconds(found["lease"]["ttl_s"].as_i64()?)))
+    let least_s = if is_unstored(found) { 0 } else { CREDENTIAL_LIFE_MIN_S };
+    Some((issued, issued.plus_seconds(found["lease"]["ttl_s"].as_i64()?.max(least_s))))
 }
 
 /// Lists a credential that never had a row, or whose lease has ended without it, unless an item covers its kind and time.
@@ -315,8 +329,7 @@ fn add_credential(run: &Run<'_>, record: &mut Record, found: &Value) {
     let engine = found["engine"].as_str().unwrap_or_default();
     let kind = if is_unstored(found) {
         String::from(if found["action"] == "administer" { oidc::TOKEN_OBJECT } else { "unstored certificate" })
-    } else if found["event"] == EventKind::LeaseIssued.name() && keyward_leases::is_irrevocable(&run.worker.app, engine)
-    {
+    } else if is_irrevocable_lease(run, found) {
         format!("{engine} credential")
     } else {
         return;

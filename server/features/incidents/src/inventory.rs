@@ -23,6 +23,7 @@ use tokio::task::yield_now;
 
 use crate::principal::{REVOKE_PATH, counted_name};
 use crate::record::{self, Record};
+use crate::removed::RemovedMounts;
 
 /// The rows that are read before other requests of the thread get a turn.
 const PAGE_ROWS: usize = 256;
@@ -128,6 +129,7 @@ pub(crate) async fn take(worker: &Worker, record: &Record) -> Result<Inventory, 
     for mount in tables.mounts.iter() {
         scan.certificates(mount).await?;
     }
+    scan.found.gaps.extend(RemovedMounts::all(worker)?.iter().filter_map(|removed| removed.gap(block, now)));
     scan.requests()?;
     scan.settings(SCHEDULE, SCHEDULES).await?;
     scan.settings(EGRESS_LIST, EGRESS_RULES).await?;

@@ -7,7 +7,7 @@
 //! | `endpoints`, `input`, `open`, `view` | the routes, their parameters, the start of an incident, the responses |
 //! | `record`, `run` | the stored form; the caller of the steps, and the workflow that continues them |
 //! | `principal`, `lockout` | the meaning of a name; blocks that need a confirmation |
-//! | `inventory`, `replicas`, `contain` | the things that a principal holds or made, and their end |
+//! | `inventory`, `removed`, `replicas`, `contain` | the things that a principal holds or made, and their end |
 //! | `changes` | its changes, from the audit log |
 //! | `secrets`, `rotate` | the exposed values, and their replacement |
 
@@ -20,6 +20,7 @@ mod lockout;
 mod open;
 mod principal;
 mod record;
+mod removed;
 mod replicas;
 mod rotate;
 mod run;
@@ -27,5 +28,6 @@ mod secrets;
 mod view;
 
 pub use self::endpoints::ENDPOINTS;
+pub use self::removed::remember_mount;
 pub use self::replicas::HAS_BLOCK;
 pub use self::run::WORKFLOW;
