@@ -85,7 +85,7 @@ pub struct Certificate {
     pub not_after: Timestamp,
     /// Whether it was revoked.
     pub is_revoked: bool,
-    /// Whether the engine knows of a successor with other names, as for an issuer that no role or default uses.
+    /// For an issuer, whether no role or default uses it. For a leaf, whether its issuer was revoked.
     pub is_superseded: bool,
     /// The caller who asked for it; `None` if it was imported.
     pub requester: Option<Requester>,
