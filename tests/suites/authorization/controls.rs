@@ -226,7 +226,8 @@ impl<'a> Tenant<'a> {
             assert_eq!(self.targets[0].request(&caller.api).0, 200, "{} was blocked with another", caller.name);
             let mut latest = Some(self.admin.post("sys/incidents", &json!({ "principal": caller.principal() })));
             let path = format!("sys/incidents/{}", latest.as_ref().unwrap()["data"]["summary"]["id"].as_str().unwrap());
-            let (incident, _) = suite::wait_for("the containment ends", SETTLE_MAX, || {
+            let mut last = Value::Null;
+            let settled = suite::try_wait(SETTLE_MAX, || {
                 let incident = latest.take().unwrap_or_else(|| self.admin.get(&path))["data"].take();
                 // A replica is listed until it has the block.
                 let is_settled = |item: &Value| item["state"] != "pending" && item["kind"] != "replica";
@@ -235,8 +236,15 @@ impl<'a> Tenant<'a> {
                 if incident["gaps"].to_string().contains("may be missing") {
                     latest = Some(self.admin.post(&format!("{path}/retry"), &json!({})));
                 }
-                (is_done && incident["gaps"] == json!([])).then_some(incident)
+                // The AWS sessions of earlier callers have lost their leases, and audit records name no role.
+                let is_expected = |gap: &Value| {
+                    caller.name.ends_with(" machine") && gap.as_str().unwrap().starts_with("ended tokens of the role")
+                };
+                last = incident.clone();
+                (is_done && incident["gaps"].as_array().unwrap().iter().all(is_expected)).then_some(incident)
             });
+            let (incident, _) = settled
+                .unwrap_or_else(|| panic!("{} is not contained: {} {}", caller.name, last["gaps"], last["items"]));
             for target in &self.targets {
                 let mount = format!("{}/", target.engine.kind);
                 let is_own = |item: &&Value| item["name"].as_str().unwrap().split('(').any(|it| it.starts_with(&mount));

@@ -9,6 +9,7 @@ use keyward_api::reports::ExposureStatus;
 use keyward_auth::identity::oidc;
 use keyward_core::audit::references::{self, OBJECTS};
 use keyward_core::error::Refusal;
+use keyward_core::pipeline::registry::Registry;
 use keyward_model::Timestamp;
 use keyward_model::event::EventKind;
 use serde::{Deserialize, Serialize};
@@ -141,7 +142,7 @@ pub(crate) async fn advance(run: &Run<'_>, record: &mut Record) -> Result<(), Re
                     let newest = written.entry(reference).or_insert(version);
                     *newest = version.max(*newest);
                 }
-                if for_credentials { add_credential(run, record, found) } else { add(record, found) }
+                if for_credentials { add_credential(run, record, found) } else { add(run, record, found) }
             } else if for_everybody
                 && let Some((issued, end)) = validity(found)
                 && record.progress.blocked_at.is_none_or(|blocked| issued <= blocked)
@@ -169,11 +170,15 @@ fn credential_search(run: &Run<'_>, record: &Record) -> Result<(Vec<&'static str
     let mut actions: Vec<&'static str> = Vec::new();
     actions.extend(identity_s.is_some().then_some("administer"));
     actions.extend(has_leased.then_some("issue_lease"));
-    if engines.contains(&"pki") {
+    if engines.iter().any(|engine| is_authority(run, engine)) {
         actions.extend(SIGNING_ACTIONS);
     }
     let life_s = identity_s.max(has_leased.then_some(CREDENTIAL_LIFE_S)).unwrap_or_default();
     Ok((actions, record.since.min(Some(record.opened.plus_seconds(-life_s).max(Timestamp(0))))))
+}
+
+fn is_authority(run: &Run<'_>, engine: &str) -> bool {
+    Registry::of(&run.worker.app).engine(engine).is_some_and(|engine| engine.certificates.is_some())
 }
 
 async fn all_nodes_answer(run: &Run<'_>, record: &Record) -> bool {
@@ -269,13 +274,14 @@ async fn add_written(run: &Run<'_>, record: &mut Record, written: &[(&str, u64)]
     Ok(())
 }
 
-fn add(record: &mut Record, found: &Value) {
+fn add(run: &Run<'_>, record: &mut Record, found: &Value) {
     let (changes, search, described) = (&mut record.lists.changes, &mut record.progress.search, &found["change"]);
     if found["event"] == EventKind::TokenIssued.name() {
         search.tokens_made += 1;
         return;
     }
-    search.has_authority_key |= found["event"] == EventKind::KeyExported.name() && found["engine"] == "pki";
+    search.has_authority_key |= found["event"] == EventKind::KeyExported.name()
+        && is_authority(run, found["engine"].as_str().unwrap_or_default());
     let object = if found["event"] == EventKind::WrapIssued.name() { "wrapped response" } else { "secret" };
     let text = |one: &Value, other: &Value| one.as_str().or(other.as_str()).unwrap_or_default().to_owned();
     let stage = if found["event"] == EventKind::ApprovalRequested.name() { "request to " } else { "" };
