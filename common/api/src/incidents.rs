@@ -304,7 +304,8 @@ impl Totals {
             (self.rotating, "in rotation".to_owned()),
             (self.needs_owner, format!("{need}{owners}")),
         ];
-        let parts: Vec<_> = parts.iter().filter(|part| part.0 > 0).map(|(count, text)| format!("{count} {text}")).collect();
+        let parts: Vec<_> =
+            parts.iter().filter(|part| part.0 > 0).map(|(count, text)| format!("{count} {text}")).collect();
         format!("{}{}{}", counted(self.exposed, "secret"), if parts.is_empty() { "" } else { "; " }, parts.join(", "))
     }
 }
