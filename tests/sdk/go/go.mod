@@ -2,6 +2,6 @@ module keyward.test/sdk
 
 go 1.25
 
-require keyward.example/keyward v0.16.1
+require keyward.example/keyward v0.17.0
 
 replace keyward.example/keyward => ../../../sdk/go
