@@ -58,14 +58,14 @@ stop() {
     nodes=()
 }
 
-# A typical workload: reads, writes and encryption from few and from many clients, on one node and on three.
+# A typical workload: reads, writes, encryption and logins from few and from many clients, on one node and on three.
 load() {
     node a /dev/null
     export KEYWARD_ADDR="https://127.0.0.1:$port" KEYWARD_CACERT="$stage/a/tls/ca.pem"
     KEYWARD_TOKEN="$(keyward operator init -field=root_token)"
     export KEYWARD_TOKEN
     keyward secrets enable -path=secret -version=2 kv
-    keyward bench --connections 1,64 --workload read,write,mix,list,encrypt --duration 2 --rounds 1
+    keyward bench --connections 1,64 --workload read,write,mix,list,encrypt,approle,jwt-batch --duration 2 --rounds 1
     for name in b c; do
         keyward operator join-token >"$stage/token"
         node "$name" "$stage/token" --join -
