@@ -44,8 +44,6 @@ mod indexes;
 
 mod copies;
 
-mod recent;
-
 pub mod reader;
 
 pub mod scope;
@@ -63,7 +61,7 @@ pub use checkpoint::{Checkpoint, Kind};
 pub use digest::row_digest;
 pub use entry::{Content, Entry, Position};
 pub use error::StoreError;
-pub use reader::{Meta, Reader, Verification};
+pub use reader::{Meta, Reader, SecretsStamp, Verification};
 pub use scope::Scope;
 pub use snapshot::{Snapshot, examine};
 pub use store::{Options, Store};

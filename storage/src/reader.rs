@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::rc::Rc;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use keyward_model::{Row, StateSum, Table, Timestamp, VersionBlob};
 use rusqlite::Connection;
@@ -12,7 +12,6 @@ use rusqlite::Connection;
 use crate::connect::{self, Role};
 use crate::indexes::ExpectedIndexes;
 use crate::memtable::{DigestedRow, Latest, View};
-use crate::recent::ReadCache;
 use crate::store::Generation;
 use crate::{Position, Scope, Store, StoreError, lookup};
 
@@ -30,7 +29,6 @@ pub struct Reader {
 #[derive(Debug)]
 struct Source {
     inner: RefCell<ReaderConnection>,
-    recent: RefCell<ReadCache>,
     store: Store,
 }
 
@@ -64,6 +62,20 @@ pub struct Meta {
     pub last_version: u64,
 }
 
+/// Identifies the secrets and blobs below the memtable. Between two states with equal stamps, only those that the later
+/// memtable has can have changed.
+#[derive(Clone, Debug)]
+pub struct SecretsStamp {
+    generation: Weak<Generation>,
+    index: Option<u64>,
+}
+
+impl PartialEq for SecretsStamp {
+    fn eq(&self, other: &Self) -> bool {
+        self.generation.ptr_eq(&other.generation) && self.index == other.index
+    }
+}
+
 /// The result of a scan of all rows.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Verification {
@@ -77,7 +89,7 @@ pub struct Verification {
 
 impl Reader {
     pub(crate) fn open(store: Store) -> Result<Self, StoreError> {
-        let source = Source { inner: RefCell::new(ReaderConnection::open(&store)?), recent: RefCell::default(), store };
+        let source = Source { inner: RefCell::new(ReaderConnection::open(&store)?), store };
         Ok(Self { source: Rc::new(source), scope: Scope::DEFAULT })
     }
 
@@ -108,10 +120,8 @@ impl Reader {
             // Unpin first: if the new database fails to open, the old one must not be read as current.
             inner.unpin()?;
             *inner = ReaderConnection::open(&self.source.store)?;
-            self.source.recent.take();
         }
-        self.source.recent.borrow_mut().set_secrets_index(inner.pin()?);
-        Ok(())
+        inner.pin()
     }
 
     /// Releases the pinned state.
@@ -171,15 +181,7 @@ impl Reader {
                 let blob = entry.row.head.map(|head| version(connection, view, head)).transpose()?.flatten();
                 return Ok(Some((entry.row.clone(), blob)));
             }
-            let mut recent = self.source.recent.borrow_mut();
-            let mut found = match recent.get(key) {
-                Some(found) => found.clone(),
-                None => {
-                    let Some(found) = lookup::secret(connection, table, key)? else { return Ok(None) };
-                    recent.record(key, &found);
-                    found
-                }
-            };
+            let Some(mut found) = lookup::secret(connection, table, key)? else { return Ok(None) };
             if let Some(head) = found.0.head
                 && let Some(latest) = view.version(head)
             {
@@ -188,6 +190,25 @@ impl Reader {
             Ok(Some(found))
         })?;
         Ok(found.map(|(row, blob)| (self.scope.row(Table::Secrets, row), blob)))
+    }
+
+    /// The stamp of the pinned state, if there is one.
+    pub fn secrets_stamp(&self) -> Option<SecretsStamp> {
+        let inner = self.source.inner.borrow();
+        let index = inner.pinned.as_ref()?.view.secrets_index();
+        Some(SecretsStamp { generation: Arc::downgrade(&inner.generation), index })
+    }
+
+    /// Whether the result of [`Reader::secret`] in a state with `stamp` is known to hold in the latest state. It ignores
+    /// any pin, and does not use the database.
+    pub fn is_secret_unchanged(&self, stamp: &SecretsStamp, key: &[u8], head: Option<u64>) -> bool {
+        let inner = self.source.inner.borrow();
+        let (view, (table, key)) = (inner.generation.memtable().view(), self.scope.locate(Table::Secrets, key));
+        stamp.generation.as_ptr() == Arc::as_ptr(&inner.generation)
+            && stamp.index == view.secrets_index()
+            && view.row(table, &key).is_none()
+            && head.is_none_or(|head| view.version(head).is_none())
+            && inner.generation.is_current()
     }
 
     /// Returns the blob with this id, unless it was erased.
@@ -465,15 +486,14 @@ impl ReaderConnection {
         })
     }
 
-    /// Pins the latest view, and returns its [`View::secrets_index`].
-    fn pin(&mut self) -> Result<Option<u64>, StoreError> {
+    /// Pins the latest view.
+    fn pin(&mut self) -> Result<(), StoreError> {
         let view = self.generation.memtable().view();
         if let Some(pinned) = &mut self.pinned
             && view.is_consistent_with(pinned.index)
         {
-            let secrets_index = view.secrets_index();
             pinned.view = view;
-            return Ok(secrets_index);
+            return Ok(());
         }
         self.unpin()?;
         let mut before = None;
@@ -485,9 +505,8 @@ impl ReaderConnection {
             if let Ok(index) = index
                 && view.is_consistent_with(index)
             {
-                let secrets_index = view.secrets_index();
                 self.pinned = Some(Pinned { view, index });
-                return Ok(secrets_index);
+                return Ok(());
             }
             lookup::transaction(&self.connection, lookup::COMMIT)?;
             // Either a flush happened in between and the next view will match, or this is a different database.

@@ -1,6 +1,7 @@
 //! Tests of `keyward-secrets` that need a running node.
 
 mod attribution;
+mod cache;
 mod counts;
 mod external;
 mod folder;

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use keyward_model::{Row, Table};
 use keyward_raft::CompletionQueue;
-use keyward_storage::{Reader, Scope};
+use keyward_storage::{Reader, Scope, SecretsStamp};
 
 use crate::barrier::Barrier;
 use crate::generations::Generations;
@@ -84,6 +84,11 @@ impl ThreadReader {
     /// Returns the current stored row if it changed recently, without needing a transaction.
     pub(crate) fn latest(&self, table: Table, key: &[u8]) -> Option<Option<Row>> {
         self.snapshots.reader.latest(table, key)
+    }
+
+    /// See [`Reader::is_secret_unchanged`]. It starts no transaction.
+    pub fn is_secret_unchanged(&self, stamp: &SecretsStamp, key: &[u8], head: Option<u64>) -> bool {
+        self.scoped.is_secret_unchanged(stamp, key, head)
     }
 
     /// Returns the reader, at a state that includes everything applied before this call. Use it before the next await.

@@ -206,3 +206,29 @@ fn allows_one_writer_and_one_process() {
     let writer = db.store.writer().unwrap();
     assert_eq!(next(writer.applied()).index, 0);
 }
+
+#[test]
+fn a_stamp_never_vouches_for_a_changed_secret() {
+    let rewrap = Change::Rewrap { id: 5, wrapped: b"again".to_vec() };
+    for change in [put(Table::Secrets, row(b"a", 2, b"new")), rewrap, Change::EraseVersion { id: 5 }] {
+        let mut db = start();
+        let store = db.store.clone();
+        let evict = || store.flush().and_then(|()| store.evict_flushed()).unwrap();
+        evict();
+        let reader = store.reader().unwrap();
+        reader.pin().unwrap();
+        let stamp = reader.secrets_stamp().unwrap();
+        reader.unpin().unwrap();
+        let is_unchanged = || reader.is_secret_unchanged(&stamp, b"a", Some(5));
+        assert_eq!(db.change(vec![put(Table::Secrets, row(b"b", 1, b"other"))]), Outcome::Done);
+        assert!(is_unchanged());
+        assert_eq!(db.change(vec![change]), Outcome::Done);
+        assert!(!is_unchanged());
+        evict();
+        assert!(!is_unchanged());
+
+        let other = start();
+        other.store.flush().and_then(|()| other.store.evict_flushed()).unwrap();
+        assert!(!other.store.reader().unwrap().is_secret_unchanged(&stamp, b"a", Some(5)), "another database");
+    }
+}

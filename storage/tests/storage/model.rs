@@ -179,10 +179,7 @@ fn check_against_model(reader: &Reader, model: &Model) -> Result<(), TestCaseErr
             prop_assert_eq!(reader.row(table, &row.key).unwrap(), Some(row.clone()));
             if table == Table::Secrets {
                 let head = row.head.and_then(|id| model.versions.get(&id).cloned());
-                // Read three times, so that the last read comes from the cache.
-                for _ in 0..3 {
-                    prop_assert_eq!(reader.secret(&row.key).unwrap(), Some((row.clone(), head.clone())));
-                }
+                prop_assert_eq!(reader.secret(&row.key).unwrap(), Some((row.clone(), head)));
             }
         }
     }

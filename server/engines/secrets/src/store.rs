@@ -12,12 +12,13 @@
 //! | `external` | the same for mounts of external stores and files |
 //! | `maintenance`, `migrated` | an operator's work on a whole mount |
 //! | [`lookup`] | facts about a secret that a decision needs |
-//! | `rows` | the stored form; private |
+//! | `rows`, `cache` | the stored form; private |
 //!
 //! `clippy.toml` forbids the methods that open and seal values everywhere else, and `tests/tests/repository` the tables.
 
 pub(crate) mod approval;
 pub mod attribution;
+mod cache;
 mod compare;
 mod copy;
 pub mod destroyed;

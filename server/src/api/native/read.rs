@@ -1,6 +1,7 @@
 //! Read handlers of the native API: values, metadata and lists.
 
 use std::borrow::Cow;
+use std::sync::Arc;
 
 use keyward_core::authorization::secret::{List, Read, ReadMetadata, VersionSelector};
 use keyward_core::error::{Problem, Refusal};
@@ -259,7 +260,7 @@ fn resolve(
     context: &Context<'_>,
     reading: &ReadParams,
     found: FoundVersion,
-) -> Result<(SecretRecord, Version, SecretBytes), Refusal> {
+) -> Result<(Arc<SecretRecord>, Version, SecretBytes), Refusal> {
     let FoundVersion { record, version, value } = found;
     let now = context.worker.app.barrier.effective_now();
     context.update_audit(|audit_context| audit_context.version_status = Some(version.status_at(now).name()));

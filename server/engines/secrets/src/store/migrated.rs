@@ -227,7 +227,7 @@ fn open_version(
         rows::find(worker, &keys, operator.mount(), path, SecretRecord::decode_unattributed)?.ok_or_else(changed)?;
     let version =
         found.record.version(number).filter(|version| version.status != Status::Destroyed).ok_or_else(changed)?;
-    Ok((found.open(&keys, version)?, found.record.attributes))
+    Ok((found.open(&keys, version)?, found.record.attributes.clone()))
 }
 
 pub(super) fn put_unchanged(draft: &mut Draft<'_>, key: &[u8], record: &SecretRecord) -> Result<(), Refusal> {

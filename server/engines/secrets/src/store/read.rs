@@ -1,6 +1,7 @@
 //! Reads of values and metadata.
 
 use std::cmp::Ordering;
+use std::sync::Arc;
 
 use keyward_core::authorization::secret::{Authorization, Read, ReadMetadata, Reason, VersionSelector};
 use keyward_core::error::{Problem, Refusal};
@@ -13,7 +14,7 @@ use keyward_usage::{Kind, SecretKey, ValueRead};
 use keyward_wire::json::Raw;
 
 use super::lifecycle::expiry;
-use super::{KV2, SecretStore, canonical, external, rows};
+use super::{KV2, SecretStore, cache, canonical, external, rows};
 
 /// The most versions of a secret that are redacted beside the one in use. Each slows the search.
 const REDACTED_VERSIONS_MAX: usize = 3;
@@ -22,7 +23,7 @@ const REDACTED_VERSIONS_MAX: usize = 3;
 #[derive(Debug)]
 pub struct FoundVersion {
     /// The secret's record, without attribution.
-    pub record: SecretRecord,
+    pub record: Arc<SecretRecord>,
     /// The version.
     pub version: Version,
     /// Its value.
@@ -62,7 +63,7 @@ impl SecretStore {
         let (worker, read) = (authorization.worker(), authorization.operation());
         let keys = worker.app.barrier.keyring()?;
         let mount = versioned_mount(authorization)?;
-        let found = rows::find(worker, &keys, mount, authorization.path(), SecretRecord::decode_unattributed)?;
+        let found = cache::find(worker, &keys, mount, authorization.path(), &read.version)?;
         let found = found.filter(|found| is_named(authorization, &found.record));
         let found = found.ok_or(Refusal::Problem(Problem::SECRET_NOT_FOUND))?;
         rows::check_reason(&found.record.attributes, read.reason)?;
@@ -89,7 +90,7 @@ impl SecretStore {
             Resolution::Destroyed(_) => VersionValue::Destroyed,
             _ => VersionValue::Deleted,
         };
-        Ok(FoundVersion { version: version.clone(), record: found.record, value })
+        Ok(FoundVersion { version: version.clone(), record: Arc::clone(&found.record), value })
     }
 
     /// Reads a KV version 1 secret that this server stores, or a cubbyhole entry.

@@ -3,6 +3,9 @@
 
 #![expect(clippy::disallowed_methods, reason = "values are opened and sealed here")]
 
+use std::ops::Deref;
+use std::sync::Arc;
+
 use keyward_cedar::guard_denying_plain_read;
 use keyward_core::authorization::secret::{Authorization, Reason};
 use keyward_core::error::{Problem, Refusal};
@@ -51,12 +54,29 @@ pub(super) fn tree<O>(authorization: &Authorization<'_, O>) -> Result<Tree, Refu
 }
 
 /// A record, with the blob of its current version.
+pub(super) struct StoredRecord {
+    pub(super) record: Arc<SecretRecord>,
+    pub(super) key: Vec<u8>,
+    /// The size of the row's body.
+    pub(super) body_bytes: usize,
+    pub(super) head: Option<u64>,
+    pub(super) blob: Option<VersionBlob>,
+}
+
+/// A record whose versions can be opened.
 pub(super) struct LoadedRecord<'a> {
-    pub(super) record: SecretRecord,
-    head: Option<u64>,
-    blob: Option<VersionBlob>,
-    /// Reads the snapshot in which the record was found. Valid until a reader is requested again.
-    state: &'a Reader,
+    pub(super) stored: Arc<StoredRecord>,
+    /// Reads a snapshot that has the record. Valid until a reader is requested again. `None` if only the current version
+    /// is wanted.
+    pub(super) state: Option<&'a Reader>,
+}
+
+impl Deref for LoadedRecord<'_> {
+    type Target = StoredRecord;
+
+    fn deref(&self) -> &StoredRecord {
+        &self.stored
+    }
 }
 
 /// A record decoder: [`SecretRecord::decode`], or the faster one that skips attribution.
@@ -71,10 +91,12 @@ pub(super) fn find<'a>(
     decode: Decode,
 ) -> Result<Option<LoadedRecord<'a>>, Refusal> {
     let state = worker.reader();
-    let Some((row, blob)) = state.secret(&records(mount).key(keys, path)).map_err(storage)? else { return Ok(None) };
+    let key = records(mount).key(keys, path);
+    let Some((row, blob)) = state.secret(&key).map_err(storage)? else { return Ok(None) };
     let opened = open(keys, Table::Secrets, &row)?;
-    let record = decode(opened.body.expose()).map_err(damaged)?;
-    Ok(Some(LoadedRecord { record, head: opened.head, blob, state }))
+    let record = Arc::new(decode(opened.body.expose()).map_err(damaged)?);
+    let stored = Arc::new(StoredRecord { record, key, body_bytes: row.body.len(), head: opened.head, blob });
+    Ok(Some(LoadedRecord { stored, state: Some(state) }))
 }
 
 /// Like [`find`], without the blob.
@@ -108,7 +130,7 @@ impl LoadedRecord<'_> {
             self.blob.as_ref()
         } else {
             // Read from the same snapshot, since a newer state may have erased the blob.
-            fetched = self.state.version(version.blob).map_err(storage)?;
+            fetched = self.state.ok_or_else(|| no_blob(version))?.version(version.blob).map_err(storage)?;
             fetched.as_ref()
         };
         Ok(open_blob(keys, &self.record, version, blob.ok_or_else(|| no_blob(version))?).map_err(integrity)?)

@@ -1,0 +1,158 @@
+//! The records of secrets that are read repeatedly. Their values stay encrypted.
+//!
+//! Each use of an entry asks the storage whether its row and blob are unchanged, so a cached read is never older than
+//! an uncached one.
+
+use std::collections::HashMap;
+use std::hash::BuildHasher;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, PoisonError, RwLock};
+
+use foldhash::quality::RandomState;
+use keyward_core::authorization::secret::VersionSelector;
+use keyward_core::error::Refusal;
+use keyward_core::runtime::app::App;
+use keyward_core::runtime::shared_limit::Share;
+use keyward_core::runtime::state::NodeState;
+use keyward_core::runtime::worker::Worker;
+use keyward_crypto::Keyring;
+use keyward_kv::SecretRecord;
+use keyward_model::Id;
+use keyward_storage::{Reader, SecretsStamp};
+
+use super::SecretStore;
+use super::rows::{self, LoadedRecord, StoredRecord};
+
+/// The estimated size at which the cache is emptied.
+const BYTES_MAX: usize = 8 << 20;
+/// Maximum size of one entry, so that a few cannot evict all others.
+const ENTRY_BYTES_MAX: usize = 64 << 10;
+/// The number of recent misses that are remembered. A secret enters at its second, so that a scan does not fill the cache.
+const MISSES_MAX: usize = 4096;
+
+struct RecordCache {
+    entries: RwLock<Entries>,
+    misses: Box<[AtomicU32]>,
+    hasher: RandomState,
+    share: Share,
+}
+
+#[derive(Default)]
+struct Entries {
+    /// The stamp of the states from which all entries were read.
+    stamp: Option<SecretsStamp>,
+    by_hash: HashMap<u64, Entry, RandomState>,
+    bytes: usize,
+}
+
+struct Entry {
+    mount: Id,
+    path: Box<str>,
+    stored: Arc<StoredRecord>,
+}
+
+impl NodeState for RecordCache {
+    fn new(app: &App) -> Self {
+        Self {
+            entries: RwLock::default(),
+            misses: std::iter::repeat_with(AtomicU32::default).take(MISSES_MAX).collect(),
+            hasher: RandomState::default(),
+            share: Share::new(app, "secret records", BYTES_MAX),
+        }
+    }
+
+    fn on_seal(&self) {
+        *self.entries.write().unwrap_or_else(PoisonError::into_inner) = Entries::default();
+    }
+
+    fn on_snapshot(&self) {
+        self.on_seal();
+    }
+}
+
+impl SecretStore {
+    /// The number of records that a tenant has in its cache.
+    pub fn cached_records(app: &App) -> usize {
+        app.state::<RecordCache>().entries.read().unwrap_or_else(PoisonError::into_inner).by_hash.len()
+    }
+}
+
+/// Like [`rows::find`], without attribution. Only the version that `selector` names may be opened.
+pub(super) fn find<'a>(
+    worker: &'a Worker,
+    keys: &Keyring,
+    mount: Id,
+    path: &str,
+    selector: &VersionSelector,
+) -> Result<Option<LoadedRecord<'a>>, Refusal> {
+    let cache = worker.app.state::<RecordCache>();
+    let hash = cache.hasher.hash_one((mount.0, path));
+    let state = (!matches!(selector, VersionSelector::Current)).then(|| worker.reader());
+    if let Some(stored) = cache.get(worker, state, hash, mount, path) {
+        return Ok(Some(LoadedRecord { stored, state }));
+    }
+    let found = rows::find(worker, keys, mount, path, SecretRecord::decode_unattributed)?;
+    let state = found.as_ref().and_then(|found| found.state).unwrap_or_else(|| worker.reader());
+    let Some(stamp) = state.secrets_stamp() else { return Ok(found) };
+    let admitted = found.as_ref().filter(|found| {
+        cache.note_miss(hash) && is_cacheable(found) && state.is_secret_unchanged(&stamp, &found.key, found.head)
+    });
+    let entry = admitted.map(|found| Entry { mount, path: path.into(), stored: Arc::clone(&found.stored) });
+    cache.update(&worker.app, stamp, hash, entry);
+    Ok(found)
+}
+
+impl RecordCache {
+    /// Returns a record if it is that of the latest state, and of the earlier `state` too.
+    fn get(
+        &self,
+        worker: &Worker,
+        state: Option<&Reader>,
+        hash: u64,
+        mount: Id,
+        path: &str,
+    ) -> Option<Arc<StoredRecord>> {
+        let entries = self.entries.read().unwrap_or_else(PoisonError::into_inner);
+        let Entry { stored, .. } = entries.by_hash.get(&hash).filter(|it| it.mount == mount && *it.path == *path)?;
+        let is_valid = state.is_none_or(|state| state.secrets_stamp() == entries.stamp)
+            && worker.reader.is_secret_unchanged(entries.stamp.as_ref()?, &stored.key, stored.head);
+        is_valid.then(|| Arc::clone(stored))
+    }
+
+    /// Returns whether the same secret was missed recently.
+    fn note_miss(&self, hash: u64) -> bool {
+        let (slot, tag) = (hash as usize % MISSES_MAX, (hash >> 32) as u32);
+        self.misses[slot].swap(tag, Ordering::Relaxed) == tag
+    }
+
+    /// Drops the entries of another stamp, which may hold deleted data, and adds `entry`.
+    fn update(&self, app: &App, stamp: SecretsStamp, hash: u64, entry: Option<Entry>) {
+        let stamp = Some(stamp);
+        if entry.is_none() && self.entries.read().unwrap_or_else(PoisonError::into_inner).stamp == stamp {
+            return;
+        }
+        let mut entries = self.entries.write().unwrap_or_else(PoisonError::into_inner);
+        let evicted = (entries.stamp != stamp || self.share.is_full(entries.bytes))
+            .then(|| std::mem::replace(&mut *entries, Entries { stamp, ..Entries::default() }));
+        // A seal drops the keys before it takes this lock.
+        if let Some(entry) = entry.filter(|_| app.barrier.keyring().is_ok()) {
+            entries.bytes += entry.path.len() + bytes(&entry.stored);
+            entries.by_hash.insert(hash, entry);
+        }
+        // Other threads must not wait while the memory is wiped.
+        drop(entries);
+        drop(evicted);
+    }
+}
+
+/// Whether a record is small enough, and comes with the blob of its current version.
+fn is_cacheable(stored: &StoredRecord) -> bool {
+    let current = stored.record.version(stored.record.current_number());
+    current.is_some_and(|version| stored.head == Some(version.blob)) && bytes(stored) <= ENTRY_BYTES_MAX
+}
+
+/// Estimates the memory of a record, which is a few times larger than its row.
+fn bytes(stored: &StoredRecord) -> usize {
+    let blob = stored.blob.as_ref().map_or(0, |blob| blob.wrapped.len() + blob.payload.len());
+    size_of::<(Entry, StoredRecord, SecretRecord)>() + stored.key.len() + 4 * stored.body_bytes + blob
+}
