@@ -237,7 +237,10 @@ impl Envelope {
                 out.extend_from_slice(format!(",\"renewable\":{renewable},\"lease_duration\":").as_bytes());
             }
         }
-        out.extend_from_slice(self.lease_duration.to_string().as_bytes());
+        match self.lease_duration {
+            0 => out.push(b'0'),
+            seconds => out.extend_from_slice(seconds.to_string().as_bytes()),
+        }
         out.extend_from_slice(b",\"data\":");
         out.extend_from_slice(data);
         out.extend_from_slice(b",\"wrap_info\":");

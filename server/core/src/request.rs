@@ -14,6 +14,7 @@ pub mod staleness;
 mod strict;
 pub mod ticket;
 pub mod upload;
+use std::borrow::Cow;
 use std::cell::{Cell, OnceCell};
 use std::net::IpAddr;
 use std::pin::Pin;
@@ -22,7 +23,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::{HeaderMap, HeaderName, Method, Uri, header};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Uri, header};
 use keyward_model::{Id, Timestamp};
 use keyward_node::limits::BodyReservation;
 use keyward_node::tls::client::ClientCertificate;
@@ -111,7 +112,7 @@ pub const KV2_SEGMENTS: [&str; 9] =
 /// Returns whether a raw request target belongs to the native API. No mount can have these names, except `secrets`.
 pub fn is_native(target: &str) -> bool {
     let Some(path) = target.strip_prefix("/v1/") else { return authzen::Target::of(target).is_some() };
-    let (first, below) = path.split_once('/').map_or((path, None), |(first, below)| (first, Some(below)));
+    let (first, below) = path::split_once(path, b'/').map_or((path, None), |(first, below)| (first, Some(below)));
     match first {
         "secrets" => below.is_none_or(|below| !KV2_SEGMENTS.contains(&below.split('/').next().unwrap_or_default())),
         "grants" | "leases" | "policies" | "rotations" | "events" | "execute" | "break-glass" | "sdk" => true,
@@ -222,13 +223,7 @@ impl Head {
         if is_native(raw) {
             return Self::read_native(method, uri);
         }
-        if has_broken_escape(raw) {
-            return Err(EarlyResponse::BadEscape);
-        }
-        let decoded = percent_decode_str(raw).decode_utf8().map_err(|_| Refusal::malformed("the path is not UTF-8"))?;
-        if !decoded.chars().all(gotext::is_printable) {
-            return Err(EarlyResponse::Unprintable);
-        }
+        let decoded = if path::is_plain(raw) { Cow::Borrowed(raw) } else { decode(raw)? };
         let scraped = decoded == PROMETHEUS_PATH;
         let redirect = |clean: String| {
             let query = uri.query().map(|q| format!("?{q}")).unwrap_or_default();
@@ -407,7 +402,8 @@ impl Head {
             // Errors in the body are reported first.
             return Err(request.parameters().err().unwrap_or(refusal));
         }
-        let is_relative = request.path.split('/').any(|segment| segment == "." || segment == "..");
+        let is_relative =
+            !path::is_plain(&request.path) && request.path.split('/').any(|segment| segment == "." || segment == "..");
         if request.api == Api::Vault && is_relative {
             return Err(Refusal::malformed("relative paths not supported"));
         }
@@ -433,9 +429,15 @@ impl std::fmt::Debug for Request {
     }
 }
 
+/// Like [`HeaderMap::get`]. Each request looks for a dozen headers that few have, and comparing its names is faster than
+/// hashing theirs.
+pub fn first_header<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Option<&'a HeaderValue> {
+    headers.iter().find(|(present, _)| *present == name).map(|(_, value)| value)
+}
+
 /// The token that `headers` present: `X-Vault-Token`, else the one in `Authorization`. An empty one is none.
 pub fn token(headers: &HeaderMap) -> Option<&str> {
-    if let Some(value) = headers.get(&TOKEN) {
+    if let Some(value) = first_header(headers, &TOKEN) {
         let token = value.to_str().unwrap_or("\u{1}"); // bytes that no token has: presented, but wrong
         if !token.is_empty() {
             return Some(token);
@@ -468,8 +470,10 @@ pub(crate) fn dpop_token(value: &str) -> Option<&str> {
 
 impl Request {
     /// Holds the body's memory reservation for the lifetime of the request.
-    pub fn with_reservation(self, reservation: BodyReservation) -> Self {
-        Self { _reservation: Some(reservation), ..self }
+    #[inline]
+    pub fn with_reservation(mut self, reservation: BodyReservation) -> Self {
+        self._reservation = Some(reservation);
+        self
     }
 
     /// Attaches a streamed body; the parameters are then in `query`.
@@ -484,12 +488,14 @@ impl Request {
     }
 
     fn read_headers(&mut self) -> Result<(), Refusal> {
-        if self.api == Api::Vault {
+        if self.api == Api::Vault && first_header(&self.headers, &MFA).is_some() {
             check_mfa(&self.headers)?;
         }
         self.wrap_ttl = wrap_ttl(&self.headers)?;
-        self.idempotency_key = idempotency_key(&self.headers)?;
-        self.presents_grant = self.headers.contains_key(&GRANT);
+        if first_header(&self.headers, &IDEMPOTENCY_KEY).is_some() {
+            self.idempotency_key = idempotency_key(&self.headers)?;
+        }
+        self.presents_grant = first_header(&self.headers, &GRANT).is_some();
         Ok(())
     }
 
@@ -588,6 +594,14 @@ fn is_draft(path: &str) -> bool {
     path.strip_prefix("/v1/policies/drafts/").is_some_and(|id| !id.contains('/'))
 }
 
+fn decode(raw: &str) -> Result<Cow<'_, str>, EarlyResponse> {
+    if has_broken_escape(raw) {
+        return Err(EarlyResponse::BadEscape);
+    }
+    let decoded = percent_decode_str(raw).decode_utf8().map_err(|_| Refusal::malformed("the path is not UTF-8"))?;
+    if decoded.chars().all(gotext::is_printable) { Ok(decoded) } else { Err(EarlyResponse::Unprintable) }
+}
+
 /// Returns whether a `%` is not followed by two hex digits. Accepting it would give another path a second spelling.
 fn has_broken_escape(raw: &str) -> bool {
     raw.split('%')
@@ -614,7 +628,7 @@ fn canonical_path(raw: &str) -> Option<String> {
     }
     let inner = raw.strip_prefix('/').unwrap_or(raw);
     let inner = inner.strip_suffix('/').unwrap_or(inner);
-    if !inner.split('/').any(|segment| matches!(segment, "" | "." | "..")) {
+    if path::is_plain(raw) || !inner.split('/').any(|segment| matches!(segment, "" | "." | "..")) {
         return None;
     }
     let mut out = path::clean(raw);
@@ -646,13 +660,14 @@ fn check_patch_type(headers: &HeaderMap) -> Result<(), Refusal> {
 
 /// A body is a form iff its type says so and it does not look like JSON.
 fn is_form(headers: &HeaderMap, body: &[u8]) -> bool {
-    let kind = content_type(headers).and_then(|value| value.split(';').next()).unwrap_or_default();
+    let Some(value) = content_type(headers) else { return false };
+    let kind = path::split_once(value, b';').map_or(value, |(kind, _)| kind);
     kind.trim().eq_ignore_ascii_case("application/x-www-form-urlencoded")
         && !body.iter().take(512).find(|b| !b.is_ascii_whitespace()).is_some_and(|b| matches!(b, b'{' | b'['))
 }
 
 fn wrap_ttl(headers: &HeaderMap) -> Result<Option<Duration>, Refusal> {
-    let Some(value) = headers.get(&WRAP_TTL) else { return Ok(None) };
+    let Some(value) = first_header(headers, &WRAP_TTL) else { return Ok(None) };
     let value = value.to_str().unwrap_or("?");
     if value.is_empty() {
         return Ok(None);
@@ -678,7 +693,7 @@ pub fn named_tenant(headers: &HeaderMap) -> Option<&str> {
 
 /// `X-Vault-Namespace`, unless it is empty.
 pub(super) fn namespace(headers: &HeaderMap) -> Option<&str> {
-    headers.get(&NAMESPACE).map(|name| name.to_str().unwrap_or("?")).filter(|name| !name.is_empty())
+    first_header(headers, &NAMESPACE).map(|name| name.to_str().unwrap_or("?")).filter(|name| !name.is_empty())
 }
 
 /// Returns whether the path rejects any namespace header, even the root's.

@@ -48,8 +48,12 @@ impl Tenant {
     }
 
     /// The tenant's name.
+    #[inline]
     pub fn name(&self) -> &str {
-        std::str::from_utf8(&self.name[..usize::from(self.length)]).unwrap_or_default()
+        match &self.name[..usize::from(self.length)] {
+            b"default" => "default",
+            name => std::str::from_utf8(name).unwrap_or_default(),
+        }
     }
 
     /// Whether this is [`Tenant::DEFAULT`].

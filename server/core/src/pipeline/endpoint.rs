@@ -305,7 +305,9 @@ impl Endpoint {
     }
 
     fn capture<'a>(pattern: &str, path: &'a str) -> Option<&'a str> {
-        let Some((before, after)) = pattern.split_once('*') else { return (pattern == path).then_some("") };
+        let Some((before, after)) = keyward_wire::path::split_once(pattern, b'*') else {
+            return (pattern == path).then_some("");
+        };
         let rest = path.strip_prefix(before)?;
         match after.strip_prefix('*') {
             Some("") => Some(rest),

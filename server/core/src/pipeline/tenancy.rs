@@ -105,10 +105,13 @@ pub(super) fn check(worker: &Worker, request: &Request) -> Result<(), Refusal> {
             (false, false) => {}
         }
     }
-    let claimed = request.token().and_then(token::tenant_of).unwrap_or(own);
-    let is_own = |named: &str| named == claimed || (claimed == own && worker.app.is_tenant_named(named));
+    let is_own = |named: &str| {
+        let claimed = request.token().and_then(token::tenant_of).unwrap_or(own);
+        named == claimed || (claimed == own && worker.app.is_tenant_named(named))
+    };
     // Gateways add this header for their own purposes, and releases without tenants ignored it.
-    if !request.headers.get_all(&TENANT_ID).iter().all(|named| named.to_str().is_ok_and(is_own))
+    if crate::request::first_header(&request.headers, &TENANT_ID).is_some()
+        && !request.headers.get_all(&TENANT_ID).iter().all(|named| named.to_str().is_ok_and(is_own))
         && (request.token().is_some_and(crate::request::is_jwt)
             || worker.app.config.enforcement.tenant_id.is_some()
             || directory::has_tenants(worker.reader())?)

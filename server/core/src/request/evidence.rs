@@ -26,7 +26,11 @@ pub struct DpopContext {
 impl DpopContext {
     /// Returns the inputs if the request has a proof or a `DPoP` token. `address` returns the request URL.
     pub fn find(method: &Method, headers: &HeaderMap, address: impl FnOnce() -> Option<Url>) -> Option<Rc<Self>> {
-        if !headers.contains_key(DPOP_HEADER) && !authorizations(headers).any(|token| token.is_some()) {
+        let is_evidence = |name: &HeaderName| {
+            *name == DPOP_HEADER
+                || (*name == header::AUTHORIZATION && authorizations(headers).any(|token| token.is_some()))
+        };
+        if !headers.keys().any(is_evidence) {
             return None;
         }
         let (outcome, next_nonce) = (OnceCell::new(), OnceCell::new());

@@ -66,6 +66,8 @@ impl Request {
 
     /// Bytes that are no text become a text that is no ticket and no id.
     fn text_header(&self, name: &HeaderName) -> Option<&str> {
-        self.headers.get(name).map(|value| value.to_str().unwrap_or("?")).filter(|text| !text.is_empty())
+        super::first_header(&self.headers, name)
+            .map(|value| value.to_str().unwrap_or("?"))
+            .filter(|text| !text.is_empty())
     }
 }

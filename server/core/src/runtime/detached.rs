@@ -8,6 +8,7 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll};
 
+use futures_util::future::LocalBoxFuture;
 use tokio::sync::Notify;
 
 /// Tracks the requests of one thread that run to completion even if their client disconnects.
@@ -23,14 +24,14 @@ struct TaskGuard(Rc<TaskTracker>);
 /// A future that is spawned as a task if dropped early. It is not spawned up front, because disconnects are rare and a
 /// task costs more than polling inline.
 #[must_use = "it begins when it is awaited, or dropped"]
-pub struct TrackedFuture<T: 'static>(Option<Pin<Box<dyn Future<Output = T>>>>);
+pub struct TrackedFuture<T: 'static>(Option<(LocalBoxFuture<'static, T>, TaskGuard)>);
 
 impl<T> Future for TrackedFuture<T> {
     type Output = T;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<T> {
         // Polling after completion stays pending forever, which the `Future` contract allows.
-        let Some(work) = &mut self.0 else { return Poll::Pending };
+        let Some((work, _)) = &mut self.0 else { return Poll::Pending };
         let ended = work.as_mut().poll(context);
         if ended.is_ready() {
             self.0 = None;
@@ -41,8 +42,11 @@ impl<T> Future for TrackedFuture<T> {
 
 impl<T> Drop for TrackedFuture<T> {
     fn drop(&mut self) {
-        if let Some(work) = self.0.take() {
-            drop(tokio::task::spawn_local(work));
+        if let Some((work, active)) = self.0.take() {
+            drop(tokio::task::spawn_local(async move {
+                let _guard = active;
+                work.await
+            }));
         }
     }
 }
@@ -52,10 +56,9 @@ impl TaskTracker {
     pub fn run<T>(self: &Rc<Self>, work: impl Future<Output = T> + 'static) -> TrackedFuture<T> {
         self.active.set(self.active.get() + 1);
         let active = TaskGuard(Rc::clone(self));
-        TrackedFuture(Some(Box::pin(keyward_trace::inherit(async move {
-            let _guard = active;
-            work.await
-        }))))
+        // An `async` block around `work` would have room for it twice.
+        let work: LocalBoxFuture<'static, T> = Box::pin(keyward_trace::inherit(work));
+        TrackedFuture(Some((work, active)))
     }
 
     /// Waits until all tracked work has finished.
@@ -69,7 +72,9 @@ impl TaskTracker {
 impl Drop for TaskGuard {
     fn drop(&mut self) {
         self.0.active.set(self.0.active.get() - 1);
-        self.0.finished.notify_one();
+        if self.0.active.get() == 0 {
+            self.0.finished.notify_one();
+        }
     }
 }
 

@@ -74,14 +74,20 @@ pub enum AttemptOutcome {
 pub async fn enforce(worker: &Rc<Worker>, request: &Rc<Request>) -> Result<ApiResponse, ForwardReason> {
     let route = Route::find(worker, request);
     let mut outcome = AttemptOutcome::NeedsTask;
-    if !route.writes {
+    let mut unused_route = None;
+    if route.writes {
+        unused_route = Some(route);
+    } else {
         outcome = attempt(worker, request, route, Cancellation::OnDisconnect).await;
     }
     if matches!(outcome, AttemptOutcome::NeedsTask) {
         let (task_worker, task_request) = (Rc::clone(worker), Rc::clone(request));
         let task = async move {
             for _ in 0..MOVE_TRIES {
-                let route = route_when_open(&task_worker, &task_request).await;
+                let route = match unused_route.take().filter(|route| !is_moving(route)) {
+                    Some(route) => route,
+                    None => route_when_open(&task_worker, &task_request).await,
+                };
                 match attempt(&task_worker, &task_request, route, Cancellation::Never).await {
                     AttemptOutcome::MountClosed(_) => tokio::time::sleep(MOVE_POLL_INTERVAL).await,
                     outcome => return outcome,
@@ -106,12 +112,15 @@ async fn route_when_open(worker: &Worker, request: &Request) -> Route {
     let began = Instant::now();
     loop {
         let route = Route::find(worker, request);
-        let moving = route.writes && route.mount.as_ref().is_some_and(|mount| mount.closed == Some(Closed::Moving));
-        if !moving || began.elapsed() > MOVE_WAIT_MAX {
+        if !is_moving(&route) || began.elapsed() > MOVE_WAIT_MAX {
             return route;
         }
         tokio::time::sleep(MOVE_POLL_INTERVAL).await;
     }
+}
+
+fn is_moving(route: &Route) -> bool {
+    route.writes && route.mount.as_ref().is_some_and(|mount| mount.closed == Some(Closed::Moving))
 }
 
 /// Runs all steps once, and records an error if there is one.
@@ -161,7 +170,7 @@ pub async fn attempt(worker: &Worker, request: &Request, route: Route, cancellat
         Err(refusal) if is_published && !matches!(refusal, Refusal::Internal(_) | Refusal::Integrity(_)) => {
             AttemptOutcome::Responded(error_response::render(request, &refusal))
         }
-        Err(refusal) => AttemptOutcome::Responded(fail(worker, request, audit.into_inner(), &refusal).await),
+        Err(refusal) => AttemptOutcome::Responded(Box::pin(fail(worker, request, audit.into_inner(), &refusal)).await),
     }
 }
 

@@ -7,7 +7,7 @@ use keyward_core::error::Refusal;
 /// # Errors
 /// [`Refusal::Absent`]: nothing can be stored under such a path.
 pub fn canonical(path: &str) -> Result<(), Refusal> {
-    if path.is_empty() || path.split('/').any(str::is_empty) { Err(Refusal::Absent) } else { Ok(()) }
+    if path.as_bytes().split(|byte| *byte == b'/').any(<[u8]>::is_empty) { Err(Refusal::Absent) } else { Ok(()) }
 }
 
 /// Returns a folder without its trailing slash, empty for the whole mount. `None` if nothing can be stored below it.
