@@ -29,8 +29,8 @@ impl<'a> RequestMeter<'a> {
     }
 
     /// Takes the family from the endpoint that `request` is routed to.
-    pub fn follow(&mut self, request: Request) -> &Rc<Request> {
-        self.request.insert(Rc::new(request))
+    pub fn follow(&mut self, request: impl Into<Rc<Request>>) -> &Rc<Request> {
+        self.request.insert(request.into())
     }
 }
 

@@ -18,6 +18,8 @@ use std::time::{Duration, Instant};
 use hyper::rt::{Sleep, Timer};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
+use crate::on_wake::OnWake;
+
 /// The deadline when no request is awaited.
 const NEVER: u64 = u64::MAX;
 
@@ -62,6 +64,7 @@ struct Wait {
 /// A stream that notifies its timer when data arrives.
 pub(super) struct ObservedStream<S> {
     stream: S,
+    reads: OnWake,
     shared: Arc<Shared>,
 }
 
@@ -79,19 +82,20 @@ impl RequestTimer {
 
     /// Wraps the connection's stream so that the timer observes reads.
     pub(super) fn observe<S>(&self, stream: S) -> ObservedStream<S> {
-        ObservedStream { stream, shared: Arc::clone(&self.shared) }
+        ObservedStream { stream, reads: OnWake::default(), shared: Arc::clone(&self.shared) }
     }
 
     /// Drives a connection that uses this timer, polling it when a deadline passes.
     pub(super) async fn run<T>(&self, connection: impl Future<Output = T>) -> T {
         let shortest = self.head.min(self.idle);
         let (mut connection, mut alarm) = (pin!(connection), pin!(tokio::time::sleep(shortest)));
+        let mut alarms = OnWake::default();
         poll_fn(|context| {
             loop {
                 if let Poll::Ready(ended) = connection.as_mut().poll(context) {
                     return Poll::Ready(ended);
                 }
-                if alarm.as_mut().poll(context).is_pending() {
+                if alarms.poll(context, |context| alarm.as_mut().poll(context)).is_pending() {
                     return Poll::Pending;
                 }
                 let now = Instant::now();
@@ -155,7 +159,8 @@ impl Drop for Wait {
 impl<S: AsyncRead + Unpin> AsyncRead for ObservedStream<S> {
     fn poll_read(mut self: Pin<&mut Self>, context: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let before = into.filled().len();
-        let read = Pin::new(&mut self.stream).poll_read(context, into);
+        let Self { stream, reads, .. } = &mut *self;
+        let read = reads.poll(context, |context| Pin::new(stream).poll_read(context, into));
         if into.filled().len() > before {
             self.shared.has_received.store(true, Ordering::Relaxed);
         }

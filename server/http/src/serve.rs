@@ -3,6 +3,8 @@
 //! A connection stays on its worker, so requests do not cross threads. Each worker has its own reader, audit buffer and
 //! session caches.
 
+use std::cell::RefCell;
+use std::future::poll_fn;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::pin;
@@ -12,13 +14,14 @@ use std::task::Poll;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use http::request::Parts;
 use http::uri::PathAndQuery;
 use http::{HeaderMap, HeaderValue, Method, Request as HttpRequest, Response, Uri, Version, header};
 use http_body_util::{BodyExt, Limited};
 use hyper::body::{Body as _, Incoming};
+use hyper::server::conn::{http1, http2};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use hyper_util::server::conn::auto;
 use hyper_util::server::graceful::{GracefulShutdown, Watcher};
 use keyward_cluster::{join_server, unseal};
 use keyward_core::error::Refusal;
@@ -43,6 +46,7 @@ use keyward_peers::leader_link::{FORWARDED_MAX, LINK_WINDOW_BYTES, LocalExecutor
 use keyward_peers::listener::{AcceptedConnection, InboundConnection, MemberConnection};
 use keyward_peers::rows;
 use keyward_wire::response::{ApiResponse, Body, ResponseBody};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::{Builder, LocalOptions};
 use tokio::sync::{Notify, watch};
@@ -50,8 +54,11 @@ use tokio_rustls::server::TlsStream;
 
 use super::plain;
 use crate::forward::{self, RequestLine};
+use crate::on_wake::OnWake;
 use crate::request_meter::RequestMeter;
 use crate::request_timer::RequestTimer;
+use crate::serial::Mailbox;
+use crate::socket::Socket;
 use crate::spans::{self, RequestSpan};
 use crate::tenant::Selection;
 use crate::{authzen, console, forwarded_for, proxy_protocol, routes, tenant};
@@ -90,6 +97,14 @@ struct Peer {
     address: IpAddr,
     /// The index of the listener in the configuration.
     listener: usize,
+}
+
+/// The parts of a client's connection that its requests use.
+struct Client {
+    worker: Rc<Worker>,
+    peer: Peer,
+    permit: Rc<ConnectionPermit>,
+    certificate: Option<Rc<ClientCertificate>>,
 }
 
 /// Binds one listening socket per worker, all on the same port. Port 0 picks a free one.
@@ -172,16 +187,20 @@ async fn accept(serving: ServeContext, worker: Rc<Worker>, sockets: Vec<std::net
                     Err(error) => return tracing::debug!(error = %error, peer = %peer.address, "PROXY protocol failed"),
                 }
             }
+            let mut client = Client { worker, peer, permit: task_permit, certificate: None };
             match serving.app.tls.get(peer.listener) {
-                None => connection(worker, stream, Version::HTTP_11, (peer, task_permit), None, watcher).await,
+                None => serve_http1(client, stream, serving.stop.clone(), watcher).await,
                 Some(acceptor) => {
                     match tokio::time::timeout(HANDSHAKE_TIMEOUT, tls_handshake(acceptor, stream)).await {
                         Ok(Ok(stream)) => {
-                            let agreed = stream.get_ref().1.alpn_protocol() == Some(b"h2");
-                            let version = if agreed { Version::HTTP_2 } else { Version::HTTP_11 };
-                            let certificate = stream.get_ref().1.peer_certificates().and_then(ClientCertificate::new);
-                            connection(worker, stream, version, (peer, task_permit), certificate.map(Rc::new), watcher)
-                                .await;
+                            let session = stream.get_ref().1;
+                            client.certificate =
+                                session.peer_certificates().and_then(ClientCertificate::new).map(Rc::new);
+                            if session.alpn_protocol() == Some(b"h2") {
+                                serve_http2(Rc::new(client), stream, watcher).await;
+                            } else {
+                                serve_http1(client, stream, serving.stop.clone(), watcher).await;
+                            }
                         }
                         Ok(Err(error)) => tracing::debug!(error = %error, "TLS handshake failed"),
                         Err(_) => tracing::debug!("TLS handshake took too long"),
@@ -204,7 +223,7 @@ async fn accept(serving: ServeContext, worker: Rc<Worker>, sockets: Vec<std::net
 /// Accepts a connection, and sets `turn` to the index of its socket. Sockets take turns, so that a busy one does not
 /// block the others.
 async fn accept_next(sockets: &[TcpListener], turn: &mut usize) -> io::Result<(TcpStream, SocketAddr)> {
-    std::future::poll_fn(|context| {
+    poll_fn(|context| {
         for _ in sockets {
             *turn = (*turn + 1) % sockets.len();
             if let Poll::Ready(accepted) = sockets[*turn].poll_accept(context) {
@@ -224,12 +243,12 @@ fn send_timeout_ms(app: &App) -> u32 {
 }
 
 /// Performs a TLS handshake, or rejects a plain HTTP client with an explanation.
-async fn tls_handshake(acceptor: &Acceptor, mut stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
+async fn tls_handshake(acceptor: &Acceptor, mut stream: TcpStream) -> io::Result<TlsStream<Socket>> {
     if plain::is_plain_http(&stream).await? {
         plain::reject(&mut stream).await?;
         return Err(io::Error::other("received plain HTTP"));
     }
-    acceptor.accept(stream).await
+    acceptor.accept(Socket(stream)).await
 }
 
 /// Serves an inbound connection on the node port.
@@ -247,7 +266,7 @@ async fn serve_node_connection(worker: Rc<Worker>, inbound: InboundConnection, w
 async fn serve_forwarded(worker: Rc<Worker>, connection: MemberConnection, watcher: Watcher) {
     let MemberConnection { peer, stream, slot: permit, .. } = connection;
     let head_bytes_max = worker.app.config.limits.header_bytes_max.saturating_add(CHAIN_BYTES_MAX);
-    let mut builder = hyper::server::conn::http2::Builder::new(LocalExecutor);
+    let mut builder = http2::Builder::new(LocalExecutor);
     builder
         .timer(TokioTimer::new())
         .max_header_list_size(u32::try_from(head_bytes_max).unwrap_or(u32::MAX).saturating_mul(2))
@@ -297,20 +316,20 @@ async fn handle_forwarded(worker: &Rc<Worker>, peer: u64, mut request: HttpReque
         Err(Refusal::NotLeader) => return ApiResponse::empty(node_call::NOT_LEADER).into_response(id, head),
         Err(refusal) => return rejection(&refusal, id, api, head),
     };
-    let (worker, mut request) = (selection.worker.as_ref().unwrap_or(worker), HttpRequest::from_parts(parts, body));
-    let is_authenticated = has_token(worker, request.headers(), source);
-    let method = via.as_ref().unwrap_or(request.method()).clone();
-    let evidence = forward::evidence(&method, request.headers_mut());
-    let certificate = forward::certificate(worker, request.headers_mut());
-    match read(worker, request, id, source, is_authenticated, Head::read).await {
-        Ok(mut request) => {
-            request.dpop = evidence;
-            request.certificate = certificate;
-            if let Some(via) = via {
-                request = request.via_router(via);
-            }
-            forward::handle_forwarded(worker, peer, &Rc::new(request)).await
+    let worker = selection.worker.as_ref().unwrap_or(worker);
+    let is_authenticated = has_token(worker, &parts.headers, source);
+    let evidence = forward::evidence(via.as_ref().unwrap_or(&parts.method), &mut parts.headers);
+    let certificate = forward::certificate(worker, &mut parts.headers);
+    let complete = |mut request: Request| {
+        request.dpop = evidence;
+        request.certificate = certificate;
+        if let Some(via) = via {
+            request = request.via_router(via);
         }
+        Rc::new(request)
+    };
+    match read(worker, (&mut parts, body), id, source, is_authenticated, Head::read, complete).await {
+        Ok(request) => forward::handle_forwarded(worker, peer, &request).await,
         Err(EarlyResponse::Refused(refusal)) => {
             rejection(&pep::reject_malformed(worker, id, source, api, refusal).await, id, api, head)
         }
@@ -342,72 +361,86 @@ async fn handle_node_call(
     response
 }
 
-async fn connection<S>(
-    worker: Rc<Worker>,
-    stream: S,
-    version: Version,
-    (peer, permit): (Peer, Rc<ConnectionPermit>),
-    certificate: Option<Rc<ClientCertificate>>,
-    watcher: Watcher,
-) where
-    S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin + 'static,
+/// Serves an HTTP/1 connection. A stopping worker waits until `_watcher` is dropped.
+async fn serve_http1<S>(client: Client, stream: S, mut stop: watch::Receiver<bool>, _watcher: Watcher)
+where
+    S: AsyncRead + AsyncWrite + Unpin + 'static,
 {
-    let limits = &worker.app.config.limits;
+    let limits = &client.worker.app.config.limits;
     let header_timeout = Duration::from_secs(limits.header_timeout_s);
-    // Use the negotiated version: detecting it from the first bytes would wait without a timeout.
-    let mut builder = match version {
-        Version::HTTP_2 => auto::Builder::new(LocalExecutor).http2_only(),
-        _ => auto::Builder::new(LocalExecutor).http1_only(),
-    };
     let timer = RequestTimer::new(header_timeout, Duration::from_secs(limits.idle_timeout_s));
+    let mailbox = Mailbox::<HttpRequest<Incoming>, Response<Body>>::new();
+    let handler = RefCell::new(Box::pin(async {
+        loop {
+            let request = detached(mailbox.receive().await);
+            mailbox.send(respond(&client, request).await);
+        }
+    }));
+    let service = service_fn(|request| mailbox.call(&handler, request));
+    let mut builder = http1::Builder::new();
     builder
-        .http1()
         .timer(timer.clone())
         .header_read_timeout(header_timeout)
         .max_buf_size(limits.header_bytes_max.max(8192))
         .max_headers(HEADER_FIELDS_MAX)
         .half_close(false);
+    let mut connection = pin!(builder.serve_connection(TokioIo::new(timer.observe(stream)), service));
+    let mut stopped = pin!(stop.wait_for(|stop| *stop));
+    let (mut stops, mut is_stopping) = (OnWake::default(), false);
+    let served = poll_fn(|context| {
+        if !is_stopping && stops.poll(context, |context| stopped.as_mut().poll(context)).is_ready() {
+            is_stopping = true;
+            connection.as_mut().graceful_shutdown();
+        }
+        connection.as_mut().poll(context)
+    });
+    if let Err(error) = timer.run(served).await {
+        tracing::debug!(error = %error, "a connection ended early");
+    }
+}
+
+async fn serve_http2(client: Rc<Client>, stream: TlsStream<Socket>, watcher: Watcher) {
+    let limits = &client.worker.app.config.limits;
+    let header_timeout = Duration::from_secs(limits.header_timeout_s);
+    let mut builder = http2::Builder::new(LocalExecutor);
     builder
-        .http2()
         .timer(TokioTimer::new())
         .max_header_list_size(u32::try_from(limits.header_bytes_max).unwrap_or(u32::MAX))
         .max_concurrent_streams(64)
         .keep_alive_interval(Duration::from_secs(30));
-    let requested = Rc::new(Notify::new());
-    let first = Rc::clone(&requested);
-    let service = service_fn(move |request| {
-        let (worker, permit, certificate) = (Rc::clone(&worker), Rc::clone(&permit), certificate.clone());
-        let mut request = if version == Version::HTTP_2 { request } else { detached(request) };
-        let exchange = authzen::Exchange::begin(&mut request);
+    let requested = Notify::new();
+    let service = service_fn(|request| {
+        let client = Rc::clone(&client);
         requested.notify_one();
-        async move {
-            let span = RequestSpan::from_client(&worker, &request);
-            let mut meter = RequestMeter::start(&worker, request.method());
-            // Pinned here, so that the large future is not moved into its scope.
-            let response = span.scope(pin!(handle(&worker, request, peer, certificate, &permit, &mut meter))).await;
-            let response = authzen::Exchange::finish(exchange, response);
-            meter.status = response.status().as_u16();
-            Ok::<_, std::convert::Infallible>(span.end(response))
-        }
+        async move { Ok::<_, std::convert::Infallible>(respond(&client, request).await) }
     });
-    let stream = TokioIo::new(timer.observe(stream));
-    let mut served = pin!(watcher.watch(builder.serve_connection(stream, service).into_owned()));
-    let ended = if version == Version::HTTP_2 {
-        // hyper has no such timeout for HTTP/2: a client that answers pings could hold a connection slot without ever
-        // sending a request.
-        tokio::select! {
-            ended = &mut served => ended,
-            requested = tokio::time::timeout(header_timeout, first.notified()) => match requested {
-                Ok(()) => served.await,
-                Err(_) => return tracing::debug!("a connection ended: timed out waiting for a request"),
-            },
-        }
-    } else {
-        timer.run(served).await
+    let mut served = pin!(watcher.watch(builder.serve_connection(TokioIo::new(stream), service)));
+    // hyper has no such timeout for HTTP/2: a client that answers pings could hold a connection slot without ever
+    // sending a request.
+    let ended = tokio::select! {
+        ended = &mut served => ended,
+        first = tokio::time::timeout(header_timeout, requested.notified()) => match first {
+            Ok(()) => served.await,
+            Err(_) => return tracing::debug!("a connection ended: timed out waiting for a request"),
+        },
     };
     if let Err(error) = ended {
         tracing::debug!(error = %error, "a connection ended early");
     }
+}
+
+/// Handles a client's request, with its span and its metrics.
+async fn respond(client: &Client, mut request: HttpRequest<Incoming>) -> Response<Body> {
+    let exchange = authzen::Exchange::begin(&mut request);
+    let span = RequestSpan::from_client(&client.worker, &request);
+    let mut meter = RequestMeter::start(&client.worker, request.method());
+    let is_console = console::serves(&client.worker.app, &request);
+    let (mut parts, body) = request.into_parts();
+    // Pinned here, so that the large future is not moved into its scope.
+    let response = span.scope(pin!(handle(client, &mut parts, body, is_console, &mut meter))).await;
+    let response = authzen::Exchange::finish(exchange, response);
+    meter.status = response.status().as_u16();
+    span.end(response)
 }
 
 /// Copies the target and header values of a bodyless request out of the connection's read buffer. While that buffer is
@@ -438,30 +471,29 @@ fn detached<B: hyper::body::Body>(mut request: HttpRequest<B>) -> HttpRequest<B>
 
 /// Handles one client request.
 async fn handle(
-    worker: &Rc<Worker>,
-    request: HttpRequest<Incoming>,
-    peer: Peer,
-    certificate: Option<Rc<ClientCertificate>>,
-    permit: &ConnectionPermit,
+    client: &Client,
+    parts: &mut Parts,
+    body: Incoming,
+    is_console: bool,
     meter: &mut RequestMeter<'_>,
 ) -> Response<Body> {
+    let Client { worker, peer, permit, certificate } = client;
     let id = Id::random(worker.app.barrier.entropy());
-    let head = request.method() == Method::HEAD;
-    let router = Registry::of(&worker.app).router(request.uri().path());
-    let is_console = console::serves(&worker.app, &request);
+    let head = parts.method == Method::HEAD;
+    let router = Registry::of(&worker.app).router(parts.uri.path());
     if router.is_some() {
         meter.family = RouteFamily::Api;
     } else if is_console {
         meter.family = RouteFamily::Console;
     }
     let api_of = |uri: &Uri| if router.is_some() || is_native(uri.path()) { Api::Native } else { Api::Vault };
-    let api = api_of(request.uri());
+    let api = api_of(&parts.uri);
     let proxies = &worker.app.config.listener(peer.listener).forwarded_for;
-    let forwarded = forwarded_for::client(proxies, peer.address, request.headers());
+    let forwarded = forwarded_for::client(proxies, peer.address, &parts.headers);
     let (source, certificate) = match forwarded {
         // The certificate is the proxy's, and must not let its clients log in.
         Ok(Some(client)) => (client, None),
-        Ok(None) | Err(_) => (peer.address, certificate),
+        Ok(None) | Err(_) => (peer.address, certificate.clone()),
     };
     if let Err(seconds) = worker.app.gate.check_rate(source) {
         return rejection(&Refusal::TooMany(seconds), id, api, head);
@@ -474,14 +506,12 @@ async fn handle(
             head,
         );
     }
-    if head_bytes(&request) > worker.app.config.limits.header_bytes_max {
+    if head_bytes(parts) > worker.app.config.limits.header_bytes_max {
         return head_too_large();
     }
-    let namespace = request.headers().get(&request::NAMESPACE).filter(|name| !name.is_empty()).cloned();
-    let method = request.method().clone();
-    let address = || sender::address(&worker.app, peer.listener, request.uri(), request.headers());
-    let evidence = DpopContext::find(request.method(), request.headers(), address);
-    let (mut parts, body) = request.into_parts();
+    let namespace = request::first_header(&parts.headers, &request::NAMESPACE).filter(|name| !name.is_empty()).cloned();
+    let address = || sender::address(&worker.app, peer.listener, &parts.uri, &parts.headers);
+    let evidence = DpopContext::find(&parts.method, &parts.headers, address);
     // The console selects a tenant for each of its own requests.
     let selection = if is_console {
         Ok(Selection::default())
@@ -492,25 +522,27 @@ async fn handle(
         Ok(selection) => selection,
         Err(refusal) => return rejection(&refusal, id, api, head),
     };
-    let (worker, api) = (selection.worker.as_ref().unwrap_or(worker), api_of(&parts.uri));
-    let line = RequestLine { method: parts.method.clone(), uri: parts.uri.clone() };
-    let request = HttpRequest::from_parts(parts, body);
+    let worker = selection.worker.as_ref().unwrap_or(worker);
+    let api = if selection.has_prefix() { api_of(&parts.uri) } else { api };
     // Do this before reading and handling the request, so that an authenticated client waiting for a result is not
     // evicted.
-    let is_authenticated = permit.protect_if(|| has_token(worker, request.headers(), source));
+    let is_authenticated = permit.protect_if(|| has_token(worker, &parts.headers, source));
     let head_of = if router.is_some() || is_console { Head::routed } else { Head::read };
-    let mut response = match read(worker, request, id, source, is_authenticated, head_of).await {
-        Ok(mut request) => {
-            forward::strip(&mut request.headers);
-            request.listener = peer.listener;
-            request.dpop = evidence;
-            request.certificate = certificate;
-            match router {
-                None if is_console => Box::pin(console::dispatch(worker, &line, &request)).await,
-                None => forward::dispatch(worker, &line, meter.follow(request)).await,
-                Some(router) => Box::pin(routes::dispatch(worker, router, &line, &request)).await,
-            }
-        }
+    forward::strip(&mut parts.headers);
+    let complete = |mut request: Request| {
+        request.listener = peer.listener;
+        request.dpop = evidence;
+        request.certificate = certificate;
+        Rc::new(request)
+    };
+    let parsed = read(worker, (&mut *parts, body), id, source, is_authenticated, head_of, complete).await;
+    let line = RequestLine { method: std::mem::take(&mut parts.method), uri: std::mem::take(&mut parts.uri) };
+    let mut response = match parsed {
+        Ok(request) => match router {
+            None if is_console => Box::pin(console::dispatch(worker, &line, &request)).await,
+            None => forward::dispatch(worker, &line, meter.follow(request)).await,
+            Some(router) => Box::pin(routes::dispatch(worker, router, &line, &request)).await,
+        },
         Err(EarlyResponse::Unprintable) => {
             drop(pep::reject_malformed(worker, id, source, api, Refusal::MalformedSilent).await);
             let mut response = Response::new(Body::default());
@@ -524,7 +556,7 @@ async fn handle(
         Err(EarlyResponse::NotApi) => {
             rejection(&pep::reject_malformed(worker, id, source, api, Refusal::Absent).await, id, api, head)
         }
-        Err(EarlyResponse::Redirect(location)) => redirect(selection.location(location), id, &method),
+        Err(EarlyResponse::Redirect(location)) => redirect(selection.location(location), id, &line.method),
         Err(EarlyResponse::Refused(refusal)) => {
             rejection(&pep::reject_malformed(worker, id, source, api, refusal).await, id, api, head)
         }
@@ -547,10 +579,10 @@ fn has_token(worker: &Worker, headers: &HeaderMap, source: IpAddr) -> bool {
 
 /// The exact size of the request line and headers in HTTP/1.1 form. hyper checks its limit only between reads, so what
 /// it accepts depends on how the bytes arrive.
-fn head_bytes(request: &HttpRequest<Incoming>) -> usize {
-    let target = request.uri().path_and_query().map_or(1, |target| target.as_str().len());
-    let fields = request.headers().iter().map(|(name, value)| name.as_str().len() + value.len() + 4);
-    request.method().as_str().len() + target + 12 + fields.sum::<usize>()
+fn head_bytes(parts: &Parts) -> usize {
+    let target = parts.uri.path_and_query().map_or(1, |target| target.as_str().len());
+    let fields = parts.headers.iter().map(|(name, value)| name.as_str().len() + value.len() + 4);
+    parts.method.as_str().len() + target + 12 + fields.sum::<usize>()
 }
 
 /// The same response as hyper's own: 431 without a body, closing the connection.
@@ -576,18 +608,19 @@ fn escape_ocsp_request(worker: &Worker, path: &str) -> Option<Uri> {
 /// Parses the method and target.
 type ReadHead = fn(&Method, &Uri) -> Result<Head, EarlyResponse>;
 
-/// Reads head and body within the limits. `is_authenticated` says whether the request has a valid token.
+/// Reads head and body within the limits. `is_authenticated` says whether the request has a valid token. `complete`
+/// adds what the connection knows and moves the request, which is large, to the heap.
 async fn read(
     worker: &Worker,
-    request: HttpRequest<Incoming>,
+    (parts, body): (&mut Parts, Incoming),
     id: Id,
     source: IpAddr,
     is_authenticated: bool,
     head: ReadHead,
-) -> Result<Request, EarlyResponse> {
+    complete: impl FnOnce(Request) -> Rc<Request>,
+) -> Result<Rc<Request>, EarlyResponse> {
     let (limits, gate) = (&worker.app.config.limits, &worker.app.gate);
     let mut reservation = gate.body_reservation(is_authenticated);
-    let (parts, body) = request.into_parts();
     if parts.version == Version::HTTP_11 && parts.headers.get_all(header::HOST).iter().count() != 1 {
         return Err(Refusal::malformed("a request must have exactly one Host header").into());
     }
@@ -595,16 +628,17 @@ async fn read(
         Bytes::new()
     } else if is_upload(&parts.method, &parts.uri) {
         let (head, now) = (head(&parts.method, &parts.uri)?, worker.app.barrier.now());
-        let request = head.with_body(id, now, parts.headers, Bytes::new(), source)?;
-        return Ok(request.with_upload(Upload::new(body), parts.uri.query().unwrap_or_default()));
+        let request = head.with_body(id, now, std::mem::take(&mut parts.headers), Bytes::new(), source)?;
+        return Ok(complete(request.with_upload(Upload::new(body), parts.uri.query().unwrap_or_default())));
     } else if is_relayed(&parts.method, &parts.uri) {
         let upload = Upload::new(body);
         let timeout = Duration::from_secs(limits.body_timeout_s);
         let first = Box::pin(tokio::time::timeout(timeout, upload.read_head(gate, &mut reservation))).await;
         let first = first.map_err(|_| Refusal::malformed("the body took too long to arrive"))??;
         let (head, now) = (head(&parts.method, &parts.uri)?, worker.app.barrier.now());
-        let request = head.with_body(id, now, parts.headers, first, source)?.with_reservation(reservation);
-        return Ok(request.with_upload(upload, parts.uri.query().unwrap_or_default()));
+        let request =
+            head.with_body(id, now, std::mem::take(&mut parts.headers), first, source)?.with_reservation(reservation);
+        return Ok(complete(request.with_upload(upload, parts.uri.query().unwrap_or_default())));
     } else {
         let bytes_max = limits.body_bytes_max.min(gate.body_bytes_max());
         if body.size_hint().lower() > bytes_max as u64 {
@@ -624,7 +658,8 @@ async fn read(
         parsed = head(&parts.method, &escaped);
     }
     let head = parsed?.with_strings_max(limits.body_strings_max);
-    Ok(head.with_body(id, worker.app.barrier.now(), parts.headers, body, source)?.with_reservation(reservation))
+    let request = head.with_body(id, worker.app.barrier.now(), std::mem::take(&mut parts.headers), body, source)?;
+    Ok(complete(request.with_reservation(reservation)))
 }
 
 /// Reads a body of at most `bytes_max`. Memory is reserved as data arrives, so a declared length alone blocks no other

@@ -10,7 +10,7 @@ use keyward_trace::{Context, Sampling, Span, TraceParent};
 
 use crate::forward::REQUEST;
 
-const TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
+static TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
 /// Repeats the id of a forwarded request, which its client cannot know, to show that a node set [`TRACE_HEADER`]. A
 /// member on an older release forwards both headers as the client wrote them.
 const TRACED_REQUEST: HeaderName = HeaderName::from_static("x-keyward-traced-request");
@@ -101,6 +101,7 @@ fn span_of_node(headers: &HeaderMap) -> Option<TraceParent> {
 
 /// Several headers are as invalid as a malformed one.
 fn parent(headers: &HeaderMap, name: &HeaderName) -> Option<TraceParent> {
+    request::first_header(headers, name)?;
     let mut values = headers.get_all(name).iter();
     let (first, second) = (values.next()?, values.next());
     TraceParent::parse(first.as_bytes()).filter(|_| second.is_none())

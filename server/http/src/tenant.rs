@@ -30,6 +30,11 @@ pub struct Selection {
 }
 
 impl Selection {
+    /// Whether the tenant's name was removed from the path.
+    pub(super) fn has_prefix(&self) -> bool {
+        self.prefix.is_some()
+    }
+
     /// Puts the prefix back into the target of a redirect, which would otherwise lead to another tenant.
     pub(super) fn location(&self, location: String) -> String {
         match (&self.prefix, location.strip_prefix("/v1/")) {
@@ -71,7 +76,7 @@ fn find(worker: &Worker, target: &str, headers: &HeaderMap) -> Result<Selection,
     let own = request::token(headers).filter(|token| !request::is_jwt(token));
     let own = own.map(|token| token::tenant_of(token).unwrap_or(default.name()));
     let header = named_tenant(headers).filter(|name| *name != default.name());
-    let (first, below) = path.split_once('/').unwrap_or_default();
+    let (first, below) = keyward_wire::path::split_once(path, b'/').unwrap_or_default();
     // The common case of a cluster without tenants.
     if own == Some(default.name()) && header.is_none() && !may_be_login(below) && !below.starts_with("sys/") {
         return Ok(Selection::default());
