@@ -166,7 +166,7 @@ impl<'a> Sender<'a> {
         let content = json!(content::Policy::default());
         let name = format!("sys/policies/acl/{name}");
         let probe = Item { name, content: Some(&content), values: Vec::new(), more: false, overwrite: false };
-        debug_assert!(self.dry_run);
+        assert!(self.dry_run);
         Ok(self.batch(&Scope::default(), vec![probe])?.iter().any(|done| done.outcome == Outcome::Taken))
     }
 
