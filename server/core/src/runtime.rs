@@ -14,6 +14,7 @@ pub mod job;
 pub mod keyring;
 pub mod node_call;
 pub mod observer;
+pub mod offload;
 pub mod pause;
 pub mod queue;
 pub mod remote;

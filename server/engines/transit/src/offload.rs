@@ -1,21 +1,15 @@
-//! Runs slow cryptography on blocking threads, a few at a time, so that it delays no other request.
-
-use std::num::NonZero;
-use std::sync::Arc;
+//! Chooses the queue for the engine's slow cryptography.
 
 use keyward_core::error::Refusal;
 use keyward_core::runtime::app::App;
-use keyward_core::runtime::shared_limit::Permits;
+use keyward_core::runtime::offload::CryptoQueue;
 use keyward_core::runtime::state::NodeState;
 use keyward_core::runtime::worker::Worker;
 use keyward_model::Entropy;
 use keyward_transit_keys::{KeyType, KeyVersion, Parameters};
-use tokio::sync::Semaphore;
 
 use crate::refusal;
 
-/// The most requests that run or wait for a slow operation. Exceeding the limit gives 503.
-const SLOW_OPERATIONS_MAX: usize = 4096;
 /// The most requests that generate an RSA key or wait for it. Exceeding the limit gives 503.
 const RSA_GENERATIONS_MAX: usize = 64;
 /// The most items, and bytes of a request, for which fast operations stay on the request's thread.
@@ -24,13 +18,8 @@ pub(crate) const INLINE_BYTES_MAX: usize = 64 << 10;
 
 /// Generations take seconds, so operations do not queue behind them.
 struct Queues {
-    operations: Queue,
-    generations: Queue,
-}
-
-struct Queue {
-    admitted: Semaphore,
-    running: Permits,
+    operations: CryptoQueue,
+    generations: CryptoQueue,
 }
 
 /// Runs `work`: on a blocking thread if it `is_slow`, otherwise at once.
@@ -60,34 +49,9 @@ pub(crate) async fn generate(worker: &Worker, parameters: Parameters) -> Result<
 
 impl NodeState for Queues {
     fn new(app: &App) -> Self {
-        let cores = std::thread::available_parallelism().map_or(1, NonZero::get);
         Self {
-            operations: Queue::new(SLOW_OPERATIONS_MAX, Permits::new(app, "transit operations", cores)),
-            generations: Queue::new(RSA_GENERATIONS_MAX, Permits::new(app, "transit keys", cores.div_ceil(2))),
+            operations: CryptoQueue::for_operations(app, "slow transit operations"),
+            generations: CryptoQueue::for_generations(app, "transit keys", RSA_GENERATIONS_MAX),
         }
-    }
-}
-
-impl Queue {
-    fn new(admitted: usize, running: Permits) -> Self {
-        Self { admitted: Semaphore::new(admitted), running }
-    }
-
-    async fn run<T: Send + 'static>(
-        &self,
-        worker: &Worker,
-        work: impl FnOnce(&dyn Entropy) -> T + Send + 'static,
-    ) -> Result<T, Refusal> {
-        let _admitted = self.admitted.try_acquire().map_err(|_| {
-            Refusal::Unavailable("too many slow transit operations are waiting; try again in a moment".into())
-        })?;
-        let running = self.running.acquire().await;
-        let barrier = Arc::clone(&worker.app.barrier);
-        let done = tokio::task::spawn_blocking(move || {
-            // Held by the thread, which continues if the caller disconnects.
-            let _running = running;
-            work(barrier.entropy())
-        });
-        done.await.map_err(|error| Refusal::internal(format!("a transit operation failed: {error}")))
     }
 }
