@@ -157,11 +157,6 @@ impl Proxies {
         self.shared.flow.lock().unwrap().cut_at = None;
         self.shared.restored.notify_all();
     }
-
-    /// Returns the bytes delivered so far, in both directions.
-    pub fn carried(&self) -> u64 {
-        self.shared.flow.lock().unwrap().carried
-    }
 }
 
 impl Drop for Proxies {

@@ -217,11 +217,6 @@ impl Exchange {
 }
 
 impl Writer {
-    /// A second handle, for another thread.
-    pub fn duplicate(&self) -> Self {
-        Self(self.0.try_clone().unwrap())
-    }
-
     /// Sends one frame.
     ///
     /// # Errors

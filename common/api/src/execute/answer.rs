@@ -89,14 +89,6 @@ pub struct Refusal {
     pub step: Option<usize>,
 }
 
-/// The response of `POST /v1/execute/batch`.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub struct BatchAnswer {
-    /// One result for each step, in order.
-    pub results: Vec<StepAnswer>,
-}
-
 /// The result of one step: an object with exactly one member.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]

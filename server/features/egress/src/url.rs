@@ -89,11 +89,6 @@ impl Url {
         &self.outline
     }
 
-    /// Whether the URL has a query.
-    pub fn has_query(&self) -> bool {
-        !self.query.is_empty()
-    }
-
     pub(crate) fn of_template(url: &Template) -> Result<Self, Error> {
         check_length(url)?;
         if url.texts().flatten().any(|byte| byte.is_ascii_control() || b" \\".contains(byte)) {

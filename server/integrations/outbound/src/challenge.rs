@@ -8,15 +8,13 @@ use http::StatusCode;
 use http::header::{HOST, LOCATION, USER_AGENT};
 use http_body_util::Full;
 use ipnet::IpNet;
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{WebPkiSupportedAlgorithms, aws_lc_rs, verify_tls12_signature, verify_tls13_signature};
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::{DigitallySignedStruct, SignatureScheme};
+use rustls::crypto::aws_lc_rs;
 use url::Url;
 
 use crate::address::{embedded_ipv4, is_loopback};
 use crate::connection::RawResponse;
 use crate::connector::{Connector, Progress, ResolvedProxy, Route};
+use crate::direct::AnyCertificate;
 use crate::dns::NameServers;
 use crate::egress::classify;
 use crate::resolver::Resolver;
@@ -101,6 +99,7 @@ impl ChallengeClient {
             None => Route::Direct(addresses),
         };
         let provider = Arc::new(aws_lc_rs::default_provider());
+        // A host that redirects to HTTPS may have no valid certificate yet, and the redirect itself came without TLS.
         let verifier = Arc::new(AnyCertificate(provider.signature_verification_algorithms));
         let tls = tls::with_verifier(provider, rustls::DEFAULT_VERSIONS, verifier).map_err(|_| Outage::NoTls)?;
         let connector = Connector { tls: Arc::new(tls), resolver, proxy: None, destinations: None, restriction: None };
@@ -154,45 +153,6 @@ impl ChallengeClient {
 impl From<Outage> for ChallengeFault {
     fn from(outage: Outage) -> Self {
         Self::Connection(outage)
-    }
-}
-
-/// A host that redirects to HTTPS may have no valid certificate yet, and the redirect itself came without TLS.
-#[derive(Debug)]
-struct AnyCertificate(WebPkiSupportedAlgorithms);
-
-impl ServerCertVerifier for AnyCertificate {
-    fn verify_server_cert(
-        &self,
-        _: &CertificateDer<'_>,
-        _: &[CertificateDer<'_>],
-        _: &ServerName<'_>,
-        _: &[u8],
-        _: UnixTime,
-    ) -> Result<ServerCertVerified, rustls::Error> {
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls12_signature(message, certificate, signed, &self.0)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls13_signature(message, certificate, signed, &self.0)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.supported_schemes()
     }
 }
 
