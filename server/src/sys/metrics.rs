@@ -309,9 +309,17 @@ impl Collector {
     }
 
     fn tenants(&mut self, app: &App, gauges: &Gauges) {
-        self.gauge("tenants", "Tenants other than default", gauges.tenants);
-        self.gauge("tenants_suspended", "Tenants that are suspended", gauges.suspended);
-        self.gauge("tenants_near_limit", "Tenants that use at least 90 % of a limit", gauges.near_limit);
+        for (name, help, count) in [
+            ("tenants", "Tenants other than default", gauges.tenants),
+            ("tenants_suspended", "Tenants that are suspended", gauges.suspended),
+            ("tenants_near_limit", "Tenants that use at least 90 % of a limit", gauges.near_limit),
+        ] {
+            if gauges.tenants > 0 {
+                self.gauge(name, help, count);
+            } else {
+                self.gauges::<0>(name, help, []);
+            }
+        }
         self.gauge("tenants_loaded", "Tenants other than default that are in memory", app.loaded_tenants().len());
     }
 
@@ -326,6 +334,7 @@ impl Collector {
     fn certificates(&mut self, app: &App, gauges: &Gauges) {
         let due =
             [([("kind", "issuer")], gauges.certificates.issuers), ([("kind", "leaf")], gauges.certificates.leaves)];
+        let due = due.into_iter().filter(|_| gauges.has_certificates);
         self.gauges("certificates_due", "Issued certificates that end soon and were not replaced", due);
         let expiries = Family::<Labels, Gauge>::default();
         let node = app.cluster.trust().map(|trust| trust.certificate().info.until_s);

@@ -47,6 +47,7 @@ fn prometheus_scrapes_a_cluster() {
 
     requests_count_where_they_arrive(&cluster, leader, follower);
     callers_cannot_add_series(&cluster, leader);
+    features_add_series_once_used(&cluster, leader);
 
     let Some(prometheus) = Prometheus::start(&cluster, &token) else { return };
     check_metrics(&plain);
@@ -118,10 +119,25 @@ fn callers_cannot_add_series(cluster: &Cluster, node: usize) {
     };
     let texts = [0, 1, 2].map(&mut round);
     let series = texts.each_ref().map(|text| text.lines().filter(|line| !line.starts_with('#')).count());
-    assert!(series[0] == series[2] && series[2] < 2140, "{series:?}");
+    assert!(series[0] == series[2] && series[2] < 2120, "{series:?}");
     assert!(!texts[2].to_lowercase().contains("madeup"), "{}", texts[2]);
     assert!(sample(&texts[2], r#"keyward_http_requests_total{route="unknown",method="other",status="405"}"#) >= 3.0);
     assert!(sample(&texts[2], r#"keyward_uri_rejected_total{code="METHOD_NOT_ALLOWED"}"#) >= 3.0);
+}
+
+fn features_add_series_once_used(cluster: &Cluster, node: usize) {
+    let mut client = cluster.client(node);
+    let added = ["provider=\"pki\"", "\nkeyward_certificates_due{", "\nkeyward_tenants_near_limit "];
+    let before = plain(&mut client);
+    for part in added.into_iter().chain(["=\"aws\"", "method=\"ldap\""]) {
+        assert!(!before.contains(part), "{part}");
+    }
+    client.post("sys/mounts/pki", &json!({"type": "pki"})).expect(204);
+    client.post("sys/tenants/shop", &json!({})).expect(200);
+    suite::wait_for("the series of used features", SCRAPED_MAX, || {
+        let text = plain(&mut client);
+        added.into_iter().all(|part| text.contains(part)).then_some(())
+    });
 }
 
 #[test]

@@ -15,6 +15,8 @@ use super::Collector;
 const USUAL_STATUSES: [u16; 6] = [200, 400, 403, 404, 500, 503];
 /// The routes whose series appear with their first request, so that they cost nothing where they are not used.
 const OPTIONAL_ROUTES: [RouteFamily; 3] = [RouteFamily::Pki, RouteFamily::Ssh, RouteFamily::Aws];
+/// The auth methods whose series appear with their first login.
+const OPTIONAL_METHODS: [&str; 2] = ["aws", "ldap"];
 /// The codes of requests that are rejected before they are routed.
 const EARLY_CODES: [&str; 5] =
     ["INVALID_FIELD", "METHOD_NOT_ALLOWED", "PAYLOAD_TOO_LARGE", "SECRET_NOT_FOUND", "UNSUPPORTED_MEDIA_TYPE"];
@@ -54,7 +56,7 @@ impl Collector {
 
     pub(super) fn logins(&mut self, app: &App, totals: &Totals) {
         let is_login = |endpoint: &Endpoint| matches!(endpoint.handler, Handler::Login(_));
-        let engines = Registry::of(app).engines.iter();
+        let engines = Registry::of(app).engines.iter().filter(|engine| !OPTIONAL_METHODS.contains(&engine.kind));
         let methods = engines.filter(|engine| engine.endpoints.iter().copied().flatten().any(is_login));
         let mut counts = Vec::new();
         for method in totals.names(methods.map(|engine| engine.kind), |shard| &shard.logins) {

@@ -31,6 +31,8 @@ const TURN: Duration = Duration::from_millis(1);
 const AGE_MAX_S: u64 = 60;
 /// The use of a limit, in percent, from which a tenant counts as near it.
 const NEAR_PERCENT: u64 = 90;
+/// The lease backends that have series only while an engine of that type is mounted.
+const OPTIONAL_BACKENDS: [&str; 2] = ["aws", "pki"];
 
 /// The values of one tenant, or of several: numbers are added, and of ages the greatest counts.
 #[derive(Default)]
@@ -45,6 +47,7 @@ pub(crate) struct Gauges {
     pub(crate) notifications_queued: u64,
     pub(crate) notifications_oldest_s: u64,
     pub(crate) notifications_dropped: u64,
+    pub(crate) has_certificates: bool,
     pub(crate) certificates: CertificateCensus,
     /// This and the following numbers leave out `default`.
     pub(crate) grants: u64,
@@ -89,7 +92,7 @@ pub(crate) fn total(worker: &Worker) -> Gauges {
     let mut total = Gauges::default();
     // If the node is sealed or the state unreadable, other metrics report it.
     total.read(worker).ok();
-    if has_certificates(worker) {
+    if total.has_certificates {
         total.certificates = CertificateCensus::last(&worker.app);
     }
     for (_, gauges) in worker.app.state::<Cache>().lock().by_tenant.values() {
@@ -143,7 +146,7 @@ async fn measure(worker: &Worker, id: Id) -> Result<Option<Gauges>, Refusal> {
         }
         let (first, after) = grants::count_page(&tenant, None)?;
         gauges.grants = first + grants::count_after(&tenant, after).await?;
-        if has_certificates(&tenant) {
+        if gauges.has_certificates {
             gauges.certificates = CertificateCensus::take(&tenant).await?;
         }
     }
@@ -173,6 +176,13 @@ impl Gauges {
         let emergencies = keyward_break_glass::metrics::get(worker);
         (self.emergencies_active, self.emergencies_overdue) = (emergencies.active, emergencies.overdue);
         let leases = keyward_leases::status::totals(worker).map(|totals| self.leases = totals);
+        let is_mounted = |name: &str| {
+            worker.tables().is_ok_and(|tables| tables.mounts.iter().any(|it| !it.is_auth() && it.type_name() == name))
+        };
+        self.leases.retain(|name, totals| {
+            !OPTIONAL_BACKENDS.contains(&name.as_str()) || *totals != Totals::default() || is_mounted(name)
+        });
+        self.has_certificates = has_certificates(worker);
         let rollbacks = policies::overdue_rollbacks(worker).map(|count| self.rollbacks_overdue = count);
         let approvals = keyward_approvals::inbox::backlog(worker).map(|backlog| {
             self.approvals_oldest_s = backlog.oldest_s;
@@ -206,6 +216,7 @@ impl Gauges {
         self.notifications_queued += other.notifications_queued;
         self.notifications_oldest_s = self.notifications_oldest_s.max(other.notifications_oldest_s);
         self.notifications_dropped += other.notifications_dropped;
+        self.has_certificates |= other.has_certificates;
         self.certificates.issuers += other.certificates.issuers;
         self.certificates.leaves += other.certificates.leaves;
         self.grants += other.grants;
