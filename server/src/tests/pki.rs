@@ -212,3 +212,18 @@ fn missing_features_and_oversized_requests_are_refused_by_name() {
         }
     });
 }
+
+#[test]
+fn who_can_finds_the_routes_without_a_role() {
+    on_a_node(async |worker, _| {
+        Pki::mount(worker).await;
+        for route in ["sign-verbatim", "root/sign-intermediate", "issuer/+/sign-self-issued"] {
+            policy(worker, "signer", &format!(r#"path "+/{route}" {{ capabilities = ["update"] }}"#)).await;
+            for (name, is_listed) in [(route.rsplit('/').next().unwrap(), true), ("web", false)] {
+                let question = json!({ "uri": format!("keyward+pki://pki/{name}"), "action": "issue_lease" });
+                let answer = as_root(worker, "POST", "policies/who-can", question).await.to_string();
+                assert_eq!(answer.contains("signer"), is_listed, "{route}: {answer}");
+            }
+        }
+    });
+}

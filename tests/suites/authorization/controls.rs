@@ -69,12 +69,14 @@ fn every_engine_declares_its_resources_and_their_routes() {
                 assert!(is_setting, "{} declares no action", endpoint.name);
                 continue;
             };
-            // The wildcard may stand for something else than the resource, such as an issuer.
-            let has_name = endpoint.pattern.contains('*')
-                && endpoint.audit.resource.is_none_or(|it| (it.name)("a") != (it.name)("b"));
             let is_declared = resources.routes(action).iter().any(|route| {
-                endpoint.verbs.contains(&route.verb)
-                    && (!has_name || endpoint.captures(&route.path("", "name")[1..]).is_some())
+                let has_path = match endpoint.audit.resource.map_or("", |it| (it.name)("")) {
+                    "" => !endpoint.pattern.contains('*') || endpoint.captures(&route.path("", "name")[1..]).is_some(),
+                    fixed => {
+                        resources.fixed_routes.iter().any(|it| it.ends_with(fixed) && endpoint.captures(it).is_some())
+                    }
+                };
+                endpoint.verbs.contains(&route.verb) && has_path
             });
             assert!(is_declared, "{} is not among the routes of {}", endpoint.name, action.name());
         }

@@ -90,6 +90,7 @@ impl AccessRequest<'_> {
         let Some(resources) = tables.mounts.get(&folder).and_then(|mount| mount.resources()) else { return Vec::new() };
         let (routes, name) = (resources.routes(self.action), &*self.path);
         let mut paths: BTreeSet<_> = routes.iter().map(|route| route.path(&self.mount, name)).collect();
+        paths.extend(resources.fixed_routes.iter().map(|path| format!("{folder}{path}")));
         for rule in tables.policies.values().flat_map(|policy| &policy.rules).filter(|it| it.path.starts_with(&folder))
         {
             let stem = rule.path.trim_end_matches('*').replace('+', name);

@@ -28,6 +28,8 @@ pub struct Resources {
     pub noun: &'static str,
     /// The actions with their routes, the usual one first. A question that names no action means the first.
     pub actions: &'static [(Action, &'static [AclRoute])],
+    /// The whole paths of routes that name no resource. For rules, the last segment takes the place of the name.
+    pub fixed_routes: &'static [&'static str],
     /// The folder, with its slash, that lists the resources which issue leases.
     pub leased_folder: Option<&'static str>,
     /// The folder that lists the resources which have a value with versions.

@@ -18,6 +18,7 @@ pub const DATABASE_ROLES: Resources = Resources {
         (Action::Promote, &[AclRoute::new(Update, "rotate-role")]),
         (Action::Administer, &[AclRoute::new(Update, "static-roles")]),
     ],
+    fixed_routes: &[],
     leased_folder: Some("roles/"),
     stored_folder: Some("static-roles/"),
     serves_values: true,

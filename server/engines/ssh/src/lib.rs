@@ -54,6 +54,7 @@ const ROLES: Resources = Resources {
         (Action::List, &[AclRoute::new(List, "roles")]),
         (Action::Administer, &[AclRoute::new(Update, "roles"), AclRoute::new(Delete, "roles")]),
     ],
+    fixed_routes: &[],
     leased_folder: Some("roles/"),
     stored_folder: None,
     serves_values: false,

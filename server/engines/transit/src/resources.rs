@@ -59,6 +59,7 @@ pub(crate) const KEYS: Resources = Resources {
         (Action::Undelete, &[AclRoute::new(Update, "keys/*/soft-delete-restore")]),
         (Action::Destroy, &[AclRoute::new(Delete, "keys"), AclRoute::new(Update, "keys/*/trim")]),
     ],
+    fixed_routes: &[],
     leased_folder: None,
     stored_folder: Some("keys/"),
     serves_values: false,
