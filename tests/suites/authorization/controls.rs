@@ -24,6 +24,10 @@ const REFUSALS: [&str; 2] = ["not allowed in this environment", "only available 
 /// These vary a control that is crossed in full. A short run gives each pair of login and engine one node, in turn.
 const VARIANTS: [&str; 5] = ["block", "explain", "deny *", "allow", "ACL deny"];
 
+/// The gap in the incident of a role while a credential works whose holder is not known, without its time.
+const UNKNOWN_HOLDER: &str =
+    "ended tokens of the role may have got AWS sessions, identity tokens or unstored certificates, which work";
+
 /// The result of one cell.
 enum Cell {
     Holds,
@@ -224,10 +228,17 @@ impl<'a> Tenant<'a> {
     /// An incident lists each value that its principal got, ends or names each credential, and stops its logins.
     fn check_containment(&self, table: &mut Table) {
         set_policy(&self.admin, r#""read", "update""#);
+        // Each containment leaves AWS sessions without a lease. This one makes the first caller's case the same.
+        let aws = self.targets.iter().find(|it| it.uri.starts_with("keyward+aws") && it.action == "issue_lease");
+        let (_, session) = aws.unwrap().request(&self.admin);
+        self.admin.post("sys/leases/revoke", &json!({ "lease_id": session["lease_id"], "sync": true }));
         for caller in &self.callers {
             assert_eq!(self.targets[0].request(&caller.api).0, 200, "{} was blocked with another", caller.name);
             let mut latest = Some(self.admin.post("sys/incidents", &json!({ "principal": caller.principal() })));
             let path = format!("sys/incidents/{}", latest.as_ref().unwrap()["data"]["summary"]["id"].as_str().unwrap());
+            // Audit records name an entity but no role, and only an AppRole is one entity.
+            let is_unrecorded = caller.name.split(' ').nth(1) == Some("machine") && caller.name != "approle machine";
+            let expected_gaps = if is_unrecorded { vec![UNKNOWN_HOLDER] } else { Vec::new() };
             let mut last = Value::Null;
             let settled = suite::try_wait(SETTLE_MAX, || {
                 let incident = latest.take().unwrap_or_else(|| self.admin.get(&path))["data"].take();
@@ -238,12 +249,11 @@ impl<'a> Tenant<'a> {
                 if incident["gaps"].to_string().contains("may be missing") {
                     latest = Some(self.admin.post(&format!("{path}/retry"), &json!({})));
                 }
-                // The AWS sessions of earlier callers have lost their leases, and audit records name no role.
-                let is_expected = |gap: &Value| {
-                    caller.name.ends_with(" machine") && gap.as_str().unwrap().starts_with("ended tokens of the role")
-                };
+                let gaps = incident["gaps"].as_array().unwrap().iter();
+                let gaps: Vec<_> = gaps.map(|gap| gap.as_str().unwrap().split(" until ").next().unwrap()).collect();
+                let is_contained = is_done && gaps == expected_gaps;
                 last = incident.clone();
-                (is_done && incident["gaps"].as_array().unwrap().iter().all(is_expected)).then_some(incident)
+                is_contained.then_some(incident)
             });
             let (incident, _) = settled
                 .unwrap_or_else(|| panic!("{} is not contained: {} {}", caller.name, last["gaps"], last["items"]));
