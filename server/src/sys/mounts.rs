@@ -6,6 +6,8 @@ pub mod closing;
 
 mod config;
 
+mod denials;
+
 pub mod import;
 
 pub mod migration;

@@ -12,7 +12,7 @@ use keyward_wire::response::ApiResponse;
 use serde_json::json;
 
 use super::enable::check_rules;
-use super::{PROTECTED, approval, check_mount_path, check_reachable};
+use super::{PROTECTED, approval, check_mount_path, check_reachable, denials};
 
 /// Parameters of `sys/remount`.
 const FIELDS: [Field; 2] = [Field::text("from"), Field::text("to")];
@@ -41,20 +41,21 @@ pub(super) fn status(context: &Context<'_>, id: &str) -> Result<ApiResponse, Ref
 /// Moves a mount.
 ///
 /// # Errors
-/// Fails if the mount does not exist, or a path is in use or protected.
+/// Fails if the mount does not exist, a path is in use or protected, or a deny rule would stop applying.
 pub(super) async fn remount(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     context.params.check(&FIELDS)?;
     let (from, to) = paths(context)?;
     super::name_in_audit(context, &from, &format!("to {to}"));
-    let mut warning = None;
-    if let Some(mount) = context.worker.tables()?.mounts.get(&from) {
+    let (tables, mut warnings) = (context.worker.tables()?, Vec::new());
+    if let Some(mount) = tables.mounts.get(&from) {
         check_rules(context.worker, &to, mount.scheme())?;
-        warning = (mount.type_name() == "pki").then(|| {
+        warnings = denials::check_move(&tables, mount, &to)?;
+        warnings.extend((mount.type_name() == "pki").then(|| {
             format!(
                 "certificates with a lease are revoked, and the addresses of CRLs, OCSP and ACME below {from} no longer \
                  work: for new certificates, change them in {to}config/cluster, {to}config/urls and the issuers"
             )
-        });
+        }));
     }
     let id = Id::random(context.worker.app.barrier.entropy());
     context
@@ -79,7 +80,7 @@ pub(super) async fn remount(context: &Context<'_>) -> Result<ApiResponse, Refusa
                 // As in Vault, since their ids have the old path.
                 keyward_leases::revoke_with_mount(draft, mount.id)
             },
-            |()| Ok(context.with_parameter_warnings(moved(id, warning.clone()), &FIELDS)),
+            |()| Ok(context.with_parameter_warnings(moved(id, warnings.clone()), &FIELDS)),
         )
         .await
 }
@@ -142,13 +143,13 @@ fn check_destination(to: &str) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn moved(id: Id, warning: Option<String>) -> ApiResponse {
+fn moved(id: Id, warnings: Vec<String>) -> ApiResponse {
     let mut response = ApiResponse::injected(&json!({ "migration_id": id.to_uuid() }));
     response.warn(
         "Mount move has been queued. Progress will be reported in OpenBao's server log, tagged with the returned migration_id"
             .into(),
     );
-    if let Some(warning) = warning {
+    for warning in warnings {
         response.warn(warning);
     }
     response
