@@ -161,7 +161,9 @@ pub(crate) fn run(session: &mut Session, command: Command) -> Result<(), CliErro
                 let loss = "will be removed with its users and roles, and its tokens will be revoked";
                 mount::confirm_removal(session, &client, "sys/auth", path, loss)?;
             }
-            client.send(Method::Delete, &format!("sys/auth/{path}"), &[], None)?;
+            if let Some(response) = client.send(Method::Delete, &format!("sys/auth/{path}"), &[], None)? {
+                session.output.warnings(&response.body);
+            }
             session.output.print_status(&format!("disabled auth/{path}/ (if it was there)"))
         }
         Command::Tune(arguments) => {

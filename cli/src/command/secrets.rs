@@ -217,7 +217,9 @@ fn disable(session: &mut Session, client: &Client, arguments: &Disable) -> Resul
     if !arguments.yes {
         mount::confirm_removal(session, client, "sys/mounts", path, "will be permanently deleted with all its data")?;
     }
-    client.send(Method::Delete, &format!("sys/mounts/{path}"), &[], None)?;
+    if let Some(response) = client.send(Method::Delete, &format!("sys/mounts/{path}"), &[], None)? {
+        session.output.warnings(&response.body);
+    }
     session.output.print_status(&format!("disabled {path}/ (if it was mounted)"))
 }
 

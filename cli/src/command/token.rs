@@ -237,8 +237,8 @@ fn revoke(session: &mut Session, arguments: &Revoke) -> Result<(), CliError> {
         done => done?,
     };
     session.output.warnings(&response.body);
-    // The only warning is that there is no such token.
-    if response.decode::<Envelope<IgnoredAny>>().warnings.is_some_and(|warnings| !warnings.is_empty()) {
+    let warnings = response.decode::<Envelope<IgnoredAny>>().warnings.unwrap_or_default();
+    if warnings.iter().any(|warning| warning.starts_with("No token found")) {
         return Ok(());
     }
     session.output.print_status("revoked the token (if it was there)")

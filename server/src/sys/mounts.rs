@@ -335,7 +335,9 @@ async fn disable(context: &Context<'_>, auth: bool, mount_path: &str) -> Result<
     context.write_step(check).await?;
     // The mount stays open if a revocation fails, so that an operator can repair its connection.
     let open = context.worker.tables()?.mounts.get(mount_path).filter(|mount| mount.closed.is_none()).cloned();
+    let mut warnings = Vec::new();
     if let Some(mount) = &open {
+        warnings = keyward_leases::irrevocable::of_mount(context.worker, mount).await?;
         revoke_leases(context, mount.id).await?;
         keyward_dynamic::static_roles::delete_with_created_users(context.worker, mount.id, context.audit()).await?;
         Box::pin(keyward_incidents::remember_mount(context.worker, mount)).await?;
@@ -355,7 +357,7 @@ async fn disable(context: &Context<'_>, auth: bool, mount_path: &str) -> Result<
         draft.allow(Allowance::Unlimited);
         keyward_leases::revoke_with_mount(draft, mount.id)
     };
-    let response = context.write_with_response(close, |()| Ok(ApiResponse::no_content())).await?;
+    let response = context.write_with_response(close, |()| Ok(ApiResponse::with_warnings(warnings.clone()))).await?;
     if let Some(mount) = found {
         // Some may have been issued before the mount was closed.
         if let Some(mount) = &open {

@@ -74,7 +74,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("server/operations/audit-search", &["server/core"]),
     ("server/operations/sinks", &["server/core"]),
     ("server/operations/telemetry", &["server/core"]),
-    ("server/auth", &["server/features/approvals", "server/integrations/connectors"]),
+    ("server/auth", &["server/engines/leases", "server/features/approvals", "server/integrations/connectors"]),
     ("server/operations/cluster", &["server/features/approvals"]),
     ("server/operations/backup", &["server/operations/cluster", "server/engines/secrets"]),
     (

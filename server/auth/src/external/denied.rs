@@ -61,7 +61,13 @@ pub(crate) async fn deny_own(context: &Context<'_>) -> Result<ApiResponse, Refus
     context.update_audit(|audit| audit.set(EventKind::TokenRevoked, "revoke", "token"));
     let entry = Entry { issuer: external.issuer.clone(), target: Target::Token(jti), expires: token.expires };
     let addition = Addition::new(context.worker, entry)?;
-    context.write_with_response(|draft| addition.write(draft, OWN_DENIALS_MAX), |_| Ok(ApiResponse::no_content())).await
+    let warnings = keyward_leases::irrevocable::of_owner(context.worker, &external.ids.owner(), false);
+    context
+        .write_with_response(
+            |draft| addition.write(draft, OWN_DENIALS_MAX),
+            |_| Ok(ApiResponse::with_warnings(warnings.clone())),
+        )
+        .await
 }
 
 fn read(context: &Context<'_>) -> Result<ApiResponse, Refusal> {

@@ -4,6 +4,7 @@ use keyward_core::error::Refusal;
 use keyward_core::identity::token;
 use keyward_core::identity::token::reaper;
 use keyward_core::pipeline::context::Context;
+use keyward_leases::irrevocable;
 use keyward_model::event::EventKind;
 use keyward_state::Draft;
 use keyward_wire::response::ApiResponse;
@@ -74,7 +75,13 @@ async fn revoke_tree(context: &Context<'_>, key: &[u8; 32]) -> Result<ApiRespons
     context.update_audit(|audit| audit.set(EventKind::TokenRevoked, "revoke", "token"));
     name_in_audit(context, key)?;
     last_root::check_not_last(context, key, RevokeScope::Tree).await?;
-    context.write_with_response(|draft| token::revoke_tree(draft, key), |()| Ok(ApiResponse::no_content())).await
+    let warnings = irrevocable::of_owner(context.worker, key, true);
+    context
+        .write_with_response(
+            |draft| token::revoke_tree(draft, key),
+            |()| Ok(ApiResponse::with_warnings(warnings.clone())),
+        )
+        .await
 }
 
 /// Orphans the children, in as many commands as needed, and revokes the token in the last one.
@@ -92,7 +99,8 @@ async fn revoke_and_orphan(context: &Context<'_>, key: &[u8; 32]) -> Result<ApiR
         }
         token::revoke_tree(draft, key)
     };
-    context.write_with_response(revoke_tree, |()| Ok(ApiResponse::no_content())).await
+    let warnings = irrevocable::of_owner(context.worker, key, false);
+    context.write_with_response(revoke_tree, |()| Ok(ApiResponse::with_warnings(warnings.clone()))).await
 }
 
 /// Names a token that another one revokes.

@@ -232,7 +232,8 @@ async fn revoke(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal>
     // An expired token is revoked too, because the clock may be ahead.
     if let Some(session) = tokens::find(context, &requested_id(context.params, id)?)? {
         let end = |draft: &mut Draft<'_>| token::revoke_tree(draft, &session.key);
-        return context.write_with_response(end, |()| Ok(revoked(mode))).await;
+        let warnings = crate::irrevocable::of_owner(context.worker, &session.key, true);
+        return context.write_with_response(end, |()| Ok(revoked_with(warnings.clone(), mode))).await;
     }
     let Some(Found::Credential(lease)) = find(context, id)? else { return Ok(revoked(mode)) };
     let outcome = crate::revoke(context, &lease, mode).await?;
@@ -240,10 +241,10 @@ async fn revoke(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal>
 }
 
 async fn revoke_prefix(context: &Context<'_>, prefix: &str, mode: Mode) -> Result<ApiResponse, Refusal> {
-    tokens::revoke_prefix(context, prefix).await?;
+    let warnings = tokens::revoke_prefix(context, prefix).await?;
     // No credential has a lease below an auth method.
     if prefix.split('/').next() == Some("auth") {
-        return Ok(revoked(mode));
+        return Ok(revoked_with(warnings, mode));
     }
     context.update_audit(|audit| audit.set(EventKind::SysConfig, "revoke_lease", "system"));
     let outcome = revoke_all(context, &Selector::Prefix(prefix.to_owned()), mode).await?;

@@ -10,6 +10,7 @@ mod backend;
 mod calls;
 mod changes;
 pub mod endpoints;
+pub mod irrevocable;
 mod issue;
 pub mod jobs;
 mod lease;

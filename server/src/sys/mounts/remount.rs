@@ -50,6 +50,9 @@ pub(super) async fn remount(context: &Context<'_>) -> Result<ApiResponse, Refusa
     if let Some(mount) = tables.mounts.get(&from) {
         check_rules(context.worker, &to, mount.scheme())?;
         warnings = denials::check_move(&tables, mount, &to)?;
+        if !mount.is_auth() {
+            warnings.extend(keyward_leases::irrevocable::of_mount(context.worker, mount).await?);
+        }
         warnings.extend((mount.type_name() == "pki").then(|| {
             format!(
                 "certificates with a lease are revoked, and the addresses of CRLs, OCSP and ACME below {from} no longer \

@@ -166,3 +166,47 @@ fn a_restored_copy_calls_no_system_until_it_is_resumed() {
         assert_nothing_is_left(worker);
     });
 }
+
+#[test]
+fn the_end_of_a_token_or_mount_warns_of_its_aws_sessions() {
+    with_engine(async |worker, _| {
+        let until = worker.app.barrier.now().plus_seconds(900);
+        for (how, warns) in
+            [("revoke", true), ("revoke-orphan", false), ("move", true), ("disable", true), ("prefix", true)]
+        {
+            root(worker, "POST", &format!("sys/mounts/{how}"), json!({ "type": "aws" })).await;
+            let mount = worker.tables().unwrap().mounts.get(&format!("{how}/")).unwrap().id;
+            let (parent, _) = create_token(worker, "root", json!({})).await;
+            let (child, _) = create_token(worker, &parent, json!({})).await;
+            let id = format!("{how}/creds/a/1");
+            write(worker, |draft| {
+                let lease = Imported {
+                    id: &id,
+                    backend: &keyward_aws_sts::BACKEND,
+                    mount,
+                    system: "sts",
+                    role: "a",
+                    token: Some(token::key_of(draft.keyring(), &child)),
+                    reference: None,
+                    issued: draft.now(),
+                    renewed: None,
+                    expires: until,
+                    max_ttl_s: 900,
+                    renewable: false,
+                    data: json!(until),
+                };
+                keyward_leases::import(draft, lease)?;
+                Ok(())
+            })
+            .await;
+            let (method, path, body) = match how {
+                "prefix" => ("POST", "sys/leases/revoke-prefix/auth/token/create".to_owned(), json!({})),
+                "move" => ("POST", "sys/remount".to_owned(), json!({ "from": how, "to": "moved" })),
+                "disable" => ("DELETE", format!("sys/mounts/{how}"), Value::Null),
+                _ => ("POST", format!("auth/token/{how}"), json!({ "token": parent })),
+            };
+            let response = root(worker, method, &path, body).await;
+            assert_eq!(response["warnings"].to_string().contains(&until.rfc3339()), warns, "{how}: {response}");
+        }
+    });
+}

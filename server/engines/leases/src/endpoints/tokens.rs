@@ -68,17 +68,21 @@ pub(super) fn describe(id: &str, token: &Token, now: Timestamp) -> Value {
 
 /// Revokes the tokens at or below a prefix, with one command per page. That includes expired ones, because the clock
 /// may be ahead.
-pub(super) async fn revoke_prefix(context: &Context<'_>, prefix: &str) -> Result<(), Refusal> {
-    let mut after = None;
+pub(super) async fn revoke_prefix(context: &Context<'_>, prefix: &str) -> Result<Vec<String>, Refusal> {
+    let (mut after, mut warnings) = (None, Vec::new());
     while let Some(mut leases) = next_page(context, &mut after).await? {
         leases.retain(|lease| is_below(&lease.id, prefix));
+        for lease in &leases {
+            // The warning with the latest time sorts last.
+            warnings = crate::irrevocable::of_owner(context.worker, &lease.token, true).max(warnings);
+        }
         if !leases.is_empty() {
             let end =
                 |draft: &mut Draft<'_>| leases.iter().try_for_each(|lease| token::revoke_tree(draft, &lease.token));
             context.write_step(end).await?;
         }
     }
-    Ok(())
+    Ok(warnings)
 }
 
 /// Returns the leases in the next page of token rows, or `None` after the last row.
