@@ -227,3 +227,35 @@ fn who_can_finds_the_routes_without_a_role() {
         }
     });
 }
+
+#[test]
+fn an_intermediate_of_a_revoked_issuer_replaces_nothing() {
+    for is_installed in [false, true] {
+        on_a_node(async |worker, _| {
+            let pki = Pki::mount(worker).await;
+            let post = async |path: &str, body: Value| Box::pin(as_root(worker, "POST", path, body)).await;
+            let second = json!({ "common_name": "Second", "key_type": "ec", "ttl": "100h", "issuer_name": "second" });
+            pki.post("root/generate/internal", second).await;
+            post("sys/mounts/sub", json!({ "type": "pki" })).await;
+            post("sub/roles/web", json!({ "allow_any_name": true, "key_type": "ec" })).await;
+            for (issuer, hours) in [("first", 10), ("second", 20)] {
+                let mut body = json!({ "common_name": "sub.test", "key_type": "ec", "ttl": hours * HOUR });
+                body["csr"] = post("sub/intermediate/generate/internal", body.clone()).await["data"]["csr"].take();
+                let signed = pki.post(&format!("issuer/{issuer}/sign-intermediate"), body).await;
+                if is_installed {
+                    let set =
+                        post("sub/intermediate/set-signed", json!({ "certificate": signed["certificate"] })).await;
+                    post("sub/config/issuers", json!({ "default": set["data"]["imported_issuers"][0] })).await;
+                    post("sub/issue/web", json!({ "common_name": NAME, "ttl": hours * 60 })).await;
+                }
+            }
+            let replaced = async || {
+                let report = as_root(worker, "GET", "sys/reports/certificates", json!({})).await;
+                report["data"]["rows"].as_array().unwrap().iter().filter(|row| row["status"] == "replaced").count()
+            };
+            assert_eq!(replaced().await, if is_installed { 2 } else { 1 });
+            pki.post("issuer/second/revoke", json!({})).await;
+            assert_eq!(replaced().await, 0);
+        });
+    }
+}

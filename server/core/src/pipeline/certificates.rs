@@ -85,8 +85,10 @@ pub struct Certificate {
     pub not_after: Timestamp,
     /// Whether it was revoked.
     pub is_revoked: bool,
-    /// For an issuer, whether no role or default uses it. For a leaf, whether its issuer was revoked.
+    /// For an issuer, whether no role or default uses it.
     pub is_superseded: bool,
+    /// For an issued certificate, whether an issuer above it was revoked. It then replaces no other.
+    pub has_revoked_issuer: bool,
     /// The caller who asked for it; `None` if it was imported.
     pub requester: Option<Requester>,
 }

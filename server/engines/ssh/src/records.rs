@@ -145,6 +145,7 @@ impl From<Record> for Certificate {
             not_after: record.not_after,
             is_revoked: false,
             is_superseded: false,
+            has_revoked_issuer: false,
             requester: Some(record.requester),
         }
     }

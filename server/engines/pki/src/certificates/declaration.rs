@@ -1,5 +1,7 @@
 //! Describes a mount's certificates to reports, alerts and incidents.
 
+use std::sync::Arc;
+
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::certificates::{Certificate, Certificates, Kind, Page, Revocation};
 use keyward_core::runtime::worker::Worker;
@@ -25,11 +27,16 @@ fn issuers(worker: &Worker, mount: Id) -> Result<Vec<Certificate>, Refusal> {
     let mut references = roles(worker, mount, &|_, role| Some(role.issuer_ref.clone()))?;
     references.push(DEFAULT.to_owned());
     let selected = references.iter().filter_map(|reference| authority.issuer(reference).ok());
-    let in_use: Vec<&Issuer> = selected.flat_map(|issuer| authority.chain(issuer)).collect();
+    let in_use: Vec<&Issuer> = selected.clone().flat_map(|issuer| authority.chain(issuer)).collect();
+    let authorities = authorities(worker)?;
+    let ancestry = Ancestry::of(worker, &authority, &authorities)?;
+    let is_trusted = |issuer: &&Issuer| !ancestry.is_revoked(&issuer.certificate);
+    let successors = selected.filter(is_trusted).flat_map(|issuer| authority.chain(issuer)).filter(is_trusted);
+    let last_end = successors.map(|issuer| issuer.certificate.not_after).max();
     let mut all = Vec::new();
     for issuer in &authority.issuers {
         let own = &issuer.certificate;
-        let is_outlasted = in_use.iter().any(|it| it.revoked.is_none() && it.certificate.not_after > own.not_after);
+        let is_outlasted = last_end > Some(own.not_after);
         all.push(Certificate {
             is_revoked: issuer.revoked.is_some(),
             is_superseded: is_outlasted && in_use.iter().all(|used| used.id != issuer.id),
@@ -42,44 +49,82 @@ fn issuers(worker: &Worker, mount: Id) -> Result<Vec<Certificate>, Refusal> {
 
 fn page(worker: &Worker, mount: Id, after: Option<&[u8]>) -> Result<Page, Refusal> {
     let authority = Authority::find(worker, mount)?;
-    let revoked_ids = revoked_issuers(worker, &authority)?;
+    let authorities = authorities(worker)?;
+    let ancestry = Ancestry::of(worker, &authority, &authorities)?;
     Page::of_folder(worker, mount, CERTS, after, &mut |body| {
         let StoredCertificate { der, role, requester, revoked, .. } = StoredCertificate::decode(body)?;
         let parsed = x509::Certificate::from_der(&der).map_err(Refusal::internal)?;
-        // A root that was deleted from the mount needs no successor. A leaf with this mark replaces no other.
-        let is_superseded =
-            if parsed.is_ca { parsed.is_self_issued() } else { is_only_from(&authority, &revoked_ids, &parsed) };
+        // A root that was deleted from the mount needs no successor.
+        let is_superseded = parsed.is_ca && parsed.is_self_issued();
+        let has_revoked_issuer = ancestry.has_revoked_issuer(&parsed);
         let is_own = parsed.is_ca && authority.issuers.iter().any(|issuer| issuer.certificate.der == der);
-        let found = Certificate { role, requester, is_revoked: revoked.is_some(), is_superseded, ..describe(&parsed) };
+        let found = Certificate {
+            role,
+            requester,
+            is_revoked: revoked.is_some(),
+            is_superseded,
+            has_revoked_issuer,
+            ..describe(&parsed)
+        };
         Ok((!is_own).then_some(found))
     })
 }
 
-/// The issuers that were revoked, here or in the mount that signed them, and those below them.
-fn revoked_issuers(worker: &Worker, authority: &Authority) -> Result<Vec<Id>, Refusal> {
-    let (tables, mut ids) = (worker.tables()?, Vec::<Id>::new());
-    for issuer in &authority.issuers {
-        let (own, mut is_revoked) = (&issuer.certificate, issuer.revoked.is_some());
-        for mount in tables.mounts.iter().filter(|mount| mount.kind == crate::KIND) {
-            let found = stored::find(worker, mount.id, &own.serial)?;
-            is_revoked |= found.is_some_and(|found| found.revoked.is_some() && found.der == own.der);
-        }
-        ids.extend(is_revoked.then_some(issuer.id));
-    }
-    while let Some(below) =
-        authority.issuers.iter().find(|it| !ids.contains(&it.id) && is_only_from(authority, &ids, &it.certificate))
-    {
-        ids.push(below.id);
-    }
-    Ok(ids)
+fn authorities(worker: &Worker) -> Result<Vec<(Id, Arc<Authority>)>, Refusal> {
+    let tables = worker.tables()?;
+    let mounts = tables.mounts.iter().filter(|mount| mount.kind == crate::KIND && mount.closed.is_none());
+    mounts.map(|mount| Ok((mount.id, Authority::find(worker, mount.id)?))).collect()
 }
 
-/// Whether all issuers that the certificate names are among `ids`. Signatures would take too long to check.
-fn is_only_from(authority: &Authority, ids: &[Id], certificate: &x509::Certificate) -> bool {
+/// The issuers of a mount, and those above them in any mount.
+struct Ancestry<'a> {
+    all: Vec<&'a x509::Certificate>,
+    /// Those that were revoked in any mount, and those below them.
+    revoked: Vec<&'a x509::Certificate>,
+}
+
+impl<'a> Ancestry<'a> {
+    fn of(worker: &Worker, own: &'a Authority, authorities: &'a [(Id, Arc<Authority>)]) -> Result<Self, Refusal> {
+        let mut found = Self { all: own.issuers.iter().map(|it| &it.certificate).collect(), revoked: Vec::new() };
+        let mut next = 0;
+        while let Some(certificate) = found.all.get(next).copied() {
+            let mut is_revoked = false;
+            for (mount, authority) in authorities {
+                let record = stored::find(worker, *mount, &certificate.serial)?;
+                is_revoked |= record.is_some_and(|it| it.revoked.is_some() && it.der == certificate.der);
+                for Issuer { certificate: other, revoked, .. } in &authority.issuers {
+                    is_revoked |= revoked.is_some() && other.der == certificate.der;
+                    if names_issuer(certificate, other) && found.all.iter().all(|it| it.der != other.der) {
+                        found.all.push(other);
+                    }
+                }
+            }
+            found.revoked.extend(is_revoked.then_some(certificate));
+            next += 1;
+        }
+        while let Some(below) =
+            found.all.iter().copied().find(|it| !found.is_revoked(it) && found.has_revoked_issuer(it))
+        {
+            found.revoked.push(below);
+        }
+        Ok(found)
+    }
+
+    fn is_revoked(&self, issuer: &x509::Certificate) -> bool {
+        self.revoked.iter().any(|it| it.der == issuer.der)
+    }
+
+    /// Whether all issuers that the certificate names are revoked.
+    fn has_revoked_issuer(&self, certificate: &x509::Certificate) -> bool {
+        let mut signers = self.all.iter().filter(|it| names_issuer(certificate, it)).peekable();
+        signers.peek().is_some() && signers.all(|it| self.is_revoked(it))
+    }
+}
+
+/// Signatures would take too long to check.
+fn names_issuer(certificate: &x509::Certificate, issuer: &x509::Certificate) -> bool {
     let key_id = &certificate.authority_key_id;
-    let named = authority.issuers.iter().filter(|it| it.certificate.subject == certificate.issuer);
-    let mut signers = named.filter(|it| key_id.is_empty() || it.certificate.key_id == *key_id).peekable();
-    signers.peek().is_some() && signers.all(|it| ids.contains(&it.id))
+    issuer.subject == certificate.issuer && (key_id.is_empty() || issuer.key_id == *key_id)
 }
 
 fn roles(worker: &Worker, mount: Id, pick: &dyn Fn(String, &Role) -> Option<String>) -> Result<Vec<String>, Refusal> {
@@ -100,6 +145,7 @@ fn describe(certificate: &x509::Certificate) -> Certificate {
         not_after: Timestamp(0).plus_seconds(certificate.not_after),
         is_revoked: false,
         is_superseded: false,
+        has_revoked_issuer: false,
         requester: None,
     }
 }

@@ -69,8 +69,7 @@ fn of_issuer(issuer: &Certificate, now: Timestamp) -> Option<CertificateStatus> 
 /// The status of each of a mount's unrevoked certificates.
 fn of_issued(issued: &[Certificate], now: Timestamp) -> Vec<Option<CertificateStatus>> {
     let mut ends = HashMap::new();
-    // On a leaf, the mark means that its issuer was revoked: it is no successor, and still needs one.
-    for certificate in issued.iter().filter(|it| !it.is_superseded) {
+    for certificate in issued.iter().filter(|it| !it.is_superseded && !it.has_revoked_issuer) {
         for key in keys(certificate) {
             let end = ends.entry(key).or_insert(certificate.not_after);
             *end = certificate.not_after.max(*end);
@@ -81,7 +80,7 @@ fn of_issued(issued: &[Certificate], now: Timestamp) -> Vec<Option<CertificateSt
         let is_renewed = !it.names.is_empty() && keys(it).all(|key| ends.get(&key) > Some(&it.not_after));
         // The agent and ACME clients renew while a third is left.
         let warning_s = (lifetime_s(it) > SHORT_LIVED_S).then(|| WARNING_S.min(lifetime_s(it) / 5));
-        statuses.push(status(it, (it.is_superseded && it.kind == Kind::Issuer) || is_renewed, warning_s, now));
+        statuses.push(status(it, it.is_superseded || is_renewed, warning_s, now));
     }
     statuses
 }
@@ -133,6 +132,7 @@ mod tests {
             not_after,
             is_revoked: false,
             is_superseded: false,
+            has_revoked_issuer: false,
             requester: Some(Requester::named(by)),
         }
     }
