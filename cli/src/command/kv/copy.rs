@@ -108,6 +108,7 @@ fn one(session: &mut Session, client: &Client, transfer: &Transfer, action: &Ope
         };
         return Err(CliError::Absent(format!("{from} was not {}: {}", action.did, why(result)), hint));
     }
+    session.output.warnings(&raw);
     let already = if result.unchanged { "; it was there already" } else { "" };
     if session.output.field().is_some() || session.output.format() != crate::output::Format::Table {
         return session.output.document(&raw);
@@ -177,7 +178,13 @@ fn folder(session: &mut Session, client: &Client, transfer: &Transfer, action: &
             let body = json!({ "operations": operations, "continue_on_error": true });
             let response = client.post("bulk", &body).inspect_err(|_| session.output.progress(""))?;
             let results = response.decode::<BulkResponse>().results;
-            names.into_iter().zip(results).for_each(|(name, result)| report.add(name, decode(&result)));
+            for (name, result) in names.into_iter().zip(results) {
+                if let Some(warning) = result["warnings"][0].as_str() {
+                    session.output.progress("");
+                    session.output.warnings(&json!({ "warnings": [format!("{name}: {warning}")] }));
+                }
+                report.add(name, decode(&result));
+            }
         }
         let total = report.total();
         session.output.progress(&format!("{total} secrets, the last ones of {}", trim(&transfer.from)));

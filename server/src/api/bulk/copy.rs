@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 
 use keyward_core::audit::record::AuditContext;
-use keyward_core::authorization::secret::{Authorization, Change, Read, VersionSelector, Versions};
+use keyward_core::authorization::secret::{Authorization, Change, Read, SecretSettings, VersionSelector, Versions};
 use keyward_core::error::{Problem, Refusal};
 use keyward_kv::{Status, from_stored, is_same};
 use keyward_model::SecretBytes;
@@ -42,13 +42,9 @@ impl<'a> AuthorizedCopy<'a> {
                 if !self.complete_earlier_copy().await? {
                     return Err(failed);
                 }
-                self.delete_source().await?;
-                Ok(json!({ "unchanged": true }))
+                Ok(with_warning(json!({ "unchanged": true }), &self.delete_source().await?))
             }
-            Ok(done) if !(from_local && to_local) => {
-                self.delete_source().await?;
-                Ok(done)
-            }
+            Ok(done) if !(from_local && to_local) => Ok(with_warning(done, &self.delete_source().await?)),
             done => done,
         }
     }
@@ -60,10 +56,10 @@ impl<'a> AuthorizedCopy<'a> {
     pub(super) fn apply_to_draft(&self, draft: &mut Draft<'_>) -> Result<OperationResult, Refusal> {
         let versions = SecretStore::take_versions(draft, &self.read, self.metadata.as_ref(), self.copy.all_versions)?;
         let numbers = self.put(draft, &self.authorize_write(versions)?)?;
-        if let Some(delete) = &self.delete {
-            SecretStore::apply(draft, delete)?;
-        }
-        Ok(self.result(&numbers))
+        let Some(delete) = &self.delete else { return Ok(self.result(&numbers)) };
+        let missing = self.metadata.as_ref().map(|it| SecretStore::not_moved(draft, it, &self.write)).transpose()?;
+        SecretStore::apply(draft, delete)?;
+        Ok(with_warning(self.result(&numbers), &missing.unwrap_or_default()))
     }
 
     /// The audit contexts of the actions on the source.
@@ -107,6 +103,9 @@ impl<'a> AuthorizedCopy<'a> {
             }
             let expires = versions.expiries.get(&number).copied();
             return self.write.reauthorize(Change::Write { data, cas: None, status: Status::Current, expires });
+        }
+        if !self.copy.is_move {
+            versions.settings = SecretSettings::default();
         }
         let (labels, cas) = (versions.labels.filter(|_| self.copy.custom_metadata), self.copy.expected.map(signed));
         self.write.reauthorize(Change::AddVersions(Box::new(Versions { labels, cas, ..versions })))
@@ -300,18 +299,20 @@ impl<'a> AuthorizedCopy<'a> {
         Ok(expires.is_some_and(|expires| end.is_none_or(|end| end > expires)))
     }
 
-    /// Deletes all versions of the source of a move.
-    async fn delete_source(&self) -> Result<(), Failed> {
-        let Some(delete) = &self.delete else { return Ok(()) };
+    /// Deletes all versions of the source of a move. Returns the names of its parts that were not moved.
+    async fn delete_source(&self) -> Result<Vec<&'static str>, Failed> {
+        let Some(delete) = &self.delete else { return Ok(Vec::new()) };
         let deleted = async {
-            let Some(metadata) = &self.metadata else { return self.remove_entry(delete).await };
+            let Some(metadata) = &self.metadata else { return self.remove_entry(delete).await.map(|_| Vec::new()) };
+            let history = SecretStore::history(metadata).await?;
+            let missing = history.not_moved(&self.write)?;
             if delete.mount().is_local() {
-                return run::change(delete, None).await;
+                return run::change(delete, None).await.map(|_| missing);
             }
-            let numbers = SecretStore::history(metadata).await?.undeleted.into_iter().map(signed).collect();
-            run::change(&record_failure(delete, delete.reauthorize(Change::DeleteVersions(numbers))).await?, None).await
+            let change = Change::DeleteVersions(history.undeleted.into_iter().map(signed).collect());
+            run::change(&record_failure(delete, delete.reauthorize(change)).await?, None).await.map(|_| missing)
         };
-        deleted.await.map(drop).map_err(|refusal| Failed { refusal, stage: Some("copied") })
+        deleted.await.map_err(|refusal| Failed { refusal, stage: Some("copied") })
     }
 
     /// Removes a KV version 1 source that was copied before. That cannot be undone, so the same command compares the two
@@ -340,6 +341,13 @@ impl Failed {
     fn destination_may_exist(&self) -> bool {
         self.stage.is_none() && (is_cas_mismatch(&self.refusal) || self.refusal == Refusal::Denied)
     }
+}
+
+fn with_warning(mut result: OperationResult, missing: &[&str]) -> OperationResult {
+    if !missing.is_empty() {
+        result["warnings"] = json!([format!("the destination did not get the source's {}", missing.join(", "))]);
+    }
+    result
 }
 
 fn is_cas_mismatch(refusal: &Refusal) -> bool {

@@ -303,3 +303,37 @@ fn rejects_malformed_operations_by_index() {
         assert_eq!(value(worker, "a").await, Value::Null);
     });
 }
+
+#[test]
+fn a_move_takes_the_settings_or_names_those_that_it_left() {
+    on_a_node(async |worker, clock| {
+        let metadata = async |method: &str, path: &str, body: &str| {
+            send_request(worker, "root", method, &format!("secret/metadata/{path}"), body).await.1["data"].clone()
+        };
+        let moved = |from: &str, to: &str| [json!({ "op": "move", "from": uri(from), "to": uri(to) })];
+        let writes: Vec<_> = (0..12).map(|number| set("a", json!("x"), json!(number))).collect();
+        results(worker, &writes[..1], json!({})).await;
+        let settings =
+            r#"{"max_versions":20,"cas_required":true,"metadata_cas_required":true,"delete_version_after":"1h"}"#;
+        metadata("POST", "a", settings).await;
+        results(worker, &writes[1..], json!({})).await;
+        let before = metadata("GET", "a", "").await;
+        clock.advance(600);
+        assert_eq!(results(worker, &moved("a", "b"), json!({})).await[0]["warnings"], Value::Null);
+        let after = metadata("GET", "b", "").await;
+        for name in ["max_versions", "cas_required", "metadata_cas_required", "delete_version_after"] {
+            assert_eq!(after[name], before[name], "{name}");
+        }
+        for number in ["1", "12"] {
+            assert_eq!(after["versions"][number]["deletion_time"], before["versions"][number]["deletion_time"]);
+        }
+
+        let policy = r#"path "secret/*" { capabilities = ["create", "read", "update", "delete"] }
+                        path "secret/metadata/c" { capabilities = ["deny"] }"#;
+        let limited = token(worker, "limited", policy).await;
+        let (_, response) = batch(worker, &limited, &moved("b", "c"), json!({})).await;
+        let warning = "the destination did not get the source's cas_required, delete_version_after, max_versions, \
+                       metadata_cas_required, oldest versions";
+        assert_eq!(response["results"][0]["warnings"], json!([warning]), "{response}");
+    });
+}

@@ -190,7 +190,7 @@ async fn transfer(context: &Context, mut submission: Submission, operation: &str
         return Err(failure.with_hint(result.detail));
     }
     submission.target.name = to.path;
-    submission.report(&Value::Null)
+    submission.report(&response["results"][0])
 }
 
 async fn remove(context: &Context, submission: Submission) -> Outcome {

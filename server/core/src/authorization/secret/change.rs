@@ -131,10 +131,40 @@ pub struct Versions {
     pub description: Option<String>,
     /// The expiries of the versions that have one, by source version number.
     pub expiries: BTreeMap<u64, Timestamp>,
+    /// The source's settings, which a new secret gets in a move.
+    pub settings: SecretSettings,
     /// The classification of the source. The secret must not have a lower one.
     pub classification: u8,
     /// The expected current version; 0 for none.
     pub cas: Option<i64>,
+}
+
+/// The settings of one secret. Zero and `false` defer to the mount.
+#[derive(Clone, Debug, Default)]
+pub struct SecretSettings {
+    /// The number of versions that are retained.
+    pub max_versions: u32,
+    /// Whether every data write must include `cas`.
+    pub cas_required: bool,
+    /// Whether every metadata write must include `metadata_cas`.
+    pub metadata_cas_required: bool,
+    /// Seconds until a new version is deleted.
+    pub delete_version_after: i64,
+    /// The times at which existing versions are deleted, by version number.
+    pub deletions: BTreeMap<u64, Timestamp>,
+}
+
+impl SecretSettings {
+    /// The settings that are set, as the parameters of a `metadata/` request.
+    pub fn parameters(&self) -> BTreeMap<&'static str, Value> {
+        let all = [
+            ("max_versions", (self.max_versions > 0).then(|| json!(self.max_versions))),
+            ("cas_required", self.cas_required.then_some(Value::Bool(true))),
+            ("metadata_cas_required", self.metadata_cas_required.then_some(Value::Bool(true))),
+            ("delete_version_after", (self.delete_version_after > 0).then(|| json!(self.delete_version_after))),
+        ];
+        all.into_iter().filter_map(|(name, value)| Some((name, value?))).collect()
+    }
 }
 
 impl Change {
@@ -153,6 +183,7 @@ impl Change {
             labels: None,
             description: None,
             expiries: BTreeMap::new(),
+            settings: SecretSettings::default(),
             classification,
             cas,
         }))

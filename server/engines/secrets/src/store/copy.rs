@@ -3,12 +3,14 @@
 
 use std::collections::BTreeMap;
 
-use keyward_core::authorization::secret::{Authorization, Change, Read, ReadMetadata, VersionSelector, Versions};
+use keyward_core::authorization::secret::{
+    Authorization, Change, Read, ReadMetadata, SecretSettings, VersionSelector, Versions,
+};
 use keyward_core::error::{NoDecision, Problem, Refusal};
 use keyward_core::tables::mounts::Mount;
 use keyward_kv::{
-    Attributes, CustomMetadata, DESCRIPTION, MetadataChange, Operation, Resolution, SecretRecord, Selector, Status,
-    from_stored, to_stored,
+    Attributes, CustomMetadata, DESCRIPTION, Deletion, MetadataChange, Operation, Resolution, SecretRecord, Selector,
+    Status, Verb, from_stored, to_stored,
 };
 use keyward_model::{Table, Timestamp};
 use keyward_providers::Fault;
@@ -33,6 +35,10 @@ pub struct History {
     pub expiring: Vec<u64>,
     /// The custom metadata.
     pub labels: BTreeMap<String, String>,
+    settings: SecretSettings,
+    owner_team: Option<String>,
+    /// The names of the custom aliases.
+    aliases: Vec<String>,
 }
 
 impl History {
@@ -43,7 +49,52 @@ impl History {
         let is_live = |number: &u64| matches!(record.resolve(Selector::Version(*number), now), Resolution::Live(_));
         let readable = undeleted.iter().copied().filter(is_live).collect();
         let expiring = record.expiries().into_keys().filter(is_live).collect();
-        Self { current: record.current_number(), readable, undeleted, expiring, labels: record.custom_metadata }
+        let deletions = record.versions.iter().filter_map(|version| match version.deletion {
+            Deletion::Due(at) => Some((version.number, at)),
+            Deletion::None | Deletion::Done(_) => None,
+        });
+        let settings = SecretSettings {
+            max_versions: record.max_versions,
+            cas_required: record.cas_required,
+            metadata_cas_required: record.metadata_cas_required,
+            delete_version_after: record.delete_version_after,
+            deletions: deletions.collect(),
+        };
+        Self {
+            current: record.current_number(),
+            readable,
+            undeleted,
+            expiring,
+            labels: record.custom_metadata,
+            settings,
+            owner_team: record.attributes.owner_team,
+            aliases: record.aliases.custom.into_keys().collect(),
+        }
+    }
+
+    /// Names the parts of this secret that the destination of its move lacks.
+    ///
+    /// # Errors
+    /// A row cannot be read.
+    pub fn not_moved(&self, write: &Authorization<'_, Change>) -> Result<Vec<&'static str>, Refusal> {
+        let worker = write.worker();
+        let found = rows::record(worker, write.mount().id, write.path(), SecretRecord::decode)?;
+        Ok(self.missing_in(found.filter(|_| write.mount().is_local()), worker.app.barrier.effective_now()))
+    }
+
+    /// A secret in an external store has no record, and gets only versions and labels.
+    fn missing_in(&self, record: Option<SecretRecord>, now: Timestamp) -> Vec<&'static str> {
+        let is_local = record.is_some();
+        let other = record.map(|record| Self::of(record, now)).unwrap_or_default();
+        let present = other.settings.parameters();
+        let settings =
+            self.settings.parameters().into_iter().map(|(name, value)| (name, present.get(name) != Some(&value)));
+        let others = [
+            ("owner team", self.owner_team.is_some() && self.owner_team != other.owner_team),
+            ("custom aliases", self.aliases.iter().any(|name| !other.aliases.contains(name))),
+            ("oldest versions", is_local && other.readable.len() < self.readable.len()),
+        ];
+        settings.chain(others).filter_map(|(name, is_missing)| is_missing.then_some(name)).collect()
     }
 
     /// Checks that an external store can take the versions up to `last`.
@@ -121,13 +172,37 @@ impl SecretStore {
         let live_versions =
             metadata.versions.iter().filter(|version| !version.destroyed && version.deletion.is_none_or(|at| at > now));
         let readable: Vec<u64> = live_versions.map(|version| version.number).collect();
+        let deletions = metadata.versions.iter().filter_map(|version| Some((version.number, version.deletion?)));
+        let raw: serde_json::Value = serde_json::from_str(&metadata.raw_json).unwrap_or_default();
+        let settings = SecretSettings {
+            max_versions: metadata.max_versions,
+            cas_required: metadata.cas_required,
+            metadata_cas_required: raw["metadata_cas_required"] == true,
+            delete_version_after: metadata.delete_version_after,
+            deletions: deletions.collect(),
+        };
         Ok(History {
+            settings,
             current: metadata.current,
             undeleted: readable.clone(),
             readable,
             labels: metadata.custom,
             ..History::default()
         })
+    }
+
+    /// Like [`History::not_moved`], for two secrets of this server in the command that moves one.
+    ///
+    /// # Errors
+    /// A row cannot be read.
+    pub fn not_moved(
+        draft: &mut Draft<'_>,
+        source: &Authorization<'_, ReadMetadata>,
+        write: &Authorization<'_, Change>,
+    ) -> Result<Vec<&'static str>, Refusal> {
+        let (_, record) = rows::current(draft, source.mount().id, source.path())?.ok_or(Fault::Absent)?;
+        let destination = rows::current(draft, write.mount().id, write.path())?.map(|(_, record)| record);
+        Ok(History::of(record, draft.now()).missing_in(destination, draft.now()))
     }
 
     /// Authorizes reading versions by their numbers, for the reason of `read`.
@@ -188,9 +263,20 @@ impl SecretStore {
         for (number, _) in &values {
             keyward_usage::count(read, &read::local_version(read, &record, *number));
         }
+        let settings = history.as_ref().map(|history| history.settings.clone()).unwrap_or_default();
         let (labels, classification) = (history.map(|history| history.labels), record.attributes.classification);
         let (description, expiries) = (record.custom_metadata.get(DESCRIPTION).cloned(), record.expiries());
-        Ok(Versions { values, current, keep_numbers: all, labels, description, expiries, classification, cas: None })
+        Ok(Versions {
+            values,
+            current,
+            keep_numbers: all,
+            labels,
+            description,
+            expiries,
+            settings,
+            classification,
+            cas: None,
+        })
     }
 
     /// Like [`SecretStore::take_versions`], for an external store.
@@ -224,9 +310,20 @@ impl SecretStore {
         }
         values.sort_unstable_by_key(|(number, _)| *number);
         read.audit().borrow_mut().version = Some(current);
+        let settings = history.as_ref().map(|history| history.settings.clone()).unwrap_or_default();
         let (labels, classification) = (history.map(|history| history.labels), Attributes::UNSET.classification);
         let (description, expiries) = (None, BTreeMap::new());
-        Ok(Versions { values, current, keep_numbers: all, labels, description, expiries, classification, cas: None })
+        Ok(Versions {
+            values,
+            current,
+            keep_numbers: all,
+            labels,
+            description,
+            expiries,
+            settings,
+            classification,
+            cas: None,
+        })
     }
 
     /// A value in its stored form; `None` if the version was deleted or disabled since the history was read.
@@ -295,6 +392,7 @@ fn take_entry(draft: &mut Draft<'_>, read: &Authorization<'_, Read>) -> Result<V
         labels: None,
         description: None,
         expiries: BTreeMap::new(),
+        settings: SecretSettings::default(),
         classification,
         cas: None,
     })
@@ -366,6 +464,16 @@ impl Writer<'_> {
         Ok(if is_denied { BTreeMap::new() } else { labels })
     }
 
+    /// Like labels, settings go to a new secret unless a policy or rule denies them.
+    fn may_adopt(&self, settings: &SecretSettings) -> Result<bool, Refusal> {
+        let parameters = settings.parameters();
+        let Some(authorizer) = self.authorization.authorizer().filter(|_| !parameters.is_empty()) else {
+            return Ok(false);
+        };
+        let change = Change::ForwardMetadata(serde_json::json!(parameters).to_string(), Verb::Write);
+        Ok(!authorizer.is_explicitly_denied(self.authorization.mount(), self.path, &change)?)
+    }
+
     pub(super) fn append_all(
         &self,
         draft: &mut Draft<'_>,
@@ -382,11 +490,23 @@ impl Writer<'_> {
             };
             record.apply_metadata(&change, &self.config, draft.now())?;
         }
+        let settings = &versions.settings;
+        let adopts = operation == Operation::Create && self.may_adopt(settings)?;
+        if adopts {
+            record.max_versions = settings.max_versions;
+            (record.cas_required, record.metadata_cas_required) =
+                (settings.cas_required, settings.metadata_cas_required);
+        }
         let keeps_numbers = versions.keep_numbers && record.newest == 0;
         let mut numbers = Vec::with_capacity(versions.values.len());
         for (number, value) in &versions.values {
             if keeps_numbers {
                 record.newest = number.saturating_sub(1);
+            }
+            if adopts && settings.delete_version_after > 0 {
+                // Each version keeps the time that it has left; one from before the setting is never deleted.
+                let left_s = settings.deletions.get(number).map(|at| (at.seconds() - draft.now().seconds()).max(1));
+                record.delete_version_after = left_s.unwrap_or(0);
             }
             let status = if *number <= versions.current { Status::Current } else { Status::Pending };
             let (cas, new) = (current_cas(&record), (status, self.caller.attribution(operation)));
@@ -395,6 +515,9 @@ impl Writer<'_> {
                 self.expire(draft, &mut record, added, *at)?;
             }
             numbers.push(added);
+        }
+        if adopts {
+            record.delete_version_after = settings.delete_version_after;
         }
         save(draft, key, record, numbers)
     }

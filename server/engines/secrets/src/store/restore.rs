@@ -12,7 +12,7 @@ use std::sync::Arc;
 use keyward_core::audit::record::AuditContext;
 use keyward_core::authorization::secret::{
     Authorization, Authorizer, Change, List, OperatorAuthorization, Read, ReadMetadata, Reason, SecretOperation,
-    VersionSelector, Versions,
+    SecretSettings, VersionSelector, Versions,
 };
 use keyward_core::error::Refusal;
 use keyward_core::runtime::worker::Worker;
@@ -226,6 +226,7 @@ impl Restore<'_> {
                     labels: None,
                     description: None,
                     expiries: record.expiries(),
+                    settings: SecretSettings::default(),
                     classification,
                     cas: None,
                 };
