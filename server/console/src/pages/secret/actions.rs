@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use askama::Template;
 use keyward_api::Hidden;
 use keyward_api::bulk::OperationResult;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::draft::{self, Effect, FIELDS_MAX, Fields};
 use super::edit::json_text;

@@ -72,6 +72,9 @@ struct Copied {
     /// The version that was written; absent if the destination had the value already.
     #[serde(skip_serializing_if = "Option::is_none")]
     version: Option<u64>,
+    /// The parts of a moved secret that the destination did not get.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    warnings: Option<Vec<String>>,
 }
 
 /// Copies a secret's value without returning it to the caller.
@@ -105,7 +108,8 @@ async fn copy_or_move(dispatcher: &Dispatcher, name: &str, mut copy: Copy) -> Re
     let request = Subrequest::new(Method::POST, "bulk").with_body(json!(bulk));
     let result = dispatcher.dispatch(request).await?.json()?["results"][0].take();
     if result["status"] == "done" {
-        return Ok(axum::Json(Copied { to: copy.to, version: result["version"].as_u64() }));
+        let warnings = result["warnings"][0].as_str().map(|text| vec![text.to_owned()]);
+        return Ok(axum::Json(Copied { to: copy.to, version: result["version"].as_u64(), warnings }));
     }
     let problem = Problem::IN_USE.iter().find(|problem| result["code"] == problem.code);
     Err(EarlyExit::Failed(Refusal::Problem(*problem.unwrap_or(&Problem::INTERNAL))))
