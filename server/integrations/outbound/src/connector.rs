@@ -143,13 +143,6 @@ impl ResolvedProxy {
         let stream = tcp(&self.addresses).await.map_err(|_| ProxyFault::Unreachable)?;
         Ok(self.proxy.tunnel(Box::new(stream), &destination).await?)
     }
-
-    /// Opens a tunnel through a proxy that does not use TLS itself.
-    pub(crate) async fn plain_tunnel(&self, destination: String) -> Result<TcpStream, Outage> {
-        let mut stream = tcp(&self.addresses).await.map_err(|_| ProxyFault::Unreachable)?;
-        self.proxy.request_tunnel(&mut stream, &destination).await?;
-        Ok(stream)
-    }
 }
 
 impl Progress {

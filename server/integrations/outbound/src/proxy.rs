@@ -173,11 +173,6 @@ impl Proxy {
         self.exceptions.iter().any(|exception| exception.matches(host, port))
     }
 
-    /// Whether the connection to the proxy itself uses TLS.
-    pub(crate) fn uses_tls(&self) -> bool {
-        self.tls.is_some()
-    }
-
     /// Whether `host` is a name that is left to the proxy.
     pub(crate) fn resolves(&self, host: &str) -> bool {
         self.resolves_names && host.parse::<IpAddr>().is_err()

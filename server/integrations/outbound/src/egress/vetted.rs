@@ -26,10 +26,6 @@ pub const CONNECT_MAX: Duration = Duration::from_secs(3);
 const ADDRESSES_MAX: usize = 16;
 
 const CONNECT_TIMEOUT: Failure = Failure::unsent(FailureKind::Timeout, "it did not accept a connection in time");
-const NEEDS_SOCKET: Failure = Failure::unsent(
-    FailureKind::Connect,
-    "this connector cannot use an https proxy: add the host to outbound.no_proxy",
-);
 
 /// The host that a call names, and the restriction of its rule.
 #[derive(Clone, Copy, Debug)]
@@ -125,21 +121,6 @@ impl Vetted {
     /// No address accepts a connection in time.
     pub async fn connect(&self) -> Result<Box<dyn Stream>, Failure> {
         Ok(self.open().await?.1)
-    }
-
-    /// Like [`Vetted::connect`], for a driver that needs the socket itself.
-    ///
-    /// # Errors
-    /// Also if the connection to the proxy uses TLS.
-    pub async fn connect_socket(&self) -> Result<TcpStream, Failure> {
-        if self.proxy.as_ref().is_some_and(|(proxy, _)| proxy.uses_tls()) {
-            return Err(NEEDS_SOCKET);
-        }
-        let connect = async {
-            let Some(proxy) = self.resolve_proxy().await? else { return Ok(self.direct().await?.1) };
-            happy_eyeballs::race(&self.addresses, |to| proxy.plain_tunnel(to.to_string())).await
-        };
-        Ok(timeout(CONNECT_MAX, connect).await.map_err(|_| CONNECT_TIMEOUT)??)
     }
 
     /// Connects, and returns the address that was reached.

@@ -103,26 +103,21 @@ async fn proxy_gets_the_vetted_address_and_a_greeting_is_not_lost() {
 
     // The address is replaced by one of this test, in case the proxy were bypassed.
     let vetted = Vetted { addresses: vec![address], ..client.vet(&filter, public("public.test")).await.unwrap() };
-    for wants_socket in [false, true] {
-        let proxy = async {
-            let (mut stream, mut head) = (listener.accept().await.unwrap().0, String::new());
-            while !head.ends_with("\r\n\r\n") {
-                head.push(stream.read_u8().await.unwrap().into());
-            }
-            stream.write_all(b"HTTP/1.1 200 OK\r\n\r\nSSH-2.0-test\r\n").await.unwrap();
-            head
-        };
-        let caller = async {
-            let mut stream: Box<dyn Stream> = match wants_socket {
-                true => Box::new(vetted.connect_socket().await.unwrap()),
-                false => vetted.connect().await.unwrap(),
-            };
-            let mut greeting = String::new();
-            stream.read_to_string(&mut greeting).await.unwrap();
-            greeting
-        };
-        let (head, greeting) = tokio::join!(proxy, caller);
-        assert!(head.starts_with(&format!("CONNECT {address} HTTP/1.1\r\n")) && !head.contains(".test"), "{head}");
-        assert_eq!(greeting, "SSH-2.0-test\r\n");
-    }
+    let proxy = async {
+        let (mut stream, mut head) = (listener.accept().await.unwrap().0, String::new());
+        while !head.ends_with("\r\n\r\n") {
+            head.push(stream.read_u8().await.unwrap().into());
+        }
+        stream.write_all(b"HTTP/1.1 200 OK\r\n\r\nSSH-2.0-test\r\n").await.unwrap();
+        head
+    };
+    let caller = async {
+        let mut stream = vetted.connect().await.unwrap();
+        let mut greeting = String::new();
+        stream.read_to_string(&mut greeting).await.unwrap();
+        greeting
+    };
+    let (head, greeting) = tokio::join!(proxy, caller);
+    assert!(head.starts_with(&format!("CONNECT {address} HTTP/1.1\r\n")) && !head.contains(".test"), "{head}");
+    assert_eq!(greeting, "SSH-2.0-test\r\n");
 }
