@@ -35,6 +35,8 @@ const OPTIONS: &[&str] = &[
     // Without the global locks of memory statistics and `SQLITE_ENABLE_MEMORY_MANAGEMENT`, two readers are 2.7 times
     // as fast.
     "SQLITE_DEFAULT_MEMSTATUS=0",
+    // Each split of a page otherwise allocates its scratch space.
+    "SQLITE_USE_ALLOCA",
     // Unlike fsync, fdatasync does not commit the file system's journal for a changed timestamp at each checkpoint.
     "HAVE_FDATASYNC=1",
     // `synchronous = NORMAL`, which `src/connect.rs` also sets.

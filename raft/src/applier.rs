@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use keyward_model::command::decode_batch;
 use keyward_model::{Command, Outcome, StateSum};
-use keyward_storage::{Content, Position, Store, StoreError, Writer};
+use keyward_storage::{Content, DigestedRow, Position, Store, StoreError, Writer};
 use openraft::EntryPayload;
 use openraft::storage::EntryResponder;
 use tokio::sync::{Notify, watch};
@@ -203,8 +203,9 @@ impl Applier {
         }
         let Some(last) = decoded_entries.last().map(|decoded| decoded.at) else { return Ok(()) };
         self.wait_for_log(last)?;
+        let rows: Vec<_> = decoded_entries.iter_mut().flat_map(|decoded| std::mem::take(&mut decoded.rows)).collect();
         let entries: Vec<keyward_storage::Entry<'_>> = decoded_entries.iter().map(DecodedEntry::entry).collect();
-        let outcomes = self.write(&entries)?;
+        let outcomes = self.write(&entries, &rows)?;
         let writer = self.writer.as_ref().ok_or(ApplyError::NoWriter)?;
         let done = outcomes.last().is_some_and(|outcomes| outcomes.iter().all(|outcome| *outcome == Outcome::Done));
         if done
@@ -232,6 +233,7 @@ impl Applier {
         if let Some(membership) = membership {
             state.membership = membership;
         }
+        let is_alone = state.membership.nodes().count() == 1;
         drop(state);
 
         let mut reported = Vec::new();
@@ -249,6 +251,9 @@ impl Applier {
             responder.send(());
         }
         self.log.release(last.index + 1);
+        if is_alone {
+            self.log.evict_released();
+        }
         if changes {
             // An idle leader writes blank entries, which are no reason to write to the database.
             self.checkpointer.mark_dirty();
@@ -296,11 +301,15 @@ impl Applier {
     }
 
     /// Applies `entries`, retrying for as long as the disk is full. They are committed, so they cannot be skipped.
-    fn write(&mut self, entries: &[keyward_storage::Entry<'_>]) -> Result<Vec<Vec<Outcome>>, ApplyError> {
+    fn write(
+        &mut self,
+        entries: &[keyward_storage::Entry<'_>],
+        rows: &[Arc<DigestedRow>],
+    ) -> Result<Vec<Vec<Outcome>>, ApplyError> {
         self.wait_for_observer()?;
         let mut waited = false;
         loop {
-            match self.writer.as_mut().ok_or(ApplyError::NoWriter)?.apply(entries) {
+            match self.writer.as_mut().ok_or(ApplyError::NoWriter)?.apply_proposed(entries, rows) {
                 Err(StoreError::DiskFull) if !waited => self.log.mark_full(),
                 Err(StoreError::DiskFull) => {}
                 outcomes => {
@@ -454,6 +463,7 @@ pub(crate) struct DecodedEntry {
     waiters: Vec<Waiter<SubmitResult>>,
     /// The expected state sum after this entry, if known.
     expected_sum: Option<StateSum>,
+    rows: Vec<Arc<DigestedRow>>,
 }
 
 enum Kind {
@@ -464,7 +474,7 @@ enum Kind {
 
 impl DecodedEntry {
     pub(crate) fn decode(at: LogId, payload: crate::types::Payload) -> Result<Self, ApplyError> {
-        let mut expected_sum = None;
+        let (mut expected_sum, mut rows) = (None, Vec::new());
         let (kind, commands, waiters) = match payload {
             EntryPayload::Blank => (Kind::Blank, Vec::new(), Vec::new()),
             EntryPayload::Membership(membership) => {
@@ -473,6 +483,7 @@ impl DecodedEntry {
             EntryPayload::Normal(batch) => match batch.handle().take() {
                 Some(passengers) => {
                     expected_sum = passengers.expected_sum;
+                    rows = passengers.rows;
                     (Kind::Commands, passengers.commands, passengers.waiters)
                 }
                 None => {
@@ -481,7 +492,7 @@ impl DecodedEntry {
                 }
             },
         };
-        Ok(Self { at, kind, commands, waiters, expected_sum })
+        Ok(Self { at, kind, commands, waiters, expected_sum, rows })
     }
 
     /// Returns the entry's index.

@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use keyward_model::{Command, StateSum};
+use keyward_storage::DigestedRow;
 
 use crate::completion::{Waiter, complete_all};
 use crate::submit::{Coalescer, SubmitError, SubmitResult};
@@ -27,6 +28,8 @@ pub(crate) struct PendingCommands {
     pub(crate) waiters: Vec<Waiter<SubmitResult>>,
     /// The state sum that the submitter expects after the last command.
     pub(crate) expected_sum: Option<StateSum>,
+    /// The submitters' copies of the rows that the commands put.
+    pub(crate) rows: Vec<Arc<DigestedRow>>,
 }
 
 impl BatchHandle {

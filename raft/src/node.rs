@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use keyward_model::command::decode_batch;
 use keyward_model::{Command, CommandError, Outcome, StateSum};
-use keyward_storage::{Position, Store};
+use keyward_storage::{DigestedRow, Position, Store};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::{EntryPayload, Raft};
 use tokio::runtime::Handle;
@@ -237,6 +237,7 @@ impl Node {
     /// The caller must then call [`Node::release_queued`], once it has no more commands to add.
     ///
     /// `expected_sum` is the state sum after the command. A mismatch stops this node before the others follow it.
+    /// `rows` are copies of the rows that it puts, for [`keyward_storage::Writer::apply_proposed`].
     /// An urgent command is also accepted on a full disk, while the files of the log have room.
     ///
     /// # Errors
@@ -246,9 +247,10 @@ impl Node {
         completions: &CompletionQueue,
         command: Command,
         expected_sum: StateSum,
+        rows: Vec<Arc<DigestedRow>>,
         is_urgent: bool,
     ) -> Result<Submission, SubmitError> {
-        self.coalescer.enqueue_with(command, Some(expected_sum), Some(completions), is_urgent)
+        self.coalescer.enqueue_with(command, Some(expected_sum), rows, Some(completions), is_urgent)
     }
 
     /// Lets the commands of [`Node::enqueue_for`] be proposed.

@@ -16,6 +16,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use keyward_model::command::encode_batch;
 use keyward_model::{Command, Outcome, StateSum};
+use keyward_storage::DigestedRow;
 use openraft::errors::ClientWriteError;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::timeout;
@@ -127,6 +128,7 @@ struct QueuedCommand {
     bytes: usize,
     /// The state sum that the submitter expects after this command.
     expected_sum: Option<StateSum>,
+    rows: Vec<Arc<DigestedRow>>,
     waiter: Waiter<SubmitResult>,
 }
 
@@ -159,7 +161,7 @@ impl Coalescer {
         expected_sum: Option<StateSum>,
         completions: Option<&CompletionQueue>,
     ) -> Result<Submission, SubmitError> {
-        self.enqueue_with(command, expected_sum, completions, false)
+        self.enqueue_with(command, expected_sum, Vec::new(), completions, false)
     }
 
     /// Like [`Coalescer::enqueue`]. An urgent command is also accepted on a full disk, while the log has room.
@@ -167,6 +169,7 @@ impl Coalescer {
         &self,
         command: Command,
         expected_sum: Option<StateSum>,
+        rows: Vec<Arc<DigestedRow>>,
         completions: Option<&CompletionQueue>,
         is_urgent: bool,
     ) -> Result<Submission, SubmitError> {
@@ -191,7 +194,7 @@ impl Coalescer {
         let (is_first, was_held) = (queue.waiting.is_empty(), queue.is_held);
         queue.is_held = completions.is_some() && (is_first || was_held);
         queue.bytes += bytes;
-        queue.waiting.push_back(QueuedCommand { command, bytes, expected_sum, waiter });
+        queue.waiting.push_back(QueuedCommand { command, bytes, expected_sum, rows, waiter });
         // A full pipeline picks up the next batch by itself, and the first queued command has already woken the
         // proposer.
         let wake = queue.is_open() && (is_first || was_held);
@@ -309,7 +312,7 @@ impl Coalescer {
         queue.in_log += 1;
         let batch_len = queue.waiting.len().min(BATCH_COMMANDS_MAX);
         let (mut commands, mut waiters, mut bytes) = (Vec::with_capacity(batch_len), Vec::with_capacity(batch_len), 0);
-        let mut expected_sum = None;
+        let (mut expected_sum, mut rows) = (None, Vec::with_capacity(batch_len));
         while commands.len() < BATCH_COMMANDS_MAX
             && queue.waiting.front().is_some_and(|next| bytes == 0 || bytes + next.bytes <= self.batch_bytes_max)
             && let Some(next) = queue.waiting.pop_front()
@@ -318,9 +321,10 @@ impl Coalescer {
             commands.push(next.command);
             waiters.push(next.waiter);
             expected_sum = next.expected_sum;
+            rows.extend(next.rows);
         }
         queue.bytes -= bytes;
-        Some(PendingCommands { commands, waiters, expected_sum })
+        Some(PendingCommands { commands, waiters, expected_sum, rows })
     }
 
     /// Signals that a batch is durable or was rejected, so the next one may be proposed.

@@ -5,11 +5,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use keyward_model::{Row, Table, Timestamp};
+use keyward_model::{Table, Timestamp};
 use rusqlite::{Connection, params};
 
 use crate::checkpoint::{self, Checkpoint, Kind};
-use crate::memtable::{AppliedState, Blob, FrozenLayer, Layer, Memtable, Payload};
+use crate::memtable::{AppliedState, FrozenLayer, Layer, Memtable, Payload};
 use crate::reader::Meta;
 use crate::scrub::{PAGE_BYTES, Scrub};
 use crate::sql::{PerTable, per_table};
@@ -202,16 +202,13 @@ impl Database {
 
     /// Writes one layer and returns the schema version that the database then requires.
     fn write(&self, FrozenLayer { layer, state }: &FrozenLayer) -> Result<i64, StoreError> {
-        let (last_version, mut version) = (self.state.meta.last_version, self.version);
-        layer.each(
-            |table, key, row| {
-                if row.is_some() {
-                    version = version.max(migrate::required_version(table));
-                }
-                self.write_row(table, key, row)
-            },
-            |id, blob| if blob.is_none() && id > last_version { Ok(()) } else { self.write_version(id, blob) },
-        )?;
+        let mut version = self.version;
+        for table in Table::ALL {
+            if layer.changes(table) && self.write_rows(layer, table)? {
+                version = version.max(migrate::required_version(table));
+            }
+        }
+        self.write_versions(layer)?;
         if version > self.version {
             migrate::set_version(&self.connection, version)?;
         }
@@ -225,24 +222,37 @@ impl Database {
         Ok(version)
     }
 
-    fn write_row(&self, table: Table, key: &[u8], row: Option<&Row>) -> Result<(), StoreError> {
-        let failed = |e: rusqlite::Error| StoreError::at(table.name(), key, &e);
-        let Some(row) = row else { return self.execute(REMOVE.of(table), [key]).map(drop).map_err(failed) };
-        let (rev, head) = (row.rev.cast_signed(), row.head.map(u64::cast_signed));
-        let touched = self.execute(PUT.of(table), params![key, rev, row.group, row.due, head, row.body]);
-        one_row(touched.map_err(failed)?, table.name(), key)
+    /// Writes the layer's changes of one table, and returns whether any of them is a put.
+    fn write_rows(&self, layer: &Layer, table: Table) -> Result<bool, StoreError> {
+        let prepare = |sql| self.connection.prepare_cached(sql).map_err(|e| StoreError::at(table.name(), &[], &e));
+        let (mut put, mut remove, mut has_put) = (prepare(PUT.of(table))?, prepare(REMOVE.of(table))?, false);
+        layer.each_row(table, |key, row| {
+            let failed = |e: rusqlite::Error| StoreError::at(table.name(), key, &e);
+            let Some(row) = row else { return remove.execute([key]).map(drop).map_err(failed) };
+            has_put = true;
+            let (rev, head) = (row.rev.cast_signed(), row.head.map(u64::cast_signed));
+            let touched = put.execute(params![key, rev, row.group, row.due, head, row.body]);
+            one_row(touched.map_err(failed)?, table.name(), key)
+        })?;
+        Ok(has_put)
     }
 
-    fn write_version(&self, id: u64, blob: Option<&Blob>) -> Result<(), StoreError> {
-        let failed = |e: rusqlite::Error| StoreError::at("versions", &id.to_be_bytes(), &e);
-        let Some(blob) = blob else { return self.execute(ERASE, [id.cast_signed()]).map(drop).map_err(failed) };
-        let touched = match &blob.payload {
-            Payload::InMemory(payload) => {
-                self.execute(PUT_VERSION, params![id.cast_signed(), blob.wrapped, &payload[..]])
-            }
-            Payload::InDatabase(_) => self.execute(REWRAP, params![id.cast_signed(), blob.wrapped]),
-        };
-        one_row(touched.map_err(failed)?, "versions", &id.to_be_bytes())
+    fn write_versions(&self, layer: &Layer) -> Result<(), StoreError> {
+        let prepare = |sql| self.connection.prepare_cached(sql).map_err(|e| StoreError::at("versions", &[], &e));
+        let (mut put, mut erase) = (prepare(PUT_VERSION)?, prepare(ERASE)?);
+        layer.each_version(|id, blob| {
+            let failed = |e: rusqlite::Error| StoreError::at("versions", &id.to_be_bytes(), &e);
+            let blob = match blob {
+                Some(blob) => blob,
+                None if id > self.state.meta.last_version => return Ok(()),
+                None => return erase.execute([id.cast_signed()]).map(drop).map_err(failed),
+            };
+            let touched = match &blob.payload {
+                Payload::InMemory(payload) => put.execute(params![id.cast_signed(), blob.wrapped, &payload[..]]),
+                Payload::InDatabase(_) => self.execute(REWRAP, params![id.cast_signed(), blob.wrapped]),
+            };
+            one_row(touched.map_err(failed)?, "versions", &id.to_be_bytes())
+        })
     }
 
     fn write_meta(&self, meta: &Meta, newest: Timestamp) -> Result<(), StoreError> {

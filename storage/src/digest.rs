@@ -1,5 +1,7 @@
 //! The digest that a row contributes to the state sum.
 
+use std::sync::{Arc, OnceLock};
+
 use keyward_model::{Row, Table};
 use sha2::{Digest, Sha256};
 
@@ -9,6 +11,31 @@ use sha2::{Digest, Sha256};
 /// then key, group and body. It is part of the replicated protocol: all nodes and the signed sum depend on it.
 pub fn row_digest(table: Table, row: &Row) -> [u8; 32] {
     RowRef { rev: row.rev, group: &row.group, due: row.due, head: row.head, body: &row.body }.digest(table, &row.key)
+}
+
+/// A row whose digest is computed at most once. Drafts and the memtable share it.
+#[derive(Debug)]
+pub struct DigestedRow {
+    pub(crate) table: Table,
+    pub(crate) row: Row,
+    digest: OnceLock<[u8; 32]>,
+}
+
+impl DigestedRow {
+    /// Wraps a row as it is stored in `table`.
+    pub fn new(table: Table, row: Row) -> Arc<Self> {
+        Arc::new(Self { table, row, digest: OnceLock::new() })
+    }
+
+    /// Returns the row.
+    pub fn row(&self) -> &Row {
+        &self.row
+    }
+
+    /// Returns its [`row_digest`].
+    pub fn digest(&self) -> [u8; 32] {
+        *self.digest.get_or_init(|| row_digest(self.table, &self.row))
+    }
 }
 
 /// The columns of a row, borrowed from a database page.

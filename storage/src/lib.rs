@@ -28,6 +28,8 @@ mod migrate;
 
 mod sql;
 
+mod row_map;
+
 mod memtable;
 
 mod scrub;
@@ -58,7 +60,7 @@ pub mod load;
 mod query_plans;
 
 pub use checkpoint::{Checkpoint, Kind};
-pub use digest::row_digest;
+pub use digest::{DigestedRow, row_digest};
 pub use entry::{Content, Entry, Position};
 pub use error::StoreError;
 pub use reader::{Meta, Reader, SecretsStamp, Verification};

@@ -7,17 +7,20 @@
 //! Readers see a consistent state: each value is tagged with the batch that wrote it, and a [`View`] ignores later
 //! batches. Values that no view can see are dropped at the next write to their key.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::ops::Bound;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, Weak};
 
 use arc_swap::ArcSwap;
+use foldhash::fast::RandomState;
 use keyward_model::{Row, Table, Timestamp, VersionBlob};
 use rusqlite::Connection;
+use smallvec::SmallVec;
 
 use crate::reader::Meta;
-use crate::{Position, StoreError, lookup};
+use crate::row_map::RowMap;
+use crate::{DigestedRow, Position, StoreError, lookup};
 
 /// Approximate memory overhead per value.
 const OVERHEAD_BYTES: usize = 250;
@@ -30,13 +33,6 @@ const ROW_PAGES: usize = 2;
 
 /// Number of tracked views at which dropped ones are pruned.
 const TRACKED_VIEWS_MAX: usize = 1024;
-
-/// A row with its digest.
-#[derive(Debug)]
-pub(crate) struct DigestedRow {
-    pub(crate) row: Row,
-    pub(crate) digest: [u8; 32],
-}
 
 /// A version blob.
 #[derive(Debug)]
@@ -84,14 +80,14 @@ pub(crate) type Latest<T> = Option<Arc<T>>;
 
 /// The changes of one command.
 #[derive(Debug, Default)]
-pub(crate) struct CommandChanges {
-    pub(crate) rows: Vec<(Table, Vec<u8>, Latest<DigestedRow>)>,
-    pub(crate) versions: Vec<(u64, Latest<Blob>)>,
+pub(crate) struct CommandChanges<'a> {
+    pub(crate) rows: HashMap<(Table, &'a [u8]), Latest<DigestedRow>, RandomState>,
+    pub(crate) versions: HashMap<u64, Latest<Blob>, RandomState>,
 }
 
 /// The values of one row or blob, each with the batch that wrote it, oldest first.
 #[derive(Debug)]
-struct Values<T>(Vec<(u64, Latest<T>)>);
+struct Values<T>(SmallVec<[(u64, Latest<T>); 2]>);
 
 impl<T> Values<T> {
     fn at(&self, batch: u64) -> Option<&Latest<T>> {
@@ -102,17 +98,20 @@ impl<T> Values<T> {
     /// with `size`.
     fn put(&mut self, batch: u64, oldest: u64, value: Latest<T>, size: impl Fn(&T) -> usize) -> isize {
         let size = |value: &Latest<T>| (OVERHEAD_BYTES + value.as_deref().map_or(0, &size)).cast_signed();
-        let added = size(&value);
-        self.0.push((batch, value));
-        // The batch in progress is not visible yet.
         let seen = self.0.iter().rposition(|(of, _)| *of <= oldest).unwrap_or(0);
-        added - self.0.drain(..seen).map(|(_, dropped)| size(&dropped)).sum::<isize>()
+        let grown = size(&value) - self.0.drain(..seen).map(|(_, dropped)| size(&dropped)).sum::<isize>();
+        self.0.push((batch, value));
+        grown
+    }
+
+    fn last(&self) -> Option<&T> {
+        self.0.last().and_then(|(_, value)| value.as_deref())
     }
 }
 
 impl<T> Default for Values<T> {
     fn default() -> Self {
-        Self(Vec::with_capacity(1))
+        Self(SmallVec::new())
     }
 }
 
@@ -122,7 +121,7 @@ pub(crate) struct Layer(RwLock<Changes>);
 
 #[derive(Debug, Default)]
 struct Changes {
-    rows: [BTreeMap<Vec<u8>, Values<DigestedRow>>; Table::ALL.len()],
+    rows: [RowMap<Values<DigestedRow>>; Table::ALL.len()],
     /// Table, group and key of each row that has, or had, a group.
     groups: BTreeSet<(Table, Vec<u8>, Vec<u8>)>,
     versions: BTreeMap<u64, Values<Blob>>,
@@ -132,23 +131,23 @@ struct Changes {
 }
 
 impl Changes {
-    fn rows(&self, table: Table) -> &BTreeMap<Vec<u8>, Values<DigestedRow>> {
+    fn rows(&self, table: Table) -> &RowMap<Values<DigestedRow>> {
         &self.rows[table as usize - 1]
     }
 
-    fn put(&mut self, batch: u64, oldest: u64, command_changes: CommandChanges) {
-        for (table, key, entry) in command_changes.rows {
+    fn put(&mut self, batch: u64, oldest: u64, command_changes: &mut CommandChanges<'_>) {
+        for ((table, key), entry) in command_changes.rows.drain() {
             if let Some(DigestedRow { row, .. }) = entry.as_deref()
                 && !row.group.is_empty()
             {
-                self.groups.insert((table, row.group.clone(), key.clone()));
+                self.groups.insert((table, row.group.clone(), key.to_vec()));
             }
-            let values = self.rows[table as usize - 1].entry(key).or_default();
+            let values = self.rows[table as usize - 1].get_or_insert(key);
             self.changed += usize::from(values.0.is_empty());
             let size = |DigestedRow { row, .. }: &DigestedRow| 2 * row.key.len() + row.group.len() + row.body.len();
             self.bytes = self.bytes.saturating_add_signed(values.put(batch, oldest, entry, size));
         }
-        for (id, blob) in command_changes.versions {
+        for (id, blob) in command_changes.versions.drain() {
             let grown = self.versions.entry(id).or_default().put(batch, oldest, blob, Blob::bytes);
             self.bytes = self.bytes.saturating_add_signed(grown);
         }
@@ -162,28 +161,33 @@ impl Layer {
 
     /// Whether the layer may change a secret of any tenant, or a blob.
     fn changes_secrets(&self) -> bool {
-        let changes = self.read();
-        let has_rows = |table| !changes.rows(table).is_empty();
-        has_rows(Table::Secrets) || has_rows(Table::TenantRows) || !changes.versions.is_empty()
+        self.changes(Table::Secrets) || self.changes(Table::TenantRows) || !self.read().versions.is_empty()
     }
 
-    /// Visits the latest value of each row, by table and key, and then of each blob, by id.
-    pub(crate) fn each<E>(
+    /// Whether the layer changes a row of `table`.
+    pub(crate) fn changes(&self, table: Table) -> bool {
+        !self.read().rows(table).is_empty()
+    }
+
+    /// Visits the latest value of each row of `table`, by key.
+    pub(crate) fn each_row(
         &self,
-        mut row: impl FnMut(Table, &[u8], Option<&Row>) -> Result<(), E>,
-        mut version: impl FnMut(u64, Option<&Blob>) -> Result<(), E>,
-    ) -> Result<(), E> {
+        table: Table,
+        mut visit: impl FnMut(&[u8], Option<&Row>) -> Result<(), StoreError>,
+    ) -> Result<(), StoreError> {
         let changes = self.read();
-        for table in Table::ALL {
-            for (key, values) in changes.rows(table) {
-                let last = values.0.last().and_then(|(_, entry)| entry.as_deref());
-                row(table, key, last.map(|entry| &entry.row))?;
-            }
-        }
-        for (id, values) in &changes.versions {
-            version(*id, values.0.last().and_then(|(_, blob)| blob.as_deref()))?;
+        for (key, values) in changes.rows(table).range((Bound::Unbounded, Bound::Unbounded)) {
+            visit(key, values.last().map(DigestedRow::row))?;
         }
         Ok(())
+    }
+
+    /// Visits the latest value of each blob, by id.
+    pub(crate) fn each_version(
+        &self,
+        mut visit: impl FnMut(u64, Option<&Blob>) -> Result<(), StoreError>,
+    ) -> Result<(), StoreError> {
+        self.read().versions.iter().try_for_each(|(id, values)| visit(*id, values.last()))
     }
 }
 
@@ -279,8 +283,8 @@ impl View {
         let mut found = BTreeMap::new();
         for layer in self.layers().rev() {
             let changes = layer.read();
-            let matching = changes.rows(table).range::<[u8], _>(range).take_while(|(key, _)| key.starts_with(prefix));
-            found.extend(matching.filter_map(|(key, values)| Some((key.clone(), values.at(self.batch)?.clone()))));
+            let matching = changes.rows(table).range(range).take_while(|(key, _)| key.starts_with(prefix));
+            found.extend(matching.filter_map(|(key, values)| Some((key.to_vec(), values.at(self.batch)?.clone()))));
         }
         found
     }
@@ -347,6 +351,11 @@ impl Memtable {
     /// Returns the latest view.
     pub(crate) fn view(&self) -> Arc<View> {
         self.view.load_full()
+    }
+
+    /// Looks a row up in the latest view.
+    pub(crate) fn latest_row(&self, table: Table, key: &[u8]) -> Option<Latest<DigestedRow>> {
+        self.view.load().row(table, key)
     }
 
     /// Begins a batch.
@@ -434,8 +443,8 @@ impl Memtable {
 }
 
 impl Batch<'_> {
-    /// Adds the changes of one command. Until it is published, only later commands of this batch see them.
-    pub(crate) fn put(&self, command_changes: CommandChanges) {
+    /// Takes the changes of one command. Until it is published, only later commands of this batch see them.
+    pub(crate) fn put(&self, command_changes: &mut CommandChanges<'_>) {
         self.memtable.incomplete.store(true, Ordering::Relaxed);
         let mut changes = self.next.active.0.write().unwrap_or_else(PoisonError::into_inner);
         let oldest = self.views.front().map_or(0, |(batch, _)| *batch);
@@ -462,16 +471,20 @@ mod tests {
         Memtable::new(AppliedState { meta, newest: Timestamp(0), membership: None })
     }
 
-    fn row(rev: u64) -> CommandChanges {
+    fn change(table: Table, entry: Latest<DigestedRow>) -> CommandChanges<'static> {
+        const KEY: &[u8] = &[1];
+        CommandChanges { rows: HashMap::from_iter([((table, KEY), entry)]), ..CommandChanges::default() }
+    }
+
+    fn row(rev: u64) -> CommandChanges<'static> {
         let row = Row { key: vec![1], rev, group: Vec::new(), due: None, head: None, body: vec![0; 1000] };
-        let entry = Arc::new(DigestedRow { row, digest: [0; 32] });
-        CommandChanges { rows: vec![(Table::Secrets, vec![1], Some(entry))], versions: Vec::new() }
+        change(Table::Secrets, Some(DigestedRow::new(Table::Secrets, row)))
     }
 
     /// Puts the row as log entry `rev`.
     fn put(memtable: &Memtable, rev: u64) {
         let mut turn = memtable.begin().unwrap();
-        turn.put(row(rev));
+        turn.put(&mut row(rev));
         turn.next.state.meta.applied = Some(Position { term: 1, leader: 1, index: rev });
         turn.publish();
     }
@@ -483,8 +496,8 @@ mod tests {
     #[test]
     fn secrets_index_grows_only_when_secrets_or_blobs_are_evicted() {
         let memtable = memtable();
-        let removal = |table| CommandChanges { rows: vec![(table, vec![1], None)], versions: Vec::new() };
-        let erasure = CommandChanges { rows: Vec::new(), versions: vec![(1, None)] };
+        let removal = |table| change(table, None);
+        let erasure = CommandChanges { versions: HashMap::from_iter([(1, None)]), ..CommandChanges::default() };
         let steps = [
             (removal(Table::Secrets), 1),
             (removal(Table::Tokens), 1),
@@ -492,10 +505,10 @@ mod tests {
             (erasure, 4),
             (removal(Table::Tokens), 4),
         ];
-        for (index, (changes, expected)) in (1..).zip(steps) {
+        for (index, (mut changes, expected)) in (1..).zip(steps) {
             let before = memtable.view().secrets_index();
             let mut turn = memtable.begin().unwrap();
-            turn.put(changes);
+            turn.put(&mut changes);
             turn.next.state.meta.applied = Some(Position { term: 1, leader: 1, index });
             turn.publish();
             memtable.begin_flush().unwrap();
@@ -532,7 +545,7 @@ mod tests {
         put(&memtable, 1);
         let flushing = memtable.begin_flush().unwrap();
         let turn = memtable.begin().unwrap();
-        turn.put(row(2));
+        turn.put(&mut row(2));
         drop(turn);
         assert!(flushing.is_some() && memtable.finish_flush().is_err() && memtable.begin_flush().is_err());
         assert_eq!(rev(&memtable.view()), Some(1));

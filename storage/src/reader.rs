@@ -11,9 +11,9 @@ use rusqlite::Connection;
 
 use crate::connect::{self, Role};
 use crate::indexes::ExpectedIndexes;
-use crate::memtable::{DigestedRow, Latest, View};
+use crate::memtable::{Latest, View};
 use crate::store::Generation;
-use crate::{Position, Scope, Store, StoreError, lookup};
+use crate::{DigestedRow, Position, Scope, Store, StoreError, lookup};
 
 /// A reader, one per thread. Each call sees everything applied before it, even after a snapshot was installed. All
 /// reads between [`Reader::pin`] and [`Reader::unpin`] see the same state.
@@ -158,13 +158,11 @@ impl Reader {
         Ok(row.map(|row| self.scope.row(table, row)))
     }
 
-    /// Returns the latest row under `key` if the memtable has it, ignoring any pin and the database. `Some(None)` means
-    /// that it was removed.
-    pub fn latest(&self, table: Table, key: &[u8]) -> Option<Option<Row>> {
-        let generation = Arc::clone(&self.source.inner.borrow().generation);
-        let (stored, key) = self.scope.locate(table, key);
-        let latest = generation.memtable().view().row(stored, &key).filter(|_| generation.is_current())?;
-        Some(latest.map(|entry| self.scope.row(table, entry.row.clone())))
+    /// Returns the latest row that is stored under `key` if the memtable has it, ignoring the tenant, any pin and the
+    /// database. `Some(None)` means that it was removed.
+    pub fn latest_stored(&self, table: Table, key: &[u8]) -> Option<Option<Arc<DigestedRow>>> {
+        let inner = self.source.inner.borrow();
+        inner.generation.memtable().latest_row(table, key).filter(|_| inner.generation.is_current())
     }
 
     /// Returns the secret's row under `key` and the version blob that its `head` refers to, in one lookup. The blob is
@@ -462,7 +460,7 @@ impl Reader {
                 rows += 1;
             };
             let latest = Table::ALL.map(|table| view.rows(table, &[], ALL));
-            latest.iter().flat_map(BTreeMap::values).flatten().for_each(|entry| add(entry.digest));
+            latest.iter().flat_map(BTreeMap::values).flatten().for_each(|entry| add(entry.digest()));
             let mut indexes = ExpectedIndexes::default();
             lookup::each_row_ref(connection, &Table::ALL, |table, key, parts| {
                 indexes.add(table, key, parts);

@@ -149,7 +149,9 @@ fn unallocated_range(page: &[u8]) -> Option<Range<usize>> {
 
 /// Whether an unallocated region holds anything but stale cell pointers, which are smaller than the page size.
 fn has_residue(unallocated: &[u8]) -> bool {
-    unallocated.chunks_exact(2).any(|pair| usize::from(pair[0]) >= PAGE_BYTES >> 8)
+    // Without an early exit, the loop is vectorised.
+    let bits = unallocated.as_chunks::<2>().0.iter().fold(0_u16, |bits, pair| bits | u16::from_ne_bytes(*pair));
+    usize::from(u16::from_be(bits)) >= PAGE_BYTES
 }
 
 fn page_count(connection: &Connection) -> Result<u32, StoreError> {

@@ -1,12 +1,14 @@
 //! Applies log entries to the state.
 
+use std::sync::Arc;
+
 use keyward_model::{Outcome, StateSum};
 use rusqlite::Connection;
 
 use crate::memtable::Batch;
-use crate::plan::{self, PriorState};
+use crate::plan::Planner;
 use crate::store::WriterLock;
-use crate::{Content, Entry, Position, StoreError, lookup};
+use crate::{Content, DigestedRow, Entry, Position, StoreError};
 
 /// Size of unflushed changes above which the writer flushes them itself.
 const WAITING_BYTES_MAX: usize = 64 << 20;
@@ -39,6 +41,19 @@ impl Writer {
     /// can be retried. [`StoreError::OutOfOrder`] if an entry does not follow the previous one, or an error of SQLite:
     /// nothing changed either, but the writer is unusable.
     pub fn apply(&mut self, entries: &[Entry<'_>]) -> Result<Vec<Vec<Outcome>>, StoreError> {
+        self.apply_proposed(entries, &[])
+    }
+
+    /// Like [`Writer::apply`], with the proposer's copies of the rows that the commands put, in order. They spare a
+    /// copy and a digest, and cannot change the result: one that differs from the command's row is not used.
+    ///
+    /// # Errors
+    /// As [`Writer::apply`].
+    pub fn apply_proposed(
+        &mut self,
+        entries: &[Entry<'_>],
+        proposed: &[Arc<DigestedRow>],
+    ) -> Result<Vec<Vec<Outcome>>, StoreError> {
         if self.broken {
             return Err(StoreError::Broken);
         }
@@ -52,19 +67,13 @@ impl Writer {
         self.broken = true;
         check_order(self.applied(), entries)?;
         let mut batch = self.writer_lock.generation.memtable().begin()?;
-        // One read transaction for all lookups. Rows that a concurrent flush writes are still in the view, so they are
-        // never read from the database.
-        self.run(lookup::BEGIN)?;
+        let mut planner = Planner::new(&self.connection, proposed);
         let outcomes =
-            entries.iter().map(|entry| apply_entry(&mut batch, &self.connection, entry)).collect::<Result<_, _>>()?;
-        self.run(lookup::COMMIT)?;
+            entries.iter().map(|entry| apply_entry(&mut batch, &mut planner, entry)).collect::<Result<_, _>>()?;
+        planner.finish()?;
         batch.publish();
         self.broken = false;
         Ok(outcomes)
-    }
-
-    fn run(&self, statement: &str) -> Result<(), StoreError> {
-        lookup::transaction(&self.connection, statement)
     }
 
     /// The last applied entry.
@@ -83,7 +92,11 @@ impl Writer {
     }
 }
 
-fn apply_entry(batch: &mut Batch<'_>, connection: &Connection, entry: &Entry<'_>) -> Result<Vec<Outcome>, StoreError> {
+fn apply_entry<'a>(
+    batch: &mut Batch<'_>,
+    planner: &mut Planner<'a>,
+    entry: &Entry<'a>,
+) -> Result<Vec<Outcome>, StoreError> {
     let mut outcomes = Vec::new();
     match entry.content {
         Content::Blank => {}
@@ -93,13 +106,11 @@ fn apply_entry(batch: &mut Batch<'_>, connection: &Connection, entry: &Entry<'_>
         Content::Commands(commands) => {
             outcomes.reserve_exact(commands.len());
             for command in commands {
-                let meta = batch.next.state.meta;
-                let prior = PriorState { view: &batch.next, connection };
-                let Some(planned) = plan::prepare(&prior, meta.sum, meta.last_version, command)? else {
+                let Some(planned) = planner.prepare(&batch.next, command)? else {
                     outcomes.push(Outcome::Stale);
                     continue;
                 };
-                batch.put(planned.changes);
+                batch.put(&mut planner.changes);
                 let state = &mut batch.next.state;
                 state.meta.sum = planned.sum;
                 state.meta.last_version = planned.last_version;

@@ -332,6 +332,12 @@ impl Log {
         memory.trim(&self.0.shared.options);
     }
 
+    /// Evicts all applied entries, which only other members would read. The next entries then reuse memory that is
+    /// still in the processor's cache.
+    pub(crate) fn evict_released(&self) {
+        self.0.shared.memory().trim(&Options { tail_bytes: 0, ..self.0.shared.options });
+    }
+
     /// Reads the existing entries in `range`, in order and without gaps. Stops at `bytes_max` of payload, but returns
     /// at least one entry if there is one.
     ///

@@ -381,8 +381,9 @@ async fn state_sum_mismatch_stops_the_node() {
     let node = start(&fs, dir.path(), &observer).unwrap();
     let (completions, dispatcher) = CompletionQueue::new();
     drop(dispatcher); // outcomes are then delivered directly
-    let submit =
-        |sum| node.enqueue_for(&completions, command(10), sum, false).inspect(|_| node.release_queued()).unwrap();
+    let submit = |sum| {
+        node.enqueue_for(&completions, command(10), sum, Vec::new(), false).inspect(|_| node.release_queued()).unwrap()
+    };
     assert_eq!(submit(StateSum::default()).await, Ok(Outcome::Done));
     let other = StateSum::default().plus([1; 32]);
     assert_eq!(submit(other).await, Err(SubmitError::Unknown));

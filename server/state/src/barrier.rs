@@ -10,7 +10,7 @@ use std::cell::OnceCell;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use keyward_model::{Change, Clock, Command, Entropy, Id, Outcome, StateSum, Table, Timestamp, VersionBlob};
+use keyward_model::{Change, Clock, Command, Entropy, Id, Outcome, StateSum, Table, Timestamp};
 use keyward_planted::{Bug, is_active};
 use keyward_raft::{Node, SubmitError};
 use keyward_storage::{Reader, Store};
@@ -20,7 +20,7 @@ use crate::draft::{Draft, Opened, open};
 use crate::error::{StateError, integrity, storage, submit};
 use crate::generations::Generations;
 use crate::keys::{KeySlot, Keys, TenantKeySlot};
-use crate::pipeline::{CommandCompletion, InFlight, Pipeline, was_applied};
+use crate::pipeline::{AddedBlobs, CommandCompletion, InFlight, Pipeline, was_applied};
 use crate::seal::root::{ROTATION, RootRotation};
 use crate::seal::{self, OpenedKeys};
 use crate::tenant::directory::Record;
@@ -279,6 +279,7 @@ impl Barrier {
             pipeline: &pipeline,
             touched: Vec::new(),
             changes: Vec::new(),
+            new_rows: Vec::new(),
             bytes: 0,
             bytes_max: self.shared.node.command_bytes_max(),
             growth: 0,
@@ -295,7 +296,7 @@ impl Barrier {
         if !self.tenant.is_default() {
             decided = decided.and_then(|decided| Ok(counts::settle(&mut draft, 0).map(|()| decided)?));
         }
-        let Draft { touched, changes, sum, next_blob, is_urgent, .. } = draft;
+        let Draft { touched, changes, new_rows, sum, next_blob, is_urgent, .. } = draft;
         let decided = match decided {
             Ok(decided) if !changes.is_empty() => decided,
             nothing => return Ok(Proposal::NoChange(nothing, pipeline.newest_in_flight())),
@@ -304,10 +305,10 @@ impl Barrier {
             Change::AddVersion { id, blob } => Some((*id, blob.clone())),
             _ => None,
         });
-        let added: Vec<(u64, VersionBlob)> = added.collect();
+        let added: AddedBlobs = added.collect();
         let command = Command { request, at, before, signature: keyring.sign_sum(sum), changes, intent: intent() };
-        let ticket =
-            self.shared.node.enqueue_for(thread.arrivals(), command, sum, is_urgent).map_err(|error| submit(&error))?;
+        let ticket = self.shared.node.enqueue_for(thread.arrivals(), command, sum, new_rows, is_urgent);
+        let ticket = ticket.map_err(|error| submit(&error))?;
         let reservation = pipeline.enqueued(touched, added, sum, next_blob);
         drop(pipeline);
         thread.release_soon(self);

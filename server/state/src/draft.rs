@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use keyward_crypto::{Keyring, RootKey};
 use keyward_model::{Change, Clock, Entropy, Id, Row, SecretBytes, StateSum, Table, Timestamp, VersionBlob};
-use keyward_storage::{Reader, Scope, row_digest};
+use keyward_storage::{DigestedRow, Reader, Scope};
 
 use crate::error::{StateError, integrity, storage};
 use crate::generations::Generations;
@@ -51,9 +51,15 @@ pub struct Columns {
 /// A row that a draft read or changed, as it is stored.
 pub(crate) struct TouchedRow {
     pub(crate) table: Table,
-    pub(crate) key: Vec<u8>,
-    pub(crate) current: Option<Row>,
+    pub(crate) key: Arc<[u8]>,
+    pub(crate) current: Option<Arc<DigestedRow>>,
     pub(crate) changed: bool,
+}
+
+impl TouchedRow {
+    fn row(&self) -> Option<&Row> {
+        self.current.as_deref().map(DigestedRow::row)
+    }
 }
 
 /// A write transaction in progress: a view of the newest state, and the changes recorded so far. It sees the rows of
@@ -69,6 +75,8 @@ pub struct Draft<'a> {
     pub(crate) pipeline: &'a Pipeline,
     pub(crate) touched: Vec<TouchedRow>,
     pub(crate) changes: Vec<Change>,
+    /// The rows that the changes put, in order.
+    pub(crate) new_rows: Vec<Arc<DigestedRow>>,
     /// Approximate size of the changes.
     pub(crate) bytes: usize,
     /// Maximum size of one command.
@@ -227,7 +235,7 @@ impl Draft<'_> {
     /// The row cannot be read or decrypted.
     pub fn get(&mut self, table: Table, key: &[u8]) -> Result<Option<Opened>, StateError> {
         let at = self.load_row(table, key)?;
-        let Some(row) = self.touched.get(at).and_then(|touched| touched.current.as_ref()) else { return Ok(None) };
+        let Some(row) = self.touched.get(at).and_then(TouchedRow::row) else { return Ok(None) };
         let scope = self.scope();
         let row = if scope.is_plain(table) { Cow::Borrowed(row) } else { Cow::Owned(scope.row(table, row.clone())) };
         open(&self.keyring, table, &row).map(Some)
@@ -249,24 +257,25 @@ impl Draft<'_> {
         self.check_size(body.len())?;
         let (at, scope) = (self.load_changed_row(table, key)?, self.scope());
         let Some(touched) = self.touched.get_mut(at) else { return Err(StateError::internal("draft lost a row")) };
-        let rev = touched.current.as_ref().map_or(1, |row| row.rev + 1);
+        let rev = touched.row().map_or(1, |row| row.rev + 1);
         let Columns { group, due, head } = columns;
         let body = match table {
             Table::Config => body.to_vec(), // encrypted with its own key, and needed before there is a keyring
             _ => self.keyring.seal_row(table, key, rev, &group, due, head, body, self.entropy),
         };
         let group = if scope.is_plain(table) { group } else { scope.group(table, &group).into_owned() };
-        let row = Row { key: touched.key.clone(), rev, group, due, head, body };
+        let row = Row { key: touched.key.to_vec(), rev, group, due, head, body };
         if !scope.is_default() {
-            self.growth +=
-                size::of_row(table, &row) - touched.current.as_ref().map_or(0, |old| size::of_row(table, old));
+            self.growth += size::of_row(table, &row) - touched.row().map_or(0, |old| size::of_row(table, old));
         }
         let table = touched.table;
         if let Some(old) = &touched.current {
-            self.sum = self.sum.minus(row_digest(table, old));
+            self.sum = self.sum.minus(old.digest());
         }
-        self.sum = self.sum.plus(row_digest(table, &row));
-        touched.current = Some(row.clone());
+        let new = DigestedRow::new(table, row.clone());
+        self.sum = self.sum.plus(new.digest());
+        self.new_rows.push(Arc::clone(&new));
+        touched.current = Some(new);
         touched.changed = true;
         self.change(Change::Put { table, row });
         Ok(())
@@ -279,7 +288,7 @@ impl Draft<'_> {
     /// As [`Draft::put`].
     pub fn put_new(&mut self, table: Table, key: &[u8], columns: Columns, body: &[u8]) -> Result<(), StateError> {
         let (stored, stored_key) = self.scope().locate(table, key);
-        self.touched.push(TouchedRow { table: stored, key: stored_key.into_owned(), current: None, changed: false });
+        self.touched.push(TouchedRow { table: stored, key: Arc::from(&*stored_key), current: None, changed: false });
         self.put(table, key, columns, body)
     }
 
@@ -292,12 +301,12 @@ impl Draft<'_> {
         let Some(touched) = self.touched.get_mut(at) else { return Err(StateError::internal("draft lost a row")) };
         if let Some(old) = touched.current.take() {
             if !scope.is_default() {
-                self.growth -= size::of_row(table, &old);
+                self.growth -= size::of_row(table, old.row());
             }
             let table = touched.table;
-            self.sum = self.sum.minus(row_digest(table, &old));
+            self.sum = self.sum.minus(old.digest());
             touched.changed = true;
-            self.change(Change::Remove { table, key: old.key, rev: old.rev });
+            self.change(Change::Remove { table, key: old.row().key.clone(), rev: old.row().rev });
         }
         Ok(())
     }
@@ -366,7 +375,7 @@ impl Draft<'_> {
     /// Returns a row as it is stored.
     pub(crate) fn stored(&mut self, table: Table, key: &[u8]) -> Result<Option<&Row>, StateError> {
         let at = self.load_row(table, key)?;
-        Ok(self.touched.get(at).and_then(|touched| touched.current.as_ref()))
+        Ok(self.touched.get(at).and_then(TouchedRow::row))
     }
 
     /// Returns, in order, up to `limit` keys of `table` that start with `prefix` and sort after `after`. Includes the
@@ -393,9 +402,9 @@ impl Draft<'_> {
             self.reader().children(table, prefix, after, limit.saturating_add(pending.len())).map_err(storage)?;
         let mut keys: Vec<Vec<u8>> = rows.into_iter().map(|row| row.key).collect();
         for (key, exists) in pending {
-            let at = keys.iter().position(|k| k == key);
+            let at = keys.iter().position(|k| k[..] == key[..]);
             match (at, exists) {
-                (None, true) => keys.push(key.clone()),
+                (None, true) => keys.push(key.to_vec()),
                 (Some(at), false) => drop(keys.swap_remove(at)),
                 _ => {}
             }
@@ -424,10 +433,10 @@ impl Draft<'_> {
             .collect();
         let own = self.touched.iter().filter(|t| t.changed && t.table == table).map(|t| (&t.key, &t.current));
         for (key, row) in self.pipeline.overlay.of(table).chain(own) {
-            let belongs = row.as_ref().is_some_and(|row| row.group == group);
-            let at = keys.iter().position(|k| k == key);
+            let belongs = row.as_ref().is_some_and(|entry| entry.row().group == group);
+            let at = keys.iter().position(|k| k[..] == key[..]);
             match (at, belongs) {
-                (None, true) => keys.push(key.clone()),
+                (None, true) => keys.push(key.to_vec()),
                 (Some(at), false) => drop(keys.swap_remove(at)),
                 _ => {}
             }
@@ -450,15 +459,15 @@ impl Draft<'_> {
     fn load_row(&mut self, table: Table, key: &[u8]) -> Result<usize, StateError> {
         let (table, key) = self.scope().locate(table, key);
         let key = &*key;
-        if let Some(at) = self.touched.iter().position(|t| t.table == table && t.key == key) {
+        if let Some(at) = self.touched.iter().position(|t| t.table == table && *t.key == *key) {
             return Ok(at);
         }
         let latest = || self.thread.latest(table, key);
         let now = match self.pipeline.overlay.get(table, key).cloned().or_else(latest) {
             Some(row) => row,
-            None => self.reader().row(table, key).map_err(storage)?,
+            None => self.reader().row(table, key).map_err(storage)?.map(|row| DigestedRow::new(table, row)),
         };
-        self.touched.push(TouchedRow { table, key: key.to_vec(), current: now, changed: false });
+        self.touched.push(TouchedRow { table, key: key.into(), current: now, changed: false });
         Ok(self.touched.len() - 1)
     }
 }

@@ -3,8 +3,11 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use keyward_model::{Outcome, Row, StateSum, Table, Timestamp, VersionBlob};
+use foldhash::fast::RandomState;
+use keyward_model::{Outcome, StateSum, Table, Timestamp, VersionBlob};
 use keyward_raft::{Submission, SubmitError};
+use keyward_storage::DigestedRow;
+use smallvec::SmallVec;
 use tokio::sync::SetOnce;
 
 use crate::barrier::Barrier;
@@ -12,40 +15,49 @@ use crate::draft::TouchedRow;
 
 /// Rows changed by in-flight commands, which shadow the applied rows.
 #[derive(Default)]
-pub(crate) struct Overlay(HashMap<Table, HashMap<Vec<u8>, PendingRow>>);
+pub(crate) struct Overlay([PendingRows; Table::ALL.len()]);
+
+type PendingRows = HashMap<Arc<[u8]>, PendingRow, RandomState>;
+
+/// The blobs that a command adds, with their IDs.
+pub(crate) type AddedBlobs = SmallVec<[(u64, VersionBlob); 1]>;
 
 struct PendingRow {
     /// `None` if the row will be removed.
-    row: Option<Row>,
+    row: Option<Arc<DigestedRow>>,
     /// Number of in-flight commands that change the row.
     commands: usize,
 }
 
 impl Overlay {
+    fn rows(&self, table: Table) -> &PendingRows {
+        &self.0[table as usize - 1]
+    }
+
     /// Returns the pending row, if an in-flight command changes it.
-    pub(crate) fn get(&self, table: Table, key: &[u8]) -> Option<&Option<Row>> {
-        self.0.get(&table)?.get(key).map(|pending| &pending.row)
+    pub(crate) fn get(&self, table: Table, key: &[u8]) -> Option<&Option<Arc<DigestedRow>>> {
+        self.rows(table).get(key).map(|pending| &pending.row)
     }
 
     /// Returns all pending rows of a table, in no particular order.
-    pub(crate) fn of(&self, table: Table) -> impl Iterator<Item = (&Vec<u8>, &Option<Row>)> {
-        self.0.get(&table).into_iter().flatten().map(|(key, pending)| (key, &pending.row))
+    pub(crate) fn of(&self, table: Table) -> impl Iterator<Item = (&Arc<[u8]>, &Option<Arc<DigestedRow>>)> {
+        self.rows(table).iter().map(|(key, pending)| (key, &pending.row))
     }
 
     /// Returns the number of pending rows of a table.
     pub(crate) fn count(&self, table: Table) -> usize {
-        self.0.get(&table).map_or(0, HashMap::len)
+        self.rows(table).len()
     }
 
-    fn put(&mut self, table: Table, key: Vec<u8>, row: Option<Row>) {
-        let pending = self.0.entry(table).or_default().entry(key).or_insert(PendingRow { row: None, commands: 0 });
+    fn put(&mut self, table: Table, key: Arc<[u8]>, row: Option<Arc<DigestedRow>>) {
+        let pending = self.0[table as usize - 1].entry(key).or_insert(PendingRow { row: None, commands: 0 });
         pending.row = row;
         pending.commands += 1;
     }
 
     /// Records that one command that changes the row has completed.
     fn release(&mut self, table: Table, key: &[u8]) {
-        let Some(rows) = self.0.get_mut(&table) else { return };
+        let rows = &mut self.0[table as usize - 1];
         let Some(pending) = rows.get_mut(key) else { return };
         pending.commands -= 1;
         if pending.commands == 0 {
@@ -63,7 +75,7 @@ pub(crate) struct Pipeline {
     /// The Raft term in which this state was built; 0 for none.
     pub(crate) term: u64,
     /// Blobs added by in-flight commands: a patch may build on a value that is not applied yet.
-    pub(crate) blobs: HashMap<u64, VersionBlob>,
+    pub(crate) blobs: HashMap<u64, VersionBlob, RandomState>,
     /// Number of commands enqueued and not yet completed.
     pub(crate) in_flight: usize,
     /// The completion of the most recently enqueued command.
@@ -80,8 +92,8 @@ impl Pipeline {
     /// Records a command that was just enqueued: its rows and blobs, and the resulting sum and next blob ID.
     pub(crate) fn enqueued(
         &mut self,
-        touched: Vec<TouchedRow>,
-        added: Vec<(u64, VersionBlob)>,
+        mut touched: Vec<TouchedRow>,
+        added: AddedBlobs,
         sum: StateSum,
         next_blob: u64,
     ) -> Reservation {
@@ -92,12 +104,11 @@ impl Pipeline {
         self.newest = Some(CommandCompletion::clone(&done_signal));
         let blobs = added.iter().map(|(id, _)| *id).collect();
         self.blobs.extend(added);
-        let changed = touched.into_iter().filter(|row| row.changed);
-        let rows = changed.map(|TouchedRow { table, key, current: now, .. }| {
-            self.overlay.put(table, key.clone(), now);
-            (table, key)
-        });
-        Reservation { rows: rows.collect(), blobs, completion: done_signal }
+        touched.retain(|row| row.changed);
+        for row in &mut touched {
+            self.overlay.put(row.table, Arc::clone(&row.key), row.current.take());
+        }
+        Reservation { rows: touched, blobs, completion: done_signal }
     }
 
     /// Returns the completion of the newest in-flight command, if any.
@@ -107,13 +118,13 @@ impl Pipeline {
 
     /// Releases the reservation of a command that completed or was lost. After a loss, the pipeline is reset once the
     /// remaining commands have completed.
-    fn release(&mut self, reservation: &mut Reservation) {
+    fn release(&mut self, reservation: &Reservation) {
         self.in_flight -= 1;
         for id in &reservation.blobs {
             self.blobs.remove(id);
         }
-        for (table, key) in reservation.rows.drain(..) {
-            self.overlay.release(table, &key);
+        for row in &reservation.rows {
+            self.overlay.release(row.table, &row.key);
         }
     }
 
@@ -142,8 +153,8 @@ pub(crate) async fn was_applied(done_signal: Option<CommandCompletion>) -> bool 
 
 /// The overlay rows and blobs that a command holds until it completes.
 pub(crate) struct Reservation {
-    rows: Vec<(Table, Vec<u8>)>,
-    blobs: Vec<u64>,
+    rows: Vec<TouchedRow>,
+    blobs: SmallVec<[u64; 2]>,
     completion: CommandCompletion,
 }
 
@@ -195,7 +206,7 @@ impl SubmittedCommand {
             return;
         }
         let mut pipeline = self.barrier.lock();
-        pipeline.release(&mut self.reservation);
+        pipeline.release(&self.reservation);
         pipeline.stale |= !done;
         let drained = pipeline.stale && pipeline.in_flight == 0;
         if drained {

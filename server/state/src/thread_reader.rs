@@ -9,9 +9,9 @@ use std::cell::{Cell, OnceCell};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use keyward_model::{Row, Table};
+use keyward_model::Table;
 use keyward_raft::CompletionQueue;
-use keyward_storage::{Reader, Scope, SecretsStamp};
+use keyward_storage::{DigestedRow, Reader, Scope, SecretsStamp};
 
 use crate::barrier::Barrier;
 use crate::generations::Generations;
@@ -82,8 +82,8 @@ impl ThreadReader {
     }
 
     /// Returns the current stored row if it changed recently, without needing a transaction.
-    pub(crate) fn latest(&self, table: Table, key: &[u8]) -> Option<Option<Row>> {
-        self.snapshots.reader.latest(table, key)
+    pub(crate) fn latest(&self, table: Table, key: &[u8]) -> Option<Option<Arc<DigestedRow>>> {
+        self.snapshots.reader.latest_stored(table, key)
     }
 
     /// See [`Reader::is_secret_unchanged`]. It starts no transaction.

@@ -1,7 +1,7 @@
 //! The outcome of `apply` for each kind of command, including rejections.
 
 use keyward_model::{Change, Outcome, Row, StateSum, Table};
-use keyward_storage::{Content, Entry, Position, StoreError, row_digest};
+use keyward_storage::{Content, DigestedRow, Entry, Position, StoreError, row_digest};
 
 use crate::common::{Database, add, blob, command, next, put, row};
 
@@ -230,5 +230,25 @@ fn a_stamp_never_vouches_for_a_changed_secret() {
         let other = start();
         other.store.flush().and_then(|()| other.store.evict_flushed()).unwrap();
         assert!(!other.store.reader().unwrap().is_secret_unchanged(&stamp, b"a", Some(5)), "another database");
+    }
+}
+
+#[test]
+fn proposed_rows_and_stale_commands_do_not_change_the_result() {
+    let new = row(b"a", 1, b"new");
+    let copies =
+        [(Table::Secrets, new.clone()), (Table::Tokens, new.clone()), (Table::Secrets, row(b"a", 1, b"other"))];
+    for (table, copy) in copies {
+        let mut db = Database::new();
+        let stale =
+            vec![add(1, b"w", b"p"), put(Table::Secrets, row(b"b", 1, b"")), put(Table::Secrets, row(b"c", 2, b""))];
+        let commands = [stale, vec![put(Table::Secrets, new.clone())]].map(|changes| command(db.writer.sum(), changes));
+        let entry = Entry { position: next(None), content: Content::Commands(&commands) };
+        let outcomes = db.writer.apply_proposed(&[entry], &[DigestedRow::new(table, copy)]).unwrap();
+        assert_eq!(outcomes, [[Outcome::Stale, Outcome::Done]]);
+        assert_eq!(db.writer.sum(), StateSum::default().plus(row_digest(Table::Secrets, &new)));
+        let reader = db.store.reader().unwrap();
+        assert_eq!(reader.scan(Table::Secrets, None, 9).unwrap(), std::slice::from_ref(&new));
+        assert_eq!(reader.version(1).unwrap(), None);
     }
 }
