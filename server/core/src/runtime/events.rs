@@ -103,7 +103,7 @@ impl Events {
         let since = std::mem::take(&mut *buffer);
         (buffer.after, buffer.last) =
             (Some(LogPosition::end_of(after)), since.last.max(Some(LogPosition::end_of(applied))));
-        chunks.into_iter().rev().flatten().map(Arc::new).chain(since.changes).for_each(|change| buffer.put(change));
+        chunks.into_iter().rev().flatten().chain(since.changes).for_each(|change| buffer.put(change));
         Ok(())
     }
 
@@ -165,10 +165,10 @@ impl Events {
 }
 
 impl ChangeBuffer {
-    fn add(&mut self, index: u64, changes: Vec<BufferedChange>) {
+    fn add(&mut self, index: u64, changes: Vec<Arc<BufferedChange>>) {
         self.after = self.after.or_else(|| index.checked_sub(1).map(LogPosition::end_of));
         self.last = Some(LogPosition::end_of(index));
-        changes.into_iter().for_each(|change| self.put(Arc::new(change)));
+        changes.into_iter().for_each(|change| self.put(change));
     }
 
     fn put(&mut self, change: Arc<BufferedChange>) {
@@ -196,7 +196,10 @@ fn concerns_watchers(command: &Command) -> bool {
 
 /// Returns the watchable changes of an entry, and whether watchers must look at the state. Each command is paired with
 /// whether it took effect.
-fn extract_changes<'a>(index: u64, commands: impl Iterator<Item = (&'a Command, bool)>) -> (Vec<BufferedChange>, bool) {
+fn extract_changes<'a>(
+    index: u64,
+    commands: impl Iterator<Item = (&'a Command, bool)>,
+) -> (Vec<Arc<BufferedChange>>, bool) {
     let (mut changes, mut time, mut nth, mut concerns) = (Vec::new(), Timestamp(0), 0, false);
     let mut all_rights: Vec<(Scope, Vec<RightsChange>)> = Vec::new();
     for (command, is_done) in commands {
@@ -215,16 +218,16 @@ fn extract_changes<'a>(index: u64, commands: impl Iterator<Item = (&'a Command, 
             }
             if marked.take().is_some() || change::is_watched(event) {
                 let rows = rows.get_or_insert_with(|| Arc::new(Rows::of(command)));
-                changes.push(BufferedChange::new(
+                changes.push(Arc::new(BufferedChange::new(
                     (scope, LogPosition { index, nth }),
                     command.at,
                     record,
                     Arc::clone(rows),
-                ));
+                )));
             }
         }
         // The changes of a command share its rows, which are freed with the last.
-        if let Some(last) = changes.last_mut().filter(|_| rows.is_some()) {
+        if let Some(last) = changes.last_mut().filter(|_| rows.is_some()).and_then(Arc::get_mut) {
             last.count_rows();
         }
         if is_done {
@@ -238,7 +241,7 @@ fn extract_changes<'a>(index: u64, commands: impl Iterator<Item = (&'a Command, 
         }
     }
     for (scope, rights) in all_rights {
-        changes.insert(0, BufferedChange::of_rights((scope, LogPosition { index, nth: 0 }), time, rights));
+        changes.insert(0, Arc::new(BufferedChange::of_rights((scope, LogPosition { index, nth: 0 }), time, rights)));
     }
     let should_notify = concerns || !changes.is_empty();
     (changes, should_notify)

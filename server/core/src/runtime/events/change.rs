@@ -7,6 +7,7 @@ use keyward_model::event::Ulid;
 use keyward_model::{Change, Command, Id, Row, Table, Timestamp};
 use keyward_storage::Scope;
 use serde::Deserialize;
+use smallvec::SmallVec;
 
 use super::position::{LEASE_MARKER, LogPosition, is_attributes_marker, marked_kind};
 use super::rights::RightsChange;
@@ -104,18 +105,19 @@ pub struct BufferedChange {
     record: Box<[u8]>,
     rows: Arc<Rows>,
     bytes: usize,
-    decoded: OnceLock<Option<ChangeEvent>>,
+    /// Boxed, because most changes are never decoded.
+    decoded: OnceLock<Option<Box<ChangeEvent>>>,
 }
 
 /// The still encrypted rows of a command that identify the secrets it changes.
 #[derive(Debug, Default)]
 pub struct Rows {
     /// Keys of secrets.
-    pub secrets: Vec<Vec<u8>>,
+    pub secrets: SmallVec<[Vec<u8>; 1]>,
     /// Rows that map a secret id to its path.
     pub id_rows: Vec<Row>,
     /// The new records of secrets that lose versions to a new one, each with the number of erased values.
-    pub pruned: Vec<(Row, usize)>,
+    pub pruned: SmallVec<[(Row, usize); 1]>,
     /// Whether the command had too many rows, so that none is here.
     pub is_truncated: bool,
     /// The id and holder of each removed lease.
@@ -281,7 +283,7 @@ impl BufferedChange {
 
     /// Decodes the change, without the secret's path; `None` if it is not a watchable event.
     pub fn event(&self) -> Option<&ChangeEvent> {
-        self.decoded.get_or_init(|| self.read()).as_ref()
+        self.decoded.get_or_init(|| self.read().map(Box::new)).as_deref()
     }
 
     fn read(&self) -> Option<ChangeEvent> {
