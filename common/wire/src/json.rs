@@ -114,7 +114,8 @@ impl<'a> Object<'a> {
         self.members.iter().map(|m| {
             let name = self.text.get(m.name.clone()).unwrap_or_default();
             let value = self.text.get(m.value.clone()).unwrap_or("null");
-            (text::decode(name.as_bytes()), Raw::trusted(value))
+            let is_escaped = name.as_bytes().contains(&b'\\');
+            (if is_escaped { text::decode(name.as_bytes()) } else { Cow::Borrowed(name) }, Raw::trusted(value))
         })
     }
 }

@@ -187,11 +187,12 @@ impl Params<'_> {
     /// Returns warnings for parameters that are not in `fields`, and for those overridden by the path.
     pub fn warnings(&self, fields: &[Field]) -> Vec<String> {
         let mut warnings = Vec::new();
-        if self.is_empty() {
+        let declared = |name: &str| fields.iter().find(|field| field.name == name);
+        let is_used = |name: &str| declared(name).is_some_and(|field| field.kind != Kind::Captured);
+        if self.is_empty() || self.body().is_some_and(|body| body.members().all(|(name, _)| is_used(&name))) {
             return warnings;
         }
         let names = self.names();
-        let declared = |name: &str| fields.iter().find(|field| field.name == name);
         let chosen = |wanted: fn(Option<&Field>) -> bool| {
             let chosen: Vec<_> = names.iter().map(AsRef::as_ref).filter(|name| wanted(declared(name))).collect();
             (!chosen.is_empty()).then(|| chosen.join(" "))

@@ -139,11 +139,13 @@ impl<'a> StoredAttributions<&'a Attribution> {
             return None;
         }
         let mut attributions = Vec::new();
-        let last_updated_by = intern_attribution(&mut attributions, record.last_updated_by.as_deref());
-        let versions = record.versions.iter().map(|version| {
-            [&version.created_by, &version.deleted_by, &version.destroyed_by]
-                .map(|by| intern_attribution(&mut attributions, by.as_deref()))
-        });
+        let mut intern =
+            |by: &'a Option<Arc<Attribution>>| by.as_deref().map_or(0, |by| intern_attribution(&mut attributions, by));
+        let last_updated_by = intern(&record.last_updated_by);
+        let versions = record
+            .versions
+            .iter()
+            .map(|version| [&version.created_by, &version.deleted_by, &version.destroyed_by].map(&mut intern));
         let versions = versions.collect();
         Some(Self { attributions, last_updated_by, versions })
     }
@@ -171,8 +173,7 @@ impl StoredAttributions<Attribution> {
 }
 
 /// Returns the 1-based index of `by` in the list, appending it unless it is among the most recent entries.
-fn intern_attribution<'a>(attributions: &mut Vec<&'a Attribution>, by: Option<&'a Attribution>) -> usize {
-    let Some(by) = by else { return 0 };
+fn intern_attribution<'a>(attributions: &mut Vec<&'a Attribution>, by: &'a Attribution) -> usize {
     let skipped = attributions.len().saturating_sub(DEDUP_WINDOW);
     let known = attributions.iter().skip(skipped).position(|known| std::ptr::eq(*known, by) || *known == by);
     if let Some(index) = known {

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use keyward_model::secret_uri::NEXT_OR_CURRENT;
 use keyward_model::{Id, Timestamp};
-use serde::{Deserialize, Serialize};
+use serde::de::{SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize};
 
 use super::attribution::{self, Attribution, StoredAttributions};
 use super::{Attributes, RotationLock};
@@ -40,6 +41,7 @@ pub struct SecretRecord {
     /// The lower end of the version window after pruning; 0 until the window first fills.
     pub oldest: u64,
     /// The remaining versions, in ascending order.
+    #[serde(deserialize_with = "versions_with_room")]
     pub versions: Vec<Version>,
     /// Names that point to versions.
     pub aliases: Aliases,
@@ -215,7 +217,7 @@ impl SecretRecord {
     /// # Errors
     /// [`RecordError::Malformed`] if the encoder fails, which does not happen in practice.
     pub fn encode(&self) -> Result<Vec<u8>, RecordError> {
-        let mut out = Vec::with_capacity(64 + 32 * self.versions.len());
+        let mut out = Vec::with_capacity(160 + 32 * self.versions.len());
         let stored = StoredAttributions::of(self);
         // Use the oldest layout that can represent the record, so that nodes not yet upgraded can read it.
         let done = self.versions.iter().any(|version| matches!(version.deletion, Deletion::Done(_)));
@@ -360,6 +362,32 @@ impl SecretRecord {
             Status::Pending | Status::Current | Status::Previous => Resolution::Live(version),
         }
     }
+}
+
+/// Leaves room for the version that a write adds, so that it need not move the others.
+fn versions_with_room<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Version>, D::Error> {
+    /// A stored length is trusted only this far.
+    const RESERVED_MAX: usize = 4096;
+
+    struct Versions;
+
+    impl<'de> Visitor<'de> for Versions {
+        type Value = Vec<Version>;
+
+        fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+            f.write_str("a list of versions")
+        }
+
+        fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Self::Value, A::Error> {
+            let mut versions = Vec::with_capacity(list.size_hint().unwrap_or(0).min(RESERVED_MAX) + 1);
+            while let Some(version) = list.next_element()? {
+                versions.push(version);
+            }
+            Ok(versions)
+        }
+    }
+
+    deserializer.deserialize_seq(Versions)
 }
 
 /// The default for layouts without attributes.

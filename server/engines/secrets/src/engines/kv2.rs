@@ -385,18 +385,19 @@ async fn write_data(context: &Context<'_>, path: &str) -> Result<ApiResponse, Re
         return Ok(response);
     }
     let render = |applied| match applied {
-        Ok(ChangeOutcome { record: Some(record), versions }) => {
+        Ok(Some(version)) => Ok(context.with_parameter_warnings(ApiResponse::json(version), &DATA)),
+        Ok(None) => Err(Refusal::AbsentSilent),
+        Err(metadata) => Ok(ApiResponse::raw(404, str::into_boxed_bytes(metadata).into_vec())),
+    };
+    let write = |draft: &mut Draft<'_>| match SecretStore::apply(draft, &authorization) {
+        // The record is freed now, while it is in the processor's cache, and not after the commit.
+        Ok(ChangeOutcome { record, versions }) => Ok(Ok(record.map(|record| {
             let mut out = Vec::with_capacity(160);
             if let Some(version) = versions.last().and_then(|number| record.version(*number)) {
                 render::version(&mut out, version, &record);
             }
-            Ok(context.with_parameter_warnings(ApiResponse::json(out), &DATA))
-        }
-        Ok(_) => Err(Refusal::AbsentSilent),
-        Err(metadata) => Ok(ApiResponse::raw(404, str::into_boxed_bytes(metadata).into_vec())),
-    };
-    let write = |draft: &mut Draft<'_>| match SecretStore::apply(draft, &authorization) {
-        Ok(applied) => Ok(Ok(applied)),
+            out
+        }))),
         Err(ChangeError::CurrentRemoved(metadata)) => Ok(Err(metadata)),
         Err(error) => Err(silent_if_missing(error)),
     };
