@@ -113,6 +113,11 @@ impl Worker {
         !self.recorder.has_failed() && !self.app.has_failed() && self.app.audit_ready().is_ok()
     }
 
+    /// Like [`App::is_initialised`], without opening the database again.
+    pub fn is_initialised(&self) -> bool {
+        keyward_state::seal::installation(self.reader()).is_ok_and(|installation| installation.is_some())
+    }
+
     /// Runs `decide` and commits its changes. This is the only write path. `audit` becomes the command's audit record,
     /// including what `decide` adds. The second result is `None` if nothing changed.
     ///

@@ -166,7 +166,7 @@ async fn run(worker: Rc<Worker>, mut stop: Stop) {
         for look in 1..u64::MAX {
             tokio::time::sleep(UPDATE_INTERVAL).await;
             let (head, cosigns) = (worker.app.journal().head().0, look.is_multiple_of(COSIGN_LOOKS));
-            if !worker.app.is_initialised() || (!cosigns && head < updated + UPDATE_RECORDS) {
+            if !worker.is_initialised() || (!cosigns && head < updated + UPDATE_RECORDS) {
                 continue;
             }
             updated = head;

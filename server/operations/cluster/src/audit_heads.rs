@@ -157,7 +157,7 @@ pub fn check_own(journal: &Journal, reader: &Reader) -> Result<u64, String> {
 pub async fn tick(worker: &Worker, progress: &mut Progress) {
     let app = &worker.app;
     let (seq, now) = (app.journal().head().0, Instant::now());
-    if app.is_initialised() && check_newest(worker, progress).is_err() {
+    if worker.is_initialised() && check_newest(worker, progress).is_err() {
         return;
     }
     let due = match progress.submitted {
