@@ -8,7 +8,7 @@
 //!
 //! - Writes: [`writer`] validates each command (`plan`) and adds it to the `memtable`. `base` flushes that to SQLite,
 //!   and `scrub` overwrites erased data.
-//! - Reads: [`reader`] merges the memtable with the database (`lookup`, cached in `recent`), for one [`scope`].
+//! - Reads: [`reader`] merges the memtable with the database (`lookup`), for one [`scope`].
 //! - Files: `current`, `connect` and `migrate` open the database. [`snapshot`] and [`load`] create new ones.
 //! - Integrity: [`digest`], `indexes` and `copies`.
 
@@ -39,6 +39,8 @@ mod base;
 pub mod writer;
 
 mod plan;
+
+mod token_filter;
 
 mod lookup;
 

@@ -7,6 +7,7 @@ use rusqlite::{CachedStatement, Connection};
 
 use crate::memtable::{Blob, CommandChanges, Payload, View};
 use crate::sql::{PerTable, per_table};
+use crate::token_filter::TokenFilter;
 use crate::{DigestedRow, StoreError, lookup};
 
 /// Validates the commands of one batch, in order.
@@ -17,6 +18,9 @@ pub(crate) struct Planner<'a> {
     select: Option<(Table, CachedStatement<'a>)>,
     /// The proposer's copies of the rows that are still to be put.
     proposed: &'a [Arc<DigestedRow>],
+    tokens: &'a mut TokenFilter,
+    /// The number of new tokens whose keys were looked up.
+    token_lookups: usize,
     /// The changes of the last command, if it was valid.
     pub(crate) changes: CommandChanges<'a>,
 }
@@ -41,8 +45,12 @@ impl ExistingRow {
 }
 
 impl<'a> Planner<'a> {
-    pub(crate) fn new(connection: &'a Connection, proposed: &'a [Arc<DigestedRow>]) -> Self {
-        Self { connection, select: None, proposed, changes: CommandChanges::default() }
+    pub(crate) fn new(
+        connection: &'a Connection,
+        proposed: &'a [Arc<DigestedRow>],
+        tokens: &'a mut TokenFilter,
+    ) -> Self {
+        Self { connection, select: None, proposed, tokens, token_lookups: 0, changes: CommandChanges::default() }
     }
 
     /// Validates `command` against `view`, which includes the earlier commands of this batch. Returns `None` if the
@@ -61,7 +69,8 @@ impl<'a> Planner<'a> {
         for change in &command.changes {
             match change {
                 Change::Put { table, row } => {
-                    let old = self.existing_row(view, *table, &row.key)?;
+                    let is_unused = *table == Table::Tokens && row.rev == 1 && self.add_token(&row.key);
+                    let old = if is_unused { None } else { self.existing_row(view, *table, &row.key)? };
                     let expected = old.as_ref().map_or(Some(1), |old| old.rev.checked_add(1));
                     if expected != Some(row.rev) || row.rev > SIGNED_MAX {
                         return Ok(None);
@@ -96,8 +105,11 @@ impl<'a> Planner<'a> {
         Ok(Some(CommandPlan { sum, last_version }))
     }
 
-    /// Ends the read transaction, if one was needed.
-    pub(crate) fn finish(self) -> Result<(), StoreError> {
+    /// Ends the batch, whose result is `view`.
+    pub(crate) fn finish(self, view: &View) -> Result<(), StoreError> {
+        if self.token_lookups > 0 {
+            self.tokens.advance(view, self.connection, self.token_lookups);
+        }
         if self.connection.is_autocommit() { Ok(()) } else { lookup::transaction(self.connection, lookup::COMMIT) }
     }
 
@@ -108,6 +120,13 @@ impl<'a> Planner<'a> {
             lookup::transaction(self.connection, lookup::BEGIN)?;
         }
         Ok(self.connection)
+    }
+
+    /// Notes the key of a new token, and returns whether it is known to be unused.
+    fn add_token(&mut self, key: &[u8]) -> bool {
+        let is_unused = self.tokens.insert(key);
+        self.token_lookups += usize::from(!is_unused);
+        is_unused
     }
 
     fn digested(&mut self, table: Table, row: &Row) -> Arc<DigestedRow> {

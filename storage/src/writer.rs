@@ -8,6 +8,7 @@ use rusqlite::Connection;
 use crate::memtable::Batch;
 use crate::plan::Planner;
 use crate::store::WriterLock;
+use crate::token_filter::TokenFilter;
 use crate::{Content, DigestedRow, Entry, Position, StoreError};
 
 /// Size of unflushed changes above which the writer flushes them itself.
@@ -20,13 +21,14 @@ const WAITING_BYTES_MAX: usize = 64 << 20;
 pub struct Writer {
     /// Reads the rows that are not in the memtable.
     connection: Connection,
+    tokens: TokenFilter,
     broken: bool,
     writer_lock: WriterLock,
 }
 
 impl Writer {
     pub(crate) fn new(connection: Connection, writer_lock: WriterLock) -> Self {
-        Self { connection, broken: false, writer_lock }
+        Self { connection, tokens: TokenFilter::NEW, broken: false, writer_lock }
     }
 
     /// Applies `entries` atomically and returns the outcome of each command of each entry, in order.
@@ -67,10 +69,10 @@ impl Writer {
         self.broken = true;
         check_order(self.applied(), entries)?;
         let mut batch = self.writer_lock.generation.memtable().begin()?;
-        let mut planner = Planner::new(&self.connection, proposed);
+        let mut planner = Planner::new(&self.connection, proposed, &mut self.tokens);
         let outcomes =
             entries.iter().map(|entry| apply_entry(&mut batch, &mut planner, entry)).collect::<Result<_, _>>()?;
-        planner.finish()?;
+        planner.finish(&batch.next)?;
         batch.publish();
         self.broken = false;
         Ok(outcomes)
@@ -139,4 +141,41 @@ fn check_order(applied: Option<Position>, entries: &[Entry<'_>]) -> Result<(), S
         applied = Some(found);
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use keyward_model::{Change, Command, Id, Row, Table, Timestamp};
+
+    use super::*;
+    use crate::{Options, Store};
+
+    fn create_token(writer: &mut Writer, key: u16) -> Outcome {
+        let key = key.to_le_bytes().to_vec();
+        let row = Row { key, rev: 1, group: Vec::new(), due: None, head: None, body: Vec::new() };
+        let changes = vec![Change::Put { table: Table::Tokens, row }];
+        let (request, at, before) = (Id([0; 16]), Timestamp(0), writer.sum());
+        let commands = [Command { request, at, before, signature: [0; 32], changes, intent: Vec::new() }];
+        let position = Position { term: 1, leader: 1, index: writer.applied().map_or(0, |at| at.index + 1) };
+        writer.apply(&[Entry { position, content: Content::Commands(&commands) }]).unwrap()[0][0]
+    }
+
+    #[test]
+    fn token_filter_knows_keys_from_before_during_and_after_its_scan() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = Store::open(dir.path(), &Options::default()).unwrap();
+        let mut writer = store.writer().unwrap();
+        for key in 0..1200 {
+            assert_eq!(create_token(&mut writer, key), Outcome::Done);
+            if [900, 1050].contains(&key) {
+                store.flush().and_then(|()| store.evict_flushed()).unwrap();
+            }
+            assert!(key != 1050 || matches!(writer.tokens, TokenFilter::Partial(..)));
+        }
+        assert!(matches!(writer.tokens, TokenFilter::Complete(_)));
+        for key in 0..1200 {
+            assert_eq!(create_token(&mut writer, key), Outcome::Stale, "{key}");
+        }
+        assert_eq!(store.reader().unwrap().verify().unwrap().found, writer.sum());
+    }
 }
