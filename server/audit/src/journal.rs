@@ -488,7 +488,7 @@ impl Shared {
         state.chain = *chain;
         state.end += lines.len() as u64;
         state.filled = state.filled.max(state.end);
-        if self.wants_filling(state) {
+        if !state.filling && self.wants_filling(state) {
             state.no_space = false;
             self.work.notify_one();
         }

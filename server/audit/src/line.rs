@@ -154,6 +154,22 @@ pub(crate) fn visit<'a>(text: &'a [u8], mut member: impl FnMut(Member<'a>, usize
     if cursor.at == text.len() { Ok(()) } else { Err(NonCanonical) }
 }
 
+/// Returns the offset of the first control character, quote or backslash. Tests eight bytes at a time.
+pub(crate) fn find_special(text: &[u8]) -> Option<usize> {
+    let repeated = |byte: u8| u64::from_le_bytes([byte; 8]);
+    // Sets the top bit of the first byte below `limit`. A borrow can set that of later bytes, but of no earlier one.
+    let below = |word: u64, limit: u8| word.wrapping_sub(repeated(limit)) & !word & repeated(0x80);
+    let (words, rest) = text.as_chunks::<8>();
+    for (at, word) in words.iter().enumerate() {
+        let word = u64::from_le_bytes(*word);
+        let found = below(word, 0x20) | below(word ^ repeated(b'"'), 1) | below(word ^ repeated(b'\\'), 1);
+        if found != 0 {
+            return Some(8 * at + found.trailing_zeros() as usize / 8);
+        }
+    }
+    rest.iter().position(|&b| b < 0x20 || b == b'"' || b == b'\\').map(|at| 8 * words.len() + at)
+}
+
 struct Cursor<'a> {
     text: &'a [u8],
     at: usize,
@@ -238,7 +254,7 @@ impl<'a> Cursor<'a> {
         let start = self.at;
         loop {
             let rest = &self.text[self.at..];
-            let run = rest.iter().position(|&b| b < 0x20 || b == b'"' || b == b'\\').ok_or(NonCanonical)?;
+            let run = find_special(rest).ok_or(NonCanonical)?;
             self.at += run;
             match rest[run] {
                 b'"' => {
@@ -293,8 +309,10 @@ impl<'a> Cursor<'a> {
 
 /// Whether name `a` sorts before `b` by UTF-16 code units.
 fn sorts_before(a: &[u8], b: &[u8]) -> bool {
-    if a.is_ascii() && b.is_ascii() {
-        return a < b;
+    match a.iter().zip(b).find(|(x, y)| x != y) {
+        None => return a.len() < b.len(),
+        Some((x, y)) if x.is_ascii() || y.is_ascii() => return x < y,
+        Some(_) => {}
     }
     match (str::from_utf8(a), str::from_utf8(b)) {
         (Ok(a), Ok(b)) => a.encode_utf16().lt(b.encode_utf16()),

@@ -5,9 +5,12 @@
 
 mod details;
 
+use std::sync::LazyLock;
+
 use details::{maybe_number, maybe_text, texts};
 use keyward_model::event::{Event, RaftPosition};
 use keyward_model::{Fraction, Id, Timestamp};
+use memchr::memmem::Finder;
 
 use crate::journal::Flusher;
 use crate::line;
@@ -121,8 +124,8 @@ pub fn id_of(intent: &[u8]) -> Option<&str> {
 /// Returns an intent's event name. Uses a single substring search, because observers call it for every command.
 pub fn event_of(intent: &[u8]) -> Option<&[u8]> {
     // Quotes inside strings are escaped, so this matches only the member itself.
-    const MEMBER: &[u8] = b"\"event\":\"";
-    let value = intent.get(memchr::memmem::find(intent, MEMBER)? + MEMBER.len()..)?;
+    static MEMBER: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new("\"event\":\""));
+    let value = intent.get(MEMBER.find(intent)? + MEMBER.needle().len()..)?;
     value.get(..memchr::memchr(b'"', value)?)
 }
 
@@ -328,8 +331,7 @@ fn text(out: &mut Vec<u8>, prefix: &str, value: &str) {
     out.extend_from_slice(prefix.as_bytes());
     out.push(b'"');
     let value = &value[..value.floor_char_boundary(TEXT_BYTES_MAX)];
-    // No early exit, so that the loop can be vectorised.
-    if value.bytes().fold(true, |plain, b| plain & (b >= 0x20) & (b != b'"') & (b != b'\\')) {
+    if line::find_special(value.as_bytes()).is_none() {
         out.extend_from_slice(value.as_bytes());
     } else {
         for b in value.bytes() {
@@ -375,9 +377,7 @@ pub(crate) fn number(out: &mut Vec<u8>, prefix: &str, mut value: u64) {
 /// Writes `prefix`, then `bytes` in lower-case hexadecimal.
 pub(crate) fn hex(out: &mut Vec<u8>, prefix: &str, bytes: &[u8]) {
     out.extend_from_slice(prefix.as_bytes());
-    for b in bytes {
-        out.extend_from_slice(&HEX[usize::from(*b)]);
-    }
+    out.extend(bytes.iter().flat_map(|b| HEX[usize::from(*b)]));
 }
 
 /// Every byte as two hexadecimal digits.

@@ -43,9 +43,16 @@ impl Queue {
     /// Issues a ticket covering the current contents of the stream.
     fn issue_ticket(&self) -> u64 {
         let mut state = self.lock();
+        // With a ticket outstanding, the thread looks for further ones before it waits.
+        let may_be_waiting = state.durable == state.issued;
         state.issued += 1;
-        self.changed.notify_one();
-        state.issued
+        let ticket = state.issued;
+        // Otherwise the thread would wake only to block on the lock.
+        drop(state);
+        if may_be_waiting {
+            self.changed.notify_one();
+        }
+        ticket
     }
 
     /// Wakes the flush thread to recheck its state.
@@ -57,9 +64,7 @@ impl Queue {
 
     /// Wakes waiters with tickets up to `last`. Releases the lock first, since woken tasks poll immediately.
     fn wake_up_to<'a>(&'a self, mut state: MutexGuard<'a, QueueState>, last: u64) -> MutexGuard<'a, QueueState> {
-        let (done, waiting): (Vec<_>, Vec<_>) =
-            std::mem::take(&mut state.waiting).into_iter().partition(|(ticket, _)| *ticket <= last);
-        state.waiting = waiting;
+        let done: Vec<_> = state.waiting.extract_if(.., |(ticket, _)| *ticket <= last).collect();
         if done.is_empty() {
             return state;
         }

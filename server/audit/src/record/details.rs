@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::io::Write;
+use std::net::IpAddr;
 
 use keyward_model::event::{
     Auth, BreakGlass, Details, Egress, Event, GrantUse, LeaseDetails, ObjectChange, Obligation, Retention, Rollup,
@@ -118,9 +119,16 @@ pub(super) fn source(out: &mut Vec<u8>, event: &Event<'_>, details: &Details<'_>
     }
     object(out, ",\"source\":", |out| {
         maybe_text(out, ",\"cluster\":", details.source_cluster.as_deref());
-        if let Some(ip) = event.source_ip {
+        match event.source_ip.map(|ip| ip.to_canonical()) {
+            Some(IpAddr::V4(ip)) => {
+                for (prefix, octet) in [",\"ip\":\"", ".", ".", "."].into_iter().zip(ip.octets()) {
+                    number(out, prefix, octet.into());
+                }
+                out.push(b'"');
+            }
             // Writing into memory cannot fail, and no address has a character that JSON would escape.
-            write!(out, ",\"ip\":\"{}\"", ip.to_canonical()).unwrap_or_default();
+            Some(IpAddr::V6(ip)) => write!(out, ",\"ip\":\"{ip}\"").unwrap_or_default(),
+            None => {}
         }
         maybe_text(out, ",\"user_agent_class\":", details.user_agent_class);
     });

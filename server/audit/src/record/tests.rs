@@ -323,3 +323,17 @@ proptest! {
         prop_assert_eq!(later.records[0].ends, direct.records[0].ends);
     }
 }
+
+#[test]
+fn finds_the_first_special_byte_at_every_offset() {
+    for filler in [b' ', b'#', b']', 0x80, 0xff] {
+        for (at, byte) in (0..19).flat_map(|at| (0..=u8::MAX).map(move |byte| (at, byte))) {
+            let mut text = [filler; 19];
+            text[at] = byte;
+            let is_special = byte < 0x20 || byte == b'"' || byte == b'\\';
+            assert_eq!(line::find_special(&text), is_special.then_some(at), "{text:?}");
+            text[at + 1..].fill(0);
+            assert_eq!(line::find_special(&text) == Some(at), is_special, "{text:?}");
+        }
+    }
+}
