@@ -52,19 +52,26 @@ impl Aad {
     }
 
     /// Adds a field.
+    #[inline]
     pub(crate) fn field(&mut self, bytes: &[u8]) {
         // No field comes near 4 GiB; one that did would be bound by its length modulo 2^32 and still by all its bytes.
         let prefix = (bytes.len() as u32).to_be_bytes();
         let end = self.length + prefix.len() + bytes.len();
-        if self.spill.is_empty() {
-            if let Some(free) = self.inline.get_mut(self.length..end) {
+        match self.inline.get_mut(self.length..end) {
+            Some(free) if self.spill.is_empty() => {
                 let (head, tail) = free.split_at_mut(prefix.len());
                 head.copy_from_slice(&prefix);
                 tail.copy_from_slice(bytes);
                 self.length = end;
-                return;
             }
-            self.spill.reserve(end + INLINE);
+            _ => self.spill_field(prefix, bytes),
+        }
+    }
+
+    #[cold]
+    fn spill_field(&mut self, prefix: [u8; 4], bytes: &[u8]) {
+        if self.spill.is_empty() {
+            self.spill.reserve(bytes.len() + 2 * INLINE);
             self.spill.extend_from_slice(&self.inline[..self.length]);
         }
         self.spill.extend_from_slice(&prefix);

@@ -17,7 +17,8 @@ const NAME_BLOCK_BYTES: usize = 64;
 
 /// Generates one tenant's references under one key epoch.
 pub struct References {
-    epoch: u32,
+    /// In decimal.
+    epoch: String,
     tenant: String,
     key: Prf,
 }
@@ -34,7 +35,7 @@ impl References {
 
     /// Uses `key` directly, for compatibility with an imported tenant salt.
     pub fn with_key(epoch: u32, tenant: &str, key: &Secret<[u8; 32]>) -> Self {
-        Self { epoch, tenant: tenant.to_owned(), key: Prf::new(key.expose()) }
+        Self { epoch: epoch.to_string(), tenant: tenant.to_owned(), key: Prf::new(key.expose()) }
     }
 
     /// `rr1.<epoch>.<22 characters>`: names one secret. `base_uri` is the canonical URI without version and key.
@@ -77,9 +78,12 @@ impl References {
         let tag = self.key.tag(&[label, self.tenant.as_bytes(), &[0], uri.as_bytes()]);
         let mut out = String::with_capacity(prefix.len() + 33);
         out.push_str(prefix);
-        out.push_str(&self.epoch.to_string());
+        out.push_str(&self.epoch);
         out.push('.');
-        URL_SAFE_NO_PAD.encode_string(&tag[..16], &mut out);
+        // `encode_string` would clear a buffer of 1 KiB first.
+        let mut text = [0; 22];
+        let length = URL_SAFE_NO_PAD.encode_slice(&tag[..16], &mut text).unwrap_or_default();
+        out.push_str(str::from_utf8(&text[..length]).unwrap_or_default());
         out
     }
 }
