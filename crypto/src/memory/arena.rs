@@ -114,6 +114,7 @@ pub fn protection() -> Protection {
 ///
 /// # Safety
 /// The range must be writable memory that nothing else uses.
+#[inline]
 pub(super) unsafe fn wipe(start: NonNull<u8>, length: usize) {
     // SAFETY: guaranteed by the caller; after the write the bytes are initialised, so they may be viewed as a slice.
     unsafe {

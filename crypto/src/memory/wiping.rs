@@ -3,11 +3,26 @@
 #![expect(unsafe_code, reason = "a global allocator is an unsafe trait")]
 
 use std::alloc::{GlobalAlloc, Layout, System};
+use std::ffi::c_long;
 use std::ptr::NonNull;
+use std::sync::Once;
+
+use mimalloc::MiMalloc;
 
 use super::arena::wipe;
 
-/// Wraps the system allocator, zeroing memory before it is freed or reallocated.
+/// The largest block in mimalloc's small pages. Larger ones are rare, and mimalloc would keep at least 512 KiB for each
+/// of their sizes in each thread.
+const SMALL_BYTES_MAX: usize = 10 << 10;
+
+/// The address space that mimalloc maps at first. Its default of 1 GiB could use up `ulimit -v` or `ulimit -d`.
+const RESERVE_KIB: c_long = 64 << 10;
+
+/// Unused pages return to the system after this many allocations on mimalloc's slow path. With its default of ten
+/// times as many, a quiet server keeps its peak for long.
+const COLLECT_INTERVAL: c_long = 1000;
+
+/// Zeroes memory before it is freed or reallocated. Small blocks come from mimalloc, and others from the system.
 ///
 /// ```
 /// #[global_allocator]
@@ -18,35 +33,52 @@ use super::arena::wipe;
 #[derive(Debug)]
 pub struct WipingAllocator;
 
-// SAFETY: every method upholds the contract by delegating to `System`; wiping touches only the caller's own block,
-// after the caller has released it.
+/// Configures mimalloc at its first use, because Rust's runtime allocates before `main`.
+#[inline]
+fn small_blocks() -> MiMalloc {
+    static SETUP: Once = Once::new();
+    SETUP.call_once(|| {
+        mimalloc::option_set(mimalloc::sys::mi_option_arena_reserve, RESERVE_KIB);
+        mimalloc::option_set(mimalloc::sys::mi_option_generic_collect, COLLECT_INTERVAL);
+    });
+    MiMalloc
+}
+
+const fn is_small(layout: Layout) -> bool {
+    layout.size() <= SMALL_BYTES_MAX
+}
+
+// SAFETY: every method upholds the contract by delegating. A block is freed with the layout of its allocation, so it
+// returns to the allocator that gave it. Wiping touches only the caller's own block, after the caller has released it.
 unsafe impl GlobalAlloc for WipingAllocator {
+    #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         // SAFETY: passed on unchanged.
-        unsafe { System.alloc(layout) }
+        unsafe { if is_small(layout) { small_blocks().alloc(layout) } else { System.alloc(layout) } }
     }
 
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
         // SAFETY: passed on unchanged.
-        unsafe { System.alloc_zeroed(layout) }
+        unsafe { if is_small(layout) { small_blocks().alloc_zeroed(layout) } else { System.alloc_zeroed(layout) } }
     }
 
+    #[inline]
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
         // SAFETY: the caller gives up a block of this layout; it is wiped while it is still allocated.
         unsafe {
             if let Some(start) = NonNull::new(block) {
                 wipe(start, layout.size());
             }
-            System.dealloc(block, layout);
+            if is_small(layout) { MiMalloc.dealloc(block, layout) } else { System.dealloc(block, layout) }
         }
     }
 
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
-        // The system's realloc may move the block and free the old one unwiped, so always move it manually.
+        // Either allocator's realloc may move the block and free the old one unwiped, so always move it manually.
         // SAFETY: the contract of `realloc` says that `size`, rounded up to the alignment, does not overflow; the new
         // block does not overlap the old one, and the smaller length is within both.
         unsafe {
-            let fresh = System.alloc(Layout::from_size_align_unchecked(size, layout.align()));
+            let fresh = self.alloc(Layout::from_size_align_unchecked(size, layout.align()));
             if !fresh.is_null() {
                 fresh.copy_from_nonoverlapping(block, layout.size().min(size));
                 self.dealloc(block, layout);
@@ -70,9 +102,9 @@ mod tests {
         unsafe {
             let block = WipingAllocator.alloc(layout);
             block.write_bytes(7, 100);
-            let grown = WipingAllocator.realloc(block, layout, 5000);
+            let grown = WipingAllocator.realloc(block, layout, SMALL_BYTES_MAX + 1);
             assert_eq!(std::slice::from_raw_parts(grown, 100), [7; 100]);
-            let shrunk = WipingAllocator.realloc(grown, Layout::array::<u8>(5000).unwrap(), 10);
+            let shrunk = WipingAllocator.realloc(grown, Layout::array::<u8>(SMALL_BYTES_MAX + 1).unwrap(), 10);
             assert_eq!(std::slice::from_raw_parts(shrunk, 10), [7; 10]);
             WipingAllocator.dealloc(shrunk, Layout::array::<u8>(10).unwrap());
             let zeroed = WipingAllocator.alloc_zeroed(layout);
@@ -89,7 +121,7 @@ mod tests {
 
     #[test]
     fn wipes_freed_and_reallocated_blocks() {
-        // Small enough for the allocator's cache of this thread, so that no other test is given the block meanwhile.
+        // Small blocks are in pages of this thread, so no other test is given one meanwhile.
         let (layout, larger) = (Layout::array::<u8>(500).unwrap(), Layout::array::<u8>(1000).unwrap());
         let mut seen = [0; 500];
         // SAFETY: each block is used within its layout and freed with it.
@@ -99,7 +131,7 @@ mod tests {
             peek(block.addr(), &mut seen);
             assert_eq!(seen, [0xa7; 500]);
             let grown = WipingAllocator.realloc(block, layout, 1000);
-            // The system's allocator writes its own list pointers into a free block: a few bytes at its start.
+            // The allocator writes its own list pointers into a free block: a few bytes at its start.
             peek(block.addr(), &mut seen);
             assert_eq!(seen[64..], [0; 436], "outgrown");
             WipingAllocator.dealloc(grown, larger);

@@ -28,7 +28,8 @@ fn memory(pid: &str) -> Vec<u8> {
         let [start, end] = [start, end].map(|address| u64::from_str_radix(address, 16).unwrap());
         let mut region = vec![0; usize::try_from(end - start).unwrap()];
         memory.read_exact_at(&mut region, start).unwrap();
-        all.append(&mut region);
+        // Most of what the allocator maps is unused, and would take long to search.
+        region.chunks(4096).filter(|page| **page != [0; 4096]).for_each(|page| all.extend_from_slice(page));
     }
     all
 }
