@@ -110,7 +110,9 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("old", nargs="?", type=program, help=f"default: a build of {BASELINE}, made on first use")
     parser.add_argument("new", type=program)
-    parser.add_argument("--workload", default="read,write,approle", help="of `keyward bench` (default: %(default)s)")
+    parser.add_argument(
+        "--workload", default="read,write,approle,jwt-batch", help="of `keyward bench` (default: %(default)s)"
+    )
     parser.add_argument("--connections", type=int, default=64, help="to each server (default: %(default)s)")
     parser.add_argument("--rounds", type=int, default=5, help="default: %(default)s")
     parser.add_argument("--duration", type=float, default=3, help="seconds per round (default: %(default)s)")
