@@ -5,6 +5,8 @@
 
 mod token;
 
+mod members;
+
 mod keys;
 
 pub(super) mod published;

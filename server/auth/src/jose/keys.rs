@@ -1,6 +1,8 @@
 //! Public keys from PEM or from a JWK set (RFC 7517), parsed once for each algorithm that they can verify.
 
+use std::collections::HashSet;
 use std::fmt;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use aws_lc_rs::signature::{self as lc, ParsedPublicKey, RsaParameters, RsaPublicKeyComponents, VerificationAlgorithm};
 use keyward_dpop::Jwk;
@@ -15,6 +17,8 @@ use crate::text::quoted;
 
 /// Maximum number of keys in a set.
 const KEYS_MAX: usize = 100;
+/// Maximum number of tokens whose signatures a set remembers, in 264 KiB. At the limit it forgets them all.
+const VERIFIED_MAX: usize = 7168;
 
 /// The values of `use` for keys that sign JWTs. SPIFFE bundles have the second.
 const SIGNATURE_USES: [&str; 2] = ["sig", "jwt-svid"];
@@ -45,6 +49,9 @@ pub fn is_algorithm(name: &str) -> bool {
 pub struct KeySet {
     keys: Vec<Key>,
     ignored: Vec<IgnoredKey>,
+    /// The fingerprints of tokens that `keys` signed, since a workload presents its token until that expires. Changed
+    /// keys make a new set.
+    verified: Mutex<HashSet<[u8; 32]>>,
 }
 
 /// A member of a JWK set that cannot verify tokens.
@@ -90,7 +97,7 @@ impl KeySet {
         if keys.len() > KEYS_MAX {
             return Err(format!("more than {KEYS_MAX} keys are given"));
         }
-        Ok(Self { keys, ignored: Vec::new() })
+        Ok(Self { keys, ignored: Vec::new(), verified: Mutex::default() })
     }
 
     /// Parses a JWK set. Keys that cannot verify tokens are ignored (RFC 7517, 5), and the cause is kept.
@@ -102,7 +109,7 @@ impl KeySet {
         if keys.len() > KEYS_MAX {
             return Err(format!("the JWK set has more than {KEYS_MAX} keys"));
         }
-        let mut set = Self { keys: Vec::new(), ignored: Vec::new() };
+        let mut set = Self { keys: Vec::new(), ignored: Vec::new(), verified: Mutex::default() };
         for jwk in keys {
             let id = jwk["kid"].as_str().map(str::to_owned);
             match jwk_verifiers(jwk) {
@@ -132,6 +139,23 @@ impl KeySet {
     /// # Errors
     /// No key in the set verifies the signature.
     pub fn verify(&self, token: &Jwt<'_>) -> Result<Claims, String> {
+        let fingerprint = token.fingerprint();
+        if !self.verified().contains(&fingerprint) {
+            self.check_signature(token)?;
+            let mut verified = self.verified();
+            if verified.len() >= VERIFIED_MAX {
+                verified.clear();
+            }
+            verified.insert(fingerprint);
+        }
+        token.unverified_claims()
+    }
+
+    fn verified(&self) -> MutexGuard<'_, HashSet<[u8; 32]>> {
+        self.verified.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn check_signature(&self, token: &Jwt<'_>) -> Result<(), String> {
         let (id, algorithm) = (&token.header.kid, token.algorithm());
         let is_named = |key_id: &Option<String>| id.is_none() || key_id.is_none() || key_id == id;
         let named = self.keys.iter().filter(|key| is_named(&key.id));
@@ -147,7 +171,7 @@ impl KeySet {
         if !fitting.any(|(_, key)| key.verify_sig(token.signed.as_bytes(), token.signature.expose()).is_ok()) {
             return refuse("the signature is not from any known key".into());
         }
-        token.unverified_claims()
+        Ok(())
     }
 }
 
@@ -201,4 +225,39 @@ fn rsa_verifiers(modulus: &[u8], exponent: &[u8]) -> Option<Verifiers> {
         [modulus, exponent].map(|number| number.iter().copied().skip_while(|byte| *byte == 0).collect::<Vec<_>>());
     let parts = (2048..=8192).contains(&(n.len() * 8)).then_some(RsaPublicKeyComponents { n, e })?;
     RSA.iter().map(|(name, padding)| Some((*name, parts.to_parsed_public_key(padding).ok()?))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair as _};
+    use base64::Engine as _;
+    use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+    use serde_json::json;
+    use sha2::{Digest as _, Sha256};
+
+    use super::*;
+
+    #[test]
+    fn remembers_only_its_own_valid_signatures_up_to_a_limit() {
+        let pairs = [1, 2].map(|seed| Ed25519KeyPair::from_seed_unchecked(&[seed; 32]).unwrap());
+        let [set, rotated] = pairs.each_ref().map(|pair| {
+            let key = json!({"kty": "OKP", "crv": "Ed25519", "x": URL_SAFE_NO_PAD.encode(pair.public_key())});
+            KeySet::from_jwks(&json!({"keys": [key]})).unwrap()
+        });
+        let [first, second] = [r#"{"sub":"a"}"#, r#"{"sub":"b"}"#]
+            .map(|claims| [r#"{"alg":"EdDSA"}"#, claims].map(|part| URL_SAFE_NO_PAD.encode(part)).join("."));
+        let accepts = |set: &KeySet, sent: &str, signed: &str| {
+            let text = format!("{sent}.{}", URL_SAFE_NO_PAD.encode(pairs[0].sign(signed.as_bytes())));
+            set.verify(&Jwt::parse(&text).unwrap()).is_ok()
+        };
+        for _ in 0..2 {
+            assert!(accepts(&set, &first, &first));
+            assert!(!accepts(&set, &first, &second) && !accepts(&set, &second, &first));
+            assert!(!accepts(&rotated, &first, &first));
+            assert_eq!(set.verified().len(), 1);
+        }
+        set.verified().extend((1..VERIFIED_MAX).map(|number| <[u8; 32]>::from(Sha256::digest(number.to_be_bytes()))));
+        assert!(accepts(&set, &second, &second));
+        assert_eq!(set.verified().len(), 1);
+    }
 }

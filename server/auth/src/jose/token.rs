@@ -9,6 +9,7 @@ use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 
 use super::is_algorithm;
+use super::members::Members;
 use crate::text::quoted;
 
 /// Maximum token size in bytes.
@@ -33,7 +34,7 @@ pub(super) struct Header {
 }
 
 /// The claims of a token: a JSON object.
-pub struct Claims(Value);
+pub struct Claims(Members);
 
 /// Time tolerances in seconds, as configured in roles: 0 selects the default, and a negative value means none.
 #[derive(Clone, Copy, Default, Debug)]
@@ -73,6 +74,12 @@ impl<'a> Jwt<'a> {
         &self.header.alg
     }
 
+    /// A hash of all parts, the signature included.
+    pub(super) fn fingerprint(&self) -> [u8; 32] {
+        let signed = Sha256::new_with_prefix(self.signed.len().to_be_bytes()).chain_update(self.signed);
+        signed.chain_update(self.signature.expose()).finalize().into()
+    }
+
     /// The header's `typ`.
     pub(crate) fn kind(&self) -> Option<&Value> {
         self.header.typ.as_ref()
@@ -94,8 +101,8 @@ impl<'a> Jwt<'a> {
     /// # Errors
     /// The claims are not a JSON object.
     pub fn unverified_claims(&self) -> Result<Claims, String> {
-        let claims = decoded(self.payload).and_then(|json| serde_json::from_slice(&json).ok());
-        Ok(Claims(claims.filter(Value::is_object).ok_or("the claims of the token are not a JSON object")?))
+        let claims = decoded(self.payload).and_then(|json| Members::parse(String::from_utf8(json).ok()?));
+        Ok(Claims(claims.ok_or("the claims of the token are not a JSON object")?))
     }
 }
 
@@ -112,17 +119,15 @@ impl Claims {
 
     /// An id for a token that has none. It leaves out the signature, which a holder can vary.
     pub(crate) fn digest(&self) -> String {
-        let mut sorted = self.0.clone();
+        let mut sorted = self.0.to_value();
         sorted.sort_all_objects();
         format!("sha256:{}", hex::encode(Sha256::digest(sorted.to_string())))
     }
 
     /// Adds the members of `more` that are not already present.
     pub fn add_missing(&mut self, more: Value) {
-        if let (Value::Object(own), Value::Object(more)) = (&mut self.0, more) {
-            for (name, value) in more {
-                own.entry(name).or_insert(value);
-            }
+        if let Value::Object(more) = more {
+            self.0.add_missing(more);
         }
     }
 
@@ -235,7 +240,8 @@ mod tests {
             (json!({"iat": 1000, "exp": "5000"}), usual, false),
             (json!({"iat": 1e300}), usual, false),
         ] {
-            let outcome = Claims(claims.clone()).check_times(Timestamp(0).plus_seconds(1000), leeway);
+            let outcome = Claims(Members::parse(claims.to_string()).unwrap())
+                .check_times(Timestamp(0).plus_seconds(1000), leeway);
             assert_eq!(outcome.is_ok(), is_valid, "{claims}: {outcome:?}");
         }
     }
