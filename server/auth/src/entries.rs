@@ -379,5 +379,7 @@ pub(super) fn tree(mount: Id) -> Tree {
 }
 
 fn path<T: Entry>(name: &str) -> String {
-    format!("{}/{}", T::FOLDER, name.to_ascii_lowercase())
+    let mut path = [T::FOLDER, "/", name].concat();
+    path[T::FOLDER.len()..].make_ascii_lowercase();
+    path
 }

@@ -77,7 +77,8 @@ pub(super) fn pem(text: &str) -> String {
     text.lines().map(trimmed).filter(|line| !line.is_empty()).flat_map(|line| [line, "\n"]).collect()
 }
 
-fn trimmed(text: &str) -> &str {
+/// Removes the surrounding whitespace and byte order mark that a file may add.
+pub(super) fn trimmed(text: &str) -> &str {
     text.trim_matches(|c: char| c.is_whitespace() || c == '\u{feff}')
 }
 

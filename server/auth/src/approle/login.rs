@@ -40,9 +40,7 @@ type Authenticated = (Role, Option<(Key, SecretId)>);
 /// Cached rows of verified credentials, valid for one table generation.
 struct CachedLogin {
     generation: u64,
-    role: Role,
-    key: Key,
-    secret: SecretId,
+    found: Arc<Authenticated>,
 }
 
 pub(super) async fn login<'a>(context: &'a Context<'a>) -> Result<Claim<'a>, Refusal> {
@@ -61,20 +59,24 @@ pub(super) async fn login<'a>(context: &'a Context<'a>) -> Result<Claim<'a>, Ref
     // Read the generation first, so that a concurrent change makes the result look stale, never falsely current.
     let (generation, now) = (barrier.generations().of(Table::Credentials), barrier.effective_now());
     let proof = async { check_cached(context.worker, mount.id, &request, generation, now) };
-    let mut found = Some(lockout::guard(context, &request.role_id, proof).await?);
-    let lineage = found.as_ref().and_then(|(_, secret)| secret.as_ref()).map(|(_, secret)| secret.lineage.clone());
+    let found = lockout::guard(context, &request.role_id, proof).await?;
+    let lineage = found.1.as_ref().map(|(_, secret)| secret.lineage.clone());
+    let mut found = Some(found);
     Ok(Claim::new(move |draft| {
         let now = draft.now();
-        let is_current = |(_, secret): &Authenticated| {
+        let is_current = |found: &Arc<Authenticated>| {
             draft.is_unchanged_since(Table::Credentials, generation)
-                && secret.as_ref().is_none_or(|(_, secret)| !secret.is_expired(now))
+                && found.1.as_ref().is_none_or(|(_, secret)| !secret.is_expired(now))
         };
-        let (role, secret) = match found.take().filter(is_current) {
+        let current = match found.take().filter(is_current) {
             Some(found) => found,
-            None => check(draft, mount.id, &request, now)?,
+            None => Arc::new(check(draft, mount.id, &request, now)?),
         };
-        let used = secret.map(|(key, secret)| take_use(draft, mount.id, role.id, &key, secret)).transpose()?;
-        Ok(login_identity(mount, role, used))
+        let (role, secret) = &*current;
+        if let Some((key, secret)) = secret.as_ref().filter(|(_, secret)| secret.uses != 0) {
+            take_use(draft, mount.id, role.id, key, secret.clone())?;
+        }
+        Ok(login_identity(mount, role, secret.as_ref().map(|(_, secret)| secret)))
     })
     .with_lineage(lineage.unwrap_or_default()))
 }
@@ -99,25 +101,26 @@ fn check_cached(
     request: &LoginRequest,
     generation: u64,
     now: Timestamp,
-) -> Result<Authenticated, Refusal> {
+) -> Result<Arc<Authenticated>, Refusal> {
     let (mut rows, cache) = (ReaderRows::new(worker)?, &worker.app.state::<Logins>().verified);
     let (role_id, secret_id) = (request.role_id.as_bytes(), request.secret_id.expose().as_bytes());
     let text = [b"approle login ", &mount.0[..], &role_id.len().to_be_bytes(), role_id, secret_id].concat();
     let hash = rows.keyring().token_hash(SecretBytes::new(text).expose());
     let (cached, cache_generation) = cache.get(&hash);
-    if let Some(CachedLogin { generation: cached_generation, role, key, secret }) =
+    if let Some(CachedLogin { generation: cached_generation, found }) =
         cached.as_deref().and_then(|cached| cached.downcast_ref())
         && *cached_generation == generation
+        && let (role, Some((_, secret))) = &**found
         && !secret.is_expired(now)
         && secret.check_source(request.source).and_then(|()| check_role_source(role, request.source)).is_ok()
     {
         worker.metrics.count_lookup(Cache::SecretId, true);
-        return Ok((role.clone(), Some((*key, secret.clone()))));
+        return Ok(Arc::clone(found));
     }
     worker.metrics.count_lookup(Cache::SecretId, false);
-    let found = check(&mut rows, mount, request, now)?;
-    if let (role, Some((key, secret @ SecretId { uses: 0, .. }))) = &found {
-        let proven = CachedLogin { generation, role: role.clone(), key: *key, secret: secret.clone() };
+    let found = Arc::new(check(&mut rows, mount, request, now)?);
+    if let Some((_, SecretId { uses: 0, .. })) = &found.1 {
+        let proven = CachedLogin { generation, found: Arc::clone(&found) };
         cache.put(hash, Arc::new(Box::new(proven)), cache_generation);
     }
     Ok(found)
@@ -145,24 +148,24 @@ fn check(rows: &mut impl Rows, mount: Id, request: &LoginRequest, now: Timestamp
     Ok((role, Some((key, secret))))
 }
 
-fn take_use(draft: &mut Draft<'_>, mount: Id, role: Id, key: &Key, mut secret: SecretId) -> Result<SecretId, Refusal> {
+fn take_use(draft: &mut Draft<'_>, mount: Id, role: Id, key: &Key, mut secret: SecretId) -> Result<(), Refusal> {
     match secret.take_use(draft.now()) {
         UseOutcome::Unlimited => {}
         UseOutcome::Decremented => rows::put_secret_id(draft, mount, role, key, &secret)?,
         UseOutcome::Exhausted => rows::remove_secret_id(draft, mount, key, &secret)?,
     }
-    Ok(secret)
+    Ok(())
 }
 
-fn login_identity(mount: &Mount, role: Role, secret: Option<SecretId>) -> LoginIdentity {
-    let Role { name, role_id, token: mut settings, .. } = role;
-    let mut metadata = secret.as_ref().map(|secret| secret.metadata.clone()).unwrap_or_default();
-    metadata.insert("role_name".to_owned(), name);
+fn login_identity(mount: &Mount, role: &Role, secret: Option<&SecretId>) -> LoginIdentity {
+    let mut settings = role.token.clone();
+    let mut metadata = secret.map(|secret| secret.metadata.clone()).unwrap_or_default();
+    metadata.insert("role_name".to_owned(), role.name.clone());
     if let Some(secret) = secret.filter(|secret| !secret.token_bound_cidrs.is_empty()) {
-        settings.bound_cidrs = secret.token_bound_cidrs;
+        settings.bound_cidrs.clone_from(&secret.token_bound_cidrs);
     }
     LoginIdentity {
-        alias: role_id,
+        alias: role.role_id.clone(),
         display_name: mount.display_name(),
         metadata,
         settings,

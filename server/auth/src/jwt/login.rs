@@ -7,7 +7,7 @@ use keyward_core::error::Refusal;
 use keyward_core::identity::subjects::asserted::IssuerClaims;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::login::parsed::Parsed;
-use keyward_core::pipeline::login::{Claim, LoginIdentity, causes};
+use keyward_core::pipeline::login::{Claim, LoginIdentity, Settings, causes};
 use keyward_wire::fields::Field;
 use serde_json::Value;
 
@@ -17,7 +17,7 @@ use super::role::{Kind, Matching, Role, items};
 use crate::entries;
 use crate::external::jwt_obstacle;
 use crate::jose::{Claims, Leeway};
-use crate::text::{credential, glob, quoted, string_or_empty};
+use crate::text::{glob, quoted, trimmed};
 
 /// The error for every invalid token or role.
 const INVALID_TOKEN: Refusal = Refusal::LoginFailed(
@@ -29,13 +29,14 @@ const GROUPS_MAX: usize = 1000;
 pub(super) async fn login<'a>(context: &'a Context<'a>) -> Result<Claim<'a>, Refusal> {
     context.params.check(&[Field::text("jwt"), Field::text("role")])?;
     let config = config(context)?;
-    let (name, token) = (role_name(context, &config)?, credential(context.params, "jwt")?);
-    if token.expose().is_empty() {
+    let (name, token) = (role_name(context, &config)?, context.params.string("jwt")?.unwrap_or_default());
+    let token = trimmed(&token);
+    if token.is_empty() {
         return Err(Refusal::malformed("missing token"));
     }
     let reject = |cause: String| refuse(context, &name, &cause);
     // Verify the signature first, so that the work is the same whether or not the role exists.
-    let claims = issuer::verify(context, &config, token.expose()).await.map_err(reject)?;
+    let claims = issuer::verify(context, &config, token).await.map_err(reject)?;
     let role = role(context, &name)?;
     if role.role_type != Kind::Jwt {
         return Err(reject("it is for the browser flow; set role_type=jwt".into()));
@@ -54,8 +55,8 @@ pub(super) fn config(context: &Context<'_>) -> Result<Arc<Parsed<Config>>, Refus
 
 /// The role that the request names, or else the default one.
 pub(super) fn role_name(context: &Context<'_>, config: &Config) -> Result<String, Refusal> {
-    let named = string_or_empty(context.params, "role")?;
-    let name = if named.is_empty() { &config.public.default_role } else { &named };
+    let named = context.params.string("role")?.unwrap_or_default();
+    let name = if named.is_empty() { config.public.default_role.as_str() } else { &*named };
     if name.is_empty() { Err(Refusal::malformed("missing role")) } else { Ok(name.to_ascii_lowercase()) }
 }
 
@@ -86,10 +87,10 @@ pub(super) fn authorize<'a>(
         None
     });
     let who = LoginIdentity {
-        display_name: format!("{}-{alias}", context.mount()?.display_name()),
+        display_name: [context.mount()?.display_name().as_str(), "-", alias.as_str()].concat(),
         alias,
-        metadata: asserted.metadata.clone(),
-        settings: role.token.clone(),
+        metadata: BTreeMap::new(),
+        settings: Settings::default(),
         asserted: Some(asserted),
         metadata_on_alias: false,
         mfa_at,
@@ -98,7 +99,8 @@ pub(super) fn authorize<'a>(
     Ok(Claim::new(move |draft| {
         config.confirm(draft)?;
         role.confirm(draft)?;
-        Ok(who.clone())
+        let metadata = who.asserted.as_ref().map(|asserted| asserted.metadata.clone()).unwrap_or_default();
+        Ok(LoginIdentity { metadata, settings: role.token.clone(), ..who.clone() })
     }))
 }
 
@@ -134,7 +136,8 @@ fn identity_from_claims(name: &str, role: &Role, claims: &Claims) -> Result<(Str
     let alias = user.and_then(Value::as_str).filter(|alias| !alias.is_empty()).ok_or_else(|| {
         format!("the user claim {} is {}, expected a string that is not empty", quoted(&role.user_claim), quoted(&user))
     })?;
-    let mut metadata = BTreeMap::from([("role".to_owned(), name.to_owned())]);
+    let mut metadata = BTreeMap::new();
+    metadata.insert("role".to_owned(), name.to_owned());
     for (claim, key) in role.claim_mappings.iter().flatten() {
         metadata.extend(claims.text(claim)?.map(|value| (key.clone(), value.to_owned())));
     }

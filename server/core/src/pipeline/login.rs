@@ -229,7 +229,8 @@ pub(super) async fn run<'a>(
         audit_context.set(EventKind::AuthSuccess, "login", method);
         audit_context.login = Some(record::Login { method, principal: None });
     });
-    let delay = tokio::time::sleep(FAILURE_DURATION_MIN);
+    let began = tokio::time::Instant::now();
+    let delay = || tokio::time::sleep_until(began + FAILURE_DURATION_MIN);
     let count = |refusal: Option<&Refusal>| {
         let outcome = match refusal {
             None => LoginOutcome::Success,
@@ -247,14 +248,14 @@ pub(super) async fn run<'a>(
             let issued = issue(context, claim).await;
             count(issued.as_ref().err());
             if issued.as_ref().is_err_and(Refusal::is_denial) {
-                delay.await;
+                delay().await;
             }
             issued
         }
         Err(Refusal::NotLeader) => Err(Refusal::NotLeader),
         Err(refusal) => {
             count(Some(&refusal));
-            delay.await;
+            delay().await;
             Err(refusal)
         }
     }

@@ -1,6 +1,6 @@
 //! The `auth` response for an issued or renewed token.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use keyward_model::Id;
 use keyward_wire::go_json;
@@ -22,7 +22,7 @@ struct Auth<'a> {
     mfa_requirement: (),
     num_uses: i64,
     orphan: bool,
-    policies: BTreeSet<&'a String>,
+    policies: Vec<&'a String>,
     renewable: bool,
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     token_policies: &'a [String],
@@ -33,6 +33,9 @@ impl Token {
     /// Builds the `auth` response. `shown` is the token itself, empty if only the accessor is known; `identity_policies` are
     /// inherited from the entity.
     pub fn auth_response(&self, token_text: &str, ttl_s: i64, identity_policies: &[String]) -> ApiResponse {
+        let mut policies: Vec<_> = self.policies.iter().chain(identity_policies).collect();
+        policies.sort_unstable();
+        policies.dedup();
         let auth = Auth {
             accessor: &self.accessor,
             client_token: token_text,
@@ -44,7 +47,7 @@ impl Token {
             // As in Vault: the initial number of uses, even if some are spent.
             num_uses: self.uses.max(self.uses_made),
             orphan: self.orphan,
-            policies: self.policies.iter().chain(identity_policies).collect(),
+            policies,
             renewable: self.renewable,
             token_policies: &self.policies,
             token_type: self.kind.name(),

@@ -135,8 +135,10 @@ pub fn issue_in(
     (*token, _) = claims.into_token();
     (token.is_person, token.restricted_by) = trailer;
     token.lineage = lineage;
-    let mut text = Secret::new(PREFIX.to_owned());
-    URL_SAFE_NO_PAD.encode_string(draft.keyring().seal_token(&body, draft.entropy()), text.expose_mut());
+    let sealed = draft.keyring().seal_token(&body, draft.entropy());
+    let mut text = Secret::new(String::with_capacity(PREFIX.len() + sealed.len().div_ceil(3) * 4));
+    text.expose_mut().push_str(PREFIX);
+    URL_SAFE_NO_PAD.encode_string(sealed, text.expose_mut());
     let text = super::with_tenant(text, draft.tenant());
     if text.expose().len() > TEXT_BYTES_MAX {
         return Err(Refusal::malformed(

@@ -74,12 +74,13 @@ pub async fn guard<T>(
 ) -> Result<T, Refusal> {
     check(context, name)?;
     let outcome = proof.await;
-    let (mount, key) = (context.mount()?, key_of(context, name)?);
     let failures = &context.worker.app.state::<Logins>().failures;
     match &outcome {
-        Ok(_) => failures.reset(key),
-        Err(Refusal::LoginFailed(_)) => failures.record(mount, key, name, context.worker.app.barrier.now()),
-        Err(_) => {}
+        Ok(_) if failures.has_source(context.request.source) => failures.reset(key_of(context, name)?),
+        Err(Refusal::LoginFailed(_)) => {
+            failures.record(context.mount()?, key_of(context, name)?, name, context.worker.app.barrier.now())
+        }
+        _ => {}
     }
     outcome
 }
@@ -94,8 +95,9 @@ pub fn check(context: &Context<'_>, name: &str) -> Result<(), Refusal> {
     let mount_path = mount.path.strip_prefix("auth/").unwrap_or(&mount.path);
     let reference = references::reference(&*context.keys()?, references::LOGINS, mount_path, name);
     super::audit_caller(context, Principal::Alias(reference));
-    let now = context.worker.app.barrier.now();
-    let is_locked = context.worker.app.state::<Logins>().failures.is_locked(mount, key_of(context, name)?, now);
+    let failures = &context.worker.app.state::<Logins>().failures;
+    let is_locked = failures.has_source(context.request.source)
+        && failures.is_locked(mount, key_of(context, name)?, context.worker.app.barrier.now());
     if is_locked { Err(Refusal::Forbidden("permission denied".into())) } else { Ok(()) }
 }
 
@@ -141,6 +143,13 @@ impl Failures {
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<Key, Count>> {
         self.counts.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Whether any failure from `source` is counted. If none is, the name need not be hashed.
+    fn has_source(&self, source: IpAddr) -> bool {
+        let source = source_key(source);
+        let first = Key { source, name: Id::ZERO };
+        self.lock().range(first..).next().is_some_and(|(key, _)| key.source == source)
     }
 
     fn is_locked(&self, mount: &Mount, key: Key, now: Timestamp) -> bool {
