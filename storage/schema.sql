@@ -175,7 +175,7 @@ CREATE TABLE tokens(
   due  INTEGER,
   head INTEGER,
   body BLOB NOT NULL
-) STRICT, WITHOUT ROWID;
+) STRICT;
 
 CREATE TABLE versions(
   id      INTEGER PRIMARY KEY CHECK (id > 0),
@@ -225,9 +225,9 @@ CREATE INDEX tenant_rows_due ON tenant_rows(substr(key, 1, 17), due) WHERE due I
 
 CREATE INDEX tenant_rows_grp ON tenant_rows(grp);
 
-CREATE INDEX tokens_due ON tokens(due) WHERE due IS NOT NULL;
+CREATE INDEX tokens_due ON tokens(due, key) WHERE due IS NOT NULL;
 
-CREATE INDEX tokens_grp ON tokens(grp);
+CREATE INDEX tokens_grp ON tokens(grp, key);
 
 CREATE INDEX works_due ON works(due) WHERE due IS NOT NULL;
 

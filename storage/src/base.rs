@@ -225,13 +225,18 @@ impl Database {
     /// Writes the layer's changes of one table, and returns whether any of them is a put.
     fn write_rows(&self, layer: &Layer, table: Table) -> Result<bool, StoreError> {
         let prepare = |sql| self.connection.prepare_cached(sql).map_err(|e| StoreError::at(table.name(), &[], &e));
-        let (mut put, mut remove, mut has_put) = (prepare(PUT.of(table))?, prepare(REMOVE.of(table))?, false);
+        let put = if table == Table::Tokens { PUT_TOKEN } else { PUT.of(table) };
+        let (mut put, mut remove, mut has_put) = (prepare(put)?, prepare(REMOVE.of(table))?, false);
         layer.each_row(table, |key, row| {
             let failed = |e: rusqlite::Error| StoreError::at(table.name(), key, &e);
             let Some(row) = row else { return remove.execute([key]).map(drop).map_err(failed) };
             has_put = true;
             let (rev, head) = (row.rev.cast_signed(), row.head.map(u64::cast_signed));
-            let touched = put.execute(params![key, rev, row.group, row.due, head, row.body]);
+            let touched = if table == Table::Tokens {
+                put.execute(params![key, rev, row.group, row.due, head, row.body, token_row_id(key, row.due)])
+            } else {
+                put.execute(params![key, rev, row.group, row.due, head, row.body])
+            };
             one_row(touched.map_err(failed)?, table.name(), key)
         })?;
         Ok(has_put)
@@ -284,6 +289,11 @@ impl Database {
     }
 }
 
+/// The preferred row id of a token. It follows from the clear columns, because a counter would reveal the token's age.
+fn token_row_id(key: &[u8], due: Option<i64>) -> i64 {
+    due.unwrap_or_else(|| key.first_chunk().map_or(0, |first| i64::from_be_bytes(*first)) | i64::MIN)
+}
+
 /// Checks that a put changed exactly one row. Otherwise the table and its lookup disagree.
 fn one_row(touched: usize, table: &'static str, key: &[u8]) -> Result<(), StoreError> {
     if touched == 1 { Ok(()) } else { Err(StoreError::corrupt(table, key, format!("a change touched {touched} rows"))) }
@@ -303,6 +313,12 @@ pub(crate) const PUT: PerTable = per_table!(
     "(key, rev, grp, due, head, body) VALUES (?1, ?2, ?3, ?4, ?5, ?6)
 ON CONFLICT(key) DO UPDATE SET rev = ?2, grp = ?3, due = ?4, head = ?5, body = ?6"
 );
+/// If the row id `?7` is taken, SQLite chooses one for a new row, and an existing row keeps its own.
+const PUT_TOKEN: &str = "-- storage::base::put_token
+INSERT INTO tokens(key, rev, grp, due, head, body, rowid)
+VALUES (?1, ?2, ?3, ?4, ?5, ?6, CASE WHEN EXISTS (SELECT 1 FROM tokens WHERE rowid = ?7) THEN NULL ELSE ?7 END)
+ON CONFLICT(key) DO UPDATE SET rev = ?2, grp = ?3, due = ?4, head = ?5, body = ?6,
+rowid = CASE WHEN EXISTS (SELECT 1 FROM tokens WHERE rowid = ?7) THEN rowid ELSE ?7 END";
 pub(crate) const REMOVE: PerTable = per_table!("-- storage::base::remove\nDELETE FROM ", " WHERE key = ?1");
 
 pub(crate) const PUT_VERSION: &str =

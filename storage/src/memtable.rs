@@ -169,14 +169,18 @@ impl Layer {
         !self.read().rows(table).is_empty()
     }
 
-    /// Visits the latest value of each row of `table`, by key.
+    /// Visits the latest value of each row of `table`, in the order of the database.
     pub(crate) fn each_row(
         &self,
         table: Table,
         mut visit: impl FnMut(&[u8], Option<&Row>) -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
         let changes = self.read();
-        for (key, values) in changes.rows(table).range((Bound::Unbounded, Bound::Unbounded)) {
+        let mut rows: Vec<_> = changes.rows(table).range((Bound::Unbounded, Bound::Unbounded)).collect();
+        if table == Table::Tokens {
+            rows.sort_by_cached_key(|(_, values)| values.last().and_then(|entry| entry.row.due));
+        }
+        for (key, values) in rows {
             visit(key, values.last().map(DigestedRow::row))?;
         }
         Ok(())

@@ -2,7 +2,8 @@
 //!
 //! The table `migrations` records which migrations ran. `user_version` is the schema version that a binary must support
 //! to open the database. A migration that only adds tables does not raise it while those are empty, so a downgrade is
-//! possible until the first row is written to one of them. One that only adds indexes never raises it.
+//! possible until the first row is written to one of them. One that only adds indexes or rearranges a table never
+//! raises it.
 
 use std::path::Path;
 
@@ -53,6 +54,11 @@ const MIGRATIONS: &[Migration] = &[
         required: Required::OnceUsed(&[Table::TenantRows]),
     },
     Migration { name: "0006_copies", sql: include_str!("../migrations/0006_copies.sql"), required: Required::Never },
+    Migration {
+        name: "0007_token_rows",
+        sql: include_str!("../migrations/0007_token_rows.sql"),
+        required: Required::Never,
+    },
 ];
 
 /// Returns the database's `user_version`, or an error if it requires a newer binary.

@@ -58,7 +58,7 @@ fn tamper(folder: &Path, sql: &str) {
 fn rejects_newer_schema_and_different_migrations() {
     type Case = (&'static str, fn(&StoreError) -> bool);
     let cases: [Case; 6] = [
-        ("PRAGMA user_version = 7", |e| matches!(e, StoreError::Newer { found: 7, known: 6, .. })),
+        ("PRAGMA user_version = 8", |e| matches!(e, StoreError::Newer { found: 8, known: 7, .. })),
         ("PRAGMA user_version = -1", |e| matches!(e, StoreError::Newer { .. })),
         ("UPDATE migrations SET checksum = zeroblob(32)", |e| {
             matches!(e, StoreError::OtherMigration { number: 1, .. })

@@ -3,7 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
-use keyward_model::{Change, Outcome, Table};
+use keyward_model::{Change, Outcome, Row, Table};
 use keyward_storage::{Options, StoreError, examine};
 use rusqlite::Connection;
 
@@ -35,6 +35,14 @@ fn downgrade(file: &Path) {
         connection.execute_batch(&format!("DROP TABLE {}", table.name())).unwrap();
     }
     connection.execute_batch("DROP INDEX applied_copy; DROP INDEX membership_copy").unwrap();
+    let tokens = "ALTER TABLE tokens RENAME TO newer;
+        CREATE TABLE tokens(key BLOB PRIMARY KEY, rev INTEGER, grp BLOB, due INTEGER, head INTEGER, body BLOB)
+        STRICT, WITHOUT ROWID;
+        INSERT INTO tokens SELECT * FROM newer;
+        DROP TABLE newer;
+        CREATE INDEX tokens_grp ON tokens(grp);
+        CREATE INDEX tokens_due ON tokens(due) WHERE due IS NOT NULL";
+    connection.execute_batch(tokens).unwrap();
     connection.execute("DELETE FROM migrations WHERE number > ?1", [OLD_VERSION]).unwrap();
     assert_eq!(version(file), OLD_VERSION);
 }
@@ -136,4 +144,31 @@ fn detects_rows_lost_with_a_dropped_table() {
     let sent = snapshot(&db, "sent");
     Connection::open(&sent).unwrap().execute_batch("DROP TABLE leases").unwrap();
     assert!(matches!(examine(&sent, &Options::default()), Err(StoreError::Corrupt { .. })));
+}
+
+#[test]
+fn tokens_survive_the_migration_and_are_then_placed_by_expiry() {
+    let token = |key: u8, rev, due| put(Table::Tokens, Row { due, group: vec![7], ..row(&[key], rev, b"a") });
+    let mut db = Database::new();
+    db.settle(vec![token(1, 1, Some(900)), token(2, 1, Some(800))]);
+    let folder = db.close();
+    let file = folder.path().join("state.db");
+    downgrade(&file);
+    let mut db = Database::open(folder);
+    // Some of the expiries are taken as row ids, by another token or by the same.
+    for changes in [
+        vec![token(3, 1, Some(500)), token(4, 1, Some(500)), token(5, 1, None), token(6, 1, Some(400))],
+        vec![token(1, 2, Some(950)), token(2, 2, Some(500)), token(6, 2, Some(400))],
+    ] {
+        assert_eq!(db.settle(changes), Outcome::Done);
+    }
+    let db = db.reopen();
+    let reader = db.store.reader().unwrap();
+    let verified = reader.verify().unwrap();
+    assert_eq!(verified.found, verified.meta.sum);
+    assert_eq!(reader.group(Table::Tokens, &[7], None, 10).unwrap().len(), 6);
+    let connection = Connection::open(&file).unwrap();
+    let mut statement = connection.prepare("SELECT rowid FROM tokens ORDER BY key").unwrap();
+    let ids: Vec<i64> = statement.query_map([], |row| row.get(0)).unwrap().map(Result::unwrap).collect();
+    assert_eq!(ids, [950, 2, 500, 501, i64::MIN, 400]);
 }
