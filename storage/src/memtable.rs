@@ -7,7 +7,7 @@
 //! Readers see a consistent state: each value is tagged with the batch that wrote it, and a [`View`] ignores later
 //! batches. Values that no view can see are dropped at the next write to their key.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
 use std::ops::Bound;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, Weak};
@@ -119,11 +119,15 @@ impl<T> Default for Values<T> {
 #[derive(Debug, Default)]
 pub(crate) struct Layer(RwLock<Changes>);
 
+/// The keys of the rows that are, or were, in each group.
+type Groups = HashMap<Vec<u8>, HashSet<Vec<u8>, RandomState>, RandomState>;
+
 #[derive(Debug, Default)]
 struct Changes {
     rows: [RowMap<Values<DigestedRow>>; Table::ALL.len()],
-    /// Table, group and key of each row that has, or had, a group.
-    groups: BTreeSet<(Table, Vec<u8>, Vec<u8>)>,
+    groups: [Groups; Table::ALL.len()],
+    /// The earliest due time that a row of each table has, or had.
+    earliest_due: [Option<i64>; Table::ALL.len()],
     versions: BTreeMap<u64, Values<Blob>>,
     bytes: usize,
     /// The number of changed rows.
@@ -140,7 +144,11 @@ impl Changes {
             if let Some(DigestedRow { row, .. }) = entry.as_deref()
                 && !row.group.is_empty()
             {
-                self.groups.insert((table, row.group.clone(), key.to_vec()));
+                self.groups[table as usize - 1].entry(row.group.clone()).or_default().insert(key.to_vec());
+            }
+            if let Some(due) = entry.as_deref().and_then(|entry| entry.row.due) {
+                let earliest = self.earliest_due[table as usize - 1].get_or_insert(due);
+                *earliest = due.min(*earliest);
             }
             let values = self.rows[table as usize - 1].get_or_insert(key);
             self.changed += usize::from(values.0.is_empty());
@@ -293,6 +301,11 @@ impl View {
         found
     }
 
+    /// Returns false only if none of the memtable's rows of `table` is due by `until`.
+    pub(crate) fn may_have_due(&self, table: Table, until: i64) -> bool {
+        self.layers().any(|layer| layer.read().earliest_due[table as usize - 1].is_some_and(|due| due <= until))
+    }
+
     /// Returns the memtable's blobs in `range`.
     pub(crate) fn versions(&self, range: (Bound<&u64>, Bound<&u64>)) -> BTreeMap<u64, Latest<Blob>> {
         let mut found = BTreeMap::new();
@@ -309,10 +322,7 @@ impl View {
         let mut keys = BTreeSet::new();
         for layer in self.layers() {
             let changes = layer.read();
-            let from = (table, group.to_vec(), Vec::new());
-            let matching =
-                changes.groups.range(from..).take_while(|(matching, of, _)| *matching == table && of == group);
-            keys.extend(matching.map(|(.., key)| key.clone()));
+            keys.extend(changes.groups[table as usize - 1].get(group).into_iter().flatten().cloned());
         }
         let belongs = |key: Vec<u8>| {
             let entry = self.row(table, &key)??;

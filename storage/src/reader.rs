@@ -336,13 +336,16 @@ impl Reader {
     pub fn due(&self, table: Table, until: i64, limit: usize) -> Result<Vec<Row>, StoreError> {
         self.with_state(|connection, view| {
             let (stored, prefix) = self.scope.locate(table, &[]);
+            let page = |rows: usize| match self.scope.is_plain(table) {
+                true => lookup::due(connection, table, until, rows),
+                false => lookup::tenant_due(connection, &prefix, until, rows),
+            };
+            if !view.may_have_due(stored, until) && page(1)?.is_empty() {
+                return Ok(Vec::new());
+            }
             let latest = view.rows(stored, &prefix, (Bound::Included(&prefix), Bound::Unbounded));
             // Each memtable entry may shadow one row of the page.
-            let rows = limit.saturating_add(latest.len());
-            let mut found = match self.scope.is_plain(table) {
-                true => lookup::due(connection, table, until, rows)?,
-                false => lookup::tenant_due(connection, &prefix, until, rows)?,
-            };
+            let mut found = page(limit.saturating_add(latest.len()))?;
             found.retain(|row| !latest.contains_key(&row.key));
             // Only rows that are due are copied: the memtable can have thousands of new tokens.
             let recent = latest.values().flatten().map(|entry| &entry.row);
