@@ -130,14 +130,15 @@ impl Writer {
     }
 
     fn encode(&mut self, shared: &Shared, record: &Record) {
-        let memory = shared.memory();
-        let Some(segment) = memory.segments.back() else { return };
-        let (start, flushed) = (self.buffer.len(), segment.end);
-        self.chain = record.write(&mut self.buffer, segment.epoch, flushed, &self.chain);
+        // Hashing is slow, so the lock is released first. Only this thread changes the last segment.
+        let last = shared.memory().segments.back().map(|segment| (segment.seq, segment.epoch, segment.end));
+        let Some((seq, epoch, flushed)) = last else { return };
+        let start = self.buffer.len();
+        self.chain = record.write(&mut self.buffer, epoch, flushed, &self.chain);
         if let Record::Entry(entry) = record {
             let offset = flushed.saturating_add(u32::try_from(start).unwrap_or(u32::MAX));
             let size = u32::try_from(self.buffer.len() - start).unwrap_or(u32::MAX);
-            self.pending_slots.push((entry.log_id, Slot { seq: segment.seq, offset, size }));
+            self.pending_slots.push((entry.log_id, Slot { seq, offset, size }));
         }
     }
 
