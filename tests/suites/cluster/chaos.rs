@@ -28,9 +28,13 @@ fn names(names: &[&str]) -> Vec<String> {
 #[test]
 fn random_faults_break_no_guarantee() {
     // upgrade.rs has the older releases, whose unoptimised binaries would take half of the time.
-    let choice = Choice { without: names(&["upgrade"]), ..Choice::default() };
+    let mut choice = Choice { without: names(&["upgrade"]), ..Choice::default() };
     // The usual run has a fixed seed, so that a change is not blamed for an older fault.
     let explores = suite::long() || std::env::var_os("KEYWARD_SEED").is_some();
+    if !explores {
+        // Any further workload changes the schedule of that seed.
+        choice.without.extend(names(&["tenants", "incidents"]));
+    }
     let mut rng = if explores { SeededRng::from_env("chaos") } else { SeededRng::seeded(12_359_411_390_253_609_223) };
     let (seed, options) = (rng.next_u64() % 1_000_000, options("random", Duration::ZERO));
     let summary = run::run(seed, Duration::from_secs(if suite::long() { 120 } else { 45 }), &choice, &options).unwrap();

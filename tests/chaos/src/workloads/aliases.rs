@@ -18,7 +18,7 @@ pub(super) const ENTRY: Entry = Entry {
     name: "aliases",
     about: "moves an alias by compare-and-swap; linearizability",
     always: false,
-    on_older_releases: false,
+    upgrades_from: None,
     services: &[],
     probe: || Ok(()),
     create: || Ok(Box::<Aliases>::default()),

@@ -19,7 +19,7 @@ pub(super) const ENTRY: Entry = Entry {
     name: "approvals",
     about: "requests, approves and rejects access; no grant before an approval, one per approval, none after a rejection",
     always: false,
-    on_older_releases: false,
+    upgrades_from: None,
     services: &[],
     probe: || Ok(()),
     create: || Ok(Box::<Approvals>::default()),

@@ -31,7 +31,7 @@ pub(super) const ENTRY: Entry = Entry {
     name: "backup",
     about: "takes backups under load and restores them; each holds every write that was acknowledged before it",
     always: false,
-    on_older_releases: false,
+    upgrades_from: None,
     services: &[],
     probe: || Ok(()),
     create: || Ok(Box::new(Backups { writes: Writes::new("backup"), taken: Mutex::default(), rounds_to_wait: 0 })),

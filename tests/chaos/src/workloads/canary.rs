@@ -18,7 +18,7 @@ pub(super) const ENTRY: Entry = Entry {
     name: "canary",
     about: "searches data directories and output for values, tokens, passwords and keys",
     always: true,
-    on_older_releases: true,
+    upgrades_from: Some(1),
     services: &[],
     probe: || Ok(()),
     create: || Ok(Box::<Canary>::default()),

@@ -13,7 +13,7 @@ pub(super) const ENTRY: Entry = Entry {
     name: "certificates",
     about: "issues and revokes certificates; each is stored, and on the CRL of every node once it is revoked",
     always: false,
-    on_older_releases: false,
+    upgrades_from: None,
     services: &[],
     probe: || Ok(()),
     create: || Ok(Box::<Certificates>::default()),
@@ -30,16 +30,7 @@ struct Certificate {
 
 impl Workload for Certificates {
     fn setup(&mut self, context: &Context<'_>) {
-        let session = &mut context.session();
-        // Longer than any jump of a clock.
-        requests::prepare(session, "sys/mounts/pki", &json!({"type": "pki", "config": {"max_lease_ttl": "900000h"}}));
-        let root = json!({"common_name": "Root", "key_type": "ec", "ttl": "900000h"});
-        requests::prepare(session, "pki/root/generate/internal", &root);
-        requests::prepare(
-            session,
-            "pki/roles/web",
-            &json!({"allow_any_name": true, "key_type": "ec", "ttl": "300000h"}),
-        );
+        prepare_authority(&mut context.session(), "pki");
     }
 
     fn clients(&self) -> u32 {
@@ -77,6 +68,17 @@ impl Credential for Certificate {
     fn revocation(&self) -> &Request {
         &self.revocation
     }
+}
+
+/// Mounts an authority with the role `web`.
+pub(super) fn prepare_authority(session: &mut Session, mount: &str) {
+    // Longer than any jump of a clock.
+    let engine = json!({"type": "pki", "config": {"max_lease_ttl": "900000h"}});
+    requests::prepare(session, &format!("sys/mounts/{mount}"), &engine);
+    let root = json!({"common_name": "Root", "key_type": "ec", "ttl": "900000h"});
+    requests::prepare(session, &format!("{mount}/root/generate/internal"), &root);
+    let role = json!({"allow_any_name": true, "key_type": "ec", "ttl": "300000h"});
+    requests::prepare(session, &format!("{mount}/roles/web"), &role);
 }
 
 fn issue(session: &mut Session) -> Option<Certificate> {

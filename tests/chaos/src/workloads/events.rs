@@ -24,7 +24,7 @@ pub(super) const ENTRY: Entry = Entry {
     name: "events",
     about: "resumes event streams on any node; each version arrives once and in order",
     always: false,
-    on_older_releases: false,
+    upgrades_from: None,
     services: &[],
     probe: || Ok(()),
     create: || Ok(Box::<Events>::default()),

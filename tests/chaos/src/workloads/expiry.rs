@@ -17,7 +17,7 @@ pub(super) const ENTRY: Entry = Entry {
     name: "expiry",
     about: "uses and renews tokens and grants around their end; none works after it, and none ends early",
     always: false,
-    on_older_releases: false,
+    upgrades_from: None,
     services: &[],
     probe: || Ok(()),
     create: || Ok(Box::<Expiry>::default()),

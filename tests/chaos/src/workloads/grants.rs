@@ -18,7 +18,7 @@ pub(super) const ENTRY: Entry = Entry {
     name: "grants",
     about: "races for the last use of grants, and revokes them; each use counts once, none is beyond the grant",
     always: false,
-    on_older_releases: false,
+    upgrades_from: Some(12),
     services: &[],
     probe: || Ok(()),
     create: || Ok(Box::<Grants>::default()),

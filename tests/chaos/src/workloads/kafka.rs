@@ -23,7 +23,7 @@ pub(super) const ENTRY: Entry = Entry {
     name: "kafka",
     about: "ships the audit to a real Kafka; the topic has every record, unchanged and in order",
     always: false,
-    on_older_releases: false,
+    upgrades_from: None,
     services: &["kafka"],
     probe: Kafka::probe,
     create: || {

@@ -39,7 +39,7 @@ pub(super) const ENTRY: Entry = Entry {
     name: "kv",
     about: "reads, writes, compare-and-swap and retries; histories are linearizable, no write is lost or doubled",
     always: true,
-    on_older_releases: true,
+    upgrades_from: Some(1),
     services: &[],
     probe: || Ok(()),
     create: || Ok(Box::<Kv>::default()),

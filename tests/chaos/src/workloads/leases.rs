@@ -27,7 +27,7 @@ pub(super) const ENTRY: Entry = Entry {
     name: "leases",
     about: "gets and revokes accounts in PostgreSQL; a revoked one does not log in, and none is left behind",
     always: false,
-    on_older_releases: false,
+    upgrades_from: None,
     services: &[Postgres::NAME],
     probe: Postgres::probe,
     create: || {

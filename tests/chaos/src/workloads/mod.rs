@@ -12,6 +12,7 @@ mod certificates;
 mod events;
 mod expiry;
 mod grants;
+mod incidents;
 mod kafka;
 mod keys;
 mod kv;
@@ -20,6 +21,7 @@ mod oracles;
 mod parts;
 mod rotations;
 mod store;
+mod tenants;
 mod tokens;
 mod transit;
 
@@ -36,6 +38,8 @@ pub const ALL: &[Entry] = &[
     events::ENTRY,
     transit::ENTRY,
     certificates::ENTRY,
+    tenants::ENTRY,
+    incidents::ENTRY,
     leases::ENTRY,
     rotations::ENTRY,
     backup::ENTRY,

@@ -27,7 +27,7 @@ pub(super) const ENTRY: Entry = Entry {
     name: "transit",
     about: "encrypts and decrypts while the key rotates; every ciphertext decrypts, and no node uses an old key",
     always: false,
-    on_older_releases: false,
+    upgrades_from: Some(12),
     services: &[],
     probe: || Ok(()),
     create: || Ok(Box::<Transit>::default()),

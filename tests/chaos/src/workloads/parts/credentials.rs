@@ -134,6 +134,11 @@ impl<C> Default for Pool<C> {
 }
 
 impl<C: Credential> Pool<C> {
+    /// A pool of credentials that [`Pool::check`] has returned.
+    pub(crate) fn of(earlier: Vec<Arc<Tracked<C>>>) -> Self {
+        Self(Mutex::new(earlier))
+    }
+
     /// Adds a credential whose issue was acknowledged.
     pub(crate) fn add(&self, credential: C) -> Arc<Tracked<C>> {
         let tracked = Arc::new(Tracked { credential, events: Mutex::default() });

@@ -59,6 +59,12 @@ pub(crate) fn as_root(session: &mut Session, verb: &'static str, path: &str, bod
     Request::new(&session.root(), verb, path, body).send_near(session)
 }
 
+/// Sends a POST to the node that is [`near`], and returns the body if it is [`accepted`].
+pub(crate) fn post(session: &mut Session, token: &str, path: &str, body: Value) -> Option<Value> {
+    let reply = Request::new(token, "POST", path, body).send_near(session);
+    accepted(session, &reply)
+}
+
 /// Returns the span of a reply.
 pub(crate) fn span(reply: &Reply) -> Span {
     Span::from(&reply.call)
