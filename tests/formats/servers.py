@@ -1,13 +1,16 @@
 """The servers that run while a sample is written."""
 
 import contextlib
+import http.server
 import json
 import os
 import pathlib
 import signal
 import socket
+import socketserver
 import subprocess
 import tempfile
+import threading
 import time
 import urllib.error
 import urllib.request
@@ -30,6 +33,11 @@ int clock_gettime(clockid_t clock, struct timespec *time) {
 """
 # A sample stores the addresses of its counterparts. No test listens on this one.
 COUNTERPARTS = "127.0.0.112"
+SESSION = """<AssumeRoleResponse><AssumeRoleResult>
+<Credentials><AccessKeyId>id</AccessKeyId><SecretAccessKey>key</SecretAccessKey><SessionToken>token</SessionToken>
+<Expiration>2100-01-01T01:00:00Z</Expiration></Credentials>
+<AssumedRoleUser><Arn>arn:aws:sts::123456789012:assumed-role/web/sample</Arn></AssumedRoleUser>
+</AssumeRoleResult></AssumeRoleResponse>"""
 
 
 class Server:
@@ -98,6 +106,20 @@ def postgres() -> Iterator[str]:
                 yield f"{COUNTERPARTS}:{port}"
             finally:
                 process.send_signal(signal.SIGINT)
+
+
+@contextlib.contextmanager
+def sts() -> Iterator[str]:
+    """Answers one `AssumeRole`, and yields the URL. An emulator's session would end before the shifted clock starts."""
+
+    class Handler(http.server.BaseHTTPRequestHandler):
+        def do_POST(self) -> None:
+            self.rfile.read(int(self.headers["Content-Length"]))
+            self.wfile.write(f"HTTP/1.0 200 OK\r\nContent-Length: {len(SESSION)}\r\n\r\n{SESSION}".encode())
+
+    with socketserver.TCPServer((COUNTERPARTS, 0), Handler) as server:
+        threading.Thread(target=server.handle_request, daemon=True).start()
+        yield f"http://{COUNTERPARTS}:{server.server_address[1]}"
 
 
 def wait_for(condition: Callable[[], Any]) -> None:

@@ -2,7 +2,7 @@
 
     python3 write.py KEYWARD OUT
 
-KEYWARD is the binary whose data format is recorded, 12 or later. OUT gets `data.tar.gz`, `backup.snap` and `answers.json`:
+KEYWARD is the binary whose data format is recorded, 13 or later. OUT gets `data.tar.gz`, `backup.snap` and `answers.json`:
 tests/suites/operations/formats.rs opens the data with the binary under test, and compares the responses.
 The server is killed at the end, so that its log holds writes which the state database lacks.
 Its clock is set to the year 2100, so nothing expires or is due before then, not even a grant of a few minutes.
@@ -16,19 +16,25 @@ import tarfile
 import tempfile
 
 import features
+import format13
 from servers import COUNTERPARTS, FOREVER, Server, keyward, postgres, wait_for
 
 CONFIG = f"""
+audit.unsafe_allow_api_audit_creation = true
+seal.static = {{ current_key_id = "sample", current_key_file = "static.key" }}
+audit.compress = true
 audit.segment_bytes = 1048576
 rotation.hook_destinations = ["{COUNTERPARTS}"]
 notifications.destinations = ["{COUNTERPARTS}"]
 """
+STATIC_KEY = "13" * 32
 NODE = ["--config", "config.toml", "--data", "data", "--name", "one", "--listen", "127.0.0.1:0", "--plain"]
 STORE = ["--dev", "--dev-root-token-id", "root", "--dev-listen-address", f"{COUNTERPARTS}:0"]
 
 
 def main(binary: str, out: pathlib.Path, work: pathlib.Path) -> None:
     (work / "config.toml").write_text(CONFIG)
+    (work / "static.key").write_text(STATIC_KEY)
     with keyward(binary, work, *NODE) as server, keyward(binary, work, *STORE) as store, postgres() as database:
         made = server.call("", "PUT", "sys/init", {"recovery_shares": 3, "recovery_threshold": 2})
         root = made["root_token"]
@@ -36,10 +42,13 @@ def main(binary: str, out: pathlib.Path, work: pathlib.Path) -> None:
         recovery_keys = rotate_root_key(server, root, made["recovery_keys_base64"])
         sample = features.Sample(server, root)
         features.fill(sample, store, database)
+        format13.fill(sample, recovery_keys)
+        fill_audit(server, root, work / "data/audit")
         server.process.terminate()
         server.process.wait()
     with keyward(binary, work, *NODE) as server:
         sample.server = server
+        wait_for(lambda: list(work.glob("data/audit/*.gz")))
         wrapped = fill_more(server, root)
         answers = sample.record() + ask(server, root, wrapped)
         status, backup = server.ask(root, "GET", "sys/storage/raft/snapshot")
@@ -63,6 +72,12 @@ def rotate_root_key(server: Server, root: str, recovery_keys: list[str]) -> list
         recovery_keys = state.get("recovery_keys_base64", recovery_keys)
     assert state["complete"], state
     return recovery_keys
+
+
+def fill_audit(server: Server, root: str, audit: pathlib.Path) -> None:
+    """Begins a third audit file, so that the first is compressed."""
+    while len(list(audit.glob("*.jsonl*"))) < 3:
+        server.call(root, "GET", "sys/policies/acl/app")
 
 
 def fill(server, root):

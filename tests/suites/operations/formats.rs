@@ -86,7 +86,29 @@ fn opens_data_written_by_earlier_versions() {
 
 #[test]
 fn restores_a_backup_of_format_12() {
-    let sample = suite::data("formats/12");
+    assert_restores(12);
+}
+
+#[test]
+fn restores_a_backup_of_format_13() {
+    assert_restores(13);
+}
+
+#[test]
+fn the_static_seal_of_format_13_opens_its_backup() {
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::write(dir.path().join("config.toml"), "seal.static.current_key_id = 'sample'").unwrap();
+    let mut rehearse = Command::new(binary());
+    rehearse.env_clear().env("KEYWARD_SEAL_STATIC_CURRENT_KEY", "13".repeat(32)).current_dir(dir.path());
+    rehearse.args(["operator", "rehearse", "-config=config.toml"]).arg(suite::data("formats/13/backup.snap"));
+    // A rehearsal reports its result to a server.
+    let server = Server::durable(&dir.path().join("data"));
+    let output = rehearse.env("KEYWARD_ADDR", &server.address).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+}
+
+fn assert_restores(format: u32) {
+    let sample = suite::data(&format!("formats/{format}"));
     let (dir, recorded) = unpack(&sample);
     let server = Server::durable(&dir.path().join("restored"));
     let mut restore = Command::new(binary());
