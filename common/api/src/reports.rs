@@ -257,8 +257,6 @@ pub enum ExposureStatus {
     Deleted,
     /// A database role that has a lease from before the principal's last read.
     Leased,
-    /// A certificate that is still valid.
-    Certificate,
     /// The server cannot tell whether it was replaced.
     Unknown,
     /// The secret's readers were dropped at a limit, and the principal may be one of them.
@@ -285,7 +283,6 @@ impl ExposureStatus {
             Self::Copied => "copied",
             Self::Deleted => "deleted",
             Self::Leased => "leased",
-            Self::Certificate => "certificate",
             Self::Unknown => "unknown",
             Self::MaybeRead => "maybe_read",
             Self::Replaced => "replaced",

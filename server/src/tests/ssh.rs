@@ -119,7 +119,7 @@ fn exposure_lists_the_valid_certificates_of_a_principal_and_its_tokens() {
         sign(worker, &alice.token, "user", "own", "1h").await;
         sign(worker, child["auth"]["client_token"].as_str().unwrap(), "user", "child", "5d").await;
         sign(worker, "root", "user", "other", "9d").await;
-        let both = ["ssh/roles/any certificate child", "ssh/roles/any certificate own"];
+        let both = ["ssh/roles/any current child", "ssh/roles/any current own"];
         assert_eq!(rows(worker, "exposure?principal=alice", LINE).await, both);
         clock.advance(3 * DAY);
         assert_eq!(rows(worker, "exposure?principal=alice&since=1h", LINE).await, both[..1]);

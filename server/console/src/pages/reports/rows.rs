@@ -334,7 +334,6 @@ fn exposure_status(status: ExposureStatus) -> &'static str {
         ExposureStatus::Copied => "Was copied to another secret",
         ExposureStatus::Deleted => "Was deleted, not replaced",
         ExposureStatus::Leased => "Has a lease",
-        ExposureStatus::Certificate => "Is a valid certificate",
         ExposureStatus::Unknown => "Unknown",
         ExposureStatus::MaybeRead => "May have been read",
         ExposureStatus::Replaced => "Was replaced, not compared",

@@ -65,7 +65,8 @@ impl Held {
                 version: None,
                 owner: None,
                 classification: None,
-                status: ExposureStatus::Certificate,
+                // Older command lines reject a report with a status that they do not know.
+                status: ExposureStatus::Current,
                 needs_rotation: true,
                 reads: 1,
                 last_read: time(it.not_before),
