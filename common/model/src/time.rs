@@ -49,7 +49,9 @@ impl Timestamp {
 
     /// RFC 3339 in UTC with as many fractional digits as needed (at most nine), ending in `Z`.
     pub fn rfc3339(self) -> String {
-        self.to_string()
+        let mut text = Vec::with_capacity(30);
+        self.write_rfc3339(&mut text, Fraction::Shortest);
+        String::from_utf8(text).unwrap_or_default()
     }
 
     /// Appends RFC 3339 in UTC, ending in `Z`. Avoids temporary allocations, since records and responses contain

@@ -20,20 +20,20 @@ pub(crate) async fn stale(selection: &Selection<'_>) -> Result<Encoded, Refusal>
     let mut rows = Vec::new();
     each(selection, |age| {
         if selection.since.map_or(age.is_stale, |since| age.changed < since) {
-            rows.push(row(age, selection.now));
+            rows.push(Box::new(row(age, selection.now)));
         }
     })
     .await?;
-    Head::new(selection).with_skipped_mounts()?.encode(rows, by_deadline).await
+    Head::new(selection).with_skipped_mounts()?.encode(rows, |a, b| by_deadline(a, b)).await
 }
 
 pub(crate) async fn by_secret(selection: &Selection<'_>) -> Result<Encoded, Refusal> {
     let mut rows = Vec::new();
-    each(selection, |age| rows.push(row(age, selection.now))).await?;
+    each(selection, |age| rows.push(Box::new(row(age, selection.now)))).await?;
     let mut head = Head::new(selection).with_skipped_mounts()?;
     // It lists every secret, whatever the period.
     head.summary.since = None;
-    head.encode(rows, by_deadline).await
+    head.encode(rows, |a, b| by_deadline(a, b)).await
 }
 
 pub(crate) async fn by_owner(selection: &Selection<'_>) -> Result<Encoded, Refusal> {
@@ -68,12 +68,12 @@ pub(crate) async fn unowned(selection: &Selection<'_>) -> Result<Encoded, Refusa
                 && selection.admits(secret)?
                 && secret.owner().is_none()
             {
-                rows.push(UnownedSecret {
+                rows.push(Box::new(UnownedSecret {
                     secret: secret.name(),
                     classification: secret.classification(),
                     created: time(record.created),
                     last_rotated: time(current.created),
-                });
+                }));
             }
             Ok(())
         })

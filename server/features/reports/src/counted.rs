@@ -16,7 +16,7 @@ use crate::walk::{State, Stored, Walk};
 const UNNAMED: &str = "(unnamed)";
 
 /// The keys are random or digests.
-pub(crate) type ByKey = HashMap<SecretKey, SecretReads, FixedState>;
+pub(crate) type ByKey = HashMap<SecretKey, Box<SecretReads>, FixedState>;
 
 /// A secret that was read.
 pub(crate) struct Read<'s> {
@@ -78,11 +78,11 @@ pub(crate) async fn join(
         return Ok(());
     }
     walk.visit(|secret| {
-        by_key.remove(&secret.key()).map_or(Ok(()), |counts| stored(selection, secret, counts, &mut visit))
+        by_key.remove(&secret.key()).map_or(Ok(()), |counts| stored(selection, secret, *counts, &mut visit))
     })
     .await?;
     for (index, counts) in by_key.into_values().enumerate() {
-        not_walked(selection, counts, &mut visit)?;
+        not_walked(selection, *counts, &mut visit)?;
         if (index + 1).is_multiple_of(BATCH) {
             yield_now().await;
         }

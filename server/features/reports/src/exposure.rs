@@ -20,16 +20,16 @@ use self::held::Held;
 use self::principal::PrincipalMatcher;
 use self::status::Leases;
 use crate::counted::{self, Read};
-use crate::output::{Encoded, Head, time};
+use crate::output::{Encoded, Head, Rows, time};
 use crate::selection::Selection;
 use crate::walk::{State, Stored, Walk};
 
 /// The reads of one version by a subject that may be the principal.
 struct Found {
     subject: Arc<str>,
-    row: Exposure,
+    row: Box<Exposure>,
     /// The secret, if the status depends on a comparison of values.
-    replaced: Option<Replaced>,
+    replaced: Option<Box<Replaced>>,
 }
 
 pub(crate) async fn report(selection: &Selection<'_>, principal: &str) -> Result<Encoded, Refusal> {
@@ -48,12 +48,14 @@ pub(crate) async fn report(selection: &Selection<'_>, principal: &str) -> Result
                 (
                     ExposureStatus::Patched | ExposureStatus::Replaced,
                     Some(secret @ Stored { state: State::Secret(record), .. }),
-                ) => Some(Replaced::new(secret, record)),
+                ) => Some(Box::new(Replaced::new(secret, record))),
                 _ => None,
             };
-            found.push(Found { subject: Arc::clone(&reader.subject), row, replaced });
+            found.push(Found { subject: Arc::clone(&reader.subject), row: Box::new(row), replaced });
         }
-        maybe_read.extend(read.counts.dropped_until.map(|until| row(&read, 0, ExposureStatus::MaybeRead, 0, until)));
+        maybe_read.extend(
+            read.counts.dropped_until.map(|until| Box::new(row(&read, 0, ExposureStatus::MaybeRead, 0, until))),
+        );
         Ok(())
     })
     .await?;
@@ -72,7 +74,7 @@ pub(crate) async fn report(selection: &Selection<'_>, principal: &str) -> Result
     let principals = wanted.choose(&known, !maybe_read.is_empty(), &mut head.summary)?;
     head.summary.gaps.extend(principal::gaps(selection, &principals, &known)?);
     found.retain(|found| principals.iter().any(|name| **name == *found.subject));
-    let replaced = found.iter_mut().filter_map(|found| Some((&mut found.row, found.replaced.as_ref()?))).collect();
+    let replaced = found.iter_mut().filter_map(|found| Some((&mut *found.row, found.replaced.as_deref()?))).collect();
     compare::all(selection, replaced).await?;
     let mut rows = merge(found.into_iter().map(|found| found.row), principals.len());
     held.add_rows(&wanted, &principals, &mut rows);
@@ -117,11 +119,11 @@ fn row(read: &Read<'_>, version: u64, status: ExposureStatus, reads: u64, last_r
 }
 
 /// Adds up the rows of an entity's subjects.
-fn merge(rows: impl Iterator<Item = Exposure>, subjects: usize) -> Vec<Exposure> {
+fn merge(rows: impl Iterator<Item = Box<Exposure>>, subjects: usize) -> Rows<Exposure> {
     if subjects == 1 {
         return rows.collect();
     }
-    let mut merged = BTreeMap::<_, Exposure>::new();
+    let mut merged = BTreeMap::<_, Box<Exposure>>::new();
     for mut row in rows {
         let key = (row.secret.clone(), row.version, row.status.name());
         if let Some(other) = merged.remove(&key) {
@@ -132,7 +134,7 @@ fn merge(rows: impl Iterator<Item = Exposure>, subjects: usize) -> Vec<Exposure>
     merged.into_values().collect()
 }
 
-fn add_notes(head: &mut Head<'_, '_>, rows: &[Exposure], coverage: &Coverage, since: Timestamp) {
+fn add_notes(head: &mut Head<'_, '_>, rows: &[Box<Exposure>], coverage: &Coverage, since: Timestamp) {
     let count = |status: ExposureStatus| rows.iter().filter(|row| row.status == status).count();
     let replaced = count(ExposureStatus::Replaced);
     if replaced > 0 {

@@ -8,7 +8,7 @@
 //! | `endpoints`, `input`, `turns` | the routes, their parameters, and the limit of reports at a time |
 //! | `selection`, `walk`, `counted` | the secrets that the caller asked for and may see; their reads |
 //! | `reads`, `denied`, `unread`, `ages`, `exposure`, `break_glass`, `certificates` | the reports |
-//! | `output`, `pages` | order and encoding; results that are kept for further pages |
+//! | `output`, `text`, `pages` | order and encoding; the compressed rows; results that are kept for further pages |
 
 mod ages;
 mod break_glass;
@@ -22,6 +22,7 @@ mod output;
 mod pages;
 mod reads;
 mod selection;
+mod text;
 mod turns;
 mod unread;
 mod walk;

@@ -13,17 +13,19 @@ use serde::Serialize;
 
 use crate::input::DAY_S;
 use crate::selection::Selection;
+use crate::text::Text;
 
 /// The most mounts that a note names.
 const NAMED_MOUNTS_MAX: usize = 5;
 
+/// The rows of a large report. A list of boxes grows and sorts without large blocks of memory, which the allocator
+/// would keep for each thread.
+pub(crate) type Rows<R> = Vec<Box<R>>;
+
 /// A whole report.
 pub(crate) struct Encoded {
     pub(crate) summary: Summary,
-    /// The JSON of all rows, each followed by a comma.
-    pub(crate) rows: Vec<u8>,
-    /// The start of each row, and the end of the last.
-    pub(crate) offsets: Vec<usize>,
+    pub(crate) rows: Text,
 }
 
 /// The summary of a report that is about to be encoded.
@@ -114,13 +116,7 @@ impl<'s, 'a> Head<'s, 'a> {
         let summary = Summary { checked, total, incomplete: !self.summary.gaps.is_empty(), ..self.summary };
         let encoded = off_thread(move || {
             rows.sort_by(order);
-            let (mut text, mut offsets) = (Vec::new(), vec![0]);
-            for row in rows {
-                serde_json::to_writer(&mut text, &row)?;
-                text.push(b',');
-                offsets.push(text.len());
-            }
-            Ok::<_, serde_json::Error>(Encoded { summary, rows: text, offsets })
+            Text::of(rows).map(|rows| Encoded { summary, rows })
         });
         encoded.await?.map_err(|error| Refusal::internal(error.to_string()))
     }

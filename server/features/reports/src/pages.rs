@@ -29,7 +29,7 @@ const KEPT_S: i64 = 600;
 /// oldest of all.
 const KEPT_MAX: usize = 256;
 const KEPT_PER_TOKEN_MAX: usize = 8;
-/// The most bytes that a node keeps beside the newest result. The oldest go first.
+/// The most bytes that a node keeps beside the newest result, counted without compression. The oldest go first.
 const KEPT_BYTES_MAX: usize = 128 << 20;
 /// A page ends with the row that reaches this size.
 const PAGE_BYTES_MAX: usize = 32 << 20;
@@ -115,8 +115,8 @@ pub(crate) fn first(
     }
     let subject = Subject::of(worker, session).id();
     let bytes =
-        |results: &VecDeque<Arc<CachedReport>>| results.iter().map(|kept| kept.report.rows.len()).sum::<usize>();
-    let bytes_max = worker.app.state::<Results>().bytes.limit(bytes(&results) + report.rows.len());
+        |results: &VecDeque<Arc<CachedReport>>| results.iter().map(|kept| kept.report.rows.bytes()).sum::<usize>();
+    let bytes_max = worker.app.state::<Results>().bytes.limit(bytes(&results) + report.rows.bytes());
     while results.len() >= KEPT_MAX || bytes(&results) > bytes_max {
         // A subject with many tokens displaces its own results first.
         let own = results.iter().position(|kept| Subject::of(worker, &kept.session).id() == subject);
@@ -165,18 +165,21 @@ fn results(worker: &Worker) -> MutexGuard<'_, VecDeque<Arc<CachedReport>>> {
 
 /// Returns a page as a [`Report`](keyward_api::reports::Report), and whether another follows.
 fn render(worker: &Worker, report: &Encoded, id: Id, from: usize, limit: usize) -> Result<(Vec<u8>, bool), Refusal> {
-    let Some((start, ends)) = report.offsets.get(from..).and_then(<[usize]>::split_first) else {
+    let Some((start, ends)) = report.rows.offsets.get(from..).and_then(<[usize]>::split_first) else {
         return Err(Refusal::malformed(GONE));
     };
     let count = ends.len().min(limit).min(ends.partition_point(|end| end - start < PAGE_BYTES_MAX) + 1);
-    let rows = ends.iter().take(count).next_back().and_then(|end| report.rows.get(*start..end - 1)).unwrap_or_default();
+    let rows = ends.iter().take(count).next_back().map_or(0..0, |end| *start..end - 1);
     let has_more = count < ends.len();
     let next = has_more.then(|| format!("\"{}.{}.{}\"", worker.app.cluster.number(), id.to_uuid(), from + count));
-    let mut summary = serde_json::to_vec(&report.summary).map_err(|error| Refusal::internal(error.to_string()))?;
-    summary.pop();
-    let next = next.as_deref().unwrap_or("null").as_bytes();
-    let parts: [&[u8]; 6] = [&summary, b",\"rows\":[", rows, b"],\"next\":", next, b"}"];
-    Ok((parts.concat(), has_more))
+    let mut page = serde_json::to_vec(&report.summary).map_err(|error| Refusal::internal(error.to_string()))?;
+    page.pop();
+    let tail = format!("],\"next\":{}}}", next.as_deref().unwrap_or("null"));
+    page.extend_from_slice(b",\"rows\":[");
+    page.reserve_exact(rows.len() + tail.len());
+    report.rows.copy(rows, &mut page).map_err(|error| Refusal::internal(error.to_string()))?;
+    page.extend_from_slice(tail.as_bytes());
+    Ok((page, has_more))
 }
 
 /// Parses a `next` into the number of a node, the id of its result, and the index of a row.

@@ -26,7 +26,7 @@ pub(crate) async fn by_secret(selection: &Selection<'_>) -> Result<Encoded, Refu
         others += read.counts.others;
         let mut principals = principals(read.counts);
         principals.order_by_key(|(_, reads, _)| Reverse(*reads));
-        rows.push(SecretReads {
+        rows.push(Box::new(SecretReads {
             secret: read.name,
             owner,
             classification,
@@ -36,7 +36,7 @@ pub(crate) async fn by_secret(selection: &Selection<'_>) -> Result<Encoded, Refu
             principals: principals.len() as u64,
             top_principals: principals.iter().take(TOP_PRINCIPALS).map(|(name, ..)| str::to_owned(name)).collect(),
             last_read,
-        });
+        }));
         Ok(())
     })
     .await?;

@@ -31,13 +31,13 @@ pub(crate) async fn report(selection: &Selection<'_>) -> Result<Encoded, Refusal
             younger += 1;
             return Ok(());
         }
-        rows.push(UnreadSecret {
+        rows.push(Box::new(UnreadSecret {
             secret: secret.name(),
             owner: secret.owner().map(str::to_owned),
             classification: secret.classification(),
             created: time(record.created),
             last_read: last_read.map(time),
-        });
+        }));
         Ok(())
     })
     .await?;

@@ -17,8 +17,8 @@ use tokio::task::yield_now;
 
 use crate::selection::{BATCH, Selection};
 
-/// The most records and versions that a walk reads ahead, which is about 60 MB.
-const AHEAD_MAX: usize = 300_000;
+/// The most records and versions that a walk reads ahead, which is about 12 MB.
+const AHEAD_MAX: usize = 60_000;
 
 /// One walk. Its secrets must be [admitted](Selection::admits) before they are used.
 pub(crate) struct Walk<'s, 'a> {

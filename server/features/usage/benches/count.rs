@@ -45,8 +45,7 @@ fn count(criterion: &mut Criterion) {
     }
 }
 
-/// Three subjects read each secret on every day and node. The nodes' work is done in turn, and two of the three answers
-/// are encoded and decoded.
+/// Three subjects read each secret on every day and node. The nodes' work is done in turn.
 fn query(criterion: &mut Criterion) {
     let (counter, secrets, subjects) = (Counter::new(1), secrets(100_000), subjects(1000));
     let since = SystemClock.now().plus_seconds(-30 * 86_400);
@@ -62,10 +61,9 @@ fn query(criterion: &mut Criterion) {
     let one = Subjects::Containing(vec!["approle role 777".into()]);
     for (name, subjects) in [("secrets", Subjects::None), ("all readers", Subjects::All), ("one reader", one)] {
         let query = Query { since, within: None, subjects };
-        let local = || NodeReads::of(&counter, &query);
-        let remote = || postcard::to_stdvec(&local()).and_then(|sent| postcard::from_bytes::<NodeReads>(&sent));
+        let part = || NodeReads::of(&counter, &query);
         group.bench_function(name, |bencher| {
-            bencher.iter(|| remote().and_then(|first| Ok(NodeReads::merge(vec![local(), first, remote()?], &query))));
+            bencher.iter(|| part().and_then(|first| NodeReads::merge(&[first, part()?, part()?], &query)));
         });
     }
     group.finish();

@@ -20,7 +20,7 @@ use crate::members::{self, Answers, CLOCK_TOLERANCE_NS};
 use crate::node;
 use crate::query::{Counted, Coverage, Denials, Gap, GapCause, Query, SecretReads, Subjects, TEXTS_MAX};
 use crate::readers::{Cause, MissingNode};
-use crate::scan::{NodeReads, Part};
+use crate::scan::{NodeDenials, NodeReads, Part, Sum};
 
 /// Time for a member to scan its counts and to answer on a fast network. Beyond it, the member is reported as missing.
 const SCAN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -37,11 +37,11 @@ pub const READS: NodeCall =
 
 /// The call by which a member asks another for its denials.
 pub const DENIALS: NodeCall =
-    NodeCall { path: "/node/denials", handler: |worker, _, body| Box::pin(respond::<Vec<Denials>>(worker, body)) };
+    NodeCall { path: "/node/denials", handler: |worker, _, body| Box::pin(respond::<NodeDenials>(worker, body)) };
 
+/// Follows the part in an answer.
 #[derive(Serialize, Deserialize)]
-struct Answer<P> {
-    part: P,
+struct Trailer {
     history: History,
     /// The latest read of a secret that was dropped at the limit.
     dropped_until: Option<Timestamp>,
@@ -51,7 +51,7 @@ struct Answer<P> {
 ///
 /// # Errors
 /// The members cannot be read from the state, or the query has too many texts.
-pub async fn reads(worker: &Worker, query: Query) -> Result<Counted<SecretReads>, Refusal> {
+pub async fn reads(worker: &Worker, query: Query) -> Result<Counted<Box<SecretReads>>, Refusal> {
     gather::<NodeReads>(worker, &READS, query).await
 }
 
@@ -60,23 +60,21 @@ pub async fn reads(worker: &Worker, query: Query) -> Result<Counted<SecretReads>
 /// # Errors
 /// As [`reads`].
 pub async fn denials(worker: &Worker, query: Query) -> Result<Counted<Denials>, Refusal> {
-    gather::<Vec<Denials>>(worker, &DENIALS, query).await
+    gather::<NodeDenials>(worker, &DENIALS, query).await
 }
 
-async fn gather<P: Part>(worker: &Worker, call: &NodeCall, query: Query) -> Result<Counted<P::Row>, Refusal> {
+async fn gather<S: Sum>(worker: &Worker, call: &NodeCall, query: Query) -> Result<Counted<S::Row>, Refusal> {
     let (removed, now) = (rows::last_removal(worker.reader())?, worker.app.barrier.now());
     // A node that is restored into was empty at its start, so its own history shows no loss.
     let restored = Restored::load(worker.reader())?.map(|restored| restored.at).filter(|at| *at >= query.since);
     let sent = for_members(query.clone())?;
     let body = postcard::to_stdvec(&(&sent, now)).map_err(|error| Refusal::internal(error.to_string()))?;
     let asked = members::ask(worker, call, body.into(), (SCAN_TIMEOUT, PART_BYTES_MAX), Ok);
-    let (own, others) = join(node::scan(&worker.app, move |counter| answer::<P>(counter, sent, 0)), asked).await;
-    let (own, others) = ((worker.app.cluster.name().to_owned(), own), others?);
-    let merged = spawn_blocking(move || {
-        let decode = |body: Bytes| postcard::from_bytes::<Answer<P>>(&body).map_err(|_| Cause::NoAnswer);
-        let others = others.into_iter().map(|(name, body)| (name, body.and_then(decode)));
-        merge([own].into_iter().chain(others).collect(), &query, removed, now)
-    });
+    let (own, others) = join(node::scan(&worker.app, move |counter| answer::<S>(counter, sent, 0)), asked).await;
+    let own = own.and_then(|encoded| encoded.map(Bytes::from).map_err(|_| Cause::NoAnswer));
+    let mut answers = others?;
+    answers.insert(0, (worker.app.cluster.name().to_owned(), own));
+    let merged = spawn_blocking(move || merge::<S>(answers, &query, removed, now));
     let mut merged = merged.await.map_err(|error| Refusal::internal(error.to_string()))?;
     merged.coverage.gaps.extend(restored.map(|until| Gap { node: None, from: None, until, cause: GapCause::Restored }));
     Ok(merged)
@@ -96,42 +94,42 @@ fn for_members(mut query: Query) -> Result<Query, Refusal> {
     Ok(query)
 }
 
-async fn respond<P: Part>(worker: &Worker, body: Bytes) -> NodeResponse {
+async fn respond<S: Sum>(worker: &Worker, body: Bytes) -> NodeResponse {
     let Ok((query, asked)) = postcard::from_bytes::<(Query, Timestamp)>(&body) else {
         return NodeResponse::status(400);
     };
     let behind = asked.0.saturating_sub(worker.app.barrier.now().0);
-    let encoded =
-        node::scan(&worker.app, move |counter| postcard::to_stdvec(&answer::<P>(counter, query, behind)).ok());
+    let encoded = node::scan(&worker.app, move |counter| answer::<S>(counter, query, behind).ok());
     members::response(encoded.await)
 }
 
 /// `behind` is the nanoseconds by which this node's clock is behind that of the asking one. A slow clock would
 /// otherwise make recent reads look old.
-fn answer<P: Part>(counter: &Counter, mut query: Query, behind: i64) -> Answer<P> {
+fn answer<S: Sum>(counter: &Counter, mut query: Query, behind: i64) -> postcard::Result<Vec<u8>> {
     let behind = if behind > CLOCK_TOLERANCE_NS { behind } else { 0 };
     query.since.0 = query.since.0.saturating_sub(behind);
-    let (mut part, mut dropped_until) = P::scan(counter, &query);
+    let Part { mut pieces, mut dropped_until } = S::scan(counter, &query, behind)?;
     let mut history = lock(&counter.history).clone();
     if behind > 0 {
-        part.shift(behind);
         let ends = history.losses.iter_mut().map(|loss| &mut loss.until);
         ends.chain([&mut history.since]).chain(&mut dropped_until).for_each(|it| it.0 = it.0.saturating_add(behind));
     }
-    Answer { part, history, dropped_until }
+    pieces.push(postcard::to_stdvec(&Trailer { history, dropped_until })?);
+    Ok(pieces.concat())
 }
 
-fn merge<P: Part>(
-    answers: Answers<Answer<P>>,
+fn merge<S: Sum>(
+    answers: Answers<Bytes>,
     query: &Query,
     removed: Option<Timestamp>,
     now: Timestamp,
-) -> Counted<P::Row> {
+) -> Counted<S::Row> {
     let mut coverage = Coverage { days_since: Day::of(now).oldest_kept().start(), ..Coverage::default() };
-    let (mut parts, mut starts) = (Vec::new(), Vec::new());
+    let (mut sum, mut starts) = (S::default(), Vec::new());
     for (name, answer) in answers {
-        let Answer { part, history, dropped_until } = match answer {
-            Ok(answer) => answer,
+        let add = |body: Bytes| sum.add(&body).and_then(postcard::from_bytes::<Trailer>).map_err(|_| Cause::NoAnswer);
+        let Trailer { history, dropped_until } = match answer.and_then(add) {
+            Ok(trailer) => trailer,
             Err(cause) => {
                 coverage.missing.push(MissingNode { name, cause });
                 continue;
@@ -141,7 +139,6 @@ fn merge<P: Part>(
         coverage.gaps.extend(history.losses.iter().map(|loss| gap(loss.from, loss.until, GapCause::NotSaved)));
         coverage.gaps.extend(dropped_until.map(|until| gap(None, until, GapCause::Limit)));
         starts.push((history.since, history.is_from_start));
-        parts.push(part);
     }
     coverage.gaps.extend(removed.map(|until| Gap { node: None, from: None, until, cause: GapCause::Removed }));
     coverage.gaps.retain(|gap| gap.until >= query.since);
@@ -149,7 +146,7 @@ fn merge<P: Part>(
     let late = starts.iter().filter(|(_, is_from_start)| !is_from_start).map(|(since, _)| *since).max();
     coverage.counted_since = late.or(starts.iter().map(|(since, _)| *since).min());
     coverage.is_from_start = late.is_none() && !starts.is_empty();
-    Counted { rows: P::sum(parts, query), coverage }
+    Counted { rows: sum.finish(query), coverage }
 }
 
 #[cfg(test)]
@@ -177,13 +174,12 @@ mod tests {
         let (first, slow_clock) = (node(950, 10, true), node(95, 50, true));
         first.add_gap(at(20));
         slow_clock.add_gap(at(60));
-        let sent = postcard::to_stdvec(&answer::<NodeReads>(&slow_clock, query.clone(), at(900).0)).unwrap();
         let answers = vec![
-            ("a".to_owned(), Ok(answer::<NodeReads>(&first, query.clone(), 0))),
-            ("b".to_owned(), Ok(postcard::from_bytes(&sent).unwrap())),
+            ("a".to_owned(), Ok(answer::<NodeReads>(&first, query.clone(), 0).unwrap().into())),
+            ("b".to_owned(), Ok(answer::<NodeReads>(&slow_clock, query.clone(), at(900).0).unwrap().into())),
             ("c".to_owned(), Err(Cause::NoReports)),
         ];
-        let Counted { rows, coverage } = merge(answers, &query, Some(at(901)), at(1000));
+        let Counted { rows, coverage } = merge::<NodeReads>(answers, &query, Some(at(901)), at(1000));
         assert_eq!((rows.len(), rows[0].reads, rows[0].readers[0].last_read), (1, 2, at(995)));
         assert_eq!((coverage.counted_since, coverage.is_from_start), (Some(at(10)), true));
         assert_eq!(
@@ -200,8 +196,8 @@ mod tests {
     fn counts_exist_since_the_last_node_began_that_had_served_before() {
         let query = Query { since: at(0), within: None, subjects: Subjects::None };
         let answers = [node(90, 10, false), node(90, 20, false), node(90, 30, true)]
-            .map(|counter| (String::new(), Ok(answer::<NodeReads>(&counter, query.clone(), 0))));
-        let coverage = merge(answers.into(), &query, None, at(100)).coverage;
+            .map(|counter| (String::new(), Ok(Bytes::from(answer::<NodeReads>(&counter, query.clone(), 0).unwrap()))));
+        let coverage = merge::<NodeReads>(answers.into(), &query, None, at(100)).coverage;
         assert_eq!(coverage.warnings(at(19)), ["counts exist only since 1970-01-01T00:00:21Z"]);
         assert!(coverage.warnings(at(20)).is_empty());
     }

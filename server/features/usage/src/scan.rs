@@ -1,11 +1,11 @@
 //! One node's part of the answer to a [`Query`], and the sum of such parts. Their serialized form goes between
 //! members, so a new layout needs a new call.
+//!
+//! A part is encoded and added row by row, so that only the sum is ever in memory as objects.
 
-use std::collections::hash_map::Entry;
 use std::sync::Arc;
 
 use keyward_model::Timestamp;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::Subject;
@@ -15,27 +15,44 @@ use crate::denied::Denied;
 use crate::key::{SecretKey, Version};
 use crate::query::{Controls, Denials, Kind, Name, Query, SecretReads, SubjectReads, Subjects, Target};
 use crate::read::ReadKind;
-use crate::table::{HashMap, Secret};
+use crate::table::{HashMap, SECRETS_MAX, Secret};
+
+/// A piece of a [`Part`] ends with the row that reaches this size.
+const PIECE_BYTES: usize = 7000;
 
 /// The counts of one node that a query selects.
-pub(crate) trait Part: Serialize + DeserializeOwned + Send + 'static {
+pub(crate) struct Part {
+    /// The pieces of their encoding.
+    pub(crate) pieces: Vec<Vec<u8>>,
+    /// The latest event that a limit removed from the totals.
+    pub(crate) dropped_until: Option<Timestamp>,
+}
+
+/// The sum of the parts of several nodes.
+pub(crate) trait Sum: Default + 'static {
     type Row: Send + 'static;
 
-    /// Also returns the latest event that a limit removed from the totals.
-    fn scan(counter: &Counter, query: &Query) -> (Self, Option<Timestamp>);
+    /// The part of this node, with `shift` nanoseconds added to the times of its rows.
+    fn scan(counter: &Counter, query: &Query, shift: i64) -> postcard::Result<Part>;
 
-    /// Adds to all times.
-    fn shift(&mut self, nanoseconds: i64);
+    /// Adds an encoded part, and returns the bytes after it.
+    fn add<'b>(&mut self, part: &'b [u8]) -> postcard::Result<&'b [u8]>;
 
-    fn sum(parts: Vec<Self>, query: &Query) -> Vec<Self::Row>;
+    fn finish(self, query: &Query) -> Vec<Self::Row>;
 }
 
-/// The reads on one node that a query selects.
-#[derive(Debug, Default, Serialize, Deserialize)]
+/// The sum of the reads of several nodes. A part is a list of the names of subjects, and a list of `SecretRow`.
+#[derive(Debug, Default)]
 pub struct NodeReads {
-    subjects: Vec<Arc<str>>,
-    secrets: Vec<SecretRow>,
+    /// Each name, to its one allocation.
+    subjects: HashMap<Arc<str>, Arc<str>>,
+    /// Boxes, because a large block of memory is copied as it grows, and tends to stay with its thread when it is freed.
+    secrets: HashMap<SecretKey, Box<SecretReads>>,
 }
+
+/// The sum of the denials of several nodes. A part is a list of [`Denials`].
+#[derive(Default)]
+pub(crate) struct NodeDenials(HashMap<Denied, (u64, Timestamp)>);
 
 #[derive(Debug, Serialize, Deserialize)]
 struct SecretRow {
@@ -63,79 +80,87 @@ struct Scan<'a> {
     query: &'a Query,
     /// By the id of a subject, its index; `None` if the query does not select it.
     indexes: HashMap<u64, Option<usize>>,
-    found: NodeReads,
+    subjects: Vec<Arc<str>>,
 }
 
 impl NodeReads {
-    /// Selects and sums the counts of a node. Holds each lock only for a small part of them.
-    pub fn of(counter: &Counter, query: &Query) -> Self {
-        Self::scan(counter, query).0
+    /// Selects and encodes the counts of a node. Holds each lock only for a small part of them.
+    ///
+    /// # Errors
+    /// A row cannot be encoded.
+    pub fn of(counter: &Counter, query: &Query) -> postcard::Result<Vec<u8>> {
+        Ok(Self::scan(counter, query, 0)?.pieces.concat())
     }
 
     /// Adds up the parts of several nodes.
-    pub fn merge(parts: Vec<Self>, query: &Query) -> Vec<SecretReads> {
-        Self::sum(parts, query)
+    ///
+    /// # Errors
+    /// A part is malformed.
+    pub fn merge(parts: &[Vec<u8>], query: &Query) -> postcard::Result<Vec<SecretReads>> {
+        let mut sum = Self::default();
+        for part in parts {
+            sum.add(part)?;
+        }
+        Ok(sum.finish(query).into_iter().map(|row| *row).collect())
     }
 }
 
-impl Part for NodeReads {
-    type Row = SecretReads;
+impl Sum for NodeReads {
+    type Row = Box<SecretReads>;
 
-    fn scan(counter: &Counter, query: &Query) -> (Self, Option<Timestamp>) {
+    fn scan(counter: &Counter, query: &Query, shift: i64) -> postcard::Result<Part> {
         counter.flush();
-        let (mut scan, mut dropped_until) = (Scan { query, indexes: HashMap::default(), found: Self::default() }, None);
+        let mut scan = Scan { query, indexes: HashMap::default(), subjects: Vec::new() };
+        let (mut pieces, mut piece, mut rows, mut dropped_until) = (Vec::new(), Vec::<u8>::new(), 0_usize, None);
         for table in &counter.tables {
             let table = lock(table);
             dropped_until = dropped_until.max(table.dropped_until);
-            table.secrets.iter().for_each(|(key, secret)| scan.add(*key, secret));
-        }
-        (scan.found, dropped_until)
-    }
-
-    fn shift(&mut self, nanoseconds: i64) {
-        for secret in &mut self.secrets {
-            let readers = secret.readers.iter_mut().map(|reader| &mut reader.last_read);
-            let times = readers.chain([&mut secret.last_read]).chain(&mut secret.dropped_until);
-            times.for_each(|time| time.0 = time.0.saturating_add(nanoseconds));
-        }
-    }
-
-    fn sum(parts: Vec<Self>, query: &Query) -> Vec<SecretReads> {
-        let capacity = parts.iter().map(|part| part.secrets.len()).max().unwrap_or(0);
-        let mut places = HashMap::<SecretKey, usize>::with_capacity_and_hasher(capacity, <_>::default());
-        let (mut secrets, mut subjects) = (Vec::<SecretRow>::with_capacity(capacity), Vec::new());
-        let mut known = HashMap::<Arc<str>, usize>::default();
-        for part in parts {
-            let index = |name: Arc<str>| {
-                *known.entry(name).or_insert_with_key(|name| {
-                    subjects.push(Arc::clone(name));
-                    subjects.len() - 1
-                })
-            };
-            let indexes: Vec<_> = part.subjects.into_iter().map(index).collect();
-            for mut row in part.secrets {
-                row.readers.retain_mut(|reader| indexes.get(reader.subject).map(|it| reader.subject = *it).is_some());
-                match places.entry(row.key) {
-                    Entry::Occupied(place) => secrets[*place.get()].add(row),
-                    Entry::Vacant(place) => {
-                        place.insert(secrets.len());
-                        secrets.push(row);
-                    }
+            for mut row in table.secrets.iter().filter_map(|(key, secret)| scan.row(*key, secret)) {
+                row.shift(shift);
+                postcard::to_io(&row, &mut piece)?;
+                rows += 1;
+                if piece.len() >= PIECE_BYTES {
+                    pieces.push(piece.clone());
+                    piece.clear();
                 }
             }
         }
+        pieces.push(piece);
+        // A list is encoded as its length and its elements.
+        pieces.insert(0, postcard::to_stdvec(&(scan.subjects, rows))?);
+        Ok(Part { pieces, dropped_until })
+    }
+
+    fn add<'b>(&mut self, part: &'b [u8]) -> postcard::Result<&'b [u8]> {
+        let ((names, rows), mut rest) = postcard::take_from_bytes::<(Vec<Arc<str>>, usize)>(part)?;
+        let shared = |name: Arc<str>| Arc::clone(self.subjects.entry(name).or_insert_with_key(Arc::clone));
+        let (subjects, mut scratch): (Vec<_>, _) = (names.into_iter().map(shared).collect(), Vec::new());
+        self.secrets.reserve(rows.min(SECRETS_MAX).saturating_sub(self.secrets.len()));
+        for _ in 0..rows {
+            let (row, after) = postcard::take_from_bytes::<SecretRow>(rest)?;
+            rest = after;
+            let sum = self.secrets.entry(row.key).or_insert_with(|| Box::new(row.empty_sum()));
+            row.add_to(sum, &subjects, &mut scratch);
+        }
+        Ok(rest)
+    }
+
+    fn finish(self, query: &Query) -> Vec<Self::Row> {
+        let mut rows: Vec<_> = self.secrets.into_values().collect();
         // Members get only the start of a long prefix.
-        secrets.retain(|row| row.name.as_ref().is_none_or(|(name, _)| query.includes(name)));
-        secrets.into_iter().map(|row| row.finish(&subjects)).collect()
+        if query.within.is_some() {
+            rows.retain(|row| row.name.as_ref().is_none_or(|name| query.includes(name)));
+        }
+        rows
     }
 }
 
 impl Scan<'_> {
-    fn add(&mut self, key: SecretKey, secret: &Secret) {
+    fn row(&mut self, key: SecretKey, secret: &Secret) -> Option<SecretRow> {
         let Query { since, subjects, .. } = self.query;
         let (is_read, needs_read) = (secret.last_read >= *since, !matches!(subjects, Subjects::None));
         if (needs_read && !is_read) || secret.name.as_ref().is_some_and(|(name, _)| !self.query.includes(name)) {
-            return;
+            return None;
         }
         let mut row = SecretRow {
             key,
@@ -157,9 +182,8 @@ impl Scan<'_> {
         if let Some(others) = secret.others.as_ref().filter(|others| others.last_read >= *since) {
             (row.others, row.dropped_until) = (row.count(&others.days, *since), Some(others.last_read));
         }
-        if !needs_read || !row.readers.is_empty() || row.dropped_until.is_some() {
-            self.found.secrets.push(SecretRow { name: secret.name.clone(), ..row });
-        }
+        let is_selected = !needs_read || !row.readers.is_empty() || row.dropped_until.is_some();
+        is_selected.then(|| SecretRow { name: secret.name.clone(), ..row })
     }
 
     fn index(&mut self, subject: &Subject) -> Option<usize> {
@@ -171,8 +195,8 @@ impl Scan<'_> {
         *self.indexes.entry(subject.id()).or_insert_with(|| {
             let name = subject.name().to_ascii_lowercase();
             texts.is_none_or(|texts| texts.iter().any(|text| name.contains(&text.to_ascii_lowercase()))).then(|| {
-                self.found.subjects.push(subject.shared_name());
-                self.found.subjects.len() - 1
+                self.subjects.push(subject.shared_name());
+                self.subjects.len() - 1
             })
         })
     }
@@ -189,55 +213,81 @@ impl SecretRow {
         self.reads - before
     }
 
-    fn add(&mut self, mut other: Self) {
-        self.name = self.name.take().or(other.name);
-        self.reads += other.reads;
-        self.last_read = self.last_read.max(other.last_read);
-        self.controls.add(&other.controls);
-        self.readers.append(&mut other.readers);
-        self.others += other.others;
-        self.dropped_until = self.dropped_until.max(other.dropped_until);
+    fn shift(&mut self, nanoseconds: i64) {
+        let readers = self.readers.iter_mut().map(|reader| &mut reader.last_read);
+        let times = readers.chain([&mut self.last_read]).chain(&mut self.dropped_until);
+        times.for_each(|time| time.0 = time.0.saturating_add(nanoseconds));
     }
 
-    fn finish(mut self, subjects: &[Arc<str>]) -> SecretReads {
-        let identity = |reader: &ReaderRow| (reader.subject, reader.version);
-        self.readers.sort_unstable_by_key(identity);
-        let readers = self.readers.chunk_by(|one, other| identity(one) == identity(other)).map(|rows| SubjectReads {
-            subject: Arc::clone(&subjects[rows[0].subject]),
-            version: rows[0].version,
-            reads: rows.iter().map(|row| row.reads).sum(),
-            last_read: rows.iter().map(|row| row.last_read).max().unwrap_or_default(),
-            last_seen: rows.iter().filter(|row| row.way != ReadKind::Used).map(|row| row.last_read).max(),
-            is_copied: rows.iter().any(|row| row.way == ReadKind::Copied),
+    fn empty_sum(&self) -> SecretReads {
+        let (key, last_read, controls, readers) = (self.key, self.last_read, Controls::default(), Vec::new());
+        SecretReads {
+            key,
+            name: None,
+            kind: None,
+            reads: 0,
+            last_read,
+            controls,
+            readers,
+            others: 0,
+            dropped_until: None,
+        }
+    }
+
+    /// `scratch` is empty, and stays so.
+    fn add_to(self, sum: &mut SecretReads, subjects: &[Arc<str>], scratch: &mut Vec<SubjectReads>) {
+        if sum.name.is_none() {
+            (sum.name, sum.kind) = self.name.unzip();
+        }
+        sum.reads += self.reads;
+        sum.last_read = sum.last_read.max(self.last_read);
+        sum.controls.add(&self.controls);
+        sum.others += self.others;
+        sum.dropped_until = sum.dropped_until.max(self.dropped_until);
+
+        scratch.append(&mut sum.readers);
+        for ReaderRow { subject, version, way, reads, last_read } in self.readers {
+            let Some(subject) = subjects.get(subject).cloned() else { continue };
+            let (last_seen, is_copied) = ((way != ReadKind::Used).then_some(last_read), way == ReadKind::Copied);
+            scratch.push(SubjectReads { subject, version, reads, last_read, last_seen, is_copied });
+        }
+        scratch.sort_unstable_by(|a, b| (&a.subject, a.version).cmp(&(&b.subject, b.version)));
+        scratch.dedup_by(|later, first| {
+            let is_same = later.subject == first.subject && later.version == first.version;
+            if is_same {
+                first.reads += later.reads;
+                first.last_read = first.last_read.max(later.last_read);
+                first.last_seen = first.last_seen.max(later.last_seen);
+                first.is_copied |= later.is_copied;
+            }
+            is_same
         });
-        let readers = readers.collect();
-        let Self { key, name, reads, last_read, controls, others, dropped_until, .. } = self;
-        let (name, kind) = name.unzip();
-        SecretReads { key, name, kind, reads, last_read, controls, readers, others, dropped_until }
+        sum.readers.reserve_exact(scratch.len());
+        sum.readers.append(scratch);
     }
 }
 
-impl Part for Vec<Denials> {
+impl Sum for NodeDenials {
     type Row = Denials;
 
-    fn scan(counter: &Counter, query: &Query) -> (Self, Option<Timestamp>) {
-        let mut rows = Self::new();
+    fn scan(counter: &Counter, query: &Query, shift: i64) -> postcard::Result<Part> {
+        let mut rows = Vec::<Denials>::new();
         counter.denials.iter().for_each(|table| rows.extend(lock(table).select(query)));
-        (rows, None)
+        rows.iter_mut().for_each(|row| row.last_denied.0 = row.last_denied.0.saturating_add(shift));
+        Ok(Part { pieces: vec![postcard::to_stdvec(&rows)?], dropped_until: None })
     }
 
-    fn shift(&mut self, nanoseconds: i64) {
-        self.iter_mut().for_each(|row| row.last_denied.0 = row.last_denied.0.saturating_add(nanoseconds));
-    }
-
-    fn sum(parts: Vec<Self>, query: &Query) -> Self {
-        let mut sums = HashMap::<Denied, (u64, Timestamp)>::default();
-        for Denials { subject, target, action, reason, count, last_denied } in parts.into_iter().flatten() {
-            if !matches!(&target, Target::Secret(name) if !query.includes(name)) {
-                let sum = sums.entry(Denied { subject, target, action, reason }).or_insert((0, last_denied));
-                *sum = (sum.0 + count, sum.1.max(last_denied));
-            }
+    fn add<'b>(&mut self, part: &'b [u8]) -> postcard::Result<&'b [u8]> {
+        let (rows, rest) = postcard::take_from_bytes::<Vec<Denials>>(part)?;
+        for Denials { subject, target, action, reason, count, last_denied } in rows {
+            let sum = self.0.entry(Denied { subject, target, action, reason }).or_insert((0, last_denied));
+            *sum = (sum.0 + count, sum.1.max(last_denied));
         }
+        Ok(rest)
+    }
+
+    fn finish(mut self, query: &Query) -> Vec<Denials> {
+        self.0.retain(|denied, _| !matches!(&denied.target, Target::Secret(name) if !query.includes(name)));
         let row = |(Denied { subject, target, action, reason }, (count, last_denied))| Denials {
             subject,
             target,
@@ -246,7 +296,7 @@ impl Part for Vec<Denials> {
             count,
             last_denied,
         };
-        sums.into_iter().map(row).collect()
+        self.0.into_iter().map(row).collect()
     }
 }
 

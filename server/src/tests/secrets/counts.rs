@@ -38,7 +38,7 @@ async fn write(worker: &Rc<Worker>, path: &str) {
 }
 
 async fn rows(worker: &Worker) -> Vec<SecretReads> {
-    keyward_usage::reads(worker, EVERYTHING).await.unwrap().rows
+    keyward_usage::reads(worker, EVERYTHING).await.unwrap().rows.into_iter().map(|row| *row).collect()
 }
 
 /// Sorted lines: path, kind, version, reads, and where the value went.

@@ -21,5 +21,5 @@ pub fn canonical_folder(path: &str) -> Option<&str> {
 
 /// The path of `name` in a folder that is given without its slash.
 pub(super) fn join(folder: &str, name: &str) -> String {
-    if folder.is_empty() { name.to_owned() } else { format!("{folder}/{name}") }
+    if folder.is_empty() { name.to_owned() } else { [folder, "/", name].concat() }
 }

@@ -11,7 +11,7 @@ use keyward_core::tables::mounts::Mount;
 use super::principal::PrincipalMatcher;
 use crate::certificates::{self, Visible};
 use crate::counted::Read;
-use crate::output::time;
+use crate::output::{Rows, time};
 use crate::selection::Selection;
 
 /// The certificates of all subjects that may be the principal.
@@ -52,7 +52,7 @@ impl Held {
     }
 
     /// Adds a row for each certificate of the `chosen` subjects, in place of the row of its role.
-    pub(super) fn add_rows(self, wanted: &PrincipalMatcher, chosen: &[String], rows: &mut Vec<Exposure>) {
+    pub(super) fn add_rows(self, wanted: &PrincipalMatcher, chosen: &[String], rows: &mut Rows<Exposure>) {
         let mut roles = BTreeSet::new();
         for (mount, it) in self.found {
             if !chain(&it).any(|by| chosen.contains(&by.subject) || wanted.is_entity(by)) {
@@ -60,7 +60,7 @@ impl Held {
             }
             let secret = format!("{}{}", mount.path, certificates::role_path(&mount, &it));
             roles.insert(secret.clone());
-            rows.push(Exposure {
+            rows.push(Box::new(Exposure {
                 secret,
                 version: None,
                 owner: None,
@@ -71,7 +71,7 @@ impl Held {
                 reads: 1,
                 last_read: time(it.not_before),
                 certificate: Some(Box::new(certificates::row(&mount, it, CertificateStatus::Valid))),
-            });
+            }));
         }
         // A certificate without a role is counted under the name of its route, which its record lacks.
         let covers =

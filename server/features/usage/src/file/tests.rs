@@ -3,13 +3,13 @@ use keyward_model::{Id, SeededEntropy};
 use super::*;
 use crate::denied::Denied;
 use crate::history::Loss;
-use crate::scan::Part;
+use crate::scan::{NodeDenials, Sum};
 use crate::{Denials, NodeReads, Query, Read, SecretKey, SecretReads, Subject, Subjects, Target};
 
 const EVERYTHING: Query = Query { since: Timestamp(0), within: None, subjects: Subjects::All };
 
 fn reads(counter: &Counter) -> Vec<SecretReads> {
-    NodeReads::merge(vec![NodeReads::of(counter, &EVERYTHING)], &EVERYTHING)
+    NodeReads::merge(&[NodeReads::of(counter, &EVERYTHING).unwrap()], &EVERYTHING).unwrap()
 }
 
 #[test]
@@ -37,7 +37,8 @@ fn the_file_is_encrypted_and_shows_how_the_node_stopped() {
     file.load(&keyring, &next).unwrap();
     counter.count(&read);
     assert_eq!((reads(&next)[0].reads, reads(&next)), (2, reads(&counter)));
-    assert_eq!(<Vec<Denials>>::scan(&next, &EVERYTHING).0[0].count, 1);
+    let part = NodeDenials::scan(&next, &EVERYTHING, 0).unwrap().pieces.concat();
+    assert_eq!(postcard::from_bytes::<Vec<Denials>>(&part).unwrap()[0].count, 1);
     assert_eq!(lock(&next.history).losses, [Loss { from: Some(Timestamp(20)), until: Timestamp(30), has_reads: true }]);
 
     let mut bytes = fs::read(&file.running).unwrap();

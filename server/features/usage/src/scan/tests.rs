@@ -12,7 +12,8 @@ fn at(seconds: usize) -> Timestamp {
 
 fn ask(nodes: &[&Counter], since: usize, subjects: Subjects, prefix: Option<&str>) -> Vec<SecretReads> {
     let query = Query { since: at(since), within: prefix.map(|prefix| (Id::ZERO, prefix.to_owned())), subjects };
-    let mut rows = NodeReads::merge(nodes.iter().map(|node| NodeReads::of(node, &query)).collect(), &query);
+    let parts: Vec<_> = nodes.iter().map(|node| NodeReads::of(node, &query).unwrap()).collect();
+    let mut rows = NodeReads::merge(&parts, &query).unwrap();
     rows.sort_by_key(|row| u128::from_le_bytes(row.key.0));
     rows
 }
@@ -69,4 +70,18 @@ fn a_million_one_off_identities_leave_totals_exact_and_lasting_readers_in_place(
     assert!(kept <= COUNTS_MAX, "{kept}");
     assert_eq!(kept + rows.iter().map(|row| row.others as usize).sum::<usize>(), SECRETS + IDENTITIES);
     assert!(postcard::to_stdvec(&*lock(&counter.lifetimes)).unwrap().len() < 1 << 20);
+}
+
+/// Members with earlier releases encode and decode a part as a whole.
+#[test]
+fn a_part_of_several_pieces_is_two_lists() {
+    let (counter, web) = (Counter::new(1), Subject::named("web"));
+    (0..500).for_each(|secret| counter.count(&Read::sample(secret, 1, &web, secret)));
+    let query = Query { since: at(0), within: None, subjects: Subjects::All };
+    let mut part = NodeReads::of(&counter, &query).unwrap();
+    let lists: (Vec<String>, Vec<SecretRow>) = postcard::from_bytes(&part).unwrap();
+    assert_eq!((lists.0.len(), lists.1.len()), (1, 500));
+    assert!(part.len() > 2 * PIECE_BYTES && postcard::to_stdvec(&lists).unwrap() == part);
+    part.pop();
+    assert!(NodeReads::merge(&[part], &query).is_err());
 }
