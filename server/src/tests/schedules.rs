@@ -382,6 +382,48 @@ fn a_large_folder_is_walked_in_several_steps() {
     });
 }
 
+/// A report takes shortcuts after its first secrets, which the status of a single secret does not.
+#[test]
+fn a_large_report_agrees_with_the_status_of_each_secret() {
+    on_a_node(async |worker, clock| {
+        let root = Caller::root(worker, clock);
+        // The secrets of a folder are walked before its subfolders.
+        let set =
+            |n: u32| json!({ "op": "set", "uri": uri(&format!("prod/{n}")), "value": "v", "expected_version": null });
+        for numbers in [0..150, 150..300] {
+            root.ok("POST", "bulk", json!({ "operations": numbers.map(set).collect::<Value>(), "atomic": true })).await;
+        }
+        let names = ["a/plain", "a/denied", "a/own", "a/pending", "a/failing", "denied/x", "denied/y", "paused/x"];
+        for name in names {
+            root.write(&format!("prod/{name}")).await;
+        }
+        root.ok("POST", "secret/data/prod/a/failing", json!({ "data": { "user": "u", "password": "p" } })).await;
+        let all = r#"path "secret/*" { capabilities = ["read", "update", "patch"] }"#;
+        let token = root.token_with(all).await;
+        Caller { token: &token, ..root }.schedule("prod/", json!({ "interval": "30d" })).await;
+        root.schedule("prod/paused/", json!({ "paused": true })).await;
+        root.schedule("prod/a/own", json!({ "interval": "9d" })).await;
+        root.schedule("prod/a/failing", json!({ "interval": "1d" })).await;
+        root.after(DAY).await;
+        root.ok("POST", "rotations", json!({ "uri": uri("prod/a/pending") })).await;
+
+        for (denied, failed) in [("other/*", 1), ("secret/data/prod/denied/*", 3), ("secret/+/prod/a/denied", 2)] {
+            root.token_with(&format!("{all}\npath \"{denied}\" {{ capabilities = [\"deny\"] }}")).await;
+            let report = root.ok("GET", "sys/reports/rotations?by=secret", Value::Null).await;
+            let rows = report["data"]["rows"].as_array().unwrap();
+            let count = |status: &str| rows.iter().filter(|row| row["rotation_status"] == status).count();
+            assert_eq!((rows.len(), count("failed"), count("in_progress")), (308, failed, 1), "{denied}");
+            for name in names {
+                let state = root.state(&format!("prod/{name}")).await;
+                let row = rows.iter().find(|row| row["secret"] == state["path"]).unwrap();
+                for member in ["rotation_status", "deadline", "next_rotation", "error"] {
+                    assert_eq!(row[member], state[member], "{denied}: {name}");
+                }
+            }
+        }
+    });
+}
+
 #[test]
 fn a_hook_is_called_only_where_allowed_and_its_response_is_not_shown() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();

@@ -76,6 +76,21 @@ proptest! {
         prop_assert_eq!(found.as_ref(), chosen(&patterns, path, operation));
     }
 
+    #[test]
+    fn segments_beyond_the_depth_select_no_rule(
+        patterns in prop::collection::vec(pattern(), 0..4),
+        head in "a/([ab]{1,2}/){12}",
+        tails in prop::collection::vec("[ab]{0,2}(/[ab]{1,2}){0,2}", 8),
+    ) {
+        let text: String = patterns.iter().map(|p| format!("path \"{p}\" {{ capabilities = [\"read\"] }}\n")).collect();
+        let acl = Acl::new(&[Arc::new(crate::parse(&text).unwrap())], Timestamp(0), &Subject::default());
+        let head: String = head.split_inclusive('/').take(acl.depth_below("a/").max(1)).collect();
+        for tail in tails {
+            let path = [head.as_str(), tail.as_str()].concat();
+            prop_assert_eq!(acl.deciding_rule(Operation::Read, &path), acl.deciding_rule(Operation::Read, &head));
+        }
+    }
+
     /// A rejected value is literal text in a rule that denies or restricts, and grants nothing.
     #[test]
     fn rejected_template_values_only_restrict(

@@ -18,6 +18,21 @@ pub struct DecidingRule {
 }
 
 impl Acl {
+    /// The number of leading segments by which its rules can tell paths below `folder` apart. Two longer paths that
+    /// share them have the same deciding rules, except in a listing.
+    pub fn depth_below(&self, folder: &str) -> usize {
+        let own = self.entries.iter().map(|entry| match &entry.pattern {
+            Pattern::Exact(path) | Pattern::Prefix(path) if !path.starts_with(folder) => 0,
+            Pattern::Exact(path) => path.split('/').count(),
+            Pattern::Prefix(path) => path.split_terminator('/').count(),
+            Pattern::Plus { text, masked } => {
+                text.split('/').count() - usize::from(text.ends_with("/*") && masked.ends_with("/*"))
+            }
+        });
+        let others = self.inherited.iter().chain(self.restricted.as_deref());
+        own.chain(others.map(|acl| acl.depth_below(folder))).max().unwrap_or(0)
+    }
+
     /// Returns the rule that decides `operation` on `path`, or `None` if there is none. Root has no rules.
     pub fn deciding_rule(&self, operation: Operation, path: &str) -> Option<DecidingRule> {
         if let Some(creator) = self.denying_creator(operation, path) {

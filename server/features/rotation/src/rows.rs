@@ -135,7 +135,7 @@ pub(crate) fn id_of(key: &[u8]) -> Option<RotationId> {
     Some(RotationId(Ulid(!u128::from_be_bytes(key.strip_prefix(PREFIX)?.try_into().ok()?))))
 }
 
-fn index_folder(keyring: &Keyring, mount: Id) -> Id {
+pub(crate) fn index_folder(keyring: &Keyring, mount: Id) -> Id {
     keyring.names().folder(mount, b"\0rotations")
 }
 

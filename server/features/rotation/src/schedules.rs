@@ -13,6 +13,7 @@ mod roles;
 mod rows;
 mod runner;
 mod settings;
+mod shortcuts;
 mod survey;
 mod timing;
 pub mod unattended;

@@ -37,7 +37,7 @@ impl<'a> Ages<'a> {
     /// # Errors
     /// The server is sealed, or a row cannot be read.
     pub fn new(worker: &'a Worker) -> Result<Self, Refusal> {
-        Assessor::for_report(worker).map(Self)
+        Assessor::for_report(worker).map(Assessor::with_shortcuts).map(Self)
     }
 
     /// The age of a secret; `None` if it has no readable current version.

@@ -18,6 +18,7 @@ use keyward_secrets::store::SecretStore;
 
 use super::rows::{self, Attempt, Entry, Schedule};
 use super::settings::{Rules, age_limits};
+use super::shortcuts::{PathRows, Shortcuts};
 use super::timing::Timing;
 use super::{Administer, exposed};
 use crate::periods::Periods;
@@ -52,6 +53,9 @@ pub(super) struct Assessor<'a> {
     /// Mounts that are known to have no rotations.
     pub(super) never_rotated: HashSet<Id>,
     folders: HashMap<(Id, String), Option<Rc<Loaded>>>,
+    /// The last folder, with its chain.
+    last: Option<(Id, String, Vec<Rc<Loaded>>)>,
+    shortcuts: Option<Shortcuts>,
 }
 
 /// The state of a secret that has a current version.
@@ -59,6 +63,7 @@ pub(super) struct Assessor<'a> {
 pub(super) struct Assessment {
     /// The closest schedule that rotates or pauses it.
     pub(super) schedule: Option<Rc<Loaded>>,
+    /// With shortcuts, an entry without an attempt may be left out.
     pub(super) entry: Option<Entry>,
     /// The entry's attempt, if it still counts.
     pub(super) attempt: Option<Attempt>,
@@ -139,7 +144,8 @@ impl<'a> Assessor<'a> {
     pub(super) fn new(worker: &'a Worker) -> Result<Self, Refusal> {
         let now = worker.app.barrier.effective_now();
         let (has_schedules, has_exposed) = (rows::has_schedules(worker)?, exposed::any(worker)?);
-        Ok(Self { worker, now, has_schedules, has_exposed, never_rotated: HashSet::new(), folders: HashMap::new() })
+        let (never_rotated, folders) = (HashSet::new(), HashMap::new());
+        Ok(Self { worker, now, has_schedules, has_exposed, never_rotated, folders, last: None, shortcuts: None })
     }
 
     /// A faster one, which may miss a rotation that starts after this call.
@@ -153,28 +159,56 @@ impl<'a> Assessor<'a> {
         Ok(assessor)
     }
 
+    /// For very many secrets, whose assessments are only shown.
+    pub(super) fn with_shortcuts(self) -> Self {
+        Self { shortcuts: Some(Shortcuts::new()), ..self }
+    }
+
     /// The schedules of the enclosing folders and of the path itself, outermost first.
     pub(super) fn chain(&mut self, mount: Id, path: &str) -> Result<Vec<Rc<Loaded>>, Refusal> {
-        let (worker, mut chain) = (self.worker, Vec::new());
+        self.chain_with(mount, path, PathRows::UNKNOWN)
+    }
+
+    fn chain_with(&mut self, mount: Id, path: &str, stored: PathRows) -> Result<Vec<Rc<Loaded>>, Refusal> {
         if !self.has_schedules {
-            return Ok(chain);
+            return Ok(Vec::new());
         }
-        let load = |path: &str| -> Result<_, Refusal> {
-            rows::schedule(worker, mount, path)?.map(|schedule| Loaded::new(worker, schedule).map(Rc::new)).transpose()
-        };
-        for end in std::iter::once(0).chain(path.match_indices('/').map(|(at, _)| at + 1)) {
-            let key = (mount, path[..end].to_owned());
+        let mut chain = self.folder_chain(mount, &path[..path.rfind('/').map_or(0, |at| at + 1)])?;
+        if stored.schedule && !super::is_folder(path) {
+            chain.extend(self.load(mount, path)?);
+        }
+        Ok(chain)
+    }
+
+    fn folder_chain(&mut self, mount: Id, folder: &str) -> Result<Vec<Rc<Loaded>>, Refusal> {
+        if let Some((.., chain)) = self.last.as_ref().filter(|last| last.0 == mount && last.1 == folder) {
+            return Ok(chain.clone());
+        }
+        let mut chain = Vec::new();
+        for end in std::iter::once(0).chain(folder.match_indices('/').map(|(at, _)| at + 1)) {
+            let key = (mount, folder[..end].to_owned());
             let found = match self.folders.get(&key) {
                 Some(known) => known.clone(),
-                None => load(&key.1)?,
+                None if self.path_rows(mount, &key.1)?.1.schedule => self.load(mount, &key.1)?,
+                None => None,
             };
             chain.extend(found.clone());
             self.folders.insert(key, found);
         }
-        if !super::is_folder(path) {
-            chain.extend(load(path)?);
-        }
+        self.last = Some((mount, folder.to_owned(), chain.clone()));
         Ok(chain)
+    }
+
+    fn load(&self, mount: Id, path: &str) -> Result<Option<Rc<Loaded>>, Refusal> {
+        let schedule = rows::schedule(self.worker, mount, path)?;
+        schedule.map(|schedule| Loaded::new(self.worker, schedule).map(Rc::new)).transpose()
+    }
+
+    /// The hash of a path, if it was needed, and the rows that the path may have.
+    fn path_rows(&self, mount: Id, path: &str) -> Result<(Option<Id>, PathRows), Refusal> {
+        let Some(shortcuts) = &self.shortcuts else { return Ok((None, PathRows::UNKNOWN)) };
+        let hash = rows::hash(&*self.worker.app.barrier.keyring()?, mount, path);
+        Ok((Some(hash), shortcuts.rows(hash)))
     }
 
     /// `None` if the secret has no readable current version, and so nothing to rotate.
@@ -187,12 +221,20 @@ impl<'a> Assessor<'a> {
         let (worker, now, classification) = (self.worker, self.now, record.attributes.classification);
         let Resolution::Live(current) = record.resolve(Selector::Current, now) else { return Ok(None) };
         let (version, changed) = (current.number, current.created);
+        if let Some(shortcuts) = &mut self.shortcuts {
+            shortcuts.advance(worker, mount.id)?;
+        }
+        let (hash, stored) = self.path_rows(mount.id, path)?;
 
         let (mut max_age_s, grace_s) = age_limits(classification);
         let (mut schedule, mut is_denied, mut departure) = (None::<Rc<Loaded>>, false, None);
-        for loaded in self.chain(mount.id, path)? {
+        for loaded in self.chain_with(mount.id, path, stored)? {
             let Rules { timing, max_age_s: own_s, loosen, .. } = &loaded.rules;
-            if !loaded.applies_to(worker, mount, path) {
+            let applies = match &mut self.shortcuts {
+                Some(shortcuts) => shortcuts.applies(worker, &loaded, mount, path),
+                None => loaded.applies_to(worker, mount, path),
+            };
+            if !applies {
                 departure = loaded.author.departure().or(departure);
                 is_denied |= timing.is_some() || (own_s.is_some() && loaded.author.departure().is_some());
                 // Its author has lost the rights that set it. An enclosing schedule would replace the values that it
@@ -211,14 +253,20 @@ impl<'a> Assessor<'a> {
         // A short maximum age would mean little with the grace period of a long one.
         let expires = changed.plus_seconds(max_age_s);
         let deadline = expires.plus_seconds(grace_s.min(max_age_s / 10));
-        let exposed_at =
-            if self.has_exposed { exposed::since(worker, (mount.id, path), record.id, version)? } else { None };
+        let exposed_at = if self.has_exposed && stored.exposure {
+            exposed::since(worker, (mount.id, path), record.id, version)?
+        } else {
+            None
+        };
         let deadline = exposed_at.map_or(deadline, |at| deadline.min(at.plus_seconds(exposed::ROTATE_WITHIN_S)));
 
         let (mut entry, mut attempt, mut due) = (None, None, None);
         if let Some(Loaded { schedule, rules: Rules { timing: Some(timing), .. }, .. }) = schedule.as_deref() {
-            let hash = rows::hash(&*worker.app.barrier.keyring()?, mount.id, path);
-            entry = rows::entry(worker, hash)?;
+            let hash = match hash {
+                Some(hash) => hash,
+                None => rows::hash(&*worker.app.barrier.keyring()?, mount.id, path),
+            };
+            entry = if stored.attempt { rows::entry(worker, hash)? } else { None };
             attempt = entry.as_ref().and_then(|entry| entry.attempt.clone());
             attempt = attempt.filter(|last| (last.revision, last.version) == (schedule.revision, version));
             let last = attempt.as_ref().map_or(changed, |last| last.started);
@@ -231,9 +279,9 @@ impl<'a> Assessor<'a> {
             }
         }
 
+        let may_be_rotated = stored.rotation && !self.never_rotated.contains(&mount.id);
+        let rotation = if may_be_rotated { crate::rows::latest(worker, mount.id, path)? } else { None };
         // An earlier rotation belongs to a removed secret of the same name.
-        let rotation =
-            if self.never_rotated.contains(&mount.id) { None } else { crate::rows::latest(worker, mount.id, path)? };
         let rotation = rotation.filter(|last| last.history.iter().all(|entered| entered.at >= record.created));
         let has_rotation = rotation.as_ref().is_some_and(|last| last.is_active());
         let is_stuck = rotation.as_ref().is_some_and(|last| last.is_active() && last.is_overdue);
@@ -297,7 +345,7 @@ impl Assessment {
     pub(super) fn describe(&self, mount: &Mount, path: &str) -> Deadline {
         let time = |at: Timestamp| at.rounded_to_second().rfc3339();
         Deadline {
-            path: format!("{}{path}", mount.path),
+            path: [mount.path.as_str(), path].concat(),
             owner: self.owner.clone(),
             classification: self.classification,
             rotation_status: self.status,

@@ -29,7 +29,7 @@ use super::exposed;
 use crate::rotation::RotationId;
 
 pub(super) const SCHEDULE: &[u8] = author::SCHEDULES;
-const ENTRY: &[u8] = b"~entry/";
+pub(super) const ENTRY: &[u8] = b"~entry/";
 const QUEUE: &[u8] = b"~queue/";
 const RUNNING: &[u8] = b"~running/";
 /// The first data format with schedules.
@@ -132,7 +132,7 @@ pub(super) fn stopped(departure: &str) -> String {
 
 /// The keyed hash of a path. No folder begins with two slashes, so it is not the id of one.
 pub(super) fn hash(keyring: &Keyring, mount: Id, path: &str) -> Id {
-    keyring.names().folder(mount, format!("//schedule/{path}").as_bytes())
+    keyring.names().folder(mount, ["//schedule/", path].concat().as_bytes())
 }
 
 pub(super) fn has_schedules(worker: &Worker) -> Result<bool, Refusal> {
@@ -196,6 +196,11 @@ pub(super) fn remove_schedule(draft: &mut Draft<'_>, mount: Id, path: &str) -> R
 
 pub(super) fn entry(worker: &Worker, hash: Id) -> Result<Option<Entry>, Refusal> {
     load(worker, &[ENTRY, &hash.0].concat())
+}
+
+/// Whether an encoded [`Entry`] is known to have no attempt, without decoding it.
+pub(super) fn lacks_attempt(body: &[u8]) -> bool {
+    body.ends_with(br#","attempt":null}"#)
 }
 
 /// The time at which the runner has work.
