@@ -38,14 +38,13 @@ impl Id {
 
     /// Appends the text of [`Id::to_uuid`] to `out` without a temporary allocation.
     pub fn write_uuid(self, out: &mut Vec<u8>) {
-        for (i, byte) in self.0.iter().enumerate() {
-            if matches!(i, 4 | 6 | 8 | 10) {
-                out.push(b'-');
-            }
-            for nibble in [byte >> 4, byte & 15] {
-                out.push(HEX[usize::from(nibble)]);
-            }
+        const PLACES: [usize; 16] = [0, 2, 4, 6, 9, 11, 14, 16, 19, 21, 24, 26, 28, 30, 32, 34];
+        let mut text = [b'-'; 36];
+        for (byte, at) in self.0.iter().zip(&PLACES) {
+            text[*at] = HEX[usize::from(byte >> 4)];
+            text[at + 1] = HEX[usize::from(byte & 15)];
         }
+        out.extend_from_slice(&text);
     }
 
     /// Parses the output of [`Id::to_uuid`]. Returns `None` for anything else.

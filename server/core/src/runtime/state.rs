@@ -2,12 +2,16 @@
 
 use std::any::{Any, TypeId};
 use std::fmt;
+use std::hash::{Hash, Hasher};
 use std::iter::successors;
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
 use keyward_model::Table;
 
 use crate::runtime::app::App;
+
+/// The size of the index, about twice the number of types.
+const SLOTS: usize = 128;
 
 /// State of which a node has one instance for each tenant; see [`App::state`].
 pub trait NodeState: Any + Send + Sync {
@@ -42,15 +46,47 @@ pub trait NodeState: Any + Send + Sync {
     fn on_snapshot(&self) {}
 }
 
-/// The instances of a node. An append-only list: requests read it without a lock, and it has a few dozen entries.
+/// The instances of a node. They are only ever added, so requests read them without a lock.
+pub(super) struct NodeStates {
+    list: List,
+    /// A hash table over the list, since each request makes several searches. It lacks those that do not fit.
+    index: [OnceLock<Instance>; SLOTS],
+}
+
 #[derive(Default)]
-pub(super) struct NodeStates(OnceLock<Box<Entry>>);
+struct List(OnceLock<Box<Entry>>);
 
 struct Entry {
-    /// The type of `state`, so that a search makes no virtual calls. Each request makes several searches.
+    instance: Instance,
+    next: List,
+}
+
+#[derive(Clone)]
+struct Instance {
+    /// The type of `state`, so that a search makes no virtual calls.
     type_id: TypeId,
-    state: Box<dyn NodeState>,
-    next: NodeStates,
+    state: Arc<dyn NodeState>,
+}
+
+/// Takes one byte of a [`TypeId`], which is a hash already.
+struct FirstByte(u8);
+
+impl Hasher for FirstByte {
+    #[inline]
+    fn finish(&self) -> u64 {
+        self.0.into()
+    }
+
+    #[inline]
+    fn write(&mut self, bytes: &[u8]) {
+        self.0 ^= bytes.first().copied().unwrap_or_default();
+    }
+}
+
+impl Default for NodeStates {
+    fn default() -> Self {
+        Self { list: List::default(), index: [const { OnceLock::new() }; SLOTS] }
+    }
 }
 
 impl NodeStates {
@@ -59,21 +95,45 @@ impl NodeStates {
     }
 
     pub(super) fn get<T: NodeState>(&self) -> Option<&T> {
-        let type_id = TypeId::of::<T>();
-        downcast(&*self.entries().find(|entry| entry.type_id == type_id)?.state)
+        downcast(self.find(TypeId::of::<T>())?)
+    }
+
+    fn find(&self, type_id: TypeId) -> Option<&dyn NodeState> {
+        let is_wanted = |instance: &&Instance| instance.type_id == type_id;
+        let indexed = self.slots(type_id).map_while(OnceLock::get).find(is_wanted);
+        Some(&*indexed.or_else(|| self.instances().find(is_wanted))?.state)
+    }
+
+    /// The slots in which a type can be, in order.
+    fn slots(&self, type_id: TypeId) -> impl Iterator<Item = &OnceLock<Instance>> {
+        let mut first = FirstByte(0);
+        type_id.hash(&mut first);
+        let first = usize::from(first.0);
+        (first..first + SLOTS).map(|at| &self.index[at % SLOTS])
+    }
+
+    fn add_to_index(&self, instance: &Instance) {
+        for slot in self.slots(instance.type_id) {
+            if slot.get_or_init(|| instance.clone()).type_id == instance.type_id {
+                break;
+            }
+        }
     }
 
     #[cold]
     fn insert<T: NodeState>(&self, create: impl FnOnce() -> T) -> &T {
         // Created outside the cell, because `create` may ask for another state.
-        let mut entry =
-            Box::new(Entry { type_id: TypeId::of::<T>(), state: Box::new(create()), next: Self::default() });
-        let mut list = self;
+        let instance = Instance { type_id: TypeId::of::<T>(), state: Arc::new(create()) };
+        let mut entry = Box::new(Entry { instance, next: List::default() });
+        let mut list = &self.list;
         loop {
             let rejected = list.0.set(entry).err();
             let present = list.0.wait();
-            match (downcast(&*present.state), rejected) {
-                (Some(found), _) => return found,
+            match (downcast(&*present.instance.state), rejected) {
+                (Some(found), _) => {
+                    self.add_to_index(&present.instance);
+                    return found;
+                }
                 (None, Some(rejected)) => (entry, list) = (rejected, &present.next),
                 (None, None) => unreachable!("the entry that was just added holds a `T`"),
             }
@@ -81,11 +141,11 @@ impl NodeStates {
     }
 
     pub(super) fn each(&self) -> impl Iterator<Item = &dyn NodeState> {
-        self.entries().map(|entry| &*entry.state)
+        self.instances().map(|instance| &*instance.state)
     }
 
-    fn entries(&self) -> impl Iterator<Item = &Entry> {
-        successors(self.0.get(), |entry| entry.next.0.get()).map(|entry| &**entry)
+    fn instances(&self) -> impl Iterator<Item = &Instance> {
+        successors(self.list.0.get(), |entry| entry.next.0.get()).map(|entry| &entry.instance)
     }
 }
 
