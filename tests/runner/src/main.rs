@@ -5,6 +5,7 @@
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "it reports to the terminal")]
 
 mod cargo;
+mod idle;
 mod options;
 mod report;
 mod schedule;
@@ -17,6 +18,7 @@ use std::process::{Command, ExitCode};
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
+use crate::idle::SpareSlots;
 use crate::options::Options;
 use crate::report::Report;
 use crate::schedule::{Job, Schedule};
@@ -73,12 +75,15 @@ fn run_jobs(jobs: Vec<Job>, options: &Options, skips: &Path) -> Result<Report> {
     println!("Running {} tests in {} slots", jobs.len(), options.slots);
     let mut report = Report::new(jobs.len());
     let mut waiting = jobs.into_iter().enumerate().peekable();
-    let mut running = BTreeMap::new();
-    let mut free = options.slots;
+    let mut running = BTreeMap::<usize, (Job, Instant)>::new();
+    let (mut spare, mut printed) = (SpareSlots::new(options.spare_slots), Instant::now());
     let (sender, ended) = mpsc::channel();
     loop {
-        while let Some((index, job)) = waiting.next_if(|(_, job)| job.weight <= free) {
-            free -= job.weight;
+        while let Some((index, job)) = waiting.next_if(|(_, next)| {
+            let weights = || running.values().map(|(job, _)| job.weight).chain([next.weight]);
+            let is_alone = weights().any(|weight| weight == options.slots);
+            weights().sum::<usize>() <= options.slots + if is_alone { 0 } else { spare.count() }
+        }) {
             let (process, sender) = (supervisor::start(&job.test, options, skips)?, sender.clone());
             std::thread::spawn(move || sender.send((index, supervisor::finish(process))).is_ok());
             running.insert(index, (job, Instant::now()));
@@ -86,14 +91,18 @@ fn run_jobs(jobs: Vec<Job>, options: &Options, skips: &Path) -> Result<Report> {
         if running.is_empty() {
             return Ok(report);
         }
-        let Ok((index, outcome)) = ended.recv_timeout(PROGRESS_INTERVAL) else {
+        let Ok((index, outcome)) = ended.recv_timeout(idle::INTERVAL) else {
+            if printed.elapsed() < PROGRESS_INTERVAL {
+                continue;
+            }
+            printed = Instant::now();
             for (job, start) in running.values() {
                 println!("running for {} s: {}", start.elapsed().as_secs(), job.test.name);
             }
             continue;
         };
         let (job, start) = running.remove(&index).ok_or("a test ended twice")?;
-        free += job.weight;
+        printed = Instant::now();
         report.add(job.test.name, start.elapsed(), outcome?);
     }
 }

@@ -8,6 +8,7 @@ const USAGE: &str =
     "usage: ./test.sh [--test SUITE]… [--lib] [--release] [--features LIST] [--no-capture] [PART-OF-A-NAME]…";
 /// Most tests wait for other processes, so one test does not keep a core busy.
 const SLOTS_PER_CORE: usize = 3;
+const SPARE_SLOTS_PER_CORE: usize = 2;
 const LIMIT_SECONDS: usize = 20 * 60;
 const LONG_LIMIT_SECONDS: usize = 12 * 60 * 60;
 
@@ -21,6 +22,8 @@ pub(crate) struct Options {
     pub(crate) is_long: bool,
     /// The weight that may run at once.
     pub(crate) slots: usize,
+    /// The weight that may be added while cores are idle.
+    pub(crate) spare_slots: usize,
     /// The time limit of each test.
     pub(crate) limit_seconds: usize,
 }
@@ -35,6 +38,11 @@ impl Options {
             captures: true,
             is_long,
             slots: number("KEYWARD_TEST_SLOTS", SLOTS_PER_CORE * cores)?,
+            spare_slots: if std::env::var_os("KEYWARD_TEST_SLOTS").is_some() {
+                0
+            } else {
+                SPARE_SLOTS_PER_CORE * cores
+            },
             limit_seconds: number("KEYWARD_TEST_LIMIT", if is_long { LONG_LIMIT_SECONDS } else { LIMIT_SECONDS })?,
         };
         let mut arguments = arguments.into_iter();
