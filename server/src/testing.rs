@@ -69,7 +69,8 @@ pub(crate) fn on_a_node_of(
         fs: Arc::new(OsFs),
         entropy: entropy.clone(),
         clock: clock.clone(),
-        log: keyward_raft::log::Options::default(),
+        // The log fills a spare segment with zeros at once.
+        log: keyward_raft::log::Options { segment_bytes: 4 << 20, ..Default::default() },
         log_bytes_max: 1 << 20,
         timing: Timing::default(),
         dialer: Arc::new(keyward_raft::link::NoopDialer),
