@@ -308,6 +308,17 @@ fn dev_server_honours_listen_flag() {
 }
 
 #[test]
+fn plain_http_on_loopback_needs_no_system_roots() {
+    let home = tempfile::tempdir().unwrap();
+    let server = Server::start(home.path(), &["--dev", "--listen=127.0.0.1:0"], "kv get");
+    let mut status = keyward(home.path());
+    status.arg("status").env("KEYWARD_ADDR", server.word_after("Address:")).env("SSL_CERT_FILE", "/dev/null");
+    let output = status.output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    server.stop();
+}
+
+#[test]
 fn remembered_ca_does_not_replace_system_roots() {
     let home = tempfile::tempdir().unwrap();
     let servers = ["one", "other"].map(|name| {

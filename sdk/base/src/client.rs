@@ -536,8 +536,10 @@ fn http_builder(target: &Target, options: &Options) -> Result<(reqwest::ClientBu
     if let Some(parent) = std::env::var("TRACEPARENT").ok().as_deref().and_then(traceparent) {
         headers.entry("traceparent").or_insert(parent);
     }
+    // A proxy may have TLS, and the environment may name one for any other machine.
+    let uses_tls = base.scheme() == "https" || options.proxy.is_some() || !is_loopback(&base);
     let mut builder = reqwest::Client::builder()
-        .tls_backend_preconfigured(tls::configure(&target.trust, target.identity.as_ref())?)
+        .tls_backend_preconfigured(tls::configure_for(uses_tls, &target.trust, target.identity.as_ref())?)
         .user_agent(concat!("keyward/", env!("CARGO_PKG_VERSION")))
         // A redirect would carry the token to another host.
         .redirect(reqwest::redirect::Policy::none())

@@ -46,11 +46,16 @@ pub struct Identity {
 /// # Errors
 /// A file cannot be read or lacks the expected PEM content.
 pub fn configure(trust: &Trust, identity: Option<&Identity>) -> Result<ClientConfig, Error> {
+    configure_for(true, trust, identity)
+}
+
+/// Without `uses_tls`, the system's authorities are not trusted: reading them is slow, and a container may have none.
+pub(crate) fn configure_for(uses_tls: bool, trust: &Trust, identity: Option<&Identity>) -> Result<ClientConfig, Error> {
     let provider = Arc::new(aws_lc_rs::default_provider());
     let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
         .with_safe_default_protocol_versions()
         .map_err(|error| Error::Local(format!("cannot set up TLS: {error}")))?;
-    let builder = builder.dangerous().with_custom_certificate_verifier(verifier(trust, provider)?);
+    let builder = builder.dangerous().with_custom_certificate_verifier(verifier(uses_tls, trust, provider)?);
     let Some(identity) = identity else { return Ok(builder.with_no_client_auth()) };
     let unreadable = |path: &str, error: &dyn std::fmt::Display| {
         Error::Local(format!("cannot use the client certificate in `{path}`: {error}"))
@@ -64,11 +69,16 @@ pub fn configure(trust: &Trust, identity: Option<&Identity>) -> Result<ClientCon
     builder.with_client_auth_cert(chain, key).map_err(|error| unreadable(&identity.certificate, &error))
 }
 
-fn verifier(trust: &Trust, provider: Arc<CryptoProvider>) -> Result<Arc<dyn ServerCertVerifier>, Error> {
+fn verifier(
+    uses_tls: bool,
+    trust: &Trust,
+    provider: Arc<CryptoProvider>,
+) -> Result<Arc<dyn ServerCertVerifier>, Error> {
     let parse =
         |pem: &[u8], name: &str| Authorities::from_pem(pem).map_err(|error| Error::Local(format!("`{name}` {error}")));
     let with_system = |own: Authorities| own.with_system().map_err(|error| Error::Local(error.to_string()));
     let authorities = match trust {
+        Trust::System if !uses_tls => Authorities::none(),
         Trust::System => with_system(Authorities::none())?,
         Trust::File(path) => parse(&read(Path::new(path))?, path)?,
         Trust::FileOrSystem(path) => with_system(parse(&read(Path::new(path))?, path)?)?,

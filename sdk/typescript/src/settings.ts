@@ -66,9 +66,11 @@ export function resolveSettings(options: ClientOptions): Settings {
   if (options.purpose !== undefined && !/^[a-z][a-z0-9-]{1,63}$/.test(options.purpose)) {
     throw new ConfigurationError("a purpose is 2 to 64 of a-z, 0-9 and -, beginning with a letter");
   }
+  const urls = addresses(options.addresses ?? (variable(env, "ADDR")?.value ?? "https://127.0.0.1:8200").split(","));
+  const usesTls = urls.some((url) => url.startsWith("https:"));
   return {
-    addresses: addresses(options.addresses ?? (variable(env, "ADDR")?.value ?? "https://127.0.0.1:8200").split(",")),
-    tls: tlsOptions(options, env),
+    addresses: urls,
+    tls: tlsOptions(options, env, usesTls),
     namespace: namespace ? headerValue(namespace, "the namespace") : undefined,
     timeout,
     retry: milliseconds(options.retrySeconds ?? 30, "retrySeconds"),
@@ -111,7 +113,7 @@ function addresses(texts: readonly string[]): string[] {
   });
 }
 
-function tlsOptions(options: ClientOptions, env: Environment): tls.ConnectionOptions {
+function tlsOptions(options: ClientOptions, env: Environment, usesTls: boolean): tls.ConnectionOptions {
   const certFile = options.clientCertFile ?? variable(env, "CLIENT_CERT")?.value;
   const keyFile = options.clientKeyFile ?? variable(env, "CLIENT_KEY")?.value;
   if (!certFile !== !keyFile) throw new ConfigurationError("a client certificate and its key must be set together");
@@ -122,7 +124,9 @@ function tlsOptions(options: ClientOptions, env: Environment): tls.ConnectionOpt
   try {
     // Node ignores authorities that it cannot parse.
     if (ca !== undefined) new X509Certificate(ca);
-    secureContext = tls.createSecureContext({ ca: ca ?? systemAuthorities(), cert, key, minVersion: "TLSv1.2" });
+    // Parsing the system's authorities takes longer than Node's own start.
+    const trusted = ca ?? (usesTls ? systemAuthorities() : []);
+    secureContext = tls.createSecureContext({ ca: trusted, cert, key, minVersion: "TLSv1.2" });
   } catch (error) {
     throw new ConfigurationError(
       `the authorities, the client certificate or its key are not valid: ${systemCode(error)}`,
