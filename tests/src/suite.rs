@@ -22,6 +22,15 @@ pub fn read(path: impl AsRef<Path>) -> String {
     std::fs::read_to_string(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
+/// Removes the megabytes of zeros at the end of an open audit file.
+pub fn without_padding(mut text: &str) -> &str {
+    let page = "\0".repeat(4096);
+    while let Some(rest) = text.strip_suffix(page.as_str()) {
+        text = rest;
+    }
+    text.trim_end_matches('\0')
+}
+
 static SCRATCH: OnceLock<PathBuf> = OnceLock::new();
 
 /// Chooses the parent of every [`scratch_dir`] in a program that cargo does not start. Call it first, and once.
@@ -49,8 +58,9 @@ fn created(directory: PathBuf) -> PathBuf {
     directory
 }
 
-/// The polling interval.
-const POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// The polling interval is a twentieth of the time waited so far, within these bounds.
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(5);
+const POLL_INTERVAL_MAX: Duration = Duration::from_millis(50);
 
 /// Polls until the closure returns `Some`, and returns the value and the time waited. Panics after `limit`.
 pub fn wait_for<T>(what: &str, limit: Duration, poll: impl FnMut() -> Option<T>) -> (T, Duration) {
@@ -67,7 +77,7 @@ pub fn try_wait<T>(limit: Duration, mut poll: impl FnMut() -> Option<T>) -> Opti
         if start.elapsed() >= limit {
             return None;
         }
-        rest(POLL_INTERVAL);
+        rest((start.elapsed() / 20).clamp(POLL_INTERVAL_MIN, POLL_INTERVAL_MAX));
     }
 }
 

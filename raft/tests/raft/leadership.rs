@@ -395,6 +395,7 @@ async fn leader_with_hung_disk_stays_if_needed_for_quorum() {
     let began = Instant::now();
     while began.elapsed() < Duration::from_secs(10) {
         assert_eq!(cluster.node(other).read_point().await, Ok(()), "{}", cluster.show());
+        tokio::time::sleep(Duration::from_millis(5)).await;
     }
     assert!(cluster.running[&leader].disk.has_waiting_write());
     cluster.running[&leader].disk.release();
@@ -421,6 +422,7 @@ async fn leader_serves_reads_while_follower_disk_hangs() {
     let began = Instant::now();
     while began.elapsed() < Duration::from_secs(5) {
         assert_eq!(cluster.node(leader).read_point().await, Ok(()), "{}", cluster.show());
+        tokio::time::sleep(Duration::from_millis(5)).await;
     }
     assert_eq!(cluster.node(leader).leadership().borrow().term, term);
     assert!(!written.is_finished(), "only one disk has it");

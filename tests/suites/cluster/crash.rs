@@ -244,5 +244,5 @@ fn newest(data: &Path) -> std::path::PathBuf {
 /// The records of the newest file.
 fn records(data: &Path) -> Vec<Value> {
     let text = std::fs::read_to_string(newest(data)).unwrap();
-    text.trim_end_matches('\0').lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+    suite::without_padding(&text).lines().map(|line| serde_json::from_str(line).unwrap()).collect()
 }

@@ -134,7 +134,7 @@ fn audited_changes(data: &Path) -> Vec<String> {
     let files = files.filter(|path| path.extension().is_some_and(|ending| ending == "jsonl"));
     let records = files.flat_map(|path| {
         let lines = suite::read(&path);
-        lines.lines().map(|line| line.trim_end_matches('\0').to_owned()).collect::<Vec<_>>()
+        lines.lines().map(|line| suite::without_padding(line).to_owned()).collect::<Vec<_>>()
     });
     records
         .filter_map(|line| serde_json::from_str::<Value>(&line).ok())

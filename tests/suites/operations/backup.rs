@@ -574,7 +574,8 @@ fn restores_secrets_as_new_versions_subject_to_policies() {
     assert!(metadata["cas_required"] == true && metadata["custom_metadata"]["team"] == "web", "{metadata}");
 
     let files = fs::read_dir(node.data.join("audit")).unwrap().map(|entry| fs::read(entry.unwrap().path()).unwrap());
-    let trail: String = files.map(|bytes| String::from_utf8_lossy(&bytes).trim_end_matches('\0').to_owned()).collect();
+    let trail: String =
+        files.map(|bytes| suite::without_padding(&String::from_utf8_lossy(&bytes)).to_owned()).collect();
     let restore: Value =
         serde_json::from_str(trail.lines().rfind(|line| line.contains("\"restore\"")).unwrap()).unwrap();
     let request = restore["request_id"].as_str().unwrap_or_else(|| panic!("{restore}"));

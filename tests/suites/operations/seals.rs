@@ -227,7 +227,7 @@ fn records(cluster: &Cluster, node: usize) -> Vec<Value> {
     files.sort();
     let lines = files.into_iter().flat_map(|path| {
         let text = std::fs::read_to_string(path).unwrap();
-        text.trim_end_matches('\0').lines().map(|line| serde_json::from_str(line).unwrap()).collect::<Vec<Value>>()
+        suite::without_padding(&text).lines().map(|line| serde_json::from_str(line).unwrap()).collect::<Vec<Value>>()
     });
     lines.collect()
 }

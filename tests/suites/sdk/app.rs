@@ -1,5 +1,6 @@
 //! An application: one client of a library, used through its driver (tests/sdk/README.md).
 
+use std::collections::BTreeSet;
 use std::process::Command;
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::thread;
@@ -130,7 +131,7 @@ impl Drop for App {
             self.printed.push(stderr);
         }
         let printed = self.printed.join("\n");
-        for secret in self.proxy.credentials().iter().map(String::as_str).chain([MARKER]) {
+        for secret in BTreeSet::from_iter(self.proxy.credentials()).iter().map(String::as_str).chain([MARKER]) {
             let line = printed.lines().find(|line| line.contains(secret));
             assert_eq!(line, None, "the library printed the secret {secret}");
         }

@@ -138,7 +138,8 @@ impl Fixture {
         let mut files: Vec<_> =
             fs::read_dir(self.home.path().join("data/audit")).unwrap().map(|it| it.unwrap().path()).collect();
         files.sort();
-        let text = |file| String::from_utf8_lossy(&fs::read(file).unwrap()).trim_end_matches('\0').to_owned();
+        let text =
+            |file| keyward_tests::suite::without_padding(&String::from_utf8_lossy(&fs::read(file).unwrap())).to_owned();
         files.iter().map(text).collect()
     }
 
