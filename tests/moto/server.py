@@ -6,6 +6,9 @@ Prints one line of JSON with the port and an access key, and ends when standard 
 Unlike moto alone, and like AWS, it refuses a key that is not enabled and takes AssumeRoleWithWebIdentity unsigned.
 """
 
+# ruff: noqa: E402
+
+import gc
 import json
 import logging
 import os
@@ -15,6 +18,7 @@ import threading
 import uuid
 
 os.environ.update(INITIAL_NO_AUTH_ACTION_COUNT="0", AWS_EC2_METADATA_DISABLED="true")
+gc.set_threshold(100_000)
 
 from moto.core.authorization import ActionAuthenticatorMixin
 from moto.core.exceptions import JsonRESTError

@@ -194,5 +194,5 @@ fn run(program: &PathBuf, folder: &TempDir, variables: &[(&str, String)]) -> Chi
         command.env_clear().env("HOME", folder.path()).envs(variables.iter().cloned());
     }
     command.arg("server").arg(format!("-config={}", folder.path().join("vault.hcl").display()));
-    command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap()
+    command.env("GOGC", "400").stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap()
 }

@@ -173,6 +173,7 @@ impl Kafka {
         let mut command = Command::new("java");
         command.current_dir(self.folder.path()).arg("-cp").arg(self.jars.join("*"));
         command.args(["-Xmx512m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-XX:-UsePerfData"]);
+        command.args(["-XX:+UnlockDiagnosticVMOptions", "-XX:-BytecodeVerificationRemote"]);
         command.args(["-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", "-Djava.io.tmpdir=.", class]);
         command
     }

@@ -103,6 +103,17 @@ pub fn assert_speed(is_met: bool, measured: impl Debug) {
     }
 }
 
+/// Makes a virtual environment's Python collect garbage rarely, which saves a quarter of the time of its imports.
+pub fn tune_python(environment: &Path) {
+    for version in std::fs::read_dir(environment.join("lib")).unwrap() {
+        let packages = version.unwrap().path().join("site-packages");
+        let file = packages.join("rare-gc.pth");
+        if packages.is_dir() && !file.exists() {
+            std::fs::write(file, "import gc; gc.set_threshold(100_000)\n").unwrap();
+        }
+    }
+}
+
 /// Whether we are root.
 pub fn is_root() -> bool {
     Command::new("id").arg("-u").output().is_ok_and(|output| output.stdout.trim_ascii() == b"0")

@@ -36,6 +36,7 @@ FOLDER = pathlib.Path(tempfile.mkdtemp())
 atexit.register(shutil.rmtree, FOLDER, ignore_errors=True)
 POD = FOLDER / "pod"
 ENVIRONMENT = {"PATH": os.environ["PATH"], "HOME": str(FOLDER), "KEYWARD_SERVICE_ACCOUNT_DIR": str(POD)}
+ENVIRONMENT["GOGC"] = "400"  # Go programs collect garbage less often.
 NUMBERS = itertools.count()
 
 

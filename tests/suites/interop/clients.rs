@@ -348,6 +348,7 @@ fn python_environment() -> Result<PathBuf, String> {
         succeed(Command::new(&python).args(install).arg(&requirements))?;
         std::fs::copy(requirements, installed).unwrap();
     }
+    suite::tune_python(&environment);
     Ok(python)
 }
 

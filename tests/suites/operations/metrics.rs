@@ -354,7 +354,7 @@ fn check_metrics(text: &str) {
 /// Asserts that a `promtool` command succeeds on a file.
 #[track_caller]
 fn promtool(what: [&str; 2], file: &Path) {
-    let output = Command::new("promtool").args(what).arg(file).output().unwrap();
+    let output = Command::new("promtool").env("GOGC", "800").args(what).arg(file).output().unwrap();
     let report = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "promtool {what:?}: {report}\n{}", suite::read(file));
 }

@@ -106,6 +106,7 @@ impl Package {
             Language::Python => {
                 copy("driver.py");
                 succeed(Command::new("python3").args(["-m", "venv"]).arg(self.directory.join("venv")));
+                suite::tune_python(&self.directory.join("venv"));
                 let install = ["-m", "pip", "install", "--quiet", "--disable-pip-version-check", built.trim()];
                 succeed(Command::new(self.directory.join("venv/bin/python")).args(install));
             }
