@@ -33,8 +33,9 @@ export const PHONE = { width: 375, height: 740 };
 
 /** Starts the Chromium on the PATH. It resolves only `localhost`, and so reaches only the test's servers. */
 export function launch() {
-  const executablePath = process.env.PATH.split(delimiter)
-    .map((directory) => join(directory, 'chromium'))
+  // The shell draws no window around the page, and so needs less processor time.
+  const executablePath = ['chromium-headless-shell', 'chromium']
+    .flatMap((name) => process.env.PATH.split(delimiter).map((directory) => join(directory, name)))
     .find(existsSync);
   assert(executablePath, 'chromium is not on the PATH');
   const args = [

@@ -31,7 +31,7 @@ fn run(script: &str, variables: &[(&str, String)]) {
 
 /// Finds Node.js and the directory with the packages of `tests/browser/package.json`, and checks that Chromium is there.
 fn node_and_packages() -> Result<(PathBuf, PathBuf), String> {
-    prerequisite::find_program("chromium")?;
+    prerequisite::find_program("chromium-headless-shell").or_else(|_| prerequisite::find_program("chromium"))?;
     let packages = std::env::var_os("KEYWARD_NODE_MODULES");
     let packages = packages.map_or_else(|| suite::data("browser/node_modules"), PathBuf::from);
     if !packages.join("playwright-core").is_dir() {
