@@ -39,6 +39,8 @@ pub fn clean(path: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use super::is_plain;
+
     #[test]
     fn plain_paths_need_no_decoding_or_cleaning() {
         for plain in ["", "/", "/v1/a.b/c./", "a/b"] {
