@@ -12,7 +12,7 @@ use crate::runtime::shared_limit::Permits;
 use crate::runtime::worker::Worker;
 
 /// The most requests that run or wait for an operation such as a signature.
-const OPERATIONS_MAX: usize = 4096;
+const SLOW_OPERATIONS_MAX: usize = 4096;
 
 /// A queue for one kind of work. Short work needs its own, or it would wait behind long work.
 #[derive(Debug)]
@@ -30,7 +30,7 @@ impl CryptoQueue {
 
     /// A queue for work of milliseconds, which may use all cores.
     pub fn for_operations(app: &App, name: &'static str) -> Self {
-        Self::new(app, name, OPERATIONS_MAX, cores())
+        Self::new(app, name, SLOW_OPERATIONS_MAX, cores())
     }
 
     /// A queue for work of seconds, which may use half of the cores.
