@@ -19,6 +19,7 @@ fn an_audit_trail_is_verified_without_a_server() {
         durability: keyward_audit::Durability::Kernel,
         key: keyward_audit::AuditKey::from_seed(&Secret::new([7; 32])).unwrap(),
     };
+    let public = options.key.public();
     let directory = home.path().join("trail");
     let journal = keyward_audit::Journal::open(&directory, Id([1; 16]), 1, options).unwrap();
     let mut batch = journal.batch();
@@ -37,6 +38,20 @@ fn an_audit_trail_is_verified_without_a_server() {
     let table = audit(&["--from=trail", "-format=table"]).expect(0).out;
     assert!(table.contains("whole"), "{table}");
     audit(&["trail", "--keys=heads"]).expect(2);
+
+    // Before the first checkpoint, only its name shows whose a key is.
+    assert_eq!(report["streams"][0]["unsigned"], 3);
+    let named = |stream: &str| {
+        let text = format!("keyward/{stream}/1/1868016620d8fb06\n1\n{}=\n", "A".repeat(43));
+        keyward_audit::tlog::Checkpoint::parse(&text).unwrap().verifier_key(&public)
+    };
+    let (own, foreign) = (named(head["stream"].as_str().unwrap()), named("other-0001"));
+    for (keys, code) in [(hex::encode(public), 0), (format!("{foreign}\n{own}"), 0), (foreign, 1)] {
+        std::fs::write(home.path().join("keys"), keys).unwrap();
+        let run = audit(&["trail", "--keys=keys"]).expect(code);
+        assert!(run.err.contains("3 of 3 records, so no signature in this stream was checked"), "{}", run.err);
+        assert_eq!(run.err.contains("only the keys of other nodes"), code == 1, "{}", run.err);
+    }
 
     let mut segments = std::fs::read_dir(&directory).unwrap().map(|entry| entry.unwrap().path());
     let segment = segments.find(|path| path.extension().is_some_and(|extension| extension == "jsonl")).unwrap();

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use clap::{Args, value_parser};
 use keyward_audit::SignedHead;
 use keyward_audit::tlog::{TrustedKey, node_of};
-use keyward_audit::verify::{Expected, Head, Range, STDIN, verify};
+use keyward_audit::verify::{Expected, Finding, FindingKind, Head, Range, Report, STDIN, verify};
 use keyward_model::Timestamp;
 use serde_json::Value;
 
@@ -115,24 +115,37 @@ fn check(session: &mut Session, arguments: &Verify) -> Result<bool, CliError> {
             _ => return proofs::show(session, &verdicts),
         }
     }
-    let keys = keys.iter().map(|key| key.public).collect();
+    let public = keys.iter().map(|key| key.public).collect();
     let expected =
-        Expected { stream: arguments.stream.clone(), keys, heads, range: Range { first, last, since, until } };
+        Expected { stream: arguments.stream.clone(), keys: public, heads, range: Range { first, last, since, until } };
     let mut files = paths.iter().filter(|path| path.as_os_str() != STDIN);
     if let Some((path, error)) = files.find_map(|path| Some((path, path.metadata().err()?))) {
         return Err(CliError::file(path, "cannot read the audit trail in", &error));
     }
     let rendered = || paths.iter().map(|path| path.display().to_string()).collect::<Vec<_>>().join("`, `");
-    let report = verify(&paths, &expected)
+    let mut report = verify(&paths, &expected)
         .map_err(|error| CliError::Local(format!("cannot read the audit trail in `{}`: {error}", rendered())))?;
     if report.streams.is_empty() && report.dump.is_none() {
         return Err(CliError::Local(format!("there is no audit trail in `{}`: it holds no segment file", rendered())));
     }
+    reject_foreign_streams(&mut report, &keys);
     display::show(session, &report)?;
     for caveat in display::caveats(&report, &paths, &expected) {
         session.output.hint(&caveat);
     }
     Ok(report.ok)
+}
+
+/// Fails a stream without any signature if all keys name other nodes. A key in hex names none.
+fn reject_foreign_streams(report: &mut Report, keys: &[TrustedKey]) {
+    for stream in &mut report.streams {
+        let is_of_other = |key: &TrustedKey| key.node.as_deref().is_some_and(|node| node != node_of(&stream.stream));
+        let is_foreign = !keys.is_empty() && keys.iter().all(is_of_other);
+        if is_foreign && stream.ok && stream.unsigned > 0 && stream.unsigned == stream.events {
+            stream.errors.push(Finding { seq: stream.first, kind: FindingKind::UnknownKey, missing: None, file: None });
+            (stream.ok, report.ok) = (false, false);
+        }
+    }
 }
 
 /// Parses each line that is neither empty nor a comment with `read`.

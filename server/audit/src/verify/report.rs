@@ -47,6 +47,9 @@ pub struct StreamReport {
     pub events: u64,
     /// Number of those records that are checkpoints.
     pub checkpoints: u64,
+    /// Number of records at the end that no checkpoint or signed head covers.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub unsigned: u64,
     /// Whether the stream is intact.
     pub ok: bool,
     /// Findings in file order; at most [`FINDINGS_MAX`].
@@ -87,7 +90,7 @@ pub enum FindingKind {
     PrevMismatch,
     /// The signature does not match the checkpoint's embedded key.
     BadSignature,
-    /// The checkpoint's key is not one of the expected keys.
+    /// The key of the checkpoint, or of a stream without one, is not one of the expected keys.
     UnknownKey,
     /// Too many events without a checkpoint, or a checkpoint that does not link to the previous checkpoint.
     MissingCheckpoint,

@@ -270,9 +270,11 @@ impl<'a> StreamCheck<'a> {
             *recent = (link.seq, link.hash);
         }
         let (expected, mut confirms) = (self.expected, link.role == Role::Checkpoint);
+        let mut is_signed = confirms;
         for head in &expected.heads {
             if head.seq == link.seq && head.stream == self.report.stream {
                 (self.unconfirmed_start, confirms) = (false, true);
+                is_signed |= head.key.is_some_and(|key| expected.may_sign(&head.stream, &key));
                 if head.hash != link.hash {
                     self.add_finding(link.seq, FindingKind::Fork);
                 }
@@ -284,6 +286,10 @@ impl<'a> StreamCheck<'a> {
             }
             (self.report.last, self.times[1]) = (link.seq, link.ts);
             self.report.checkpoints += u64::from(link.role == Role::Checkpoint);
+            self.report.unsigned += 1;
+        }
+        if is_signed && self.range_end == RangeEnd::Open {
+            self.report.unsigned = 0;
         }
         if link.role == Role::Checkpoint {
             self.checkpoint(link);
@@ -315,7 +321,7 @@ impl<'a> StreamCheck<'a> {
         let is_old = |since| link.ts.is_some() && self.latest.max(link.ts) < Some(since);
         if self.range.since.is_some_and(is_old) && link.content == Content::Intact {
             // All that is missing so far is older than the range. The proof begins here.
-            (self.report.first, self.report.events, self.report.checkpoints) = (0, 0, 0);
+            (self.report.first, self.report.events, self.report.checkpoints, self.report.unsigned) = (0, 0, 0, 0);
             (self.late_start, self.unconfirmed_start) = (None, true);
         } else if let Some((seq, _)) = self.previous {
             self.unconfirmed_start = false;

@@ -70,6 +70,8 @@ fn accepts_intact_stream() {
     let stream = &report.streams[0];
     assert_eq!((stream.first, stream.last, stream.events), (1, stream.events, 1_500 + stream.checkpoints));
     assert!(check(&text, &keys(1)).ok, "in one file as well");
+    let closed = verify(&files(dir.path())[..1], &keys(1)).unwrap();
+    assert_eq!(closed.streams[0].unsigned, 0, "a full segment ends with a checkpoint");
     for path in files(dir.path()) {
         let report = verify(&[path], &keys(1)).unwrap();
         assert!(report.ok, "a segment alone: {report:?}");

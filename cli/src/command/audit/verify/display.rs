@@ -74,6 +74,15 @@ fn stream_notes(stream: &StreamReport) -> Vec<String> {
     if let Some(ts) = stream.first_ts.as_ref().filter(|_| stream.first > 1) {
         notes.push(format!("{}: nothing before record {} of {ts} was checked", stream.stream, stream.first));
     }
+    let StreamReport { stream: name, unsigned, events, .. } = stream;
+    if *unsigned > 0 {
+        let effect = if unsigned == events {
+            "no signature in this stream was checked"
+        } else {
+            "only their hashes were checked"
+        };
+        notes.push(format!("{name}: no signature covers the last {unsigned} of {events} records, so {effect}"));
+    }
     notes
 }
 
@@ -81,6 +90,7 @@ fn explain(stream: &StreamReport, finding: &Finding) -> String {
     let file = finding.file.as_ref().map(|file| format!(", {}", file.display())).unwrap_or_default();
     let what = match finding.kind {
         FindingKind::Gap if finding.seq > stream.last => "the end is missing: later records are expected",
+        FindingKind::UnknownKey if finding.file.is_none() => "--keys has only the keys of other nodes",
         kind => describe(kind),
     };
     let missing = finding.missing.map(|[first, last]| format!(" ({first} to {last})")).unwrap_or_default();
