@@ -136,6 +136,7 @@ fn a_failed_login_says_why_in_one_sentence() {
     ] {
         let run = login(&server, arguments, "hunter2").expect(2);
         assert!(run.err.starts_with(expected) && !run.err.contains("hunter2"), "{arguments:?}: {}", run.err);
+        assert_eq!(run.err.contains("`keyward incident lift`"), expected.contains("`bob`"), "{}", run.err);
     }
     assert!(server.raw_body(probe).is_empty(), "the probe request contains no secret");
 }

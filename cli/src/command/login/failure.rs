@@ -38,6 +38,7 @@ pub(super) fn explain(client: &Client, attempt: &Attempt, error: CliError) -> Cl
             Some(
                 "repeated failed logins lock the user out, for 15 minutes by default\n\
                  an administrator can unlock the user: `keyward read sys/locked-users` lists locked users\n\
+                 or an offboarding or incident blocks the user, until an administrator runs `keyward incident lift`\n\
                  or the user is disabled, or may not log in from this machine's address"
                     .into(),
             ),
