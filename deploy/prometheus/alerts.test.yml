@@ -299,7 +299,7 @@ tests:
           - exp_labels: {job: keyward, severity: critical}
             exp_annotations:
               summary: keyward has not revoked a lease that ended over 15 minutes ago
-              runbook: docs/guides/databases.md#rotate-a-password-without-downtime
+              runbook: docs/guides/databases.md#repair-a-failing-revocation
 
   - interval: 1m
     input_series:

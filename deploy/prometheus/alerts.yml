@@ -233,7 +233,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.job }} has not revoked a lease that ended over 15 minutes ago"
-          runbook: docs/guides/databases.md#rotate-a-password-without-downtime
+          runbook: docs/guides/databases.md#repair-a-failing-revocation
 
       - alert: KeywardIssuerNotReplaced
         expr: max by (job) (keyward_certificates_due{kind="issuer"}) > 0
