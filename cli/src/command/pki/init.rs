@@ -2,7 +2,7 @@
 
 use clap::Args;
 use keyward_model::{Clock as _, SystemClock, Timestamp};
-use keyward_sdk::{Client, Method};
+use keyward_sdk::{Client, Error, Method};
 use serde_json::{Value, json};
 
 use super::{Mount, texts};
@@ -42,15 +42,35 @@ struct Setup<'a> {
 }
 
 pub(super) fn run(session: &mut Session, client: &Client, arguments: &Init) -> Result<(), CliError> {
-    let Init { mount, domain, .. } = arguments;
+    let mount = &arguments.mount;
     let address = mount_address(client, arguments)?;
-    if !mount.is_visible(client)? {
-        let body = json!({ "type": "pki", "config": { "max_lease_ttl": 10 * YEAR_S } });
-        client.post(&format!("sys/mounts/{}", mount.name()), &body)?;
-        session.output.print_status(&format!("enabled the PKI engine at {}/", mount.name()))?;
+    if mount.is_visible(client)? {
+        return configure(session, client, arguments, &address);
     }
+    let name = mount.name();
+    let policy = format!(r#"path "{name}/*" {{ capabilities = ["create", "read", "update", "patch", "list"] }}"#);
+    let repeat = format!("to continue, repeat this command with a policy that has: {policy}");
+    let body = json!({ "type": "pki", "config": { "max_lease_ttl": 10 * YEAR_S } });
+    if let Err(error) = client.post(&format!("sys/mounts/{name}"), &body) {
+        if let Error::Refused(refusal) = &error
+            && refusal.errors.iter().any(|text| text.contains("already in use"))
+        {
+            session.output.hint(&format!("if {name}/ is a PKI engine, the token has no rights in it; {repeat}"));
+        }
+        return Err(error.into());
+    }
+    session.output.print_status(&format!("enabled the PKI engine at {name}/"))?;
+    let result = configure(session, client, arguments, &address);
+    if result.is_err() {
+        session.output.hint(&format!("{name}/ stays mounted, but its setup is incomplete; {repeat}"));
+    }
+    result
+}
+
+fn configure(session: &mut Session, client: &Client, arguments: &Init, address: &str) -> Result<(), CliError> {
+    let Init { mount, domain, .. } = arguments;
     let mut setup = Setup { session, client, mount, domain };
-    let address = setup.address(&address, arguments.url.is_some())?;
+    let address = setup.address(address, arguments.url.is_some())?;
     setup.authority(&address)?;
     setup.role(domain, "ec", arguments.allow_ip_sans)?;
     let directory = arguments.acme.then(|| setup.acme(&address)).transpose()?;

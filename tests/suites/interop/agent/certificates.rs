@@ -38,6 +38,12 @@ $ keyward pki revoke tls/web.example.internal.crt
 revoked …
 $ keyward pki revoke 01:02 # exit code 2
 $ keyward pki init -mount=secret example.internal # exit code 1
+$ echo 'path \"sys/*\" { capabilities = [\"create\", \"update\", \"sudo\"] }' | keyward policy write mounter -
+$ KEYWARD_TOKEN=$(keyward token create -policy=mounter -field=token) keyward pki init -mount=left example.internal 2>left.txt # exit code 2
+$ grep 'left/ stays mounted' left.txt
+$ KEYWARD_TOKEN=$(keyward token create -policy=mounter -field=token) keyward pki init -mount=left example.internal 2>left.txt # exit code 2
+$ grep 'has no rights in it' left.txt
+$ keyward pki init -mount=left example.internal
 $ for at in own half; do keyward secrets enable -path=$at pki; done
 $ keyward write own/root/generate/internal common_name=own key_type=ec
 $ keyward pki init -mount=own example.internal
