@@ -372,11 +372,12 @@ where
     let mailbox = Mailbox::<HttpRequest<Incoming>, Response<Body>>::new();
     let handler = RefCell::new(Box::pin(async {
         loop {
-            let request = detached(mailbox.receive().await);
+            let request = mailbox.receive().await;
             mailbox.send(respond(&client, request).await);
         }
     }));
-    let service = service_fn(|request| mailbox.call(&handler, request));
+    // Detached here, because hyper reads again before it polls the handler.
+    let service = service_fn(|request| mailbox.call(&handler, detached(request)));
     let mut builder = http1::Builder::new();
     builder
         .timer(timer.clone())
