@@ -168,7 +168,8 @@ def measure(binary: Path, home: Path, cluster: dict, rounds: int) -> dict[str, b
             if result["missing_nodes"] or result["next"]:
                 sys.exit(f"{report} lacks rows or the counts of a node")
             digests[report] = hashlib.sha256(json.dumps(result | {"generated_at": 0, "since": 0}).encode()).digest()
-            print(f"{report:46} {result['total']:6} {first:8.2f} {whole:6.2f} {processor:12.2f} {peak:8.0f}", flush=True)
+            rows = result["total"]
+            print(f"{report:46} {rows:6} {first:8.2f} {whole:6.2f} {processor:12.2f} {peak:8.0f}", flush=True)
         return digests
 
 
