@@ -129,3 +129,12 @@ fn templated_pattern() -> impl Strategy<Value = String> {
         .prop_map(|(parts, end)| format!("{}{end}", parts.join("/")))
         .prop_filter("more than one `+`", |p| p.matches('+').count() <= 1)
 }
+
+#[test]
+fn only_rules_that_reach_a_folder_add_to_its_depth() {
+    for (pattern, depth) in [("a/*", 1), ("a/b*", 2), ("+/b/*", 2), ("a/+/c", 3), ("b/+/c", 0), ("b/c", 0)] {
+        let policy = crate::parse(&format!("path \"{pattern}\" {{ capabilities = [\"read\"] }}")).unwrap();
+        let acl = Acl::new(&[Arc::new(policy)], Timestamp(0), &Subject::default());
+        assert_eq!(acl.depth_below("a/"), depth, "{pattern}");
+    }
+}

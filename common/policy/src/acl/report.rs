@@ -21,10 +21,12 @@ impl Acl {
     /// The number of leading segments by which its rules can tell paths below `folder` apart. Two longer paths that
     /// share them have the same deciding rules, except in a listing.
     pub fn depth_below(&self, folder: &str) -> usize {
+        let is_elsewhere = |head: &str| !head.starts_with(folder) && !folder.starts_with(head);
         let own = self.entries.iter().map(|entry| match &entry.pattern {
             Pattern::Exact(path) | Pattern::Prefix(path) if !path.starts_with(folder) => 0,
             Pattern::Exact(path) => path.split('/').count(),
             Pattern::Prefix(path) => path.split_terminator('/').count(),
+            Pattern::Plus { text, .. } if text.split_once('+').is_some_and(|(head, _)| is_elsewhere(head)) => 0,
             Pattern::Plus { text, masked } => {
                 text.split('/').count() - usize::from(text.ends_with("/*") && masked.ends_with("/*"))
             }
