@@ -147,7 +147,15 @@ async fn exchange(
     continue_trace(&span, request.headers_mut());
     let response = sender.send_request(request).await.inspect_err(|_| span.fail("no response")).ok()?;
     let status = response.status().as_u16();
-    let body = Limited::new(response.into_body(), bytes_max).collect().await.ok()?.to_bytes();
+    // Frames are copied as they arrive, so that a large body is not in memory twice.
+    let length = response.headers().get(http::header::CONTENT_LENGTH);
+    let length = length.and_then(|value| value.to_str().ok()?.parse::<usize>().ok());
+    let mut body = Vec::<u8>::with_capacity(length.filter(|length| *length <= bytes_max).unwrap_or(0));
+    let mut frames = Limited::new(response.into_body(), bytes_max);
+    while let Some(frame) = frames.frame().await {
+        body.extend_from_slice(&frame.ok()?.into_data().unwrap_or_default());
+    }
+    let body = Bytes::from(body);
     Some(NodeResponse { status, body })
 }
 
