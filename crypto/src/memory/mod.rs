@@ -14,4 +14,4 @@ mod wiping;
 
 pub use arena::{Locked, LockedKey, Protection, protection};
 pub use hardening::harden_process;
-pub use wiping::WipingAllocator;
+pub use wiping::{WipingAllocator, release_unused};

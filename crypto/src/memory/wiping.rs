@@ -22,6 +22,10 @@ const RESERVE_KIB: c_long = 64 << 10;
 /// times as many, a quiet server keeps its peak for long.
 const COLLECT_INTERVAL: c_long = 1000;
 
+/// The smallest buffer whose pages return to the system as soon as it is freed.
+#[cfg(target_os = "linux")]
+const RELEASED_BYTES_MIN: usize = 4 << 20;
+
 /// Zeroes memory before it is freed or reallocated. Small blocks come from mimalloc, and others from the system.
 ///
 /// ```
@@ -32,6 +36,31 @@ const COLLECT_INTERVAL: c_long = 1000;
 /// ```
 #[derive(Debug)]
 pub struct WipingAllocator;
+
+/// Returns the pages of freed small blocks to the system now. For the end of work that needed very many.
+pub fn release_unused() {
+    mimalloc::collect(true);
+}
+
+/// Frees a block of the system's allocator. glibc keeps up to 64 MiB for each thread, so the pages of a large buffer of
+/// bytes are returned first. Those of other types stay, since each password hash would have to fetch them again.
+///
+/// # Safety
+/// As [`GlobalAlloc::dealloc`] of [`System`].
+unsafe fn free_large(block: *mut u8, layout: Layout) {
+    #[cfg(target_os = "linux")]
+    if layout.size() >= RELEASED_BYTES_MIN && layout.align() == 1 {
+        use rustix::mm::{Advice, madvise};
+        /// A multiple of every size of pages on Linux.
+        const UNIT: usize = 256 << 10;
+        let skipped = block.addr().next_multiple_of(UNIT) - block.addr();
+        let length = (layout.size() - skipped) / UNIT * UNIT;
+        // SAFETY: these whole pages are within the block, which is still allocated, and whose content is not needed.
+        let _best_effort = unsafe { madvise(block.add(skipped).cast(), length, Advice::LinuxDontNeed) };
+    }
+    // SAFETY: guaranteed by the caller.
+    unsafe { System.dealloc(block, layout) }
+}
 
 /// Configures mimalloc at its first use, because Rust's runtime allocates before `main`.
 #[inline]
@@ -69,7 +98,7 @@ unsafe impl GlobalAlloc for WipingAllocator {
             if let Some(start) = NonNull::new(block) {
                 wipe(start, layout.size());
             }
-            if is_small(layout) { MiMalloc.dealloc(block, layout) } else { System.dealloc(block, layout) }
+            if is_small(layout) { MiMalloc.dealloc(block, layout) } else { free_large(block, layout) }
         }
     }
 
@@ -110,6 +139,24 @@ mod tests {
             let zeroed = WipingAllocator.alloc_zeroed(layout);
             assert_eq!(std::slice::from_raw_parts(zeroed, 100), [0; 100]);
             WipingAllocator.dealloc(zeroed, layout);
+        }
+    }
+
+    #[test]
+    fn releasing_a_large_buffer_leaves_its_neighbours() {
+        let layout = Layout::array::<u8>((4 << 20) + 1).unwrap();
+        // glibc maps the first blocks one by one, and puts later ones side by side.
+        for _ in 0..2 {
+            // SAFETY: each block is used within its layout and freed with it.
+            unsafe {
+                let blocks = [(); 3].map(|()| WipingAllocator.alloc(layout));
+                blocks.iter().for_each(|block| block.write_bytes(7, layout.size()));
+                WipingAllocator.dealloc(blocks[1], layout);
+                for block in [blocks[0], blocks[2]] {
+                    assert!(!std::slice::from_raw_parts(block, layout.size()).contains(&0));
+                    WipingAllocator.dealloc(block, layout);
+                }
+            }
         }
     }
 

@@ -17,6 +17,8 @@ use crate::text::Text;
 
 /// The most mounts that a note names.
 const NAMED_MOUNTS_MAX: usize = 5;
+/// A report of this many secrets returns its working memory to the system before its first page is made.
+const LARGE_SECRETS: u64 = 10_000;
 
 /// The rows of a large report. A list of boxes grows and sorts without large blocks of memory, which the allocator
 /// would keep for each thread.
@@ -116,7 +118,11 @@ impl<'s, 'a> Head<'s, 'a> {
         let summary = Summary { checked, total, incomplete: !self.summary.gaps.is_empty(), ..self.summary };
         let encoded = off_thread(move || {
             rows.sort_by(order);
-            Text::of(rows).map(|rows| Encoded { summary, rows })
+            let text = Text::of(rows);
+            if checked >= LARGE_SECRETS {
+                keyward_crypto::memory::release_unused();
+            }
+            text.map(|rows| Encoded { summary, rows })
         });
         encoded.await?.map_err(|error| Refusal::internal(error.to_string()))
     }
