@@ -16,6 +16,9 @@ CREATE TABLE tokens(
 
 INSERT INTO tokens SELECT key, rev, grp, due, head, body FROM tokens_by_key;
 
+-- On its own, the drop would keep a copy of every page in memory, in its statement journal.
+DELETE FROM tokens_by_key;
+
 DROP TABLE tokens_by_key;
 
 CREATE INDEX tokens_grp ON tokens(grp, key);
