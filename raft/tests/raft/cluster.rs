@@ -532,6 +532,7 @@ async fn membership_changes_survive_leader_failures() {
     assert_eq!(cluster.node(follower).remove(leader).await, Err(ChangeError::NotLeader { leader: Some(leader) }));
     let handed = cluster.node(leader).remove(leader).await;
     assert!(matches!(handed, Err(ChangeError::NotLeader { leader: Some(_) })), "{handed:?}");
+    cluster.write().await; // a new leader accepts no change before a majority has answered it
     let next = cluster.leader().await;
     cluster.node(next).remove(leader).await.unwrap();
     cluster.kill(leader);
