@@ -15,9 +15,6 @@ pub use self::linux::*;
 #[cfg(not(target_os = "linux"))]
 pub use self::portable::*;
 
-/// Whether this build has the profile `dev` or `test`. In the latter, most crates lack `debug_assertions`.
-pub const IS_DEBUG_BUILD: bool = cfg!(debug_assertions);
-
 /// The uptime and memory of the machine.
 #[derive(Clone, Copy, Debug)]
 pub struct Host {

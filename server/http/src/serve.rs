@@ -65,7 +65,7 @@ use crate::{authzen, console, forwarded_for, proxy_protocol, routes, tenant};
 
 /// Stack size of a worker thread. Futures live on the heap, and recursion depth is bounded. Unoptimised, Cedar needs
 /// about 100 KiB for each level of an expression.
-pub const WORKER_STACK_BYTES: usize = if keyward_platform::IS_DEBUG_BUILD { 32 << 20 } else { 2 << 20 };
+pub const WORKER_STACK_BYTES: usize = if cfg!(debug_assertions) { 32 << 20 } else { 2 << 20 };
 /// Timeout for a TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Delay after a failed accept. There is no event for a file descriptor becoming free.
