@@ -1,5 +1,6 @@
 //! Membership changes and leadership transfer. Membership changes run one at a time, by joint consensus.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -322,7 +323,8 @@ impl Changes {
             return Err(ChangeError::LastVoter { node: own });
         }
         voters.retain(|voter| voter.is_heard_within(SILENT_MS) && voter.lag(last).unwrap_or(last) <= lag_max);
-        voters.order_by_key(|voter| (std::cmp::Reverse(voter.matched), voter.link.margin));
+        // Among equals, the next id after this node's comes first, so that repeated transfers reach each of them.
+        voters.order_by_key(|voter| (Reverse(voter.matched), voter.link.margin, voter.node.wrapping_sub(own)));
         Ok(voters.into_iter().map(|voter| voter.node).collect())
     }
 

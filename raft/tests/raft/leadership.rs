@@ -38,6 +38,23 @@ async fn leadership_transfer_is_fast() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn repeated_transfers_reach_every_voter() {
+    let cluster = Cluster::of(3).await;
+    let mut leaders = Vec::new();
+    while !(1..=3).all(|id| leaders.contains(&id)) {
+        assert!(leaders.len() < 30, "{leaders:?}");
+        cluster.write().await;
+        let node = cluster.node(cluster.leader().await);
+        eventually("all voters have the whole log", || {
+            node.members().iter().all(|member| member.matched == node.status().last_log_index).then_some(())
+        })
+        .await;
+        node.hand_over(None).await.unwrap();
+        leaders.push(cluster.leader().await);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn barred_node_transfers_leadership_and_is_not_chosen() {
     let cluster = Cluster::of(3).await;
     cluster.write().await;

@@ -492,6 +492,8 @@ fn step_down_until(cluster: &Cluster, is_wanted: impl Fn(usize) -> bool) {
         if is_wanted(leader) {
             return Some(());
         }
+        // A voter that lags is chosen last.
+        cluster.await_applied(&cluster.awake());
         cluster.client(leader).call("PUT", "sys/step-down", None).expect(204);
         None
     });
