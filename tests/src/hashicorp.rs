@@ -162,8 +162,7 @@ impl Vault {
 
     /// Suspends or resumes the process.
     pub fn freeze(&self, frozen: bool) {
-        let signal = if frozen { "-STOP" } else { "-CONT" };
-        assert!(Command::new("kill").args([signal, &self.process.id().to_string()]).status().unwrap().success());
+        suite::signal(&self.process, if frozen { "STOP" } else { "CONT" });
     }
 
     fn await_active(&self) {

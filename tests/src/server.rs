@@ -215,8 +215,7 @@ impl Server {
 
     /// Sends it a signal. After `STOP`, waits for all threads to stop: on a busy machine one could still answer a request.
     pub fn signal(&self, name: &str) {
-        let sent = Command::new("kill").args([format!("-{name}"), self.child.id().to_string()]).status().unwrap();
-        assert!(sent.success(), "kill -{name} of {}", self.child.id());
+        suite::signal(&self.child, name);
         if name == "STOP" {
             suite::wait_for("the server stops", START_MAX, || (!self.has_running_thread()).then_some(()));
         }

@@ -2,7 +2,7 @@
 
 use std::fmt::Debug;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Child, Command};
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
@@ -85,6 +85,13 @@ pub fn try_wait<T>(limit: Duration, mut poll: impl FnMut() -> Option<T>) -> Opti
 #[expect(clippy::disallowed_methods, reason = "the delay is intended")]
 pub fn rest(pause: Duration) {
     std::thread::sleep(pause);
+}
+
+/// Sends a signal such as `TERM` through the shell, because a minimal system has no program `kill`.
+#[track_caller]
+pub fn signal(child: &Child, name: &str) {
+    let kill = format!("kill -{name} {}", child.id());
+    assert!(Command::new("sh").args(["-c", &kill]).status().unwrap().success(), "{kill}");
 }
 
 /// Whether `KEYWARD_LONG=1` selects the long version of the suites.

@@ -38,8 +38,7 @@ impl Server {
 
     /// Sends SIGTERM and checks that the server exits cleanly.
     fn stop(mut self) {
-        let pid = self.child.id().to_string();
-        assert!(Command::new("kill").args(["-TERM", &pid]).status().unwrap().success());
+        keyward_tests::suite::signal(&self.child, "TERM");
         self.out.read_to_string(&mut self.banner).unwrap();
         assert!(self.child.wait().unwrap().success());
     }

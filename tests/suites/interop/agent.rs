@@ -111,8 +111,7 @@ impl Process {
     }
 
     fn signal(&self, name: &str) {
-        let pid = self.child.as_ref().unwrap().id().to_string();
-        assert!(Command::new("kill").args([name, &pid]).status().unwrap().success());
+        suite::signal(self.child.as_ref().unwrap(), name);
     }
 
     fn expect_exit(&mut self, code: i32) {

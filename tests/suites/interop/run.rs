@@ -241,13 +241,12 @@ impl Run {
     }
 
     fn signal(&self, name: &str) {
-        let kill = format!("kill -{name} {}", self.process.id());
-        assert!(Command::new("sh").args(["-c", &kill]).status().unwrap().success());
+        suite::signal(&self.process, name);
     }
 
     fn terminate(&mut self) {
         if self.process.try_wait().unwrap().is_none() {
-            Command::new("kill").arg(self.process.id().to_string()).status().unwrap();
+            self.signal("TERM");
         }
     }
 

@@ -306,7 +306,7 @@ fn stdout_contains_only_audit_records() {
     let mut records = BufReader::new(server.stdout.take().unwrap()).lines();
     let first: Value = serde_json::from_str(&records.next().unwrap().unwrap()).unwrap();
     assert_eq!(first["seq"], 1);
-    Command::new("kill").arg(server.id().to_string()).status().unwrap();
+    suite::signal(&server, "TERM");
     let all: Vec<Value> = records.map(|line| serde_json::from_str(&line.unwrap()).unwrap()).collect();
     assert!(server.wait().unwrap().success());
     assert_eq!(all.last().unwrap()["event"], "AUDIT_CHECKPOINT");

@@ -189,7 +189,7 @@ impl Kubelet {
     pub(crate) fn delete(&mut self, pod: usize) {
         let grace = Duration::from_secs(text(&self.manifest.pod()["terminationGracePeriodSeconds"]).parse().unwrap());
         let process = self.pods[pod].process.as_mut().unwrap();
-        assert!(Command::new("kill").arg(process.id().to_string()).status().unwrap().success());
+        suite::signal(process, "TERM");
         assert!(suite::wait_for("the pod exits", grace, || process.try_wait().unwrap()).0.success());
         self.kill(pod);
     }

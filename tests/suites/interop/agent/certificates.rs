@@ -125,7 +125,7 @@ fn nginx_serves_a_certificate_that_the_agent_renews() {
     agent.wait("serial", ":");
     let serial = agent.read("serial");
     // nginx opens the file once for the certificate and once for the key, and does not start if they differ.
-    agent.signal("-STOP");
+    agent.signal("STOP");
     nginx.start(&program, &["-e", "stderr", "-c", "nginx.conf", "-p", &prefix]);
     let served = || {
         let check =
@@ -135,10 +135,10 @@ fn nginx_serves_a_certificate_that_the_agent_renews() {
         String::from_utf8_lossy(&output.stdout).split("CERTIFICATE-----").nth(1).map(str::to_owned)
     };
     let first = suite::try_wait(WAIT_MAX, served).map(|found| found.0);
-    agent.signal("-CONT");
+    agent.signal("CONT");
     let second = suite::try_wait(WAIT_MAX, || served().filter(|found| Some(found) != first.as_ref()));
     // Killing the master would leave its worker running.
-    nginx.signal("-TERM");
+    nginx.signal("TERM");
     nginx.expect_exit(0);
     assert!(first.is_some() && second.is_some(), "{}\n{}", agent.read("log"), nginx.read("log"));
     wait_until("a second certificate from `secret`", || agent.read("serial") != serial);

@@ -63,13 +63,13 @@ fn listeners_use_the_auto_auth_token_without_revealing_it() {
     let mut first = first;
     let second = first.command(binary(), &["agent", "-config=agent.hcl"]).output().unwrap();
     assert!(String::from_utf8_lossy(&second.stderr).contains("cannot listen on `sock`") && first.path("sock").exists());
-    first.signal("-KILL");
+    first.signal("KILL");
     first.child.take().unwrap().wait().unwrap();
     let mut third =
         first.agent(&server.address, &format!("{BY_TOKEN}\n{unix}\ncache {{ use_auto_auth_token = \"force\" }}"));
     third.wait("log", "the agent is ready");
     assert!(request(&third, DB, "X-Vault-Request: true\r\nX-Vault-Token: wrong\r\n").next().unwrap().contains("200"));
-    third.signal("-TERM");
+    third.signal("TERM");
     third.expect_exit(0);
     assert!(!third.path("sock").exists());
 }

@@ -118,7 +118,7 @@ fn files_are_updated_on_new_versions_and_survive_errors() {
     agent.wait("log", "password is current again");
     assert_eq!((inode(), agent.read("runs").as_str()), (before, "hunter1.\nhunter2.\n"));
     assert!(!agent.read("log").contains("hunter"));
-    agent.signal("-TERM");
+    agent.signal("TERM");
     agent.expect_exit(0);
     assert!(!agent.path("pid").exists());
 }
@@ -139,7 +139,7 @@ fn without_events_files_are_updated_by_polling_and_sighup() {
     });
     put(&server, "db", &json!({"password": "hunter2"}));
     polling.wait("password", "hunter2");
-    waiting.signal("-HUP");
+    waiting.signal("HUP");
     waiting.wait("password", "hunter2");
 }
 
