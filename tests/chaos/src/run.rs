@@ -23,6 +23,8 @@ use crate::{shrink, workloads};
 const ROUNDS_MIN: usize = 4;
 /// The limit on the time by which a run is extended until all that was asked for has had its turn.
 const OVERTIME_MAX: Duration = Duration::from_secs(20 * 60);
+/// The limit on clusters that run after the time is over because an oracle has judged too few cases.
+const REPEATS_MAX: usize = 4;
 /// The number of clusters that passed whose folders are kept.
 const FOLDERS_KEPT: usize = 2;
 /// The number of times that a smaller plan is tried, because timing decides whether a failure shows.
@@ -74,7 +76,7 @@ pub struct Choice {
 
 /// The source of a run's plans.
 enum Plans {
-    Drawn { planner: Box<Planner>, duration: Duration, histories: u64 },
+    Drawn { planner: Box<Planner>, duration: Duration, histories: u64, repeats: usize },
     Given(VecDeque<Plan>),
 }
 
@@ -98,8 +100,8 @@ pub fn run(seed: u64, duration: Duration, choice: &Choice, options: &Options<'_>
     let machine = Machine::probe(choice.older.clone());
     let mut summary = Summary { seed, ..Summary::default() };
     let (selection, required) = select(choice, &machine, &mut summary)?;
-    let plans =
-        Plans::Drawn { planner: Box::new(Planner::new(seed, selection)), duration, histories: choice.histories };
+    let planner = Box::new(Planner::new(seed, selection));
+    let plans = Plans::Drawn { planner, duration, histories: choice.histories, repeats: 0 };
     carry_out(plans, summary, required, &machine, options)
 }
 
@@ -257,17 +259,31 @@ fn job(progress: &Mutex<Progress>, setting: Setting<'_>, options: &Options<'_>) 
     }
 }
 
+impl Plans {
+    fn next(&mut self, summary: &Summary, is_over: bool) -> Option<Plan> {
+        match self {
+            // A fault can hold up a workload for all of its turn, and more so on a busy machine.
+            Self::Drawn { planner, repeats, .. } if is_over => {
+                let idle = summary.idle_workloads();
+                (!idle.is_empty() && *repeats < REPEATS_MAX).then(|| {
+                    *repeats += 1;
+                    planner.repeat(&idle);
+                    planner.plan()
+                })
+            }
+            Self::Drawn { planner, .. } => Some(planner.plan()),
+            Self::Given(plans) => plans.pop_front(),
+        }
+    }
+}
+
 impl Progress {
     fn next_plan(&mut self, setting: Setting<'_>) -> Option<Plan> {
         if self.summary.has_failed() || setting.interrupted.load(Ordering::Relaxed) {
             return None;
         }
-        let (is_first, is_over) = (self.summary.clusters == 0, !self.has_time(setting, |_| true));
-        match &mut self.plans {
-            Plans::Drawn { .. } if is_over && !is_first => None,
-            Plans::Drawn { planner, .. } => Some(planner.plan()),
-            Plans::Given(plans) => plans.pop_front(),
-        }
+        let is_over = self.summary.clusters > 0 && !self.has_time(setting, |_| true);
+        self.plans.next(&self.summary, is_over)
     }
 
     /// Whether time or histories are left, or overtime for a required name of which `is_ahead` holds.
@@ -374,4 +390,27 @@ fn parse<T: DeserializeOwned>(path: &Path, text: &str) -> Result<T, String> {
 
 fn write(path: &Path, value: &impl serde::Serialize) {
     fs::write(path, serde_json::to_string_pretty(value).unwrap() + "\n").unwrap();
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::session::Activity;
+
+    /// Returns the workloads of the clusters that follow the end of the time, if `password-retired` has `judged` cases.
+    fn overtime(judged: u64) -> Vec<Vec<String>> {
+        let selection =
+            Selection { faults: vec![Kind::Kill], workloads: workloads::ALL.iter().collect(), ..Selection::default() };
+        let planner = Box::new(Planner::new(7, selection));
+        let oracles = [("rotations: password-retired".to_owned(), Activity { judged, least: 1 })].into();
+        let summary = Summary { oracles, ..Summary::default() };
+        let mut plans = Plans::Drawn { planner, duration: Duration::ZERO, histories: 0, repeats: 0 };
+        std::iter::from_fn(|| plans.next(&summary, true)).map(|plan| plan.workloads).collect()
+    }
+
+    #[test]
+    fn a_workload_with_too_few_cases_gets_a_few_more_turns() {
+        assert_eq!(overtime(0), [["kv", "rotations", "audit", "canary"]; REPEATS_MAX]);
+        assert!(overtime(1).is_empty());
+    }
 }

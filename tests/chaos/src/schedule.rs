@@ -138,6 +138,12 @@ impl Planner {
         }
     }
 
+    /// Gives the next turn to these workloads, in place of those that wait.
+    pub(crate) fn repeat(&mut self, workloads: &[&str]) {
+        let names = self.selection.workloads.iter().map(|entry| entry.name);
+        self.queue = names.filter(|name| workloads.contains(name)).collect();
+    }
+
     /// Upgrades all nodes but one, rolls one back, and upgrades the rest.
     fn upgrade(&mut self, mut plan: Plan, (older, format): (PathBuf, u32)) -> Plan {
         let workloads =

@@ -132,12 +132,22 @@ impl Summary {
         self.faults.iter().chain(&self.workloads).filter(|(_, count)| **count == 0).map(|(name, _)| name.as_str())
     }
 
+    /// The oracles that have judged too few cases, as `workload: oracle`.
+    fn idle_oracles(&self) -> impl Iterator<Item = (&String, &Activity)> {
+        self.oracles.iter().filter(|(_, sum)| sum.judged < sum.least)
+    }
+
+    /// The workloads of the oracles that have judged too few cases.
+    pub(crate) fn idle_workloads(&self) -> Vec<&str> {
+        self.idle_oracles().filter_map(|(name, _)| Some(name.split_once(": ")?.0)).collect()
+    }
+
     /// Gives the verdict. Each of the `required` faults and workloads must have had its turn.
     pub(crate) fn conclude(&mut self, required: &[&str], is_interrupted: bool) {
         if !self.has_failed() && !is_interrupted {
             let missed = self.not_reached().filter(|name| required.contains(name));
             let mut reasons: Vec<_> = missed.map(|name| format!("{name} was asked for and did not run")).collect();
-            for (name, Activity { judged, least }) in self.oracles.iter().filter(|(_, sum)| sum.judged < sum.least) {
+            for (name, Activity { judged, least }) in self.idle_oracles() {
                 reasons.push(format!("too little activity for {name}: {judged} cases, and it needs {least}"));
             }
             reasons.extend((self.histories == 0).then(|| "no history was checked".to_owned()));
