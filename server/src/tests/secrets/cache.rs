@@ -46,6 +46,7 @@ fn cached_records_follow_changes_and_leave_with_the_keys() {
         change(worker, "DELETE", "secret/data/deleted", "").await;
         change(worker, "PUT", "secret/destroy/destroyed", r#"{"versions":[2]}"#).await;
         change(worker, "DELETE", "secret/metadata/removed", "").await;
+        assert!(SecretStore::cached_records(&worker.app) <= 1, "changed records leave without a read");
         for (name, value) in names.into_iter().zip([Some(2), Some(3), None, None, None]) {
             assert_eq!(read(worker, name).await, value, "{name}");
         }

@@ -17,7 +17,7 @@ use keyward_core::runtime::state::NodeState;
 use keyward_core::runtime::worker::Worker;
 use keyward_crypto::Keyring;
 use keyward_kv::SecretRecord;
-use keyward_model::Id;
+use keyward_model::{Id, Table};
 use keyward_storage::{Reader, SecretsStamp};
 
 use super::SecretStore;
@@ -42,6 +42,8 @@ struct Entries {
     /// The stamp of the states from which all entries were read.
     stamp: Option<SecretsStamp>,
     by_hash: HashMap<u64, Entry, RandomState>,
+    /// The keys of `by_hash`, by the hash of the row's key.
+    by_row: HashMap<u64, u64, RandomState>,
     bytes: usize,
 }
 
@@ -63,6 +65,21 @@ impl NodeState for RecordCache {
 
     fn on_seal(&self) {
         *self.entries.write().unwrap_or_else(PoisonError::into_inner) = Entries::default();
+    }
+
+    /// Reads do not depend on this. It wipes a deleted secret even if no read follows.
+    fn on_row_change(&self, table: Table, key: &[u8]) {
+        if table != Table::Secrets {
+            return;
+        }
+        let row = self.hasher.hash_one(key);
+        if !self.entries.read().unwrap_or_else(PoisonError::into_inner).by_row.contains_key(&row) {
+            return;
+        }
+        let mut entries = self.entries.write().unwrap_or_else(PoisonError::into_inner);
+        if let Some(hash) = entries.by_row.remove(&row) {
+            entries.by_hash.remove(&hash);
+        }
     }
 
     fn on_snapshot(&self) {
@@ -98,7 +115,7 @@ pub(super) fn find<'a>(
         cache.note_miss(hash) && is_cacheable(found) && state.is_secret_unchanged(&stamp, &found.key, found.head)
     });
     let entry = admitted.map(|found| Entry { mount, path: path.into(), stored: Arc::clone(&found.stored) });
-    cache.update(&worker.app, stamp, hash, entry);
+    cache.update(worker, &stamp, hash, entry);
     Ok(found)
 }
 
@@ -126,16 +143,18 @@ impl RecordCache {
     }
 
     /// Drops the entries of another stamp, which may hold deleted data, and adds `entry`.
-    fn update(&self, app: &App, stamp: SecretsStamp, hash: u64, entry: Option<Entry>) {
-        let stamp = Some(stamp);
+    fn update(&self, worker: &Worker, stamp: &SecretsStamp, hash: u64, entry: Option<Entry>) {
+        let is_current = |it: &Entry| worker.reader.is_secret_unchanged(stamp, &it.stored.key, it.stored.head);
+        let stamp = Some(stamp.clone());
         if entry.is_none() && self.entries.read().unwrap_or_else(PoisonError::into_inner).stamp == stamp {
             return;
         }
         let mut entries = self.entries.write().unwrap_or_else(PoisonError::into_inner);
         let evicted = (entries.stamp != stamp || self.share.is_full(entries.bytes))
             .then(|| std::mem::replace(&mut *entries, Entries { stamp, ..Entries::default() }));
-        // A seal drops the keys before it takes this lock.
-        if let Some(entry) = entry.filter(|_| app.barrier.keyring().is_ok()) {
+        // A seal drops the keys, and a change becomes visible, before either takes this lock.
+        if let Some(entry) = entry.filter(|entry| worker.app.barrier.keyring().is_ok() && is_current(entry)) {
+            entries.by_row.insert(self.hasher.hash_one(entry.stored.key.as_slice()), hash);
             entries.bytes += entry.path.len() + bytes(&entry.stored);
             entries.by_hash.insert(hash, entry);
         }
