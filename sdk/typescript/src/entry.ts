@@ -227,7 +227,12 @@ export class Entry {
       fetch.retries ??= retries;
       const outcome = await fetch.result;
       if (outcome instanceof Error) throw outcome;
-      if (outcome && this.#isCurrent(fetch, outcome)) return outcome.secret;
+      if (outcome && this.#isCurrent(fetch, outcome)) {
+        // A first value is not stored if it expired on its way. The entry must stay, so that its version is reported.
+        if (!this.#wasRead && outcome.ttl > 0) this.#refreshAt = this.#now();
+        this.#wasRead = true;
+        return outcome.secret;
+      }
       const fresh = this.fresh(this.#now());
       if (fresh && !this.#invalidation) return fresh;
     }

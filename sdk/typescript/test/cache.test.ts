@@ -76,6 +76,25 @@ test("a response that was requested before a purge reaches nobody", async (t) =>
   assert.deepEqual([(await early).version, (await late).version, (await client.get(REFERENCE)).version], [2, 2, 2]);
 });
 
+test("a first value that an event expires on its way is reported and read again", async (t) => {
+  const { server, client, advance } = await setUp(t, { running: true });
+  server.routes.delete(READ);
+  const first = client.get(REFERENCE);
+  const outdated = await server.request(READ, 1);
+  server.emit({ type: "version_created", uri: BASE, version: 2 }, "3");
+  server.seen("events")[0]?.response.end();
+  assert.equal((await server.request("events", 2)).headers["last-event-id"], "3");
+  outdated.value(1);
+  assert.equal((await first).version, 1);
+  const report = await until(() => {
+    advance(0.1);
+    return server.seen("sdk/report")[0];
+  });
+  assert.deepEqual(report.body.holds, [{ uri: BASE, version: 1 }]);
+  (await server.request(READ, 2)).value(2);
+  assert.equal((await client.get(REFERENCE)).version, 2);
+});
+
 test("events purge, expire or spare the entries that they should", async (t) => {
   const references = ["", "?alias=previous", "?alias=next", "?version=1"].map((selector) => REFERENCE + selector);
   const cases: [Record<string, unknown>, string][] = [
