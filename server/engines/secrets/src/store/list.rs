@@ -1,6 +1,7 @@
 //! Listings. Names leave the store only after the filters of the caller's policies.
 
 use keyward_kv::SecretRecord;
+use keyward_policy::Operation;
 use keyward_providers::Fault;
 use tokio::task::coop::consume_budget;
 
@@ -43,6 +44,13 @@ impl SecretStore {
         consume_budget().await;
         let (mount, path) = (authorization.mount(), format!("{}{name}", authorization.path()));
         let Some(authorizer) = authorization.authorizer().filter(|_| !name.ends_with('/')) else { return Ok(None) };
+        // No request has this path, so only a pattern that names the route can mean it.
+        let (rights, detailed) = (authorizer.rights()?, detailed_path(authorization, &path));
+        if rights.is_denied(Operation::Read, &detailed)
+            && rights.extension(Operation::Read, &detailed).is_some_and(|extension| extension.is_named)
+        {
+            return Ok(None);
+        }
         if let Some(readable) = authorizer.try_authorize(mount, &path, ReadMetadata)? {
             return Self::record(&readable);
         }
@@ -51,6 +59,10 @@ impl SecretStore {
         }
         Ok(None)
     }
+}
+
+fn detailed_path(authorization: &Authorization<'_, List>, path: &str) -> String {
+    format!("{}detailed-metadata/{path}", authorization.mount().path)
 }
 
 fn stored_names(authorization: &Authorization<'_, List>, folder: &str) -> Result<Vec<String>, Refusal> {
@@ -65,6 +77,11 @@ fn stored_names(authorization: &Authorization<'_, List>, folder: &str) -> Result
 async fn visible_names(authorization: &Authorization<'_, List>, folder: &str) -> Result<Vec<String>, Refusal> {
     let Some(authorizer) = authorization.authorizer() else { return stored_names(authorization, folder) };
     let (mount, listed) = (authorization.mount(), join(folder, ""));
+    if authorization.includes_metadata()
+        && authorizer.rights()?.is_denied(Operation::List, &detailed_path(authorization, &listed))
+    {
+        return Ok(Vec::new());
+    }
     match authorizer.try_authorize(mount, &listed, List::Folder)? {
         Some(own) => own.filter_names(stored_names(authorization, folder)?).await,
         None if authorization.is_by_acl() && !authorizer.is_explicitly_denied(mount, &listed, &List::Folder)? => {

@@ -85,6 +85,24 @@ fn detailed_metadata_needs_the_right_to_read_the_metadata() {
 }
 
 #[test]
+fn detailed_metadata_obeys_a_deny_on_its_own_path() {
+    on_a_node(async |worker, _| {
+        fill(worker).await;
+        let denials = r#"path "secret/detailed-metadata/prod/*" { capabilities = ["deny"] }
+            path "secret/detailed-metadata/dev/b" { capabilities = ["deny"] }"#;
+        for (caller, granted) in [("wildcard", "secret/*"), ("explicit", "secret/detailed-metadata/*")] {
+            let policy = format!("path \"{granted}\" {{ capabilities = [\"read\", \"list\", \"scan\"] }}\n{denials}");
+            token(worker, caller, &policy).await;
+            let shown = list(worker, caller, "SCAN", "secret/detailed-metadata/").await;
+            assert_eq!(shown["keys"], json!(["dev/a", "dev/b", "top"]), "{caller}");
+            assert_eq!(shown["key_info"]["dev/a"]["custom_metadata"]["team"], "dev-team", "{caller}");
+            assert_eq!(shown["key_info"]["dev/b"], json!({}), "{caller}");
+        }
+        assert_eq!(list(worker, "wildcard", "SCAN", "secret/metadata/prod/").await["keys"], json!(["x"]));
+    });
+}
+
+#[test]
 fn a_search_obeys_the_page_size_of_the_policy() {
     on_a_node(async |worker, _| {
         fill(worker).await;
