@@ -4,7 +4,7 @@ mod reads;
 
 mod listings;
 
-mod writes;
+pub(crate) mod writes;
 
 mod copies;
 

@@ -1,6 +1,6 @@
 //! Routes that change one secret.
 
-mod rotations;
+pub(crate) mod rotations;
 
 use serde_json::{Value, json};
 
