@@ -16,12 +16,14 @@ def cases():
 
 
 def with_urllib():
+    import ssl
     from urllib.error import HTTPError
     from urllib.request import Request, urlopen
 
+    context = ssl.create_default_context()
     for method, url, headers, body in cases():
         try:
-            response = urlopen(Request(url, body, headers, method=method))
+            response = urlopen(Request(url, body, headers, method=method), context=context)
         except HTTPError as error:
             response = error
         yield response.status, response.headers.items(), response.read()

@@ -5,9 +5,10 @@ import json
 import pathlib
 import re
 
+import requests
 from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric import rsa
-from harness import CA, FOLDER, Certificate, Process, file, http_call, port, private_pem, program, wait_for
+from harness import CA, FOLDER, Certificate, Process, file, port, private_pem, program, wait_for
 
 PORT, KEY, ISSUER = (port(), rsa.generate_private_key(65537, 2048), "https://cluster.invalid")
 HOST = f"https://127.0.0.1:{PORT}"
@@ -19,15 +20,20 @@ CONTEXT = {
     "current-context": "c",
 }
 KUBECONFIG = file(json.dumps(CONTEXT))
+SESSION = requests.Session()  # The tests poll, and a handshake costs more than a request.
+
+
+def send(verb, path, content_type, **more):
+    headers = {"Authorization": "Bearer admin", "Content-Type": content_type}
+    return SESSION.request(verb, HOST + path, headers=headers, verify=CA.files[0], timeout=60, **more)
 
 
 def api(verb, path, **body):
-    return http_call(verb, HOST + path, json=body or None, headers={"Authorization": "Bearer admin"})
+    return send(verb, path, "application/json", json=body or None)
 
 
 def patch(path, **body):
-    headers = {"Authorization": "Bearer admin", "Content-Type": "application/merge-patch+json"}
-    return http_call("PATCH", HOST + path, json=body, headers=headers)
+    return send("PATCH", path, "application/merge-patch+json", json=body)
 
 
 def create(text, query=""):
@@ -40,9 +46,8 @@ def create(text, query=""):
         resource = next(found for found in api("GET", base).json()["resources"] if found["kind"] == kind)
         if resource["namespaced"]:
             base += "/namespaces/" + re.search(r"namespace: (\w+)", document)[1]
-        headers = {"Authorization": "Bearer admin", "Content-Type": "application/yaml"}
-        url = f"{HOST}{base}/{resource['name']}?fieldValidation=Strict{query}"
-        answer = http_call("POST", url, data=document, headers=headers)
+        path = f"{base}/{resource['name']}?fieldValidation=Strict{query}"
+        answer = send("POST", path, "application/yaml", data=document)
         assert answer.status_code == 201 and "Warning" not in answer.headers, (answer.text, answer.headers)
 
 

@@ -22,6 +22,8 @@ GATEWAY = "10.9.0.1"
 HOSTS = FOLDER / "hosts"
 ADDRESSES = itertools.count(2)
 CLONE_NEWNET = 0x40000000
+# Otherwise each probe loads the system's certificate authorities, although it verifies nothing.
+os.environ["SSL_CERT_FILE"] = CA.files[0]
 
 
 def isolate_network():
