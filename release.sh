@@ -46,7 +46,7 @@ node() {
     HOME="$stage" "$built" server --data "$stage/$name" --name "$name" --listen "127.0.0.1:$((port + 10 * ${#nodes[@]}))" "$@" \
         <"$input" >"$stage/$name.log" 2>&1 &
     nodes+=($!)
-    until grep -q ' listens on ' "$stage/$name.log"; do
+    until grep -qs ' listens on ' "$stage/$name.log"; do
         kill -0 "${nodes[-1]}" 2>/dev/null || { cat "$stage/$name.log" >&2 && return 1; }
         sleep 0.1
     done
