@@ -148,7 +148,9 @@ impl Dialer for NodeDialer {
                 Some(latency) => latency.connect(self.0, node).await,
                 None => duplex(64 << 10),
             };
-            let there = net.nodes.lock().unwrap().get(&node).and_then(Weak::upgrade);
+            // Locked while the node is used, or it could outlive `kill` and keep its store open.
+            let nodes = net.nodes.lock().unwrap();
+            let there = nodes.get(&node).and_then(Weak::upgrade);
             let there = there.ok_or_else(|| io::Error::from(io::ErrorKind::ConnectionRefused))?;
             there.accept(self.0, Box::new(SimulatedConnection::new(far, node, self.0, net)));
             let near: Box<dyn Connection> = Box::new(SimulatedConnection::new(near, self.0, node, net));
