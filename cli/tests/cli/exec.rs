@@ -2,9 +2,9 @@
 
 use std::fs;
 
-use keyward_tests::guide;
 use keyward_tests::server::{ROOT, Server};
 use keyward_tests::target::Target;
+use keyward_tests::{guide, prerequisite};
 
 use crate::responder::Run;
 
@@ -16,7 +16,10 @@ fn the_guide_and_the_flags_work_on_a_development_server() {
     let (target, other) = (Target::plain(), Target::plain());
     let hosts = [("https://api.example.com", &*target.url("")), ("https://other.example.com", &*other.url(""))];
     guide::run("use-without-reading.md#", &server, home.path(), &hosts);
-    guide::run("use-without-reading.md#call-an-api", &server, home.path(), &hosts);
+    guide::run("use-without-reading.md#find-out-why-a-call-is-refused", &server, home.path(), &hosts);
+    if prerequisite::program("curl").is_some() {
+        guide::run("use-without-reading.md#make-the-call-from-a-program", &server, home.path(), &hosts);
+    }
     let first = &target.received()[0];
     assert_eq!(
         (first.header("authorization"), first.text().as_str()),
