@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Builds the release artefacts in `target/released`: the binary, its static copy, the Debian package, the build context of the
-# container image (and the image, if buildah is installed), and their checksums. Takes 20 minutes or more on two cores.
+# container image (and the image, if buildah is installed), and their checksums. Takes about an hour on two cores.
 #
 # The binary is built twice, the second time with a profile recorded from the first under load, and with link-time optimisation;
 # docs/internals/performance.md says how much faster that is than `cargo build --release`.
