@@ -59,7 +59,7 @@ fn aws_mounts() {
     let (Some(mut command), Some(moto)) = (python().map(Command::new), keyward_tests::moto::Moto::start()) else {
         return;
     };
-    command.args(["-B", "-m", "unittest", "test_aws"]).current_dir(suite::data("clients/logins"));
+    command.args(["-B", "-m", "run_tests", "test_aws"]).current_dir(suite::data("clients/logins"));
     run_with_own_servers(command.envs(moto.variables()).env("PYTHONPATH", suite::data("clients/terraform")));
 }
 
@@ -313,7 +313,7 @@ fn run_against(server: &Server, client: &mut Command) {
 /// Runs one Python test module from a subdirectory of `tests/clients`, with the login harness on `PYTHONPATH`.
 fn unittest(directory: &str, module: &str) {
     let Some(mut command) = python().map(Command::new) else { return };
-    command.args(["-B", "-m", "unittest", module]).current_dir(suite::data("clients").join(directory));
+    command.args(["-B", "-m", "run_tests", module]).current_dir(suite::data("clients").join(directory));
     command.env("PKILINT_PYTHON", suite::cache_dir("programs").join("pkilint/bin/python"));
     run_with_own_servers(command.env("PYTHONPATH", suite::data("clients/logins")));
 }
@@ -321,7 +321,7 @@ fn unittest(directory: &str, module: &str) {
 fn run_with_own_servers(tests: &mut Command) {
     let output = tests.env("KEYWARD_BIN", binary()).output().unwrap();
     eprintln!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-    assert!(output.status.success(), "{tests:?} failed");
+    assert!(output.status.success(), "{tests:?} failed: {}", output.status);
     // These lines come from `skip` in clients/logins/harness.py.
     for line in String::from_utf8_lossy(&output.stdout).lines().filter_map(|line| line.strip_prefix("SKIP ")) {
         let (name, detail) = line.split_once(' ').unwrap();
