@@ -22,7 +22,6 @@ use crate::oracle::{Oracle, Verdict};
 use crate::permits::Context;
 use crate::policy::Selector;
 use crate::report::{Fault, Outcome};
-use crate::routes::writes::rotations::rotate;
 use crate::routes::{Check, Route};
 
 pub(crate) struct Cell<'a> {
@@ -162,18 +161,7 @@ impl Cell<'_> {
         // Without `read`, a key can be set only in a new secret. The same capability reveals existence through `cas`.
         let revealed_by_key =
             || self.route.name.ends_with("set of a key") && oracle.by_acl(target, "data", "create") != Verdict::Refused;
-        // Only the end of a promoted rotation needs more than the right to rotate, which shows the rotation's status.
-        let revealed_by_status = || {
-            ["rotation complete", "rotation rollback"].contains(&&*self.route.name)
-                && rotate(oracle, target) != Verdict::Refused
-        };
-        let is_revealed = || {
-            target.stem == EGRESS
-                || revealed_by_write()
-                || revealed_by_read()
-                || revealed_by_key()
-                || revealed_by_status()
-        };
+        let is_revealed = || target.stem == EGRESS || revealed_by_write() || revealed_by_read() || revealed_by_key();
         let may_know = self.can_read_metadata(target) || (!is_by_id && is_revealed());
         let mut comparisons = Vec::new();
         if !may_know {

@@ -4,7 +4,7 @@ mod reads;
 
 mod listings;
 
-pub(crate) mod writes;
+mod writes;
 
 mod copies;
 

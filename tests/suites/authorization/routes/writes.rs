@@ -1,6 +1,6 @@
 //! Routes that change one secret.
 
-pub(crate) mod rotations;
+mod rotations;
 
 use serde_json::{Value, json};
 

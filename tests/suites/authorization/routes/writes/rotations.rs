@@ -61,7 +61,7 @@ pub(super) fn routes() -> Vec<Route> {
     ]
 }
 
-pub(crate) fn rotate(oracle: &Oracle<'_>, secret: &Target) -> Verdict {
+fn rotate(oracle: &Oracle<'_>, secret: &Target) -> Verdict {
     let may_write = Verdict::of(!oracle.has_rule(Effect::Forbid, "write", secret, Selector::Current));
     oracle.by_policy(secret, ("data", "update"), "rotate", Selector::Current).and(by_rule(oracle, secret).or(may_write))
 }
