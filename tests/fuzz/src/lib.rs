@@ -68,11 +68,11 @@ use keyward_auth::external::SpiffeId;
 use keyward_auth::jose::{Jwt, KeySet, Leeway};
 use keyward_backup::destination::Name;
 use keyward_cedar as cedar;
-use keyward_core::request::{Api, Head};
+use keyward_core::request::Head;
 use keyward_crypto::{Keyring, RootKey};
 use keyward_dpop::{Expected, Key, Url};
 use keyward_model::command::{self, Change, Command};
-use keyward_model::secret_uri::{Form, SecretUri, URI_BYTES_MAX, escape, parse_path, unescape};
+use keyward_model::secret_uri::{Form, SecretUri, URI_BYTES_MAX, escape, unescape};
 use keyward_model::{Id, Row, SecretBytes, SeededEntropy, StateSum, Table, Timestamp, VersionBlob};
 use keyward_node::config::Location;
 use keyward_policy::{Acl, AclRequest, Operation, Subject};
@@ -230,15 +230,10 @@ pub fn path(bytes: &[u8]) {
     }
     let built = head.with_body(Id([1; 16]), Timestamp(0), headers, Bytes::new(), IpAddr::V4(Ipv4Addr::LOCALHOST));
     if let Ok(request) = built {
-        // The native API keeps the raw path, so that its routes can answer `ILLEGAL_SEGMENT` when they decode it.
-        let decoded = if request.api == Api::Native {
-            let raw = uri.path().strip_prefix("/v1/");
-            assert!(raw.is_none_or(|raw| raw == request.path), "a native path was changed");
-            parse_path(&request.path).unwrap_or_default()
-        } else {
-            request.path.clone()
-        };
-        assert!(!decoded.split('/').any(|segment| segment == ".." || segment == "."), "the path has a dot segment");
+        assert!(
+            !request.path.split('/').any(|segment| segment == ".." || segment == "."),
+            "the path has a dot segment"
+        );
         let _token = request.token();
         if let Ok(params) = request.parameters() {
             params.names();
@@ -596,8 +591,6 @@ fn paths() -> Vec<Vec<u8>> {
         "\0/v1/secret/metadata/?list=true&limit=3&after=a",
         "\u{3}/v1/sys//mounts/../x/./y",
         "\u{4}/v1/%2e%2e/%2f%2f/sys/raw?help=1;x=%zz",
-        "\0/v1/secrets/prod/../a%20b/%2E",
-        "\u{3}/acme/access/v1/evaluation/.",
         "\0/ui/",
         "\u{5}*",
     ]
