@@ -1,6 +1,6 @@
 """Shared fixtures for the login tests: processes on loopback, certificates, and a JWT issuer.
 
-Run one file with `KEYWARD_BIN=… python -m unittest test_jwt` in this directory. PyJWT and `cryptography` do the signing,
+Run one file with `KEYWARD_BIN=… python -m run_tests test_jwt` in this directory. PyJWT and `cryptography` do the signing,
 so nothing that Keyward verifies was produced by its own code.
 """
 
