@@ -15,7 +15,7 @@ use crate::denied::Denied;
 use crate::key::{SecretKey, Version};
 use crate::query::{Controls, Denials, Kind, Name, Query, SecretReads, SubjectReads, Subjects, Target};
 use crate::read::ReadKind;
-use crate::table::{HashMap, SECRETS_MAX, Secret};
+use crate::table::{HashMap, Secret, table_of};
 
 /// A piece of a [`Part`] ends with the row that reaches this size.
 const PIECE_BYTES: usize = 7000;
@@ -46,8 +46,9 @@ pub(crate) trait Sum: Default + 'static {
 pub struct NodeReads {
     /// Each name, to its one allocation.
     subjects: HashMap<Arc<str>, Arc<str>>,
-    /// Boxes, because a large block of memory is copied as it grows, and tends to stay with its thread when it is freed.
-    secrets: HashMap<SecretKey, Box<SecretReads>>,
+    /// By their table. A part has the rows of one table after another, so each small map is in the processor's cache while it
+    /// is used. Boxes, because a large block of memory tends to stay with its thread when it is freed.
+    secrets: HashMap<usize, HashMap<SecretKey, Box<SecretReads>>>,
 }
 
 /// The sum of the denials of several nodes. A part is a list of [`Denials`].
@@ -112,10 +113,15 @@ impl Sum for NodeReads {
         counter.flush();
         let mut scan = Scan { query, indexes: HashMap::default(), subjects: Vec::new() };
         let (mut pieces, mut piece, mut rows, mut dropped_until) = (Vec::new(), Vec::<u8>::new(), 0_usize, None);
+        let mut selected = Vec::new();
         for table in &counter.tables {
             let table = lock(table);
             dropped_until = dropped_until.max(table.dropped_until);
-            for mut row in table.secrets.iter().filter_map(|(key, secret)| scan.row(*key, secret)) {
+            selected.extend(table.secrets.iter().filter_map(|(key, secret)| scan.row(*key, secret)));
+            drop(table);
+            // If all parts have one order, their sums are read from memory in sequence.
+            selected.sort_by_cached_key(|row| u128::from_le_bytes(row.key.0));
+            for mut row in selected.drain(..) {
                 row.shift(shift);
                 postcard::to_io(&row, &mut piece)?;
                 rows += 1;
@@ -135,18 +141,19 @@ impl Sum for NodeReads {
         let ((names, rows), mut rest) = postcard::take_from_bytes::<(Vec<Arc<str>>, usize)>(part)?;
         let shared = |name: Arc<str>| Arc::clone(self.subjects.entry(name).or_insert_with_key(Arc::clone));
         let (subjects, mut scratch): (Vec<_>, _) = (names.into_iter().map(shared).collect(), Vec::new());
-        self.secrets.reserve(rows.min(SECRETS_MAX).saturating_sub(self.secrets.len()));
         for _ in 0..rows {
             let (row, after) = postcard::take_from_bytes::<SecretRow>(rest)?;
             rest = after;
-            let sum = self.secrets.entry(row.key).or_insert_with(|| Box::new(row.empty_sum()));
+            let table = self.secrets.entry(table_of(row.key)).or_default();
+            let sum = table.entry(row.key).or_insert_with(|| Box::new(row.empty_sum()));
             row.add_to(sum, &subjects, &mut scratch);
         }
         Ok(rest)
     }
 
     fn finish(self, query: &Query) -> Vec<Self::Row> {
-        let mut rows: Vec<_> = self.secrets.into_values().collect();
+        let mut rows = Vec::with_capacity(self.secrets.values().map(HashMap::len).sum());
+        rows.extend(self.secrets.into_values().flat_map(HashMap::into_values));
         // Members get only the start of a long prefix.
         if query.within.is_some() {
             rows.retain(|row| row.name.as_ref().is_none_or(|name| query.includes(name)));
