@@ -12,7 +12,19 @@ use crate::start::{check_canary, check_reason, invalid};
 use crate::target::Right;
 use crate::usage;
 
-/// The right that a step needs. Without a rotation, it is checked before the caller learns that there is none.
+/// Authorizes a step, before the caller learns whether there is a rotation.
+///
+/// # Errors
+/// The caller lacks the right.
+pub fn authorize(scope: &Scope<'_>, step: Step, rotation: Option<&Rotation>) -> Result<(), Refusal> {
+    // Otherwise the denial for a promoted rotation would differ from the response for a missing secret.
+    if rotation.is_none() && matches!(step, Step::Complete | Step::Rollback) && !scope.may(Right::ReadMetadata) {
+        return scope.authorize(Right::End { from: 0, to: 0 });
+    }
+    scope.authorize(right(step, rotation))
+}
+
+/// The right that a step needs.
 pub fn right(step: Step, rotation: Option<&Rotation>) -> Right<'static> {
     let (from, to) = rotation.map_or((0, 0), |rotation| (rotation.from, rotation.to.unwrap_or(0)));
     let was_promoted = rotation.is_some_and(|rotation| rotation.entered(State::Promoted).is_some());

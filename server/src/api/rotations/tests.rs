@@ -263,6 +263,16 @@ fn the_right_to_rotate_shows_no_value_and_no_other_secret() {
         root.step("promote", json!({})).await;
         for step in ["rollback", "complete"] {
             assert_eq!(rotator.step(step, json!({ "force": true, "reason": "test" })).await["code"], "ACCESS_DENIED");
+            // A missing secret gets the same denial, unless the caller may read its metadata or may take the step.
+            for (rights, code) in [
+                (&[("data/none", "update")][..], "ACCESS_DENIED"),
+                (&[("data/none", "update"), ("metadata/none", "read")], "ROTATION_NOT_FOUND"),
+                (&[("data/none", "update"), ("aliases/none", "update")], "ROTATION_NOT_FOUND"),
+            ] {
+                let (token, path) = (root.token("other", rights).await, format!("rotations/latest/{step}"));
+                let (_, problem) = Caller(root.0, &token).send("POST", &path, json!({ "path": "secret/none" })).await;
+                assert_eq!(problem["code"], code, "{step} {rights:?}");
+            }
         }
         let status = rotator.status().await;
         assert!(status["usage"].is_null() && root.status().await["usage"].is_object());
