@@ -134,7 +134,10 @@ pub struct Request {
     /// HEAD: respond as to GET, without the body.
     pub head: bool,
     /// Decoded path below `/v1/`, without a leading slash; ends in `/` for a list or scan. Raw on the native API.
+    /// It never has a segment `.` or `..`.
     pub path: String,
+    /// The path of the native API had such a segment. It is refused after authentication, so that the audit names the caller.
+    pub(crate) is_relative: bool,
     /// The raw query. On the Vault API, empty for methods whose parameters are in the body.
     pub query: String,
     /// The query flag, `list` or `scan`, that selected the operation. It is not a parameter.
@@ -376,6 +379,7 @@ impl Head {
             operation: self.operation,
             head: self.head,
             path: self.path,
+            is_relative: false,
             query: self.query,
             list_flag: self.list_flag,
             body,
@@ -402,10 +406,14 @@ impl Head {
             // Errors in the body are reported first.
             return Err(request.parameters().err().unwrap_or(refusal));
         }
-        let is_relative =
-            !path::is_plain(&request.path) && request.path.split('/').any(|segment| segment == "." || segment == "..");
-        if request.api == Api::Vault && is_relative {
-            return Err(Refusal::malformed("relative paths not supported"));
+        let is_dots = |segment: &str| segment == "." || segment == "..";
+        if !path::is_plain(&request.path) && request.path.split('/').any(is_dots) {
+            if request.api == Api::Vault {
+                return Err(Refusal::malformed("relative paths not supported"));
+            }
+            let escape = |it: &str| if is_dots(it) { it.replace('.', "%2E") } else { it.to_owned() };
+            request.path = request.path.split('/').map(escape).collect::<Vec<_>>().join("/");
+            request.is_relative = true;
         }
         Ok(request)
     }

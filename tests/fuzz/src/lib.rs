@@ -591,6 +591,7 @@ fn paths() -> Vec<Vec<u8>> {
         "\0/v1/secret/metadata/?list=true&limit=3&after=a",
         "\u{3}/v1/sys//mounts/../x/./y",
         "\u{4}/v1/%2e%2e/%2f%2f/sys/raw?help=1;x=%zz",
+        "\0/v1/secrets/prod/../x/.",
         "\0/ui/",
         "\u{5}*",
     ]

@@ -303,6 +303,10 @@ fn canonicalise(
     mut route: Route,
     audit: &RefCell<AuditContext>,
 ) -> Result<Target, Refusal> {
+    if request.is_relative {
+        audit.borrow_mut().kind = EventKind::UriRejected;
+        return Err(Refusal::Problem(Problem::ILLEGAL_SEGMENT));
+    }
     if route.endpoint.guard.is_public(worker.app.config.listener(request.listener)) {
         return Ok(Target { route, call: None });
     }

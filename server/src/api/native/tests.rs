@@ -702,3 +702,17 @@ fn versions_record_who_created_deleted_and_destroyed_them() {
     let first = &versions["versions"][0];
     assert_eq!((first.get("deletedBy"), who(&first["destroyedBy"])), (None, "token-ann destroy".into()));
 }
+
+#[test]
+fn a_relative_path_is_refused_on_every_route_and_audited_with_its_caller() {
+    let server = Server::dev();
+    let targets = ["secrets/prod/../db", "secrets/prod/db/.", "grants/..", "policies/documents/.", "leases/../grants"];
+    for target in targets {
+        server.expect_problem("ILLEGAL_SEGMENT", "GET", target, &Value::Null);
+    }
+    assert_eq!(server.raw("GET", targets[0], "", "").status, 401);
+    let audit = server.stop();
+    let records: Vec<_> = audit.lines().filter(|line| line.contains("ILLEGAL_SEGMENT")).collect();
+    assert_eq!(records.len(), targets.len(), "{audit}");
+    assert!(records.iter().all(|line| line.contains("URI_REJECTED") && line.contains("token_jti_hash")), "{records:?}");
+}
