@@ -8,7 +8,7 @@ use snap::raw::{Decoder, Encoder, max_compress_len};
 
 /// The most text in a block.
 const BLOCK_BYTES: usize = 32 << 10;
-/// From this many rows on, a second thread encodes half of them.
+/// From this many rows on, a second thread encodes half of them. Sorted rows are scattered in memory, so that is slow.
 const SHARED_ROWS_MIN: usize = 10_000;
 
 /// All rows, each followed by a comma.
