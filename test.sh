@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # Builds the tests and runs them side by side. See docs/internals/testing.md.
 #
-#   ./test.sh                          everything
+#   ./test.sh                          all but the five large suites
+#   ./test.sh --all                    everything; --rest runs only what the first command leaves out
 #   ./test.sh --test cluster join::    the tests of one suite whose names contain a text
 #   ./test.sh show:: --no-capture      one at a time, with their output
 set -euo pipefail

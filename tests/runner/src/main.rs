@@ -19,7 +19,7 @@ use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 use crate::idle::SpareSlots;
-use crate::options::Options;
+use crate::options::{Options, Scope};
 use crate::report::Report;
 use crate::schedule::{Job, Schedule};
 
@@ -57,16 +57,21 @@ fn run(arguments: Vec<String>) -> Result<bool> {
         return Err(format!("no test matches `{filter}`").into());
     }
     tests.retain(|test| options.filters.is_empty() || options.filters.iter().any(|filter| test.name.contains(filter)));
+    let (tests, left_out): (Vec<_>, Vec<_>) = tests.into_iter().partition(|test| schedule.selects(options.scope, test));
     if tests.is_empty() {
         return Err("these targets have no test".into());
     }
 
     let skips = workspace.target.join(format!("test-skips-{}.tsv", std::process::id()));
+    fs::write(&skips, "")?;
     let report = run_jobs(schedule.jobs(tests, &options), &options, &skips)?;
     report.print_times(&workspace.target.join("test-times.tsv"))?;
-    fs::File::options().create(true).append(true).open(&skips)?;
     let skips_allowed = Command::new("tests/report-skips").arg(&skips).status()?.success();
     fs::remove_file(skips)?;
+    report.print_failures();
+    if matches!(options.scope, Scope::Default) {
+        report::print_left_out(&left_out);
+    }
     Ok(report.print_result() && skips_allowed)
 }
 
@@ -103,6 +108,13 @@ fn run_jobs(jobs: Vec<Job>, options: &Options, skips: &Path) -> Result<Report> {
         };
         let (job, start) = running.remove(&index).ok_or("a test ended twice")?;
         printed = Instant::now();
-        report.add(job.test.name, start.elapsed(), outcome?);
+        let has_skipped = has_skipped(skips, &job.test.name)?;
+        report.add(job.test.name, start.elapsed(), outcome?, has_skipped);
     }
+}
+
+/// Whether the log of skips names the test. `tests/report-skips` describes its format.
+fn has_skipped(log: &Path, test: &str) -> Result<bool> {
+    let log = fs::read(log)?;
+    Ok(String::from_utf8_lossy(&log).lines().any(|line| line.split('\t').nth(1) == Some(test)))
 }

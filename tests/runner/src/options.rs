@@ -4,15 +4,26 @@ use std::num::NonZero;
 
 use crate::Result;
 
-const USAGE: &str =
-    "usage: ./test.sh [--test SUITE]… [--lib] [--release] [--features LIST] [--no-capture] [PART-OF-A-NAME]…";
+const USAGE: &str = "usage: ./test.sh [--all | --rest] [--test SUITE]… [--lib] [--release] [--features LIST] \
+                     [--no-capture] [PART-OF-A-NAME]…";
 /// Most tests wait for other processes, so one test does not keep a core busy.
 const SLOTS_PER_CORE: usize = 3;
 const SPARE_SLOTS_PER_CORE: usize = 2;
 const LIMIT_SECONDS: usize = 20 * 60;
 const LONG_LIMIT_SECONDS: usize = 12 * 60 * 60;
 
+/// The tests of a run, before targets and names narrow them.
+#[derive(Clone, Copy)]
+pub(crate) enum Scope {
+    /// All but those that the schedule leaves out.
+    Default,
+    /// Those that the schedule leaves out.
+    Rest,
+    All,
+}
+
 pub(crate) struct Options {
+    pub(crate) scope: Scope,
     /// Arguments for `cargo test`.
     pub(crate) cargo: Vec<String>,
     /// A test runs if its name contains one of these, or if there are none.
@@ -33,6 +44,7 @@ impl Options {
         let is_long = std::env::var_os("KEYWARD_LONG").is_some_and(|value| value == "1");
         let cores = std::thread::available_parallelism().map_or(1, NonZero::get);
         let mut options = Self {
+            scope: Scope::Default,
             cargo: Vec::new(),
             filters: Vec::new(),
             captures: true,
@@ -51,10 +63,16 @@ impl Options {
                 "--test" | "--features" => options.cargo.extend([argument, arguments.next().ok_or(USAGE)?]),
                 "--lib" | "--release" => options.cargo.push(argument),
                 "--no-capture" | "--nocapture" => (options.captures, options.slots) = (false, 1),
+                "--all" => options.scope = Scope::All,
+                "--rest" => options.scope = Scope::Rest,
                 "--" => {}
                 flag if flag.starts_with('-') => return Err(USAGE.into()),
                 _ => options.filters.push(argument),
             }
+        }
+        let names_tests = !options.filters.is_empty() || options.cargo.iter().any(|argument| argument == "--test");
+        if matches!(options.scope, Scope::Default) && (names_tests || is_long) {
+            options.scope = Scope::All;
         }
         Ok(options)
     }

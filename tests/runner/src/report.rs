@@ -1,9 +1,11 @@
 //! Progress, times and failures.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use crate::cargo::Test;
 use crate::supervisor::Outcome;
 
 /// How many of the most expensive tests are printed.
@@ -19,6 +21,15 @@ struct Entry {
     name: String,
     wall: Duration,
     outcome: Outcome,
+    verdict: Verdict,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Verdict {
+    Passed,
+    Failed,
+    /// It did not fail, but left out all or part of its work.
+    Skipped,
 }
 
 impl Report {
@@ -27,12 +38,16 @@ impl Report {
     }
 
     /// Records and prints the end of a test.
-    pub(crate) fn add(&mut self, name: String, wall: Duration, outcome: Outcome) {
-        let verdict = if outcome.failure.is_some() { "FAILED" } else { "ok" };
+    pub(crate) fn add(&mut self, name: String, wall: Duration, outcome: Outcome, has_skipped: bool) {
+        let (verdict, label) = match outcome.failure {
+            Some(_) => (Verdict::Failed, "FAILED"),
+            None if has_skipped => (Verdict::Skipped, "skipped"),
+            None => (Verdict::Passed, "ok"),
+        };
         let (done, total, elapsed) = (self.entries.len() + 1, self.total, self.start.elapsed().as_secs());
         let (minutes, seconds) = (elapsed / 60, elapsed % 60);
-        println!("{minutes:2}:{seconds:02} {done:4}/{total} {verdict:6} {:6.1} s  {name}", wall.as_secs_f64());
-        let entry = Entry { name, wall, outcome };
+        println!("{minutes:2}:{seconds:02} {done:4}/{total} {label:7} {:6.1} s  {name}", wall.as_secs_f64());
+        let entry = Entry { name, wall, outcome, verdict };
         entry.print_failure();
         self.entries.push(entry);
     }
@@ -43,7 +58,7 @@ impl Report {
         entries.sort_by_key(|entry| Reverse(entry.outcome.processor));
         let mut table = String::from("processor_s\twall_s\ttest\n");
         println!("\nprocessor       wall");
-        for (rank, Entry { name, wall, outcome }) in entries.iter().enumerate() {
+        for (rank, Entry { name, wall, outcome, .. }) in entries.iter().enumerate() {
             let (processor, wall) = (outcome.processor.as_secs_f64(), wall.as_secs_f64());
             table += &format!("{processor:.2}\t{wall:.2}\t{name}\n");
             if rank < TOP {
@@ -56,18 +71,45 @@ impl Report {
         std::fs::write(file, table)
     }
 
-    /// Repeats the failures, since the end of a long log may be all that is kept. Returns whether all tests passed.
-    pub(crate) fn print_result(&self) -> bool {
-        let failed: Vec<_> = self.entries.iter().filter(|entry| entry.outcome.failure.is_some()).collect();
-        for entry in &failed {
+    /// Repeats the failures, since the end of a long log may be all that is kept.
+    pub(crate) fn print_failures(&self) {
+        for entry in self.with_verdict(Verdict::Failed) {
             entry.print_failure();
         }
         println!();
-        for entry in &failed {
+        for entry in self.with_verdict(Verdict::Failed) {
             println!("FAILED {}", entry.name);
         }
-        println!("{} passed, {} failed", self.entries.len() - failed.len(), failed.len());
-        failed.is_empty()
+    }
+
+    /// Prints the counts, and returns whether no test failed.
+    pub(crate) fn print_result(&self) -> bool {
+        let passed = self.with_verdict(Verdict::Passed).count();
+        let failed = self.with_verdict(Verdict::Failed).count();
+        match self.with_verdict(Verdict::Skipped).count() {
+            0 => println!("{passed} passed, {failed} failed"),
+            skipped => println!("{passed} passed, {failed} failed, {skipped} skipped"),
+        }
+        failed == 0
+    }
+
+    fn with_verdict(&self, verdict: Verdict) -> impl Iterator<Item = &Entry> {
+        self.entries.iter().filter(move |entry| entry.verdict == verdict)
+    }
+}
+
+/// Names the suites of the tests that a default run leaves out.
+pub(crate) fn print_left_out(tests: &[Test]) {
+    if tests.is_empty() {
+        return;
+    }
+    let mut suites = BTreeMap::<&str, usize>::new();
+    for suite in tests.iter().filter_map(|test| test.name.split(' ').next()) {
+        *suites.entry(suite).or_default() += 1;
+    }
+    println!("Left out; `./test.sh --all` runs them too:");
+    for (suite, count) in suites {
+        println!("{count:6} of the suite {suite}");
     }
 }
 

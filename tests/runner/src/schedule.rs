@@ -1,8 +1,8 @@
-//! The order and the weights of the tests. `tests/schedule.txt` describes its own format.
+//! Which tests run, in which order and with which weights. `tests/schedule.txt` describes its own format.
 
 use crate::Result;
 use crate::cargo::Test;
-use crate::options::Options;
+use crate::options::{Options, Scope};
 
 const PATH: &str = "tests/schedule.txt";
 
@@ -15,9 +15,19 @@ pub(crate) struct Job {
 }
 
 struct Rule {
-    /// `None` for a test that runs alone in the long mode.
-    weight: Option<usize>,
+    effect: Effect,
     prefix: String,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Effect {
+    Weight(usize),
+    /// The test runs alone in the long mode.
+    Alone,
+    /// A default run leaves the test out.
+    Large,
+    /// A default run has the test, although it is in a large suite.
+    Always,
 }
 
 impl Schedule {
@@ -39,12 +49,23 @@ impl Schedule {
         }
     }
 
+    /// Whether a run of that scope has the test.
+    pub(crate) fn selects(&self, scope: Scope, test: &Test) -> bool {
+        let is_marked = |effect| self.0.iter().any(|rule| rule.effect == effect && rule.matches(test));
+        let is_default = is_marked(Effect::Always) || !is_marked(Effect::Large);
+        match scope {
+            Scope::Default => is_default,
+            Scope::Rest => !is_default,
+            Scope::All => true,
+        }
+    }
+
     /// Returns the tests in the order in which they start.
     pub(crate) fn jobs(&self, tests: Vec<Test>, options: &Options) -> Vec<Job> {
-        let rules: Vec<_> = self.0.iter().filter(|rule| options.is_long || rule.weight.is_some()).collect();
-        let rank = |test: &Test| rules.iter().position(|rule| rule.matches(test)).unwrap_or(rules.len());
+        let rules: Vec<_> = self.0.iter().filter_map(|rule| Some((rule, rule.weight(options)?))).collect();
+        let rank = |test: &Test| rules.iter().position(|(rule, _)| rule.matches(test)).unwrap_or(rules.len());
         let job = |test| {
-            let weight = rules.get(rank(&test)).map_or(1, |rule| rule.weight.unwrap_or(options.slots));
+            let weight = rules.get(rank(&test)).map_or(1, |(_, weight)| *weight);
             Job { test, weight: weight.min(options.slots) }
         };
         let mut jobs: Vec<_> = tests.into_iter().map(job).collect();
@@ -55,9 +76,22 @@ impl Schedule {
 
 impl Rule {
     fn parse(line: &str) -> Option<Self> {
-        let (weight, prefix) = line.split_once(' ')?;
-        let weight = if weight == "alone" { None } else { Some(weight.parse().ok().filter(|weight| *weight > 0)?) };
-        Some(Self { weight, prefix: prefix.trim().to_owned() })
+        let (word, prefix) = line.split_once(' ')?;
+        let effect = match word {
+            "alone" => Effect::Alone,
+            "large" => Effect::Large,
+            "always" => Effect::Always,
+            number => Effect::Weight(number.parse().ok().filter(|weight| *weight > 0)?),
+        };
+        Some(Self { effect, prefix: prefix.trim().to_owned() })
+    }
+
+    fn weight(&self, options: &Options) -> Option<usize> {
+        match self.effect {
+            Effect::Weight(weight) => Some(weight),
+            Effect::Alone => options.is_long.then_some(options.slots),
+            Effect::Large | Effect::Always => None,
+        }
     }
 
     fn matches(&self, test: &Test) -> bool {

@@ -12,8 +12,18 @@ const LIBRARY: &str = "//! ```\n//! panic!(\"from the docs\");\n//! ```\n";
 const SUITE: &str = r#"
 use std::env::var;
 
+fn skip_a_part() {
+    use std::io::Write;
+    if var("SKIP").is_ok() {
+        let mut log = std::fs::File::options().append(true).open(var("KEYWARD_SKIP_LOG").unwrap()).unwrap();
+        let line = format!("vault\t{}\tnot found\n", var("KEYWARD_TEST_NAME").unwrap());
+        log.write_all(line.as_bytes()).unwrap();
+    }
+}
+
 #[test]
 fn passes() {
+    skip_a_part();
     println!("from the passing test");
     assert_eq!(var("CARGO_BIN_EXE_sample").unwrap(), env!("CARGO_BIN_EXE_sample"));
     assert_eq!(var("CARGO_MANIFEST_DIR").unwrap(), env!("CARGO_MANIFEST_DIR"));
@@ -21,6 +31,7 @@ fn passes() {
 
 #[test]
 fn fails() {
+    skip_a_part();
     panic!("from the failing test");
 }
 
@@ -46,6 +57,27 @@ fn failures_are_printed_twice_and_counted() {
     }
     assert_eq!(fs::read_to_string(sample.0.join("target/test-times.tsv")).unwrap().lines().count(), 5);
     sample.assert_nothing_remains();
+}
+
+#[test]
+fn a_skip_counts_neither_as_passed_nor_instead_of_a_failure() {
+    let sample = Sample::new("skips", "");
+    let output = expect_exit(1, sample.runner(&["--test", "suite"]).env("SKIP", "1").env_remove("CI"));
+    assert!(output.ends_with("\n1 passed, 1 failed, 1 skipped\n"), "{output}");
+}
+
+#[test]
+fn a_default_run_names_what_it_leaves_to_the_rest() {
+    let sample = Sample::new("scopes", "large doctests\nlarge suite\nalways suite passes\n");
+    for (arguments, code, end) in [
+        (&[][..], 0, " 2 of the suite suite\n1 passed, 0 failed\n"),
+        (&["--rest"], 1, "\n1 passed, 2 failed\n"),
+        (&["--all"], 1, "\n2 passed, 2 failed\n"),
+        (&["daemon"], 0, "\n\n1 passed, 0 failed\n"),
+    ] {
+        let output = expect_exit(code, sample.runner(arguments).env_remove("KEYWARD_LONG"));
+        assert!(output.ends_with(end), "{arguments:?}: {output}");
+    }
 }
 
 #[test]
@@ -98,6 +130,7 @@ impl Sample {
             ("src/main.rs", "fn main() {}"),
             ("tests/suite.rs", SUITE),
             ("tests/schedule.txt", schedule),
+            ("tests/prerequisites.txt", "vault install it\n"),
         ] {
             fs::create_dir_all(root.join(path).parent().unwrap()).unwrap();
             fs::write(root.join(path), text).unwrap();

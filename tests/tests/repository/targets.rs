@@ -33,6 +33,17 @@ fn tests_are_switched_off_exactly_where_there_are_none() {
     assert!(wrong.is_empty(), "{wrong:#?}");
 }
 
+#[test]
+fn bare_cargo_test_has_every_crate_of_the_product() {
+    let workspace = manifest(".");
+    let defaults = workspace["workspace"]["default-members"].as_array().unwrap();
+    for member in members().iter().filter(|member| !member.starts_with("tests")) {
+        let pattern = member.rsplit_once('/').map(|(folder, _)| format!("{folder}/*"));
+        let is_default = pattern.iter().chain([member]).any(|name| defaults.contains(&name.as_str().into()));
+        assert!(is_default, "add {member} to default-members in Cargo.toml");
+    }
+}
+
 fn has_unit_test(code: &str) -> bool {
     code.lines().map(str::trim_start).any(|line| line.starts_with("#[test]") || line.starts_with("#[tokio::test"))
 }
