@@ -1,0 +1,41 @@
+name: CI
+on:
+  push:
+    branches: [main]
+  pull_request:
+  workflow_call:
+    inputs:
+      stage:
+        description: An argument of .ci/run.
+        type: string
+permissions:
+  contents: read
+jobs:
+  run:
+    runs-on: ${{ vars.KEYWARD_RUNNER || 'ubuntu-24.04' }}
+    timeout-minutes: 300
+    container:
+      image: rust:1.95-bookworm
+      # Tests make namespaces and mounts, and keep their files in memory.
+      options: --privileged --init --tmpfs /dev/shm:exec,size=8g
+    env:
+      KEYWARD_CACHE: /var/cache/keyward-build
+      STAGE: ${{ inputs.stage }}
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0 # older releases are built from the history
+          persist-credentials: false
+      - uses: ./.github/actions/prepare
+      - uses: actions/cache@v4
+        with:
+          path: ${{ env.KEYWARD_CACHE }}/releases
+          key: releases-${{ runner.arch }}-${{ hashFiles('tests/older-releases.txt') }}
+      - run: .ci/run ${STAGE:+"$STAGE"}
+      - uses: actions/upload-artifact@v4
+        if: failure()
+        with:
+          name: logs
+          path: |
+            ${{ env.KEYWARD_CACHE }}/logs
+            ${{ env.KEYWARD_CACHE }}/fuzz/findings
