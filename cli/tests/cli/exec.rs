@@ -4,7 +4,8 @@ use std::fs;
 
 use keyward_tests::server::{ROOT, Server};
 use keyward_tests::target::Target;
-use keyward_tests::{guide, prerequisite};
+use keyward_tests::{guide, prerequisite, relay};
+use serde_json::json;
 
 use crate::responder::Run;
 
@@ -74,4 +75,42 @@ fn the_guide_and_the_flags_work_on_a_development_server() {
     assert_eq!(call("x", "-grant=key -field=status").expect(0).out, "200");
     call("x", "-grant=key").expect(2);
     assert_eq!(target.received().len(), sent + 1);
+}
+
+#[test]
+fn a_successful_call_exits_with_0_if_its_rule_withholds_the_body() {
+    for mode in ["status_only", "json_allow"] {
+        let target = Target::plain();
+        let call = calls_under_rule(&target, mode);
+        for flags in ["", "-format=json"] {
+            assert!(call("/x", flags).expect(0).err.contains("the body is withheld"), "{mode} {flags}");
+        }
+        call("/x?status=402", "").expect(3);
+    }
+}
+
+#[test]
+fn a_range_that_the_rule_does_not_allow_is_dropped_with_a_note() {
+    let target = Target::plain();
+    let call = calls_under_rule(&target, "redacted");
+    let whole = call("/x?body=whole&type=text/plain", "-H Range:bytes=0-1").expect(0);
+    assert_eq!(whole.out, "whole");
+    assert!(whole.err.contains("the range was not applied"), "{}", whole.err);
+    assert_eq!(target.last().header("range"), None);
+}
+
+/// Starts a server whose rule for `target` has this response mode. The result calls a path with further flags.
+fn calls_under_rule(target: &Target, mode: &str) -> impl Fn(&str, &str) -> Run {
+    let server = Server::dev();
+    let home = tempfile::tempdir().unwrap();
+    let rule = json!({ "response_mode": mode });
+    let uri = relay::allow(&mut server.client().with_token(ROOT), ("secret", "key"), KEY, target, &rule);
+    move |path, flags| {
+        // Borrowing all of it moves the server into the closure, which keeps it running.
+        let server = &server;
+        let header = "Authorization:{{slot:key}}";
+        let line = format!("exec http POST {} -secret={uri} -H {header} {flags}", target.url(path));
+        let env = [("KEYWARD_ADDR", server.address.as_str()), ("KEYWARD_TOKEN", ROOT)];
+        Run::of(home.path(), &line.split_whitespace().collect::<Vec<_>>(), "", &env)
+    }
 }

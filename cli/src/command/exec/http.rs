@@ -16,7 +16,7 @@ const SLOT_REFERENCE: &str = "{{slot:";
 /// Arguments of `exec http`.
 #[derive(Args, Debug)]
 #[command(
-    after_help = "Write {{slot:NAME}} where a secret belongs. The response body goes to standard output, without the secret.\nThe exit code is 3 if the target reports a failure or a redirect, or if the body is cut off or withheld.\n\nExamples:\n  keyward exec http POST https://api.example.com/v1/charges -secret=key=secret/pay/stripe#value \\\n      -H 'Authorization: Bearer {{slot:key}}' -d amount=1000\n  keyward exec http GET https://s3.example.com/reports/a.csv -secret=secret/s3 -sign=aws-v4"
+    after_help = "Write {{slot:NAME}} where a secret belongs. The response body goes to standard output, without the secret.\nThe exit code is 3 if the target reports a failure or a redirect, or if the body is cut off or unreadable.\n\nExamples:\n  keyward exec http POST https://api.example.com/v1/charges -secret=key=secret/pay/stripe#value \\\n      -H 'Authorization: Bearer {{slot:key}}' -d amount=1000\n  keyward exec http GET https://s3.example.com/reports/a.csv -secret=secret/s3 -sign=aws-v4"
 )]
 pub(crate) struct Http {
     /// The method, such as GET or POST

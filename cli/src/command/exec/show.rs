@@ -71,19 +71,30 @@ pub(super) fn answer(
     };
     let is_cut_unasked = answer.truncated && request.response.max_bytes.is_none();
     let is_lost = request.capture.is_some() && answer.captured.is_none();
-    if has_succeeded && !is_cut_unasked && !is_lost && !is_withheld {
+    let is_missing = is_withheld && is_body_expected(request, answer);
+    if has_succeeded && !is_cut_unasked && !is_lost && !is_missing {
         Ok(())
     } else {
         Err(CliError::Quiet(TARGET_FAILED))
     }
 }
 
-/// Whether the caller expects a body, and does not get it.
+/// Whether the response has a body that the caller has neither declined nor received.
 fn is_withheld(request: &Execute, answer: &Answer) -> bool {
     let has_none = matches!(&request.call, Call::Http(http)
         if http.method.eq_ignore_ascii_case("HEAD") || matches!(answer.status, 204 | 205 | 304));
     let wants_none = request.capture.is_some() || request.response.mode == Some(ResponseMode::StatusOnly);
     answer.body_encoding == BodyEncoding::Suppressed && !has_none && !wants_none
+}
+
+/// Whether the caller could count on a body. A mode that never returns one is no failure, because a script would then
+/// repeat every successful call.
+fn is_body_expected(request: &Execute, answer: &Answer) -> bool {
+    match answer.response_mode {
+        ResponseMode::Redacted => true,
+        ResponseMode::JsonAllow => !request.response.json_allow.is_empty(),
+        ResponseMode::StatusOnly => false,
+    }
 }
 
 fn withheld_cause(answer: &Answer) -> &'static str {
@@ -171,6 +182,12 @@ fn notes(request: &Execute, answer: &Answer) -> Vec<String> {
             Some(signal) => format!("the command was ended by the signal {signal}"),
             None => format!("the command exited with {status}"),
         }),
+    }
+    if let Call::Http(http) = &request.call
+        && answer.status == 200
+        && http.headers.iter().any(|header| header.name.eq_ignore_ascii_case("range"))
+    {
+        notes.push("the range was not applied: the rule lacks -ranges, or the target ignores it".into());
     }
     for (name, values) in &answer.headers {
         notes.extend(values.iter().map(|value| format!("{name}: {value}")));

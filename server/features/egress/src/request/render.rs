@@ -57,17 +57,26 @@ impl HttpRequest {
         terms.ranges || !self.carries_value()
     }
 
-    fn check_ranges(&self, terms: Terms<'_>) -> Result<(), Error> {
+    /// The header that asks for a piece of the response, if the rules do not allow that.
+    fn forbidden_range(&self, terms: Terms<'_>) -> Option<&headers::Header> {
         let mut ranges =
             self.headers.iter().filter(|header| headers::is_range(&header.name) && header.name != "if-range");
-        match ranges.find(|header| header.value.outline() != "bytes=0-") {
-            Some(header) if !self.allows_ranges(terms) => Err(Code::EgressNotAllowed.error(format!(
+        ranges.find(|header| header.value.outline() != "bytes=0-").filter(|_| !self.allows_ranges(terms))
+    }
+
+    /// Refuses the range of a relayed request, whose program could take the whole response for the piece. For other
+    /// requests, the API promises to drop it.
+    fn check_ranges(&self, terms: Terms<'_>) -> Result<(), Error> {
+        if self.relay.is_some()
+            && let Some(header) = self.forbidden_range(terms)
+        {
+            return Err(Code::EgressNotAllowed.error(format!(
                 "the header `{}` could fetch an echo of the secret in pieces: if this target never repeats the \
                  secret, add `-ranges` with `keyward egress allow`",
                 header.name
-            ))),
-            _ => Ok(()),
+            )));
         }
+        Ok(())
     }
 
     /// Whether the signature covers a relayed body that [`Self::set_body`] has yet to give.
@@ -96,7 +105,7 @@ impl HttpRequest {
             method: &self.method,
             authority: self.url.authority(),
             target: self.url.render(values, &mut derived)?,
-            headers: self.render_headers(values, &mut derived)?,
+            headers: self.render_headers(values, terms, &mut derived)?,
             body: self.render_body(values, &mut derived)?,
             body_hash: self.body_hash,
         };
@@ -118,9 +127,15 @@ impl HttpRequest {
         Ok(Rendered { head, body, derived: distinct(derived) })
     }
 
-    fn render_headers(&self, values: &Values, derived: &mut Vec<Derived>) -> Result<HeaderMap, Error> {
+    fn render_headers(
+        &self,
+        values: &Values,
+        terms: Terms<'_>,
+        derived: &mut Vec<Derived>,
+    ) -> Result<HeaderMap, Error> {
+        let keeps_ranges = self.forbidden_range(terms).is_none();
         let mut map = HeaderMap::with_capacity(self.headers.len() + 3);
-        for header in &self.headers {
+        for header in self.headers.iter().filter(|header| keeps_ranges || !headers::is_range(&header.name)) {
             map.append(header.name.clone(), header.render(values, derived)?);
         }
         map.entry(USER_AGENT).or_insert(HeaderValue::from_static(DEFAULT_USER_AGENT));

@@ -238,8 +238,19 @@ fn unsafe_values_are_refused_and_not_quoted() {
 }
 
 #[test]
-fn ranges_are_refused_beside_a_value_unless_the_rule_allows_them() {
-    let request = parse(&beside_key("Range", "bytes=0-3")).unwrap();
+fn ranges_are_dropped_beside_a_value_unless_the_rule_allows_them() {
+    for name in ["range", "request-range", "x-ms-range", "x_ms_range"] {
+        let request = parse(&beside_key(name, "bytes=0-3")).unwrap();
+        request.check(Terms::default()).unwrap();
+        assert_eq!(header(&render(&request, "value").unwrap(), name), None);
+        let kept = request.render(&values("value"), Terms { ranges: true, sign: None }, NOW).unwrap();
+        assert_eq!(header(&kept, name), Some("bytes=0-3"));
+    }
+}
+
+#[test]
+fn relayed_ranges_are_refused_beside_a_value_unless_the_rule_allows_them() {
+    let request = relay("https://a.example/", &[("x-key", PLACEHOLDER), ("range", "bytes=0-3")]).unwrap();
     assert!(request.check(Terms::default()).unwrap_err().detail.contains("-ranges"));
     assert_eq!(render(&request, "value").unwrap_err().code, Code::EgressNotAllowed);
     let whole = parse(&beside_key("Range", "bytes=0-")).unwrap();
