@@ -45,6 +45,18 @@ impl<'a> Transit<'a> {
         assert!(status >= 400 && message.contains(cause), "{path}: {status} {response}");
     }
 
+    /// Returns the results of a request alone and as a batch. Both must warn of an ignored parameter.
+    async fn warns(&self, path: &str, body: &Value) -> [Value; 2] {
+        let send = async |body: Value| {
+            let mut response = as_root(self.0, "POST", &format!("t/{path}"), body).await;
+            assert!(response["warnings"].to_string().contains(" ignored: "), "{path}: {response}");
+            response["data"].take()
+        };
+        let mut batch = body.clone();
+        batch["batch_input"] = json!([body]);
+        [send(body.clone()).await, send(batch).await["batch_results"][0].take()]
+    }
+
     /// Returns the body of a request to decrypt.
     async fn encrypt(&self, key: &str) -> Value {
         let data = self.post(&format!("encrypt/{key}"), json!({ "plaintext": PLAINTEXT })).await;
@@ -329,16 +341,11 @@ fn parameters_that_would_change_the_result_are_not_ignored() {
         signed["input"] = PLAINTEXT.into();
         for (path, body, name, usual, other) in [
             ("encrypt/r", &plain, "padding_scheme", "oaep", "pkcs1v15"),
-            ("decrypt/r", &encrypted, "padding_scheme", "oaep", "pkcs1v15"),
             ("datakey/wrapped/r", &json!({}), "padding_scheme", "oaep", "pkcs1v15"),
             ("rewrap/r", &encrypted, "encrypt_padding_scheme", "oaep", "pkcs1v15"),
-            ("rewrap/r", &encrypted, "decrypt_padding_scheme", "oaep", "pkcs1v15"),
             ("encrypt/r", &plain, "nonce", "", "AAAA"),
-            ("rewrap/r", &encrypted, "nonce", "", "AAAA"),
             ("datakey/wrapped/r", &json!({}), "nonce", "", "AAAA"),
             ("sign/e", &signed, "signature_context", "", "AAAA"),
-            ("verify/e", &signed, "signature_context", "", "AAAA"),
-            ("verify/e", &signed, "cmac", "", "AAAA"),
             ("sign/e", &signed, "prehashed", "false", "true"),
         ] {
             let (mut body, cause) = (body.clone(), name.rsplit("crypt_").next().unwrap());
@@ -352,5 +359,58 @@ fn parameters_that_would_change_the_result_are_not_ignored() {
                 assert!(response["data"]["batch_results"][0]["error"].to_string().contains(cause), "{response}");
             }
         }
+    });
+}
+
+#[test]
+fn stored_ciphertexts_open_with_the_parameters_that_older_releases_ignored() {
+    on_a_node(async |worker, _| {
+        let transit = Transit::mount(worker).await;
+        transit.post("keys/r", json!({ "type": "rsa-2048" })).await;
+        let stored = transit.encrypt("r").await;
+        let with = |names: &[&str]| {
+            let mut body = stored.clone();
+            for name in names {
+                body[name] = "pkcs1v15".into();
+            }
+            body
+        };
+        for result in transit.warns("decrypt/r", &with(&["padding_scheme"])).await {
+            assert_eq!(result["plaintext"], PLAINTEXT);
+        }
+        let paddings = ["decrypt_padding_scheme", "encrypt_padding_scheme"];
+        for body in [with(&paddings[..1]), with(&paddings), with(&["nonce"])] {
+            for result in transit.warns("rewrap/r", &body).await {
+                transit.decrypts("r", &json!({ "ciphertext": result["ciphertext"] })).await;
+            }
+        }
+        let other = json!({ "ciphertext": "vault:v1:AAAA", "padding_scheme": "pkcs1v15" });
+        transit.refuses("POST", "decrypt/r", other, "only with oaep").await;
+    });
+}
+
+#[test]
+fn stored_signatures_verify_with_the_parameters_that_older_releases_ignored() {
+    on_a_node(async |worker, _| {
+        let transit = Transit::mount(worker).await;
+        transit.post("keys/e", json!({ "type": "ed25519" })).await;
+        let signed = transit.post("sign/e", json!({ "input": PLAINTEXT })).await;
+        for (name, value) in [("prehashed", "true"), ("signature_context", "AAAA"), ("cmac", "AAAA")] {
+            for input in [PLAINTEXT, "AAAA"] {
+                let body = json!({ "input": input, "signature": signed["signature"], name: value });
+                for result in transit.warns("verify/e", &body).await {
+                    assert_eq!(result["valid"], input == PLAINTEXT, "{name}");
+                }
+            }
+        }
+    });
+}
+
+#[test]
+fn a_padding_has_no_effect_on_a_symmetric_key() {
+    on_a_node(async |worker, _| {
+        let transit = Transit::mount(worker).await;
+        let stored = transit.post("encrypt/k", json!({ "plaintext": PLAINTEXT, "padding_scheme": "pkcs1v15" })).await;
+        transit.decrypts("k", &json!({ "ciphertext": stored["ciphertext"], "padding_scheme": "pkcs1v15" })).await;
     });
 }

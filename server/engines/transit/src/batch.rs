@@ -7,11 +7,10 @@ use keyward_model::Secret;
 use keyward_wire::fields::{Input, Params};
 use keyward_wire::json::{Kind, Raw};
 
+use crate::unsupported::{PADDINGS, Unsupported};
+
 /// The most items of `batch_input`.
 const BATCH_ITEMS_MAX: usize = 10_000;
-const PADDINGS: [&str; 3] = ["padding_scheme", "encrypt_padding_scheme", "decrypt_padding_scheme"];
-const ONLY_OAEP: &str = "unsupported padding_scheme: RSA keys encrypt and decrypt only with oaep";
-const NO_NONCE: &str = "provided nonce not allowed for this key";
 
 /// The parameters of one operation. Texts that hold bytes are still base64.
 #[derive(Default)]
@@ -28,9 +27,7 @@ pub(crate) struct Item {
     /// 0 for the latest.
     pub(crate) key_version: i64,
     pub(crate) reference: String,
-    pub(crate) has_signature_context: bool,
-    /// The error for a parameter that would change the result in Vault.
-    pub(crate) unsupported: Option<&'static str>,
+    pub(crate) unsupported: Unsupported,
 }
 
 pub(crate) struct Items {
@@ -54,9 +51,7 @@ impl Items {
             Some(Input::Query(_)) => Raw::trusted("\"\""),
             _ => return Ok(Self { items: vec![Item::of_params(params, shape.members)?], is_batch: false }),
         };
-        if let Some(error) = Item::of_params(params, &PADDINGS)?.unsupported {
-            return Err(Refusal::malformed(error));
-        }
+        let paddings = Item::of_params(params, &PADDINGS)?.unsupported;
         let malformed = |cause: String| Refusal::MalformedAs500(format!("failed to parse batch input: {cause}").into());
         if batch.kind() != Kind::Array {
             return Err(malformed(format!("source data must be an array or slice, got {}", go_type(batch))));
@@ -70,7 +65,7 @@ impl Items {
             if raw.kind() != Kind::Object {
                 return Err(malformed(format!("[{index}] expected a map, got '{}'", go_type(raw))));
             }
-            match Item::of_json(index, raw, shape) {
+            match Item::of_json(index, raw, shape, paddings.clone()) {
                 Ok(item) => items.push(item),
                 Err(cause) => causes.push(cause),
             }
@@ -112,8 +107,9 @@ impl Item {
     }
 
     /// The messages are Vault's, except that none quotes a value.
-    fn of_json(index: usize, raw: Raw<'_>, shape: Shape) -> Result<Self, String> {
-        let (mut item, mut missing) = (Self { index, ..Self::default() }, shape.required);
+    fn of_json(index: usize, raw: Raw<'_>, shape: Shape, unsupported: Unsupported) -> Result<Self, String> {
+        let mut item = Self { index, unsupported, ..Self::default() };
+        let mut missing = shape.required;
         for (name, value) in raw.members().filter(|(name, _)| name == "reference" || shape.members.contains(&&**name)) {
             missing = missing.filter(|(required, _)| name != *required);
             let mismatch = |expected: &str| {
@@ -141,12 +137,7 @@ impl Item {
             "context" => self.context = text,
             "associated_data" => self.associated_data = text,
             "reference" => self.reference = text,
-            _ if text.is_empty() => {}
-            "signature_context" => self.has_signature_context = true,
-            "nonce" => self.unsupported = Some(NO_NONCE),
-            "cmac" => self.unsupported = Some("cmac is not supported: verify an hmac or a signature"),
-            _ if PADDINGS.contains(&name) && text != "oaep" => self.unsupported = Some(ONLY_OAEP),
-            _ => {}
+            _ => self.unsupported.add(name, &text),
         }
     }
 }

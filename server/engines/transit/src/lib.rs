@@ -22,6 +22,7 @@ mod resources;
 mod rows;
 pub mod schedule;
 pub mod tools;
+mod unsupported;
 mod upsert;
 mod uses;
 

@@ -27,8 +27,6 @@ const SLOW_ITEMS_PER_TURN: usize = 8;
 const FAST_ITEMS_PER_TURN: usize = 256;
 /// Statuses that nodes use among themselves for a forwarded request.
 const INTERNAL_STATUSES: [u16; 2] = [421, 425];
-pub(crate) const PURE_ED25519: &str =
-    "only Pure Ed25519 signatures supported: leave out prehashed and signature_context";
 
 #[derive(Clone, Copy)]
 pub(crate) enum Operation {
@@ -48,6 +46,7 @@ struct Selected {
     source: Arc<KeyVersion>,
     target: Arc<KeyVersion>,
     target_number: u32,
+    key_type: KeyType,
 }
 
 /// The members of an item's result.
@@ -60,10 +59,16 @@ impl Operation {
         key: &CachedKey,
         Items { mut items, is_batch }: Items,
     ) -> Result<ApiResponse, Refusal> {
-        if !is_batch && let Some(item) = items.pop() {
-            return Ok(ApiResponse::data(&self.run_one(context, key, item).await?));
+        let warning = items.iter().find_map(|item| item.unsupported.warning(self, key.parameters.key_type));
+        let mut response = if !is_batch && let Some(item) = items.pop() {
+            ApiResponse::data(&self.run_one(context, key, item).await?)
+        } else {
+            Box::pin(self.respond_to_batch(context, key, items)).await?
+        };
+        if let Some(warning) = warning {
+            response.warn(warning.to_owned());
         }
-        Box::pin(self.respond_to_batch(context, key, items)).await
+        Ok(response)
     }
 
     pub(crate) async fn run_one(self, context: &Context<'_>, key: &CachedKey, item: Item) -> Result<Value, Refusal> {
@@ -140,18 +145,13 @@ impl Operation {
         } else {
             key.version(context.worker, target_number)?
         };
-        Ok(Ok(Selected { source, target, target_number }))
+        Ok(Ok(Selected { source, target, target_number, key_type: key.parameters.key_type }))
     }
 
     fn version_numbers(self, key: &Key, item: &Item) -> Result<(u32, u32), KeyError> {
         key.check_not_deleted()?;
         let key_type = key.parameters.key_type;
-        if let Some(error) = item.unsupported {
-            return Err(invalid(error));
-        }
-        if item.has_signature_context && key_type == KeyType::Ed25519 {
-            return Err(invalid(PURE_ED25519));
-        }
+        item.unsupported.check(self, key_type)?;
         if !item.associated_data.is_empty() && !key_type.supports_associated_data() {
             let index = item.index;
             return Err(invalid(format!("'[{index}].associated_data' provided for non-AEAD cipher suite {key_type}")));
@@ -176,10 +176,11 @@ impl Operation {
     }
 
     fn apply(self, item: &Item, selected: &Selected, entropy: &dyn Entropy) -> Outcome {
-        let Selected { source, target, target_number: number } = selected;
+        let Selected { source, target, target_number: number, key_type } = selected;
         let decrypt = || {
             let ciphertext = Versioned::ciphertext(&item.ciphertext)?;
-            source.decrypt(ciphertext, &decode(&item.context)?, &item.associated_data()?)
+            let plaintext = source.decrypt(ciphertext, &decode(&item.context)?, &item.associated_data()?);
+            plaintext.map_err(|error| item.unsupported.explain(error, *key_type))
         };
         let encrypt = |plaintext: SecretBytes| {
             let (context, associated_data) = (decode(&item.context)?, item.associated_data()?);
