@@ -14,7 +14,7 @@ use keyward_tests::disk::Disk;
 use keyward_tests::minio::{KEY_ID, Minio, SECRET};
 use keyward_tests::scripted::Scripted;
 use keyward_tests::server::{Server, binary};
-use keyward_tests::suite;
+use keyward_tests::{archive, suite};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -172,6 +172,59 @@ fn rehearsal_records_its_result() {
     assert_eq!(files(node.dir.path()), ["data", "keyward.toml"].map(String::from).into(), "no copy is left");
     node.client().without_token().post("sys/backups/rehearsal", &json!({})).expect(403);
     node.client().post("sys/backups/rehearsal", &json!({"cluster_id": Id::ZERO.to_uuid()})).expect(400);
+}
+
+#[test]
+fn a_failure_that_only_shows_the_age_of_a_command_line_is_not_recorded() {
+    const TAMPERED: &str = "the backup was changed after it was made: its signature does not match; use another one";
+    const NEWER: &str =
+        "the backup was made by a newer release (keyward 0.17.0) in a format that this one does not know";
+    let node = Node::start("").initialised();
+    let cluster = Id::from_uuid(node.server.seal_status()["cluster_id"].as_str().unwrap()).unwrap();
+    let manual = format!("/backups/{}", Name::new(Timestamp(0), cluster, false));
+    let scheduled = format!("/backups/{}", Name::new(Timestamp(0), cluster, true));
+    let report = |agent: &str, location: &str, error: &str| {
+        let body = json!({
+            "cluster_id": cluster.to_uuid(), "location": location, "entries": 0, "duration_ms": 1, "error": error,
+        });
+        node.client().call_with("POST", "sys/backups/rehearsal", &[("User-Agent", agent)], Some(&body))
+    };
+    for (location, error) in [("a.snap", TAMPERED), (&manual, TAMPERED), (&scheduled, NEWER)] {
+        assert!(report("keyward/0.16.1", location, error).expect(400).text().contains("too old"));
+        assert!(node.status()["last_rehearsal"].is_null());
+    }
+    for (agent, location, error) in [
+        ("keyward/0.16.1", &scheduled, TAMPERED),
+        ("keyward/0.16.1", &manual, "the backup is cut off after 9 bytes"),
+        ("keyward/0.17.0", &manual, TAMPERED),
+    ] {
+        report(agent, location, error).expect(204);
+        assert_eq!(node.status()["last_rehearsal"]["error"], error);
+    }
+}
+
+#[test]
+fn a_command_line_says_that_it_is_too_old_for_a_backup() {
+    let node = Node::start("").initialised();
+    let dir = tempfile::tempdir().unwrap();
+    node.ok(&["operator", "backup", dir.path().to_str().unwrap()]);
+    let file = dir.path().join(files(dir.path()).first().unwrap());
+    let path = file.to_str().unwrap();
+    let mut members = archive::members(&fs::read(path).unwrap());
+    let mut manifest: Value = serde_json::from_slice(&members[0].1).unwrap();
+    manifest["format"] = json!(99);
+    members[0].1 = manifest.to_string().into_bytes();
+    let newer = archive::pack(&members);
+    fs::write(path, &newer).unwrap();
+
+    let rehearse = ["operator", "rehearse", path];
+    assert!(node.refused(&rehearse).contains("is too old"));
+    assert!(node.refused(&["operator", "raft", "snapshot", "inspect", path]).contains("is too old"));
+    assert!(node.status()["last_rehearsal"].is_null());
+
+    fs::write(path, &newer[..newer.len() - 9]).unwrap();
+    assert!(node.refused(&rehearse).contains("cut off"));
+    assert_eq!(node.status()["last_rehearsal"]["ok"], false);
 }
 
 #[test]

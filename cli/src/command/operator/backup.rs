@@ -109,8 +109,18 @@ pub(crate) fn inspect(session: &mut Session, arguments: &Inspect) -> Result<(), 
 pub(crate) fn check(path: &Path, name: &str) -> Result<Summary, CliError> {
     format::check(file::open(path)?).map_err(|error| match error {
         BackupError::Io(error) => CliError::file(path, "cannot read", &error),
+        BackupError::Newer(release) => CliError::Local(format!("`{name}`: {}", too_old(&release))),
         error => CliError::Local(format!("`{name}`: {error}")),
     })
+}
+
+/// The message for a backup that `release` wrote in an unknown format.
+pub(crate) fn too_old(release: &str) -> String {
+    format!(
+        "this command line (keyward {}) is too old for the backup, which was made by a newer release; use keyward \
+         {release} or newer",
+        keyward_node::build::VERSION
+    )
 }
 
 /// Copies a new backup to `out`, and checks it on the way.
@@ -127,6 +137,7 @@ pub(crate) fn download(client: &Client, out: &mut dyn Write) -> Result<Summary, 
         BackupError::Io(_) | BackupError::Truncated(_) => {
             CliError::Server("the backup was interrupted; if the server cancelled it, its log says why".into())
         }
+        BackupError::Newer(release) => CliError::Server(too_old(&release)),
         error => CliError::Server(error.to_string()),
     })
 }

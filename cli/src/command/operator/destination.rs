@@ -9,7 +9,7 @@ use std::sync::Arc;
 use clap::Args;
 use keyward_api::status::Health;
 use keyward_backup::destination::{Destination, EXTENSION, Name};
-use keyward_backup::format::{self, Summary};
+use keyward_backup::format::{self, BackupError, Summary};
 use keyward_model::{Id, SystemClock, Timestamp};
 use keyward_node::config::{AddressingStyle, Config, Location};
 use keyward_sdk::Client;
@@ -66,7 +66,8 @@ impl LocalBackup {
         let mut copy = File::create(&path).map_err(failed)?;
         while io::copy(&mut (&stream).take(COPY_BYTES), &mut copy).map_err(failed)? > 0 {
             // A stream that is not a backup may have no end. The caller's check reports what is wrong with it.
-            if format::manifest(File::open(&path).map_err(failed)?).is_err() {
+            let manifest = format::manifest(File::open(&path).map_err(failed)?);
+            if !matches!(manifest, Ok(_) | Err(BackupError::Newer(_))) {
                 break;
             }
             check_room(folder.path(), 0)?;

@@ -42,7 +42,8 @@ pub(crate) struct Rehearse {
 /// Rehearses a restore.
 ///
 /// # Errors
-/// There is no backup or no key, or the backup cannot be restored with that key. Only the last is reported to the cluster.
+/// There is no backup or no key, this release is too old for the backup, or it cannot be restored with that key. Only
+/// the last is reported to the cluster.
 pub(crate) fn run(session: &mut Session, arguments: &Rehearse) -> Result<(), CliError> {
     if let Err(error) = keyward_crypto::memory::harden_process() {
         session.output.hint(&format!("warning: core dumps and tracing could not be switched off: {error}"));
@@ -62,7 +63,20 @@ pub(crate) fn run(session: &mut Session, arguments: &Rehearse) -> Result<(), Cli
     let file = open(&fetched.path)?;
     // A database with its indexes is larger than the rows in a backup.
     let folder = destination::scratch(file.metadata().map_or(0, |found| found.len()).saturating_mul(2))?;
-    let manifest = format::manifest(open(&fetched.path)?);
+    let manifest = match format::manifest(open(&fetched.path)?) {
+        // Damage can also raise the number of the format, and must be recorded.
+        Err(BackupError::Newer(release)) => match format::check_copy(open(&fetched.path)?) {
+            Ok(_) | Err(BackupError::Newer(_)) => {
+                return Err(CliError::Local(format!(
+                    "{} was not rehearsed: {}",
+                    fetched.name,
+                    backup::too_old(&release)
+                )));
+            }
+            Err(damage) => Err(damage),
+        },
+        other => other,
+    };
     let named = || Some(Name::parse(fetched.path.file_name()?.to_str()?)?.cluster);
     let cluster = named().or(manifest.as_ref().ok().map(|manifest| manifest.cluster));
     let failed = |error: BackupError| CliError::Local(error.to_string());

@@ -54,7 +54,7 @@ pub enum ListError {
     #[error("it is not a list of destructions")]
     NotAList,
     /// It has an unknown layout.
-    #[error("it was made by a newer release")]
+    #[error("it was made by a newer release, and this one is too old to read it")]
     Newer,
     /// Its checksum does not match.
     #[error("it is damaged or cut off")]

@@ -7,6 +7,7 @@ use http_body_util::StreamBody;
 use hyper::body::Frame;
 use keyward_api::backup::MEDIA_TYPE;
 use keyward_core::error::Refusal;
+use keyward_core::formats;
 use keyward_core::metrics::RouteFamily;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::endpoint::{AuditSpec, Endpoint, Handler};
@@ -16,6 +17,9 @@ use tokio::sync::oneshot;
 
 use crate::create;
 use crate::status::{CompletedBackup, seal_digests};
+
+/// The format of the first command line that saves backups of newer ones.
+const SAVES_NEWER_FORMATS: u32 = 13;
 
 /// The backup download endpoint.
 pub static ENDPOINTS: &[Endpoint] = &[Endpoint {
@@ -46,11 +50,8 @@ fn download(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
 }
 
 /// The newest format that the caller saves, if it is a command line that refuses newer ones.
-fn format_max(context: &Context<'_>) -> Option<u32> {
-    let agent = context.request.headers.get("user-agent")?.to_str().ok()?;
-    let minor: usize = agent.strip_prefix("keyward/0.")?.split_once('.')?.0.parse().ok()?;
-    // Releases up to 0.5 all call themselves 0.1.
-    [5, 5, 5, 5, 5, 5, 5, 6, 7, 8, 8, 9, 9, 10, 10, 11, 12].get(minor).copied()
+pub(super) fn format_max(context: &Context<'_>) -> Option<u32> {
+    formats::of_command_line(context.request).filter(|known| *known < SAVES_NEWER_FORMATS)
 }
 
 /// Records a manual backup once its size is sent on the returned channel. The response does not wait for this.

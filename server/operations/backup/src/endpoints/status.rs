@@ -2,6 +2,7 @@
 //! the result of a rehearsal.
 
 use keyward_core::error::Refusal;
+use keyward_core::formats;
 use keyward_core::identity::scopes::Scope::SysOperate;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Handler, RunsOn, ScopeRule};
@@ -10,11 +11,17 @@ use keyward_state::Draft;
 use keyward_wire::response::ApiResponse;
 use serde_json::{Value, json};
 
+use super::create::format_max;
+use crate::destination::Name;
 use crate::destructions::publish;
 use crate::status::{BackupStatus, Rehearsal, precedes_root_key};
 
 /// Maximum length of a rehearsal's location or error, in characters.
 pub const TEXT_CHARS_MAX: usize = 1024;
+
+/// How released command lines begin the two errors that a newer format causes.
+const NEWER: &str = "the backup was made by a newer release";
+const TAMPERED: &str = "the backup was changed after it was made";
 
 /// The backup status endpoints.
 pub static ENDPOINTS: &[Endpoint] = &[
@@ -102,8 +109,29 @@ async fn report(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
         seconds: count("duration_ms")? as f64 / 1000.0,
         error: text("error")?,
     };
+    if is_caused_by_old_release(context, &rehearsal)? {
+        return Err(Refusal::malformed(format!(
+            "this command line is too old to check the backups of this cluster, so its error says nothing about the \
+             backup: rehearse with keyward {} or newer",
+            keyward_node::build::VERSION
+        )));
+    }
     let decide = |draft: &mut Draft<'_>| {
         BackupStatus::change(draft, cluster, |status| status.rehearsal = Some(rehearsal.clone()))
     };
     context.write_with_response(decide, |()| Ok(ApiResponse::no_content())).await
+}
+
+/// Whether the caller would report this failure for an intact backup too, because it does not know the format in use.
+fn is_caused_by_old_release(context: &Context<'_>, rehearsal: &Rehearsal) -> Result<bool, Refusal> {
+    let Some(error) = &rehearsal.error else { return Ok(false) };
+    let in_use = formats::current(&context.worker.app.barrier, context.reader())?;
+    if formats::of_command_line(context.request).is_none_or(|known| known >= in_use) {
+        return Ok(false);
+    }
+    // Only a backup that an older command line saved has a signature that such a one must reject: see
+    // `Manifest::digest_to_sign`. In a scheduled backup, a wrong signature is real.
+    let name = rehearsal.location.rsplit('/').next().and_then(Name::parse);
+    let may_misjudge_signature = format_max(context).is_some() && name.is_none_or(|name| !name.scheduled);
+    Ok(error.starts_with(NEWER) || (error.starts_with(TAMPERED) && may_misjudge_signature))
 }
