@@ -16,7 +16,7 @@ use sha2::{Digest as _, Sha256};
 
 use super::endpoints::{AUDIT_OBJECT, parse_body, respond};
 use super::rows::{self, StoredList};
-use super::{acl_path, authors, cache, is_folder, review, status};
+use super::{acl_path, authors, cache, is_folder, older_clients, review, status};
 
 /// Handles a permitted `PUT` or `DELETE` of the rules at `path`.
 ///
@@ -37,6 +37,9 @@ pub async fn change(context: &Context<'_>, mount: &Arc<Mount>, path: &str) -> Re
 async fn set(context: &Context<'_>, mount: &Arc<Mount>, path: &str) -> Result<ApiResponse, Refusal> {
     let (worker, RuleChange { rules, cas }) = (context.worker, parse_body(context)?);
     let rules = review::normalize(rules)?;
+    if !rules.is_empty() {
+        older_clients::check_change(context, mount, path)?;
+    }
     let before = cache::list(worker, mount.id, path)?;
     let warnings = review::review(context, mount, path, &rules, before.as_ref().map_or(&[], |list| &list.rules))?;
     let (author, set_at) = (Author::of(context)?, worker.app.barrier.effective_now());
@@ -112,7 +115,7 @@ fn status_after(
 ) -> Result<RuleStatus, Refusal> {
     let shown = status(context.worker, mount, path, own)?;
     if context.rights()?.allows(Operation::Read, &acl_path(&mount.path, path)) {
-        return Ok(shown);
+        return Ok(older_clients::status(context, shown));
     }
     Ok(RuleStatus { inherited: None, warnings: Vec::new(), ..shown })
 }

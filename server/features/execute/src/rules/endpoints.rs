@@ -20,7 +20,7 @@ use keyward_wire::response::ApiResponse;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::{acl_path, cache, change, listing, status, test_call};
+use super::{acl_path, cache, change, listing, older_clients, status, test_call};
 
 /// The most bytes of a request's body. Exceeding the limit gives 413.
 const BODY_BYTES_MAX: usize = 256 << 10;
@@ -118,7 +118,8 @@ impl RulesCall {
             _ if self.is_test => respond(context, &test_call::test(context, mount, path, &parse_body(context)?).await?),
             Operation::Read => {
                 let own = cache::list(context.worker, mount.id, path)?;
-                respond(context, &status(context.worker, mount, path, own.as_deref())?)
+                let status = status(context.worker, mount, path, own.as_deref())?;
+                respond(context, &older_clients::status(context, status))
             }
             Operation::Update if path.ends_with('*') => {
                 Err(Refusal::malformed("a path has no wildcards: name the folder, with a final slash"))

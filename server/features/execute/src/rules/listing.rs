@@ -10,7 +10,7 @@ use keyward_policy::Operation;
 use keyward_wire::response::ApiResponse;
 
 use super::endpoints::respond;
-use super::{acl_path, rows};
+use super::{acl_path, older_clients, rows};
 
 /// The most and the default number of lists in a page.
 const PAGE_MAX: usize = 1000;
@@ -40,7 +40,7 @@ pub(super) async fn list(context: &Context<'_>) -> Result<ApiResponse, Refusal> 
     while lists.len() < limit && examined < EXAMINED_BYTES_MAX {
         let batch = rows::page(worker, only_mount, after.as_deref(), BATCH.min(limit - lists.len()))?;
         if batch.is_empty() {
-            return respond(context, &RulePage { lists, next: None });
+            return respond(context, &older_clients::page(context, RulePage { lists, next: None }));
         }
         for (key, list) in batch {
             if let Some(mount) = tables.mounts.iter().find(|mount| mount.id == list.mount)
@@ -54,5 +54,5 @@ pub(super) async fn list(context: &Context<'_>) -> Result<ApiResponse, Refusal> 
         tokio::task::yield_now().await;
     }
     let next = after.map(|key| URL_SAFE_NO_PAD.encode(keys.names().seal(domain, &key)));
-    respond(context, &RulePage { lists, next })
+    respond(context, &older_clients::page(context, RulePage { lists, next }))
 }

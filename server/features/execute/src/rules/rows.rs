@@ -16,7 +16,7 @@ pub(super) const PREFIX: &[u8] = author::EGRESS_RULES;
 /// The first data format with egress rules.
 const FORMAT: u32 = 8;
 /// The first with `body:FIELD` and `cookies`.
-const FIELDS_FORMAT: u32 = 13;
+pub(super) const FIELDS_FORMAT: u32 = 13;
 
 /// The rules that are set at a path.
 #[derive(Clone, Debug, Serialize, Deserialize)]
