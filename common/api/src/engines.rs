@@ -19,6 +19,8 @@ pub struct Engines {
     pub uncovered_mounts: Vec<UncoveredMount>,
     /// The documents of rules with a path that begins like a mount of resources, but was read as a KV secret.
     pub misread_documents: Vec<String>,
+    /// The permits that name an entity by the wrong kind. A caller who may not read rules gets one without names.
+    pub unmatched_permits: Vec<UnmatchedPermit>,
 }
 
 /// The resources of an engine, such as roles or keys.
@@ -65,6 +67,20 @@ pub struct UncoveredMount {
     pub tenant: Option<String>,
     /// Its path.
     pub path: String,
+}
+
+/// A permit, or an exception from a denial, that names an entity by a kind that none of its logins has.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct UnmatchedPermit {
+    /// The name of its document.
+    pub document: String,
+    /// The id of the rule.
+    pub rule: String,
+    /// The principal that it names, such as `user:ci`.
+    pub principal: String,
+    /// The principal that would match, such as `workload:ci`.
+    pub logs_in_as: String,
 }
 
 impl Resources {

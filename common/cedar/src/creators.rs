@@ -10,7 +10,7 @@ use crate::rule::{Rule, Verdict};
 use crate::{Action, Decision, Effect, Principal, Resource, RuleContext, RuleRequest, RuleSet};
 
 /// A caller who created a principal's token, or an ancestor of that token.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Creator {
     /// The creator as rules see them.
     pub principal: Principal,
@@ -20,6 +20,8 @@ pub struct Creator {
     pub mfa_age_s: Option<i64>,
     /// If set, only these of [`RuleSet::forbids_of`] count, and only where they spare a principal without any name.
     pub rules: Option<Vec<String>>,
+    /// What the caller puts into `rules` for an access that is granted by ACL policies which the creator lacked.
+    pub rules_if_exempt: Option<Vec<String>>,
 }
 
 impl RuleSet {
@@ -34,10 +36,12 @@ impl RuleSet {
             return Vec::new();
         }
         let context = context(&RuleContext::at(Timestamp(0)));
-        let input =
-            CedarInput::new(&self.tenant_state, principal, Action::PolicyRead, Resource::PolicySet, context).ok();
-        let includes = |rule: &&Arc<Rule>| input.as_ref().is_none_or(|it| rule.scope.principal.matches(&it.principal));
-        let mut names: Vec<String> = self.forbids.iter().filter(includes).map(|rule| name(rule).to_owned()).collect();
+        let input = CedarInput::new(self, principal, Action::PolicyRead, Resource::PolicySet, context).ok();
+        let includes = |rule: &&Arc<Rule>| {
+            let is_in_scope = |input: &CedarInput| rule.scope.principal.matches(&input.principal);
+            input.as_ref().is_none_or(|input| is_in_scope(input) || rule.restricted_inputs(input).any(is_in_scope))
+        };
+        let mut names: Vec<String> = self.forbids.iter().filter(includes).map(|rule| rule.name().to_owned()).collect();
         names.sort_unstable();
         names.dedup();
         names
@@ -56,9 +60,8 @@ impl RuleSet {
         for creator in self.creators(request) {
             let mfa_age_s = if creator.is_detached { creator.mfa_age_s } else { request.context.mfa_age_s };
             let context = &RuleContext { mfa_age_s, ..*request.context };
-            let input_of = |principal: &Principal| {
-                CedarInput::of(&self.tenant_state, &RuleRequest { principal, context, ..*request }, changes)
-            };
+            let input_of =
+                |principal: &Principal| CedarInput::of(self, &RuleRequest { principal, context, ..*request }, changes);
             let Ok(input) = input_of(&creator.principal) else { return Decision::without_rules(Effect::Schema) };
             // "Nobody but the application" must not stop the token that an administrator made for the application.
             let is_general = |rule: &Rule| {
@@ -86,7 +89,7 @@ impl RuleSet {
         let mut rules = Vec::new();
         for creator in self.creators(request) {
             let request = RuleRequest { principal: &creator.principal, ..*request };
-            if let Ok(input) = CedarInput::of(&self.tenant_state, &request, &Map::new()) {
+            if let Ok(input) = CedarInput::of(self, &request, &Map::new()) {
                 rules.extend(self.index.candidates(&input).filter(|rule| creator.passes_on(rule)).cloned());
             }
         }
@@ -100,12 +103,7 @@ impl RuleSet {
 
 impl Creator {
     fn passes_on(&self, rule: &Rule) -> bool {
-        let is_listed = |names: &Vec<String>| names.iter().any(|listed| listed == name(rule));
+        let is_listed = |names: &Vec<String>| names.iter().any(|listed| listed == rule.name());
         rule.forbids && !rule.is_guard() && self.rules.as_ref().is_none_or(is_listed)
     }
-}
-
-/// The id without the number of a JSON policy's part, which an edit may change.
-fn name(rule: &Rule) -> &str {
-    rule.id.split('#').next().unwrap_or_default()
 }

@@ -82,7 +82,7 @@ impl Dependencies {
 impl RuleSet {
     /// The members that the enforced rules for this principal, action and resource may read.
     pub fn dependencies(&self, request: &RuleRequest<'_>) -> Dependencies {
-        let Ok(input) = CedarInput::of(&self.tenant_state, request, &Map::new()) else { return Dependencies::ALL };
+        let Ok(input) = CedarInput::of(self, request, &Map::new()) else { return Dependencies::ALL };
         let inherited = self.inherited_rules(request);
         let enforced = self.index.candidates(&input).chain(&inherited).filter(|rule| self.enforces(rule));
         enforced.map(|rule| rule.dependencies()).fold(Dependencies::NONE, Dependencies::or)

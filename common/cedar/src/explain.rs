@@ -126,13 +126,9 @@ impl RuleSet {
     pub fn permits(&self, action: Action, resource: Resource<'_>) -> Vec<(Arc<str>, String)> {
         // The schema lets a person take every action, but no workload break glass.
         let any_principal = Principal { kind: PrincipalKind::User, ..Principal::default() };
-        let Ok(input) = CedarInput::new(
-            &self.tenant_state,
-            &any_principal,
-            action,
-            resource,
-            context(&RuleContext::at(Timestamp(0))),
-        ) else {
+        let Ok(input) =
+            CedarInput::new(self, &any_principal, action, resource, context(&RuleContext::at(Timestamp(0))))
+        else {
             return Vec::new();
         };
         let rules = self.index.for_any_principal(&input).filter(|rule| !rule.forbids);
@@ -149,7 +145,7 @@ impl RuleSet {
         changes: &Map<String, Value>,
         examined_max: usize,
     ) -> Explanation {
-        let input = match CedarInput::of(&self.tenant_state, request, changes) {
+        let input = match CedarInput::of(self, request, changes) {
             Ok(input) => input,
             Err(text) => {
                 let decision = Decision::without_rules(Effect::Schema);
@@ -176,9 +172,12 @@ impl RuleSet {
 
     fn near_misses(&self, input: &CedarInput, examined_max: usize) -> Vec<(NearMiss, UnmetConditions)> {
         let permits = self.index.candidates(input).filter(|rule| !rule.forbids).take(examined_max);
-        let missed = permits.filter(|rule| rule.evaluate(input) != Verdict::Applies);
+        let missed = permits.filter_map(|rule| {
+            let (verdict, input) = rule.strictest(input);
+            (verdict != Verdict::Applies).then_some((rule, input))
+        });
         let mut near: Vec<_> = missed
-            .map(|rule| {
+            .map(|(rule, input)| {
                 let (failed, unmet) = failing(rule, input);
                 (NearMiss { id: Arc::clone(&rule.id), wants: unmet.descriptions.clone(), failed }, unmet)
             })
@@ -192,6 +191,7 @@ impl RuleSet {
     fn unmet_for_forbids(&self, input: &CedarInput, decision: &Decision) -> UnmetConditions {
         let mut all = UnmetConditions::default();
         for rule in self.index.candidates(input).filter(|rule| decision.determining.contains(&rule.id)) {
+            let input = if input.as_other_kind.is_empty() { input } else { rule.strictest(input).1 };
             let mut unmet = UnmetConditions::default();
             for clause in clauses(rule) {
                 if let Clause::Unless(expr) = clause {

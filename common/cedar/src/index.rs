@@ -1,7 +1,7 @@
 //! Index of rules by scope. Cedar evaluates every rule of a set; the index skips rules whose scope does not match the
 //! request, which Cedar would reject before evaluating any condition.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use cedar_policy::EntityUid;
@@ -12,7 +12,11 @@ use crate::rule::Rule;
 
 /// Rules indexed by the entity in their principal scope, then by the entity in their resource scope.
 #[derive(Default)]
-pub(crate) struct Index(ByEntity<ByEntity<Vec<Entry>>>);
+pub(crate) struct Index {
+    rules: ByEntity<ByEntity<Vec<Entry>>>,
+    /// The principals and environments that any rule [restricts by name](crate::names).
+    pub(crate) restricted: HashSet<EntityUid>,
+}
 
 type Entry = (Actions, Arc<Rule>);
 
@@ -41,20 +45,32 @@ impl<T: Default> ByEntity<T> {
 impl Index {
     pub(crate) fn add(&mut self, rule: &Arc<Rule>) {
         let scope = &rule.scope;
-        let bucket = self.0.bucket(scope.principal.entity.as_ref()).bucket(scope.resource.entity.as_ref());
+        let bucket = self.rules.bucket(scope.principal.entity.as_ref()).bucket(scope.resource.entity.as_ref());
         bucket.push((scope.actions, Arc::clone(rule)));
+        self.restricted.extend(rule.names.restricted.iter().cloned());
     }
 
     /// Returns the rules that match the action and resource, for any principal.
     pub(crate) fn for_any_principal<'a>(&'a self, input: &'a CedarInput) -> impl Iterator<Item = &'a Arc<Rule>> {
-        let all_principals = self.0.named.values().chain([&self.0.any]);
+        let all_principals = self.rules.named.values().chain([&self.rules.any]);
         let rules = all_principals.flat_map(|rules| rules.of(&input.resource)).flatten();
         rules.map(|(_, rule)| rule).filter(|rule| rule.covers(input) && rule.scope.matches_ignoring_principal(input))
     }
 
-    /// Returns the rules whose scope matches the request.
+    /// Returns the rules whose scope matches the request, and the forbids that name its principal by the other kind.
     pub(crate) fn candidates<'a>(&'a self, input: &'a CedarInput) -> impl Iterator<Item = &'a Arc<Rule>> {
-        let rules = self.0.of(&input.principal).flat_map(|rules| rules.of(&input.resource)).flatten();
+        let mut forbids: Vec<&Arc<Rule>> = Vec::new();
+        for rule in input.as_other_kind.iter().flat_map(|other| self.in_scope(other)) {
+            let names_principal = rule.forbids && rule.restricted_inputs(input).next().is_some();
+            if names_principal && !rule.scope.matches(input) && !forbids.iter().any(|it| Arc::ptr_eq(it, rule)) {
+                forbids.push(rule);
+            }
+        }
+        self.in_scope(input).chain(forbids)
+    }
+
+    fn in_scope<'a>(&'a self, input: &'a CedarInput) -> impl Iterator<Item = &'a Arc<Rule>> {
+        let rules = self.rules.of(&input.principal).flat_map(|rules| rules.of(&input.resource)).flatten();
         rules
             .filter(|(actions, rule)| actions.contains(input.action) && rule.covers(input) && rule.scope.matches(input))
             .map(|(_, rule)| rule)

@@ -11,7 +11,7 @@ use crate::json_request::members;
 use crate::request::{
     Attributes, Principal, PrincipalKind, Resource, RuleContext, RuleRequest, SecretLocation, Sender,
 };
-use crate::{Action, TenantState};
+use crate::{Action, RuleSet, TenantState};
 
 /// The value of `mfa_age_s` when no second factor was verified.
 const NO_MFA_AGE_S: i64 = 999_999;
@@ -25,6 +25,8 @@ pub(crate) struct CedarInput {
     pub(crate) engine: Option<String>,
     pub(crate) request: Request,
     pub(crate) entities: Entities,
+    /// The same request with the principal's other kind, for each of its names that a rule restricts under that kind.
+    pub(crate) as_other_kind: Vec<CedarInput>,
 }
 
 /// An entity and all of its ancestors.
@@ -42,7 +44,7 @@ impl CedarInput {
     /// # Errors
     /// The request does not match the schema.
     pub(crate) fn of(
-        tenant_state: &TenantState,
+        rules: &RuleSet,
         request: &RuleRequest<'_>,
         changes: &Map<String, serde_json::Value>,
     ) -> Result<Self, String> {
@@ -51,18 +53,19 @@ impl CedarInput {
             context.retain(|(name, _)| !changes.contains_key(name));
             context.extend(members(changes)?);
         }
-        Self::new(tenant_state, request.principal, request.action, request.resource, context)
+        Self::new(rules, request.principal, request.action, request.resource, context)
     }
 
     /// Like [`Self::of`], but takes a context that has not been validated yet.
     pub(crate) fn new(
-        tenant_state: &TenantState,
-        principal: &Principal,
+        rules: &RuleSet,
+        caller: &Principal,
         action: Action,
         resource: Resource<'_>,
         context: Vec<Attribute>,
     ) -> Result<Self, String> {
         let builtin = builtin_schema().ok_or("cannot parse the built-in schema")?;
+        let tenant_state = &rules.tenant_state;
         let engine = match resource {
             Resource::Secret(location, _) | Resource::Folder(location) => {
                 crate::engines::of_scheme(location.scheme).map(str::to_owned)
@@ -70,8 +73,8 @@ impl CedarInput {
             Resource::PolicySet | Resource::AuditLog => None,
         };
         let named = || {
-            let mut entities = tenants(builtin, tenant_state, principal)?;
-            let principal = self::principal(builtin, tenant_state, principal, &mut entities)?;
+            let mut entities = tenants(builtin, tenant_state, caller)?;
+            let principal = principal(builtin, tenant_state, caller, &mut entities)?;
             let resource = self::resource(builtin, tenant_state, resource, &mut entities)?;
             Some((principal, resource, entities))
         };
@@ -83,8 +86,50 @@ impl CedarInput {
             .map_err(|error| error.to_string())?;
         // These entities match the schema, as a test checks. Validating them here would double the cost of a decision.
         let entities = builtin.actions.clone().add_entities(entities, None).map_err(|error| error.to_string())?;
-        Ok(Self { action, principal, resource, engine, request, entities })
+        let mut input = Self { action, principal, resource, engine, request, entities, as_other_kind: Vec::new() };
+        for other in restricted_as_other_kind(builtin, rules, caller) {
+            let other = input.with_principal(builtin, tenant_state, &other).ok_or("an attribute has no value")?;
+            input.as_other_kind.push(other);
+        }
+        Ok(input)
     }
+
+    fn with_principal(&self, builtin: &BuiltinSchema, tenant_state: &TenantState, other: &Principal) -> Option<Self> {
+        let mut added = Vec::new();
+        let principal = principal(builtin, tenant_state, other, &mut added)?;
+        let action = self.request.action()?.clone();
+        let context = self.request.context()?.clone();
+        // The schema lets no workload break glass, but a denial of the workload must still stop the user.
+        let request = Request::new(principal.uid.clone(), action, self.resource.uid.clone(), context, None).ok()?;
+        Some(Self {
+            action: self.action,
+            principal,
+            resource: self.resource.clone(),
+            engine: self.engine.clone(),
+            request,
+            entities: self.entities.clone().add_entities(added, None).ok()?,
+            as_other_kind: Vec::new(),
+        })
+    }
+}
+
+/// The principal with its other kind, once for each of its names that a rule restricts under that kind.
+fn restricted_as_other_kind(builtin: &BuiltinSchema, rules: &RuleSet, principal: &Principal) -> Vec<Principal> {
+    if rules.index.restricted.is_empty() {
+        return Vec::new();
+    }
+    let tenant = principal.tenant.as_deref().unwrap_or(&rules.tenant_state.tenant);
+    let is_named = |kind, name: &str| rules.index.restricted.contains(&builtin.named(kind, tenant, name));
+    let kind = principal.kind.other();
+    let is_restricted = |name: &&String| match kind {
+        PrincipalKind::User => is_named(Kind::User, name),
+        PrincipalKind::Workload => {
+            is_named(Kind::Workload, name)
+                || principal.environment.as_ref().is_some_and(|it| is_named(Kind::Environment, it))
+        }
+    };
+    let names = std::iter::once(&principal.name).chain(&principal.name_as_user);
+    names.filter(is_restricted).map(|name| Principal { kind, name: name.clone(), ..principal.clone() }).collect()
 }
 
 fn tenants(builtin: &BuiltinSchema, tenant_state: &TenantState, principal: &Principal) -> Option<Vec<Entity>> {

@@ -76,9 +76,9 @@ impl RuleSet {
                 return Err(format!("`{}` is another tenant", resource.id));
             }
             "policy_set" => {
-                return CedarInput::new(&self.tenant_state, &principal, action, Resource::PolicySet, context);
+                return CedarInput::new(self, &principal, action, Resource::PolicySet, context);
             }
-            "audit_log" => return CedarInput::new(&self.tenant_state, &principal, action, Resource::AuditLog, context),
+            "audit_log" => return CedarInput::new(self, &principal, action, Resource::AuditLog, context),
             other => return Err(format!("unknown resource type `{other}`")),
         };
         let uri = SecretUri::parse(&resource.id, form).map_err(|error| error.to_string())?;
@@ -86,18 +86,12 @@ impl RuleSet {
         let location = SecretLocation { scheme, mount: uri.mount(), path: uri.path() };
         if form == Form::Secret {
             let attributes = directory.secret(location);
-            return CedarInput::new(
-                &self.tenant_state,
-                &principal,
-                action,
-                Resource::Secret(location, &attributes),
-                context,
-            );
+            return CedarInput::new(self, &principal, action, Resource::Secret(location, &attributes), context);
         }
         if (resource.kind == "mount") != location.path.is_empty() {
             return Err(format!("`{}` is not a {}", resource.id, resource.kind));
         }
-        CedarInput::new(&self.tenant_state, &principal, action, Resource::Folder(location), context)
+        CedarInput::new(self, &principal, action, Resource::Folder(location), context)
     }
 }
 

@@ -34,6 +34,8 @@ mod input;
 
 mod rule;
 
+mod names;
+
 mod engines;
 
 mod builtin;
@@ -65,6 +67,7 @@ pub use explain::{Explanation, FailedClause, Hint, NearMiss};
 pub use json::is_purpose;
 pub use json_request::{ActionRef, Directory, EntityRef, JsonRequest};
 pub use lint::NamedResource;
+pub use names::Grantee;
 pub use origins::Origins;
 pub use qualifiers::Qualifiers;
 pub use request::{

@@ -68,7 +68,7 @@ impl RuleSet {
     /// The qualifiers of the enforced rules for this principal, action and resource, at most `limit` of each kind.
     pub fn qualifiers(&self, request: &RuleRequest<'_>, limit: usize) -> Qualifiers {
         let mut all = Qualifiers::default();
-        let Ok(input) = CedarInput::of(&self.tenant_state, request, &Map::new()) else { return all };
+        let Ok(input) = CedarInput::of(self, request, &Map::new()) else { return all };
         for rule in self.index.candidates(&input).filter(|rule| self.enforces(rule)) {
             let Qualifiers { purposes, keys, aliases, has_permit } = rule.qualifiers();
             all.has_permit |= has_permit;

@@ -106,6 +106,8 @@ pub struct Principal {
     pub kind: PrincipalKind,
     /// `alice`, `token:<accessor>` …
     pub name: String,
+    /// Its name as a user, if that differs: an OAuth client is named by its id, and a user by the token's subject.
+    pub name_as_user: Option<String>,
     /// All direct and indirect groups, plus `policy:<name>` for each ACL policy.
     pub groups: Vec<String>,
     /// All teams that the principal belongs to.
@@ -125,13 +127,32 @@ pub struct Principal {
 }
 
 /// The type of a principal.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
 pub enum PrincipalKind {
     /// A person.
     User,
     /// A program.
     #[default]
     Workload,
+}
+
+impl PrincipalKind {
+    /// `user` or `workload`.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::User => "user",
+            Self::Workload => "workload",
+        }
+    }
+
+    /// The other of the two kinds.
+    #[must_use]
+    pub const fn other(self) -> Self {
+        match self {
+            Self::User => Self::Workload,
+            Self::Workload => Self::User,
+        }
+    }
 }
 
 /// The location of a secret or folder, as written in its URI `{scheme}://{mount}/{path}`, with percent-encoding.

@@ -13,6 +13,7 @@ use crate::decision::{Obligation, Terms};
 use crate::dependencies::Dependencies;
 use crate::engines::NamedEngines;
 use crate::input::{CedarInput, EntityPath};
+use crate::names::Names;
 use crate::origins::Origins;
 use crate::qualifiers::Qualifiers;
 
@@ -26,6 +27,7 @@ pub(crate) struct Rule {
     pub(crate) id: Arc<str>,
     pub(crate) forbids: bool,
     pub(crate) scope: Scope,
+    pub(crate) names: Names,
     pub(crate) engines: NamedEngines,
     pub(crate) terms: Terms,
     pub(crate) obligations: Vec<Obligation>,
@@ -58,6 +60,7 @@ impl Rule {
         Some(Self {
             id: Arc::from(AsRef::<str>::as_ref(policy.id())),
             forbids,
+            names: Names::of(builtin, &policy, &scope, forbids),
             engines: NamedEngines::of(&policy, &scope),
             scope,
             terms,
@@ -67,6 +70,11 @@ impl Rule {
             qualifiers: OnceLock::new(),
             origins: OnceLock::new(),
         })
+    }
+
+    /// The id without the number of a JSON policy's part, which an edit may change.
+    pub(crate) fn name(&self) -> &str {
+        self.id.split('#').next().unwrap_or_default()
     }
 
     pub(crate) fn is_guard(&self) -> bool {
@@ -109,7 +117,27 @@ impl Rule {
         !matches!(emergency.get("approvals"), Some(EvalResult::Long(1..)))
     }
 
+    /// The requests of [`CedarInput::as_other_kind`] whose principal this rule restricts by name.
+    pub(crate) fn restricted_inputs<'a>(&self, input: &'a CedarInput) -> impl Iterator<Item = &'a CedarInput> {
+        input.as_other_kind.iter().filter(|other| {
+            let EntityPath { uid, ancestors } = &other.principal;
+            self.names.restricted.iter().any(|name| name == uid || ancestors.contains(name))
+        })
+    }
+
     pub(crate) fn evaluate(&self, input: &CedarInput) -> Verdict {
+        self.strictest(input).0
+    }
+
+    /// The least favourable verdict under either kind of the principal, and the request that gets it.
+    pub(crate) fn strictest<'a>(&self, input: &'a CedarInput) -> (Verdict, &'a CedarInput) {
+        let favourable = if self.forbids { Verdict::NotApplicable } else { Verdict::Applies };
+        let inputs = std::iter::once(input).chain(self.restricted_inputs(input));
+        let mut verdicts = inputs.map(|input| (self.evaluate_as_given(input), input));
+        verdicts.find(|(verdict, _)| *verdict != favourable).unwrap_or((favourable, input))
+    }
+
+    fn evaluate_as_given(&self, input: &CedarInput) -> Verdict {
         let response = Authorizer::new().is_authorized(&input.request, &self.policy_set, &input.entities);
         let diagnostics = response.diagnostics();
         if diagnostics.errors().next().is_some() {

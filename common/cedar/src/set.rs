@@ -104,7 +104,7 @@ impl RuleSet {
 
     /// Decides a request.
     pub fn decide(&self, request: &RuleRequest<'_>) -> Decision {
-        let input = CedarInput::of(&self.tenant_state, request, &Map::new());
+        let input = CedarInput::of(self, request, &Map::new());
         let Ok(input) = input else { return Decision::without_rules(Effect::Schema) };
         self.with_origins(self.with_creators(self.evaluate(&input), request, &Map::new()), request, &input)
     }

@@ -1,6 +1,6 @@
-//! The check of mounts that rules do not reach.
+//! The check of mounts and entities that rules do not reach.
 
-use keyward_api::engines::Engines;
+use keyward_api::engines::{Engines, UnmatchedPermit};
 
 use crate::report::{Check, Report};
 
@@ -27,4 +27,23 @@ pub(crate) fn check(engines: &Engines, report: &mut Report) {
             "keyward authz policy write FILE    # the same text again",
         );
     }
+    for permit in &engines.unmatched_permits {
+        warn_of_permit(permit, report);
+    }
+}
+
+fn warn_of_permit(permit: &UnmatchedPermit, report: &mut Report) {
+    let UnmatchedPermit { document, rule, principal, logs_in_as } = permit;
+    let why = "a permit, or an exception from a denial, matches only the kind that it names";
+    if rule.is_empty() {
+        let fix = "keyward doctor    # with `read` on sys/authz/policies, which shows the names";
+        report.warn(Check::Rules, "a rule names a user who logs in as a workload, or the reverse", why, fix);
+        return;
+    }
+    report.warn(
+        Check::Rules,
+        &format!("the rule `{rule}` in the document `{document}` names {principal}, who logs in as {logs_in_as}"),
+        why,
+        "keyward authz policy write FILE    # with the other kind",
+    );
 }

@@ -226,6 +226,17 @@ fn mounts_that_rules_do_not_reach_are_warnings() {
 }
 
 #[test]
+fn permit_for_the_other_kind_is_a_warning() {
+    let named = json!({"document": "jobs", "rule": "deploy", "principal": "user:ci", "logs_in_as": "workload:ci"});
+    for (permit, expected) in [(named, "`deploy` in the document `jobs` names user:ci"), (json!({}), "a rule names")] {
+        let mut report = Report::default();
+        crate::engines::check(&decode(&json!({"unmatched_permits": [permit]})), &mut report);
+        assert_eq!(report.findings[0].status, Status::Warn);
+        assert!(report.findings[0].what.contains(expected), "{}", report.findings[0].what);
+    }
+}
+
+#[test]
 fn a_path_that_a_tenant_may_not_read_is_no_failure_of_the_server() {
     let cause = Cause::of_refusal(400, "sys/seals", &["operation only available in root namespace".to_owned()]);
     assert!(matches!(cause, Cause::Denied(path) if path == "sys/seals"));

@@ -1,6 +1,8 @@
 //! `sys/engines`: the declarations of the engines, and the places where rules do not reach them yet.
 
-use keyward_api::engines::{Engines, Login, UncoveredMount};
+mod permits;
+
+use keyward_api::engines::{Engines, Login, UncoveredMount, UnmatchedPermit};
 use keyward_cedar::ResolvedResource;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
@@ -38,6 +40,9 @@ async fn read(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     }
     if may_read("sys/authz/policies") {
         engines.misread_documents = misread_documents(&tables);
+        engines.unmatched_permits = permits::unmatched(worker, &tables).await?;
+    } else if may_read("sys/metrics") && !permits::unmatched(worker, &tables).await?.is_empty() {
+        engines.unmatched_permits.push(UnmatchedPermit::default());
     }
     Ok(ApiResponse::data(&json!(engines)))
 }

@@ -12,6 +12,8 @@ mod guards;
 
 mod json;
 
+mod kinds;
+
 mod roles;
 
 mod slicing;

@@ -176,5 +176,5 @@ fn random_request(rng: &Rng) -> Option<CedarInput> {
         ..RuleContext::at(Timestamp(0))
     };
     let ask = RuleRequest { principal: &principal, action, resource, context: &circumstances };
-    CedarInput::of(&tenant_state("acme"), &ask, &Map::new()).ok()
+    CedarInput::of(&RuleSet::new(tenant_state("acme"), &[]), &ask, &Map::new()).ok()
 }

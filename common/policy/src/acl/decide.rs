@@ -66,14 +66,18 @@ impl Verdict<'_> {
 impl Acl {
     /// Decides a request. Does not allocate unless the rule has parameter constraints.
     pub fn decide(&self, request: &AclRequest<'_>) -> Verdict<'_> {
-        if self.denying_creator(request.operation, request.path).is_some() {
-            return Verdict { denied: true, ..Verdict::NO_MATCH };
+        let mut verdict = self.decide_by_entry(request);
+        if let Some(restricted) = &self.restricted {
+            verdict = verdict.stricter(restricted.decide_by_entry(request));
         }
-        let verdict = self.decide_by_entry(request);
-        match &self.restricted {
-            None => verdict,
-            Some(restricted) => verdict.stricter(restricted.decide_by_entry(request)),
+        for denial in self.denials(request.operation, request.path) {
+            match denial.exempt.as_ref().map(|exempt| exempt.decide(request)) {
+                // A shared policy must add nothing here, not even `sudo` or a larger page.
+                Some(exempt) if exempt.allowed => verdict = verdict.stricter(exempt),
+                _ => return Verdict { denied: true, ..Verdict::NO_MATCH },
+            }
         }
+        verdict
     }
 
     fn decide_by_entry(&self, request: &AclRequest<'_>) -> Verdict<'_> {
@@ -118,12 +122,14 @@ impl Acl {
     pub fn rejects_parameter(&self, operation: Operation, path: &str, name: &str, value: &serde_json::Value) -> bool {
         let limits = self.entry(path.trim_start_matches('/'), operation).and_then(|entry| entry.limits.as_ref());
         limits.is_some_and(|limits| parameters::rejects(limits, name, value))
+            || self.needed_exemptions(operation, path).any(|it| it.rejects_parameter(operation, path, name, value))
     }
 
     /// Whether the deciding rule requires, allows or denies any parameter.
     pub fn has_parameter_rules(&self, operation: Operation, path: &str) -> bool {
         let limits = self.entry(path.trim_start_matches('/'), operation).and_then(|entry| entry.limits.as_ref());
         limits.is_some_and(|it| !(it.required.is_empty() && it.allowed.is_empty() && it.denied.is_empty()))
+            || self.needed_exemptions(operation, path).any(|it| it.has_parameter_rules(operation, path))
     }
 
     /// The values that the deciding rule lists in `allowed_parameters` for the lower-case `name`.

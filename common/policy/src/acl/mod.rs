@@ -9,6 +9,8 @@ mod templated;
 
 mod decide;
 
+mod inherited;
+
 mod report;
 
 use std::collections::BTreeMap;
@@ -24,6 +26,7 @@ use crate::capability::{Capabilities, Operation};
 use crate::rule::{Limits, Policy, Rule};
 use crate::template::Subject;
 use crate::tree::Tree;
+use inherited::Inheritance;
 use plus::PlusRule;
 use templated::Effect;
 
@@ -40,8 +43,8 @@ pub struct Acl {
     entries: Vec<Entry>,
     /// The same table plus the rules that only restrict (see `templated`), if there are any. Both must allow a request.
     restricted: Option<Box<Acl>>,
-    /// The ACLs of the token's creators. Only their `deny` counts.
-    inherited: Vec<Acl>,
+    /// The denials of the token's creators.
+    inherited: Vec<Inheritance>,
     built_at: Timestamp,
     valid_until: Option<Timestamp>,
 }
@@ -152,25 +155,6 @@ impl Acl {
         }
         acl.plus.order_by(|a, b| b.rank().cmp(&a.rank()));
         acl
-    }
-
-    /// Also denies every path on which the deciding rule of `creator` has `deny`.
-    pub fn inherit_denials(&mut self, creator: Self) {
-        if creator.has_denials() {
-            self.valid_until = self.valid_until.into_iter().chain(creator.valid_until).min();
-            self.inherited.push(creator);
-        }
-    }
-
-    fn has_denials(&self) -> bool {
-        let entries = &self.restricted.as_deref().unwrap_or(self).entries;
-        self.unreadable || entries.iter().any(|entry| entry.capabilities.contains(Capabilities::DENY))
-    }
-
-    /// The ACL of a creator that denies `operation` on `path`.
-    fn denying_creator(&self, operation: Operation, path: &str) -> Option<&Self> {
-        let request = AclRequest { operation, path, parameters: None, wrap_ttl: None };
-        self.inherited.iter().find(|creator| creator.decide(&request).denied)
     }
 
     /// Whether this is the ACL of `root`.

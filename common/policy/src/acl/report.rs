@@ -31,7 +31,8 @@ impl Acl {
                 text.split('/').count() - usize::from(text.ends_with("/*") && masked.ends_with("/*"))
             }
         });
-        let others = self.inherited.iter().chain(self.restricted.as_deref());
+        let inherited = self.inherited.iter().flat_map(|it| std::iter::once(&it.creator).chain(&it.exempt));
+        let others = inherited.chain(self.restricted.as_deref());
         own.chain(others.map(|acl| acl.depth_below(folder))).max().unwrap_or(0)
     }
 
@@ -76,10 +77,17 @@ impl Acl {
             return vec!["root"];
         }
         let path = path.trim_start_matches('/');
-        let entry = self.entry(path, Operation::List).filter(|_| self.denying_creator(Operation::List, path).is_none());
-        let Some(entry) = entry else { return vec!["deny"] };
+        self.granted(path).map_or_else(|| vec!["deny"], Capabilities::names)
+    }
+
+    fn granted(&self, path: &str) -> Option<Capabilities> {
+        let entry = self.entry(path, Operation::List)?;
         let restriction = self.restriction(path, Operation::List).unwrap_or(entry);
-        entry.capabilities.intersection(restriction.capabilities).names()
+        let mut granted = entry.capabilities.intersection(restriction.capabilities);
+        for denial in self.denials(Operation::List, path) {
+            granted = granted.intersection(denial.exempt.as_ref()?.granted(path)?);
+        }
+        Some(granted)
     }
 
     /// The deciding rule once the rules that only restrict are counted; `None` if there are no such rules.

@@ -11,6 +11,8 @@ mod circumstances;
 
 mod creators;
 
+mod exemptions;
+
 mod missing;
 
 mod obligations;
@@ -487,7 +489,8 @@ impl RuleEvaluator<'_> {
         // Fail closed: a rule document that cannot be read might forbid anything.
         let Some(rules) = rules else { return Ok(RuleVerdict::Denied(Outcome::Forbidden)) };
         let rule_context = &circumstances.rule_context(question);
-        let (principal, action) = (self.principal, question.action);
+        let principal = &*self.principal_for(question);
+        let action = question.action;
         Ok(RuleVerdict::Evaluated(query(
             rules,
             &keyward_cedar::RuleRequest { principal, action, resource, context: rule_context },

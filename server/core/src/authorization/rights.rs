@@ -71,7 +71,7 @@ impl Worker {
         let mut acl = policies::compile(&tables.policies, &names, subject, now);
         let mut creators = session.token.restricted_by.iter();
         let subjects = creators.any(|creator| creator.other_entity(&session.token).is_some()).then(generation);
-        self.inherit_denials(session, &mut acl, &tables, now)?;
+        self.inherit_denials(session, &mut acl, &names, subject, &tables, now)?;
         let (policies, scopes) = (tables.policies_generation, self.enforced_scopes(&session.token));
         let compiled = Arc::new(CompiledAcl { acl, policies, identity, subjects, scopes, principal: OnceLock::new() });
         session.compiled.store(Some(Arc::clone(&compiled)));

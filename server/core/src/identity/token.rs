@@ -125,6 +125,9 @@ pub struct Token {
     /// The creators whose denials it would otherwise escape, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub restricted_by: Vec<Creator>,
+    /// For each of `restricted_by`, its exemption from their denials; empty if it has none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub exemptions: Vec<Option<Exemption>>,
     /// The [origins](crate::identity::origins) of the caller who made it, or the secret id of its login.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub lineage: Vec<Id>,
@@ -183,6 +186,15 @@ pub struct Creator {
     pub rules: Option<Vec<String>>,
 }
 
+/// The part of a token's rights that did not come from a [`Creator`]. Batch tokens store the fields by position.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+pub struct Exemption {
+    /// The token's policies that the creator lacked.
+    pub policies: Vec<String>,
+    /// The names of the only rules that it inherits for what those policies grant.
+    pub rules: Vec<String>,
+}
+
 /// Seconds since a second factor was proved, by the wall clock. A proof that a wrong clock dated far ahead is not recent.
 pub(crate) fn proof_age_s(at: Timestamp, now: Timestamp) -> i64 {
     let age_s = now.0.saturating_sub(at.0) / 1_000_000_000;
@@ -190,6 +202,11 @@ pub(crate) fn proof_age_s(at: Timestamp, now: Timestamp) -> i64 {
 }
 
 impl Token {
+    /// Its exemption from the denials of the creator at this position of `restricted_by`.
+    pub(crate) fn exemption(&self, position: usize) -> Option<&Exemption> {
+        self.exemptions.get(position)?.as_ref()
+    }
+
     /// Creates a non-expiring, non-renewable orphan token without limits, with a random accessor and cubbyhole. Callers
     /// override fields as needed.
     pub fn new(kind: TokenKind, path: &str, policies: Vec<String>, now: Timestamp, entropy: &dyn Entropy) -> Self {
@@ -218,6 +235,7 @@ impl Token {
             creator: None,
             is_person: None,
             restricted_by: Vec::new(),
+            exemptions: Vec::new(),
             lineage: Vec::new(),
             renewable: false,
             cubbyhole: Id::random(entropy),

@@ -51,7 +51,7 @@ struct Entry {
 type AllowedBy = Option<(String, Option<String>)>;
 
 /// The names of a token's policies and, where they matter, its entity and the mount and metadata of its login; its
-/// source cluster; whether it is a person's; its creators.
+/// source cluster; whether it is a person's; its creators, and its exemptions from their denials.
 type DecisionKey = (
     Vec<String>,
     Option<Id>,
@@ -59,6 +59,7 @@ type DecisionKey = (
     Option<String>,
     Option<bool>,
     Vec<token::Creator>,
+    Vec<Option<token::Exemption>>,
 );
 
 /// The state of one `who-can` query.
@@ -198,6 +199,7 @@ impl Search<'_> {
             token.source_cluster.clone(),
             token.is_person,
             token.restricted_by.clone(),
+            token.exemptions.clone(),
         );
         let by = match self.decisions.get(&key) {
             Some(by) => by.clone(),

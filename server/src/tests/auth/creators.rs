@@ -158,3 +158,81 @@ fn child_that_has_the_policies_of_her_entity_is_no_service_token() {
         assert_reads(worker, &child, 403, "denied to her").await;
     });
 }
+
+/// Writes two token roles that give `app` and Ann's `staff`. Returns a token of each type and role with these policies.
+async fn jobs(worker: &Rc<Worker>, parent: &str, policies: &[&str]) -> Vec<String> {
+    let mut tokens = Vec::new();
+    for (name, orphan) in [("child", false), ("orphan", true)] {
+        let role = json!({ "allowed_policies": "app,staff", "orphan": orphan });
+        as_root(worker, "POST", &format!("auth/token/roles/{name}"), role).await;
+        for kind in ["service", "batch"] {
+            let body = json!({ "policies": policies, "type": kind });
+            tokens.push(create(worker, parent, &format!("create/{name}"), body).await);
+        }
+    }
+    tokens
+}
+
+#[test]
+fn other_policies_of_a_role_grant_whether_or_not_one_is_shared() {
+    on_a_node(async |worker, _| {
+        let ann = set_up(worker).await;
+        policy(
+            worker,
+            "extra",
+            r#"path "secret/data/prod/db" { capabilities = ["deny"] }
+            path "secret/metadata/*" { capabilities = ["deny"] }"#,
+        )
+        .await;
+        let scheduler = create(worker, "root", "create", json!({ "policies": ["staff", "extra"] })).await;
+        for parent in [&ann.token, &scheduler] {
+            assert_reads(worker, &jobs(worker, parent, &["app"]).await, 200, "none is shared").await;
+            assert_reads(worker, &jobs(worker, parent, &["staff"]).await, 403, "all are shared").await;
+            let tokens = jobs(worker, parent, &["app", "staff"]).await;
+            assert_reads(worker, &tokens, 200, "one is shared").await;
+            let native = r#"{"uri":"keyward+kv2://secret/prod/db"}"#;
+            assert_eq!(send_request(worker, &tokens[0], "POST", "secrets/read", native).await.0, 200);
+            assert_reads(worker, &jobs(worker, &tokens[0], &["app", "staff"]).await, 200, "their children").await;
+            assert_reads(worker, &jobs(worker, &tokens[0], &["staff"]).await, 403, "children without it").await;
+        }
+    });
+}
+
+#[test]
+fn shared_policy_adds_nothing_where_its_creator_is_denied() {
+    on_a_node(async |worker, _| {
+        let ann = set_up(worker).await;
+        policy(worker, "extra", DENY).await;
+        let tokens = jobs(worker, &ann.token, &["app", "staff"]).await;
+        policy(worker, "app", r#"path "secret/data/prod/db" { capabilities = ["update"] }"#).await;
+        assert_reads(worker, &tokens, 403, "another capability").await;
+        let listed =
+            as_root(worker, "POST", "sys/capabilities", json!({ "token": tokens[0], "paths": [SECRET] })).await;
+        assert_eq!(listed["data"]["capabilities"], json!(["update"]));
+
+        policy(worker, "app", r#"path "secret/data/*" { capabilities = ["read"] min_wrapping_ttl = "1m" }"#).await;
+        assert_reads(worker, &tokens, 403, "a constraint").await;
+        policy(worker, "extra", "# nothing").await;
+        assert_reads(worker, &tokens, 200, "no denial").await;
+        deny(worker, "later", "policy:extra").await;
+        assert_reads(worker, &tokens, 403, "a constraint under a rule").await;
+    });
+}
+
+#[test]
+fn other_policies_keep_only_the_rules_that_singled_out_the_creator() {
+    on_a_node(async |worker, _| {
+        let ann = set_up(worker).await;
+        let only_app = r#"@id("only-app") forbid (principal, action == Keyward::Action::"read", resource)
+            unless { principal in Keyward::Group::"default|policy:app" };"#;
+        activate_rules(worker, only_app).await;
+        let earlier = jobs(worker, &ann.token, &["app", "staff"]).await;
+        assert_reads(worker, &earlier, 200, "a rule for everybody").await;
+
+        deny(worker, "leaver", "policy:extra").await;
+        assert_reads(worker, &earlier, 200, "made before the rule").await;
+        assert_reads(worker, &jobs(worker, &ann.token, &["app", "staff"]).await, 403, "made under it").await;
+        policy(worker, "app", "# nothing").await;
+        assert_reads(worker, &earlier, 403, "by the shared policy").await;
+    });
+}

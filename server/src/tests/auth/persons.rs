@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::access_tokens::{Key, trust};
 use crate::testing::people::{as_root, log_in, person, policy};
-use crate::testing::{on_a_node, send_request};
+use crate::testing::{activate_rules, on_a_node, send_request};
 
 async fn look_up(worker: &Rc<Worker>, token: &str) -> (u16, Value) {
     send_request(worker, token, "GET", "auth/token/lookup-self", "").await
@@ -20,6 +20,81 @@ async fn trust_for_users(worker: &Rc<Worker>) -> Key {
     let settings = json!({ "entity_mount_accessor": mounts["data"]["userpass/"]["accessor"], "mfa_amr": "otp" });
     as_root(worker, "POST", "sys/oauth/issuers/sso", settings).await;
     key
+}
+
+/// Logs in at an `oidc` mount with a JWT, for the policy `ci`.
+async fn log_in_job(worker: &Rc<Worker>) -> Value {
+    let key = trust(worker).await;
+    let issuer = as_root(worker, "GET", "sys/oauth/issuers/sso", json!({})).await;
+    policy(worker, "ci", r#"path "auth/token/create" { capabilities = ["update"] }"#).await;
+    as_root(worker, "POST", "sys/auth/ci", json!({ "type": "oidc" })).await;
+    as_root(worker, "POST", "auth/ci/config", json!({ "jwt_validation_pubkeys": issuer["data"]["public_keys"] })).await;
+    let role = json!({ "role_type": "jwt", "user_claim": "sub", "bound_audiences": "keyward.secrets", "token_policies": "ci" });
+    as_root(worker, "POST", "auth/ci/role/job", role).await;
+    let login = json!({ "role": "job", "jwt": key.token(worker, &json!({ "iss": "https://ci.invalid" })) });
+    as_root(worker, "POST", "auth/ci/login", login).await
+}
+
+/// The token of such a job, whose entity is named `nightly`.
+async fn named_job(worker: &Rc<Worker>) -> String {
+    let login = log_in_job(worker).await;
+    let entity = format!("identity/entity/id/{}", login["auth"]["entity_id"].as_str().unwrap());
+    as_root(worker, "POST", &entity, json!({ "name": "nightly" })).await;
+    login["auth"]["client_token"].as_str().unwrap().to_owned()
+}
+
+async fn activate_rule(worker: &Rc<Worker>, effect: &str, principals: &[&str]) {
+    let rule = json!({ "id": "it", "effect": effect, "principals": principals, "actions": ["secrets:read"], "resources": ["db"] });
+    activate_rules(worker, &rule.to_string()).await;
+}
+
+#[test]
+fn denial_matches_its_entity_under_either_kind() {
+    on_a_node(async |worker, _| {
+        let job = named_job(worker).await;
+        let ann = person(worker, "ann", &["app"], &[], false).await;
+        let client = trust(worker).await.token(worker, &json!({ "sub": "job@clients" }));
+        as_root(worker, "POST", "secret/data/db", json!({ "data": { "a": "b" } })).await;
+        for name in ["ci", "app"] {
+            policy(worker, name, r#"path "secret/data/db" { capabilities = ["read"] }"#).await;
+        }
+        let read = r#"{"uri":"keyward+kv2://secret/db"}"#;
+        for (token, principal) in
+            [(&job, "user:nightly"), (&client, "user:sso:job@clients"), (&ann.token, "workload:ann")]
+        {
+            assert_eq!(send_request(worker, token, "GET", "secret/data/db", "").await.0, 200, "{principal}");
+            activate_rule(worker, "deny", &[principal]).await;
+            assert_eq!(send_request(worker, token, "GET", "secret/data/db", "").await.0, 403, "{principal}");
+            assert_eq!(send_request(worker, token, "POST", "secrets/read", read).await.0, 403, "{principal}");
+        }
+        let question = json!({ "action": "read", "uri": "keyward+kv2://secret/db" });
+        let readers = as_root(worker, "POST", "policies/who-can", question).await.to_string();
+        assert!(readers.contains("ci role job") && !readers.contains("user ann"), "{readers}");
+    });
+}
+
+#[test]
+fn permit_for_the_other_kind_grants_nothing_and_is_reported() {
+    on_a_node(async |worker, _| {
+        let job = named_job(worker).await;
+        person(worker, "ann", &[], &[], false).await;
+        let unmatched = async |token: &str| {
+            send_request(worker, token, "GET", "sys/engines", "").await.1["data"]["unmatched_permits"].take()
+        };
+        activate_rule(worker, "allow", &["user:nightly", "workload:nightly", "user:ann", "user:unknown"]).await;
+        assert_eq!(unmatched("root").await, json!([]));
+
+        activate_rule(worker, "allow", &["user:nightly", "workload:ann"]).await;
+        assert_eq!(send_request(worker, &job, "GET", "secret/data/db", "").await.0, 403);
+        let expected = json!([
+            { "document": "test", "rule": "it", "principal": "user:nightly", "logs_in_as": "workload:nightly" },
+            { "document": "test", "rule": "it", "principal": "workload:ann", "logs_in_as": "user:ann" },
+        ]);
+        assert_eq!(unmatched("root").await, expected);
+        assert_eq!(unmatched(&job).await, json!([]));
+        policy(worker, "ci", r#"path "sys/metrics" { capabilities = ["read"] }"#).await;
+        assert_eq!(unmatched(&job).await, json!([{ "document": "", "rule": "", "principal": "", "logs_in_as": "" }]));
+    });
 }
 
 #[test]
@@ -51,16 +126,7 @@ fn token_of_an_earlier_release_is_classified_by_its_login() {
 #[test]
 fn job_at_an_oidc_mount_and_its_children_are_no_persons() {
     on_a_node(async |worker, _| {
-        let key = trust(worker).await;
-        let issuer = as_root(worker, "GET", "sys/oauth/issuers/sso", json!({})).await;
-        policy(worker, "ci", r#"path "auth/token/create" { capabilities = ["update"] }"#).await;
-        as_root(worker, "POST", "sys/auth/ci", json!({ "type": "oidc" })).await;
-        as_root(worker, "POST", "auth/ci/config", json!({ "jwt_validation_pubkeys": issuer["data"]["public_keys"] }))
-            .await;
-        let role = json!({ "role_type": "jwt", "user_claim": "sub", "bound_audiences": "keyward.secrets", "token_policies": "ci" });
-        as_root(worker, "POST", "auth/ci/role/job", role).await;
-        let login = json!({ "role": "job", "jwt": key.token(worker, &json!({ "iss": "https://ci.invalid" })) });
-        let login = as_root(worker, "POST", "auth/ci/login", login).await;
+        let login = log_in_job(worker).await;
         let job = login["auth"]["client_token"].as_str().unwrap();
         assert_eq!(send_request(worker, job, "POST", "sys/mfa/enrol", "{}").await.0, 403);
         for body in ["{}", r#"{"type":"batch"}"#] {

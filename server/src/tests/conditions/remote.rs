@@ -79,6 +79,21 @@ fn orphan_also_needs_the_permit_for_its_creator() {
 }
 
 #[test]
+fn policy_that_its_creator_lacks_needs_no_permit_for_them() {
+    with_engine(async |Scene { engine, root, .. }| {
+        let create = r#"path "auth/token/create/jobs" { capabilities = ["update"] }"#;
+        let bob = root.person("bob", &format!("{ALL}\n{create}")).await;
+        root.post("auth/token/roles/jobs", json!({ "allowed_policies": "bob,job", "orphan": true })).await.ok();
+        let made = bob.post("auth/token/create/jobs", json!({})).await.ok();
+        let job = Client { token: made["auth"]["client_token"].as_str().unwrap().to_owned(), ..bob };
+        engine.decide(|question| question["subject"]["type"] != "user");
+        assert_eq!(job.get(DB).await.status, 403);
+        root.post("sys/policies/acl/job", json!({ "policy": ALL })).await.ok();
+        job.get(DB).await.ok();
+    });
+}
+
+#[test]
 fn it_narrows_local_policies_and_never_widens_them() {
     with_engine(async |Scene { engine, root, ann, .. }| {
         let bob = root.person("bob", "").await;

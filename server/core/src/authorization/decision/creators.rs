@@ -2,7 +2,8 @@
 //!
 //! A token that shares a policy with its creator is a copy of their rights, and follows all their denials. One that holds
 //! only other policies, which takes `sudo` or a token role, is a service's. It keeps the rules that restricted the
-//! creator when it was made, and nothing that happens to them later concerns it.
+//! creator when it was made, and nothing that happens to them later concerns it. One that holds both has an
+//! [exemption](super::exemptions).
 
 use std::sync::Arc;
 
@@ -13,7 +14,7 @@ use keyward_policy::{Acl, Subject};
 use super::{principal, step_up_refusal};
 use crate::error::Refusal;
 use crate::identity::subjects::identity::Identity;
-use crate::identity::token::{Creator, Session, Token};
+use crate::identity::token::{Creator, Exemption, Session, Token};
 use crate::runtime::worker::Worker;
 use crate::tables::{Tables, policies};
 
@@ -90,7 +91,8 @@ impl Worker {
         if is_detached || child.policies != token.policies || (token.entity.is_none() && is_named()) {
             creators.push(own);
         }
-        for creator in &mut creators {
+        let mut exemptions = Vec::new();
+        for (position, creator) in creators.iter_mut().enumerate() {
             let current = self.identity_of_creator(parent, creator)?;
             let held = creator.principal(current.as_deref());
             let shared = current.as_deref().filter(|_| creator.entity == child.entity);
@@ -98,15 +100,26 @@ impl Worker {
             let mut given = child.policies.iter().chain(of_entity).filter(|name| *name != "default").peekable();
             let is_service =
                 given.peek().is_some() && given.all(|name| !held.groups.contains(&format!("policy:{name}")));
-            if is_service && creator.rules.is_none() {
-                creator.rules = Some(rules.forbids_of(&held));
+            let mut exemption = None;
+            if creator.rules.is_none() {
+                exemption = self.exemption(rules, &held, token.exemption(position), token, child)?;
+                if is_service {
+                    let covers_all = |it: &Exemption| {
+                        child.policies.iter().all(|name| name == "default" || it.policies.contains(name))
+                    };
+                    let whole = exemption.take().filter(covers_all);
+                    creator.rules = Some(whole.map_or_else(|| rules.forbids_of(&held), |it| it.rules));
+                }
+            }
+            if creator.restricts() {
+                exemptions.push(exemption);
             }
             if is_detached && creator.entity == token.entity {
                 creator.policies.extend(current.iter().flat_map(|identity| identity.policies.iter().cloned()));
                 (creator.name, creator.groups, creator.mfa_age_s) = (held.name, held.teams, mfa_age_s);
             }
         }
-        creators.retain(|creator| creator.rules.as_ref().is_none_or(|names| !names.is_empty()));
+        creators.retain(Creator::restricts);
         if creators.len() > CREATORS_MAX {
             return Err(Refusal::malformed(format!(
                 "a token can inherit the restrictions of {CREATORS_MAX} creators at most: create it with the token of a login"
@@ -116,23 +129,33 @@ impl Worker {
             |creator: &Creator| rules.forbids_of(&creator.principal(None)) != rules.forbids_of(&Principal::default());
         let warning = (is_detached && creators.iter().any(is_singled_out)).then_some(INHERITS);
         child.restricted_by = creators;
+        if exemptions.iter().any(Option::is_some) {
+            child.exemptions = exemptions;
+        }
         Ok(warning)
     }
 
-    /// Adds the ACL denials of a token's creators to its own ACL.
+    /// Adds the ACL denials of a token's creators to its own ACL, which was compiled from `own_policies` for `own_subject`.
     pub(crate) fn inherit_denials(
         &self,
         session: &Session,
         acl: &mut Acl,
+        own_policies: &[&str],
+        own_subject: &Subject,
         tables: &Tables,
         now: Timestamp,
     ) -> Result<(), Refusal> {
-        for creator in session.token.restricted_by.iter().filter(|creator| creator.rules.is_none()) {
+        let creators = session.token.restricted_by.iter().enumerate();
+        for (position, creator) in creators.filter(|(_, creator)| creator.rules.is_none()) {
             let (identity, no_entity) = (self.identity_of_creator(session, creator)?, Subject::default());
             let names = creator.policies.iter().chain(identity.iter().flat_map(|identity| &identity.policies));
             let names: Vec<&str> = names.map(String::as_str).collect();
             let subject = identity.as_ref().map_or(&no_entity, |identity| &identity.subject);
-            acl.inherit_denials(policies::compile(&tables.policies, &names, subject, now));
+            let exempt = session.token.exemption(position).map(|exemption| {
+                let held = exemption.policies.iter().map(String::as_str).filter(|name| own_policies.contains(name));
+                policies::compile(&tables.policies, &held.collect::<Vec<_>>(), own_subject, now)
+            });
+            acl.inherit_denials(position, policies::compile(&tables.policies, &names, subject, now), exempt);
         }
         Ok(())
     }
@@ -151,6 +174,11 @@ impl Worker {
 }
 
 impl Creator {
+    /// Whether a token can inherit any denial from them.
+    fn restricts(&self) -> bool {
+        self.rules.as_ref().is_none_or(|names| !names.is_empty())
+    }
+
     /// The creator's entity, if `token` follows its changes without having it.
     pub(crate) fn other_entity(&self, token: &Token) -> Option<Id> {
         self.entity.filter(|_| self.rules.is_none() && self.entity != token.entity)

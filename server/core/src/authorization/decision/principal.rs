@@ -3,6 +3,7 @@
 use keyward_cedar::{Principal, PrincipalKind};
 
 use crate::error::Refusal;
+use crate::identity::external::External;
 use crate::identity::subjects::identity::Identity;
 use crate::identity::token::{Creator, Session};
 use crate::runtime::worker::Worker;
@@ -18,12 +19,13 @@ impl Worker {
     pub fn principal(&self, session: &Session) -> Result<Principal, Refusal> {
         let (token, identity) = (&session.token, self.identity(session)?);
         let mut creators = Vec::new();
-        for creator in &token.restricted_by {
+        for (position, creator) in token.restricted_by.iter().enumerate() {
             creators.push(keyward_cedar::Creator {
                 principal: creator.principal(self.identity_of_creator(session, creator)?.as_deref()),
                 is_detached: creator.entity != token.entity,
                 mfa_age_s: creator.mfa_age_s,
                 rules: creator.rules.clone(),
+                rules_if_exempt: token.exemption(position).map(|it| it.rules.clone()),
             });
         }
         Ok(Principal {
@@ -31,6 +33,7 @@ impl Worker {
             mfa_at: token.mfa_at,
             source_cluster: token.source_cluster.clone(),
             actor: token.external.as_ref().and_then(|external| external.actor.clone()),
+            name_as_user: token.external.as_deref().filter(|_| token.entity.is_none()).and_then(name_as_user),
             creators,
             ..principal(
                 name(session, identity.as_deref()),
@@ -59,6 +62,15 @@ pub(super) fn name(session: &Session, identity: Option<&Identity>) -> String {
         (None, None) if token.accessor.is_empty() => format!("token:{}", session.audit_id.hex),
         (None, None) => format!("token:{}", token.accessor),
     }
+}
+
+/// The name that an OAuth client would have as a user, if it is named by its id and has another subject.
+fn name_as_user(external: &External) -> Option<String> {
+    let client_id = external.client_id.as_deref().filter(|_| !external.is_user)?;
+    let prefix = external.principal.strip_suffix(client_id)?;
+    let subject = &external.subject;
+    let is_named_by_subject = subject.ends_with(client_id) && external.principal.ends_with(subject);
+    (!is_named_by_subject).then(|| format!("{prefix}{subject}"))
 }
 
 fn principal(

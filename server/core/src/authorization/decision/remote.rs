@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use keyward_cedar::{Action, Decision, Principal, PrincipalKind, Sender, Terms};
+use keyward_cedar::{Action, Decision, Principal, Sender, Terms};
 use keyward_model::secret_uri::{Selector, escape};
 use keyward_model::{Fraction, Table};
 use serde_json::{Map, Value, json};
@@ -72,7 +72,8 @@ impl RuleEvaluator<'_> {
             (_, rules) => return Ok(CombinedDecision { outcome, rules, remote: None }),
         };
         let circumstances = &self.circumstances(Some(request), question);
-        let access = Access { principal: self.principal, question, circumstances, is_own: true };
+        let principal = &*self.principal_for(question);
+        let access = Access { principal, question, circumstances, is_own: true };
         let (outcome, remote) = self.worker.remote_outcome(request, access, &mut rules.determining)?;
         if let Some(permit) = &remote {
             rules.obligations.extend(permit.obligations.iter().cloned());
@@ -88,7 +89,8 @@ impl RuleEvaluator<'_> {
             return Ok(true);
         }
         let circumstances = &self.circumstances(Some(request), question);
-        let access = Access { principal: self.principal, question, circumstances, is_own: true };
+        let principal = &*self.principal_for(question);
+        let access = Access { principal, question, circumstances, is_own: true };
         Ok(self.worker.remote_outcome(request, access, &mut Vec::new())?.0 == Outcome::Allowed)
     }
 }
@@ -133,7 +135,8 @@ impl Worker {
         let rights = self.rights(session)?;
         let Some(evaluator) = rights.rule_evaluator().filter(|_| self.needs_remote_permit()) else { return Ok(None) };
         let circumstances = &evaluator.circumstances(is_own.then_some(request), question);
-        let access = Access { principal: evaluator.principal, question, circumstances, is_own };
+        let principal = &*evaluator.principal_for(question);
+        let access = Access { principal, question, circumstances, is_own };
         let ask = || self.remote_outcome(request, access, &mut Vec::new());
         match request.consultation().with_mode(Mode::Tolerate, ask) {
             Ok((Outcome::Allowed, _)) => Ok(None),
@@ -302,7 +305,7 @@ impl Worker {
         // The time passes between the runs of a request, and is part of the key only if the caller has stated it.
         let is_stated = !is_own && !(request.received..=self.app.barrier.now()).contains(&circumstances.now);
         let mfa = if is_own { principal.mfa_at.map(|at| at.0) } else { circumstances.mfa_age_s };
-        let kind = if principal.kind == PrincipalKind::User { "user" } else { "workload" };
+        let kind = principal.kind.name();
         let batch_key = hash(&json!([kind, principal.name, facts, mfa, is_stated.then_some(circumstances.now.0)]));
         let resource = resource(&tables.mounts, question);
         let key = hash(&json!([batch_key, question.action.name(), resource]));

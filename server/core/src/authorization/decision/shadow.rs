@@ -104,7 +104,8 @@ impl RuleEvaluator<'_> {
     ) -> Result<(), Refusal> {
         let (worker, engine) = (self.worker, self.worker.app.state::<RemoteEngine>());
         let circumstances = &self.circumstances(Some(request), question);
-        let access = Access { principal: self.principal, question, circumstances, is_own: true };
+        let principal = &*self.principal_for(question);
+        let access = Access { principal, question, circumstances, is_own: true };
         let asked = worker.remote_question(request, access)?;
         let record = worker.shadow_record(session, request, Some(question))?;
         if engine.cached_denial(&worker.app, &asked).is_some() {

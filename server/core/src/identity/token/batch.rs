@@ -49,7 +49,7 @@ enum Payload {
 }
 
 /// [`Token::is_person`] and [`Token::restricted_by`]. They follow the payload, where earlier releases do not look, so
-/// that a login needs no newer format. [`Token::lineage`] follows them in turn.
+/// that a login needs no newer format. [`Token::lineage`] follows them in turn, and then any [`Token::exemptions`].
 type Trailer = (Option<bool>, Vec<Creator>);
 
 /// The fields of [`Token`] that a batch token has.
@@ -130,11 +130,16 @@ pub fn issue_in(
     };
     let trailer: Trailer = (token.is_person, take(&mut token.restricted_by));
     let lineage = take(&mut token.lineage);
-    let body = postcard::to_extend(&(&claims, &trailer, &lineage), Vec::with_capacity(512));
+    let exemptions = take(&mut token.exemptions);
+    let mut body = postcard::to_extend(&(&claims, &trailer, &lineage), Vec::with_capacity(512));
+    if !exemptions.is_empty() {
+        body = body.and_then(|body| postcard::to_extend(&exemptions, body));
+    }
     let body = body.map_err(|error| Refusal::internal(error.to_string()))?;
     (*token, _) = claims.into_token();
     (token.is_person, token.restricted_by) = trailer;
     token.lineage = lineage;
+    token.exemptions = exemptions;
     let sealed = draft.keyring().seal_token(&body, draft.entropy());
     let mut text = Secret::new(String::with_capacity(PREFIX.len() + sealed.len().div_ceil(3) * 4));
     text.expose_mut().push_str(PREFIX);
@@ -157,14 +162,16 @@ pub fn has_prefix(text: &str) -> bool {
 pub fn open(keyring: &Keyring, text: &str) -> Option<(Token, Vec<u8>)> {
     let sealed = URL_SAFE_NO_PAD.decode(text.strip_prefix(PREFIX)?).ok()?;
     let body = keyring.open_token(&sealed).ok()?;
-    let (payload, rest) = postcard::take_from_bytes::<Payload>(body.expose()).ok()?;
+    let (payload, mut rest) = postcard::take_from_bytes::<Payload>(body.expose()).ok()?;
     let (mut token, parent) = payload.into_token();
     if !rest.is_empty() {
-        let (trailer, rest) = postcard::take_from_bytes::<Trailer>(rest).ok()?;
-        (token.is_person, token.restricted_by) = trailer;
-        if !rest.is_empty() {
-            token.lineage = postcard::from_bytes(rest).ok()?;
-        }
+        ((token.is_person, token.restricted_by), rest) = postcard::take_from_bytes::<Trailer>(rest).ok()?;
+    }
+    if !rest.is_empty() {
+        (token.lineage, rest) = postcard::take_from_bytes(rest).ok()?;
+    }
+    if !rest.is_empty() {
+        token.exemptions = postcard::from_bytes(rest).ok()?;
     }
     Some((token, parent))
 }
@@ -206,6 +213,7 @@ impl Payload {
             creator,
             is_person: None,
             restricted_by: Vec::new(),
+            exemptions: Vec::new(),
             lineage: Vec::new(),
             renewable: false,
             cubbyhole: Id::ZERO,

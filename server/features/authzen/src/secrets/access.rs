@@ -53,7 +53,9 @@ impl<'a> Access<'a> {
         let mut remote = Vec::new();
         let denial = match outcome {
             Outcome::Allowed if self.passes_later_checks(&verdict, request, by_rule)? => {
-                let (asking, principal) = (self.secrets.context.request, &self.login.principal);
+                let asking = self.secrets.context.request;
+                let evaluator = self.evaluator();
+                let principal = &*evaluator.principal_for(request);
                 let (permits, permit) = self.worker.remote_permits(asking, principal, request, &self.circumstances)?;
                 remote.extend(permit);
                 (!permits).then_some(Denial::Forbidden)
@@ -181,8 +183,7 @@ impl<'a> Access<'a> {
         if !needs_rules {
             return Ok((if verdict.allowed { Outcome::Allowed } else { Outcome::NotPermitted }, None));
         }
-        let (worker, acl) = (self.worker, self.rights.policies());
-        let evaluator = RuleEvaluator { worker, mounts: &tables.mounts, rules: &tables.rules, principal, acl };
+        let evaluator = self.evaluator();
         let ruling = evaluator.simulate_in(verdict, &stated, request, None)?;
         // A real request has the cluster and the actor of its token, so a rule that forbids those must apply.
         let source_cluster = principal.source_cluster.as_deref().or(stated.source_cluster);
@@ -194,6 +195,16 @@ impl<'a> Access<'a> {
             ruling,
             evaluator.simulate_in(verdict, &Circumstances { source_cluster, actor, ..stated }, request, None)?,
         ))
+    }
+
+    fn evaluator(&self) -> RuleEvaluator<'_> {
+        RuleEvaluator {
+            worker: self.worker,
+            mounts: &self.secrets.tables.mounts,
+            rules: &self.secrets.tables.rules,
+            principal: &self.login.principal,
+            acl: self.rights.policies(),
+        }
     }
 
     /// Whether a guard may deny the request although there are no rules.

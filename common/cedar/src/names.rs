@@ -1,0 +1,164 @@
+//! The principals that a rule names, and whether it restricts or favours them.
+//!
+//! The login decides whether an entity is a user or a workload. A rule that restricts an entity by name holds under
+//! either kind, so that another login does not avoid it. A rule that favours one holds only under the kind it states.
+
+use std::collections::BTreeSet;
+
+use cedar_policy::pst::{BinaryOp, Clause, Expr, Literal, UnaryOp, Var};
+use cedar_policy::{EntityUid, Policy};
+
+use crate::builtin::{BuiltinSchema, Kind};
+use crate::rule::Scope;
+use crate::{Compiled, PrincipalKind};
+
+/// The types whose entities match principals of only one kind.
+const KINDS: [Kind; 3] = [Kind::User, Kind::Workload, Kind::Environment];
+
+/// A user or workload that a rule permits something, or excepts from a denial.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct Grantee {
+    /// The rule's id, without the number of a JSON policy's part.
+    pub rule: String,
+    /// The kind that the rule states.
+    pub kind: PrincipalKind,
+    /// The name, without the tenant.
+    pub name: String,
+}
+
+impl Compiled {
+    /// The principals of `tenant` that its rules favour by name, under only one kind.
+    pub fn grantees(&self, tenant: &str) -> Vec<Grantee> {
+        let prefix = format!("{tenant}|");
+        let mut all = BTreeSet::new();
+        for located in &self.rules {
+            for entity in &located.rule.names.favoured {
+                let kind = match entity.type_name().basename() {
+                    "User" => PrincipalKind::User,
+                    "Workload" => PrincipalKind::Workload,
+                    _ => continue,
+                };
+                if let Some(name) = entity.id().unescaped().strip_prefix(&prefix) {
+                    all.insert(Grantee { rule: located.rule.name().to_owned(), kind, name: name.to_owned() });
+                }
+            }
+        }
+        let has_both_kinds = |it: &Grantee| all.contains(&Grantee { kind: it.kind.other(), ..it.clone() });
+        all.iter().filter(|it| !has_both_kinds(it)).cloned().collect()
+    }
+}
+
+/// The users, workloads and environments that a rule compares its principal with.
+#[derive(Default)]
+pub(crate) struct Names {
+    /// Those that a forbid selects, or that a permit excepts.
+    pub(crate) restricted: Vec<EntityUid>,
+    /// Those that a permit selects, or that a forbid excepts.
+    favoured: Vec<EntityUid>,
+}
+
+/// What it means for the principal if an expression is true.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Polarity {
+    Restricts,
+    Favours,
+    /// It can mean both, as in the condition of an `if`.
+    Either,
+}
+
+impl Polarity {
+    fn negated(self) -> Self {
+        match self {
+            Self::Restricts => Self::Favours,
+            Self::Favours => Self::Restricts,
+            Self::Either => Self::Either,
+        }
+    }
+}
+
+impl Names {
+    pub(crate) fn of(builtin: &BuiltinSchema, policy: &Policy, scope: &Scope, forbids: bool) -> Self {
+        let polarity = if forbids { Polarity::Restricts } else { Polarity::Favours };
+        let is_name = |entity: &EntityUid| KINDS.iter().any(|kind| builtin.type_name(*kind) == entity.type_name());
+        let in_scope: Vec<_> = scope.principal.entity.iter().filter(|it| is_name(it)).cloned().collect();
+        let mut names = Self::default();
+        names.add(&in_scope, polarity);
+
+        // Few rules have a name in a condition, and the others need no syntax tree.
+        let literals: Vec<_> = policy.entity_literals().into_iter().filter(is_name).collect();
+        if literals == in_scope {
+            return names;
+        }
+        let Ok(tree) = policy.to_pst() else {
+            names.add(&literals, Polarity::Either);
+            return names;
+        };
+        for clause in tree.body().clauses() {
+            match clause {
+                Clause::When(expr) => names.visit(builtin, expr, polarity),
+                Clause::Unless(expr) => names.visit(builtin, expr, polarity.negated()),
+            }
+        }
+        names
+    }
+
+    fn visit(&mut self, builtin: &BuiltinSchema, expr: &Expr, polarity: Polarity) {
+        match expr {
+            Expr::UnaryOp { op: UnaryOp::Not, expr } => self.visit(builtin, expr, polarity.negated()),
+            Expr::BinaryOp { op: BinaryOp::And | BinaryOp::Or, left, right } => {
+                self.visit(builtin, left, polarity);
+                self.visit(builtin, right, polarity);
+            }
+            Expr::IfThenElse { cond, then_expr, else_expr } => {
+                self.visit(builtin, cond, Polarity::Either);
+                self.visit(builtin, then_expr, polarity);
+                self.visit(builtin, else_expr, polarity);
+            }
+            // An environment also contains resources.
+            _ if !reads_principal(expr) => {}
+            Expr::BinaryOp { op, left, right } if is_value(left) && is_value(right) => {
+                let polarity = if matches!(op, BinaryOp::NotEq) { polarity.negated() } else { polarity };
+                self.add(&names_in(builtin, expr), polarity);
+            }
+            Expr::Is { in_expr: Some(set), .. } if is_value(set) => self.add(&names_in(builtin, set), polarity),
+            _ => self.add(&names_in(builtin, expr), Polarity::Either),
+        }
+    }
+
+    fn add(&mut self, entities: &[EntityUid], polarity: Polarity) {
+        if polarity != Polarity::Favours {
+            self.restricted.extend_from_slice(entities);
+        }
+        if polarity != Polarity::Restricts {
+            self.favoured.extend_from_slice(entities);
+        }
+    }
+}
+
+/// Whether an operand contains no comparison of its own.
+fn is_value(expr: &Expr) -> bool {
+    match expr {
+        Expr::Literal(_) | Expr::Var(_) => true,
+        Expr::GetAttr { expr, .. } => is_value(expr),
+        Expr::Set(items) => items.iter().all(|item| is_value(item)),
+        _ => false,
+    }
+}
+
+fn reads_principal(expr: &Expr) -> bool {
+    expr.reduce(&|part| matches!(part, Expr::Var(Var::Principal)).then_some(true), &|one, other| one || other, false)
+}
+
+fn names_in(builtin: &BuiltinSchema, expr: &Expr) -> Vec<EntityUid> {
+    let name = |part: &Expr| {
+        let Expr::Literal(Literal::EntityUID(entity)) = part else { return None };
+        let type_name = entity.ty.to_string();
+        let kind = KINDS.into_iter().find(|kind| type_name.strip_prefix("Keyward::") == Some(kind.name()))?;
+        Some(vec![builtin.entity(kind, &entity.eid)])
+    };
+    let join = |mut all: Vec<EntityUid>, more| {
+        all.extend(more);
+        all
+    };
+    expr.reduce(&name, &join, Vec::new())
+}
