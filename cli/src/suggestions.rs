@@ -20,8 +20,15 @@ const SYNONYMS: [&[&str]; 10] = [
 const UNSUPPORTED: &[&str] =
     &["debug", "events", "hcp", "monitor", "plugin", "proxy", "scan", "transform", "use", "version-history"];
 
-/// Adds to the error of an unknown command the one that was probably meant.
+/// Adds to the error of an unknown command the one that was probably meant, and to that of a PGP flag the cause.
 pub(crate) fn explain(error: &mut clap::Error, root: &clap::Command, arguments: &[String]) {
+    if error.kind() == ErrorKind::UnknownArgument
+        && arguments.iter().any(|word| word.starts_with('-') && word.contains("pgp-key"))
+    {
+        let tip = "shares and root tokens cannot be encrypted to PGP keys; nothing was sent";
+        error.remove(ContextKind::SuggestedArg);
+        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
+    }
     if error.kind() != ErrorKind::InvalidSubcommand {
         return;
     }

@@ -97,6 +97,7 @@ async fn init(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     if seal::installation(context.reader())?.is_some() {
         return Err(already_initialised_error(context, kind)?);
     }
+    seal_keys::reject_pgp_keys(context)?;
     // Vault clients send zero for share counts that they do not use.
     let recovers = kind == SealKind::KeyFile
         || is_field_set(context, "recovery_shares")?
@@ -194,7 +195,7 @@ async fn unseal(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     }
     let seals = Seals::load(context.reader())?;
     let key_file = seals.key_file_of(app.cluster.node()).filter(|_| seals.names() == [SealName::KeyFile]);
-    let is_field_set = context.params.string("key")?.filter(|key| !key.is_empty()).ok_or_else(|| match key_file {
+    let unseal_key = context.params.string("key")?.filter(|key| !key.is_empty()).ok_or_else(|| match key_file {
         Some(_) if app.barrier.is_sealed() => Refusal::malformed(KEY_FILE_REQUIRED),
         _ => Refusal::malformed("'key' must be specified in request body as JSON, or 'reset' set to true"),
     })?;
@@ -202,12 +203,12 @@ async fn unseal(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
         return Err(Refusal::malformed("can't perform a seal migration, no migration seal found"));
     }
     if !seals.has(SealName::Passphrase) {
-        seal_keys::decoded(&is_field_set)?;
+        seal_keys::decoded(&unseal_key)?;
     }
     if seals.names().is_empty() {
-        Box::pin(seal_join::enter_share(app, &is_field_set)).await?;
+        Box::pin(seal_join::enter_share(app, &unseal_key)).await?;
     } else if app.barrier.is_sealed() {
-        unseal_with(context, &is_field_set).await?;
+        unseal_with(context, &unseal_key).await?;
     }
     Ok(ApiResponse::bare(200, &status::seal_status(context.worker)?))
 }
@@ -216,7 +217,7 @@ async fn unseal(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
 ///
 /// Attempts are exclusive, so that loaded keys, which may have been rotated, are never overwritten. The wait is
 /// limited, since anyone can make an attempt.
-async fn unseal_with(context: &Context<'_>, is_field_set: &str) -> Result<(), Refusal> {
+async fn unseal_with(context: &Context<'_>, unseal_key: &str) -> Result<(), Refusal> {
     let app = &context.worker.app;
     let Ok(_turn) = tokio::time::timeout(UNSEAL_WAIT, app.rotating.lock()).await else {
         return Err(Refusal::Unavailable("another unseal or key change is in progress; try again".into()));
@@ -225,7 +226,7 @@ async fn unseal_with(context: &Context<'_>, is_field_set: &str) -> Result<(), Re
         return Ok(());
     }
     let seals = Seals::load(context.reader())?;
-    let root = root_key(context, &seals, is_field_set).await;
+    let root = root_key(context, &seals, unseal_key).await;
     if let Err(Refusal::Malformed(text)) = &root
         && let Some(advice) = catch_up::advice(context.worker)?
     {
@@ -244,9 +245,9 @@ async fn unseal_with(context: &Context<'_>, is_field_set: &str) -> Result<(), Re
     Ok(())
 }
 
-/// Returns the root key that `given` unlocks, or `None` if more shares are needed. Unless `with` names the seal,
-/// `given` is tried as a key file, then as the passphrase, and finally counts as a share.
-async fn root_key(context: &Context<'_>, seals: &Seals, is_field_set: &str) -> Result<Option<RootKey>, Refusal> {
+/// Returns the root key that `unseal_key` unlocks, or `None` if more shares are needed. Unless `with` names the seal,
+/// `unseal_key` is tried as a key file, then as the passphrase, and finally counts as a share.
+async fn root_key(context: &Context<'_>, seals: &Seals, unseal_key: &str) -> Result<Option<RootKey>, Refusal> {
     let app = &context.worker.app;
     let wrong = || Refusal::malformed(format!("unable to retrieve stored keys: {}", seal_keys::INVALID_KEY));
     let name = match seal_keys::seal_param(context, "with")? {
@@ -257,12 +258,12 @@ async fn root_key(context: &Context<'_>, seals: &Seals, is_field_set: &str) -> R
         }
         Some(name) => name,
         None => {
-            let length = seal_keys::decoded(is_field_set).map_or(0, |key| key.expose().len());
+            let length = seal_keys::decoded(unseal_key).map_or(0, |key| key.expose().len());
             for (name, fits) in [(SealName::KeyFile, length == 32), (SealName::Passphrase, true)] {
                 if fits
                     && seals.has(name)
                     && let Some(root) =
-                        seal_keys::unlock(seals, name, vec![seal_keys::parse(is_field_set, name)?]).await?
+                        seal_keys::unlock(seals, name, vec![seal_keys::parse(unseal_key, name)?]).await?
                 {
                     return Ok(Some(root));
                 }
@@ -280,7 +281,7 @@ async fn root_key(context: &Context<'_>, seals: &Seals, is_field_set: &str) -> R
             }
         }
     };
-    let (threshold, key) = (seals.require(name)?.threshold, seal_keys::parse(is_field_set, name)?);
+    let (threshold, key) = (seals.require(name)?.threshold, seal_keys::parse(unseal_key, name)?);
     // The command line tries a share in hex as the passphrase first, which must not discard the shares entered so far.
     if name == SealName::Passphrase {
         return seal_keys::unlock(seals, name, vec![key]).await?.map(Some).ok_or_else(wrong);

@@ -152,11 +152,7 @@ fn otp_length(prefix: &str, tenant: Option<&str>) -> usize {
 fn begin(context: &Context<'_>) -> Result<Value, Refusal> {
     let app = &context.worker.app;
     let given = context.params.string("otp")?.filter(|otp| !otp.is_empty());
-    if given.is_none() && context.params.string("pgp_key")?.is_some_and(|key| !key.is_empty()) {
-        return Err(Refusal::malformed(
-            "a root token is not encrypted to a PGP key here: leave pgp_key out, and read the token with the one-time password",
-        ));
-    }
+    seal_keys::reject_pgp_keys(context)?;
     let tenant = context.params.string("tenant")?.filter(|name| !["", Tenant::DEFAULT.name()].contains(&&**name));
     let tenant = tenant.as_deref();
     if tenant.is_some_and(|name| !Tenant::is_name(name)) {

@@ -76,7 +76,6 @@ pub fn invalid_config(why: &str) -> Refusal {
 
 /// Parses the requested number of shares and the threshold. Returns `None` if neither was given.
 pub fn share_config(context: &Context<'_>, shares: &str, threshold: &str) -> Result<Option<(u8, u8)>, Refusal> {
-    let pgp = context.params.strings(if shares == "secret_shares" { "pgp_keys" } else { "recovery_pgp_keys" })?;
     let (count, needed) = (context.params.int(shares)?, context.params.int(threshold)?);
     if count.is_none() && needed.is_none() {
         return Ok(None);
@@ -93,8 +92,20 @@ pub fn share_config(context: &Context<'_>, shares: &str, threshold: &str) -> Res
     if let Some((_, why)) = wrong.iter().find(|(wrong, _)| *wrong) {
         return Err(invalid_config(why));
     }
-    if pgp.is_some_and(|keys| !keys.is_empty()) {
-        return Err(invalid_config("keys encrypted to PGP keys are not offered; leave pgp_keys out"));
-    }
     Ok(u8::try_from(count).ok().zip(u8::try_from(needed).ok()))
+}
+
+/// Refuses a request for shares or a root token that are encrypted to PGP keys, since they would be returned in clear.
+/// Vault's clients send these parameters empty.
+pub fn reject_pgp_keys(context: &Context<'_>) -> Result<(), Refusal> {
+    // Vault reads the names of these requests in any case.
+    for name in context.params.names() {
+        let is_pgp = name.to_lowercase().contains("pgp");
+        if is_pgp && context.params.strings(&name)?.is_some_and(|keys| !keys.is_empty()) {
+            return Err(Refusal::malformed(format!(
+                "shares and root tokens cannot be encrypted to PGP keys: leave {name} out, and encrypt the response yourself"
+            )));
+        }
+    }
+    Ok(())
 }

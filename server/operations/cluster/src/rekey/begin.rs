@@ -89,6 +89,7 @@ fn target(context: &Context<'_>, seals: &Seals) -> Result<(Option<SealName>, Opt
 }
 
 fn shape(context: &Context<'_>, set: Option<SealName>) -> Result<Option<(u8, u8)>, Refusal> {
+    seal_keys::reject_pgp_keys(context)?;
     let shape = seal_keys::share_config(context, "secret_shares", "secret_threshold")?;
     if context.params.bool("backup")? == Some(true) {
         return Err(Refusal::malformed(

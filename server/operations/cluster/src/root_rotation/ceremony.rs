@@ -221,6 +221,7 @@ impl Ceremony {
 
 /// The numbers of the new shares: as requested, or else as they are.
 fn plan_shares(context: &Context<'_>, seals: &Seals) -> Result<Vec<PlannedShares>, Refusal> {
+    seal_keys::reject_pgp_keys(context)?;
     let mut planned = Vec::new();
     for (seal, shares, threshold, field) in SHARE_SEALS {
         let requested = seal_keys::share_config(context, shares, threshold)?;
