@@ -448,6 +448,11 @@ pub(crate) fn ago(seconds: u64) -> String {
     format!("{} {unit} ago", seconds / size)
 }
 
+/// Prints a warning from the header of a response, which any request of any command may get.
+pub(crate) fn print_warning(warning: &str) {
+    writeln!(io::stderr(), "warning: {}", printable(warning)).ok();
+}
+
 #[cfg(test)]
 mod tests {
     use std::sync::{Arc, Mutex};

@@ -134,10 +134,15 @@ pub(crate) async fn send_request(
     execute_request(worker, request(worker, token, method, path, body)).await
 }
 
-/// Executes `request` and returns the response status and body.
+/// Executes `request` and returns the response status and body. Without a body, the header's warnings take its place.
 pub(crate) async fn execute_request(worker: &Rc<Worker>, request: Request) -> (u16, Value) {
     let api_response = pep::enforce(worker, &Rc::new(request)).await.unwrap();
-    (api_response.status, serde_json::from_slice(&api_response.body(Id::ZERO)).unwrap_or_default())
+    let body = api_response.body(Id::ZERO);
+    let warnings = api_response.header_warnings();
+    if body.is_empty() && !warnings.is_empty() {
+        return (api_response.status, serde_json::json!({ "warnings": warnings }));
+    }
+    (api_response.status, serde_json::from_slice(&body).unwrap_or_default())
 }
 
 /// Creates a tenant, and returns its worker and its administrator's token.

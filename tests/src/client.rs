@@ -189,6 +189,14 @@ impl Response {
         self.headers.iter().find(|(given, _)| given.eq_ignore_ascii_case(name)).map(|(_, value)| value.as_str())
     }
 
+    /// Asserts the status 204, and a warning in the header that contains `part`.
+    #[track_caller]
+    pub fn expect_warning(self, part: &str) {
+        let response = self.expect(204);
+        let warnings = response.header("keyward-warning").unwrap_or_default();
+        assert!(warnings.contains(part), "expected {part:?} in the warnings {warnings:?}");
+    }
+
     /// Returns the body as JSON, or `null` if it is empty.
     pub fn json(&self) -> Value {
         if self.body.is_empty() {

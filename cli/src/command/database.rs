@@ -132,6 +132,8 @@ fn delete_role(session: &mut Session, client: &Client, arguments: &DeleteRole) -
     };
     confirm(session, &arguments.removal, &format!("If the role is deleted, {consequence}"))?;
     let query: &[_] = if arguments.force && folder == "static-roles" { &[("force", "true")] } else { &[] };
+    // A warning replaces the consequence, so it is needed here.
+    let client = client.plain().on_warning(None);
     let body = client.send(Method::Delete, &mount.path(folder, name), query, None)?.map(|response| response.body);
     if let Some(body) = body.filter(|body| body["warnings"].is_array()) {
         session.output.warnings(&body);

@@ -163,7 +163,7 @@ impl Session {
             interceptor: form
                 .map(|form| DryRun { form, changes: global.changes, headers: global.header.clone() }.interceptor()),
         };
-        Ok(Client::with(target, options)?.with_dpop(self.dpop_key()?))
+        Ok(Client::with(target, options)?.with_dpop(self.dpop_key()?).on_warning(Some(crate::output::print_warning)))
     }
 
     /// The key of `-dpop-key`, if one is named.

@@ -45,6 +45,7 @@ pub mod status;
 pub mod tenants;
 pub mod token;
 pub mod transit;
+pub mod warnings;
 pub mod wrapping;
 
 mod decode;

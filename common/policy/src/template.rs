@@ -56,6 +56,29 @@ pub(crate) fn is_balanced(path: &str) -> bool {
     pieces.next().is_some_and(|first| !first.contains("}}")) && pieces.all(|piece| piece.matches("}}").count() == 1)
 }
 
+/// Returns a warning if the templates in `text` cannot be filled in for any caller.
+pub fn warning(text: &str) -> Option<String> {
+    if !is_balanced(text) {
+        return Some(format!("the template {text:?} never has a value: its braces are not balanced"));
+    }
+    let mut directives = text.split("{{").skip(1).filter_map(|piece| Some(piece.split_once("}}")?.0.trim()));
+    let unknown = directives.find(|directive| !is_directive(directive))?;
+    Some(format!("the template {text:?} never has a value: {unknown:?} is not a known directive"))
+}
+
+/// Whether [`Subject::value`] has a value for some subject.
+fn is_directive(directive: &str) -> bool {
+    let parts: Vec<&str> = directive.split('.').collect();
+    let attribute = match parts.as_slice() {
+        ["identity", "entity", "aliases", _, "custom_metadata", _, ..] => return true,
+        ["identity", "entity", "aliases", _, attribute @ ..]
+        | ["identity", "entity", attribute @ ..]
+        | ["identity", "groups", "ids" | "names", _, attribute @ ..] => attribute,
+        _ => return false,
+    };
+    matches!(attribute, ["id" | "name"] | ["metadata", _, ..])
+}
+
 /// A rule path with its templates filled in.
 #[derive(Debug)]
 pub(crate) struct Rendered<'a> {
@@ -181,6 +204,7 @@ mod tests {
             ("{{}}", None),
         ] {
             assert!(is_balanced(path));
+            assert_eq!(warning(path).is_some(), ["{{identity.entity}}", "{{}}"].contains(&path), "{path}");
             assert_eq!(render(path, &subject).ok().map(|rendered| rendered.path).as_deref(), expected, "{path}");
             assert!(render(path, &Subject::default()).is_err(), "{path}");
         }

@@ -3,6 +3,7 @@
 pub use body::{Body, BoxError, Stream};
 use bytes::Bytes;
 use http::{HeaderName, HeaderValue, Response, StatusCode, header};
+use keyward_api::warnings;
 use keyward_model::Id;
 use serde_json::Value;
 
@@ -62,7 +63,7 @@ pub struct Envelope {
     pub injected: bool,
     /// Accessor of the credential that the response issues, reported when the response is wrapped.
     pub accessor: Option<String>,
-    /// Raw responses have no trailing newline and no parameter warnings.
+    /// Raw responses have no trailing newline, and their warnings are in a header.
     pub raw: bool,
 }
 
@@ -100,7 +101,8 @@ impl ApiResponse {
         Self::new(200, ResponseBody::Envelope(Envelope::default()))
     }
 
-    /// 200 with only warnings, or 204 if there are none.
+    /// 200 with only warnings, or 204 if there are none. This is only for warnings that Vault also sends with 200.
+    /// Clients compare the status, so any other goes through [`Self::and_warn`].
     pub fn with_warnings(warnings: Vec<String>) -> Self {
         if warnings.is_empty() {
             return Self::no_content();
@@ -140,13 +142,34 @@ impl ApiResponse {
         self
     }
 
-    /// Adds a warning. Does nothing unless the response is a non-raw envelope.
+    /// Adds a warning, and keeps the status: to the envelope if there is one, and otherwise to a header.
     pub fn warn(&mut self, warning: String) {
         if let ResponseBody::Envelope(envelope) = &mut self.form
             && !envelope.raw
         {
             envelope.warnings.push(warning);
+        } else if let Some((_, value)) = self.headers.iter_mut().find(|(name, _)| *name == warnings::HEADER) {
+            warnings::append(value, &warning);
+        } else {
+            let mut value = HeaderValue::from_static("");
+            warnings::append(&mut value, &warning);
+            self.headers.push((warnings::HEADER, value));
         }
+    }
+
+    /// Adds each warning as [`Self::warn`] does.
+    #[must_use]
+    pub fn and_warn(mut self, warnings: Vec<String>) -> Self {
+        for warning in warnings {
+            self.warn(warning);
+        }
+        self
+    }
+
+    /// The warnings that are sent in a header.
+    pub fn header_warnings(&self) -> Vec<String> {
+        let header = self.headers.iter().find(|(name, _)| *name == warnings::HEADER);
+        header.map(|(_, value)| warnings::decode(value.as_bytes())).unwrap_or_default()
     }
 
     /// Returns the body as it is sent, and as it is stored for a wrapped response.

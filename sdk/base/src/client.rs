@@ -24,7 +24,7 @@ use reqwest::Url;
 use reqwest::blocking::Response as HttpResponse;
 use reqwest::header::{HeaderMap, HeaderName, HeaderValue};
 use serde::Serialize;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use self::address::{authority_of, parse_proxy, resolve, set_name};
 pub use self::address::{is_loopback, parse_address};
@@ -69,6 +69,7 @@ pub struct Client {
     base: Url,
     wrap_ttl: Option<HeaderValue>,
     failover: Option<Failover>,
+    on_warning: Option<fn(&str)>,
 }
 
 impl Client {
@@ -109,6 +110,7 @@ impl Client {
             base,
             wrap_ttl,
             failover: None,
+            on_warning: None,
         })
     }
 
@@ -131,6 +133,7 @@ impl Client {
             base,
             wrap_ttl: None,
             failover: self.failover.clone(),
+            on_warning: self.on_warning,
         }
     }
 
@@ -150,7 +153,12 @@ impl Client {
             timeout: own.timeout,
         };
         let (successor, signer) = (Arc::clone(&self.successor), self.signer.clone());
-        Ok(Self { successor, signer, ..Self::with(target, Options::clone(&self.options))? })
+        Ok(Self {
+            successor,
+            signer,
+            on_warning: self.on_warning,
+            ..Self::with(target, Options::clone(&self.options))?
+        })
     }
 
     /// Sets the signer for DPoP proofs. `None` keeps the present one.
@@ -179,6 +187,13 @@ impl Client {
             self.extra.append("x-vault-mfa", token_header(&code.0, "the code")?);
         }
         Ok(self)
+    }
+
+    /// Calls `handler` with each warning that comes in a header, because the response has no body for it. Without
+    /// a handler, such warnings become the `warnings` of [`Response::body`].
+    pub fn on_warning(mut self, handler: Option<fn(&str)>) -> Self {
+        self.on_warning = handler;
+        self
     }
 
     /// Adds a header to every request.
@@ -426,6 +441,12 @@ impl Client {
         method: Method,
         path: &str,
     ) -> Result<Option<Response>, Error> {
+        let mut warnings = keyward_api::warnings::from_headers(headers);
+        if let Some(handler) = self.on_warning {
+            for warning in std::mem::take(&mut warnings) {
+                handler(&warning);
+            }
+        }
         let header_text = |name: &str| headers.get(name).and_then(|text| text.to_str().ok()).map(str::to_owned);
         let location = header_text("location").map(String::into_boxed_str);
         let details = ErrorDetails::from_headers(header_text);
@@ -433,7 +454,8 @@ impl Client {
         match (status, parsed) {
             (200..=299, Some(body)) => Ok(Some(Response { status, body })),
             (200..=299, None) if bytes.expose().iter().all(u8::is_ascii_whitespace) => {
-                Ok(Some(Response { status, body: Value::Null }))
+                let body = if warnings.is_empty() { Value::Null } else { json!({ "warnings": warnings }) };
+                Ok(Some(Response { status, body }))
             }
             (200..=299, None) => Err(Error::Unexpected("the body is not JSON".into())),
             (404, Some(body)) if carries_data(&body) => Ok(Some(Response { status, body })),

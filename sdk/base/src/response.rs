@@ -9,7 +9,7 @@ use serde_json::Value;
 pub struct Response {
     /// The HTTP status.
     pub status: u16,
-    /// The JSON body as the server sent it; null if there was none.
+    /// The JSON body as the server sent it; null if there was none, and [no warning](crate::Client::on_warning).
     pub body: Value,
 }
 

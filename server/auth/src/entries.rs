@@ -67,8 +67,12 @@ pub(super) trait Entry: Default + Stored + DeserializeOwned + Send + Sync + 'sta
     const METADATA_KEY: Option<&'static str> = Some("role");
     /// The parameters of a write.
     fn fields() -> Vec<Field>;
-    /// Applies the given parameters and returns warnings.
+    /// Applies the given parameters and returns the warnings that Vault has, too.
     fn update(&mut self, params: &Params<'_>, mount: &Mount, name: &str) -> Result<Vec<String>, Refusal>;
+    /// Returns the warnings that Vault lacks, which leave the status of a write as it is.
+    fn own_warnings(&self) -> Vec<String> {
+        Vec::new()
+    }
     /// Returns the data of a read response.
     fn to_response(&self) -> Value;
     /// Returns the error for reading or deleting a missing entry, or `None` for the default behaviour.
@@ -348,11 +352,11 @@ async fn write<T: Entry>(context: &Context<'_>, name: &str) -> Result<ApiRespons
     let decide = |draft: &mut Draft<'_>| {
         let mut entry: T = get(draft, mount, &path)?.unwrap_or_default();
         let warnings = entry.update(context.params, context.mount()?, &name)?;
-        put_trust(context, &administrator, draft, &path, &entry).map(|()| warnings)
+        put_trust(context, &administrator, draft, &path, &entry).map(|()| (warnings, entry.own_warnings()))
     };
     context
-        .write_with_response(decide, |warnings| {
-            Ok(context.with_parameter_warnings(ApiResponse::with_warnings(warnings), &fields))
+        .write_with_response(decide, |(warnings, own)| {
+            Ok(context.with_parameter_warnings(ApiResponse::with_warnings(warnings).and_warn(own), &fields))
         })
         .await
 }

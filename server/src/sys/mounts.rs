@@ -14,6 +14,7 @@ pub mod migration;
 
 mod enable;
 
+mod ineffective;
 mod plugin;
 
 mod tune;
@@ -357,7 +358,8 @@ async fn disable(context: &Context<'_>, auth: bool, mount_path: &str) -> Result<
         draft.allow(Allowance::Unlimited);
         keyward_leases::revoke_with_mount(draft, mount.id)
     };
-    let response = context.write_with_response(close, |()| Ok(ApiResponse::with_warnings(warnings.clone()))).await?;
+    let response =
+        context.write_with_response(close, |()| Ok(ApiResponse::no_content().and_warn(warnings.clone()))).await?;
     if let Some(mount) = found {
         // Some may have been issued before the mount was closed.
         if let Some(mount) = &open {

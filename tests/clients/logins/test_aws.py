@@ -139,7 +139,7 @@ class Aws(Case):
     def test_a_namesake_in_another_account_is_refused(self):
         self.bind("named", f"arn:aws:iam::{OWN}:role/web", resolve_aws_unique_ids=False)
         self.bind("account", f"arn:aws:iam::{OWN}:*")
-        self.assertIn("iam:GetRole", self.bind("path", f"arn:aws:iam::{OWN}:role/team/*")["warnings"][0])
+        self.assertIn("iam:GetRole", self.bind("path", f"arn:aws:iam::{OWN}:role/team/*").headers["Keyward-Warning"])
         other = assume(self.namesake)
         for role in "web", "named", "account", "path":
             self.node.root.auth.token.renew(self.token(self.log_in(self.key, role)))
@@ -155,7 +155,8 @@ class Aws(Case):
         self.assertIn("no longer bound", self.node.call("POST", "auth/token/renew-self", token=before).text)
 
     def test_paths_and_recreated_roles(self):
-        self.assertIn("omits paths", self.bind("named", self.web, resolve_aws_unique_ids=False)["warnings"][0])
+        written = self.bind("named", self.web, resolve_aws_unique_ids=False)
+        self.assertIn("omits paths", written.headers["Keyward-Warning"])
         self.bind("path", f"arn:aws:iam::{OWN}:role/web*")
         self.fails(self.log_in(self.key, "path"), "does not belong")
         self.bind("job", control("create_role", OWN, "/", "job"))

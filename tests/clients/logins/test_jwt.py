@@ -49,7 +49,8 @@ class Jwt(Case):
             self.token(self.login())
             self.configure(jwks_url=f"{self.issuer.url}/keys", jwks_ca_pem=CA.pem)
             self.token(self.login())
-        self.configure(jwt_validation_pubkeys=public_pem(key), jwt_supported_algs="RS256")
+        written = self.configure(jwt_validation_pubkeys=public_pem(key), jwt_supported_algs="RS256")
+        self.assertIn("jwt_supported_algs", written.headers["Keyward-Warning"])
         self.refused(self.login(), "EdDSA is not in jwt_supported_algs")
 
     def test_wrong_tokens_get_the_same_response(self):
@@ -142,7 +143,7 @@ class Jwt(Case):
         self.assertEqual(self.configure(**settings).status_code, 204)
         self.token(self.login())
         self.issuer.pages["/keys"] = {"keys": others}
-        self.assertIn("every login fails", self.configure(**settings)["warnings"][0])
+        self.assertIn("every login fails", self.configure(**settings).headers["Keyward-Warning"])
 
     def test_the_source_cluster_comes_from_the_mount(self):
         self.node.write("secret/data/east", data={"word": "two"})

@@ -128,14 +128,15 @@ class OpenLdap(Directory):
         self.assertIn("blocked", self.trial()["error"])
 
     def test_filters_and_urls_that_vault_accepts(self):
-        self.configure(url=f"{self.slapd.url}/{PEOPLE}", groupfilter="(&((cn=*))(member={{.UserDN}}))")
+        self.configure(url=f"{self.slapd.url}/{PEOPLE}", groupfilter="(&((cn=*))(!cn=x)(member={{.UserDN}}))")
         self.assertTrue(self.reads(self.token(self.login())))
 
     def test_a_malformed_filter_does_not_log_the_typed_name(self):
-        self.configure(userfilter="(&(uid={{.Username}})")
-        self.refused(self.login("misplaced-word"), "malformed")
-        self.assertNotIn("misplaced-word", self.node.process.log())
-        self.assertEqual(self.trial()["steps"][-1]["filter"], "(&(uid=ann)")
+        # The write accepts this filter, because only some names make it malformed.
+        self.configure(userfilter="(|(uid={{.Username}})({{.Username}}=x))")
+        self.refused(self.login("misplaced!word"), "malformed")
+        self.assertNotIn("misplaced!word", self.node.process.log())
+        self.assertEqual(self.trial("a!b")["steps"][-1]["filter"], "(|(uid=a!b)(a!b=x))")
 
     def test_posix_groups_may_name_a_user_in_lower_case(self):
         self.slapd.change(person("Bob"))

@@ -15,3 +15,4 @@ mod malformed;
 mod openapi;
 mod rules;
 mod system;
+mod warnings;

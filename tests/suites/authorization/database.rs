@@ -255,9 +255,7 @@ pub(crate) fn token(root: &mut Client, name: &str, acl: &[(&str, &str)]) -> Clie
         format!("path \"{path}\" {{ capabilities = {} }}\n", json!(capabilities.split(' ').collect::<Vec<_>>()))
     };
     let policy: String = [("unused", "read")].iter().chain(acl).map(line).collect();
-    let written = root.put(&format!("sys/policies/acl/{name}"), &json!({ "policy": policy }));
-    // Some callers get a path that matches nothing, on purpose.
-    assert!(written.status == 204 || written.expect(200).text().contains("matches no request"));
+    root.put(&format!("sys/policies/acl/{name}"), &json!({ "policy": policy })).expect(204);
     let made = root.post("auth/token/create", &json!({ "policies": [name], "no_default_policy": true }));
     root.with_token(made.expect(200).json()["auth"]["client_token"].as_str().unwrap())
 }

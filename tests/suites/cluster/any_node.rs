@@ -137,6 +137,13 @@ fn a_keyring_rotated_on_one_node_is_used_by_all() {
 }
 
 #[test]
+fn a_follower_passes_on_the_leaders_warning() {
+    let (cluster, _, follower) = two_nodes();
+    let policy = json!({"policy": r#"path "secret/app" { capabilities = ["deny"] }"#});
+    cluster.client(follower).put("sys/policies/acl/app", &policy).expect_warning("secret/data/app");
+}
+
+#[test]
 fn policy_expires_on_a_node_without_a_leader() {
     let (mut cluster, leader, follower) = two_nodes();
     let mut follower_client = cluster.client(follower);

@@ -44,7 +44,8 @@ fn revoke(root: &mut Client, account: &Account) -> Response {
 
 #[track_caller]
 fn assert_says(response: Response, status: u16, part: &str) {
-    let text = response.expect(status).text();
+    let response = response.expect(status);
+    let text = response.header("keyward-warning").map_or_else(|| response.text(), str::to_owned);
     assert!(text.contains(part) && !text.contains(PASSWORD), "{text}");
 }
 
@@ -133,7 +134,7 @@ fn a_deleted_connection_still_revokes(root: &mut Client, database: &Database) {
     let moved = json!({ "connection_url": elsewhere["connection_url"] });
     assert_says(root.post("db/config/main", &moved), 400, "give `password` again");
 
-    assert_says(root.delete("db/config/main"), 200, "unrevoked leases (2)");
+    assert_says(root.delete("db/config/main"), 204, "unrevoked leases (2)");
     root.get("db/config/main").expect(404);
     root.list("db/config").expect(404);
     assert_says(root.get("db/creds/app"), 500, "failed to find entry");
@@ -182,7 +183,7 @@ fn a_crash_during_rotate_root_loses_no_password() {
     root.post("db/config/main", &json!({ "root_rotation_statements": [] })).expect(204);
     root.post("db/rotate-root/main", &json!({})).expect(204);
     let stale = json!({ "password": PASSWORD, "verify_connection": false });
-    assert_says(root.post("db/config/main", &stale), 200, "the one from rotate-root stays in use");
+    assert_says(root.post("db/config/main", &stale), 204, "the one from rotate-root stays in use");
     issue(root, "app");
     root.put("sys/leases/revoke-prefix/db/creds/app", &json!({})).expect(204);
     assert_eq!(database.accounts(), [""; 0]);

@@ -39,7 +39,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
         &["common/platform", "common/api", "common/dotenv", "server/integrations/outbound"],
     ),
     ("cli/snapshot", &["crypto"]),
-    ("common/wire", &["common/policy"]),
+    ("common/wire", &["common/api", "common/policy"]),
     ("cli/vault-config", &["common/wire"]),
     ("server/engines/kv", &["common/api", "common/wire"]),
     ("server/state", &["crypto", "raft"]),

@@ -30,7 +30,11 @@ impl Client {
         let (address, trust, namespace) = (address.clone(), trust.clone(), namespace.clone());
         let target =
             Target { address, trust, identity: None, token: None, namespace, wrap_ttl: None, timeout: *timeout };
-        let client = Self { failover: self.failover.clone(), ..Self::with(target, Options::clone(&self.options))? };
+        let client = Self {
+            failover: self.failover.clone(),
+            on_warning: self.on_warning,
+            ..Self::with(target, Options::clone(&self.options))?
+        };
         // The nodes' connections would still present the certificate.
         if client.failover.is_some() { client.reconnect() } else { Ok(client) }
     }

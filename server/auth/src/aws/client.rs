@@ -136,7 +136,9 @@ pub(super) async fn write(context: &Context<'_>) -> Result<ApiResponse, Refusal>
         entries::put_trust(context, &administrator, draft, PATH, &client)
     };
     // A misspelt server id would accept the requests for other servers.
-    context.write_with_response(decide, |()| Ok(ApiResponse::with_warnings(context.params.warnings(&fields)))).await
+    context
+        .write_with_response(decide, |()| Ok(ApiResponse::no_content().and_warn(context.params.warnings(&fields))))
+        .await
 }
 
 pub(super) async fn delete(context: &Context<'_>) -> Result<ApiResponse, Refusal> {

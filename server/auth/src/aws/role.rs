@@ -188,9 +188,11 @@ impl Entry for Role {
         if self.arns.len() > ARNS_MAX {
             return Err(Refusal::malformed(format!("{ARNS} has at most {ARNS_MAX} items")));
         }
-        let mut warnings = entries::update_token(params, mount, &mut self.token)?;
-        warnings.extend(self.arns.iter().filter_map(|bound| self.warning(bound)));
-        Ok(warnings)
+        entries::update_token(params, mount, &mut self.token)
+    }
+
+    fn own_warnings(&self) -> Vec<String> {
+        self.arns.iter().filter_map(|bound| self.warning(bound)).collect()
     }
 
     fn to_response(&self) -> Value {
@@ -227,7 +229,10 @@ pub(super) async fn write(context: &Context<'_>, name: &str) -> Result<ApiRespon
         }
         entries::put_trust(context, &administrator, draft, &path, &role)
     };
-    let render = |()| Ok(context.with_parameter_warnings(ApiResponse::with_warnings(warnings.clone()), &fields));
+    let render = |()| {
+        let response = ApiResponse::with_warnings(warnings.clone()).and_warn(role.own_warnings());
+        Ok(context.with_parameter_warnings(response, &fields))
+    };
     context.write_with_response(decide, render).await
 }
 
@@ -275,5 +280,6 @@ pub(super) fn import<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result
     if role.role_id.is_empty() {
         return Err(unknown_format());
     }
-    crate::import::prepared(at, role, note.or(warnings.into_iter().next()))
+    let warning = warnings.into_iter().chain(role.own_warnings()).next();
+    crate::import::prepared(at, role, note.or(warning))
 }

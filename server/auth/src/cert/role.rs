@@ -88,7 +88,7 @@ impl Entry for Role {
         }
         // `lease` is the oldest alias of `token_ttl`; the newer names take precedence.
         set(&mut self.token.ttl_s, params.duration("lease")?);
-        let mut warnings = entries::update_token(params, mount, &mut self.token)?;
+        let warnings = entries::update_token(params, mount, &mut self.token)?;
         set(&mut self.certificate, params.string("certificate")?);
         set(&mut self.display_name, params.string("display_name")?);
         set(&mut self.allowed_names, params.strings("allowed_names")?);
@@ -104,9 +104,12 @@ impl Entry for Role {
             name.clone_into(&mut self.display_name);
         }
         self.check().map_err(Refusal::malformed)?;
-        let unreadable = self.trusted().iter().filter_map(|der| Certificate::parse(der).err());
-        warnings.extend(unreadable.map(|why| format!("a certificate is ignored: {why}")));
         Ok(warnings)
+    }
+
+    fn own_warnings(&self) -> Vec<String> {
+        let unreadable = self.trusted().iter().filter_map(|der| Certificate::parse(der).err());
+        unreadable.map(|why| format!("a certificate is ignored: {why}")).collect()
     }
 
     fn to_response(&self) -> Value {

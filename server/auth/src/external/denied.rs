@@ -65,7 +65,7 @@ pub(crate) async fn deny_own(context: &Context<'_>) -> Result<ApiResponse, Refus
     context
         .write_with_response(
             |draft| addition.write(draft, OWN_DENIALS_MAX),
-            |_| Ok(ApiResponse::with_warnings(warnings.clone())),
+            |_| Ok(ApiResponse::no_content().and_warn(warnings.clone())),
         )
         .await
 }

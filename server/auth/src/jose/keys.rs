@@ -134,6 +134,11 @@ impl KeySet {
         self.keys.is_empty()
     }
 
+    /// Whether a key of the set can verify signatures of this algorithm.
+    pub(crate) fn supports(&self, algorithm: &str) -> bool {
+        self.keys.iter().flat_map(|key| &key.verifiers).any(|(name, _)| *name == algorithm)
+    }
+
     /// Verifies the signature and returns the claims.
     ///
     /// # Errors

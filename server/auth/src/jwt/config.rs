@@ -19,7 +19,7 @@ use serde_json::json;
 use super::issuer::{Keys, WELL_KNOWN};
 use crate::entries;
 use crate::import::prepared;
-use crate::jose::is_algorithm;
+use crate::jose::{KeySet, is_algorithm};
 use crate::source_cluster;
 use crate::text::{credential, string_or_empty, unsupported};
 
@@ -122,20 +122,29 @@ impl Config {
 
     /// Returns the state of the issuer's keys, fetching them if necessary.
     async fn key_status(&self, context: &Context<'_>) -> Result<KeyStatus, Refusal> {
-        let Keys::Published(published) = self.keys(context).map_err(Refusal::malformed)? else {
-            return Ok(KeyStatus::Usable(Vec::new()));
+        let published = match self.keys(context).map_err(Refusal::malformed)? {
+            Keys::Static(keys) => return Ok(self.status_of(keys)),
+            Keys::Published(published) => published,
         };
         let what = if self.public.jwks_url.is_empty() { "oidc discovery" } else { "jwks" };
-        let document = match published.current().await {
-            Ok(document) => document,
-            Err(why) => return Ok(KeyStatus::Unavailable(format!("error checking {what} URL: {why}"))),
+        Ok(match published.current().await {
+            Ok(document) => self.status_of(&document.keys),
+            Err(why) => KeyStatus::Unavailable(format!("error checking {what} URL: {why}")),
+        })
+    }
+
+    fn status_of(&self, keys: &KeySet) -> KeyStatus {
+        let mut warnings: Vec<_> = keys.ignored().iter().map(ToString::to_string).collect();
+        let algorithms = &self.public.jwt_supported_algs;
+        let cause = if keys.is_empty() {
+            "the issuer publishes no key that can verify tokens"
+        } else if !algorithms.is_empty() && !algorithms.iter().any(|name| keys.supports(name)) {
+            "no key is for an algorithm of jwt_supported_algs"
+        } else {
+            return KeyStatus::Usable(warnings);
         };
-        let mut warnings: Vec<_> = document.keys.ignored().iter().map(ToString::to_string).collect();
-        if !document.keys.is_empty() {
-            return Ok(KeyStatus::Usable(warnings));
-        }
-        warnings.insert(0, "the issuer publishes no key that can verify tokens, so every login fails".into());
-        Ok(KeyStatus::NoneUsable(warnings))
+        warnings.insert(0, format!("{cause}, so every login fails"));
+        KeyStatus::NoneUsable(warnings)
     }
 }
 
@@ -193,8 +202,12 @@ pub(super) async fn write(context: &Context<'_>) -> Result<ApiResponse, Refusal>
     let (params, mount) = (context.params, context.mount()?.id);
     params.check(&FIELDS)?;
     let mut config = Config::from_params(params)?;
-    let warnings = match config.key_status(context).await? {
-        // Many issuers also publish an encryption key, and a warning would change the response from 204 to 200.
+    let status = config.key_status(context).await?;
+    // OpenBao responds with 200 if it skips a failed validation.
+    let success =
+        if matches!(status, KeyStatus::Unavailable(_)) { ApiResponse::ok_empty } else { ApiResponse::no_content };
+    let warnings = match status {
+        // Many issuers also publish an encryption key, which is no reason for a warning.
         KeyStatus::Usable(_) => Vec::new(),
         KeyStatus::NoneUsable(warnings) => warnings,
         KeyStatus::Unavailable(why) if params.bool("skip_jwks_validation")? == Some(true) => vec![why],
@@ -209,7 +222,7 @@ pub(super) async fn write(context: &Context<'_>) -> Result<ApiResponse, Refusal>
     };
     context
         .write_with_response(decide, |()| {
-            Ok(context.with_parameter_warnings(ApiResponse::with_warnings(warnings.clone()), &FIELDS))
+            Ok(context.with_parameter_warnings(success().and_warn(warnings.clone()), &FIELDS))
         })
         .await
 }

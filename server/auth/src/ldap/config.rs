@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::directory::{Client, Server};
-use super::syntax::{escape_filter, render};
+use super::syntax::{NAME_MARK, NameClause, escape_filter, parse_filter, render};
 use crate::entries::{self, CONFIG};
 use crate::import::prepared;
 use crate::text::{self, set, string_or_empty, unsupported};
@@ -217,16 +217,38 @@ impl Config {
         Ok(())
     }
 
-    fn warning(&self) -> Option<String> {
+    /// Checks the filters that a login would send.
+    fn check_filters(&self) -> Result<(), String> {
+        if NameClause::all(&self.user_filter(NAME_MARK)?).is_empty() {
+            return Err("invalid userfilter: it does not use {{.Username}}".into());
+        }
+        parse_filter(&self.user_filter("name")?).map_err(|why| format!("invalid userfilter or userattr: {why}"))?;
+        let searches_groups = !self.public.groupdn.is_empty() && !self.public.use_token_groups;
+        if searches_groups { self.check_group_filter() } else { Ok(()) }
+    }
+
+    fn check_group_filter(&self) -> Result<(), String> {
+        let filter = self.public.group_filter("cn=name", "name")?;
+        parse_filter(&filter).map(drop).map_err(|why| format!("invalid groupfilter: {why}"))
+    }
+
+    /// The warnings that Vault has, too.
+    fn vault_warnings(&self) -> Vec<String> {
         let filter = or(&self.public.userfilter, USER_FILTER);
-        let text = if !filter.contains(".UserAttr") && !filter.to_ascii_lowercase().contains(&self.public.userattr) {
-            "userfilter configured does not consider userattr and may result in colliding entity aliases on logins"
-        } else if filter != USER_FILTER && !self.searches_first() {
-            "userfilter has no effect on a direct bind: set binddn and bindpass, or discoverdn"
-        } else {
-            return None;
-        };
-        Some(text.into())
+        if filter.contains(".UserAttr") || filter.to_ascii_lowercase().contains(&self.public.userattr) {
+            return Vec::new();
+        }
+        let text =
+            "userfilter configured does not consider userattr and may result in colliding entity aliases on logins";
+        vec![text.into()]
+    }
+
+    fn own_warnings(&self) -> Vec<String> {
+        let mut warnings = Vec::from_iter(self.check_group_filter().err());
+        if or(&self.public.userfilter, USER_FILTER) != USER_FILTER && !self.searches_first() {
+            warnings.push("userfilter has no effect on a direct bind: set binddn and bindpass, or discoverdn".into());
+        }
+        warnings
     }
 }
 
@@ -306,11 +328,7 @@ pub(super) fn read(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     data["alias_metadata"] = json!({});
     (data["rotation_period"], data["rotation_window"]) = (json!(0), json!(0));
     (data["rotation_policy"], data["rotation_schedule"]) = (json!(""), json!(""));
-    let mut response = ApiResponse::data(&data);
-    if let Some(warning) = config.warning() {
-        response.warn(warning);
-    }
-    Ok(response)
+    Ok(ApiResponse::data(&data).and_warn(config.vault_warnings()).and_warn(config.own_warnings()))
 }
 
 pub(super) async fn write(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
@@ -331,10 +349,14 @@ pub(super) async fn write(context: &Context<'_>) -> Result<ApiResponse, Refusal>
             ));
         }
         Server::all(&context.worker.app, &config.public, &config.public.url).map_err(Refusal::malformed)?;
-        warnings.extend(config.warning());
-        entries::put_trust(context, &administrator, draft, CONFIG, &config).map(|()| warnings)
+        config.check_filters().map_err(Refusal::malformed)?;
+        warnings.extend(config.own_warnings());
+        entries::put_trust(context, &administrator, draft, CONFIG, &config)
+            .map(|()| (config.vault_warnings(), warnings))
     };
-    let respond = |warnings| Ok(context.with_parameter_warnings(ApiResponse::with_warnings(warnings), &fields));
+    let respond = |(vault_warnings, own)| {
+        Ok(context.with_parameter_warnings(ApiResponse::with_warnings(vault_warnings).and_warn(own), &fields))
+    };
     context.write_with_response(decide, respond).await
 }
 
@@ -342,6 +364,7 @@ pub(super) fn import<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result
     let ((params, note), mut config) = (given.params(&fields())?, Config::initial());
     config.update(&params)?;
     let unusable = Server::all(&at.worker.app, &config.public, &config.public.url).err();
+    let unusable = unusable.or_else(|| config.check_filters().err());
     let unusable = unusable.map(|why| format!("logins fail until the configuration is changed: {why}"));
     let dropped = unsupported_setting(&params)?.map(|(setting, hint)| format!("Keyward has no {setting}; {hint}"));
     prepared(at, config, unusable.or(dropped).or(note))

@@ -9,7 +9,7 @@ use std::time::Duration;
 use keyward_api::Hidden;
 use keyward_api::login_test::Step;
 use keyward_connectors::Failure;
-use keyward_connectors::ldap::{self, Filter, Password, Query, SUCCESS, SearchResult, Session};
+use keyward_connectors::ldap::{self, Password, Query, SUCCESS, SearchResult, Session};
 use keyward_core::error::Refusal;
 use keyward_core::runtime::app::App;
 use keyward_core::runtime::destinations;
@@ -22,7 +22,7 @@ use tokio::time::{Instant, timeout_at};
 use url::Url;
 
 use super::config::{Config, PublicConfig};
-use super::syntax::without_doubled_parentheses;
+use super::syntax::parse_filter;
 
 /// The most groups of one user, and entries of one search. Each group is looked up while other writes wait.
 pub(super) const DIRECTORY_GROUPS_MAX: usize = 2000;
@@ -215,7 +215,7 @@ impl Connection<'_> {
         filter: &str,
         attributes: &[&str],
     ) -> Result<SearchResult, Fault> {
-        let parsed = Filter::parse(&without_doubled_parentheses(filter)).map_err(|why| {
+        let parsed = parse_filter(filter).map_err(|why| {
             self.steps.push(Step { filter: filter.to_owned(), ..step("search", base, "not sent".into()) });
             // The filter has the typed name, which may be a password in the wrong field.
             Fault::Setup(format!("the search in \"{base}\" failed: {why}"))

@@ -1,5 +1,7 @@
 //! Filter templates, distinguished names and security identifiers. No I/O.
 
+use keyward_connectors::ldap::Filter;
+
 /// Marks the user's name in a rendered filter. Escaped values cannot contain it.
 pub(super) const NAME_MARK: &str = "\0";
 
@@ -47,8 +49,22 @@ pub(super) fn render(template: &str, values: &[(&str, &str)]) -> Result<String, 
     Ok(filter + rest)
 }
 
+/// Parses a filter of RFC 4515, or one of the two looser forms that Vault accepts.
+pub(super) fn parse_filter(filter: &str) -> Result<Filter, &'static str> {
+    Filter::parse(&with_enclosed_negations(&without_doubled_parentheses(filter)))
+}
+
+/// Turns `(!a=b)`, which is common with Active Directory, into `(!(a=b))`.
+fn with_enclosed_negations(filter: &str) -> String {
+    let enclose = |part: &str| match part.strip_prefix('!').and_then(|rest| rest.split_once(')')) {
+        Some((comparison, rest)) => format!("!({comparison})){rest}"),
+        None => part.to_owned(),
+    };
+    filter.split('(').map(enclose).collect::<Vec<_>>().join("(")
+}
+
 /// Turns `((a=b))` into `(a=b)`, since Vault accepts both. A value has no bare parenthesis.
-pub(super) fn without_doubled_parentheses(filter: &str) -> String {
+fn without_doubled_parentheses(filter: &str) -> String {
     let (mut opened, mut last_pair, mut is_kept) = (Vec::<usize>::new(), None, vec![true; filter.len()]);
     for (at, byte) in filter.bytes().enumerate() {
         if byte == b'(' {
@@ -131,7 +147,7 @@ pub(super) fn sid(bytes: &[u8]) -> Option<String> {
 pub fn fuzz(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
     sid(bytes);
-    without_doubled_parentheses(&text);
+    with_enclosed_negations(&without_doubled_parentheses(&text));
     common_name(&text, false);
     for clause in NameClause::all(&render(&text, &[("Username", NAME_MARK)]).unwrap_or_default()) {
         clause.name_in(&text);
@@ -159,6 +175,11 @@ mod tests {
         for filter in ["(|((a=b)(c=d)))", "((a=b)", ")("] {
             assert_eq!(without_doubled_parentheses(filter), filter);
         }
+    }
+
+    #[test]
+    fn a_bare_negation_is_enclosed() {
+        assert_eq!(with_enclosed_negations("(&(!a=b)(!(c=!d))(!e=f))"), "(&(!(a=b))(!(c=!d))(!(e=f)))");
     }
 
     #[test]

@@ -144,7 +144,7 @@ async fn destroy(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
         left.put(draft, entity.id)?;
         Ok(other_keys(&config, &left, method.id))
     };
-    context.write_with_response(decide, |warnings| Ok(ApiResponse::with_warnings(warnings))).await
+    context.write_with_response(decide, |warnings| Ok(ApiResponse::no_content().and_warn(warnings))).await
 }
 
 /// Warnings about keys of methods other than `method`. Somebody else may have enrolled them, and their recovery codes

@@ -155,7 +155,7 @@ async fn write(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal
     if kinds.iter().flatten().any(|kind| kind == "token") {
         warnings.push("the auth method `token` has no login, so an enforcement does not apply to it".to_owned());
     }
-    context.write_with_response(decide, |()| Ok(ApiResponse::with_warnings(warnings.clone()))).await
+    context.write_with_response(decide, |()| Ok(ApiResponse::no_content().and_warn(warnings.clone()))).await
 }
 
 /// Resolves each item of a list parameter. `noun` names an item that `find` does not know.

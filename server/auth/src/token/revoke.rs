@@ -79,7 +79,7 @@ async fn revoke_tree(context: &Context<'_>, key: &[u8; 32]) -> Result<ApiRespons
     context
         .write_with_response(
             |draft| token::revoke_tree(draft, key),
-            |()| Ok(ApiResponse::with_warnings(warnings.clone())),
+            |()| Ok(ApiResponse::no_content().and_warn(warnings.clone())),
         )
         .await
 }
@@ -100,7 +100,7 @@ async fn revoke_and_orphan(context: &Context<'_>, key: &[u8; 32]) -> Result<ApiR
         token::revoke_tree(draft, key)
     };
     let warnings = irrevocable::of_owner(context.worker, key, false);
-    context.write_with_response(revoke_tree, |()| Ok(ApiResponse::with_warnings(warnings.clone()))).await
+    context.write_with_response(revoke_tree, |()| Ok(ApiResponse::no_content().and_warn(warnings.clone()))).await
 }
 
 /// Names a token that another one revokes.

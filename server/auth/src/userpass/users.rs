@@ -100,7 +100,7 @@ pub(super) async fn write(context: &Context<'_>, name: &str) -> Result<ApiRespon
                 user::put(draft, mount, &name, &user)?;
                 Ok(warnings)
             },
-            |warnings| Ok(context.with_parameter_warnings(ApiResponse::with_warnings(warnings), &fields)),
+            |warnings| Ok(context.with_parameter_warnings(ApiResponse::no_content().and_warn(warnings), &fields)),
         )
         .await
 }

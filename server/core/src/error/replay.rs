@@ -57,7 +57,11 @@ impl StoredResponse {
     pub fn of(response: &ApiResponse) -> Option<Self> {
         let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).ok();
         let form = match &response.form {
-            ResponseBody::Empty => StoredBody::Empty,
+            ResponseBody::Empty => match response.header_warnings() {
+                warnings if warnings.is_empty() => StoredBody::Empty,
+                // Every release reads this form, and sends no body with a 204.
+                warnings => StoredBody::Envelope { data: None, warnings, injected: false, raw: false },
+            },
             ResponseBody::Bare(bytes) => StoredBody::Bare(text(bytes)?),
             ResponseBody::Envelope(Envelope {
                 data,
@@ -92,6 +96,9 @@ impl StoredResponse {
         let form = match self.form {
             StoredBody::Empty => ResponseBody::Empty,
             StoredBody::Bare(text) => ResponseBody::Bare(text.into_bytes()),
+            StoredBody::Envelope { warnings, .. } if self.status == 204 => {
+                return ApiResponse::no_content().and_warn(warnings);
+            }
             StoredBody::Envelope { data, warnings, injected, raw } => ResponseBody::Envelope(Envelope {
                 data: data.map(String::into_bytes),
                 warnings,

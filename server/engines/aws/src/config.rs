@@ -219,7 +219,9 @@ pub(crate) async fn write_root(context: &Context<'_>) -> Result<ApiResponse, Ref
         root.update(context.params, &context.worker.app)?;
         rows::put(draft, mount, ROOT, &root)
     };
-    context.write_with_response(decide, |()| Ok(ApiResponse::with_warnings(context.params.warnings(&fields)))).await
+    context
+        .write_with_response(decide, |()| Ok(ApiResponse::no_content().and_warn(context.params.warnings(&fields))))
+        .await
 }
 
 pub(crate) async fn rotate(context: &Context<'_>) -> Result<ApiResponse, Refusal> {

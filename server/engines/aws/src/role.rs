@@ -199,7 +199,9 @@ pub(crate) async fn write(context: &Context<'_>, name: &str) -> Result<ApiRespon
         rows::put(draft, mount, name, &role)
     };
     // A misspelt policy would leave a session with all rights of its role.
-    context.write_with_response(decide, |()| Ok(ApiResponse::with_warnings(context.params.warnings(&fields)))).await
+    context
+        .write_with_response(decide, |()| Ok(ApiResponse::no_content().and_warn(context.params.warnings(&fields))))
+        .await
 }
 
 pub(crate) async fn delete(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {

@@ -161,7 +161,8 @@ pub(crate) async fn write(context: &Context<'_>, name: &str) -> Result<ApiRespon
     if context.params.bool("verify")? == Some(true) {
         warnings.extend(issue::try_role(context, mount, name, &context.write_step(merge).await?).await?);
     }
-    let render = |()| Ok(context.with_parameter_warnings(ApiResponse::with_warnings(warnings.clone()), &FIELDS));
+    let render =
+        |()| Ok(context.with_parameter_warnings(ApiResponse::no_content().and_warn(warnings.clone()), &FIELDS));
     context.write_with_response(|draft| merge(draft)?.put(draft, mount.id, name), render).await
 }
 

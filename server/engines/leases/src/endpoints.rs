@@ -233,18 +233,18 @@ async fn revoke(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal>
     if let Some(session) = tokens::find(context, &requested_id(context.params, id)?)? {
         let end = |draft: &mut Draft<'_>| token::revoke_tree(draft, &session.key);
         let warnings = crate::irrevocable::of_owner(context.worker, &session.key, true);
-        return context.write_with_response(end, |()| Ok(revoked_with(warnings.clone(), mode))).await;
+        return context.write_with_response(end, |()| Ok(revoked(mode).and_warn(warnings.clone()))).await;
     }
     let Some(Found::Credential(lease)) = find(context, id)? else { return Ok(revoked(mode)) };
     let outcome = crate::revoke(context, &lease, mode).await?;
-    outcome.unrevoked.as_ref().map_or(Ok(revoked_with(outcome.warnings(), mode)), |left| Err(left.for_vault()))
+    outcome.unrevoked.as_ref().map_or(Ok(revoked(mode).and_warn(outcome.warnings())), |left| Err(left.for_vault()))
 }
 
 async fn revoke_prefix(context: &Context<'_>, prefix: &str, mode: Mode) -> Result<ApiResponse, Refusal> {
     let warnings = tokens::revoke_prefix(context, prefix).await?;
     // No credential has a lease below an auth method.
     if prefix.split('/').next() == Some("auth") {
-        return Ok(revoked_with(warnings, mode));
+        return Ok(revoked(mode).and_warn(warnings));
     }
     context.update_audit(|audit| audit.set(EventKind::SysConfig, "revoke_lease", "system"));
     let outcome = revoke_all(context, &Selector::Prefix(prefix.to_owned()), mode).await?;
@@ -256,14 +256,10 @@ async fn revoke_prefix(context: &Context<'_>, prefix: &str, mode: Mode) -> Resul
                 error = left.cause,
                 "leases were removed by force; their credentials may remain"
             );
-            Ok(revoked_with(outcome.warnings(), mode))
+            Ok(revoked(mode).and_warn(outcome.warnings()))
         }
-        None => Ok(revoked_with(outcome.warnings(), mode)),
+        None => Ok(revoked(mode).and_warn(outcome.warnings())),
     }
-}
-
-fn revoked_with(warnings: Vec<String>, mode: Mode) -> ApiResponse {
-    if warnings.is_empty() { revoked(mode) } else { ApiResponse::with_warnings(warnings) }
 }
 
 fn mode(context: &Context<'_>) -> Result<Mode, Refusal> {

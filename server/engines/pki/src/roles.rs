@@ -100,6 +100,9 @@ fn apply(
         bits => return Err(Refusal::malformed(format!("unsupported hash signature algorithm: {bits}"))),
     }
     warnings.extend(extensions::unknown_usages(role));
+    let domains = role.allowed_domains.iter().filter(|_| role.allowed_domains_template);
+    let uris = role.allowed_uri_sans.iter().filter(|_| role.allowed_uri_sans_template);
+    warnings.extend(domains.chain(uris).filter_map(|pattern| keyward_policy::template::warning(pattern)));
     Ok(())
 }
 

@@ -63,7 +63,7 @@ async fn enable(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusa
         .map_err(|error| Refusal::malformed(format!("cannot use `file_path`: {error}")))?;
     let ignored: Vec<_> = device.options.iter().filter(|(option, value)| !is_honoured(option, value)).collect();
     let render = |()| {
-        let mut response = if ignored.is_empty() { ApiResponse::no_content() } else { ApiResponse::data(&Value::Null) };
+        let mut response = ApiResponse::no_content();
         for (option, _) in &ignored {
             response.warn(format!("the option `{option}` is ignored: the device gets Keyward's records unchanged"));
         }

@@ -19,7 +19,7 @@ use keyward_wire::json::Raw;
 use keyward_wire::response::ApiResponse;
 use serde_json::{Map, Value, json};
 
-use super::{LIST_SETTINGS, approval, config, enable, plugin, regions};
+use super::{LIST_SETTINGS, approval, config, enable, ineffective, plugin, regions};
 use crate::sys::mounts::closing::Closing;
 
 /// Parameters of the tune endpoint.
@@ -206,7 +206,8 @@ pub(super) async fn write(context: &Context<'_>, mount_path: &str) -> Result<Api
             },
             |upgrade| {
                 let response =
-                    ApiResponse::with_warnings(upgrade.map(|upgrade| upgrade.warning()).into_iter().collect());
+                    ApiResponse::with_warnings(upgrade.map(|upgrade| upgrade.warning()).into_iter().collect())
+                        .and_warn(ineffective::of_tune(context.params));
                 Ok(context.with_parameter_warnings(response, &FIELDS))
             },
         )

@@ -45,7 +45,8 @@ pub(super) fn warnings(mounts: &MountTable, policy: &Policy) -> Vec<String> {
             None => Some(format!("path \"{path}\" {cause}")),
         }
     });
-    found.take(WARNINGS_MAX).collect()
+    let templates = policy.rules.iter().filter_map(|rule| keyward_policy::template::warning(&rule.path));
+    found.chain(templates).take(WARNINGS_MAX).collect()
 }
 
 /// The reason why a path has no effect, and the path that was probably meant.
@@ -162,6 +163,7 @@ mod tests {
                 ("secret/data/prod/**", "deny", "no wildcard"),
                 ("database/app", "read", "\"database/creds/app\""),
                 ("transit/encrpyt/app", "update", "matches no request"),
+                ("secret/data/{{identity.entity.nmae}}", "deny", "not a known directive"),
                 ("secret/*", "read", ""),
                 ("secret/da*", "read", ""),
                 ("secret/+/prod/*", "list", ""),
@@ -174,7 +176,7 @@ mod tests {
                 let body =
                     json!({ "policy": format!("path {path:?} {{ capabilities = [{capability:?}] }}") }).to_string();
                 let (status, written) = send_request(worker, "root", "PUT", "sys/policies/acl/p", &body).await;
-                assert_eq!(status, if expected.is_empty() { 204 } else { 200 }, "{path}: {written}");
+                assert_eq!(status, 204, "{path}: {written}");
                 assert!(written["warnings"][0].as_str().unwrap_or_default().contains(expected), "{path}: {written}");
                 let (status, preview) = send_request(worker, "root", "POST", "sys/policies/lint/p", &body).await;
                 assert_eq!((status, &preview["data"]["warnings"][0]), (200, &written["warnings"][0]));

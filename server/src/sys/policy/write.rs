@@ -29,6 +29,8 @@ struct PolicyParams<'a> {
     text: Option<String>,
     /// The features in `text` that Keyward lacks.
     foreign: ForeignFeatures,
+    /// Warnings about the text, which Vault lacks.
+    lints: Vec<String>,
     /// The expected current version.
     cas: Option<i64>,
     cas_required: Option<bool>,
@@ -61,13 +63,11 @@ pub(super) async fn write(
         warnings.push(format!("policy name was converted to {lower}"));
     }
     let params = PolicyParams::read(context, api, name, &mut warnings)?;
-    // Warnings about unknown parameters are added only if the response has a body anyway.
-    if params.patch || !warnings.is_empty() {
-        warnings.extend(context.params.warnings(api.fields()));
-    }
     let response = |()| {
-        let warned = ApiResponse::with_warnings(warnings.clone());
-        Ok(if params.patch && warnings.is_empty() { ApiResponse::ok_empty() } else { warned })
+        let has_body = params.patch || !warnings.is_empty();
+        let response = if has_body { ApiResponse::ok_empty() } else { ApiResponse::no_content() };
+        let response = response.and_warn(warnings.clone()).and_warn(params.lints.clone());
+        Ok(context.with_parameter_warnings(response, api.fields()))
     };
     let decide = |draft: &mut Draft<'_>| {
         let before = policies::get(draft, name)?;
@@ -123,10 +123,10 @@ impl<'a> PolicyParams<'a> {
         let text = given.map(|given| text::decoded(&given)).transpose()?;
         let parsed = text.as_deref().map(keyward_policy::parse_strict).transpose();
         let parsed = parsed.map_err(|error| Refusal::malformed(error.to_string()))?.unwrap_or_default();
-        warnings.extend(lint::warnings(&context.worker.tables()?.mounts, &parsed));
+        let mut lints = lint::warnings(&context.worker.tables()?.mounts, &parsed);
         let foreign = parsed.foreign;
         if foreign.control_group {
-            warnings.push("Keyward has no control groups: requests that would need an approval are denied".into());
+            lints.push("Keyward has no control groups: requests that would need an approval are denied".into());
         }
         if is_built_in {
             return Err(Refusal::malformed(format!("cannot update \"{name}\" policy")));
@@ -143,6 +143,7 @@ impl<'a> PolicyParams<'a> {
             patch,
             text,
             foreign,
+            lints,
             cas: params.int("cas")?,
             cas_required: params.bool("cas_required")?,
             expiry,

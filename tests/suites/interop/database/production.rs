@@ -266,14 +266,14 @@ impl<'a> Fixture<'a> {
         self.root.post("db/config/main", &config).expect(204);
         deployment.primary.sql("DROP PROCEDURE mysql.rds_kill");
         let (account, sessions) = self.start_job("member", false);
-        assert_says(self.root.post("db/config/main", &config), 200, "sessions");
+        assert_says(self.root.post("db/config/main", &config), 204, "sessions");
         assert_says(revoke(&mut self.root, &account), 400, "sessions");
         deployment.primary.sql("CREATE PROCEDURE mysql.az_kill(id BIGINT) KILL CONNECTION id");
         self.end_job(&account, sessions);
 
         deployment.primary.sql(&format!("REVOKE PROCESS ON *.* FROM {}", config["username"]));
-        assert_says(self.root.post("db/config/main", &config), 200, "lacks PROCESS");
+        assert_says(self.root.post("db/config/main", &config), 204, "lacks PROCESS");
         let account = issue(&mut self.root, "member");
-        assert_says(revoke(&mut self.root, &account), 200, "lacks PROCESS");
+        assert_says(revoke(&mut self.root, &account), 204, "lacks PROCESS");
     }
 }

@@ -39,7 +39,7 @@ struct StaticRole {
 
 pub(crate) async fn delete(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
     let mount = context.mount()?.id;
-    let render = |warning: Option<String>| Ok(ApiResponse::with_warnings(Vec::from_iter(warning)));
+    let render = |warning: Option<String>| Ok(ApiResponse::no_content().and_warn(Vec::from_iter(warning)));
     let decide = |draft: &mut Draft<'_>| {
         if let Some(change) = approval::removal(draft, context.mount()?, name)? {
             changes::gate(draft, context.authorizer()?, &change)?;

@@ -52,7 +52,9 @@ pub(crate) async fn write(context: &Context<'_>, name: &str) -> Result<ApiRespon
         keyward_leases::retry_system(draft, mount, name)?;
         rows::put(draft, mount, name, &connection).map(|()| [warnings, privileges.clone()].concat())
     };
-    context.write_with_response(decide, |warnings| Ok(ApiResponse::with_warnings(warnings))).await
+    let vault_warnings = Vec::from_iter(proposed.has_password_in_url().then(|| PASSWORD_IN_URL.to_owned()));
+    let respond = |warnings| Ok(ApiResponse::with_warnings(vault_warnings.clone()).and_warn(warnings));
+    context.write_with_response(decide, respond).await
 }
 
 /// Closes the connection's pool, and logs in again if it is to be verified.
@@ -104,9 +106,6 @@ fn merge(context: &Context<'_>, draft: &mut Draft<'_>, name: &str) -> Result<(Co
             warnings.push(ROTATED_PASSWORD_KEPT.to_owned());
         }
         connection.ensure_no_password_is_lost(&before)?;
-    }
-    if connection.has_password_in_url() {
-        warnings.push(PASSWORD_IN_URL.to_owned());
     }
     if has_moved && leases > 0 {
         warnings

@@ -111,7 +111,7 @@ fn read(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
 async fn write(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
     context.params.check(&FIELDS)?;
     let warnings = lifecycle::save(context, name).await?;
-    Ok(context.with_parameter_warnings(ApiResponse::with_warnings(warnings), &FIELDS))
+    Ok(context.with_parameter_warnings(ApiResponse::no_content().and_warn(warnings), &FIELDS))
 }
 
 /// With `force`, a role is removed although its users cannot be dropped.
@@ -136,7 +136,8 @@ async fn delete(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusa
     }
     locked.write(EventKind::SysConfig, |draft, role| lifecycle::remove(draft, mount, &role)).await?;
     let users = locked.role.created_users.join(", ");
-    Ok(ApiResponse::with_warnings(vec![format!("the role is deleted, but its users ({users}) may remain: {halt}")]))
+    Ok(ApiResponse::no_content()
+        .and_warn(vec![format!("the role is deleted, but its users ({users}) may remain: {halt}")]))
 }
 
 /// With `force`, the idle one of two users gets a new password although it is still in use.
@@ -150,7 +151,7 @@ async fn rotate(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusa
         return Err(Refusal::malformed(format!("{cause}: complete it, abort it or roll it back first")));
     }
     match locked.rotate(context.params.bool("force")? == Some(true)).await {
-        Ok(()) => Ok(context.with_parameter_warnings(ApiResponse::with_warnings(Vec::new()), &FORCE_FIELDS)),
+        Ok(()) => Ok(context.with_parameter_warnings(ApiResponse::no_content(), &FORCE_FIELDS)),
         Err(Halt::Wait(cause)) if locked.role.next.is_none() => {
             Err(Refusal::malformed(format!("nothing was rotated: {cause}; force=true would lock those clients out")))
         }
