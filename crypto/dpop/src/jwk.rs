@@ -1,4 +1,4 @@
-//! Parser for public JSON Web Keys (RFC 7517), shared by DPoP proofs and JWT logins.
+//! Parser for public JSON Web Keys (RFC 7517), shared by DPoP proofs, JWT logins and ACME.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -54,6 +54,18 @@ impl Jwk {
             Self::Rsa { .. } => None,
             Self::Ec { curve, x, y } => Some((curve, [&[UNCOMPRESSED], &x[..], &y[..]].concat())),
             Self::Okp { curve, x } => Some((curve, x.clone())),
+        }
+    }
+
+    /// Whether this is the only encoding of the key, so that it has one thumbprint: numbers have no leading zeros, and
+    /// coordinates have the length of a known curve.
+    pub fn is_canonical(&self) -> bool {
+        match self {
+            Self::Rsa { n, e } => [n, e].iter().all(|number| number.first().is_some_and(|first| *first != 0)),
+            Self::Ec { curve, x, y } => {
+                x.len() == y.len() && matches!((curve.as_str(), x.len()), ("P-256", 32) | ("P-384", 48) | ("P-521", 66))
+            }
+            Self::Okp { curve, x } => curve == "Ed25519" && x.len() == 32,
         }
     }
 

@@ -4,13 +4,15 @@
 //! which returns the key's thumbprint. Time and randomness are arguments. Replay protection (tracking nonces and proof
 //! ids) is left to the server.
 //!
-//! [`Jwk`] parses public keys, for JWT logins too.
+//! [`Jwk`] parses public keys and [`jws`] verifies signatures, for JWT logins and ACME too.
 
 mod proof;
 
 mod object;
 
 mod jwk;
+
+pub mod jws;
 
 mod public_key;
 

@@ -3,13 +3,16 @@
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use keyward_model::Timestamp;
 
+use crate::jws::{Algorithm, Compact};
 use crate::object::Object;
-use crate::public_key::{Algorithm, PublicKey};
+use crate::public_key::PublicKey;
 use crate::url::Url;
 use crate::{decode_base64url, sha256_base64url};
 
 /// Maximum length of a proof. Exceeding the limit gives 401.
 const BYTES_MAX: usize = 4096;
+/// The algorithms that [`crate::ALGORITHMS`] names.
+const ACCEPTED: [Algorithm; 4] = [Algorithm::Es256, Algorithm::Es384, Algorithm::Ed25519, Algorithm::Ps256];
 /// Allowed lengths of `jti`.
 const ID_BYTES: std::ops::RangeInclusive<usize> = 8..=128;
 /// How far `iat` may be behind and ahead of the server's clock. This only detects wrong clocks: the nonce limits the
@@ -123,22 +126,24 @@ pub fn verify(proof: &[u8], expected: &Expected<'_>, now: Timestamp) -> Result<P
         return Err(Failure::Field);
     }
     let text = std::str::from_utf8(proof).map_err(|_| Failure::Form)?;
-    let (signed, signature) = text.rsplit_once('.').ok_or(Failure::Form)?;
-    let (header, payload) = signed.split_once('.').ok_or(Failure::Form)?;
+    let jws = Compact::split(text).ok_or(Failure::Form)?;
     let part = |text: &str| decode_base64url(text).filter(|part| !part.is_empty()).ok_or(Failure::Form);
-    let (header, payload, signature) = (part(header)?, part(payload)?, part(signature)?);
+    let header = part(jws.header)?;
+    let payload = part(jws.payload)?;
+    let signature = part(jws.signature)?;
     let header = Object::read(&header).ok_or(Failure::Form)?;
     let claims = Object::read(&payload).ok_or(Failure::Form)?;
     if header.text("typ").as_deref() != Some("dpop+jwt") {
         return Err(Failure::Type);
     }
-    let algorithm = header.text("alg").and_then(|name| Algorithm::from_name(&name)).ok_or(Failure::Algorithm)?;
+    let algorithm = header.text("alg").and_then(|name| Algorithm::from_name(&name));
+    let algorithm = algorithm.filter(|algorithm| ACCEPTED.contains(algorithm)).ok_or(Failure::Algorithm)?;
     if header.has("crit") || (header.has("b64") && header.get("b64") != Some(true)) {
         return Err(Failure::Algorithm);
     }
     let jwk = header.get::<Object<'_>>("jwk").ok_or(Failure::Key)?;
     let key = PublicKey::read(&jwk, algorithm).ok_or(Failure::Key)?;
-    if !key.verifies(signed.as_bytes(), &signature) {
+    if !key.verifier.verifies(jws.signing_input, &signature) {
         return Err(Failure::Signature);
     }
     let parsed = Claims::read(&claims, now).ok_or(Failure::Claims)?;

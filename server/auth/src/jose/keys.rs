@@ -4,8 +4,8 @@ use std::collections::HashSet;
 use std::fmt;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use aws_lc_rs::signature::{self as lc, ParsedPublicKey, RsaParameters, RsaPublicKeyComponents, VerificationAlgorithm};
 use keyward_dpop::Jwk;
+use keyward_dpop::jws::{Algorithm, VerifyingKey};
 use serde_json::Value;
 use x509_parser::pem::Pem;
 use x509_parser::prelude::{FromDer as _, SubjectPublicKeyInfo};
@@ -23,25 +23,9 @@ const VERIFIED_MAX: usize = 7168;
 /// The values of `use` for keys that sign JWTs. SPIFFE bundles have the second.
 const SIGNATURE_USES: [&str; 2] = ["sig", "jwt-svid"];
 
-const RSA: [(&str, &RsaParameters); 6] = [
-    ("RS256", &lc::RSA_PKCS1_2048_8192_SHA256),
-    ("RS384", &lc::RSA_PKCS1_2048_8192_SHA384),
-    ("RS512", &lc::RSA_PKCS1_2048_8192_SHA512),
-    ("PS256", &lc::RSA_PSS_2048_8192_SHA256),
-    ("PS384", &lc::RSA_PSS_2048_8192_SHA384),
-    ("PS512", &lc::RSA_PSS_2048_8192_SHA512),
-];
-/// Algorithm name, curve name and verifier.
-const CURVES: [(&str, &str, &dyn VerificationAlgorithm); 4] = [
-    ("ES256", "P-256", &lc::ECDSA_P256_SHA256_FIXED),
-    ("ES384", "P-384", &lc::ECDSA_P384_SHA384_FIXED),
-    ("ES512", "P-521", &lc::ECDSA_P521_SHA512_FIXED),
-    ("EdDSA", "Ed25519", &lc::ED25519),
-];
-
 /// Whether tokens may be signed with this algorithm. `none` and HMAC are never allowed.
 pub fn is_algorithm(name: &str) -> bool {
-    RSA.iter().any(|known| known.0 == name) || CURVES.iter().any(|known| known.0 == name)
+    Algorithm::ALL.iter().any(|algorithm| algorithm.name() == name)
 }
 
 /// The keys of an issuer.
@@ -77,7 +61,7 @@ struct Key {
 }
 
 /// One key, parsed for each algorithm that it supports.
-type Verifiers = Vec<(&'static str, ParsedPublicKey)>;
+type Verifiers = Vec<VerifyingKey>;
 
 impl KeySet {
     /// Parses PEM public keys or certificates.
@@ -136,7 +120,7 @@ impl KeySet {
 
     /// Whether a key of the set can verify signatures of this algorithm.
     pub(crate) fn supports(&self, algorithm: &str) -> bool {
-        self.keys.iter().flat_map(|key| &key.verifiers).any(|(name, _)| *name == algorithm)
+        self.keys.iter().flat_map(|key| &key.verifiers).any(|key| key.algorithm().name() == algorithm)
     }
 
     /// Verifies the signature and returns the claims.
@@ -164,7 +148,8 @@ impl KeySet {
         let (id, algorithm) = (&token.header.kid, token.algorithm());
         let is_named = |key_id: &Option<String>| id.is_none() || key_id.is_none() || key_id == id;
         let named = self.keys.iter().filter(|key| is_named(&key.id));
-        let mut fitting = named.flat_map(|key| &key.verifiers).filter(|(name, _)| *name == algorithm).peekable();
+        let mut fitting =
+            named.flat_map(|key| &key.verifiers).filter(|key| key.algorithm().name() == algorithm).peekable();
         let refuse = |cause: String| {
             let mut ignored = self.ignored.iter();
             let key = ignored.clone().find(|key| key.id == *id).or_else(|| ignored.find(|key| is_named(&key.id)));
@@ -173,7 +158,7 @@ impl KeySet {
         if fitting.peek().is_none() {
             return refuse(format!("no {algorithm} key is known for the key id {}", quoted(id)));
         }
-        if !fitting.any(|(_, key)| key.verify_sig(token.signed.as_bytes(), token.signature.expose()).is_ok()) {
+        if !fitting.any(|key| key.verifies(token.signed, token.signature.expose())) {
             return refuse("the signature is not from any known key".into());
         }
         Ok(())
@@ -187,9 +172,7 @@ fn key_from_pem(pem: &Pem) -> Option<Key> {
     };
     let verifiers = match info.parsed() {
         Ok(PublicKey::RSA(key)) => rsa_verifiers(key.modulus, key.exponent)?,
-        _ => vec![
-            CURVES.iter().find_map(|(name, _, curve)| Some((*name, ParsedPublicKey::new(*curve, info.raw).ok()?)))?,
-        ],
+        _ => vec![VerifyingKey::from_curve_info(info.raw)?],
     };
     Some(Key { id: None, verifiers })
 }
@@ -212,13 +195,9 @@ fn jwk_verifiers(jwk: &Value) -> Result<Verifiers, String> {
     let mut verifiers =
         match Jwk::parse(|name| jwk[name].as_str().map(str::to_owned), decoded).ok_or_else(unreadable)? {
             Jwk::Rsa { n, e } => rsa_verifiers(&n, &e).ok_or("it is not a valid RSA key of 2048 to 8192 bits")?,
-            key => {
-                let (curve, point) = key.point().ok_or_else(unreadable)?;
-                let (name, _, algorithm) = CURVES.iter().find(|known| known.1 == curve).ok_or_else(unreadable)?;
-                vec![(*name, ParsedPublicKey::new(*algorithm, point).map_err(|_| unreadable())?)]
-            }
+            key => verifiers_of(&key).ok_or_else(unreadable)?,
         };
-    verifiers.retain(|(name, _)| algorithm.as_str().is_none_or(|only| only == *name));
+    verifiers.retain(|key| algorithm.as_str().is_none_or(|only| only == key.algorithm().name()));
     if verifiers.is_empty() {
         return Err(format!("its \"alg\" is {}, which is not a signature algorithm for this key", quoted(&algorithm)));
     }
@@ -228,8 +207,16 @@ fn jwk_verifiers(jwk: &Value) -> Result<Verifiers, String> {
 fn rsa_verifiers(modulus: &[u8], exponent: &[u8]) -> Option<Verifiers> {
     let [n, e] =
         [modulus, exponent].map(|number| number.iter().copied().skip_while(|byte| *byte == 0).collect::<Vec<_>>());
-    let parts = (2048..=8192).contains(&(n.len() * 8)).then_some(RsaPublicKeyComponents { n, e })?;
-    RSA.iter().map(|(name, padding)| Some((*name, parts.to_parsed_public_key(padding).ok()?))).collect()
+    if !(2048..=8192).contains(&(n.len() * 8)) {
+        return None;
+    }
+    verifiers_of(&Jwk::Rsa { n, e })
+}
+
+fn verifiers_of(jwk: &Jwk) -> Option<Verifiers> {
+    let verifiers: Verifiers =
+        Algorithm::ALL.into_iter().filter_map(|algorithm| VerifyingKey::from_jwk(algorithm, jwk)).collect();
+    (!verifiers.is_empty()).then_some(verifiers)
 }
 
 #[cfg(test)]

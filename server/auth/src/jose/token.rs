@@ -3,6 +3,7 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use keyward_core::request::is_strict_object;
+use keyward_dpop::jws::Compact;
 use keyward_model::{SecretBytes, Timestamp};
 use serde::Deserialize;
 use serde_json::Value;
@@ -57,8 +58,7 @@ impl<'a> Jwt<'a> {
         if text.len() > BYTES_MAX {
             return Err(format!("the token is longer than {BYTES_MAX} bytes"));
         }
-        let (signed, signature) = text.rsplit_once('.').ok_or(FORM)?;
-        let (header, payload) = signed.split_once('.').ok_or(FORM)?;
+        let Compact { header, payload, signature, signing_input: signed } = Compact::split(text).ok_or(FORM)?;
         let header: Header = decoded(header).and_then(|json| serde_json::from_slice(&json).ok()).ok_or(FORM)?;
         if !is_algorithm(&header.alg) {
             return Err(format!("the algorithm {} is not supported", quoted(&header.alg)));

@@ -1,8 +1,8 @@
 //! Signed requests in the flattened JSON form of RFC 7515, and the keys of accounts.
 
 use aws_lc_rs::hmac;
-use aws_lc_rs::signature::{self, RsaPublicKeyComponents, UnparsedPublicKey, VerificationAlgorithm};
 use keyward_dpop::Jwk;
+use keyward_dpop::jws::{Algorithm, VerifyingKey};
 use serde_json::Value;
 use x509_parser::asn1_rs::FromDer as _;
 use x509_parser::x509::SubjectPublicKeyInfo;
@@ -59,31 +59,14 @@ impl Jws {
     }
 
     pub(super) fn verify(&self, key: &AccountKey) -> Outcome<()> {
-        let (name, message) = (self.header["alg"].as_str().unwrap_or_default(), self.signed.as_bytes());
-        let unsuitable = || Failure::new(400, "badSignatureAlgorithm", "the algorithm is not accepted for this key");
-        let verified = if let Jwk::Rsa { n, e } = &key.0 {
-            let algorithm = match name {
-                "RS256" => &signature::RSA_PKCS1_2048_8192_SHA256,
-                "RS384" => &signature::RSA_PKCS1_2048_8192_SHA384,
-                "RS512" => &signature::RSA_PKCS1_2048_8192_SHA512,
-                "PS256" => &signature::RSA_PSS_2048_8192_SHA256,
-                "PS384" => &signature::RSA_PSS_2048_8192_SHA384,
-                "PS512" => &signature::RSA_PSS_2048_8192_SHA512,
-                _ => return Err(unsuitable()),
-            };
-            RsaPublicKeyComponents { n, e }.verify(algorithm, message, &self.signature)
-        } else {
-            let (curve, point) = key.0.point().ok_or_else(unsuitable)?;
-            let algorithm: &'static dyn VerificationAlgorithm = match (name, curve) {
-                ("ES256", "P-256") => &signature::ECDSA_P256_SHA256_FIXED,
-                ("ES384", "P-384") => &signature::ECDSA_P384_SHA384_FIXED,
-                ("ES512", "P-521") => &signature::ECDSA_P521_SHA512_FIXED,
-                ("EdDSA" | "Ed25519", "Ed25519") => &signature::ED25519,
-                _ => return Err(unsuitable()),
-            };
-            UnparsedPublicKey::new(algorithm, point).verify(message, &self.signature)
+        let algorithm = self.header["alg"].as_str().and_then(Algorithm::from_name);
+        let Some(algorithm) = algorithm.filter(|algorithm| algorithm.is_for(&key.0)) else {
+            return Err(Failure::new(400, "badSignatureAlgorithm", "the algorithm is not accepted for this key"));
         };
-        verified.map_err(|_| Failure::malformed("the signature is not valid"))
+        match VerifyingKey::from_jwk(algorithm, &key.0) {
+            Some(key) if key.verifies(&self.signed, &self.signature) => Ok(()),
+            _ => Err(Failure::malformed("the signature is not valid")),
+        }
     }
 
     pub(super) fn has_mac_of(&self, key: &[u8]) -> bool {
@@ -109,16 +92,12 @@ impl Jws {
 
 impl AccountKey {
     pub(super) fn parse(jwk: &Value) -> Outcome<Self> {
-        let is_accepted = |key: &Jwk| match key {
-            Jwk::Rsa { n, e } => {
-                (256..=1024).contains(&n.len()) && (1..=4).contains(&e.len()) && n[0] != 0 && e[0] != 0
-            }
-            Jwk::Ec { curve, x, y } => {
-                x.len() == y.len() && matches!((curve.as_str(), x.len()), ("P-256", 32) | ("P-384", 48) | ("P-521", 66))
-            }
-            Jwk::Okp { curve, x } => curve == "Ed25519" && x.len() == 32,
+        let has_accepted_size = |key: &Jwk| match key {
+            Jwk::Rsa { n, e } => (256..=1024).contains(&n.len()) && e.len() <= 4,
+            Jwk::Ec { .. } | Jwk::Okp { .. } => true,
         };
-        let key = Jwk::parse(|name| jwk[name].as_str().map(str::to_owned), decode).filter(is_accepted);
+        let key = Jwk::parse(|name| jwk[name].as_str().map(str::to_owned), decode);
+        let key = key.filter(Jwk::is_canonical).filter(has_accepted_size);
         let expected = "expected a public key: RSA with 2048 to 8192 bits, P-256, P-384, P-521 or Ed25519";
         key.filter(|_| jwk["d"].is_null()).map(Self).ok_or_else(|| Failure::new(400, "badPublicKey", expected))
     }
