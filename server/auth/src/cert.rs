@@ -1,19 +1,13 @@
 //! The TLS certificate auth method: a machine logs in with the client certificate of its connection.
 //!
-//! `config`, `role` and `crl` hold the settings. `der`, `names`, `certificate` and `leaf` parse certificates, and `path`
-//! verifies them with `constraints` and `policies`. `chain` checks a client against a role, and `login` issues the token.
+//! `config`, `role` and `crl` hold the settings. `certificate` and `leaf` parse certificates, and `path`
+//! verifies them with name constraints and `policies`. `chain` checks a client against a role, and `login` issues the token.
 
 mod config;
 
 mod role;
 
 mod crl;
-
-mod der;
-
-mod names;
-
-mod constraints;
 
 mod policies;
 

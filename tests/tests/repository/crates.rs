@@ -16,6 +16,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("crypto", &["common/platform", "common/model"]),
     ("crypto/dpop", &["common/model"]),
     ("crypto/transit", &["common/model"]),
+    ("crypto/x509", &[]),
     ("storage", &["common/model"]),
     ("raft", &["common/platform", "common/planted", "storage"]),
     ("common/policy", &["common/model"]),
@@ -47,7 +48,14 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("server/peers", &["server/node", "server/state", "common/wire"]),
     (
         "server/core",
-        &["crypto/dpop", "common/cedar", "server/integrations/providers", "server/engines/kv", "server/peers"],
+        &[
+            "crypto/dpop",
+            "crypto/x509",
+            "common/cedar",
+            "server/integrations/providers",
+            "server/engines/kv",
+            "server/peers",
+        ],
     ),
     ("server/engines/leases", &["server/core"]),
     ("server/features/usage", &["server/core"]),

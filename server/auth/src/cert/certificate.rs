@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 
 use keyward_model::Timestamp;
+use keyward_x509::constraints::NameConstraints;
+use keyward_x509::der;
+use keyward_x509::names::Name;
 use rustls_pki_types::SubjectPublicKeyInfoDer;
-use x509_parser::asn1_rs::{Oid, Tag};
+use x509_parser::asn1_rs::Oid;
 use x509_parser::prelude::{FromDer as _, ParsedExtension, X509Certificate, X509Extension, X509Version};
 
-use super::constraints::NameConstraints;
-use super::der;
-use super::names::Name;
 use super::policies::Policies;
 use crate::text::quoted;
 
@@ -158,7 +158,10 @@ impl<'a> Extensions<'a> {
             (19, ParsedExtension::BasicConstraints(basic)) => {
                 (self.is_ca, self.path_length) = (basic.ca, basic.path_len_constraint);
             }
-            (30, _) => return Some(!self.constraints.insert(NameConstraints::parse(extension.value)?).has_other_forms),
+            (30, _) => {
+                let constraints = NameConstraints::parse(extension.value).filter(NameConstraints::is_well_formed)?;
+                return Some(!self.constraints.insert(constraints).has_other_forms);
+            }
             // CRL distribution points: an administrator writes the lists.
             (31, _) => {}
             (32, _) => self.policies.read_asserted(extension.value)?,
@@ -168,8 +171,9 @@ impl<'a> Extensions<'a> {
                 self.policies.inhibit_mapping = constraints.inhibit_policy_mapping;
             }
             (37, _) => {
-                let usages = der::sequence(extension.value)?;
-                let usages: Vec<_> = usages.iter().map(|oid| der::content(oid, Tag::Oid)).collect::<Option<_>>()?;
+                let usages = der::members(extension.value)?;
+                let usages: Vec<_> =
+                    usages.into_iter().map(|oid| der::content(der::OID, oid)).collect::<Option<_>>()?;
                 self.lacks_client_auth = !usages.is_empty() && !usages.iter().any(|oid| CLIENT_USAGES.contains(oid));
             }
             (54, ParsedExtension::InhibitAnyPolicy(inhibit)) => self.policies.inhibit_any = Some(inhibit.skip_certs),

@@ -2,12 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use x509_parser::asn1_rs::{Any, Tag};
-use x509_parser::prelude::{FromDer as _, ParsedExtension};
+use keyward_x509::der;
+use keyward_x509::names::Name;
+use x509_parser::prelude::ParsedExtension;
 
 use super::certificate::{Certificate, UNREADABLE};
-use super::der;
-use super::names::Name;
 
 /// The encoded OIDs of the subject's attributes that roles match.
 const COMMON_NAME: &[u8] = &[0x55, 4, 3];
@@ -49,11 +48,11 @@ impl<'a> Leaf<'a> {
         let (mut common_name, mut was_nameless) = (String::new(), false);
         let (mut units, mut organizations) = (Vec::new(), Vec::new());
         for (oid, value) in der::attributes(certificate.parsed.subject().as_raw()).ok_or_else(unreadable)? {
-            let text = || der::string(&value).ok_or_else(unreadable);
+            let text = || der::string(value).ok_or_else(unreadable);
             match oid {
                 COMMON_NAME => {
                     common_name = text()?;
-                    was_nameless = [Tag::BmpString, Tag::T61String].contains(&value.tag());
+                    was_nameless = matches!(value, [der::BMP_STRING | der::T61_STRING, ..]);
                 }
                 ORGANIZATION => organizations.push(text()?),
                 UNIT => units.push(text()?),
@@ -86,7 +85,7 @@ impl<'a> Leaf<'a> {
     pub(super) fn extension(&self, oid: &str) -> Option<String> {
         let extension =
             self.certificate.parsed.extensions().iter().find(|extension| extension.oid.to_id_string() == oid)?;
-        Some(Any::from_der(extension.value).ok().and_then(|(_, value)| der::string(&value)).unwrap_or_default())
+        Some(der::string(extension.value).unwrap_or_default())
     }
 
     /// Returns the metadata that identifies this certificate.

@@ -3,7 +3,11 @@
 //! The search starts at a trusted CA and follows only valid signatures. So a client that no trusted CA has certified
 //! cannot make the server compute with a key of the client's choice.
 
+use std::net::IpAddr;
+
 use keyward_model::Timestamp;
+use keyward_x509::constraints::{ComparableName, NameConstraints};
+use keyward_x509::names::Name;
 
 use super::certificate::Certificate;
 use super::policies;
@@ -126,10 +130,36 @@ impl<'a> Search<'a> {
                 if self.name_comparisons > NAME_COMPARISONS_MAX {
                     return Err(format!("the name constraints need more than {NAME_COMPARISONS_MAX} comparisons"));
                 }
-                constraints.check(*name).map_err(|why| format!("{why} the name constraints of {}", ca.subject()))?;
+                check_name(constraints, *name)
+                    .map_err(|why| format!("{why} the name constraints of {}", ca.subject()))?;
             }
         }
         let of_intermediates: Vec<_> = intermediates.iter().map(|ca| &ca.extensions.policies).collect();
         Ok(policies::check(&of_intermediates, &leaf.extensions.policies)?)
+    }
+}
+
+/// The error is the start of a sentence that ends with the constraints.
+fn check_name(constraints: &NameConstraints<'_>, name: Name<'_>) -> Result<(), String> {
+    if name == Name::Other {
+        return Ok(());
+    }
+    let why = match ComparableName::of(name) {
+        None => "has no domain that can be compared with",
+        Some(name) if !constraints.permits(&name) => "is not permitted by",
+        Some(name) if constraints.excludes_any_of(&name) => "is excluded by",
+        Some(_) => return Ok(()),
+    };
+    Err(format!("the name {} {why}", describe(name)))
+}
+
+fn describe(name: Name<'_>) -> String {
+    match name {
+        Name::Email(text) | Name::Dns(text) | Name::Uri(text) => quoted(text),
+        Name::Ip(bytes) => {
+            let address = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
+            quoted(&address.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok())
+        }
+        Name::Other => String::new(),
     }
 }

@@ -5,9 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use x509_parser::asn1_rs::Tag;
-
-use super::der;
+use keyward_x509::der;
 
 /// The encoded OID of a policy.
 type Policy<'a> = &'a [u8];
@@ -31,19 +29,19 @@ pub(super) struct Policies<'a> {
 impl<'a> Policies<'a> {
     /// Reads the value of a `certificatePolicies` extension.
     pub(super) fn read_asserted(&mut self, extension: &'a [u8]) -> Option<()> {
-        for information in der::sequence(extension)? {
-            let fields = der::elements(der::content(&information, Tag::Sequence)?)?;
-            self.asserted.insert(der::content(fields.first()?, Tag::Oid)?).then_some(())?;
+        for information in der::members(extension)? {
+            let fields = der::members(information)?;
+            self.asserted.insert(der::content(der::OID, fields.first().copied()?)?).then_some(())?;
         }
         Some(())
     }
 
     /// Reads the value of a `policyMappings` extension.
     pub(super) fn read_mappings(&mut self, extension: &'a [u8]) -> Option<()> {
-        for mapping in der::sequence(extension)? {
-            let fields = der::elements(der::content(&mapping, Tag::Sequence)?)?;
+        for mapping in der::members(extension)? {
+            let fields = der::members(mapping)?;
             let [issuer, subject] = fields.as_slice() else { return None };
-            self.mappings.entry(der::content(issuer, Tag::Oid)?).or_default().push(der::content(subject, Tag::Oid)?);
+            self.mappings.entry(der::content(der::OID, issuer)?).or_default().push(der::content(der::OID, subject)?);
         }
         Some(())
     }

@@ -2,9 +2,9 @@
 
 use keyward_model::Timestamp;
 use keyward_node::tls::client::ClientCertificate;
+use keyward_x509::names::Name;
 
 use super::certificate::Certificate;
-use super::names::Name;
 use super::path::Verifier;
 
 /// The times of a verified chain.

@@ -3,13 +3,13 @@
 //! Times are seconds since 1970, because certificates may end later than a `Timestamp` can.
 
 mod certificate;
-pub(crate) mod der;
 mod key;
 mod names;
 pub(crate) mod oid;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+pub(crate) use keyward_x509::der::{self, TIME_MAX};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
@@ -29,8 +29,6 @@ pub(crate) mod usage {
 
 /// The most bytes of one certificate, request or key, as DER.
 pub(crate) const DER_BYTES_MAX: usize = 64 << 10;
-/// The last second of the year 9999.
-pub(crate) const TIME_MAX: i64 = 253_402_300_799;
 
 /// Encodes a PEM block, without a line break at its end.
 pub(crate) fn to_pem(label: &str, der: &[u8]) -> String {

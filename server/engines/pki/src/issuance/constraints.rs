@@ -5,15 +5,12 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use keyward_core::error::Refusal;
 use keyward_wire::fields::Params;
-use x509_parser::asn1_rs::FromDer;
-use x509_parser::extensions::{GeneralName, GeneralSubtree, NameConstraints};
+use keyward_x509::constraints::{ComparableName, NameConstraints};
+use keyward_x509::names::Name;
 
 use super::syntax::uri_host;
 use crate::authority::Issuer;
 use crate::x509::{Certificate, Names, der, oid};
-
-/// Whether a constraint covers a name; `None` if it is about another type of name.
-type Covers<'a> = dyn Fn(&GeneralName<'_>) -> Option<bool> + 'a;
 
 /// The members of the extension, from the parameters `permitted_…` and `excluded_…`.
 pub(crate) fn encode(params: &Params<'_>) -> Result<Vec<u8>, Refusal> {
@@ -58,8 +55,8 @@ pub(super) fn check(issuer: &Certificate, chain: &[&Issuer], names: &Names, is_c
 
 fn check_one(issuer: &Certificate, names: &Names, is_ca: bool) -> Result<(), String> {
     let Some(extension) = issuer.extensions.iter().find(|it| it.id == oid::NAME_CONSTRAINTS) else { return Ok(()) };
-    let (_, constraints) = NameConstraints::from_der(&extension.value)
-        .map_err(|_| "x509: the name constraints of an issuer cannot be read".to_owned())?;
+    let constraints =
+        NameConstraints::parse(&extension.value).ok_or("x509: the name constraints of an issuer cannot be read")?;
     let may_be_host = !names.common_name.is_empty() && !names.common_name.contains([' ', '@']);
     // Some verifiers would then trust the common name, which no constraint covers.
     if !is_ca && may_be_host && names.encode_alternative().is_ok_and(|members| members.is_empty()) {
@@ -69,51 +66,38 @@ fn check_one(issuer: &Certificate, names: &Names, is_ca: bool) -> Result<(), Str
         if !is_dotted(name) {
             return Err(format!("x509: cannot parse dnsName {name:?}"));
         }
-        check_name(&constraints, "DNS name", name, &|base| match base {
-            GeneralName::DNSName(base) => Some(is_within(name, base)),
-            _ => None,
-        })?;
+        check_name(&constraints, "DNS name", name, &ComparableName::Dns(name))?;
     }
     for name in &names.emails {
-        let parts = name.split_once('@').filter(|(user, host)| is_dotted(user) && is_dotted(host));
-        let (user, host) = parts.ok_or_else(|| format!("x509: cannot parse rfc822Name {name:?}"))?;
-        check_name(&constraints, "email address", name, &|base| match base {
-            GeneralName::RFC822Name(base) => Some(match base.rsplit_once('@') {
-                Some((base_user, base_host)) => user == base_user && host.eq_ignore_ascii_case(base_host),
-                None => is_within(host, base),
-            }),
-            _ => None,
-        })?;
+        let is_plain = name.split_once('@').is_some_and(|(user, host)| is_dotted(user) && is_dotted(host));
+        let mailbox = ComparableName::of(Name::Email(name)).filter(|_| is_plain);
+        let mailbox = mailbox.ok_or_else(|| format!("x509: cannot parse rfc822Name {name:?}"))?;
+        check_name(&constraints, "email address", name, &mailbox)?;
     }
-    for name in &names.uris {
-        let host = uri_host(name).filter(|host| !host.is_empty() && host.parse::<IpAddr>().is_err());
-        let mut all = constraints.permitted_subtrees.iter().chain(&constraints.excluded_subtrees).flatten();
-        if host.is_none() && all.any(|subtree| matches!(subtree.base, GeneralName::URI(_))) {
+    for name in names.uris.iter().filter(|_| constraints.constrains_uris()) {
+        let Some(host) = uri_host(name).filter(|host| !host.is_empty() && host.parse::<IpAddr>().is_err()) else {
             return Err(format!("x509: URI {name:?} has no domain, and cannot be matched against constraints"));
-        }
-        check_name(&constraints, "URI", name, &|base| match base {
-            GeneralName::URI(base) => Some(is_within(host.unwrap_or_default(), base)),
-            _ => None,
-        })?;
+        };
+        check_name(&constraints, "URI", name, &ComparableName::UriHost(host))?;
     }
     for ip in &names.ips {
-        let bytes = octets(ip.to_canonical());
-        check_name(&constraints, "IP address", &ip.to_string(), &|base| {
-            let GeneralName::IPAddress(range) = base else { return None };
-            let (network, mask) = range.split_at(range.len() / 2);
-            let is_inside = bytes.iter().zip(network).zip(mask).all(|((own, net), mask)| (own ^ net) & mask == 0);
-            Some(network.len() == bytes.len() && is_inside)
-        })?;
+        check_name(&constraints, "IP address", &ip.to_string(), &ComparableName::Ip(&octets(ip.to_canonical())))?;
     }
     Ok(())
 }
 
-fn check_name(constraints: &NameConstraints<'_>, noun: &str, name: &str, covers: &Covers<'_>) -> Result<(), String> {
-    let any = |subtrees: Option<&[GeneralSubtree<'_>]>| subtrees?.iter().filter_map(|it| covers(&it.base)).max();
-    let why = match (any(constraints.excluded_subtrees.as_deref()), any(constraints.permitted_subtrees.as_deref())) {
-        (Some(true), _) => "is excluded by a constraint",
-        (_, Some(false)) => "is not permitted by any constraint",
-        _ => return Ok(()),
+fn check_name(
+    constraints: &NameConstraints<'_>,
+    noun: &str,
+    name: &str,
+    comparable: &ComparableName<'_>,
+) -> Result<(), String> {
+    let why = if constraints.excludes(comparable) {
+        "is excluded by a constraint"
+    } else if !constraints.permits(comparable) {
+        "is not permitted by any constraint"
+    } else {
+        return Ok(());
     };
     Err(format!(
         "x509: a root or intermediate certificate is not authorized to sign for this name: {noun} {name:?} {why}"
@@ -124,16 +108,6 @@ fn check_name(constraints: &NameConstraints<'_>, noun: &str, name: &str, covers:
 fn is_dotted(text: &str) -> bool {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"!#$%&'*+-/=?^_`{|}~".contains(&byte);
     text.split('.').all(|part| !part.is_empty() && part.bytes().all(is_allowed))
-}
-
-/// A `base` that begins with a dot covers only the names below it.
-fn is_within(name: &str, base: &str) -> bool {
-    let name = name.to_ascii_lowercase();
-    match name.strip_suffix(base.to_ascii_lowercase().as_str()) {
-        Some(front) if base.starts_with('.') => !front.is_empty(),
-        Some(front) => base.is_empty() || front.is_empty() || front.ends_with('.'),
-        None => false,
-    }
 }
 
 fn octets(ip: IpAddr) -> Vec<u8> {

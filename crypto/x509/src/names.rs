@@ -2,52 +2,55 @@
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
-use x509_parser::asn1_rs::Any;
-
-use super::der;
+use crate::der;
 
 /// A `GeneralName`: a subject alternative name, or the base of a name constraint.
 #[derive(Clone, Copy, PartialEq)]
-pub(super) enum Name<'a> {
+pub enum Name<'a> {
+    /// An `rfc822Name`.
     Email(&'a str),
+    /// A `dNSName`.
     Dns(&'a str),
+    /// A `uniformResourceIdentifier`.
     Uri(&'a str),
+    /// An address; in a constraint, followed by its mask.
     Ip(&'a [u8]),
     /// A form that neither roles nor constraints are applied to, such as a directory name.
     Other,
 }
 
 /// An email address, without the quoting of its local part.
-pub(super) struct Mailbox<'a> {
-    pub(super) local: String,
-    pub(super) domain: &'a str,
+pub struct Mailbox<'a> {
+    pub(crate) local: String,
+    pub(crate) domain: &'a str,
 }
 
 impl<'a> Name<'a> {
-    pub(super) fn parse(value: &Any<'a>) -> Option<Self> {
-        Some(match der::context_tag(value).filter(|_| !value.header.is_constructed()) {
-            Some(1) => Self::Email(der::ascii(value.data)?),
-            Some(2) => Self::Dns(der::ascii(value.data)?),
-            Some(6) => Self::Uri(der::ascii(value.data)?),
-            Some(7) => Self::Ip(value.data),
+    pub(crate) fn parse(element: &'a [u8]) -> Option<Self> {
+        let (tag, content) = der::tag_and_content(element)?;
+        Some(match tag {
+            0x81 => Self::Email(der::ascii(content)?),
+            0x82 => Self::Dns(der::ascii(content)?),
+            0x86 => Self::Uri(der::ascii(content)?),
+            0x87 => Self::Ip(content),
             _ => Self::Other,
         })
     }
 
     /// Parses the value of a `subjectAltName` extension.
-    pub(super) fn parse_alternatives(extension: &'a [u8]) -> Option<Vec<Self>> {
+    pub fn parse_alternatives(extension: &'a [u8]) -> Option<Vec<Self>> {
         let is_valid = |name: &Self| match name {
             Self::Uri(uri) => uri_host(uri).is_some(),
             Self::Ip(address) => matches!(address.len(), 4 | 16),
             _ => true,
         };
-        der::sequence(extension)?.iter().map(|value| Self::parse(value).filter(is_valid)).collect()
+        der::members(extension)?.into_iter().map(|value| Self::parse(value).filter(is_valid)).collect()
     }
 }
 
 impl<'a> Mailbox<'a> {
     /// Parses a `Mailbox` of RFC 2821, 4.1.2.
-    pub(super) fn parse(text: &'a str) -> Option<Self> {
+    pub(crate) fn parse(text: &'a str) -> Option<Self> {
         let is_quoted = text.starts_with('"');
         let (mut local, mut rest) = (String::new(), text[usize::from(is_quoted)..].chars());
         loop {
@@ -66,12 +69,12 @@ impl<'a> Mailbox<'a> {
 }
 
 /// Whether `text` is empty or consists of labels of visible characters. Private CAs use more than host names allow.
-pub(super) fn is_domain(text: &str) -> bool {
+pub(crate) fn is_domain(text: &str) -> bool {
     text.is_empty() || text.split('.').all(|label| !label.is_empty() && label.bytes().all(|b| b.is_ascii_graphic()))
 }
 
 /// Returns the host of a URI, unless it has no authority or an IP address.
-pub(super) fn uri_domain(uri: &str) -> Option<&str> {
+pub(crate) fn uri_domain(uri: &str) -> Option<&str> {
     uri_host(uri)?.filter(|host| is_domain(host) && !host.starts_with('[') && host.parse::<Ipv4Addr>().is_err())
 }
 
