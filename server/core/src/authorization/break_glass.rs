@@ -102,16 +102,20 @@ impl Worker {
             let acl = rights.acl_for(question, Some(request))?;
             Ok(has_scheme && evaluator.simulate_in(&acl, &given, question, None)?.0 == Outcome::Allowed)
         };
+        let fewest_approvals = |uri| -> Result<Option<u8>, Refusal> {
+            for approvals in 0..=APPROVALS_MAX {
+                if allows(&question(uri, approvals), true)? {
+                    return Ok(Some(approvals));
+                }
+            }
+            Ok(None)
+        };
         let mut terms = EmergencyTerms { approvals: 0, needs_mfa: false };
         for uri in wanted.uris {
-            let mut attempts =
-                (0..=APPROVALS_MAX).map(|approvals| Ok((approvals, allows(&question(uri, approvals), true)?)));
-            let least: Option<Result<(u8, bool), Refusal>> =
-                attempts.find(|attempt| !matches!(attempt, Ok((_, false))));
-            let Some((least, _)) = least.transpose()? else {
+            let Some(least) = fewest_approvals(uri)? else {
                 let question = question(uri, APPROVALS_MAX);
-                let (acl, given) =
-                    (rights.acl_for(&question, Some(request))?, evaluator.circumstances(Some(request), &question));
+                let acl = rights.acl_for(&question, Some(request))?;
+                let given = evaluator.circumstances(Some(request), &question);
                 // The lowest class is assumed, so that the error does not reveal whether the secret exists.
                 let public = Attributes { classification: 0, ..Attributes::DEFAULT };
                 return Err(match evaluator.missing(&acl, given, &question, Some(&public), true)? {
@@ -132,7 +136,10 @@ impl Worker {
         if answers.contains(&false) {
             return Err(Refusal::Denied);
         }
-        terms.approvals += u8::from(matches!(wanted.ticket, Some(CheckedTicket::Syntactic(_))));
+        // The hook could not confirm the ticket, so one more person must approve.
+        if matches!(wanted.ticket, Some(CheckedTicket::Syntactic(_))) {
+            terms.approvals += 1;
+        }
         Ok(terms)
     }
 
@@ -160,7 +167,8 @@ impl Worker {
         for sender in [Sender::Dpop, Sender::Mtls] {
             let question = AccessRequest::for_emergency(uri, sender, DeclaredEmergency::approved());
             let mut best = evaluator.circumstances(None, &question).with_second_factor().with_ticket();
-            (best.source_ip, best.channel) = (source, Some(Api::Native.channel()));
+            best.source_ip = source;
+            best.channel = Some(Api::Native.channel());
             let acl = rights.acl_for(&question, None)?;
             if evaluator.simulate_in(&acl, &best, &question, None)?.0 == Outcome::Allowed {
                 return Ok(true);

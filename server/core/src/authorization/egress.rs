@@ -43,7 +43,8 @@ impl<'a> AccessRequest<'a> {
 
     /// The accesses that would disclose the value of this `use`: one for a secret, two for a database role.
     pub fn disclosing_reads(&self, mounts: &MountTable) -> Vec<AccessRequest<'a>> {
-        let (mount, path) = (&self.mount, &self.path);
+        let mount = &self.mount;
+        let path = &self.path;
         let read = |action, (operation, path): (Operation, String)| Self {
             action,
             destination: None,

@@ -169,8 +169,10 @@ impl Authorizer<'_> {
             Some(requester) if !requester.accepts(sender) => return Err(Refusal::Problem(Problem::BINDING_DRIFT)),
             _ => {}
         }
-        let (rights, question) = (self.rights()?, question(access, None));
-        let (operation, path) = (question.acl.0, question.acl.1.clone());
+        let rights = self.rights()?;
+        let question = question(access, None);
+        let operation = question.acl.0;
+        let path = question.acl.1.clone();
         let verdict = rights.acl(&AclRequest { operation, path: &path, parameters: Some(&question), wrap_ttl: None });
         self.require_question(&verdict, question, purpose(access))
     }

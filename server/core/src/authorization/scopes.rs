@@ -35,10 +35,9 @@ impl Worker {
         any_of: Scopes,
         question: Option<&AccessRequest<'_>>,
     ) -> Result<(), Refusal> {
-        if session.token.scopes.is_none_or(|held| held.intersects(any_of))
-            || !self.app.config.enforcement.enforce_scopes
-            || self.shadow_scope_refusal(session, request, question)
-        {
+        let is_covered = session.token.scopes.is_none_or(|held| held.intersects(any_of));
+        let is_enforced = self.app.config.enforcement.enforce_scopes;
+        if is_covered || !is_enforced || self.shadow_scope_refusal(session, request, question) {
             return Ok(());
         }
         // Clients take a bare "permission denied" for a token that has ended, and log in again.
@@ -82,9 +81,8 @@ impl Worker {
         );
         let Some(limit) = self.unbound_class_limit(&session.token).filter(|_| gets_value) else { return Ok(()) };
         let tables = self.tables()?;
-        if attributes(self, &tables.mounts, question)?.classification < limit
-            || tables.mounts.is_uncovered(&question.mount)
-        {
+        let class = attributes(self, &tables.mounts, question)?.classification;
+        if class < limit || tables.mounts.is_uncovered(&question.mount) {
             return Ok(());
         }
         Err(binding_required())

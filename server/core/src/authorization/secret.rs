@@ -281,7 +281,9 @@ impl OperatorAuthorization {
         if mount.id != self.mount {
             return Err(Refusal::internal("an operator's authorization was used for another mount"));
         }
-        let (mount, path, terms) = (Cow::Borrowed(mount), Cow::Borrowed(path), Terms::default());
+        let mount = Cow::Borrowed(mount);
+        let path = Cow::Borrowed(path);
+        let terms = Terms::default();
         Ok(Authorization { worker, authorizer: None, mount, path, secret_id: None, operation, terms, audit })
     }
 }

@@ -171,7 +171,8 @@ impl Worker {
     /// # Errors
     /// The server is sealed, or a row cannot be read.
     pub fn may_read_metadata(&self, session: &Session, question: &AccessRequest<'_>) -> Result<bool, Refusal> {
-        let (mount, name) = (&question.mount, &question.path);
+        let mount = &question.mount;
+        let name = &question.path;
         if let Some(resources) = self.tables()?.mounts.get(&format!("{mount}/")).and_then(|mount| mount.resources()) {
             let rights = self.rights(session)?;
             return Ok(resources

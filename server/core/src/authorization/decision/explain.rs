@@ -49,8 +49,10 @@ impl Worker {
         question: &AccessRequest<'_>,
         depth: ExplainDepth<'_>,
     ) -> Result<ExplainedDecision, Refusal> {
-        let (tables, rights) = (self.tables()?, self.rights(session)?);
-        let (operation, path) = (question.acl.0, &*question.acl.1);
+        let tables = self.tables()?;
+        let rights = self.rights(session)?;
+        let operation = question.acl.0;
+        let path = &*question.acl.1;
         let wrap_ttl = request.and_then(|request| request.wrap_ttl);
         let acl = match question.action {
             Action::Use | Action::BreakGlass => rights.acl_for(question, request)?,
@@ -90,7 +92,9 @@ impl Worker {
     /// # Errors
     /// The server is sealed, or a row cannot be read.
     pub fn could_be_allowed(&self, session: &Session, question: &AccessRequest<'_>) -> Result<bool, Refusal> {
-        let (tables, rights, principal) = (self.tables()?, self.rights(session)?, &self.principal(session)?);
+        let tables = self.tables()?;
+        let rights = self.rights(session)?;
+        let principal = &self.principal(session)?;
         let acl = rights.acl_for(question, None)?;
         let evaluator = RuleEvaluator {
             worker: self,
@@ -115,7 +119,8 @@ impl Worker {
     /// # Errors
     /// The server is sealed, or a row cannot be read.
     pub fn permitting_rules(&self, question: &AccessRequest<'_>) -> Result<Vec<(Arc<str>, String)>, Refusal> {
-        let (tables, principal) = (self.tables()?, &Principal::default());
+        let tables = self.tables()?;
+        let principal = &Principal::default();
         let evaluator =
             RuleEvaluator { worker: self, mounts: &tables.mounts, rules: &tables.rules, principal, acl: &Acl::root() };
         match evaluator.with_rules(

@@ -37,8 +37,8 @@ impl Worker {
         if !evaluator.dependencies(question)?.intersects(relevant) {
             return Ok(None);
         }
-        let (acl, circumstances) =
-            (rights.acl_for(question, Some(request))?, evaluator.circumstances(Some(request), question));
+        let acl = rights.acl_for(question, Some(request))?;
+        let circumstances = evaluator.circumstances(Some(request), question);
         let of_class = |classification| Some(Attributes { classification, ..Attributes::DEFAULT });
         let assumed: Vec<_> =
             if knows_secret { vec![None] } else { (0..=Attributes::ABSENT.classification).map(of_class).collect() };
@@ -71,13 +71,11 @@ impl RuleEvaluator<'_> {
             decided.map(|(outcome, _)| outcome == Outcome::Allowed)
         };
         let stepped_up = if can_step_up { given.with_second_factor() } else { given };
-        Ok(if !allows(stepped_up.with_ticket())? || allows(given)? {
-            None
-        } else if allows(stepped_up)? {
-            Some(Missing::SecondFactor)
-        } else {
-            Some(Missing::Ticket)
-        })
+        // The caller is asked for nothing that would not help, or is not needed.
+        if !allows(stepped_up.with_ticket())? || allows(given)? {
+            return Ok(None);
+        }
+        Ok(Some(if allows(stepped_up)? { Missing::SecondFactor } else { Missing::Ticket }))
     }
 }
 

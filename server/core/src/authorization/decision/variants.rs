@@ -34,7 +34,8 @@ impl Rights<'_> {
     /// The server is sealed, or a row cannot be read.
     pub fn read_variants(&self, mount: &Mount, path: &str) -> Result<Vec<ReadVariant>, Refusal> {
         let question = AccessRequest::for_secret(mount, path, Action::Read);
-        let (operation, route) = (question.acl.0, &*question.acl.1);
+        let operation = question.acl.0;
+        let route = &*question.acl.1;
         let named = self.rule_evaluator().map(|rules| rules.qualifiers(&question)).transpose()?.unwrap_or_default();
         let by_acl = self.policies().is_root() || self.deciding_rule(operation, route).is_some_and(|rule| rule.grants);
         if !by_acl && !named.has_permit {
@@ -52,7 +53,8 @@ impl Rights<'_> {
         }
         // Naming a purpose or a key rarely takes a right away, so the variants without them come last.
         let or_none = |values: Vec<String>| values.into_iter().map(Some).chain([None]).collect::<Vec<_>>();
-        let (purposes, keys) = (or_none(named.purposes), or_none(named.keys));
+        let purposes = or_none(named.purposes);
+        let keys = or_none(named.keys);
         let mut variants = Vec::new();
         for selector in selectors {
             let pairs = keys.iter().flat_map(|key| purposes.iter().map(move |purpose| (purpose.clone(), key.clone())));
@@ -67,7 +69,8 @@ impl Rights<'_> {
 impl RuleEvaluator<'_> {
     fn qualifiers(&self, question: &AccessRequest<'_>) -> Result<Qualifiers, Refusal> {
         // Neither attributes nor circumstances change which rules are in scope.
-        let (circumstances, attributes) = (self.circumstances(None, question), Some(Attributes::DEFAULT));
+        let circumstances = self.circumstances(None, question);
+        let attributes = Some(Attributes::DEFAULT);
         let query = |rules: &RuleSet, request: &RuleRequest<'_>| rules.qualifiers(request, READ_VARIANTS_MAX);
         Ok(match self.with_rules(&circumstances, question, attributes, query)? {
             RuleVerdict::Evaluated(qualifiers) => qualifiers,

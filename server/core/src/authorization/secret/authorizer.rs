@@ -192,7 +192,8 @@ impl<'a> Authorizer<'a> {
         uri: &SecretUri,
         operation: O,
     ) -> Result<Authorization<'a, O>, Refusal> {
-        let (tables, path) = (self.worker.tables()?, uri.stored_path());
+        let tables = self.worker.tables()?;
+        let path = uri.stored_path();
         let mount = tables.mounts.get(&format!("{}/", uri.mount()));
         {
             let mut audit = self.audit.borrow_mut();
@@ -314,8 +315,8 @@ impl<'a> Authorizer<'a> {
         let verdict = rights.acl_for(&question, Some(self.request))?;
         let Some(evaluator) = rights.rule_evaluator() else { return Ok(verdict.allowed) };
         let circumstances = evaluator.circumstances(Some(self.request), &question);
-        Ok(evaluator.simulate_in(&verdict, &circumstances, &question, attributes)?.0 == Outcome::Allowed
-            && evaluator.permits_remotely(self.request, &question)?)
+        let (outcome, _) = evaluator.simulate_in(&verdict, &circumstances, &question, attributes)?;
+        Ok(outcome == Outcome::Allowed && evaluator.permits_remotely(self.request, &question)?)
     }
 
     /// The state that the request runs on.
@@ -330,7 +331,8 @@ impl<'a> Authorizer<'a> {
 
     /// Whether ACL policies and rules permit `question`. It changes neither the audit record nor a metric.
     pub(crate) fn permits_question(self, question: AccessRequest<'_>) -> Result<bool, Refusal> {
-        let (rights, question) = (self.rights()?, AccessRequest { sender: self.sender, ..question });
+        let rights = self.rights()?;
+        let question = AccessRequest { sender: self.sender, ..question };
         let verdict = rights.acl_for(&question, Some(self.request))?;
         let Some(evaluator) = rights.rule_evaluator() else { return Ok(verdict.allowed) };
         Ok(evaluator.simulate(&verdict, Some(self.request), &question)?.0 == Outcome::Allowed)
@@ -343,11 +345,12 @@ impl<'a> Authorizer<'a> {
         question: AccessRequest<'static>,
         purpose: Option<&str>,
     ) -> Result<(), Refusal> {
-        let (rights, question) = (self.rights()?, AccessRequest { sender: self.sender, ..question });
+        let rights = self.rights()?;
+        let question = AccessRequest { sender: self.sender, ..question };
         let (outcome, rules) = match rights.rule_evaluator() {
             Some(evaluator) => {
-                let (question, acl) =
-                    (AccessRequest { purpose, ..question.clone() }, (verdict.allowed, verdict.denied));
+                let question = AccessRequest { purpose, ..question.clone() };
+                let acl = (verdict.allowed, verdict.denied);
                 let (outcome, rules) = evaluator.evaluate(verdict, Some(self.request), &question)?;
                 evaluator.observe((self.session, self.request), &question, acl, (outcome, rules.as_ref()));
                 (outcome, rules)
@@ -355,7 +358,8 @@ impl<'a> Authorizer<'a> {
             None => (if verdict.allowed { Outcome::Allowed } else { Outcome::NotPermitted }, None),
         };
         self.worker.count_decision(question.action, outcome, rules.as_ref());
-        let (tables, keys) = (self.worker.tables()?, self.worker.app.barrier.keyring()?);
+        let tables = self.worker.tables()?;
+        let keys = self.worker.app.barrier.keyring()?;
         let mut audit = self.audit.borrow_mut();
         if let Some(mount) = tables.mounts.get(&format!("{}/", question.mount)) {
             audit.set_secret(mount.references(&keys, &question.path, None));
@@ -404,6 +408,7 @@ impl<'a> Authorizer<'a> {
         }
         self.check_scope(resource, operation)?;
         let access = self.decide(resource, operation, None)?;
+        // Only after a permit, since this error reveals the class of the secret.
         if access.outcome == Outcome::Allowed && self.worker.unbound_class_limit(&self.session.token).is_some() {
             self.worker.check_binding(self.session, &resource.question(operation, access.route))?;
         }
@@ -482,23 +487,22 @@ impl<'a> Authorizer<'a> {
         if operation.action() == Action::BreakGlass {
             return Err(Refusal::internal("break-glass was requested without an emergency"));
         }
-        let (rights, routes) = (self.rights()?, resource.routes(operation));
+        let rights = self.rights()?;
+        let routes = resource.routes(operation);
         if let Some(declared) = resource.declared.filter(|_| routes.is_empty()) {
             let text = format!("a {} has no such operation", declared.noun);
             return Err(Refusal::Described(Problem::UNSUPPORTED_ENGINE, text.into()));
         }
         let verdicts = routes.iter().map(|route| (*route, self.acl(&rights, resource, operation, *route)));
         let mut verdicts: Vec<_> = verdicts.collect();
-        let may = |verdicts: &[(KvRoute, Verdict<'_>)], verb| {
-            verdicts.iter().any(|(route, it)| route.verb == verb && it.allowed)
-        };
         // Without `patch`, keeping the other keys equals a read and a write.
         let needs_read =
-            resource.declared.is_none() && operation.keeps_other_keys() && !may(&verdicts, Operation::Patch);
-        if needs_read && may(&verdicts, Operation::Update) {
+            resource.declared.is_none() && operation.keeps_other_keys() && !allows_verb(&verdicts, Operation::Patch);
+        if needs_read && allows_verb(&verdicts, Operation::Update) {
             let read = self.decide(resource, &Read::new(VersionSelector::Current, Reason::Disclose), None)?;
             verdicts.retain(|(route, _)| route.verb != Operation::Update || read.outcome == Outcome::Allowed);
         }
+        // One allowed route is enough, since the caller could use it directly. Otherwise the first explains the denial.
         let allowed = verdicts.iter().find(|(_, verdict)| verdict.allowed);
         let &(route, verdict) =
             allowed.or(verdicts.first()).ok_or_else(|| Refusal::internal("an operation has no route"))?;
@@ -511,6 +515,7 @@ impl<'a> Authorizer<'a> {
                 let permits = rules.as_ref().is_some_and(|rules| rules.effect == Effect::Permit);
                 (outcome, rules, permits && evaluator.denied_route(&question).is_none())
             }
+            // There are no rules, or they have decided before. Their permit never overrides a `deny`.
             (by_rule, _) => {
                 let by_rule = by_rule.unwrap_or(false);
                 let is_allowed = verdict.allowed || (by_rule && !verdict.denied);
@@ -521,20 +526,16 @@ impl<'a> Authorizer<'a> {
         let is_limited = |route: &KvRoute| rights.grants_or_denies(route.verb, &resource.acl_path(*route));
         let explicitly_denied = match outcome {
             Outcome::Allowed => veto.is_some(),
+            // A policy that has the capability and still refuses does so by its parameter rules.
             Outcome::NotPermitted => routes.iter().any(is_limited),
             _ => true,
         };
-        let (creates, updates) =
-            (may(&verdicts, Operation::Create), may(&verdicts, Operation::Update) || may(&verdicts, Operation::Patch));
-        let has_choice = !by_rule && routes.len() > 1 && routes.iter().any(|route| route.verb == Operation::Create);
+        // A rule permits the action `write`, which is both `create` and `update`.
+        let only_operation = if by_rule { None } else { sole_write_operation(routes, &verdicts) };
         let terms = Terms {
             by_rule: Some(by_rule),
             by_acl: verdict.allowed,
-            only_operation: (has_choice && creates != updates).then_some(if creates {
-                Operation::Create
-            } else {
-                Operation::Update
-            }),
+            only_operation,
             needs_read: needs_read && !by_rule,
             keys_filter: verdict.keys_filter.map(|filter| Box::new((filter.clone(), resource.acl_path(route)))),
             detailed: None,
@@ -556,7 +557,9 @@ impl<'a> Authorizer<'a> {
         operation: &O,
         route: KvRoute,
     ) -> Verdict<'r> {
-        let (path, versioned, wrap_ttl) = (resource.acl_path(route), resource.versioned, self.request.wrap_ttl);
+        let path = resource.acl_path(route);
+        let versioned = resource.versioned;
+        let wrap_ttl = self.request.wrap_ttl;
         let verdict = |index| {
             let parameters = KvRequest { operation, route, index, versioned };
             rights.acl(&AclRequest { operation: route.verb, path: &path, parameters: Some(&parameters), wrap_ttl })
@@ -567,8 +570,15 @@ impl<'a> Authorizer<'a> {
             let verdict = rights.acl(&AclRequest { operation: route.verb, path: &path, parameters: None, wrap_ttl });
             return Verdict { allowed, ..verdict };
         }
-        (1..operation.request_count())
-            .fold(verdict(0), |so_far, index| if so_far.allowed { verdict(index) } else { so_far })
+        // Every one of the requests must be allowed, so the first refusal is the verdict.
+        let mut combined = verdict(0);
+        for index in 1..operation.request_count() {
+            if !combined.allowed {
+                break;
+            }
+            combined = verdict(index);
+        }
+        combined
     }
 
     /// Returns the [implied route](SecretOperation::implied_route) if an ACL policy denies it. As on that route itself,
@@ -580,11 +590,18 @@ impl<'a> Authorizer<'a> {
         operation: &O,
         by_rule: bool,
     ) -> Option<KvRoute> {
-        operation.implied_route().filter(|route| {
-            let verdict = self.acl(rights, resource, operation, *route);
-            let is_limited = || !by_rule && rights.grants_or_denies(route.verb, &resource.acl_path(*route));
-            resource.versioned && resource.declared.is_none() && !verdict.allowed && (verdict.denied || is_limited())
-        })
+        let route = operation.implied_route()?;
+        // Only KV version 2 has several routes for one secret.
+        if !resource.versioned || resource.declared.is_some() {
+            return None;
+        }
+        let verdict = self.acl(rights, resource, operation, route);
+        if verdict.allowed {
+            return None;
+        }
+        // The implied route needs no right of its own: only an explicit refusal counts.
+        let is_limited = || !by_rule && rights.grants_or_denies(route.verb, &resource.acl_path(route));
+        (verdict.denied || is_limited()).then_some(route)
     }
 
     /// Checks the implied route of an operation whose own route the enforcement point has permitted.
@@ -610,6 +627,7 @@ impl<'a, O: SecretOperation> Authorization<'a, O> {
     /// # Errors
     /// The operation is denied.
     pub fn reauthorize<P: SecretOperation>(&self, operation: P) -> Result<Authorization<'a, P>, Refusal> {
+        // Without an authorizer there is no caller: the server acts for itself.
         let mut terms = Terms::default();
         if let Some(authorizer) = self.authorizer {
             if operation.action() != self.operation.action() {
@@ -627,7 +645,8 @@ impl<'a, O: SecretOperation> Authorization<'a, O> {
             )?;
         }
         let Self { worker, authorizer, secret_id, audit, .. } = *self;
-        let (mount, path) = (self.mount.clone(), self.path.clone());
+        let mount = self.mount.clone();
+        let path = self.path.clone();
         Ok(Authorization { worker, authorizer, mount, path, secret_id, operation, terms, audit })
     }
 
@@ -663,7 +682,8 @@ impl<'a, O: SecretOperation> Authorization<'a, O> {
         let route = authorizer.request.consultation().with_mode(Mode::Local, decide)?.route;
         let rights = authorizer.rights()?;
         let Some(evaluator) = rights.rule_evaluator() else { return Ok(()) };
-        let (purpose, sender) = (authorizer.purpose, authorizer.sender);
+        let purpose = authorizer.purpose;
+        let sender = authorizer.sender;
         let question = AccessRequest { purpose, sender, ..self.resource().question(operation, route) };
         if evaluator.permits_remotely(authorizer.request, &question)? {
             return Ok(());
@@ -717,7 +737,8 @@ impl Authorization<'_, Read> {
             return Ok(());
         };
         let pinned = Read { version: VersionSelector::Number(number), ..self.operation.clone() };
-        let (rights, value) = (authorizer.rights()?, number.to_string().into());
+        let rights = authorizer.rights()?;
+        let value = number.to_string().into();
         let rejects = |route: &KvRoute| {
             rights.policies().rejects_parameter(route.verb, &self.resource().acl_path(*route), "version", &value)
         };
@@ -753,6 +774,21 @@ impl Authorization<'_, Read> {
         }
         authorizer.into_terms(self.resource(), &read, access).map(drop)
     }
+}
+
+fn allows_verb(verdicts: &[(KvRoute, Verdict<'_>)], verb: Operation) -> bool {
+    verdicts.iter().any(|(route, verdict)| route.verb == verb && verdict.allowed)
+}
+
+/// `Create` or `Update`, if the operation could be either and ACL policies allow only one.
+fn sole_write_operation(routes: &[KvRoute], verdicts: &[(KvRoute, Verdict<'_>)]) -> Option<Operation> {
+    let could_be_either = routes.len() > 1 && routes.iter().any(|route| route.verb == Operation::Create);
+    let may_create = allows_verb(verdicts, Operation::Create);
+    let may_update = allows_verb(verdicts, Operation::Update) || allows_verb(verdicts, Operation::Patch);
+    if !could_be_either || may_create == may_update {
+        return None;
+    }
+    Some(if may_create { Operation::Create } else { Operation::Update })
 }
 
 /// Rules see whether a version is pinned, but not its number. The remote decision point sees that too.

@@ -60,7 +60,8 @@ impl Claim<'_> {
     /// # Errors
     /// The method rejects the login, or the entity is disabled.
     pub fn admit(&mut self, context: &Context<'_>, draft: &mut Draft<'_>, subjects: u64) -> Result<Admitted, Refusal> {
-        let (binding, caller) = (Binding::of_login(context.request)?, (self.0)(draft)?);
+        let binding = Binding::of_login(context.request)?;
+        let caller = (self.0)(draft)?;
         if binding.is_some() {
             formats::require(draft, formats::TENANTS)?;
         }

@@ -32,7 +32,8 @@ pub(super) fn resolve(
     caller: &LoginIdentity,
     generation: u64,
 ) -> Result<Arc<ResolvedEntity>, Refusal> {
-    let (cache, key) = (&context.worker.app.state::<Logins>().entities, key(draft, context.mount()?.id, caller)?);
+    let cache = &context.worker.app.state::<Logins>().entities;
+    let key = key(draft, context.mount()?.id, caller)?;
     let (cached, cache_generation) = cache.get(&key);
     let cached = cached.filter(|cached| draft.is_unchanged_since(Table::Subjects, cached.generation));
     context.worker.metrics.count_lookup(Cache::Entity, cached.is_some());

@@ -56,7 +56,8 @@ pub fn load<T: DeserializeOwned + Send + Sync + 'static>(
     mount: Id,
     path: &str,
 ) -> Result<Option<Arc<Parsed<T>>>, Refusal> {
-    let (barrier, cache) = (&worker.app.barrier, &worker.app.state::<Logins>().parsed.0);
+    let barrier = &worker.app.barrier;
+    let cache = &worker.app.state::<Logins>().parsed.0;
     let lookup = |all: &HashMap<Id, MountCache>| Arc::clone(all.get(&mount)?.get(path)?).downcast::<Parsed<T>>().ok();
     // Read the generation first: a concurrent change then makes the entry look stale, never falsely fresh.
     let generation = barrier.generations().of(Table::Entries);
@@ -71,7 +72,8 @@ pub fn load<T: DeserializeOwned + Send + Sync + 'static>(
         entry.verified_generation.fetch_max(generation, Ordering::Relaxed);
         return Ok(Some(entry));
     }
-    let (value, tables) = (decode(&row.body)?, worker.tables()?);
+    let value = decode(&row.body)?;
+    let tables = worker.tables()?;
     let mut all = cache.write().unwrap_or_else(PoisonError::into_inner);
     if let Some(entry) = lookup(&all).filter(is_current) {
         return Ok(Some(entry));

@@ -16,13 +16,15 @@ impl Worker {
     /// # Errors
     /// The server is sealed, or a row cannot be read.
     pub fn repeated_login(&self, login: &LoginOrigin, role: Option<&str>) -> Result<Option<Session>, Refusal> {
-        let (tables, barrier) = (self.tables()?, &self.app.barrier);
+        let tables = self.tables()?;
+        let barrier = &self.app.barrier;
         let Some(mount) = tables.mounts.iter().find(|mount| mount.id == login.mount) else { return Ok(None) };
         let keyring = barrier.keyring()?;
         let alias =
             alias_at(&mut StateView { keyring: &keyring, reader: self.reader() }, &AliasName::at(mount, &login.alias))?;
         let entity = alias.as_ref().map(|alias| alias.entity);
-        let (mut policies, mut source_cluster) = (Vec::new(), None);
+        let mut policies = Vec::new();
+        let mut source_cluster = None;
         if let Some(accounts) = Engine::of(mount).and_then(|engine| engine.accounts) {
             let name = match role {
                 _ if accounts.noun == "user" => login.alias.clone(),

@@ -37,7 +37,8 @@ impl Delegate {
     /// # Errors
     /// The request has no token.
     pub fn of(context: &Context<'_>) -> Result<Self, Refusal> {
-        let (session, sender) = (Arc::clone(context.session()?), context.permit.sender().clone());
+        let session = Arc::clone(context.session()?);
+        let sender = context.permit.sender().clone();
         Ok(Self { session, sender, request: context.request.without_body() })
     }
 
@@ -95,7 +96,8 @@ impl Delegate {
     ) -> Reply<'a, (Id, Value)> {
         Box::pin(async move {
             let request = self.build(worker, &method, target, body)?;
-            let (route, audit) = (Route::find(worker, &request), self.audit(worker, &request));
+            let route = Route::find(worker, &request);
+            let audit = self.audit(worker, &request);
             let is_exempt = audit_stop::EXEMPT.contains(&route.endpoint.name);
             if audit_stop::applies(&worker.app, route.endpoint) {
                 return Err(Refusal::Problem(Problem::AUDIT_UNAVAILABLE));
@@ -126,13 +128,15 @@ impl Delegate {
     fn build(&self, worker: &Worker, method: &Method, target: &str, body: &Value) -> Result<Request, Refusal> {
         let head = format!("/v1/{target}").parse::<Uri>().ok().and_then(|uri| Head::read(method, &uri).ok());
         let head = head.ok_or(Refusal::malformed("no request can name this path"))?;
-        let (barrier, mut headers) = (&worker.app.barrier, HeaderMap::new());
+        let barrier = &worker.app.barrier;
+        let mut headers = HeaderMap::new();
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
         let body = if body.is_null() { Bytes::new() } else { body.to_string().into() };
         let mut request =
             head.with_body(Id::random(barrier.entropy()), barrier.now(), headers, body, self.request.source)?;
         request.set_forwarding_region(self.request.forwarding_region());
-        (request.listener, request.ticket) = (self.request.listener, self.request.ticket.clone());
+        request.listener = self.request.listener;
+        request.ticket = self.request.ticket.clone();
         Ok(request)
     }
 
@@ -148,7 +152,8 @@ impl Delegate {
         route.name_object(worker, request, &mut audit.borrow_mut());
         worker.ensure_tenant_active()?;
         scopes::check(worker, request, &params, route.endpoint, &self.session)?;
-        let (session, sender) = (Some(Arc::clone(&self.session)), self.sender.clone());
+        let session = Some(Arc::clone(&self.session));
+        let sender = self.sender.clone();
         let caller = Caller { session, sender, is_delegated: true, ..Caller::default() };
         let permit = if worker.needs_remote_permit() {
             remote::introduce(worker, request, &caller);

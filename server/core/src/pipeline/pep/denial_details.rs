@@ -76,10 +76,12 @@ pub(super) fn missing_condition(refusal: &Refusal, audit: &AuditContext) -> Opti
 
 /// Adds the secret and the action to the audit record of a caller who was rejected before the request was parsed.
 fn audit_secret(worker: &Worker, request: &Request, audit: &mut AuditContext) {
-    let (route, Ok(params)) = (Route::find(worker, request), request.parameters()) else { return };
+    let route = Route::find(worker, request);
+    let Ok(params) = request.parameters() else { return };
     if let Some((uri, action)) = route.endpoint.first_secret.and_then(|first| first(&params)) {
         let Ok(keys) = worker.app.barrier.keyring() else { return };
-        (audit.action, audit.engine) = (Some(action.name()), Some(route.endpoint.audit.engine));
+        audit.action = Some(action.name());
+        audit.engine = Some(route.endpoint.audit.engine);
         audit.set_denied_secret(uri.mount(), &uri.stored_path());
         return audit.set_secret(references::of_uri(&keys, &uri.to_string()));
     }
@@ -90,7 +92,8 @@ fn audit_secret(worker: &Worker, request: &Request, audit: &mut AuditContext) {
     drop(canonicalise(worker, request, &params, route, &named));
     let named = named.into_inner();
     if named.resource_ref.is_some() {
-        (audit.engine, audit.provider) = (named.engine, named.provider);
+        audit.engine = named.engine;
+        audit.provider = named.provider;
         audit.copy_resource_from(named);
     }
 }
@@ -111,7 +114,8 @@ fn name_secret(worker: &Worker, request: &Request, audit: &mut AuditContext) {
     if audit.denied_access.is_some() || audit.denied_secret.is_some() {
         return;
     }
-    let (Ok(params), Ok(tables)) = (request.parameters(), worker.tables()) else { return };
+    let Ok(params) = request.parameters() else { return };
+    let Ok(tables) = worker.tables() else { return };
     let scratch =
         RefCell::new(AuditContext::new(request.id, request.received, Some(request.source), request.api.channel()));
     let Ok(target) = canonicalise(worker, request, &params, Route::find(worker, request), &scratch) else { return };
@@ -123,11 +127,10 @@ fn name_secret(worker: &Worker, request: &Request, audit: &mut AuditContext) {
 /// Reconstructs and caches the denial; `None` if it was not about a secret.
 fn reconstruct(worker: &Worker, request: &Request, audit: &AuditContext) -> Option<Arc<Denial>> {
     let session = worker.request_session(request).ok()??;
-    let (route, params) = (Route::find(worker, request), request.parameters().ok()?);
-    let (is_call, is_secret) = (
-        matches!(route.endpoint.handler, Handler::Call(_)),
-        route.endpoint.audit.secret || route.endpoint.audit.resource.is_some(),
-    );
+    let route = Route::find(worker, request);
+    let params = request.parameters().ok()?;
+    let is_call = matches!(route.endpoint.handler, Handler::Call(_));
+    let is_secret = route.endpoint.audit.secret || route.endpoint.audit.resource.is_some();
     if !is_call && !is_secret && audit.denied_access.is_none() {
         return None;
     }

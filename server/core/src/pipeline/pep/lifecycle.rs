@@ -81,7 +81,8 @@ pub async fn enforce(worker: &Rc<Worker>, request: &Rc<Request>) -> Result<ApiRe
         outcome = attempt(worker, request, route, Cancellation::OnDisconnect).await;
     }
     if matches!(outcome, AttemptOutcome::NeedsTask) {
-        let (task_worker, task_request) = (Rc::clone(worker), Rc::clone(request));
+        let task_worker = Rc::clone(worker);
+        let task_request = Rc::clone(request);
         let task = async move {
             for _ in 0..MOVE_TRIES {
                 let route = match unused_route.take().filter(|route| !is_moving(route)) {
@@ -128,6 +129,7 @@ pub async fn attempt(worker: &Worker, request: &Request, route: Route, cancellat
     if super::audit_stop::applies(&worker.app, route.endpoint) {
         return AttemptOutcome::Responded(super::audit_stop::response(request));
     }
+    // Otherwise a caller could choose the node that enforces the least.
     if enforcement::is_weaker(worker) && !is_open_on_weaker_node(worker, &route) {
         return AttemptOutcome::Forward(ForwardReason::NotLeader);
     }
@@ -144,6 +146,7 @@ pub async fn attempt(worker: &Worker, request: &Request, route: Route, cancellat
         // Neither error reveals state, and a write that may have happened must never be reported as not done.
         Err(refusal @ (Refusal::NotLeader | Refusal::OutcomeUnknown)) => Err(refusal),
         Err(refusal) if request.staleness.doubts(&refusal) && is_untouched(&audit) => Err(Refusal::NotLeader),
+        // A denial rests on this node's state as much as a success does.
         Err(refusal) => confirm_leadership(worker, &audit).await.and(Err(refusal)),
         result => result,
     };
@@ -178,7 +181,8 @@ pub async fn attempt(worker: &Worker, request: &Request, route: Route, cancellat
 /// diagnosis, or to take access away. A sealed or recovering node gives its own answer.
 #[cold]
 fn is_open_on_weaker_node(worker: &Worker, route: &Route) -> bool {
-    let (app, endpoint) = (&worker.app, route.endpoint);
+    let app = &worker.app;
+    let endpoint = route.endpoint;
     endpoint.runs_on == RunsOn::ThisNode
         || endpoint.guard.is_public(&app.config.listen)
         || super::audit_stop::EXEMPT.contains(&endpoint.name)

@@ -93,7 +93,9 @@ async fn repeat<T>(
     audit: &RefCell<AuditContext>,
     mut run: impl AsyncFnMut() -> Result<T, Refusal>,
 ) -> Result<T, Refusal> {
-    let (consultation, before, mut is_first) = (request.consultation(), audit.borrow().clone(), true);
+    let consultation = request.consultation();
+    let before = audit.borrow().clone();
+    let mut is_first = true;
     let attempt = async || {
         if !std::mem::take(&mut is_first) {
             confirm_caller(worker, request, caller, &before)?;

@@ -98,7 +98,8 @@ fn workload_logging_in(worker: &Worker, audit: &AuditContext) -> Option<Id> {
 
 /// Whether the caller is a workload. `None` for a token that was created without a login, which may be anybody's.
 fn is_workload(worker: &Worker, permit: &Permit) -> Option<bool> {
-    let (session, tables) = (permit.session()?, worker.tables().ok()?);
+    let session = permit.session()?;
+    let tables = worker.tables().ok()?;
     let login = session.token.login.as_ref()?;
     let mount = tables.mounts.iter().find(|mount| mount.id == login.mount)?;
     let identity = worker.identity(session).ok()??;

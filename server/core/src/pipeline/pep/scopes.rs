@@ -42,6 +42,7 @@ pub(super) fn check(
 ) -> Result<(), Refusal> {
     let Some(held) = session.token.scopes else { return Ok(()) };
     let Some(any_of) = needed(endpoint) else { return Ok(()) };
+    // A token with all of the scopes passes whatever the action is, so the request need not be parsed.
     if any_of != Scopes::NONE && held.includes(any_of) {
         return Ok(());
     }
@@ -88,6 +89,7 @@ pub(super) fn confirm(
     permit: Permit,
 ) -> Result<Permit, Refusal> {
     let Some(session) = permit.session() else { return Ok(permit) };
+    // No scope covers such a mount, so it needs a token without scopes.
     if session.token.scopes.is_some() && permit.mount().is_some_and(|mount| mount.is_uncovered()) {
         worker.check_scope(session, request, Scopes::NONE, None)?;
     }
@@ -115,7 +117,8 @@ pub fn limit_capabilities(
     names: Vec<&'static str>,
 ) -> Result<Vec<&'static str>, Refusal> {
     let Some(held) = worker.enforced_scopes(token) else { return Ok(names) };
-    let (tables, is_root) = (worker.tables()?, names.contains(&"root"));
+    let tables = worker.tables()?;
+    let is_root = names.contains(&"root");
     let is_covered = |operation: Operation| {
         if let Some(any_of) = of_acl_path(path, operation) {
             return held.intersects(Scopes::of(any_of));

@@ -35,12 +35,10 @@ pub(super) fn apply_rules(
     sender: Sender,
     audit: &mut AuditContext,
 ) -> Result<bool, Refusal> {
-    let question = rights
-        .rule_evaluator()
-        .and_then(|evaluator| Some((evaluator, question(evaluator.mounts, request, params, target)?)));
-    let Some((evaluator, question)) = question else {
-        return if verdict.allowed { Ok(false) } else { Err(Refusal::Denied) };
-    };
+    let by_acl_alone = || if verdict.allowed { Ok(false) } else { Err(Refusal::Denied) };
+    let Some(evaluator) = rights.rule_evaluator() else { return by_acl_alone() };
+    // Rules are only about secrets.
+    let Some(question) = question(evaluator.mounts, request, params, target) else { return by_acl_alone() };
     let question = AccessRequest { sender, ..question };
     let (outcome, decision) = evaluator.evaluate(verdict, Some(request), &question)?;
     evaluator.observe((session, request), &question, (verdict.allowed, verdict.denied), (outcome, decision.as_ref()));
@@ -51,8 +49,10 @@ pub(super) fn apply_rules(
     if outcome == Outcome::OtherMount {
         audit.kind = EventKind::TenantViolation;
     }
-    let permits = decision.is_some_and(|decision| decision.effect == Effect::Permit);
-    outcome.refusal(request.api).map_or(Ok(permits), Err)
+    if let Some(refusal) = outcome.refusal(request.api) {
+        return Err(refusal);
+    }
+    Ok(decision.is_some_and(|decision| decision.effect == Effect::Permit))
 }
 
 /// Returns the action and the secret of a request; `None` if it is not about a secret.
@@ -96,8 +96,8 @@ pub(super) fn check_acl<'a>(
     session: &Session,
     rights: &'a Rights<'_>,
 ) -> Result<AclResult<'a>, Refusal> {
-    let (mut replay_only, mut only_operation, route) = (false, None, &target.route);
     let verdict = match &target.call {
+        // A native call is decided as the equivalent request on Vault's path, so one policy covers both APIs.
         Some(call) => rights.acl(&AclRequest {
             operation: call.operation(),
             path: call.path(),
@@ -105,28 +105,36 @@ pub(super) fn check_acl<'a>(
             wrap_ttl: None,
         }),
         None if request.operation == Operation::Update => {
-            let operation = match sole_allowed_operation(request, params, route, rights) {
-                Some(one) => *only_operation.insert(one),
-                None => {
-                    only_operation = create_or_update(worker, request, params, route, session, rights)?;
-                    only_operation.unwrap_or(Operation::Update)
-                }
-            };
-            let mut verdict = acl_verdict(rights, request, params, operation);
-            // On a retry, the object that the request created already exists. A caller with only `create` must still
-            // learn that it succeeded.
-            if !verdict.allowed
-                && matches!(RequestFingerprint::find(worker, request, route.writes, &session.key), Ok((_, Some(_))))
-            {
-                replay_only = true;
-                let other = if operation == Operation::Create { Operation::Update } else { Operation::Create };
-                verdict = acl_verdict(rights, request, params, other);
-            }
-            verdict
+            return check_write(worker, request, params, &target.route, session, rights);
         }
         None => acl_verdict(rights, request, params, request.operation),
     };
-    Ok(AclResult { verdict, replay_only, only_operation })
+    Ok(AclResult { verdict, replay_only: false, only_operation: None })
+}
+
+/// Checks a write, which needs `create` if its object is new, and `update` otherwise.
+fn check_write<'a>(
+    worker: &Worker,
+    request: &Request,
+    params: &Params<'_>,
+    route: &Route,
+    session: &Session,
+    rights: &'a Rights<'_>,
+) -> Result<AclResult<'a>, Refusal> {
+    let only_operation = match sole_allowed_operation(request, params, route, rights) {
+        Some(operation) => Some(operation),
+        None => create_or_update(worker, request, params, route, session, rights)?,
+    };
+    let operation = only_operation.unwrap_or(Operation::Update);
+    let verdict = acl_verdict(rights, request, params, operation);
+    let is_retry = || matches!(RequestFingerprint::find(worker, request, route.writes, &session.key), Ok((_, Some(_))));
+    if verdict.allowed || !is_retry() {
+        return Ok(AclResult { verdict, replay_only: false, only_operation });
+    }
+    // On a retry, the object that the request created already exists. A caller with only `create` must still learn
+    // that it succeeded.
+    let other = if operation == Operation::Create { Operation::Update } else { Operation::Create };
+    Ok(AclResult { verdict: acl_verdict(rights, request, params, other), replay_only: true, only_operation })
 }
 
 /// Returns the ACL verdict for one operation on the request's path.
@@ -169,14 +177,14 @@ fn create_or_update(
     session: &Session,
     rights: &Rights<'_>,
 ) -> Result<Option<Operation>, Refusal> {
-    let (Some(exists), Some(mount), false) = (route.endpoint.existence_check, &route.mount, route.wrong_verb) else {
-        return Ok(None);
-    };
-    if route.captured(request).is_empty() {
+    let Some(exists) = route.endpoint.existence_check else { return Ok(None) };
+    let Some(mount) = &route.mount else { return Ok(None) };
+    if route.wrong_verb || route.captured(request).is_empty() {
         return Ok(None);
     }
     params.check_existence();
     let may = |operation| acl_verdict(rights, request, params, operation).allowed;
+    // With both rights or neither, the verdict does not depend on the object, so it is not read.
     if may(Operation::Create) == may(Operation::Update) {
         return Ok(None);
     }

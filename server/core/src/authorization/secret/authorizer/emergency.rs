@@ -26,7 +26,8 @@ impl<'a> Authorizer<'a> {
         let tables = self.worker.tables()?;
         let mount = tables.mounts.get(&format!("{}/", uri.mount()));
         let mount = mount.ok_or(Refusal::Problem(Problem::TENANT_MOUNT_MISMATCH))?;
-        let (version, key) = (VersionSelector::from_uri(uri.selector()), question.key.map(String::from));
+        let version = VersionSelector::from_uri(uri.selector());
+        let key = question.key.map(String::from);
         let terms = Terms { by_rule: Some(true), ..Terms::default() };
         self.authorization(mount, uri.stored_path(), Read { version, key, reason: Reason::Emergency }, terms)
     }
