@@ -188,16 +188,16 @@ impl Output {
     ///
     /// # Errors
     /// As [`Output::document`].
-    pub(crate) fn print_details(&mut self, document: &Value, print_details: &[(&str, String)]) -> PrintResult {
+    pub(crate) fn print_details(&mut self, document: &Value, details: &[(&str, String)]) -> PrintResult {
         if let Some(field) = self.field.clone() {
-            let fact = || print_details.iter().find(|(name, _)| *name == field).map(|(_, fact)| fact.as_str().into());
+            let fact = || details.iter().find(|(name, _)| *name == field).map(|(_, fact)| fact.as_str().into());
             return self.only(&field, document.get(&field).cloned().or_else(fact).as_ref());
         }
         if self.format != Format::Table {
             return self.serialise(document);
         }
-        let width = print_details.iter().map(|(name, _)| name.len()).max().unwrap_or_default() + 4;
-        for (name, fact) in print_details {
+        let width = details.iter().map(|(name, _)| name.len()).max().unwrap_or_default() + 4;
+        for (name, fact) in details {
             writeln!(self.out, "{name:width$}{fact}")?;
         }
         Ok(self.out.flush()?)

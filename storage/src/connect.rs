@@ -86,8 +86,8 @@ pub(crate) fn check_header(file: &Path) -> Result<(), StoreError> {
     if !header.starts_with(b"SQLite format 3\0") {
         return Err(foreign(file, "not an SQLite file, or its first page is damaged"));
     }
-    let init_database: [u8; 4] = [header[68], header[69], header[70], header[71]];
-    if i32::from_be_bytes(init_database) != APPLICATION_ID {
+    let application_id: [u8; 4] = [header[68], header[69], header[70], header[71]];
+    if i32::from_be_bytes(application_id) != APPLICATION_ID {
         return Err(foreign(file, "it has another program's application id"));
     }
     Ok(())

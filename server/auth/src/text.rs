@@ -29,9 +29,9 @@ pub(super) fn check_name(name: &str) -> Result<(), Refusal> {
 }
 
 /// Replaces a setting if its parameter is given.
-pub(super) fn set<T>(setting: &mut T, string_or_empty: Option<impl Into<T>>) {
-    if let Some(string_or_empty) = string_or_empty {
-        *setting = string_or_empty.into();
+pub(super) fn set<T>(setting: &mut T, given: Option<impl Into<T>>) {
+    if let Some(given) = given {
+        *setting = given.into();
     }
 }
 
@@ -47,15 +47,12 @@ pub(super) fn reject_misspelt(params: &Params<'_>, fields: &[Field]) -> Result<(
     let restricts = |name: &&str| {
         ["bound_", "allowed_", "required_", "audience", "verification_ttl"].iter().any(|part| name.contains(part))
     };
-    for string_or_empty in params.names().iter().filter(|string_or_empty| known().all(|name| name != *string_or_empty))
-    {
-        let is_near = |name: &&str| {
-            name.len().abs_diff(string_or_empty.len()) <= 2 && strsim::osa_distance(name, string_or_empty) <= 2
-        };
+    for given in params.names().iter().filter(|given| known().all(|name| name != *given)) {
+        let is_near = |name: &&str| name.len().abs_diff(given.len()) <= 2 && strsim::osa_distance(name, given) <= 2;
         if let Some(suggestion) = known().filter(restricts).find(is_near) {
             return Err(Refusal::malformed(format!(
                 "unknown parameter {}: did you mean \"{suggestion}\"?",
-                quoted(string_or_empty)
+                quoted(given)
             )));
         }
     }

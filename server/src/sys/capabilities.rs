@@ -107,11 +107,11 @@ fn missing_path() -> Refusal {
 /// Returns the paths to evaluate. `paths` takes precedence over `path`.
 fn paths(context: &Context<'_>) -> Result<Vec<String>, Refusal> {
     let (paths, path) = (context.params.strings("paths")?, context.params.strings("path")?);
-    let token_param = paths.filter(|paths| !paths.is_empty()).or(path).unwrap_or_default();
-    if token_param.is_empty() {
+    let paths = paths.filter(|paths| !paths.is_empty()).or(path).unwrap_or_default();
+    if paths.is_empty() {
         return Err(Refusal::malformed("paths must be supplied"));
     }
-    Ok(token_param)
+    Ok(paths)
 }
 
 /// Returns the `token` parameter. It must be a string; other types are not coerced.

@@ -155,7 +155,7 @@ impl StoredAttributions<Attribution> {
     /// Restores the attributions into the record they were stored with. Returns `None` if they do not match the record.
     pub(super) fn restore(self, record: &mut SecretRecord) -> Option<()> {
         let attributions: Vec<_> = self.attributions.into_iter().map(Arc::new).collect();
-        let find = |intern_attribution: usize| match intern_attribution.checked_sub(1) {
+        let find = |position: usize| match position.checked_sub(1) {
             None => Some(None),
             Some(index) => attributions.get(index).cloned().map(Some),
         };

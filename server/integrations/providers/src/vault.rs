@@ -213,14 +213,14 @@ impl Vault {
                 (Method::PATCH, self.url("data/", path)?, Some(version(data, cas)))
             }
             (Engine::V2, Change::Delete(None)) => (Method::DELETE, self.url("data/", path)?, None),
-            (Engine::V2, Change::Delete(Some(selector))) => {
-                (Method::POST, self.url("delete/", path)?, Some(versions(selector)))
+            (Engine::V2, Change::Delete(Some(numbers))) => {
+                (Method::POST, self.url("delete/", path)?, Some(versions(numbers)))
             }
-            (Engine::V2, Change::Undelete(selector)) => {
-                (Method::POST, self.url("undelete/", path)?, Some(versions(selector)))
+            (Engine::V2, Change::Undelete(numbers)) => {
+                (Method::POST, self.url("undelete/", path)?, Some(versions(numbers)))
             }
-            (Engine::V2, Change::Destroy(selector)) => {
-                (Method::PUT, self.url("destroy/", path)?, Some(versions(selector)))
+            (Engine::V2, Change::Destroy(numbers)) => {
+                (Method::PUT, self.url("destroy/", path)?, Some(versions(numbers)))
             }
             (Engine::V2, Change::Remove) => (Method::DELETE, self.url("metadata/", path)?, None),
             (Engine::V2, Change::UpdateMetadata { settings, patch }) => {
@@ -344,8 +344,8 @@ fn version(data: &SecretBytes, cas: Option<u64>) -> SecretBytes {
     concat_secret(&[br#"{"options":"#, options.as_bytes(), br#","data":"#, data.expose(), b"}"])
 }
 
-fn versions(selector: &[u64]) -> SecretBytes {
-    let numbers = selector.iter().map(u64::to_string).collect::<Vec<_>>().join(",");
+fn versions(numbers: &[u64]) -> SecretBytes {
+    let numbers = numbers.iter().map(u64::to_string).collect::<Vec<_>>().join(",");
     concat_secret(&[br#"{"versions":["#, numbers.as_bytes(), b"]}"])
 }
 

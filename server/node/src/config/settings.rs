@@ -322,8 +322,8 @@ pub(super) fn not_toml(text: &str, error: &toml::de::Error) -> String {
         }
         _ => "",
     };
-    let quoted_value: String = written.chars().take(QUOTED_CHARS_MAX).collect();
-    format!("line {number} is not TOML: {}\n  {quoted_value}{hint}", error.message().replace('\n', ", "))
+    let excerpt: String = written.chars().take(QUOTED_CHARS_MAX).collect();
+    format!("line {number} is not TOML: {}\n  {excerpt}{hint}", error.message().replace('\n', ", "))
 }
 
 /// Returns the line number of a setting's value.

@@ -164,12 +164,12 @@ mod tests {
             for (signer, is_accepted) in [(&own, true), (&other, false)] {
                 let key =
                     provider.key_provider.load_private_key(signer.signing_key.serialize_der().try_into().unwrap());
-                let rendered = SingleCertAndKey::from(CertifiedKey::new(vec![own.cert.der().clone()], key.unwrap()));
+                let presented = SingleCertAndKey::from(CertifiedKey::new(vec![own.cert.der().clone()], key.unwrap()));
                 let config = ClientConfig::builder_with_provider(Arc::clone(&provider))
                     .with_protocol_versions(&[version])
                     .unwrap()
                     .with_root_certificates(roots.clone())
-                    .with_client_cert_resolver(Arc::new(rendered));
+                    .with_client_cert_resolver(Arc::new(presented));
                 let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
                 let client =
                     tokio_rustls::TlsConnector::from(Arc::new(config)).connect("localhost".try_into().unwrap(), stream);

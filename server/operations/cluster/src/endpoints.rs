@@ -424,10 +424,10 @@ fn breaks_quorum(removed: u64, me: u64, rows: &[u64], members: &[Member]) -> boo
         return false;
     }
     let left: Vec<_> = voters.iter().filter(|member| member.node != removed && rows.contains(&member.node)).collect();
-    let responses = |member: &&&&Member| {
+    let is_reachable = |member: &&&&Member| {
         member.node == me || (member.is_heard_within(CONTACT_TIMEOUT_MS) && !member.link.is_stalled)
     };
-    left.iter().filter(responses).count() <= left.len() / 2
+    left.iter().filter(is_reachable).count() <= left.len() / 2
 }
 
 async fn promote(context: &Context<'_>, number: u64) -> Result<ApiResponse, Refusal> {

@@ -161,7 +161,7 @@ fn begin(context: &Context<'_>) -> Result<Value, Refusal> {
     // The tokens of tenants have only Keyward's own prefix.
     let prefixes = if tenant.is_some() { &PREFIXES[..1] } else { &PREFIXES[..] };
     let entropy = app.barrier.entropy();
-    let (otp, rendered) = match given {
+    let (otp, disclosed_otp) = match given {
         Some(otp) if prefixes.iter().all(|prefix| otp_length(prefix, tenant) != otp.len()) => {
             return Err(Refusal::malformed(format!(
                 "OTP string has incorrect length: {} characters are needed",
@@ -171,8 +171,8 @@ fn begin(context: &Context<'_>) -> Result<Value, Refusal> {
         Some(otp) => (Secret::new(otp.into_owned()), String::new()),
         None => {
             let otp = token::random_text(otp_length(PREFIXES[0], tenant), entropy);
-            let rendered = otp.expose().clone();
-            (otp, rendered)
+            let disclosed_otp = otp.expose().clone();
+            (otp, disclosed_otp)
         }
     };
     let (seals, default_seal) = authorising_seal(context)?;
@@ -185,7 +185,7 @@ fn begin(context: &Context<'_>) -> Result<Value, Refusal> {
     }
     app.state::<RootCeremony>().begin(with, tenant.map(str::to_owned), otp, app.barrier.now(), entropy)?;
     let mut body = status(context)?;
-    body["otp"] = rendered.into();
+    body["otp"] = disclosed_otp.into();
     Ok(body)
 }
 

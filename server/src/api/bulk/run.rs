@@ -84,7 +84,7 @@ pub(super) async fn write_audited<T>(
         if let Some(fingerprint) = fingerprint {
             fingerprint.reject_if_repeated(draft)?;
         }
-        let success_result = decide(draft)?;
+        let output = decide(draft)?;
         if let Some(fingerprint) = fingerprint.filter(|_| draft.has_changes()) {
             let (request, version) = (audit_context.borrow().request, audit_context.borrow().version);
             if !worker.app.barrier.generations().idempotency_counts().has_capacity(fingerprint.key()) {
@@ -92,11 +92,11 @@ pub(super) async fn write_audited<T>(
             }
             fingerprint.store(draft, request, version, None)?;
         }
-        Ok(success_result)
+        Ok(output)
     };
     let (outcome, code, result) = match worker.write(audit_context, decide).await {
-        Ok((success_result, Some(_))) => return Ok(success_result),
-        Ok((success_result, None)) => (EventOutcome::Success, None, Ok(success_result)),
+        Ok((output, Some(_))) => return Ok(output),
+        Ok((output, None)) => (EventOutcome::Success, None, Ok(output)),
         Err(refusal) if refusal.is_denial() => (EventOutcome::Deny, Some(refusal.parts().code), Err(refusal)),
         Err(refusal) => (EventOutcome::Error, Some(refusal.parts().code), Err(refusal)),
     };

@@ -130,14 +130,12 @@ impl CheckedChange {
     ) -> Result<Self, Refusal> {
         let mut checked = Self::new(base);
         for (name, edit) in &edits {
-            let Edit::Restore(secret_location) = edit else { continue };
-            let (text, secret_location) = (
-                rows::text(&mut read::rules_view(context, &*context.keys()?), secret_location)?,
-                secret_location.clone(),
-            );
+            let Edit::Restore(text_location) = edit else { continue };
+            let (text, text_location) =
+                (rows::text(&mut read::rules_view(context, &*context.keys()?), text_location)?, text_location.clone());
             let tenant = base.tenant;
             let compile = move || {
-                let loaded = LoadedDocument::compile(&tenant, &text, secret_location);
+                let loaded = LoadedDocument::compile(&tenant, &text, text_location);
                 (text, loaded)
             };
             checked.documents.insert(name.clone(), permit.run(compile).await?);
@@ -189,8 +187,8 @@ impl CheckedChange {
                     self.warnings.push(json!({ "name": name, "text": text }));
                 }
                 self.readings.extend(rules.resolved_resources().iter().map(|reading| json!(reading)));
-                let secret_location = TextLocation { version, at: 0, sha256: change::hash(&text) };
-                let loaded = LoadedDocument { location: secret_location, language, rules: Some(Arc::new(rules)) };
+                let text_location = TextLocation { version, at: 0, sha256: change::hash(&text) };
+                let loaded = LoadedDocument { location: text_location, language, rules: Some(Arc::new(rules)) };
                 self.documents.insert(name.clone(), (text.clone(), loaded));
                 self.edits.insert(name, Edit::Write(text));
             }

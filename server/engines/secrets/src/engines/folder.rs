@@ -215,10 +215,10 @@ async fn validate_settings(
     let settings = Settings { path, writable: writable.unwrap_or(before.is_some_and(|before| before.writable)) };
     let found = Store::open(kind, context.worker, &settings)?.check_readable().await;
     found.map_err(|fault| {
-        let rendered = folder.join(&settings.path);
+        let full_path = folder.join(&settings.path);
         Refusal::malformed(match fault {
             Fault::Unavailable(why) | Fault::Forbidden(why) => {
-                format!("nothing was changed: {}: {why}", rendered.display())
+                format!("nothing was changed: {}: {why}", full_path.display())
             }
             Fault::Protocol(why) => format!("nothing was changed: {why}"),
             fault => format!("nothing was changed: {fault}"),
