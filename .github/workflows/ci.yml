@@ -21,19 +21,22 @@ jobs:
     env:
       KEYWARD_CACHE: /var/cache/keyward-build
       STAGE: ${{ inputs.stage }}
+      # Go's race detector needs cgo, which is off in the Go of .ci/install.
+      CGO_ENABLED: "1"
+      CC: gcc
     steps:
       - uses: actions/checkout@v5
         with:
           fetch-depth: 0 # older releases are built from the history
           persist-credentials: false
       - uses: ./.github/actions/prepare
-      - uses: actions/cache@v4
+      - uses: actions/cache@v5
         with:
           path: ${{ env.KEYWARD_CACHE }}/releases
           key: releases-${{ runner.arch }}-${{ hashFiles('tests/older-releases.txt') }}
       - run: .ci/run ${STAGE:+"$STAGE"}
-      - uses: actions/upload-artifact@v4
-        if: failure()
+      - uses: actions/upload-artifact@v6
+        if: failure() || cancelled() # the time limit cancels a job
         with:
           name: logs
           path: |
