@@ -3,11 +3,11 @@
 //! Vault accepts `"3"`, `3`, `true` and `0x3` for a number. Clients and recorded tests depend on what is accepted and
 //! on the error messages. The rules are those of OpenBao 2.6.2.
 
+mod admit;
 mod coerce;
-
 mod query;
-
 mod schema;
+mod settings;
 
 use std::borrow::Cow;
 use std::cell::Cell;
@@ -20,7 +20,8 @@ use serde_json::Value;
 use super::json::{Kind, Object, Raw};
 pub use coerce::{parse_bool, weak_int, weak_string};
 pub use query::BadForm;
-pub use schema::Field;
+pub use schema::{Field, Support, Type};
+pub use settings::{Member, ReadSetting, Setting};
 
 /// A parameter before coercion.
 #[derive(Clone, Copy, Debug)]

@@ -7,22 +7,59 @@ use serde_json::{Value, json};
 
 use super::{FieldError, Params};
 
-/// A parameter that a path declares.
+/// A parameter with one of these in its name is a restriction, so that no author can forget to say so.
+const RESTRICTING_WORDS: &[&str] = &[
+    "allowed_",
+    "audience",
+    "bind_",
+    "bound_",
+    "cidr",
+    "excluded_",
+    "max_lease_ttl",
+    "max_ttl",
+    "no_default_policy",
+    "num_uses",
+    "permitted_",
+    "pgp_key",
+    "require",
+    "secret_id_ttl",
+    "verification_ttl",
+];
+
+/// A parameter that an endpoint declares.
 #[derive(Clone, Copy, Debug)]
 pub struct Field {
-    name: &'static str,
-    kind: Kind,
+    pub(super) name: &'static str,
+    /// Its type.
+    pub kind: Type,
+    /// What Keyward does with it.
+    pub support: Support,
+    /// Its description; may be empty.
+    pub help: &'static str,
+    pub(super) default: &'static str,
+    pub(super) restricts: bool,
+    pub(super) is_checked: bool,
+}
+
+/// What Keyward does with a parameter.
+#[derive(Clone, Copy, Debug)]
+pub enum Support {
+    /// It has its effect.
+    Served,
+    /// It has no effect, which is safe for this reason.
+    Harmless(&'static str),
+    /// Only an empty or default value is accepted. The text says what to do instead.
+    Refused(&'static str),
 }
 
 /// The type of a field.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Kind {
-    /// Captured from the path, which overrides any value in the request.
+#[derive(Clone, Copy, Debug)]
+#[allow(missing_docs, reason = "see the constructors of `Field`")]
+pub enum Type {
     Captured,
     Text,
     Int,
     Int64,
-    /// A list limit: an integer, or `max`.
     Limit,
     Bool,
     Duration,
@@ -32,72 +69,128 @@ enum Kind {
     Map,
     Pairs,
     Time,
+    Objects,
+    Any,
+    Group(&'static [Field]),
 }
 
 impl Field {
-    /// A part of the path.
+    /// For an endpoint that takes any names, or parses its input strictly itself: no checks and no warnings.
+    pub const OPEN: &[Self] = &[Self::new("", Type::Any)];
+
+    /// A parameter that is served.
+    pub const fn new(name: &'static str, kind: Type) -> Self {
+        Self { name, kind, support: Support::Served, help: "", default: "", restricts: false, is_checked: true }
+    }
+
+    /// Includes other fields.
+    pub const fn group(fields: &'static [Self]) -> Self {
+        Self::new("", Type::Group(fields))
+    }
+
+    /// A part of the path, which overrides any value in the request.
     pub const fn captured(name: &'static str) -> Self {
-        Self { name, kind: Kind::Captured }
+        Self::new(name, Type::Captured)
     }
 
     /// A string.
     pub const fn text(name: &'static str) -> Self {
-        Self { name, kind: Kind::Text }
+        Self::new(name, Type::Text)
     }
 
     /// An integer.
     pub const fn int(name: &'static str) -> Self {
-        Self { name, kind: Kind::Int }
+        Self::new(name, Type::Int)
     }
 
     /// An integer whose error messages name the type `int64`.
     pub const fn int64(name: &'static str) -> Self {
-        Self { name, kind: Kind::Int64 }
+        Self::new(name, Type::Int64)
     }
 
     /// An integer, or `max`.
     pub const fn limit(name: &'static str) -> Self {
-        Self { name, kind: Kind::Limit }
+        Self::new(name, Type::Limit)
     }
 
     /// A boolean.
     pub const fn bool(name: &'static str) -> Self {
-        Self { name, kind: Kind::Bool }
+        Self::new(name, Type::Bool)
     }
 
     /// A duration that is not negative.
     pub const fn duration(name: &'static str) -> Self {
-        Self { name, kind: Kind::Duration }
+        Self::new(name, Type::Duration)
     }
 
     /// A duration.
     pub const fn signed_duration(name: &'static str) -> Self {
-        Self { name, kind: Kind::SignedDuration }
+        Self::new(name, Type::SignedDuration)
     }
 
     /// A list of integers.
     pub const fn ints(name: &'static str) -> Self {
-        Self { name, kind: Kind::Ints }
+        Self::new(name, Type::Ints)
     }
 
     /// A list of strings.
     pub const fn texts(name: &'static str) -> Self {
-        Self { name, kind: Kind::Texts }
+        Self::new(name, Type::Texts)
     }
 
     /// An object.
     pub const fn map(name: &'static str) -> Self {
-        Self { name, kind: Kind::Map }
+        Self::new(name, Type::Map)
     }
 
     /// Key-value pairs.
     pub const fn pairs(name: &'static str) -> Self {
-        Self { name, kind: Kind::Pairs }
+        Self::new(name, Type::Pairs)
     }
 
     /// A timestamp.
     pub const fn time(name: &'static str) -> Self {
-        Self { name, kind: Kind::Time }
+        Self::new(name, Type::Time)
+    }
+
+    /// A list of objects, which the handler parses.
+    pub const fn objects(name: &'static str) -> Self {
+        Self::new(name, Type::Objects)
+    }
+
+    /// Names the parameter of a member that is stored under another name.
+    pub const fn rename(self, name: &'static str) -> Self {
+        Self { name, ..self }
+    }
+
+    /// Sets the description.
+    pub const fn help(self, help: &'static str) -> Self {
+        Self { help, ..self }
+    }
+
+    /// Marks a restriction that its name does not show, or one for which zero or false restricts.
+    pub const fn restricts(self) -> Self {
+        Self { restricts: true, ..self }
+    }
+
+    /// See [`Support::Harmless`].
+    pub const fn harmless(self, reason: &'static str) -> Self {
+        Self { support: Support::Harmless(reason), ..self }
+    }
+
+    /// See [`Support::Refused`].
+    pub const fn refused(self, hint: &'static str) -> Self {
+        Self { support: Support::Refused(hint), ..self }
+    }
+
+    /// Sets the default value of a refused parameter. A duration is in seconds.
+    pub const fn unless(self, default: &'static str) -> Self {
+        Self { default, ..self }
+    }
+
+    /// Leaves the type check and the refusal to the handler, where Vault has another error or order of errors.
+    pub const fn checked_by_handler(self) -> Self {
+        Self { is_checked: false, ..self }
     }
 
     /// The parameter's name.
@@ -105,36 +198,48 @@ impl Field {
         self.name
     }
 
-    fn check(self, params: &Params<'_>) -> Result<(), FieldError> {
-        let name = self.name;
-        match self.kind {
-            Kind::Captured => Ok(()),
-            Kind::Text => params.string(name).map(drop),
-            Kind::Int => params.int(name).map(drop),
-            Kind::Int64 => params.int64(name).map(drop),
-            Kind::Limit if matches!(params.string(name), Ok(Some(text)) if text == "max") => Ok(()),
-            Kind::Limit => params.int(name).map(drop),
-            Kind::Bool => params.bool(name).map(drop),
-            Kind::Duration => params.duration(name).map(drop),
-            Kind::SignedDuration => params.signed_duration(name).map(drop),
-            Kind::Ints => params.ints(name).map(drop),
-            Kind::Texts => params.strings(name).map(drop),
-            Kind::Map => params.map(name).map(drop),
-            Kind::Pairs => params.pairs(name).map(drop),
-            Kind::Time => params.time(name).map(drop),
+    /// Whether it is a part of the path.
+    pub const fn is_captured(&self) -> bool {
+        matches!(self.kind, Type::Captured)
+    }
+
+    /// Whether it protects or restricts. Then a misspelling is refused.
+    pub fn is_restriction(&self) -> bool {
+        self.restricts || RESTRICTING_WORDS.iter().any(|word| self.name.contains(word))
+    }
+
+    /// Whether `fields` is [`Field::OPEN`].
+    pub const fn are_open(fields: &[Self]) -> bool {
+        matches!(fields, [Self { kind: Type::Any, .. }])
+    }
+
+    /// The first field with this name.
+    pub fn named<'a>(fields: &'a [Self], name: &str) -> Option<&'a Self> {
+        Self::find(fields, &|field| field.name == name)
+    }
+
+    /// The fields, with the members of each group in its place.
+    pub fn flatten(fields: &[Self]) -> Vec<&Self> {
+        let mut all = Vec::new();
+        for field in fields {
+            match field.kind {
+                Type::Group(members) => all.extend(Self::flatten(members)),
+                Type::Any => {}
+                _ => all.push(field),
+            }
         }
+        all
+    }
+
+    pub(super) fn find<'a>(fields: &'a [Self], is_wanted: &impl Fn(&Self) -> bool) -> Option<&'a Self> {
+        fields.iter().find_map(|field| match field.kind {
+            Type::Group(members) => Self::find(members, is_wanted),
+            _ => is_wanted(field).then_some(field),
+        })
     }
 }
 
 impl Params<'_> {
-    /// Type-checks every declared field that is present.
-    ///
-    /// # Errors
-    /// [`FieldError`] for the first invalid one, in the order of `fields`.
-    pub fn check(&self, fields: &[Field]) -> Result<(), FieldError> {
-        if self.is_empty() { Ok(()) } else { fields.iter().try_for_each(|field| field.check(self)) }
-    }
-
     /// Replaces each member of `settings` that is named after a given parameter among `fields`. Not for secrets, since
     /// the copies are not wiped, nor for maps and times.
     ///
@@ -170,41 +275,17 @@ impl Params<'_> {
         fields.iter().find(is_set).map(Field::name)
     }
 
-    fn value(&self, Field { name, kind }: Field) -> Result<Option<Value>, FieldError> {
+    fn value(&self, Field { name, kind, .. }: Field) -> Result<Option<Value>, FieldError> {
         Ok(match kind {
-            Kind::Text => self.string(name)?.map(Value::from),
-            Kind::Int | Kind::Int64 | Kind::Limit => self.int(name)?.map(Value::from),
-            Kind::Bool => self.bool(name)?.map(Value::from),
-            Kind::Duration => self.duration(name)?.map(Value::from),
-            Kind::SignedDuration => self.signed_duration(name)?.map(Value::from),
-            Kind::Ints => self.ints(name)?.map(Value::from),
-            Kind::Texts => self.strings(name)?.map(Value::from),
-            Kind::Pairs => self.pairs(name)?.map(|pairs| json!(pairs)),
-            Kind::Captured | Kind::Map | Kind::Time => None,
+            Type::Text => self.string(name)?.map(Value::from),
+            Type::Int | Type::Int64 | Type::Limit => self.int(name)?.map(Value::from),
+            Type::Bool => self.bool(name)?.map(Value::from),
+            Type::Duration => self.duration(name)?.map(Value::from),
+            Type::SignedDuration => self.signed_duration(name)?.map(Value::from),
+            Type::Ints => self.ints(name)?.map(Value::from),
+            Type::Texts => self.strings(name)?.map(Value::from),
+            Type::Pairs => self.pairs(name)?.map(|pairs| json!(pairs)),
+            _ => None,
         })
-    }
-
-    /// Returns warnings for parameters that are not in `fields`, and for those overridden by the path.
-    pub fn warnings(&self, fields: &[Field]) -> Vec<String> {
-        let mut warnings = Vec::new();
-        let declared = |name: &str| fields.iter().find(|field| field.name == name);
-        let is_used = |name: &str| declared(name).is_some_and(|field| field.kind != Kind::Captured);
-        if self.is_empty() || self.body().is_some_and(|body| body.members().all(|(name, _)| is_used(&name))) {
-            return warnings;
-        }
-        let names = self.names();
-        let chosen = |wanted: fn(Option<&Field>) -> bool| {
-            let chosen: Vec<_> = names.iter().map(AsRef::as_ref).filter(|name| wanted(declared(name))).collect();
-            (!chosen.is_empty()).then(|| chosen.join(" "))
-        };
-        if let Some(unknown) = chosen(|field| field.is_none()) {
-            warnings.push(format!("Endpoint ignored these unrecognized parameters: [{unknown}]"));
-        }
-        if let Some(overridden) = chosen(|field| field.is_some_and(|field| field.kind == Kind::Captured)) {
-            warnings.push(format!(
-                "Endpoint replaced the value of these parameters with the values captured from the endpoint's path: [{overridden}]"
-            ));
-        }
-        warnings
     }
 }

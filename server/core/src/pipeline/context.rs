@@ -128,6 +128,11 @@ impl<'a> Context<'a> {
         self.permit.mount().map_or(Ok(()), |mount| if changes { mount.ensure_open() } else { mount.ensure_readable() })
     }
 
+    /// Checks the parameters against those that the endpoint declares.
+    pub(super) fn admit_parameters(&self) -> Result<(), Refusal> {
+        self.params.admit(self.permit.route().endpoint.fields).map_err(Refusal::malformed)
+    }
+
     /// The request path relative to the mount.
     pub fn relative_path(&self) -> &str {
         self.request.path.get(self.permit.route().relative_start..).unwrap_or_default()

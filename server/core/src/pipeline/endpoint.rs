@@ -12,7 +12,7 @@ use keyward_model::event::EventKind;
 use keyward_model::{Id, SecretUri, Table};
 use keyward_node::config::Listen;
 use keyward_policy::{Operation, Parameters};
-use keyward_wire::fields::Params;
+use keyward_wire::fields::{Field, Params};
 use keyward_wire::response::ApiResponse;
 
 use crate::audit::record::AuditContext;
@@ -46,6 +46,9 @@ pub struct Endpoint {
     pub pattern: &'static str,
     /// The supported operations. If empty, the path exists but every operation is unsupported.
     pub verbs: &'static [Operation],
+    /// The parameters. Once a request is permitted, the pipeline checks their types, refuses those that are unsupported
+    /// or misspell a restriction, and warns of unknown ones.
+    pub fields: &'static [Field],
     /// The authentication that the endpoint requires.
     pub guard: Guard,
     /// The node that handles the request.
@@ -257,6 +260,7 @@ impl Endpoint {
         name: "",
         pattern: "",
         verbs: &[Operation::Read],
+        fields: Field::OPEN,
         guard: Guard::Token,
         runs_on: RunsOn::AnyNode,
         never_stale: false,

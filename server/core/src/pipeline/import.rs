@@ -10,7 +10,7 @@ use keyward_api::import::content::TOKEN_STORE;
 use keyward_model::{Id, SecretBytes, Table};
 use keyward_state::Draft;
 use keyward_state::keys::Keys;
-use keyward_wire::fields::{Check, Field, Input, Params};
+use keyward_wire::fields::{Check, Field, Params};
 use keyward_wire::json::{Limits, Object};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -125,12 +125,11 @@ impl<'a> ImportInput<'a> {
         let body = Object::parse(self.content.as_bytes(), &Limits::DEFAULT).map_err(|_| unknown_format())?;
         let params = Params::from_body(body, Check::Handler);
         params.check(fields)?;
-        let is_set = |name: &str| match params.get(name) {
-            Some(Input::Json(raw)) => !["null", "false", "0", "\"\"", "[]", "{}"].contains(&raw.text()),
-            _ => false,
-        };
         let mut unknown = params.names();
-        unknown.retain(|name| is_set(name) && fields.iter().all(|field| field.name() != name));
+        unknown.retain(|name| match Field::named(fields, name) {
+            Some(field) => params.refusal(field).is_some(),
+            None => params.is_set(name),
+        });
         let note = (!unknown.is_empty()).then(|| format!("Keyward has no such setting: {}", unknown.join(", ")));
         Ok((params, note))
     }

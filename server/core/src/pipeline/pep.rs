@@ -426,7 +426,9 @@ async fn execute(
     let result = match route.endpoint.handler {
         _ if route.wrong_verb => Err(route.endpoint.guard.wrong_verb_error()),
         Handler::Sync(handler) if !route.writes => {
-            context.check_mount_open().and_then(|()| handler(&context, route.captured(request)))
+            context.check_mount_open()?;
+            context.admit_parameters()?;
+            handler(&context, route.captured(request))
         }
         _ => match context.check_idempotency() {
             Ok(()) if permit.replay_only => Err(Refusal::Denied), // the idempotency key has expired since
@@ -438,13 +440,16 @@ async fn execute(
             Err(refusal) => Err(refusal),
         },
     };
-    let response = match result {
+    let mut response = match result {
         Err(Refusal::Repeated(_)) if permit.grant.is_some() => {
             return Err(Refusal::Problem(Problem::USE_ALREADY_CONSUMED));
         }
         Err(Refusal::Repeated(done)) => context.replay_response(done)?,
         result => result?,
     };
+    for warning in params.warnings(route.endpoint.fields) {
+        response.warn(warning);
+    }
     let response = match request.wrap_ttl {
         Some(_) => Box::pin(wrapping::wrap_if_requested(&context, response)).await?,
         None => response,
@@ -456,7 +461,15 @@ async fn execute(
 /// the size of the largest.
 fn call_handler<'a>(context: &'a Context<'a>, permit: &'a Permit) -> Reply<'a> {
     let captured = permit.target.route.captured(context.request);
-    match (permit.target.route.endpoint.handler, &permit.target.call) {
+    let handler = permit.target.route.endpoint.handler;
+    if let Err(refusal) = context.admit_parameters() {
+        return match handler {
+            // It is counted, recorded and delayed like any other failed login.
+            Handler::Login(_) => Box::pin(login::run(context, Box::pin(ready(Err(refusal))))),
+            _ => Box::pin(ready(Err(refusal))),
+        };
+    }
+    match (handler, &permit.target.call) {
         (Handler::Sync(handler), _) => Box::pin(ready(handler(context, captured))),
         (Handler::Async(handler), _) => handler(context, captured),
         (Handler::Login(authenticate_caller), _) => {

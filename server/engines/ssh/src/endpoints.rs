@@ -3,8 +3,10 @@
 use keyward_cedar::Action;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Handler, ResourceAccess, Safeguard};
+use keyward_core::pipeline::listing;
 use keyward_model::event::EventKind;
 use keyward_policy::Operation;
+use keyward_wire::fields::Field;
 use keyward_wire::response::ApiResponse;
 use serde_json::json;
 
@@ -17,12 +19,14 @@ pub(crate) const SIGNING: &[Endpoint] = &[
     Endpoint {
         name: "ssh.sign",
         pattern: "sign/*",
+        fields: sign::SIGN_FIELDS,
         handler: Handler::Async(|context, name| Box::pin(sign::sign(context, name))),
         ..signs("sign")
     },
     Endpoint {
         name: "ssh.issue",
         pattern: "issue/*",
+        fields: sign::ISSUE_FIELDS,
         handler: Handler::Async(|context, name| Box::pin(sign::issue(context, name))),
         ..signs("issue")
     },
@@ -30,6 +34,7 @@ pub(crate) const SIGNING: &[Endpoint] = &[
         name: "ssh.certs.list",
         pattern: "certs/",
         verbs: &[Operation::List],
+        fields: &listing::FIELDS,
         handler: Handler::Sync(records::list),
         ..reads(CERTIFICATE)
     },
@@ -42,6 +47,7 @@ pub(crate) const ROLES: &[Endpoint] = &[
         name: "ssh.roles.list",
         pattern: "roles/",
         verbs: &[Operation::List],
+        fields: &listing::FIELDS,
         handler: Handler::Sync(role::list),
         ..on_role(reads(ROLE), Action::List)
     },
@@ -54,6 +60,7 @@ pub(crate) const ROLES: &[Endpoint] = &[
     Endpoint {
         name: "ssh.role.write",
         pattern: "roles/*",
+        fields: role::FIELDS,
         handler: Handler::Async(|context, name| Box::pin(role::write(context, name))),
         ..on_role(writes(ROLE), Action::Administer)
     },
@@ -79,6 +86,7 @@ pub(crate) const AUTHORITY: &[Endpoint] = &[
     Endpoint {
         name: "ssh.ca.write",
         pattern: "config/ca",
+        fields: issuers::KEY_FIELDS,
         handler: Handler::Async(|context, _| Box::pin(issuers::write_first(context))),
         ..writes(issuers::OBJECT)
     },
@@ -99,6 +107,7 @@ pub(crate) const AUTHORITY: &[Endpoint] = &[
     Endpoint {
         name: "ssh.default-issuer.write",
         pattern: "config/issuers",
+        fields: &[Field::text("default")],
         handler: Handler::Async(|context, _| Box::pin(issuers::write_default(context))),
         ..writes(issuers::OBJECT)
     },
@@ -106,18 +115,21 @@ pub(crate) const AUTHORITY: &[Endpoint] = &[
         name: "ssh.issuers.list",
         pattern: "issuers/",
         verbs: &[Operation::List],
+        fields: &listing::FIELDS,
         handler: Handler::Sync(issuers::list),
         ..reads(issuers::OBJECT)
     },
     Endpoint {
         name: "ssh.issuers.import",
         pattern: "issuers/import",
+        fields: issuers::IMPORT_FIELDS,
         handler: Handler::Async(|context, _| Box::pin(issuers::add(context, ""))),
         ..writes(issuers::OBJECT)
     },
     Endpoint {
         name: "ssh.issuers.import.named",
         pattern: "issuers/import/*",
+        fields: issuers::IMPORT_FIELDS,
         handler: Handler::Async(|context, name| Box::pin(issuers::add(context, name))),
         ..writes(issuers::OBJECT)
     },
@@ -130,6 +142,7 @@ pub(crate) const AUTHORITY: &[Endpoint] = &[
     Endpoint {
         name: "ssh.issuer.write",
         pattern: "issuer/*",
+        fields: issuers::ISSUER_FIELDS,
         handler: Handler::Async(|context, name| Box::pin(issuers::update(context, name))),
         ..writes(issuers::OBJECT)
     },

@@ -14,22 +14,25 @@ use serde_json::{Map, json};
 
 use crate::authority::{Authority, DEFAULT, Issuer};
 use crate::keys::{KeyPair, KeyType, parse_public};
-use crate::role::{self, Role, flag, text};
+use crate::role::{self, Role, text};
 use crate::{offload, rows};
 
 /// The object in audit records and requests for approval.
 pub(crate) const OBJECT: &str = "SSH authority";
 
-const KEY_FIELDS: &[Field] = &[
+pub(crate) const KEY_FIELDS: &[Field] = &[
     Field::bool("generate_signing_key"),
     Field::text("key_type"),
     Field::int("key_bits"),
     Field::text("private_key"),
     Field::text("public_key"),
-    Field::text("managed_key_name"),
-    Field::text("managed_key_id"),
+    Field::text("managed_key_name").refused(NO_MANAGED_KEYS),
+    Field::text("managed_key_id").refused(NO_MANAGED_KEYS),
 ];
-const ISSUER_FIELDS: &[Field] = &[Field::text("issuer_name"), Field::bool("publish"), Field::bool("set_default")];
+pub(crate) const ISSUER_FIELDS: &[Field] =
+    &[Field::text("issuer_name"), Field::bool("publish"), Field::bool("set_default")];
+pub(crate) const IMPORT_FIELDS: &[Field] = &[Field::group(KEY_FIELDS), Field::group(ISSUER_FIELDS)];
+const NO_MANAGED_KEYS: &str = "it has no managed keys: generate a key, or give one";
 const UNPUBLISHED: &str = "`public_key` did not have this issuer until now, so hosts may not trust it yet";
 
 pub(crate) fn read_first(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
@@ -49,7 +52,7 @@ pub(crate) async fn write_first(context: &Context<'_>) -> Result<ApiResponse, Re
         ensure_empty(authority)?;
         authority.issuers.push(issuer.clone());
         authority.set_default(&issuer.id);
-        Ok(context.with_parameter_warnings(ApiResponse::data(&json!({ "public_key": issuer.public_key })), KEY_FIELDS))
+        Ok(ApiResponse::data(&json!({ "public_key": issuer.public_key })))
     };
     change(context, &add).await
 }
@@ -95,15 +98,13 @@ pub(crate) async fn add(context: &Context<'_>, name: &str) -> Result<ApiResponse
         if existing.is_some() {
             response.warn("an issuer with this public key exists already, so none was added".to_owned());
         }
-        Ok(context.with_parameter_warnings(response, &[KEY_FIELDS, ISSUER_FIELDS].concat()))
+        Ok(response)
     };
     change(context, &add).await
 }
 
 pub(crate) async fn update(context: &Context<'_>, reference: &str) -> Result<ApiResponse, Refusal> {
-    let update = |_: &mut Draft<'_>, authority: &mut Authority| {
-        Ok(context.with_parameter_warnings(configure(context, authority, reference, "")?, ISSUER_FIELDS))
-    };
+    let update = |_: &mut Draft<'_>, authority: &mut Authority| configure(context, authority, reference, "");
     change(context, &update).await
 }
 
@@ -175,8 +176,8 @@ fn configure(
     if authority.resolve(&name).is_some_and(|other| other.id != before.id) {
         return Err(Refusal::malformed("issuer name already in use"));
     }
-    let (publish, is_default) =
-        (params.bool("publish")?, flag(params, "set_default")? || authority.default == before.id);
+    let publish = params.bool("publish")?;
+    let is_default = params.is_set("set_default") || authority.default == before.id;
     if is_default && publish == Some(false) {
         return Err(Refusal::malformed("the default issuer is always published"));
     }
@@ -220,10 +221,6 @@ async fn new_issuer(context: &Context<'_>) -> Result<Issuer, Refusal> {
 /// Reads the key of the request, or generates one.
 async fn key_pair(context: &Context<'_>) -> Result<KeyPair, Refusal> {
     let params = context.params;
-    params.check(KEY_FIELDS)?;
-    if !text(params, "managed_key_name")?.is_empty() || !text(params, "managed_key_id")?.is_empty() {
-        return Err(Refusal::malformed("Keyward has no managed keys: generate a key, or give one"));
-    }
     let (public, private) = (text(params, "public_key")?, Hidden::new(text(params, "private_key")?));
     match (public.is_empty(), private.expose().is_empty(), params.bool("generate_signing_key")?) {
         (false, false, _) => {

@@ -26,66 +26,53 @@ const NOT_BEFORE_S: i64 = 30;
 /// The largest role. Every signature reads it.
 const ROLE_BYTES_MAX: usize = 256 << 10;
 
+const OF_OTP: &str = "as in Vault, it applies only to one-time passwords";
+
 pub(crate) const FIELDS: &[Field] = &[
+    Field::captured("role"),
     Field::text("key_type"),
-    Field::text("algorithm_signer"),
-    Field::text("issuer_ref"),
-    Field::text("allowed_critical_options"),
-    Field::text("allowed_domains"),
-    Field::text("allowed_extensions"),
-    Field::text("allowed_users"),
-    Field::text("default_user"),
-    Field::text("key_id_format"),
-    Field::bool("allow_bare_domains"),
-    Field::bool("allow_empty_principals"),
-    Field::bool("allow_host_certificates"),
-    Field::bool("allow_subdomains"),
-    Field::bool("allow_user_certificates"),
-    Field::bool("allow_user_key_ids"),
-    Field::bool("allowed_domains_template"),
-    Field::bool("allowed_users_template"),
-    Field::bool("default_extensions_template"),
-    Field::bool("default_user_template"),
-    Field::bool("allow_commas_in_identity_templates"),
+    Field::group(Role::FIELDS),
     Field::map("allowed_user_key_lengths"),
-    Field::map("default_critical_options"),
+    Field::map("default_critical_options").restricts(),
     Field::map("default_extensions"),
-    Field::duration("ttl"),
-    Field::duration("max_ttl"),
-    Field::duration("not_before_duration"),
+    Field::text("cidr_list").help(OF_OTP),
+    Field::text("exclude_cidr_list").help(OF_OTP),
+    Field::int("port").harmless(OF_OTP),
 ];
 
-/// A role, with the names of the API. Lists are separated by commas, and durations are seconds.
-#[derive(PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Role {
-    pub(crate) algorithm_signer: String,
-    pub(crate) allowed_critical_options: String,
-    pub(crate) allowed_domains: String,
-    pub(crate) allowed_extensions: String,
-    pub(crate) allowed_users: String,
-    pub(crate) default_user: String,
-    pub(crate) key_id_format: String,
-    pub(crate) allow_bare_domains: bool,
-    pub(crate) allow_empty_principals: bool,
-    pub(crate) allow_host_certificates: bool,
-    pub(crate) allow_subdomains: bool,
-    pub(crate) allow_user_certificates: bool,
-    pub(crate) allow_user_key_ids: bool,
-    pub(crate) allowed_domains_template: bool,
-    pub(crate) allowed_users_template: bool,
-    pub(crate) default_extensions_template: bool,
-    pub(crate) default_user_template: bool,
-    pub(crate) allowed_user_key_lengths: BTreeMap<String, Vec<i64>>,
-    pub(crate) default_critical_options: BTreeMap<String, String>,
-    pub(crate) default_extensions: BTreeMap<String, String>,
-    pub(crate) ttl: i64,
-    pub(crate) max_ttl: i64,
-    pub(crate) not_before_duration: i64,
-    /// Only OpenBao has this setting and the next.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) allow_commas_in_identity_templates: Option<bool>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    issuer_ref: Option<String>,
+keyward_wire::settings! {
+    /// A role, with the names of the API. Lists are separated by commas, and durations are seconds.
+    #[derive(PartialEq, Eq, Serialize, Deserialize)]
+    pub(crate) struct Role {
+        pub(crate) algorithm_signer: String,
+        pub(crate) allowed_critical_options: String,
+        pub(crate) allowed_domains: String,
+        pub(crate) allowed_extensions: String,
+        pub(crate) allowed_users: String,
+        pub(crate) default_user: String,
+        pub(crate) key_id_format: String,
+        pub(crate) allow_bare_domains: bool,
+        pub(crate) allow_empty_principals: bool,
+        pub(crate) allow_host_certificates: bool,
+        pub(crate) allow_subdomains: bool,
+        pub(crate) allow_user_certificates: bool,
+        pub(crate) allow_user_key_ids: bool,
+        pub(crate) allowed_domains_template: bool,
+        pub(crate) allowed_users_template: bool,
+        pub(crate) default_extensions_template: bool,
+        pub(crate) default_user_template: bool,
+        pub(crate) allowed_user_key_lengths: BTreeMap<String, Vec<i64>> as manual,
+        pub(crate) default_critical_options: BTreeMap<String, String> as manual,
+        pub(crate) default_extensions: BTreeMap<String, String> as manual,
+        pub(crate) ttl: i64 as duration,
+        pub(crate) max_ttl: i64 as duration,
+        pub(crate) not_before_duration: i64 as duration = NOT_BEFORE_S,
+        // Only OpenBao has this setting and the next.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub(crate) allow_commas_in_identity_templates: Option<bool>,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        issuer_ref: Option<String>,
+    }
 }
 
 impl Role {
@@ -94,7 +81,6 @@ impl Role {
     }
 
     pub(crate) fn parse(params: &Params<'_>) -> Result<Self, Refusal> {
-        params.check(FIELDS)?;
         match text(params, "key_type")?.to_lowercase().as_str() {
             "ca" => {}
             "" => return Err(Refusal::malformed("missing key type")),
@@ -102,38 +88,17 @@ impl Role {
             "dynamic" => return Err(Refusal::malformed("dynamic key type roles are no longer supported")),
             _ => return Err(Refusal::malformed("invalid key type")),
         }
-        let algorithm_signer = match text(params, "algorithm_signer")?.as_str() {
-            "" => DEFAULT.to_owned(),
-            known @ (DEFAULT | "ssh-rsa" | "rsa-sha2-256" | "rsa-sha2-512") => known.to_owned(),
+        let mut role = Self::default();
+        role.apply(params)?;
+        match role.algorithm_signer.as_str() {
+            "" => role.algorithm_signer = DEFAULT.to_owned(),
+            DEFAULT | "ssh-rsa" | "rsa-sha2-256" | "rsa-sha2-512" => {}
             other => return Err(Refusal::MalformedAs500(format!("unknown algorithm signer {}", quote(other)).into())),
-        };
-        let role = Self {
-            algorithm_signer,
-            allowed_critical_options: text(params, "allowed_critical_options")?,
-            allowed_domains: text(params, "allowed_domains")?,
-            allowed_extensions: text(params, "allowed_extensions")?,
-            allowed_users: text(params, "allowed_users")?,
-            default_user: text(params, "default_user")?,
-            key_id_format: text(params, "key_id_format")?,
-            allow_bare_domains: flag(params, "allow_bare_domains")?,
-            allow_empty_principals: flag(params, "allow_empty_principals")?,
-            allow_host_certificates: flag(params, "allow_host_certificates")?,
-            allow_subdomains: flag(params, "allow_subdomains")?,
-            allow_user_certificates: flag(params, "allow_user_certificates")?,
-            allow_user_key_ids: flag(params, "allow_user_key_ids")?,
-            allowed_domains_template: flag(params, "allowed_domains_template")?,
-            allowed_users_template: flag(params, "allowed_users_template")?,
-            default_extensions_template: flag(params, "default_extensions_template")?,
-            default_user_template: flag(params, "default_user_template")?,
-            allowed_user_key_lengths: key_lengths(params)?,
-            default_critical_options: options(params, "default_critical_options")?,
-            default_extensions: options(params, "default_extensions")?,
-            ttl: params.duration("ttl")?.unwrap_or(0),
-            max_ttl: params.duration("max_ttl")?.unwrap_or(0),
-            not_before_duration: params.duration("not_before_duration")?.unwrap_or(NOT_BEFORE_S),
-            allow_commas_in_identity_templates: params.bool("allow_commas_in_identity_templates")?,
-            issuer_ref: Some(text(params, "issuer_ref")?).filter(|reference| !reference.is_empty()),
-        };
+        }
+        role.allowed_user_key_lengths = key_lengths(params)?;
+        role.default_critical_options = options(params, "default_critical_options")?;
+        role.default_extensions = options(params, "default_extensions")?;
+        role.issuer_ref.take_if(|reference| reference.is_empty());
         if !role.allow_user_certificates && !role.allow_host_certificates {
             return Err(Refusal::malformed(
                 "Either 'allow_user_certificates' or 'allow_host_certificates' must be set to 'true'",
@@ -177,7 +142,8 @@ pub(crate) fn read(context: &Context<'_>, name: &str) -> Result<ApiResponse, Ref
 pub(crate) async fn write(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
     let (role, mount) = (Role::parse(context.params)?, context.mount()?.id);
     let warning = "cidr_list does not limit certificates: set source-address in default_critical_options";
-    let warnings = if text(context.params, "cidr_list")?.is_empty() { Vec::new() } else { vec![warning.to_owned()] };
+    let has_networks = context.params.is_set("cidr_list") || context.params.is_set("exclude_cidr_list");
+    let warnings = if has_networks { vec![warning.to_owned()] } else { Vec::new() };
     let put = |draft: &mut Draft<'_>| {
         mark_resource(draft, mount, name, Kind::VersionCreated)?;
         rows::put(draft, mount, &path(name), &role)
@@ -209,11 +175,6 @@ pub(crate) fn is_valid_name(name: &str) -> bool {
 /// Reads a string that is empty by default.
 pub(crate) fn text(params: &Params<'_>, name: &str) -> Result<String, Refusal> {
     Ok(params.string(name)?.map(Cow::into_owned).unwrap_or_default())
-}
-
-/// Reads a boolean that is false by default.
-pub(crate) fn flag(params: &Params<'_>, name: &str) -> Result<bool, Refusal> {
-    Ok(params.bool(name)?.unwrap_or(false))
 }
 
 /// Reads extensions or critical options.

@@ -20,13 +20,15 @@ use crate::role::{self, Role, text};
 use crate::terms::{KeyFault, Terms, check_key};
 use crate::{offload, rows};
 
+pub(crate) const SIGN_FIELDS: &[Field] = &[Field::group(FIELDS), Field::text("public_key")];
+pub(crate) const ISSUE_FIELDS: &[Field] = &[Field::group(FIELDS), Field::text("key_type"), Field::int("key_bits")];
 const FIELDS: &[Field] = &[
     Field::captured("role"),
     Field::duration("ttl"),
-    Field::text("valid_principals"),
+    Field::text("valid_principals").restricts(),
     Field::text("cert_type"),
     Field::text("key_id"),
-    Field::map("critical_options"),
+    Field::map("critical_options").restricts(),
     Field::map("extensions"),
 ];
 
@@ -39,8 +41,6 @@ struct Order<'a> {
 }
 
 pub(crate) async fn sign(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
-    let fields = [FIELDS, &[Field::text("public_key")]].concat();
-    context.params.check(&fields)?;
     let role = Role::find(context, name)?.ok_or_else(|| Refusal::malformed(format!("Unknown role: {name}")))?;
     let key = match text(context.params, "public_key")?.as_str() {
         "" => return Err(Refusal::malformed("missing public_key")),
@@ -55,13 +55,11 @@ pub(crate) async fn sign(context: &Context<'_>, name: &str) -> Result<ApiRespons
         };
         Refusal::malformed(format!("public_key failed to meet the key requirements: {why}"))
     })?;
-    let response = Order::new(context, name, role)?.fulfil(context, &key, json!({})).await?;
-    Ok(context.with_parameter_warnings(response, &fields))
+    Order::new(context, name, role)?.fulfil(context, &key, json!({})).await
 }
 
 pub(crate) async fn issue(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
-    let (params, fields) = (context.params, [FIELDS, &[Field::text("key_type"), Field::int("key_bits")]].concat());
-    params.check(&fields)?;
+    let params = context.params;
     let role = Role::find(context, name)?.ok_or_else(|| Refusal::malformed(format!("unknown role: {name}")))?;
     let type_name = params.string("key_type")?.unwrap_or("rsa".into());
     let key_type = KeyType::parse(&type_name, params.int("key_bits")?.unwrap_or(0))?;
@@ -75,7 +73,7 @@ pub(crate) async fn issue(context: &Context<'_>, name: &str) -> Result<ApiRespon
     let pair = offload::generate(context.worker, key_type).await?;
     let key = keys::parse_public(&pair.public).map_err(Refusal::internal)?;
     let data = json!({ "private_key": pair.private, "private_key_type": type_name });
-    Ok(context.with_parameter_warnings(order.fulfil(context, &key, data).await?, &fields))
+    order.fulfil(context, &key, data).await
 }
 
 impl<'a> Order<'a> {

@@ -1,0 +1,133 @@
+//! Compares the parameters of a request with those that its endpoint declares.
+
+use super::schema::{Field, Support, Type};
+use super::{FieldError, Input, Params, Source};
+use crate::gotext::quote;
+use crate::json::Kind;
+
+impl Params<'_> {
+    /// Decides whether a handler may run with these parameters.
+    ///
+    /// # Errors
+    /// The message for a wrong type, a refused parameter that is set, or a misspelt restriction.
+    pub fn admit(&self, fields: &[Field]) -> Result<(), String> {
+        if Field::are_open(fields) {
+            return Ok(());
+        }
+        let fault = self.find_by_name(&|name| match Field::named(fields, name) {
+            Some(field) => self.type_error(field).map(|error| error.to_string()).or_else(|| self.refusal(field)),
+            None => self.misspelling(name, fields),
+        });
+        let Some(fault) = fault else { return Ok(()) };
+        // As in Vault, a wrong type comes before any other error.
+        self.check(fields).map_err(|error| error.to_string())?;
+        Err(fault)
+    }
+
+    /// Checks only the types, for parameters that did not come with a request.
+    ///
+    /// # Errors
+    /// [`FieldError`] for the first invalid one, in the order of `fields`.
+    pub fn check(&self, fields: &[Field]) -> Result<(), FieldError> {
+        Field::flatten(fields).into_iter().find_map(|field| self.type_error(field)).map_or(Ok(()), Err)
+    }
+
+    /// Returns warnings for parameters that are not in `fields`, and for those overridden by the path.
+    pub fn warnings(&self, fields: &[Field]) -> Vec<String> {
+        let is_unused = |name: &str| Field::named(fields, name).is_none_or(Field::is_captured);
+        if Field::are_open(fields) || self.find_by_name(&|name| is_unused(name).then(String::new)).is_none() {
+            return Vec::new();
+        }
+        let unused = self.names().into_iter().filter(|name| is_unused(name));
+        let (unknown, overridden): (Vec<_>, Vec<_>) = unused.partition(|name| Field::named(fields, name).is_none());
+        let mut warnings = Vec::new();
+        if !unknown.is_empty() {
+            warnings.push(format!("Endpoint ignored these unrecognized parameters: [{}]", unknown.join(" ")));
+        }
+        if !overridden.is_empty() {
+            warnings.push(format!(
+                "Endpoint replaced the value of these parameters with the values captured from the endpoint's path: [{}]",
+                overridden.join(" ")
+            ));
+        }
+        warnings
+    }
+
+    /// Whether a parameter is given, and is not zero, false or empty.
+    pub fn is_set(&self, name: &str) -> bool {
+        !self.is_blank(name) && self.bool(name) != Ok(Some(false)) && self.signed_duration(name) != Ok(Some(0))
+    }
+
+    /// The message for a parameter that is refused and has another value than its default.
+    pub fn refusal(&self, field: &Field) -> Option<String> {
+        let Support::Refused(hint) = field.support else { return None };
+        let name = field.name;
+        let is_default = match (field.default, field.kind) {
+            ("", _) => !self.is_set(name),
+            _ if self.is_blank(name) => true,
+            (default, Type::Bool) => self.bool(name) == Ok(default.parse().ok()),
+            (default, Type::Duration) => !self.is_set(name) || self.duration(name) == Ok(default.parse().ok()),
+            (default, _) => !self.is_set(name) || self.string(name) == Ok(Some(default.into())),
+        };
+        (field.is_checked && !is_default).then(|| format!("Keyward does not support {name}; {hint}"))
+    }
+
+    fn is_blank(&self, name: &str) -> bool {
+        match self.get(name) {
+            None => true,
+            Some(Input::Query(values)) => values.iter().all(String::is_empty),
+            Some(Input::Json(raw)) => match raw.kind() {
+                Kind::Array => raw.elements().all(|item| item.text() == "\"\""),
+                Kind::Object => raw.members().next().is_none(),
+                _ => matches!(raw.text(), "null" | "\"\""),
+            },
+        }
+    }
+
+    /// To ignore a misspelt restriction would allow more than its author intended.
+    fn misspelling(&self, unknown: &str, fields: &[Field]) -> Option<String> {
+        let is_meant = |field: &Field| {
+            is_near(field.name, unknown)
+                && field.is_restriction()
+                && if field.restricts { !self.is_blank(unknown) } else { self.is_set(unknown) }
+        };
+        let meant = Field::find(fields, &is_meant)?;
+        Some(format!("unknown parameter {}: did you mean \"{}\"?", quote(unknown), meant.name))
+    }
+
+    fn type_error(&self, field: &Field) -> Option<FieldError> {
+        let name = field.name;
+        match field.kind {
+            _ if !field.is_checked => None,
+            Type::Captured | Type::Any | Type::Objects | Type::Group(_) => None,
+            Type::Text => self.string(name).err(),
+            Type::Limit if matches!(self.string(name), Ok(Some(text)) if text == "max") => None,
+            Type::Int | Type::Limit => self.int(name).err(),
+            Type::Int64 => self.int64(name).err(),
+            Type::Bool => self.bool(name).err(),
+            Type::Duration => self.duration(name).err(),
+            Type::SignedDuration => self.signed_duration(name).err(),
+            Type::Ints => self.ints(name).err(),
+            Type::Texts => self.strings(name).err(),
+            Type::Map => self.map(name).err(),
+            Type::Pairs => self.pairs(name).err(),
+            Type::Time => self.time(name).err(),
+        }
+    }
+
+    /// Unlike [`Params::names`], this does not allocate.
+    fn find_by_name(&self, find: &dyn Fn(&str) -> Option<String>) -> Option<String> {
+        match &self.source {
+            Source::Nothing => None,
+            Source::Body(object) => object.members().find_map(|(name, _)| find(&name)),
+            Source::Query(pairs) => pairs.keys().find_map(|name| find(name)),
+        }
+    }
+}
+
+fn is_near(declared: &str, given: &str) -> bool {
+    // Two edits turn a short name into another word, such as `max_ttl` into `min_ttl`.
+    let edits_max = if declared.len() < 8 { 1 } else { 2 };
+    declared.len().abs_diff(given.len()) <= edits_max
+        && strsim::osa_distance(declared, &given.to_ascii_lowercase().replace('-', "_")) <= edits_max
+}
