@@ -15,6 +15,8 @@ pub mod audit;
 
 pub mod runtime;
 
+pub mod rows;
+
 pub mod tables;
 
 pub mod identity;

@@ -23,10 +23,10 @@ use self::blocks::Blocks;
 use self::mounts::MountTable;
 use self::quotas::Quotas;
 use self::rules::active::ActiveRules;
-use self::rules::rows::RulesView;
 use self::rules::shadow::ShadowRules;
 use crate::error::Refusal;
 use crate::formats;
+use crate::rows::StateView;
 use crate::runtime::app::App;
 use crate::runtime::state::NodeState;
 use crate::runtime::worker::Worker;
@@ -118,7 +118,7 @@ impl Worker {
             Some(before) => Arc::clone(&before.policies),
             None => Arc::new(policies::load(&keyring, reader)?),
         };
-        let mut view = RulesView { keyring: &keyring, reader };
+        let mut view = StateView { keyring: &keyring, reader };
         let rules = ActiveRules::load(
             &mut view,
             before.as_ref().map(|before| &before.rules),

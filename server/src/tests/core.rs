@@ -9,6 +9,7 @@ mod keyring;
 mod lockout;
 mod login;
 mod pep;
+mod rows;
 pub(super) mod rules;
 mod sampling;
 mod sender;

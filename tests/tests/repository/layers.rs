@@ -12,6 +12,7 @@ const CORE: &[&str] = &[
     "request",
     "audit",
     "runtime",
+    "rows",
     "tables",
     "identity",
     "authorization",

@@ -164,7 +164,9 @@ pub fn aliases_of_login(worker: &Worker, mount: &Mount, name: &str) -> Result<Ve
         // An imported user has no record before their next login or renewal.
         let keyring = worker.app.barrier.keyring()?;
         let mut view = StateView { keyring: &keyring, reader: worker.reader() };
-        for key in view.keys_with_prefix(&rows::alias_prefix(&keyring, AliasKind::Aliases, mount.id).0)? {
+        for key in
+            view.keys_with_prefix(Table::Subjects, &rows::alias_prefix(&keyring, AliasKind::Aliases, mount.id).0)?
+        {
             if let Some(alias) = rows::alias_by_key(&mut view, &key)?
                 && alias.metadata.get("name").is_some_and(|login| login.trim().to_lowercase() == name)
                 && !aliases.contains(&alias.place.name)

@@ -16,23 +16,19 @@ use keyward_model::{Id, Table, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use self::presence::Presence;
-pub use self::presence::{REMOVALS, Reissue, TOKEN_ROLES, note_account_removal, note_removal};
+pub use self::presence::{Reissue, TOKEN_ROLES, note_account_removal, note_removal};
 use crate::audit::record::AuditContext;
 use crate::authorization::secret::Authorizer;
 use crate::error::Refusal;
 use crate::identity::origins;
 use crate::identity::token::{LoginOrigin, Session, Token};
 use crate::pipeline::context::Context;
-use crate::pipeline::login::parsed;
 use crate::request::consultation::Mode;
 use crate::request::{Head, Request};
+use crate::rows::parsed;
 use crate::runtime::worker::Worker;
 use crate::tables::mounts::MountTable;
 
-/// The key prefix of schedules in [`Table::Works`].
-pub const SCHEDULES: &[u8] = b"~schedule/";
-/// The key prefix of the other rows that have an author.
-pub const EGRESS_RULES: &[u8] = b"~egress/";
 /// The tables of which one changes when an author goes.
 const ACCOUNT_TABLES: [Table; 5] = [Table::Credentials, Table::Mounts, parsed::TABLE, Table::Subjects, Table::Tenants];
 

@@ -7,6 +7,7 @@ use serde_json::json;
 
 use crate::error::Refusal;
 use crate::pipeline::context::Context;
+use crate::rows::folder;
 
 /// The pagination parameters.
 pub const FIELDS: [Field; 2] = [Field::text("after"), Field::limit("limit")];
@@ -18,6 +19,16 @@ pub const FIELDS: [Field; 2] = [Field::text("after"), Field::limit("limit")];
 pub fn response(context: &Context<'_>, names: Vec<String>) -> Result<ApiResponse, Refusal> {
     let keys = page(context, names)?;
     if keys.is_empty() { Err(Refusal::Absent) } else { Ok(ApiResponse::data(&json!({ "keys": keys }))) }
+}
+
+/// Lists a folder of the request's mount.
+///
+/// # Errors
+/// As [`response`].
+pub fn of_folder(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
+    context.params.check(&FIELDS)?;
+    let response = response(context, folder::names(context.worker, context.mount()?.id, name)?)?;
+    Ok(context.with_parameter_warnings(response, &FIELDS))
 }
 
 /// Filters sorted names by policy, then returns the requested page.

@@ -9,8 +9,6 @@ pub mod lockout;
 
 pub mod causes;
 
-pub mod parsed;
-
 pub mod settings;
 
 pub mod hash_limiter;
@@ -45,6 +43,7 @@ use crate::metrics::LoginOutcome;
 use crate::pipeline::context::Context;
 use crate::pipeline::registry::Registry;
 use crate::request::Reply;
+pub use crate::rows::parsed;
 use crate::runtime::app::App;
 use crate::runtime::row_cache::RowCache;
 use crate::runtime::shared_limit::Share;
@@ -63,8 +62,6 @@ pub struct Logins {
     pub hash_limiter: Arc<hash_limiter::HashLimiter>,
     /// The causes of recent login failures.
     pub causes: causes::Causes,
-    /// Parsed configurations and roles.
-    pub parsed: parsed::Cache,
     /// Data that a method read for valid credentials, by their keyed hash.
     pub verified: RowCache<Box<dyn Any + Send + Sync>>,
     /// The entities of callers at their last login.
@@ -75,7 +72,6 @@ impl Logins {
     /// Drops the data that a sealed node must not hold.
     pub fn clear(&self) {
         self.causes.clear();
-        self.parsed.clear();
         self.verified.clear();
         self.entities.clear();
     }
@@ -326,7 +322,6 @@ impl NodeState for Logins {
             failures: lockout::Failures::new(Share::new(app, "failed logins", lockout::FAILING_NAMES_MAX)),
             hash_limiter,
             causes: causes::Causes::new(app),
-            parsed: parsed::Cache::default(),
             verified: RowCache::new(app, "credentials"),
             entities: RowCache::new(app, "entities"),
         }

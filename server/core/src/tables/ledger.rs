@@ -11,6 +11,7 @@ use keyward_state::{Columns, Draft};
 use sha2::{Digest as _, Sha256};
 
 use crate::error::Refusal;
+use crate::rows::{remove_below, works};
 use crate::runtime::worker::Worker;
 
 /// Names of one page.
@@ -149,14 +150,7 @@ pub fn put(draft: &mut Draft<'_>, key: &[u8], entry: Option<Entry>) -> Result<()
 /// A row cannot be read.
 pub fn clear(draft: &mut Draft<'_>, mount: Id, left: &mut usize) -> Result<bool, Refusal> {
     let folder = folder(draft.keyring(), mount);
-    for key in draft.keys_below(Table::Works, &folder.0, None, left.saturating_add(1))? {
-        if *left == 0 || !draft.has_capacity(0) {
-            return Ok(false);
-        }
-        draft.remove(Table::Works, &key)?;
-        *left -= 1;
-    }
-    Ok(true)
+    remove_below(draft, Table::Works, &folder.0, left)
 }
 
 /// A stored property of an import source.
@@ -210,7 +204,7 @@ impl SourceProperty<'_> {
             Self::Mount(uuid) => format!("mount {uuid}"),
             Self::Owns(id) => format!("owns {}", id.to_uuid()),
         };
-        keyring.names().key(keyring.names().folder(source, b"\0import source"), name.as_bytes())
+        keyring.names().key(keyring.names().folder(source, works::IMPORT_SOURCE_LABEL), name.as_bytes())
     }
 }
 
@@ -225,7 +219,7 @@ pub fn source(worker: &Worker, source: Id) -> Result<Option<Source>, Refusal> {
 }
 
 fn folder(keyring: &Keyring, mount: Id) -> Id {
-    keyring.names().folder(mount, b"\0imported")
+    keyring.names().folder(mount, works::IMPORTED_LABEL)
 }
 
 #[cfg(test)]

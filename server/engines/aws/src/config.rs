@@ -8,20 +8,23 @@ use keyward_core::error::Refusal;
 use keyward_core::formats;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::import::{Importer, Prepared, state_of};
-use keyward_core::pipeline::login::parsed::Parsed;
+use keyward_core::rows::folder::Folder;
+use keyward_core::rows::parsed::Parsed;
 use keyward_core::runtime::app::App;
 use keyward_core::runtime::state::NodeState;
 use keyward_core::runtime::worker::Worker;
 use keyward_core::runtime::{destinations, pause};
 use keyward_core::tables::mounts::Mount;
-use keyward_dynamic::rows::{self, Row};
-use keyward_dynamic::username::{self, Fields};
+use keyward_leases::username::{self, Fields};
 use keyward_state::Draft;
 use keyward_wire::duration::format_seconds;
 use keyward_wire::fields::{Field, Params};
 use keyward_wire::response::ApiResponse;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
+
+const ROOTS: Folder<Root> = Folder::new("config").since(formats::AWS);
+const USER_LEASES: Folder<UserLease> = Folder::new("config").since(formats::AWS);
 
 const ROOT: &str = "root";
 const LEASE: &str = "lease";
@@ -58,16 +61,16 @@ const UNSUPPORTED: [Field; 7] = [
 pub(crate) const ROOT_IMPORTER: Importer = Importer {
     prefix: "config/root",
     object: "imported settings of an AWS engine",
-    read_state: |draft, at| rows::get::<Root>(draft, at.mount.id, ROOT)?.as_ref().map(state_of).transpose(),
+    read_state: |draft, at| ROOTS.get(draft, at.mount.id, ROOT)?.as_ref().map(state_of).transpose(),
     prepare: |at, given| {
         let (params, note) = given.params(FIELDS)?;
         let mut row = Root::default();
         row.update(&params, &at.worker.app)?;
         let note = note.or_else(|| row.access.access_key.is_empty().then(|| NO_KEY.to_owned()));
         let state = Some(state_of(&row)?);
-        Ok(Prepared { state, note, ..Prepared::new(move |draft| rows::put(draft, at.mount.id, ROOT, &row)) })
+        Ok(Prepared { state, note, ..Prepared::new(move |draft| ROOTS.put(draft, at.mount.id, ROOT, &row)) })
     },
-    remove: |draft, at| rows::remove::<Root>(draft, at.mount.id, ROOT),
+    remove: |draft, at| ROOTS.remove(draft, at.mount.id, ROOT),
     keeps_removals: false,
     audit: None,
 };
@@ -77,14 +80,14 @@ const NO_KEY: &str = "it has no key, so it needs the server's own AWS identity; 
 pub(crate) const LEASE_IMPORTER: Importer = Importer {
     prefix: "config/lease",
     object: "imported settings of an AWS engine",
-    read_state: |draft, at| rows::get::<UserLease>(draft, at.mount.id, LEASE)?.as_ref().map(state_of).transpose(),
+    read_state: |draft, at| USER_LEASES.get(draft, at.mount.id, LEASE)?.as_ref().map(state_of).transpose(),
     prepare: |at, given| {
         let (params, note) = given.params(&[Field::duration("lease"), Field::duration("lease_max")])?;
         let row = UserLease::parse(&params)?;
         let state = Some(state_of(&row)?);
-        Ok(Prepared { state, note, ..Prepared::new(move |draft| rows::put(draft, at.mount.id, LEASE, &row)) })
+        Ok(Prepared { state, note, ..Prepared::new(move |draft| USER_LEASES.put(draft, at.mount.id, LEASE, &row)) })
     },
-    remove: |draft, at| rows::remove::<UserLease>(draft, at.mount.id, LEASE),
+    remove: |draft, at| USER_LEASES.remove(draft, at.mount.id, LEASE),
     keeps_removals: false,
     audit: None,
 };
@@ -106,22 +109,6 @@ struct UserLease {
     lease_max: String,
 }
 
-impl Row for Root {
-    const FOLDER: &'static str = "config";
-
-    fn format(&self) -> u32 {
-        formats::AWS
-    }
-}
-
-impl Row for UserLease {
-    const FOLDER: &'static str = "config";
-
-    fn format(&self) -> u32 {
-        formats::AWS
-    }
-}
-
 /// The mounts without a configuration share the default one.
 impl NodeState for Root {
     fn new(_: &App) -> Self {
@@ -131,7 +118,7 @@ impl NodeState for Root {
 
 impl Root {
     pub(crate) fn find(worker: &Worker, mount: &Mount) -> Result<Option<Arc<Parsed<Self>>>, Refusal> {
-        rows::find(worker, mount.id, ROOT)
+        ROOTS.parsed(worker, mount.id, ROOT)
     }
 
     pub(crate) fn or_default<'a>(stored: Option<&'a Parsed<Self>>, app: &'a App) -> &'a Self {
@@ -215,9 +202,9 @@ pub(crate) async fn write_root(context: &Context<'_>) -> Result<ApiResponse, Ref
         (context.mount()?.id, [FIELDS, &UNSUPPORTED, &[Field::duration("identity_token_ttl")]].concat());
     context.params.check(&fields)?;
     let decide = |draft: &mut Draft<'_>| {
-        let mut root: Root = rows::get(draft, mount, ROOT)?.unwrap_or_default();
+        let mut root: Root = ROOTS.get(draft, mount, ROOT)?.unwrap_or_default();
         root.update(context.params, &context.worker.app)?;
-        rows::put(draft, mount, ROOT, &root)
+        ROOTS.put(draft, mount, ROOT, &root)
     };
     context
         .write_with_response(decide, |()| Ok(ApiResponse::no_content().and_warn(context.params.warnings(&fields))))
@@ -232,9 +219,9 @@ pub(crate) async fn rotate(context: &Context<'_>) -> Result<ApiResponse, Refusal
     let store = async |key: &Credentials| {
         let decide = |draft: &mut Draft<'_>| {
             current.confirm(draft)?;
-            let mut root: Root = rows::get(draft, mount.id, ROOT)?.unwrap_or_default();
+            let mut root: Root = ROOTS.get(draft, mount.id, ROOT)?.unwrap_or_default();
             (root.access.access_key, root.secret_key) = (key.id().to_owned(), Some(Hidden::new(key.secret().expose())));
-            rows::put(draft, mount.id, ROOT, &root)
+            ROOTS.put(draft, mount.id, ROOT, &root)
         };
         context.write(decide).await
     };
@@ -246,13 +233,13 @@ pub(crate) async fn rotate(context: &Context<'_>) -> Result<ApiResponse, Refusal
 }
 
 pub(crate) fn read_lease(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
-    let lease = rows::find::<UserLease>(context.worker, context.mount()?.id, LEASE)?.ok_or(Refusal::Absent)?;
+    let lease = USER_LEASES.parsed(context.worker, context.mount()?.id, LEASE)?.ok_or(Refusal::Absent)?;
     Ok(ApiResponse::data(&json!(**lease)))
 }
 
 pub(crate) async fn write_lease(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let (mount, lease) = (context.mount()?.id, UserLease::parse(context.params)?);
     context
-        .write_with_response(|draft| rows::put(draft, mount, LEASE, &lease), |()| Ok(ApiResponse::no_content()))
+        .write_with_response(|draft| USER_LEASES.put(draft, mount, LEASE, &lease), |()| Ok(ApiResponse::no_content()))
         .await
 }

@@ -6,7 +6,6 @@ use std::time::Duration;
 use keyward_core::authorization::lease::Requester;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
-use keyward_dynamic::rows;
 use keyward_leases::{Backend, Created, NewLease, RenewError, Terms};
 use keyward_model::SecretBytes;
 use keyward_wire::fields::Field;
@@ -15,7 +14,7 @@ use serde_json::{Value, json};
 
 use crate::TYPE;
 use crate::config::Root;
-use crate::role::Role;
+use crate::role::{ROLES, Role};
 use crate::sts::{KeyRequest, Options, TTL_MIN_S, to_json};
 
 /// More than the calls for one key take, with all fallbacks.
@@ -60,7 +59,7 @@ pub(crate) async fn creds(context: &Context<'_>, name: &str) -> Result<ApiRespon
     let text = |field: &str| params.string(field).map(|text| text.unwrap_or_default().into_owned());
     let options =
         Options { role_arn: text("role_arn")?, session_name: text("role_session_name")?, mfa_code: text("mfa_code")? };
-    let role = rows::find::<Role>(context.worker, context.mount()?.id, name)?;
+    let role = ROLES.parsed(context.worker, context.mount()?.id, name)?;
     let role = role.ok_or_else(|| Refusal::malformed(format!("Role {name:?} not found")))?;
     let ttl_s = params.duration("ttl")?.unwrap_or(0);
     let (terms, mut data) =

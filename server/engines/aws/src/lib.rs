@@ -18,8 +18,8 @@ use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::endpoint::{
     AuditSpec, Effect, Endpoint, Engine, Handler, Safeguard, ScopeRule, UNSUPPORTED_PATH,
 };
+use keyward_core::pipeline::listing;
 use keyward_core::tables::resources::{AclRoute, Resources};
-use keyward_dynamic::rows;
 use keyward_model::event::EventKind;
 use keyward_policy::Operation;
 use keyward_wire::response::ApiResponse;
@@ -65,7 +65,7 @@ const ROLES: Resources = Resources {
         (Action::RenewLease, &[AclRoute::new(Operation::Read, "creds")]),
     ],
     stored_folder: None,
-    names: rows::names::<role::Role>,
+    names: |worker, mount| role::ROLES.names(worker, mount),
     ..keyward_leases::roles::DATABASE_ROLES
 };
 
@@ -122,7 +122,7 @@ const ENDPOINTS: &[Endpoint] = &[
         name: "aws-sts.roles.list",
         pattern: "roles/",
         verbs: &[Operation::List],
-        handler: Handler::Sync(rows::list::<role::Role>),
+        handler: Handler::Sync(|context, _| listing::of_folder(context, role::ROLES.name)),
         ..reads(ROLE)
     },
     Endpoint { name: "aws-sts.role.read", pattern: "roles/*", handler: Handler::Sync(role::read), ..reads(ROLE) },

@@ -8,11 +8,11 @@ use keyward_core::formats;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::import::{Importer, Prepared, state_of, unknown_format};
 use keyward_core::pipeline::login::is_valid_name;
-use keyward_core::pipeline::login::parsed::Parsed;
 use keyward_core::request::is_strict_object;
+use keyward_core::rows::folder::Folder;
+use keyward_core::rows::parsed::Parsed;
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::Mount;
-use keyward_dynamic::rows::{self, Row};
 use keyward_leases::Limits;
 use keyward_state::Draft;
 use keyward_wire::fields::{Field, Params};
@@ -21,6 +21,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use crate::{no_users, signing};
+
+pub(crate) const ROLES: Folder<Role> = Folder::new("roles").since(formats::AWS);
 
 pub(crate) const ASSUMED_ROLE: &str = "assumed_role";
 pub(crate) const FEDERATION_TOKEN: &str = "federation_token";
@@ -54,15 +56,15 @@ const OF_USERS: [Field; 4] = [
 pub(crate) const IMPORTER: Importer = Importer {
     prefix: "roles/",
     object: "imported settings of an AWS engine",
-    read_state: |draft, at| rows::get::<Role>(draft, at.mount.id, at.name)?.as_ref().map(state_of).transpose(),
+    read_state: |draft, at| ROLES.get(draft, at.mount.id, at.name)?.as_ref().map(state_of).transpose(),
     prepare: |at, given| {
         let (params, note) = given.params(FIELDS)?;
         let mut row = is_name(at.name).then(Role::default).ok_or_else(unknown_format)?;
         row.update(&params)?;
         let state = Some(state_of(&row)?);
-        Ok(Prepared { state, note, ..Prepared::new(move |draft| rows::put(draft, at.mount.id, at.name, &row)) })
+        Ok(Prepared { state, note, ..Prepared::new(move |draft| ROLES.put(draft, at.mount.id, at.name, &row)) })
     },
-    remove: |draft, at| rows::remove::<Role>(draft, at.mount.id, at.name),
+    remove: |draft, at| ROLES.remove(draft, at.mount.id, at.name),
     keeps_removals: false,
     audit: None,
 };
@@ -85,14 +87,6 @@ pub(crate) struct Role {
     pub(crate) signing_keys: signing::Cache,
 }
 
-impl Row for Role {
-    const FOLDER: &'static str = "roles";
-
-    fn format(&self) -> u32 {
-        formats::AWS
-    }
-}
-
 /// Checks that a role exists and gives credentials without parameters.
 ///
 /// # Errors
@@ -103,7 +97,7 @@ pub fn check_role(worker: &Worker, mount: &Mount, name: &str) -> Result<(), Refu
 
 impl Role {
     pub(crate) fn without_parameters(worker: &Worker, mount: &Mount, name: &str) -> Result<Arc<Parsed<Self>>, Refusal> {
-        let role = if is_name(name) { rows::find::<Self>(worker, mount.id, name)? } else { None };
+        let role = if is_name(name) { ROLES.parsed(worker, mount.id, name)? } else { None };
         let role = role.ok_or(Refusal::explained(Problem::SECRET_NOT_FOUND, "the mount has no role of this name"))?;
         if (role.credential_type == ASSUMED_ROLE && role.role_arns.len() != 1)
             || (role.credential_type == SESSION_TOKEN && !role.mfa_serial_number.is_empty())
@@ -182,7 +176,7 @@ pub(crate) fn is_name(text: &str) -> bool {
 }
 
 pub(crate) fn read(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
-    let role = rows::find::<Role>(context.worker, context.mount()?.id, name)?.ok_or(Refusal::Absent)?;
+    let role = ROLES.parsed(context.worker, context.mount()?.id, name)?.ok_or(Refusal::Absent)?;
     let mut data = json!({ "iam_tags": null, "permissions_boundary_arn": "", "user_path": "" });
     for (name, value) in json!(**role).as_object().into_iter().flatten() {
         data[name] = if [json!([]), json!({})].contains(value) { Value::Null } else { value.clone() };
@@ -194,9 +188,9 @@ pub(crate) async fn write(context: &Context<'_>, name: &str) -> Result<ApiRespon
     let (mount, fields) = (context.mount()?.id, [FIELDS, &OF_USERS].concat());
     context.params.check(&fields)?;
     let decide = |draft: &mut Draft<'_>| {
-        let mut role: Role = rows::get(draft, mount, name)?.unwrap_or_default();
+        let mut role: Role = ROLES.get(draft, mount, name)?.unwrap_or_default();
         role.update(context.params)?;
-        rows::put(draft, mount, name, &role)
+        ROLES.put(draft, mount, name, &role)
     };
     // A misspelt policy would leave a session with all rights of its role.
     context
@@ -206,7 +200,5 @@ pub(crate) async fn write(context: &Context<'_>, name: &str) -> Result<ApiRespon
 
 pub(crate) async fn delete(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
     let mount = context.mount()?.id;
-    context
-        .write_with_response(|draft| rows::remove::<Role>(draft, mount, name), |()| Ok(ApiResponse::no_content()))
-        .await
+    context.write_with_response(|draft| ROLES.remove(draft, mount, name), |()| Ok(ApiResponse::no_content())).await
 }

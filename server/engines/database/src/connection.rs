@@ -10,7 +10,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use keyward_core::error::Refusal;
-use keyward_core::pipeline::login::parsed::Parsed;
+use keyward_core::rows::folder::Folder;
+use keyward_core::rows::parsed::Parsed;
 use keyward_core::runtime::worker::Worker;
 use keyward_database::{Kind, mask_password};
 use keyward_model::{Id, Secret, Timestamp};
@@ -19,8 +20,11 @@ use keyward_state::Draft;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
+use crate::FORMAT;
+
 pub use self::update::FIELDS;
-use crate::rows::{self, Row};
+
+pub(crate) const CONNECTIONS: Folder<Connection> = Folder::new("config").since(FORMAT);
 
 /// The names of Vault's plugins that this engine replaces.
 pub const PLUGINS: [&str; 5] = [
@@ -71,17 +75,13 @@ pub(crate) struct Candidate {
 #[derive(Serialize, Deserialize)]
 struct Stored(#[serde(with = "secret_text")] Secret<String>);
 
-impl Row for Connection {
-    const FOLDER: &'static str = "config";
-}
-
 impl Connection {
     /// Returns a connection that is not deleted, from the applied state.
     ///
     /// # Errors
     /// The server is sealed, or the row cannot be read.
     pub fn find(worker: &Worker, mount: Id, name: &str) -> Result<Option<Arc<Parsed<Self>>>, Refusal> {
-        Ok(rows::find::<Self>(worker, mount, name)?.filter(|connection| !connection.is_deleted))
+        Ok(CONNECTIONS.parsed(worker, mount, name)?.filter(|connection| !connection.is_deleted))
     }
 
     /// Returns a connection that is not deleted, as the draft sees it.
@@ -89,7 +89,7 @@ impl Connection {
     /// # Errors
     /// There is none, or the row cannot be read.
     pub fn require(draft: &mut Draft<'_>, mount: Id, name: &str) -> Result<Self, Refusal> {
-        rows::get::<Self>(draft, mount, name)?.filter(|found| !found.is_deleted).ok_or_else(|| Self::missing(name))
+        CONNECTIONS.get(draft, mount, name)?.filter(|found| !found.is_deleted).ok_or_else(|| Self::missing(name))
     }
 
     /// Vault's error for a connection that does not exist.

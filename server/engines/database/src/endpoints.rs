@@ -3,12 +3,13 @@
 use keyward_core::identity::scopes::Scope::SecretsLease;
 use keyward_core::metrics::RouteFamily;
 use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Handler, Safeguard, ScopeRule};
+use keyward_core::pipeline::listing;
 use keyward_model::event::EventKind;
 use keyward_policy::Operation;
 
 use crate::connection::{self, Connection};
-use crate::role::{self, Role};
-use crate::{KIND, issue, rotate_root, rows};
+use crate::role::{self, ROLES};
+use crate::{KIND, issue, rotate_root};
 
 const CONNECTION: &str = "database connection";
 const ROLE: &str = "database role";
@@ -94,7 +95,7 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
         name: "database.roles.list",
         pattern: "roles/",
         verbs: &[Operation::List],
-        handler: Handler::Sync(rows::list::<Role>),
+        handler: Handler::Sync(|context, _| listing::of_folder(context, ROLES.name)),
         ..reads(ROLE)
     },
     Endpoint { name: "database.role.read", pattern: "roles/*", handler: Handler::Sync(role::read), ..reads(ROLE) },
@@ -102,7 +103,7 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
         name: "database.role.write",
         pattern: "roles/*",
         effect: Effect::Widens(Safeguard::Policy),
-        existence_check: Some(|worker, _, mount, name| Ok(rows::find::<Role>(worker, mount.id, name)?.is_some())),
+        existence_check: Some(|worker, _, mount, name| Ok(ROLES.parsed(worker, mount.id, name)?.is_some())),
         handler: Handler::Async(|context, name| Box::pin(role::write(context, name))),
         ..writes(ROLE)
     },

@@ -6,22 +6,23 @@ use keyward_core::pipeline::import::{
     ImportInput, ImportTarget, Importer, Prepared, missing_dependency, state_of, unknown_format,
 };
 use keyward_core::pipeline::login::is_valid_name;
+use keyward_core::rows::{decode, encode};
 use keyward_leases::{Imported, Limits};
 use keyward_model::Table;
 use keyward_state::Draft;
 use serde_json::json;
 
-use crate::connection::{self, Connection};
+use crate::connection::{self, CONNECTIONS, Connection};
 use crate::lease::{Account, BACKEND};
-use crate::role::{self, Role};
-use crate::{rows, static_roles};
+use crate::role::{self, ROLES, Role};
+use crate::static_roles;
 
 /// A connection, from the parameters of a write.
 pub(crate) const CONNECTION: Importer = Importer {
     prefix: "config/",
     object: "imported database connections",
     read_state: |draft, at| {
-        let found = rows::get::<Connection>(draft, at.mount.id, at.name)?;
+        let found = CONNECTIONS.get(draft, at.mount.id, at.name)?;
         found.filter(|found| !found.is_deleted).as_ref().map(state_of).transpose()
     },
     prepare: prepare_connection,
@@ -34,9 +35,9 @@ pub(crate) const CONNECTION: Importer = Importer {
 pub(crate) const ROLE: Importer = Importer {
     prefix: "roles/",
     object: "imported database roles",
-    read_state: |draft, at| rows::get::<Role>(draft, at.mount.id, at.name)?.as_ref().map(state_of).transpose(),
+    read_state: |draft, at| ROLES.get(draft, at.mount.id, at.name)?.as_ref().map(state_of).transpose(),
     prepare: prepare_role,
-    remove: |draft, at| rows::remove::<Role>(draft, at.mount.id, at.name),
+    remove: |draft, at| ROLES.remove(draft, at.mount.id, at.name),
     keeps_removals: false,
     audit: None,
 };
@@ -58,17 +59,17 @@ fn prepare_connection<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Resul
     let (params, _) = given.params(&connection::FIELDS)?;
     let (app, mut connection) = (&at.worker.app, Connection::new());
     connection.update(&params, app.config.enforcement.strict, app.barrier.entropy())?;
-    let (state, row) = (Some(state_of(&connection)?), rows::encode(&connection)?);
+    let (state, row) = (Some(state_of(&connection)?), encode(&connection)?);
     let put = move |draft: &mut Draft<'_>| {
-        let mut connection: Connection = rows::decode(&row)?;
+        let mut connection: Connection = decode(row.expose())?;
         // The snapshot does not know of a `rotate-root` here.
-        let before = rows::get::<Connection>(draft, at.mount.id, at.name)?;
+        let before = CONNECTIONS.get(draft, at.mount.id, at.name)?;
         if let Some(mut before) = before.filter(|before| connection.may_use_passwords_of(before)) {
             connection.candidates = std::mem::take(&mut before.candidates);
             connection.keep_rotated_password(&before);
         }
         static_roles::check_admin(draft, at.mount.id, at.name, &connection)?;
-        rows::put(draft, at.mount.id, at.name, &connection)
+        CONNECTIONS.put(draft, at.mount.id, at.name, &connection)
     };
     Ok(Prepared { state, ..Prepared::new(put) })
 }
@@ -98,10 +99,10 @@ fn put_lease(
     reference: &str,
 ) -> Result<(), Refusal> {
     let mount = at.mount;
-    if rows::get::<Connection>(draft, mount.id, &lease.connection)?.is_none() {
+    if CONNECTIONS.get(draft, mount.id, &lease.connection)?.is_none() {
         return Err(missing_dependency("its connection has not been imported"));
     }
-    let limits = rows::get::<Role>(draft, mount.id, role)?.map_or(Limits::of(mount, 0, 0), |role| role.limits(mount));
+    let limits = ROLES.get(draft, mount.id, role)?.map_or(Limits::of(mount, 0, 0), |role| role.limits(mount));
     let accessor = lease.token.as_ref().map(|accessor| draft.keyring().accessor_hash(accessor.as_bytes()));
     let token = accessor.map(|hash| draft.get(Table::Accessors, &hash)).transpose()?.flatten();
     let (username, revocation_statements) = (lease.username.clone(), lease.revocation_statements.clone());

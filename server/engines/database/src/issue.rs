@@ -9,6 +9,7 @@ use keyward_core::pipeline::login::is_valid_name;
 use keyward_core::runtime::pause;
 use keyward_core::tables::mounts::Mount;
 use keyward_database::{CALL_MAX, Creation, Database, ErrorKind, NewAccount, OUTCOME_MAX};
+use keyward_leases::username::{self, Fields};
 use keyward_leases::{Created, NewLease, Pending, Scope, Terms};
 use keyward_model::Secret;
 use keyward_state::Draft;
@@ -20,9 +21,8 @@ use serde_json::json;
 
 use crate::connection::Connection;
 use crate::lease::{Account, BACKEND, EXPIRATION_MARGIN_S};
-use crate::role::Role;
-use crate::username::{self, Fields};
-use crate::{password, pool, rows};
+use crate::role::{ROLES, Role};
+use crate::{password, pool};
 
 /// The TTL of the account of a trial, in seconds.
 const TRIAL_TTL_S: i64 = 60;
@@ -80,7 +80,7 @@ pub fn issue<'a>(
     wanted: LeaseTerms,
 ) -> LocalBoxFuture<'a, Result<Issued, Refusal>> {
     Box::pin(async move {
-        let role = if is_valid_name(name) { rows::find::<Role>(context.worker, mount.id, name)? } else { None };
+        let role = if is_valid_name(name) { ROLES.parsed(context.worker, mount.id, name)? } else { None };
         let role = role.ok_or_else(|| unknown_role(name))?;
         let check = |draft: &mut Draft<'_>| {
             let max = role.accounts_max();

@@ -8,8 +8,8 @@ use keyward_model::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use crate::connection::Connection;
-use crate::role::Role;
-use crate::{KIND, pool, rows};
+use crate::role::{ROLES, Role};
+use crate::{KIND, pool};
 
 /// An account is valid this much longer than its lease, as in Vault, so that it does not end before a late renewal.
 pub(crate) const EXPIRATION_MARGIN_S: i64 = 5;
@@ -34,7 +34,7 @@ pub struct Account {
 
 fn limits(worker: &Worker, lease: &Lease) -> Result<Limits, Refusal> {
     let refused = |why: String| Refusal::malformed(format!("failed to renew entry: error during renew: {why}"));
-    let role = rows::find::<Role>(worker, lease.mount, &lease.role)?;
+    let role = ROLES.parsed(worker, lease.mount, &lease.role)?;
     let role = role.ok_or_else(|| refused(format!("could not find role with name {:?}", lease.role)))?;
     if Connection::find(worker, lease.mount, &lease.system)?.is_none() {
         return Err(refused(Connection::missing(&lease.system).to_string()));
@@ -80,6 +80,6 @@ fn of_current_role(
     lease: &Lease,
     statements: fn(&Role) -> &Vec<String>,
 ) -> Result<Option<Vec<String>>, Refusal> {
-    let role = rows::find::<Role>(worker, lease.mount, &lease.role)?;
+    let role = ROLES.parsed(worker, lease.mount, &lease.role)?;
     Ok(role.filter(|role| role.db_name == lease.system).map(|role| statements(&role).clone()))
 }

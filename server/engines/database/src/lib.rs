@@ -14,9 +14,7 @@ pub mod pool;
 pub mod restored;
 pub mod role;
 mod rotate_root;
-pub mod rows;
 pub mod static_roles;
-pub mod username;
 
 use keyward_core::metrics::RouteFamily;
 use keyward_core::pipeline::endpoint::Engine;
@@ -27,6 +25,9 @@ use keyward_leases::roles::DATABASE_ROLES;
 
 /// The engine's type in the mount table.
 pub const KIND: &str = DATABASE_ROLES.type_name;
+
+/// The data format that has database mounts.
+const FORMAT: u32 = 7;
 
 /// The database secrets engine.
 pub static ENGINE: Engine = Engine {
@@ -45,6 +46,6 @@ pub static ENGINE: Engine = Engine {
     next_due: Some(|rows, mount| {
         earliest([connection::delete::next_due(rows, mount), static_roles::next_due(rows, mount)])
     }),
-    min_format: rows::FORMAT,
+    min_format: FORMAT,
     ..Engine::SECRETS
 };

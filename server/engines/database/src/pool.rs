@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use keyward_core::error::Refusal;
-use keyward_core::pipeline::login::parsed::Parsed;
+use keyward_core::rows::parsed::Parsed;
 use keyward_core::runtime::app::App;
 use keyward_core::runtime::destinations;
 use keyward_core::runtime::pause;
@@ -13,8 +13,8 @@ use keyward_core::runtime::worker::Worker;
 use keyward_database::{Database, Error, ErrorKind, ServerInfo};
 use keyward_model::{Id, Table, Timestamp};
 
-use crate::connection::Connection;
-use crate::{rotate_root, rows};
+use crate::connection::{CONNECTIONS, Connection};
+use crate::rotate_root;
 
 /// While the admin's password is in doubt, a login finds it again after this many seconds.
 const DOUBTFUL_POOL_S: i64 = 2;
@@ -75,8 +75,9 @@ impl NodeState for Pools {
 /// which fails.
 pub async fn open(worker: &Worker, mount: Id, name: &str) -> Result<Connected, Refusal> {
     pause::ensure_resumed(worker)?;
-    let config = rows::find::<Connection>(worker, mount, name)?.ok_or_else(|| Connection::missing(name))?;
-    let (key, pools) = (rows::key_of::<Connection>(worker, mount, name)?, worker.app.state::<Pools>());
+    let config = CONNECTIONS.parsed(worker, mount, name)?.ok_or_else(|| Connection::missing(name))?;
+    let key = CONNECTIONS.key(&*worker.app.barrier.keyring()?, mount, name);
+    let pools = worker.app.state::<Pools>();
     let now = worker.app.barrier.now();
     let is_current = |known: &&Connected| Arc::ptr_eq(&known.config, &config) && now < known.valid_until;
     if let Some(known) = pools.lock().get(&key).filter(is_current) {
@@ -115,7 +116,7 @@ pub fn refusal(error: Error) -> Refusal {
 
 /// Closes the pool of a connection, once its running calls have ended.
 pub(crate) fn close(worker: &Worker, mount: Id, name: &str) -> Result<(), Refusal> {
-    let key = rows::key_of::<Connection>(worker, mount, name)?;
+    let key = CONNECTIONS.key(&*worker.app.barrier.keyring()?, mount, name);
     worker.app.state::<Pools>().lock().remove(&key);
     Ok(())
 }

@@ -9,6 +9,7 @@ use keyward_api::backup::{PasswordCheck, PasswordFault};
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::endpoint::{Endpoint, Handler, RunsOn};
+use keyward_core::rows::folder;
 use keyward_core::runtime::app::App;
 use keyward_core::runtime::pause::Restored;
 use keyward_core::runtime::state::NodeState;
@@ -20,8 +21,8 @@ use keyward_state::tenant::directory;
 use keyward_wire::response::ApiResponse;
 use tokio::time::{Instant, timeout};
 
-use crate::connection::Connection;
-use crate::rows::{self, Row as _, STATIC_ROLES};
+use crate::connection::CONNECTIONS;
+use crate::static_roles::STATIC_ROLES;
 use crate::{KIND, pool, static_roles};
 
 /// A request starts logins for this long. With [`LOGIN_TIMEOUT`], it ends within the timeout of `doctor`.
@@ -91,8 +92,8 @@ async fn check(worker: &Worker, until: Instant) -> Result<PasswordCheck, Refusal
     let mounts = MountTable::load(&*worker.app.barrier.keyring()?, worker.reader(), &worker.app)?;
     let mut accounts = Vec::new();
     for mount in mounts.iter().filter(|mount| mount.kind == KIND && mount.is_local()) {
-        for folder in [Connection::FOLDER, STATIC_ROLES] {
-            let names = rows::names_in(worker, mount.id, folder)?.into_iter();
+        for folder in [CONNECTIONS.name, STATIC_ROLES.name] {
+            let names = folder::names(worker, mount.id, folder)?.into_iter();
             accounts.extend(names.map(|name| (format!("{}{folder}/{name}", mount.path), mount, folder, name)));
         }
     }
@@ -114,10 +115,14 @@ async fn check(worker: &Worker, until: Instant) -> Result<PasswordCheck, Refusal
             Ok(Err(refusal)) => (false, refusal.to_string()),
             Err(_) => (false, "the database did not answer in time".to_owned()),
         };
-        let repair = match (is_refused, *folder) {
+        let repair = match (is_refused, *folder == STATIC_ROLES.name) {
             (false, _) => "keyward doctor    # once the database is reachable".to_owned(),
-            (true, STATIC_ROLES) => format!("keyward write {}rotate-role/{name} force=true", mount.path),
-            (true, _) => format!("keyward write {path} password=-    # a new one that you have set in the database"),
+            (true, true) => {
+                format!("keyward write {}rotate-role/{name} force=true", mount.path)
+            }
+            (true, false) => {
+                format!("keyward write {path} password=-    # a new one that you have set in the database")
+            }
         };
         result.faults.push(PasswordFault { subject: path.clone(), is_refused, cause, repair });
     }
@@ -127,9 +132,9 @@ async fn check(worker: &Worker, until: Instant) -> Result<PasswordCheck, Refusal
 }
 
 async fn log_in(worker: &Worker, mount: Id, folder: &str, name: &str) -> Result<Result<(), Error>, Refusal> {
-    if folder == STATIC_ROLES {
+    if folder == STATIC_ROLES.name {
         return static_roles::test_current(worker, mount, name).await;
     }
-    let Some(connection) = rows::find::<Connection>(worker, mount, name)? else { return Ok(Ok(())) };
+    let Some(connection) = CONNECTIONS.parsed(worker, mount, name)? else { return Ok(Ok(())) };
     Ok(pool::log_in(worker, &connection).await.map(drop))
 }

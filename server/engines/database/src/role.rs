@@ -2,6 +2,7 @@
 
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
+use keyward_core::rows::folder::Folder;
 use keyward_core::tables::mounts::Mount;
 use keyward_database::{Creation, STATEMENTS_BYTES_MAX};
 use keyward_leases::Limits;
@@ -12,9 +13,12 @@ use keyward_wire::response::ApiResponse;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::issue;
 use crate::params::{self, set};
-use crate::rows::{self, Row};
+use crate::static_roles::STATIC_ROLES;
+use crate::{FORMAT, issue};
+
+/// The dynamic roles. None has the name of a static role.
+pub const ROLES: Folder<Role> = Folder::new("roles").since(FORMAT).limited();
 
 /// The most unrevoked accounts of a role that sets no `max_accounts`.
 pub const ACCOUNTS_DEFAULT: u64 = 100_000;
@@ -53,10 +57,6 @@ pub struct Role {
     pub(crate) password_policy: String,
     member_of: String,
     max_accounts: u64,
-}
-
-impl Row for Role {
-    const FOLDER: &'static str = "roles";
 }
 
 impl Role {
@@ -101,7 +101,7 @@ impl Role {
     /// A static role has the name, or the row cannot be written.
     pub fn put(&self, draft: &mut Draft<'_>, mount: Id, name: &str) -> Result<(), Refusal> {
         check_name_is_free(draft, mount, name)?;
-        rows::put(draft, mount, name, self)
+        ROLES.put(draft, mount, name, self)
     }
 
     /// The TTLs of its leases.
@@ -145,7 +145,7 @@ impl Role {
 }
 
 pub(crate) fn read(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
-    let role = rows::find::<Role>(context.worker, context.mount()?.id, name)?.ok_or(Refusal::Absent)?;
+    let role = ROLES.parsed(context.worker, context.mount()?.id, name)?.ok_or(Refusal::Absent)?;
     Ok(context.with_parameter_warnings(ApiResponse::data(&role.to_response()), &FIELDS))
 }
 
@@ -154,7 +154,7 @@ pub(crate) async fn write(context: &Context<'_>, name: &str) -> Result<ApiRespon
     let mount = context.mount()?;
     let merge = |draft: &mut Draft<'_>| {
         check_name_is_free(draft, mount.id, name)?;
-        let mut role = rows::get::<Role>(draft, mount.id, name)?.unwrap_or_default();
+        let mut role = ROLES.get(draft, mount.id, name)?.unwrap_or_default();
         role.update(context.params).map(|()| role)
     };
     let mut warnings = Vec::new();
@@ -169,13 +169,11 @@ pub(crate) async fn write(context: &Context<'_>, name: &str) -> Result<ApiRespon
 /// Deletes a role. Its leases run until they expire, and cannot be renewed.
 pub(crate) async fn delete(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
     let mount = context.mount()?.id;
-    context
-        .write_with_response(|draft| rows::remove::<Role>(draft, mount, name), |()| Ok(ApiResponse::no_content()))
-        .await
+    context.write_with_response(|draft| ROLES.remove(draft, mount, name), |()| Ok(ApiResponse::no_content())).await
 }
 
 fn check_name_is_free(draft: &mut Draft<'_>, mount: Id, name: &str) -> Result<(), Refusal> {
-    if rows::exists(draft, mount, rows::STATIC_ROLES, name)? {
+    if STATIC_ROLES.exists(draft, mount, name)? {
         return Err(Refusal::malformed("Role and Static Role names must be unique"));
     }
     Ok(())

@@ -17,8 +17,8 @@ use keyward_model::{Id, Secret, Timestamp};
 use keyward_state::Draft;
 use keyward_wire::response::ApiResponse;
 
-use crate::connection::{Candidate, Connection};
-use crate::{password, pool, rows};
+use crate::connection::{CONNECTIONS, Candidate, Connection};
+use crate::{password, pool};
 
 /// The object in audit records.
 pub(crate) const OBJECT: &str = "database admin password";
@@ -48,7 +48,7 @@ pub(crate) async fn rotate(context: &Context<'_>, name: &str) -> Result<ApiRespo
         }
         for entry in &mut entries {
             entry.connection.add_candidate(&new, draft.now())?;
-            rows::put(draft, entry.mount, &entry.name, &entry.connection)?;
+            CONNECTIONS.put(draft, entry.mount, &entry.name, &entry.connection)?;
         }
         Ok(entries)
     };
@@ -58,9 +58,9 @@ pub(crate) async fn rotate(context: &Context<'_>, name: &str) -> Result<ApiRespo
     if let Some(error) = changed.as_ref().err().filter(|error| error.is_definite()) {
         let discard = |draft: &mut Draft<'_>| {
             for entry in &before {
-                let Some(mut connection) = rows::get::<Connection>(draft, entry.mount, &entry.name)? else { continue };
+                let Some(mut connection) = CONNECTIONS.get(draft, entry.mount, &entry.name)? else { continue };
                 connection.candidates.retain(|candidate| candidate.password.expose() != new.expose());
-                rows::put(draft, entry.mount, &entry.name, &connection)?;
+                CONNECTIONS.put(draft, entry.mount, &entry.name, &connection)?;
             }
             Ok(())
         };
@@ -91,14 +91,14 @@ pub(crate) async fn recover(worker: &Worker, mount: Id, name: &str, seen: &Conne
 
 /// Makes a candidate the password, unless that has changed since `seen`: a later rotation may have ended first.
 fn confirm(draft: &mut Draft<'_>, mount: Id, name: &str, seen: &Connection, password: &str) -> Result<(), Refusal> {
-    let mut connection = rows::get::<Connection>(draft, mount, name)?.ok_or_else(|| Connection::missing(name))?;
+    let mut connection = CONNECTIONS.get(draft, mount, name)?.ok_or_else(|| Connection::missing(name))?;
     if connection.password() == password {
         return Ok(());
     }
     if connection.password() != seen.password() || !connection.promote(password, draft.now()) {
         return Err(Refusal::Unavailable("another request changed the admin's password at the same time".into()));
     }
-    rows::put(draft, mount, name, &connection)
+    CONNECTIONS.put(draft, mount, name, &connection)
 }
 
 fn check_rotatable(connection: &Connection) -> Result<(), Refusal> {

@@ -33,6 +33,7 @@ pub use self::lifecycle::{delete_with_created_users, try_all_with_created_users}
 pub(crate) use self::link::test_current;
 pub use self::locked::{Halt, Locked};
 pub(crate) use self::standing::{all_names, standings};
+pub(crate) use self::state::STATIC_ROLES;
 pub(crate) use self::users::check_admin;
 
 /// The object in audit records.

@@ -107,7 +107,7 @@ fn settle_some(
             break;
         }
         done += 1;
-        let Some(mut lease) = rows::get::<Lease>(draft, &rows::key(attempt.lease.native_id))? else { continue };
+        let Some(mut lease) = rows::LEASE.get(draft, &rows::key(attempt.lease.native_id))? else { continue };
         let mut record = |kind, lease: &Lease, object| {
             let mut record = caller.clone();
             audit::describe(&mut record, kind, "revoke_lease", lease, attempt.began);
@@ -172,7 +172,7 @@ pub(crate) async fn enqueue(
                     break;
                 }
                 done += 1;
-                if let Some(mut lease) = rows::get::<Lease>(draft, key)?.filter(|lease| is_meant(lease, now)) {
+                if let Some(mut lease) = rows::LEASE.get(draft, key)?.filter(|lease| is_meant(lease, now)) {
                     changes.enqueue(draft, &mut lease)?;
                 }
             }

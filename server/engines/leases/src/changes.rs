@@ -5,6 +5,7 @@ use std::collections::btree_map::Entry;
 
 use keyward_core::error::Refusal;
 use keyward_core::identity::token::ttl::SECOND;
+use keyward_core::rows::encode;
 use keyward_model::{Entropy, Id, Table, Timestamp};
 use keyward_state::{Columns, Draft};
 
@@ -32,7 +33,7 @@ impl Changes {
     pub(crate) fn insert(&mut self, draft: &mut Draft<'_>, lease: &Lease) -> Result<(), Refusal> {
         self.count(draft, lease, 1)?;
         let columns = rows::columns(draft.keyring(), lease);
-        Ok(draft.put_new(Table::Leases, &rows::key(lease.native_id), columns, &rows::encode(lease)?)?)
+        Ok(draft.put_new(Table::Leases, &rows::key(lease.native_id), columns, encode(lease)?.expose())?)
     }
 
     /// Ends a lease, or its wait for a retry, and puts it into its system's queue.
@@ -105,9 +106,9 @@ impl Changes {
             put_system(draft, &key, system)?;
         }
         for (key, change) in self.roles {
-            match rows::get::<u64>(draft, &key)?.unwrap_or(0).saturating_add_signed(change) {
+            match rows::ROLE_COUNT.get(draft, &key)?.unwrap_or(0).saturating_add_signed(change) {
                 0 => draft.remove(Table::Leases, &key)?,
-                count => draft.put(Table::Leases, &key, Columns::default(), &rows::encode(&count)?)?,
+                count => rows::ROLE_COUNT.put(draft, &key, &count)?,
             }
         }
         Ok(())
@@ -124,7 +125,7 @@ impl Changes {
         Ok(match self.systems.entry(rows::system_key(draft.keyring(), lease)) {
             Entry::Occupied(entry) => entry.into_mut(),
             Entry::Vacant(entry) => {
-                let system = rows::get(draft, entry.key())?.unwrap_or_else(|| System {
+                let system = rows::SYSTEM.get(draft, entry.key())?.unwrap_or_else(|| System {
                     backend: lease.backend.clone(),
                     mount: lease.mount,
                     name: lease.system.clone(),
@@ -144,7 +145,7 @@ impl Changes {
 /// The row cannot be read.
 pub fn retry_system(draft: &mut Draft<'_>, mount: Id, system: &str) -> Result<(), Refusal> {
     let key = Scope::System(system).key(draft.keyring(), mount);
-    match rows::get::<System>(draft, &key)? {
+    match rows::SYSTEM.get(draft, &key)? {
         Some(system) if system.outage.is_some() => put_system(draft, &key, System { outage: None, ..system }),
         _ => Ok(()),
     }
@@ -160,7 +161,7 @@ fn put_system(draft: &mut Draft<'_>, key: &[u8], mut system: System) -> Result<(
     } else {
         columns.group = BACKLOG.to_vec();
     }
-    Ok(draft.put(Table::Leases, key, columns, &rows::encode(&system)?)?)
+    rows::SYSTEM.put_with(draft, key, columns, &system)
 }
 
 /// Counts a lease that ended at `ended_s`, and returns its entry. A full backlog only overstates the age of a lease.

@@ -11,6 +11,7 @@ use keyward_core::identity::subjects::rows::resolve_entity;
 use keyward_core::identity::token::{self, RANDOM_CHARS, Session, TokenKind};
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::grants;
+use keyward_core::rows::encode;
 use keyward_core::runtime::pause;
 use keyward_core::tables::mounts::{self, Mount};
 use keyward_model::event::EventKind;
@@ -174,7 +175,7 @@ pub async fn activate(context: &Context<'_>, pending: Pending) -> Result<Terms, 
     let lease = Lease { state: State::Active, creation_deadline: None, ..pending.lease.clone() };
     context.update_audit(|audit| audit::describe(audit, EventKind::LeaseIssued, "issue_lease", &lease, lease.issued));
     let decide = |draft: &mut Draft<'_>| {
-        let stored = rows::get::<Lease>(draft, &rows::key(lease.native_id))?;
+        let stored = rows::LEASE.get(draft, &rows::key(lease.native_id))?;
         if !stored.is_some_and(|stored| matches!(stored.state, State::Pending { .. })) {
             return Err(Refusal::Unavailable("the lease was revoked while it was issued; try again".into()));
         }
@@ -201,7 +202,7 @@ pub async fn abandon(context: &Context<'_>, pending: Pending, created: Created) 
     // This depends on no policy, so it may also be written in a later term.
     record.progress.term = None;
     let decide = |draft: &mut Draft<'_>| {
-        let Some(mut lease) = rows::get::<Lease>(draft, &rows::key(known.native_id))? else { return Ok(false) };
+        let Some(mut lease) = rows::LEASE.get(draft, &rows::key(known.native_id))? else { return Ok(false) };
         let mut changes = Changes::default();
         if created == Created::No {
             changes.remove(draft, &lease)?;
@@ -260,7 +261,7 @@ pub struct Imported<'a> {
 /// A member does not know leases, the lease is too large, or a row cannot be read.
 pub fn import(draft: &mut Draft<'_>, imported: Imported<'_>) -> Result<(), Refusal> {
     let native_id = rows::native_id(draft.keyring(), imported.id);
-    if let Some(known) = rows::get::<Lease>(draft, &rows::key(native_id))? {
+    if let Some(known) = rows::LEASE.get(draft, &rows::key(native_id))? {
         if known.state == State::Active && known.expires < imported.expires {
             rows::put(draft, &Lease { expires: imported.expires, renewed: imported.renewed, ..known })?;
         }
@@ -321,7 +322,7 @@ pub fn end(draft: &mut Draft<'_>, id: &str) -> Result<(), Refusal> {
 
 fn active(draft: &mut Draft<'_>, id: &str) -> Result<Option<Lease>, Refusal> {
     let key = rows::key(rows::native_id(draft.keyring(), id));
-    Ok(rows::get::<Lease>(draft, &key)?.filter(|lease| lease.state == State::Active))
+    Ok(rows::LEASE.get(draft, &key)?.filter(|lease| lease.state == State::Active))
 }
 
 fn insert(draft: &mut Draft<'_>, lease: &Lease) -> Result<(), Refusal> {
@@ -332,7 +333,7 @@ fn insert(draft: &mut Draft<'_>, lease: &Lease) -> Result<(), Refusal> {
 }
 
 fn check_size(lease: &Lease) -> Result<(), Refusal> {
-    if rows::encode(lease)?.len() > ROW_BYTES_MAX {
+    if encode(lease)?.expose().len() > ROW_BYTES_MAX {
         return Err(Refusal::malformed("a lease with its statements may have at most 64 KiB; shorten the role's"));
     }
     Ok(())

@@ -85,7 +85,7 @@ pub async fn renew(context: &Context<'_>, lease: &Lease, increment_s: i64) -> Re
     let expires = granted.min(wanted);
     let max_expires = lease.issued.plus_seconds(limits.max_s).min(end).max(expires);
     let decide = |draft: &mut Draft<'_>| {
-        let Some(lease) = rows::get::<Lease>(draft, &key)?.filter(|lease| lease.state == State::Active) else {
+        let Some(lease) = rows::LEASE.get(draft, &key)?.filter(|lease| lease.state == State::Active) else {
             return Ok(None);
         };
         let lease = Lease { renewed: Some(now), expires, max_expires, ..lease };

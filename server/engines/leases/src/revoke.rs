@@ -85,7 +85,7 @@ pub async fn revoke(context: &Context<'_>, lease: &Lease, mode: Mode) -> Result<
     run.outcome.valid_until = lease.irrevocable_until(worker);
     let _lock = if mode == Mode::Queue { None } else { Some(RowLock::acquire(worker, &key).await) };
     let end = |draft: &mut Draft<'_>| {
-        let Some(mut lease) = rows::get::<Lease>(draft, &key)? else { return Ok(None) };
+        let Some(mut lease) = rows::LEASE.get(draft, &key)? else { return Ok(None) };
         let mut changes = Changes::default();
         changes.enqueue(draft, &mut lease)?;
         changes.finish(draft).map(|()| Some(lease))
@@ -145,7 +145,7 @@ pub async fn revoke_all(context: &Context<'_>, selector: &Selector, mode: Mode) 
         calls::enqueue(worker, &audit, &keys, |_, _| true).await?;
         let mut systems = BTreeMap::<_, Vec<Lease>>::new();
         for key in &keys {
-            if let Some(lease) = rows::read::<Lease>(worker, key)? {
+            if let Some(lease) = rows::LEASE.find(worker, key)? {
                 systems.entry((lease.mount, lease.system.clone())).or_default().push(lease);
             }
         }

@@ -16,6 +16,7 @@ use std::collections::BTreeMap;
 
 use keyward_core::error::Refusal;
 use keyward_core::identity::lease_orders::LEASES;
+use keyward_core::rows::{Records, decode};
 use keyward_core::runtime::worker::Worker;
 use keyward_crypto::Keyring;
 use keyward_model::event::Ulid;
@@ -27,6 +28,10 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::lease::{Lease, State};
+
+pub(crate) const LEASE: Records<Lease> = Records::new(Table::Leases);
+pub(crate) const SYSTEM: Records<System> = Records::new(Table::Leases);
+pub(crate) const ROLE_COUNT: Records<u64> = Records::new(Table::Leases);
 
 /// The number of rows that a scan reads before it yields, and of leases that one command changes.
 pub(crate) const PAGE_ROWS: usize = 128;
@@ -181,24 +186,13 @@ pub(crate) fn system_key(keyring: &Keyring, lease: &Lease) -> Vec<u8> {
 }
 
 pub(crate) fn load(worker: &Worker, id: Ulid) -> Result<Option<Lease>, Refusal> {
-    read(worker, &key(id))
-}
-
-/// Reads a row of the applied state.
-pub(crate) fn read<T: DeserializeOwned>(worker: &Worker, key: &[u8]) -> Result<Option<T>, Refusal> {
-    let row = worker.app.barrier.read(worker.reader(), Table::Leases, key)?;
-    row.map(|row| decode(row.body.expose())).transpose()
-}
-
-/// Reads a row as the draft sees it.
-pub(crate) fn get<T: DeserializeOwned>(draft: &mut Draft<'_>, key: &[u8]) -> Result<Option<T>, Refusal> {
-    draft.get(Table::Leases, key)?.map(|row| decode(row.body.expose())).transpose()
+    LEASE.find(worker, &key(id))
 }
 
 /// Writes a lease. A change of its state, except for the activation, must go through [`Changes`](crate::changes::Changes).
 pub(crate) fn put(draft: &mut Draft<'_>, lease: &Lease) -> Result<(), Refusal> {
     let columns = columns(draft.keyring(), lease);
-    Ok(draft.put(Table::Leases, &key(lease.native_id), columns, &encode(lease)?)?)
+    LEASE.put_with(draft, &key(lease.native_id), columns, lease)
 }
 
 pub(crate) fn columns(keyring: &Keyring, lease: &Lease) -> Columns {
@@ -209,14 +203,6 @@ pub(crate) fn columns(keyring: &Keyring, lease: &Lease) -> Columns {
         State::Revoking { retry: Some(_), .. } => [WAITING, &system_key(keyring, lease)].concat(),
     };
     Columns { group, due: lease.due().map(|due| due.0), head: None }
-}
-
-pub(crate) fn encode(value: &impl Serialize) -> Result<Vec<u8>, Refusal> {
-    serde_json::to_vec(value).map_err(|error| Refusal::internal(format!("lease row: {error}")))
-}
-
-fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, Refusal> {
-    serde_json::from_slice(body).map_err(|error| Refusal::damaged("lease row", error))
 }
 
 /// Decrypts rows.

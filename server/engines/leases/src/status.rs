@@ -82,7 +82,7 @@ impl Entry {
         if !lease.is_revoking() {
             return Ok(None);
         }
-        let system = rows::read::<System>(worker, &rows::system_key(&*worker.app.barrier.keyring()?, lease))?;
+        let system = rows::SYSTEM.find(worker, &rows::system_key(&*worker.app.barrier.keyring()?, lease))?;
         Ok(system.map(|system| Self::new(lease.clone(), &system)))
     }
 }

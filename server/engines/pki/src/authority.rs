@@ -4,13 +4,19 @@ use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
 
 use keyward_core::error::Refusal;
+use keyward_core::rows::folder::Folder;
+use keyward_core::rows::{Applied, Rows};
 use keyward_core::runtime::worker::Worker;
-use keyward_model::{Id, Secret, SecretBytes, Timestamp};
+use keyward_model::{Id, Secret, Timestamp};
 use keyward_state::Draft;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::rows;
 use crate::x509::{Algorithm, Certificate, PrivateKey, PublicKey, usage};
+
+/// Every change of a key or an issuer rewrites this row.
+const CONFIG: Folder<Config> = Folder::TOP;
+pub(crate) const ISSUERS: Folder<Issuer> = Folder::new("issuers");
+const KEYS: Folder<Key> = Folder::new("keys");
 
 /// The reference to the default issuer or key.
 pub(crate) const DEFAULT: &str = "default";
@@ -90,26 +96,19 @@ pub(crate) struct Issuer {
     chain: OnceLock<Vec<Id>>,
 }
 
-type ReadRow<'a> = dyn FnMut(&str) -> Result<Option<SecretBytes>, Refusal> + 'a;
-
 impl Authority {
     /// Returns the authority of the applied state, from the cache.
     pub(crate) fn find(worker: &Worker, mount: Id) -> Result<Arc<Self>, Refusal> {
         let load = || -> Result<Option<Self>, Refusal> {
             for _ in 0..LOADS_MAX {
-                let loaded = Self::load(&mut |path| rows::find_body(worker, mount, path))?;
-                if rows::find::<Config>(worker, mount, PATH)?.unwrap_or_default().revision == loaded.config.revision {
+                let loaded = Self::get(&mut Applied::of(worker)?, mount)?;
+                if CONFIG.find(worker, mount, PATH)?.unwrap_or_default().revision == loaded.config.revision {
                     return Ok(Some(loaded));
                 }
             }
             Ok(None)
         };
-        rows::cached(worker, mount, PATH, &load)?.ok_or_else(changed_meanwhile)
-    }
-
-    /// Reads the authority as the draft sees it.
-    pub(crate) fn get(draft: &mut Draft<'_>, mount: Id) -> Result<Self, Refusal> {
-        Self::load(&mut |path| rows::get_body(draft, mount, path))
+        CONFIG.cached(worker, mount, PATH, &load)?.ok_or_else(changed_meanwhile)
     }
 
     /// Applies `change` and writes the difference. Issuers find their keys, and references to removed ones are cleared.
@@ -199,14 +198,15 @@ impl Authority {
         chain
     }
 
-    fn load(read: &mut ReadRow<'_>) -> Result<Self, Refusal> {
-        let config = read(PATH)?.as_ref().map(rows::decode::<Config>).transpose()?.unwrap_or_default();
-        let (mut issuers, mut keys) = (Vec::new(), Vec::new());
+    pub(crate) fn get(rows: &mut dyn Rows, mount: Id) -> Result<Self, Refusal> {
+        let config = CONFIG.get(rows, mount, PATH)?.unwrap_or_default();
+        let mut issuers = Vec::new();
         for id in &config.issuers {
-            issuers.extend(read(&issuer_path(*id))?.as_ref().map(rows::decode::<Issuer>).transpose()?);
+            issuers.extend(ISSUERS.get(rows, mount, &id.to_uuid())?);
         }
+        let mut keys = Vec::new();
         for id in &config.keys {
-            keys.extend(read(&key_path(*id))?.as_ref().map(rows::decode::<Key>).transpose()?);
+            keys.extend(KEYS.get(rows, mount, &id.to_uuid())?);
         }
         Ok(Self { config, issuers, keys })
     }
@@ -220,24 +220,24 @@ impl Authority {
         let before = Self::get(draft, mount)?;
         let mut has_changed = before.config != self.config;
         for issuer in self.issuers.iter().filter(|issuer| before.issuer_by_id(issuer.id) != Some(*issuer)) {
-            rows::put(draft, mount, &issuer_path(issuer.id), issuer)?;
+            ISSUERS.put(draft, mount, &issuer.id.to_uuid(), issuer)?;
             has_changed = true;
         }
         for key in &self.keys {
             if !before.keys.iter().any(|old| old.id == key.id && old.name == key.name && old.public == key.public) {
-                rows::put(draft, mount, &key_path(key.id), key)?;
+                KEYS.put(draft, mount, &key.id.to_uuid(), key)?;
                 has_changed = true;
             }
         }
         for id in before.config.issuers.iter().filter(|id| !self.config.issuers.contains(id)) {
-            rows::remove(draft, mount, &issuer_path(*id))?;
+            ISSUERS.remove(draft, mount, &id.to_uuid())?;
         }
         for id in before.config.keys.iter().filter(|id| !self.config.keys.contains(id)) {
-            rows::remove(draft, mount, &key_path(*id))?;
+            KEYS.remove(draft, mount, &id.to_uuid())?;
         }
         if has_changed {
             self.config.revision = before.config.revision + 1;
-            rows::put(draft, mount, PATH, &self.config)?;
+            CONFIG.put(draft, mount, PATH, &self.config)?;
             crate::certificates::renew_crls(draft, mount)?;
         }
         Ok(())
@@ -305,14 +305,6 @@ impl Urls {
 
 pub(crate) fn changed_meanwhile() -> Refusal {
     Refusal::Unavailable("the mount's issuers changed during the request; try again".into())
-}
-
-fn issuer_path(id: Id) -> String {
-    format!("issuers/{}", id.to_uuid())
-}
-
-fn key_path(id: Id) -> String {
-    format!("keys/{}", id.to_uuid())
 }
 
 fn write_secret<S: Serializer>(secret: &Secret<String>, serializer: S) -> Result<S::Ok, S::Error> {

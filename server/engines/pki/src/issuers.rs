@@ -15,9 +15,9 @@ use serde_json::{Map, Value, json};
 use crate::authority::{Authority, Config, DEFAULT, Issuer};
 use crate::issuance::request;
 use crate::issuance::response::respond;
-use crate::role::{self, Role};
+use crate::role::{ROLES, Role};
 use crate::x509::{Algorithm, colon_hex, usage};
-use crate::{failure, keys, rows, urls};
+use crate::{failure, keys, urls};
 
 /// The object in audit records and requests for approval.
 pub(crate) const OBJECT: &str = "pki issuer";
@@ -292,7 +292,7 @@ fn orphaned_roles(context: &Context<'_>, references: &[String]) -> Result<Vec<St
     /// More roles are not read for a warning.
     const ROLES_MAX: usize = 1000;
     let (mount, mut used) = (context.mount()?.id, Vec::new());
-    for name in rows::list(context.worker, mount, role::FOLDER)?.iter().take(ROLES_MAX) {
+    for name in ROLES.names(context.worker, mount)?.iter().take(ROLES_MAX) {
         used.extend(Role::find(context.worker, mount, name)?.map(|role| role.issuer_ref.clone()));
     }
     let counts = references.iter().map(|reference| (used.iter().filter(|it| *it == reference).count(), reference));

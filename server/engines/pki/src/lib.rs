@@ -17,7 +17,6 @@ mod offload;
 mod resources;
 mod role;
 mod roles;
-mod rows;
 mod urls;
 mod x509;
 

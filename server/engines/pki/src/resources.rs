@@ -6,7 +6,7 @@ use keyward_core::pipeline::context::Context;
 use keyward_core::tables::resources::{AclRoute, Resources};
 use keyward_policy::Operation::{Delete, List, Read, Update};
 
-use crate::{KIND, role, rows};
+use crate::{KIND, role};
 
 pub(crate) const ROLES: Resources = Resources {
     type_name: KIND,
@@ -41,7 +41,7 @@ pub(crate) const ROLES: Resources = Resources {
     stored_folder: None,
     serves_values: false,
     predates_rules: false,
-    names: |worker, mount| rows::list(worker, mount, role::FOLDER),
+    names: |worker, mount| role::ROLES.names(worker, mount),
     standings: |_, _| Ok(Vec::new()),
     scheduled: |_, _| Ok(Vec::new()),
 };

@@ -3,15 +3,15 @@
 use std::sync::Arc;
 
 use keyward_core::error::Refusal;
+use keyward_core::rows::folder::Folder;
 use keyward_core::runtime::worker::Worker;
 use keyward_model::Id;
 use keyward_wire::fields::{Field, Params};
 use serde::{Deserialize, Serialize};
 
 use crate::authority::DEFAULT;
-use crate::rows;
 
-pub(crate) const FOLDER: &str = "roles";
+pub(crate) const ROLES: Folder<Role> = Folder::new("roles").limited();
 
 /// Declares each setting once. A group names the type, its `Field` and its getter in `Params`.
 macro_rules! settings {
@@ -111,12 +111,7 @@ settings! {
 impl Role {
     /// Returns a role of the applied state, from the cache.
     pub(crate) fn find(worker: &Worker, mount: Id, name: &str) -> Result<Option<Arc<Self>>, Refusal> {
-        let path = Self::path(name);
-        rows::cached(worker, mount, &path, &|| rows::find(worker, mount, &path))
-    }
-
-    pub(crate) fn path(name: &str) -> String {
-        format!("{FOLDER}/{name}")
+        ROLES.cached(worker, mount, name, &|| ROLES.find(worker, mount, name))
     }
 
     /// A role that allows every name and key, and has no extended key usage.

@@ -14,15 +14,15 @@ use keyward_wire::response::ApiResponse;
 use serde_json::{Value, json};
 
 use crate::authority::{Authority, DEFAULT};
+use crate::failure;
 use crate::issuance::extensions::{self, Policy};
 use crate::issuance::response::respond;
 use crate::issuance::{limits, request};
-use crate::role::{FOLDER, Role};
+use crate::role::{ROLES, Role};
 use crate::x509::{KeyKind, parse_time};
-use crate::{failure, rows};
 
 pub(crate) fn list(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
-    listing::response(context, rows::list(context.worker, context.mount()?.id, FOLDER)?)
+    listing::response(context, ROLES.names(context.worker, context.mount()?.id)?)
 }
 
 pub(crate) fn read(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
@@ -35,17 +35,19 @@ pub(crate) async fn write(context: &Context<'_>, name: &str) -> Result<ApiRespon
     if !is_valid_name(name) {
         return Err(Refusal::UnsupportedPath);
     }
-    let (mount, path, unknown) = (context.mount()?.id, Role::path(name), request::check(context, &[Role::FIELDS])?);
+    let mount = context.mount()?.id;
+    let unknown = request::check(context, &[Role::FIELDS])?;
     let authority = Authority::find(context.worker, mount)?;
     let decide = |draft: &mut Draft<'_>| -> Result<(Role, Vec<String>), Refusal> {
         let mut role = match context.request.operation {
-            Operation::Patch => rows::get::<Role>(draft, mount, &path)?
-                .ok_or(Refusal::malformed("Unable to fetch role entry to patch"))?,
+            Operation::Patch => {
+                ROLES.get(draft, mount, name)?.ok_or(Refusal::malformed("Unable to fetch role entry to patch"))?
+            }
             _ => Role::default(),
         };
         let mut warnings = unknown.clone();
         apply(context.params, &authority, &mut role, &mut warnings)?;
-        rows::put(draft, mount, &path, &role)?;
+        ROLES.put(draft, mount, name, &role)?;
         mark_resource(draft, mount, name, Kind::VersionCreated)?;
         Ok((role, warnings))
     };
@@ -53,13 +55,13 @@ pub(crate) async fn write(context: &Context<'_>, name: &str) -> Result<ApiRespon
 }
 
 pub(crate) async fn delete(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
-    let (mount, path) = (context.mount()?.id, Role::path(name));
+    let mount = context.mount()?.id;
     let decide = |draft: &mut Draft<'_>| {
-        if rows::get_body(draft, mount, &path)?.is_none() {
+        if !ROLES.exists(draft, mount, name)? {
             return Ok(());
         }
         mark_resource(draft, mount, name, Kind::SecretDestroyed)?;
-        rows::remove(draft, mount, &path)
+        ROLES.remove(draft, mount, name)
     };
     context.write_with_response(decide, |()| Ok(ApiResponse::no_content())).await
 }

@@ -16,7 +16,8 @@ use serde_json::json;
 
 use crate::key::{Key, ROTATION_PERIOD_S_MIN, as_failure, changed_meanwhile};
 use crate::lifecycle::{NAME, change_of, flag, record_version, reload};
-use crate::{cache, export, offload, refusal, removal, rows};
+use crate::rows::{self, KEYS, VERSIONS};
+use crate::{cache, export, offload, refusal, removal};
 
 const RESTORE: [Field; 3] = [NAME, Field::text("backup"), Field::bool("force")];
 
@@ -74,7 +75,7 @@ pub(crate) async fn restore(context: &Context<'_>, name: &str) -> Result<ApiResp
         context.require_action(&name, Action::Destroy)?;
     }
     let decide = |draft: &mut Draft<'_>| {
-        if let Some(existing) = rows::get_key(draft, mount.id, &name)? {
+        if let Some(existing) = KEYS.get(draft, mount.id, &name)? {
             if !flag(params, "force")? {
                 return Err(Refusal::MalformedAs500(format!("key \"{name}\" already exists").into()));
             }
@@ -129,12 +130,12 @@ pub(crate) fn store(draft: &mut Draft<'_>, mount: Id, name: &str, backup: &Backu
         backup_info: backup.backup_info,
         restore_info: backup.restore_info,
     };
-    if let Some(replaced) = rows::get_key(draft, mount, name)? {
+    if let Some(replaced) = KEYS.get(draft, mount, name)? {
         removal::begin(draft, mount, replaced.id, replaced.stored_versions())?;
     }
     rows::put_key(draft, mount, &key)?;
     let mut versions = backup.versions.iter();
-    versions.try_for_each(|(number, version)| rows::put(draft, mount, &rows::version_path(key.id, *number), version))
+    versions.try_for_each(|(number, version)| VERSIONS.put(draft, mount, &rows::version_name(key.id, *number), version))
 }
 
 fn backup_of(key: &Key, versions: Vec<(u32, KeyVersion)>) -> Backup {

@@ -2,22 +2,16 @@
 
 use std::collections::HashMap;
 use std::ops::Deref;
-use std::sync::{Arc, PoisonError, RwLock, RwLockWriteGuard};
+use std::sync::{Arc, PoisonError, RwLock};
 
 use keyward_core::error::Refusal;
-use keyward_core::runtime::app::App;
-use keyward_core::runtime::shared_limit::Share;
-use keyward_core::runtime::state::NodeState;
 use keyward_core::runtime::worker::Worker;
-use keyward_model::{Id, Table};
-use keyward_planted::{Bug, is_active};
+use keyward_model::Id;
 use keyward_transit_keys::KeyVersion;
 
 use crate::key::{Key, changed_meanwhile};
-use crate::rows;
+use crate::rows::{self, KEYS, VERSIONS};
 
-/// The most keys in the cache, of all mounts. Others are read again.
-const CACHED_KEYS_MAX: usize = 16_384;
 /// The most cached versions of one key. Others are read again.
 const CACHED_VERSIONS_MAX: usize = 16;
 
@@ -28,42 +22,10 @@ pub(crate) struct CachedKey {
     versions: RwLock<HashMap<u32, Arc<KeyVersion>>>,
 }
 
-struct Cache {
-    entries: RwLock<Entries>,
-    share: Share,
-}
-
-#[derive(Default)]
-struct Entries {
-    by_name: HashMap<Id, HashMap<String, Arc<CachedKey>>>,
-    by_row: HashMap<Vec<u8>, Arc<CachedKey>>,
-    /// Counts changes, so that a key that was read before one is not inserted after it.
-    generation: u64,
-}
-
 /// Returns a key of the applied state.
 pub(crate) fn find(worker: &Worker, mount: Id, name: &str) -> Result<Option<Arc<CachedKey>>, Refusal> {
-    let cache = worker.app.state::<Cache>();
-    let generation = {
-        let entries = cache.entries.read().unwrap_or_else(PoisonError::into_inner);
-        if let Some(found) = entries.by_name.get(&mount).and_then(|keys| keys.get(name)) {
-            return Ok(Some(Arc::clone(found)));
-        }
-        entries.generation
-    };
-    let path = rows::key_path(name);
-    let Some(key) = rows::find(worker, mount, &path)? else { return Ok(None) };
-    let found = Arc::new(CachedKey { mount, key, versions: RwLock::default() });
-    let row_key = rows::tree(mount).key(&*worker.app.barrier.keyring()?, &path);
-    let mut entries = cache.write();
-    if entries.generation == generation {
-        if cache.share.is_full(entries.by_row.len()) {
-            entries.clear();
-        }
-        entries.by_name.entry(mount).or_default().insert(name.to_owned(), Arc::clone(&found));
-        entries.by_row.insert(row_key, Arc::clone(&found));
-    }
-    Ok(Some(found))
+    let load = || Ok(KEYS.find(worker, mount, name)?.map(|key| CachedKey { mount, key, versions: RwLock::default() }));
+    KEYS.cached(worker, mount, name, &load)
 }
 
 impl CachedKey {
@@ -72,7 +34,7 @@ impl CachedKey {
         if let Some(version) = self.versions.read().unwrap_or_else(PoisonError::into_inner).get(&number) {
             return Ok(Arc::clone(version));
         }
-        let version: Option<KeyVersion> = rows::find(worker, self.mount, &rows::version_path(self.key.id, number))?;
+        let version = VERSIONS.find(worker, self.mount, &rows::version_name(self.key.id, number))?;
         let version = Arc::new(version.ok_or_else(changed_meanwhile)?);
         let mut versions = self.versions.write().unwrap_or_else(PoisonError::into_inner);
         if versions.len() >= CACHED_VERSIONS_MAX {
@@ -88,45 +50,5 @@ impl Deref for CachedKey {
 
     fn deref(&self) -> &Key {
         &self.key
-    }
-}
-
-impl NodeState for Cache {
-    fn new(app: &App) -> Self {
-        Self { entries: RwLock::default(), share: Share::new(app, "transit keys", CACHED_KEYS_MAX) }
-    }
-
-    fn on_seal(&self) {
-        self.write().clear();
-    }
-
-    fn on_row_change(&self, table: Table, row_key: &[u8]) {
-        if table != Table::Entries || is_active(Bug::TransitCacheStale) {
-            return;
-        }
-        let mut entries = self.write();
-        entries.generation += 1;
-        let Some(changed) = entries.by_row.remove(row_key) else { return };
-        let Some(keys) = entries.by_name.get_mut(&changed.mount) else { return };
-        keys.remove(&changed.name);
-        if keys.is_empty() {
-            entries.by_name.remove(&changed.mount);
-        }
-    }
-
-    fn on_snapshot(&self) {
-        self.write().clear();
-    }
-}
-
-impl Cache {
-    fn write(&self) -> RwLockWriteGuard<'_, Entries> {
-        self.entries.write().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl Entries {
-    fn clear(&mut self) {
-        *self = Self { generation: self.generation + 1, ..Self::default() };
     }
 }

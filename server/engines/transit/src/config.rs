@@ -1,7 +1,9 @@
 //! The settings of a mount: `config/keys` and `cache-config`.
 
 use keyward_core::error::Refusal;
+use keyward_core::formats;
 use keyward_core::pipeline::context::Context;
+use keyward_core::rows::folder::Folder;
 use keyward_core::runtime::worker::Worker;
 use keyward_model::Id;
 use keyward_state::Draft;
@@ -11,7 +13,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::lifecycle::flag;
-use crate::rows;
+
+pub(crate) const CONFIG: Folder<Config> = Folder::TOP.since(formats::KEYS);
 
 pub(crate) const PATH: &str = "config";
 const KEYS_FIELDS: [Field; 1] = [Field::bool("disable_upsert")];
@@ -26,11 +29,11 @@ pub(crate) struct Config {
 
 impl Config {
     pub(crate) fn find(worker: &Worker, mount: Id) -> Result<Self, Refusal> {
-        Ok(rows::find(worker, mount, PATH)?.unwrap_or_default())
+        Ok(CONFIG.find(worker, mount, PATH)?.unwrap_or_default())
     }
 
     pub(crate) fn get(draft: &mut Draft<'_>, mount: Id) -> Result<Self, Refusal> {
-        Ok(rows::get(draft, mount, PATH)?.unwrap_or_default())
+        Ok(CONFIG.get(draft, mount, PATH)?.unwrap_or_default())
     }
 }
 
@@ -68,7 +71,7 @@ async fn update(
     let decide = |draft: &mut Draft<'_>| {
         let mut config = Config::get(draft, mount)?;
         change(&mut config);
-        rows::put(draft, mount, PATH, &config)
+        CONFIG.put(draft, mount, PATH, &config)
     };
     context.write_with_response(decide, |()| Ok(respond(context, data, fields))).await
 }

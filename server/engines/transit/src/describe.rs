@@ -9,11 +9,12 @@ use serde_json::{Map, Value, json};
 
 use crate::key::Key;
 use crate::offload::{self, INLINE_ITEMS_MAX};
-use crate::{cache, lifecycle, refusal, rows};
+use crate::rows::{self, KEYS};
+use crate::{cache, lifecycle, refusal};
 
 pub(crate) fn list(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
     context.params.check(&listing::FIELDS)?;
-    let response = listing::response(context, rows::key_names(context.worker, context.mount()?.id)?)?;
+    let response = listing::response(context, KEYS.names(context.worker, context.mount()?.id)?)?;
     Ok(context.with_parameter_warnings(response, &listing::FIELDS))
 }
 

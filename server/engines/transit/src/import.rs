@@ -1,7 +1,9 @@
 //! Imports keys that were generated elsewhere, wrapped with the mount's wrapping key.
 
 use keyward_core::error::Refusal;
+use keyward_core::formats;
 use keyward_core::pipeline::context::Context;
+use keyward_core::rows::folder::Folder;
 use keyward_model::event::EventKind;
 use keyward_model::{Id, SecretBytes};
 use keyward_state::Draft;
@@ -12,8 +14,10 @@ use serde_json::json;
 
 use crate::key::{Key, changed_meanwhile, rotation_period};
 use crate::lifecycle::{DEFAULT_TYPE, NAME, flag, record_version, reload};
-use crate::{cache, offload, refusal, rows};
+use crate::rows::{self, KEYS, VERSIONS};
+use crate::{cache, offload, refusal};
 
+const TOP: Folder<KeyVersion> = Folder::TOP.since(formats::KEYS);
 const WRAPPING_KEY: &str = "wrapping-key";
 const IMPORT: [Field; 11] = [
     NAME,
@@ -41,15 +45,15 @@ enum ImportedKey {
 /// Shows the public wrapping key, which the first request generates.
 pub(crate) async fn wrapping_key(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let mount = context.mount()?.id;
-    let key: KeyVersion = match rows::find(context.worker, mount, WRAPPING_KEY)? {
+    let key: KeyVersion = match TOP.find(context.worker, mount, WRAPPING_KEY)? {
         Some(key) => key,
         None => {
             let parameters = Parameters::new(KeyType::Rsa4096, false, false, 0).map_err(refusal)?;
             let generated = offload::generate(context.worker, parameters).await?;
             context.update_audit(|audit| audit.kind = EventKind::SysConfig);
-            let decide = |draft: &mut Draft<'_>| match rows::get(draft, mount, WRAPPING_KEY)? {
+            let decide = |draft: &mut Draft<'_>| match TOP.get(draft, mount, WRAPPING_KEY)? {
                 Some(key) => Ok(key),
-                None => rows::put(draft, mount, WRAPPING_KEY, &generated).map(|()| generated.clone()),
+                None => TOP.put(draft, mount, WRAPPING_KEY, &generated).map(|()| generated.clone()),
             };
             context.write_step(decide).await?
         }
@@ -85,7 +89,7 @@ pub(crate) async fn import(context: &Context<'_>, name: &str) -> Result<ApiRespo
     let version = ImportedKey::read(context).await?.into_version(context, parameters).await?;
     record_version(context, 1);
     let decide = |draft: &mut Draft<'_>| {
-        if rows::get_key(draft, mount, name)?.is_some() {
+        if KEYS.get(draft, mount, name)?.is_some() {
             return Err(exists());
         }
         let key = Key::new(Id::random(draft.entropy()), name, &version);
@@ -129,7 +133,7 @@ pub(crate) async fn import_version(context: &Context<'_>, name: &str) -> Result<
         match completed {
             Some(number) if !key.stored_versions().contains(&number) => return Err(changed_meanwhile()),
             Some(number) => {
-                rows::put(draft, mount, &rows::version_path(key.id, number), &version)?;
+                VERSIONS.put(draft, mount, &rows::version_name(key.id, number), &version)?;
                 // Evicts the version from the caches.
                 rows::put_key(draft, mount, &key)?;
             }
@@ -161,7 +165,8 @@ impl ImportedKey {
             _ => return Err(failed("only one of the following fields, ciphertext and public_key, can be set")),
         };
         let hash = WrappingHash::parse(&text("hash_function")?.unwrap_or("SHA256".into())).map_err(refusal)?;
-        let wrapping: KeyVersion = rows::find(context.worker, context.mount()?.id, WRAPPING_KEY)?
+        let wrapping: KeyVersion = TOP
+            .find(context.worker, context.mount()?.id, WRAPPING_KEY)?
             .ok_or(failed("this mount has no wrapping key yet: read wrapping_key, and wrap the key with it"))?;
         let unwrapped = offload::run(context.worker, true, move |_| wrapping.unwrap_key(&ciphertext, hash));
         unwrapped.await?.map(Self::Private).map_err(refusal)

@@ -8,18 +8,19 @@ use keyward_model::Id;
 use keyward_model::event::EventKind;
 use keyward_state::Draft;
 use keyward_state::keys::Keys;
-use keyward_transit_keys::{Backup, KeyVersion};
+use keyward_transit_keys::Backup;
 
 use crate::config::{self, Config};
 use crate::key::Key;
-use crate::{KIND, backup, rows};
+use crate::rows::{self, KEYS, VERSIONS};
+use crate::{KIND, backup};
 
 /// A key with all its versions. The content is a string that holds the serde form of a [`Backup`].
 pub(crate) const KEY: Importer = Importer {
     prefix: "keys/",
     object: "imported transit keys",
     read_state: |draft, at| {
-        let key = rows::get_key(draft, at.mount.id, at.name)?;
+        let key = KEYS.get(draft, at.mount.id, at.name)?;
         key.map(|key| state_of(&Key { backup_info: None, ..key })).transpose()
     },
     prepare,
@@ -37,11 +38,11 @@ pub(crate) const CONFIG: Importer = Importer {
         let put = move |draft: &mut Draft<'_>| {
             let mut config = Config::get(draft, at.mount.id)?;
             config.disable_upsert = true;
-            rows::put(draft, at.mount.id, config::PATH, &config)
+            config::CONFIG.put(draft, at.mount.id, config::PATH, &config)
         };
         Ok(Prepared { state: Some(state_of(&true)?), ..Prepared::new(put) })
     },
-    remove: |draft, at| rows::remove(draft, at.mount.id, config::PATH),
+    remove: |draft, at| config::CONFIG.remove(draft, at.mount.id, config::PATH),
     keeps_removals: false,
     audit: None,
 };
@@ -60,7 +61,7 @@ fn prepare<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result<Prepared<
         return Err(unknown_format());
     }
     Ok(Prepared::new(move |draft| {
-        if let Some(existing) = rows::get_key(draft, at.mount.id, at.name)?
+        if let Some(existing) = KEYS.get(draft, at.mount.id, at.name)?
             && !existing.deletion_allowed
             && loses_version(draft, at.mount.id, &existing, &key)?
         {
@@ -80,7 +81,7 @@ fn loses_version(draft: &mut Draft<'_>, mount: Id, existing: &Key, incoming: &Ba
         return Ok(true);
     }
     for number in existing.stored_versions().filter(|number| *number >= incoming.min_available_version) {
-        let ours: Option<KeyVersion> = rows::get(draft, mount, &rows::version_path(existing.id, number))?;
+        let ours = VERSIONS.get(draft, mount, &rows::version_name(existing.id, number))?;
         let is_kept = ours.zip(incoming.versions.get(&number)).is_some_and(|(ours, theirs)| {
             ours.is_same_key(theirs) && (theirs.has_private_key() || !ours.has_private_key())
         });
@@ -92,7 +93,7 @@ fn loses_version(draft: &mut Draft<'_>, mount: Id, existing: &Key, incoming: &Ba
 }
 
 fn remove(draft: &mut Draft<'_>, at: ImportTarget<'_>) -> Result<(), Refusal> {
-    let Some(key) = rows::get_key(draft, at.mount.id, at.name)? else { return Ok(()) };
+    let Some(key) = KEYS.get(draft, at.mount.id, at.name)? else { return Ok(()) };
     rows::remove_key(draft, at.mount.id, &key)
 }
 

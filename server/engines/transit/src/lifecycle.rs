@@ -14,7 +14,8 @@ use keyward_wire::response::ApiResponse;
 
 use crate::endpoints::OBJECT;
 use crate::key::{Key, changed_meanwhile, rotation_period};
-use crate::{cache, describe, offload, refusal, removal, rows};
+use crate::rows::{self, KEYS};
+use crate::{cache, describe, offload, refusal, removal};
 
 pub(crate) const NAME: Field = Field::captured("name");
 pub(crate) const DEFAULT_TYPE: &str = "aes256-gcm96";
@@ -62,7 +63,7 @@ pub(crate) async fn create(context: &Context<'_>, name: &str) -> Result<ApiRespo
         (_, parameters) => {
             let version = offload::generate(context.worker, parameters.map_err(refusal)?).await?;
             let decide = |draft: &mut Draft<'_>| {
-                let existing = rows::get_key(draft, mount, name)?;
+                let existing = KEYS.get(draft, mount, name)?;
                 set_kind(if existing.is_some() { EventKind::SysRead } else { EventKind::KeyChanged });
                 if let Some(existing) = existing {
                     return Ok(existing);
@@ -110,7 +111,7 @@ pub(crate) async fn configure(context: &Context<'_>, name: &str) -> Result<ApiRe
     let (params, mount) = (context.params, context.mount()?.id);
     params.check(&CONFIG_FIELDS)?;
     let decide = |draft: &mut Draft<'_>| {
-        let before = rows::get_key(draft, mount, name)?;
+        let before = KEYS.get(draft, mount, name)?;
         let before =
             before.ok_or_else(|| Refusal::malformed(format!("no existing key named {name} could be found")))?;
         let key = configured(&before, params)?;
@@ -170,7 +171,7 @@ pub(crate) async fn trim(context: &Context<'_>, name: &str) -> Result<ApiRespons
     let mount = context.mount()?.id;
     context.params.check(&TRIM_FIELDS)?;
     let decide = |draft: &mut Draft<'_>| {
-        let mut key = rows::get_key(draft, mount, name)?.ok_or(Refusal::malformed("invalid key name"))?;
+        let mut key = KEYS.get(draft, mount, name)?.ok_or(Refusal::malformed("invalid key name"))?;
         let oldest = *key.stored_versions().start();
         let kept = oldest_to_keep(&key, context.params.int("min_available_version")?).map_err(Refusal::malformed)?;
         if kept > oldest {
@@ -208,7 +209,7 @@ fn oldest_to_keep(key: &Key, requested: Option<i64>) -> Result<u32, &'static str
 pub(crate) async fn set_soft_deleted(context: &Context<'_>, name: &str, deleted: bool) -> Result<ApiResponse, Refusal> {
     let mount = context.mount()?.id;
     let decide = |draft: &mut Draft<'_>| {
-        let mut key = rows::get_key(draft, mount, name)?.ok_or(Refusal::malformed("key not found"))?;
+        let mut key = KEYS.get(draft, mount, name)?.ok_or(Refusal::malformed("key not found"))?;
         if key.soft_deleted == deleted {
             let warning = if deleted { "key was already marked as soft deleted" } else { "key was already restored" };
             return Ok((key, Some(warning)));
@@ -226,7 +227,7 @@ pub(crate) async fn delete(context: &Context<'_>, name: &str) -> Result<ApiRespo
     let mount = context.mount()?.id;
     let refused = |cause: &str| Refusal::malformed(format!("error deleting policy {name}: {cause}"));
     let decide = |draft: &mut Draft<'_>| {
-        let key = rows::get_key(draft, mount, name)?.ok_or_else(|| refused("could not delete key; not found"))?;
+        let key = KEYS.get(draft, mount, name)?.ok_or_else(|| refused("could not delete key; not found"))?;
         if !key.deletion_allowed {
             return Err(refused("deletion is not allowed for this key"));
         }
@@ -240,7 +241,7 @@ pub(crate) async fn delete(context: &Context<'_>, name: &str) -> Result<ApiRespo
 
 /// Reads a key again in the command that changes it.
 pub(crate) fn reload(draft: &mut Draft<'_>, mount: Id, found: &Key) -> Result<Key, Refusal> {
-    rows::get_key(draft, mount, &found.name)?.filter(|key| key.id == found.id).ok_or_else(changed_meanwhile)
+    KEYS.get(draft, mount, &found.name)?.filter(|key| key.id == found.id).ok_or_else(changed_meanwhile)
 }
 
 /// Describes a change to its approvers. `verb` precedes the key's name.

@@ -7,6 +7,9 @@ use std::cell::RefCell;
 use std::ops::RangeInclusive;
 
 use keyward_core::error::Refusal;
+use keyward_core::formats;
+use keyward_core::rows::decode;
+use keyward_core::rows::folder::Folder;
 use keyward_core::runtime::due::{Due, TenantRows};
 use keyward_core::runtime::job::{Job, RunsOn, repeat};
 use keyward_core::runtime::worker::Worker;
@@ -16,11 +19,12 @@ use keyward_state::Draft;
 use keyward_state::error::storage;
 use serde::{Deserialize, Serialize};
 
+use crate::KIND;
+use crate::rows::{self, VERSIONS};
 use crate::schedule::CHECK_INTERVAL;
-use crate::{KIND, rows};
 
 const NAME: &str = "removed transit key versions";
-const FOLDER: &str = "removals";
+const REMOVALS: Folder<Removal> = Folder::new("removals").since(formats::KEYS);
 const VERSIONS_PER_COMMAND: usize = 256;
 
 pub(crate) const JOB: Job = Job {
@@ -52,26 +56,26 @@ pub(crate) fn begin(
     key: Id,
     mut versions: RangeInclusive<u32>,
 ) -> Result<(), Refusal> {
-    let path = format!("{FOLDER}/{}.{}", key.to_uuid(), versions.end());
+    let name = format!("{}.{}", key.to_uuid(), versions.end());
     for number in versions.by_ref().take(VERSIONS_PER_COMMAND) {
-        rows::remove(draft, mount, &rows::version_path(key, number))?;
+        VERSIONS.remove(draft, mount, &rows::version_name(key, number))?;
     }
     if versions.is_empty() {
-        return rows::remove(draft, mount, &path);
+        return REMOVALS.remove(draft, mount, &name);
     }
-    rows::put(draft, mount, &path, &Removal { key, versions })
+    REMOVALS.put(draft, mount, &name, &Removal { key, versions })
 }
 
 /// Removes all versions that [`begin`] has left in this mount.
 pub(crate) async fn finish(worker: &Worker, mount: Id) -> Result<(), Refusal> {
-    let folder = worker.app.barrier.keyring()?.names().folder(mount, FOLDER.as_bytes());
+    let folder = REMOVALS.prefix(&*worker.app.barrier.keyring()?, mount);
     while worker.reader().has_child(Table::Entries, &folder.0).map_err(storage)? {
         let mut audit = background_audit_context(worker);
         (audit.engine, audit.object) = (Some(KIND), Some(NAME));
         let step = |draft: &mut Draft<'_>| {
             let Some(row_key) = draft.keys_below(Table::Entries, &folder.0, None, 1)?.pop() else { return Ok(()) };
             let Some(row) = draft.get(Table::Entries, &row_key)? else { return Ok(()) };
-            let Removal { key, versions } = rows::decode(&row.body)?;
+            let Removal { key, versions } = decode(row.body.expose())?;
             begin(draft, mount, key, versions)
         };
         if worker.write(&RefCell::new(audit), step).await?.1.is_none() {
@@ -82,5 +86,5 @@ pub(crate) async fn finish(worker: &Worker, mount: Id) -> Result<(), Refusal> {
 }
 
 pub(crate) fn next_due(rows: &TenantRows<'_>, mount: Id) -> Due {
-    rows.while_any(Table::Entries, &rows.keys.names().folder(mount, FOLDER.as_bytes()).0)
+    rows.while_any(Table::Entries, &REMOVALS.prefix(rows.keys, mount).0)
 }

@@ -2,12 +2,12 @@
 
 use keyward_cedar::Action;
 use keyward_core::error::Refusal;
+use keyward_core::rows::folder;
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::resources::{AclRoute, Resources, Standing};
 use keyward_model::Id;
 use keyward_policy::Operation::{Delete, List, Read, Update};
 
-use crate::key::Key;
 use crate::{KIND, rows};
 
 /// A key is overdue only this many seconds after its due time, since the job does not run at once.
@@ -64,15 +64,15 @@ pub(crate) const KEYS: Resources = Resources {
     stored_folder: Some("keys/"),
     serves_values: false,
     predates_rules: true,
-    names: rows::key_names,
-    standings: |worker, mount| standings(worker, mount, rows::KEYS),
-    scheduled: |worker, mount| standings(worker, mount, rows::SCHEDULED),
+    names: |worker, mount| rows::KEYS.names(worker, mount),
+    standings: |worker, mount| standings(worker, mount, rows::KEYS.name),
+    scheduled: |worker, mount| standings(worker, mount, rows::SCHEDULED.name),
 };
 
 fn standings(worker: &Worker, mount: Id, folder: &str) -> Result<Vec<(String, Standing)>, Refusal> {
     let (now, mut all) = (worker.app.barrier.effective_now(), Vec::new());
-    for name in rows::tree(mount).list(&*worker.app.barrier.keyring()?, worker.reader(), folder)? {
-        let Some(key) = rows::find::<Key>(worker, mount, &rows::key_path(&name))? else { continue };
+    for name in folder::names(worker, mount, folder)? {
+        let Some(key) = rows::KEYS.find(worker, mount, &name)? else { continue };
         let standing = Standing {
             id: None,
             current: Some(key.latest_version.into()),

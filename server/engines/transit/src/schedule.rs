@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use keyward_core::audit::record::AuditContext;
 use keyward_core::error::Refusal;
+use keyward_core::rows::decode;
 use keyward_core::runtime::due::{Due, TenantRows};
 use keyward_core::runtime::job::{Job, RunsOn, repeat};
 use keyward_core::runtime::worker::Worker;
@@ -16,8 +17,8 @@ use keyward_state::draft::open;
 use keyward_state::error::storage;
 
 use crate::endpoints::{OBJECT, ROTATE_ACTION};
-use crate::key::Key;
-use crate::{KIND, lifecycle, offload, rows};
+use crate::rows::{KEYS, SCHEDULED};
+use crate::{KIND, lifecycle, offload};
 
 const NAME: &str = "scheduled transit keys";
 /// The time between two searches for work.
@@ -36,7 +37,7 @@ pub(crate) const JOB: Job = Job {
 pub async fn rotate_due(worker: &Worker) -> Result<(), Refusal> {
     let (barrier, mut result) = (&worker.app.barrier, Ok(()));
     for mount in worker.tables()?.mounts.iter().filter(|mount| mount.kind == KIND && mount.closed.is_none()) {
-        let folder = barrier.keyring()?.names().folder(mount.id, rows::SCHEDULED.as_bytes());
+        let folder = SCHEDULED.prefix(&*barrier.keyring()?, mount.id);
         let mut after: Option<Vec<u8>> = None;
         loop {
             let page = worker.reader().children(Table::Entries, &folder.0, after.as_deref(), PAGE_ROWS);
@@ -62,8 +63,8 @@ pub(crate) fn next_due(rows: &TenantRows<'_>) -> Due {
 
 async fn rotate(worker: &Worker, mount: &Mount, scheduled: &Row) -> Result<(), Refusal> {
     let barrier = &worker.app.barrier;
-    let name: String = rows::decode(&open(&*barrier.keyring()?, Table::Entries, scheduled)?.body)?;
-    let Some(found) = rows::find::<Key>(worker, mount.id, &rows::key_path(&name))? else { return Ok(()) };
+    let name: String = decode(open(&*barrier.keyring()?, Table::Entries, scheduled)?.body.expose())?;
+    let Some(found) = KEYS.find(worker, mount.id, &name)? else { return Ok(()) };
     let version = offload::generate(worker, found.parameters).await?;
     let mut audit = AuditContext::for_server(barrier);
     audit.set(EventKind::KeyChanged, ROTATE_ACTION, KIND);
@@ -72,7 +73,7 @@ async fn rotate(worker: &Worker, mount: &Mount, scheduled: &Row) -> Result<(), R
     let audit = RefCell::new(audit);
     let decide = |draft: &mut Draft<'_>| {
         mounts::ensure_unchanged(draft, mount)?;
-        let key = rows::get_key(draft, mount.id, &name)?;
+        let key = KEYS.get(draft, mount.id, &name)?;
         if let Some(mut key) = key.filter(|key| key.id == found.id && key.due().is_some_and(|due| due <= draft.now())) {
             lifecycle::add_generated(draft, mount.id, &mut key, &version)?;
             audit.borrow_mut().version = Some(key.latest_version.into());

@@ -18,8 +18,9 @@ use crate::config::Config;
 use crate::endpoints::{CREATE_ACTION, OBJECT};
 use crate::key::Key;
 use crate::lifecycle::{DEFAULT_TYPE, flag};
+use crate::rows::{self, KEYS};
 use crate::uses::NOT_FOUND;
-use crate::{KIND, offload, refusal, rows};
+use crate::{KIND, offload, refusal};
 
 /// Creates the key in a command with an audit record of its own. On a follower the error moves the request to the
 /// leader.
@@ -44,7 +45,7 @@ pub(crate) async fn create(context: &Context<'_>, name: &str, derived: bool) -> 
     let written = context.worker.tasks.run(async move {
         let decide = |draft: &mut Draft<'_>| {
             mounts::ensure_unchanged(draft, &mount)?;
-            if rows::get_key(draft, mount.id, &name)?.is_some() || Config::get(draft, mount.id)?.disable_upsert {
+            if KEYS.get(draft, mount.id, &name)?.is_some() || Config::get(draft, mount.id)?.disable_upsert {
                 return Ok(());
             }
             let mut key = Key::new(Id::random(draft.entropy()), &name, &version);

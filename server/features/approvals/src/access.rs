@@ -18,6 +18,7 @@ use keyward_core::formats;
 use keyward_core::identity::token::TokenKind;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::grants::issue::{self, GrantParams, Issued, Uses};
+use keyward_core::rows::Applied;
 use keyward_core::runtime::due::TenantJob;
 use keyward_core::runtime::job::{COMMANDS_PER_RUN, RunsOn, repeat};
 use keyward_core::runtime::worker::Worker;
@@ -37,7 +38,7 @@ use self::machine::{Event, Stage};
 use crate::approval::Approval;
 use crate::kind::{set_audit_id, state_conflict};
 use crate::person::Person;
-use crate::rows::{Applied, OpenLimits, Requests, not_found};
+use crate::rows::{OpenLimits, Requests, not_found};
 
 /// Seconds within which a request must be answered, and then again within which its grant must be collected.
 const WAIT_S: i64 = 3600;

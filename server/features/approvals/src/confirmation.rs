@@ -12,6 +12,7 @@ use keyward_core::audit::record::AuditContext;
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::formats;
 use keyward_core::pipeline::context::Context;
+use keyward_core::rows::Applied;
 use keyward_core::runtime::due::TenantJob;
 use keyward_core::runtime::job::{self, RunsOn};
 use keyward_core::runtime::worker::Worker;
@@ -24,7 +25,7 @@ use crate::administration::{self, NOTES, Note, PREFIX};
 use crate::approval::{Approval, Approvals};
 use crate::kind::Kind;
 use crate::person::Person;
-use crate::rows::{Applied, State, not_found};
+use crate::rows::{State, not_found};
 use crate::{approver, independence};
 
 /// How often ended notes are removed.

@@ -19,8 +19,10 @@ pub mod rows;
 pub mod settings;
 mod team;
 
+pub use keyward_core::rows::Applied;
+
 pub use self::approval::{Approval, Approvals};
 pub use self::kind::{Kind, install};
 pub use self::person::Person;
-pub use self::rows::{Applied, State};
+pub use self::rows::State;
 pub use self::settings::Settings;

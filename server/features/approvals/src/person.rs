@@ -12,12 +12,13 @@ use keyward_core::identity::subjects::records::{Alias, Entity};
 use keyward_core::identity::subjects::rows as subjects;
 use keyward_core::identity::token::{LoginOrigin, Session, Token};
 use keyward_core::pipeline::context::Context;
+use keyward_core::rows::Applied;
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::Mount;
 use keyward_model::{Id, Timestamp};
 use serde::{Deserialize, Serialize};
 
-use crate::rows::{Applied, State};
+use crate::rows::State;
 
 /// The metadata key of an entity or alias that links the entities of one person.
 pub const PERSON_ID: &str = "person_id";

@@ -1,21 +1,12 @@
-//! The rows of requests, in `Table::Works` below `ap/`, and one way to read them in and outside a command.
-
-use std::fmt;
-use std::marker::PhantomData;
-use std::sync::Arc;
+//! The rows of requests, in `Table::Works` below `ap/`.
 
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::formats;
-use keyward_core::identity::subjects::rows::{Rows, StateView};
+use keyward_core::rows::{Applied, Records, Rows, works};
 use keyward_core::runtime::due::{Due, TenantRows};
-use keyward_core::runtime::worker::Worker;
-use keyward_crypto::Keyring;
 use keyward_model::event::Ulid;
-use keyward_model::{Id, Table, Timestamp};
-use keyward_state::draft::open;
-use keyward_state::error::storage;
-use keyward_state::keys::Keys;
-use keyward_state::{Columns, Draft, Opened};
+use keyward_model::{Table, Timestamp};
+use keyward_state::Draft;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -28,24 +19,6 @@ pub(crate) const ID_BYTES_MAX: usize = 64;
 pub trait State: Rows {
     /// The time by which deadlines are judged.
     fn time(&self) -> Timestamp;
-
-    /// Reads a row of `Table::Works`.
-    ///
-    /// # Errors
-    /// It cannot be read.
-    fn work(&mut self, key: &[u8]) -> Result<Option<Opened>, Refusal>;
-
-    /// Reads the rows of `Table::Works` with this prefix, in the order of their keys.
-    ///
-    /// # Errors
-    /// They cannot be read.
-    fn works(&mut self, prefix: &[u8]) -> Result<Vec<Opened>, Refusal>;
-}
-
-/// The applied state of this node.
-pub struct Applied<'a> {
-    worker: &'a Worker,
-    keys: Arc<Keys>,
 }
 
 /// The stored requests of one kind, as JSON, by id.
@@ -57,7 +30,7 @@ pub struct Applied<'a> {
 #[derive(Debug)]
 pub struct Requests<T> {
     prefix: &'static str,
-    row: PhantomData<fn() -> T>,
+    records: Records<T>,
 }
 
 /// The most open requests of one kind.
@@ -69,24 +42,10 @@ pub struct OpenLimits {
     pub total: usize,
 }
 
-impl<'a> Applied<'a> {
-    /// The state that this thread reads.
-    ///
-    /// # Errors
-    /// The node is sealed.
-    pub fn of(worker: &'a Worker) -> Result<Self, Refusal> {
-        Ok(Self { worker, keys: worker.app.barrier.keyring()? })
-    }
-
-    fn view(&self) -> StateView<'_> {
-        StateView { keyring: &self.keys, reader: self.worker.reader() }
-    }
-}
-
 impl<T: Serialize + DeserializeOwned> Requests<T> {
     /// The requests whose ids start with `prefix`, such as `bg_`.
     pub const fn new(prefix: &'static str) -> Self {
-        Self { prefix, row: PhantomData }
+        Self { prefix, records: records() }
     }
 
     /// Generates an id: the prefix and a ULID.
@@ -102,7 +61,7 @@ impl<T: Serialize + DeserializeOwned> Requests<T> {
         if !id.starts_with(self.prefix) || id.len() > ID_BYTES_MAX {
             return Ok(None);
         }
-        state.work(&key(id))?.as_ref().map(decode).transpose()
+        self.records.get(state, &key(id))
     }
 
     /// Like [`Requests::get`], for a request that must exist.
@@ -118,7 +77,7 @@ impl<T: Serialize + DeserializeOwned> Requests<T> {
     /// # Errors
     /// A row cannot be read.
     pub fn all(&self, state: &mut impl State) -> Result<Vec<T>, Refusal> {
-        state.works(&key(self.prefix))?.iter().map(decode).collect()
+        self.records.all(state, &key(self.prefix))
     }
 
     /// The earliest time that `due` returns for a tenant's requests.
@@ -134,7 +93,7 @@ impl<T: Serialize + DeserializeOwned> Requests<T> {
     /// # Errors
     /// A member of the cluster does not know that format, or the row cannot be written.
     pub fn put(&self, draft: &mut Draft<'_>, id: &str, request: &T) -> Result<(), Refusal> {
-        put(draft, id, request)
+        self.records.put(draft, &key(id), request)
     }
 
     /// Removes a request.
@@ -142,7 +101,7 @@ impl<T: Serialize + DeserializeOwned> Requests<T> {
     /// # Errors
     /// The row cannot be read.
     pub fn remove(&self, draft: &mut Draft<'_>, id: &str) -> Result<(), Refusal> {
-        Ok(draft.remove(Table::Works, &key(id))?)
+        self.records.remove(draft, &key(id))
     }
 }
 
@@ -173,69 +132,21 @@ pub fn not_found() -> Refusal {
 
 /// The key of the row with this id or name.
 pub fn key(name: &str) -> Vec<u8> {
-    [b"ap/", name.as_bytes()].concat()
+    [works::APPROVALS, name.as_bytes()].concat()
 }
 
-pub(crate) fn put(draft: &mut Draft<'_>, name: &str, value: &impl Serialize) -> Result<(), Refusal> {
-    formats::require(draft, formats::APPROVALS)?;
-    let body = serde_json::to_vec(value).map_err(|error| Refusal::internal(error.to_string()))?;
-    Ok(draft.put(Table::Works, &key(name), Columns::default(), &body)?)
-}
-
-pub(crate) fn decode<T: DeserializeOwned>(row: &Opened) -> Result<T, Refusal> {
-    serde_json::from_slice(row.body.expose()).map_err(|error| Refusal::damaged("row of approvals", error))
+pub(crate) const fn records<T>() -> Records<T> {
+    Records::new(Table::Works).since(formats::APPROVALS)
 }
 
 impl State for Draft<'_> {
     fn time(&self) -> Timestamp {
         self.now()
     }
-
-    fn work(&mut self, key: &[u8]) -> Result<Option<Opened>, Refusal> {
-        Ok(self.get(Table::Works, key)?)
-    }
-
-    fn works(&mut self, prefix: &[u8]) -> Result<Vec<Opened>, Refusal> {
-        let keys = self.keys_below(Table::Works, prefix, None, usize::MAX >> 1)?;
-        keys.iter().filter_map(|key| self.work(key).transpose()).collect()
-    }
 }
 
 impl State for Applied<'_> {
     fn time(&self) -> Timestamp {
         self.worker.app.barrier.effective_now()
-    }
-
-    fn work(&mut self, key: &[u8]) -> Result<Option<Opened>, Refusal> {
-        Ok(self.worker.app.barrier.read(self.worker.reader(), Table::Works, key)?)
-    }
-
-    fn works(&mut self, prefix: &[u8]) -> Result<Vec<Opened>, Refusal> {
-        let rows = self.worker.reader().children(Table::Works, prefix, None, usize::MAX).map_err(storage)?;
-        rows.iter().map(|row| Ok(open(&self.keys, Table::Works, row)?)).collect()
-    }
-}
-
-impl Rows for Applied<'_> {
-    fn keyring(&self) -> &Keyring {
-        &self.keys
-    }
-
-    fn row(&mut self, key: &[u8]) -> Result<Option<Opened>, Refusal> {
-        self.view().row(key)
-    }
-
-    fn keys_of(&mut self, owner: Id) -> Result<Vec<Vec<u8>>, Refusal> {
-        self.view().keys_of(owner)
-    }
-
-    fn keys_with_prefix(&mut self, prefix: &[u8]) -> Result<Vec<Vec<u8>>, Refusal> {
-        self.view().keys_with_prefix(prefix)
-    }
-}
-
-impl fmt::Debug for Applied<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Applied").finish_non_exhaustive()
     }
 }

@@ -2,12 +2,13 @@
 
 use keyward_core::error::Refusal;
 use keyward_core::formats;
+use keyward_core::rows::Applied;
 use keyward_core::runtime::worker::Worker;
 use keyward_model::Timestamp;
 use keyward_state::Draft;
 use serde::{Deserialize, Serialize};
 
-use crate::rows::{self, Applied, State};
+use crate::rows::{self, State};
 
 /// The most approvals that a change can need.
 pub const APPROVALS_MAX: u32 = 5;
@@ -44,7 +45,7 @@ impl Settings {
     /// # Errors
     /// The row cannot be read.
     pub fn load(state: &mut impl State) -> Result<Self, Refusal> {
-        state.work(&rows::key(ROW))?.as_ref().map_or_else(|| Ok(Self::default()), rows::decode)
+        Ok(rows::records().get(state, &rows::key(ROW))?.unwrap_or_default())
     }
 
     /// Writes the settings, and puts the format of approvals in use.
@@ -52,7 +53,7 @@ impl Settings {
     /// # Errors
     /// A member of the cluster does not know that format.
     pub fn store(&self, draft: &mut Draft<'_>) -> Result<(), Refusal> {
-        rows::put(draft, ROW, self)
+        rows::records().put(draft, &rows::key(ROW), self)
     }
 
     /// Whether dangerous changes need an approval.

@@ -5,17 +5,17 @@ use std::collections::BTreeSet;
 use keyward_core::error::Refusal;
 use keyward_core::identity::subjects::rows::{self as subjects, AliasKind, Rows as _};
 use keyward_core::pipeline::endpoint::Engine;
+use keyward_core::rows::Applied;
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::Mount;
 use keyward_core::tables::policies;
-use keyward_model::Id;
+use keyward_model::{Id, Table};
 use keyward_policy::{AclRequest, Operation, Subject, sanitize_policies};
 
 use crate::administration;
 use crate::approver::CHANGES_PATH;
 use crate::independence::{self, Dependence};
 use crate::person::{Login, Origin, Person};
-use crate::rows::Applied;
 
 /// The most accounts of one auth method among which approvers are counted.
 const ACCOUNTS_MAX: usize = 5000;
@@ -131,7 +131,7 @@ fn accounts(worker: &Worker, mount: &Mount) -> Result<Vec<Account>, Refusal> {
         return Ok(accounts);
     }
     let prefix = subjects::alias_prefix(state.keyring(), AliasKind::Aliases, mount.id);
-    for key in state.keys_with_prefix(&prefix.0)?.iter().take(ACCOUNTS_MAX) {
+    for key in state.keys_with_prefix(Table::Subjects, &prefix.0)?.iter().take(ACCOUNTS_MAX) {
         if let Some(alias) = subjects::alias_by_key(&mut state, key)? {
             let policies = policies(alias.metadata.get("role").map_or("", String::as_str))?;
             accounts.extend(policies.map(|policies| Account {

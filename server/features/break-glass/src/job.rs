@@ -9,6 +9,7 @@ use keyward_api::break_glass::{ID_PREFIX, State};
 use keyward_approvals::Applied;
 use keyward_core::audit::record::AuditContext;
 use keyward_core::error::Refusal;
+use keyward_core::rows::works;
 use keyward_core::runtime::app::App;
 use keyward_core::runtime::due::{Due, TenantJob, TenantRows, earliest};
 use keyward_core::runtime::job::{self, COMMANDS_PER_RUN, JOB_INTERVAL, RunsOn};
@@ -73,7 +74,7 @@ pub async fn step(worker: &Worker) -> Result<(), Refusal> {
 }
 
 fn next_due(tenant: &TenantRows<'_>) -> Due {
-    let removal = tenant.while_any(Table::Works, rows::ENDED)?.map(|_| match tenant.app {
+    let removal = tenant.while_any(Table::Works, works::ENDED_EMERGENCIES)?.map(|_| match tenant.app {
         Some(app) => app.state::<Changes>().next_sweep(),
         None => tenant.every(SWEEP_INTERVALS_S.1),
     });
@@ -183,7 +184,7 @@ impl NodeState for Changes {
     fn on_row_change(&self, table: Table, key: &[u8]) {
         if table == Table::Works && key.starts_with(&self.open_prefix) {
             self.wake_at.store(0, Ordering::SeqCst);
-        } else if table == Table::Works && key.starts_with(rows::ENDED) {
+        } else if table == Table::Works && key.starts_with(works::ENDED_EMERGENCIES) {
             self.has_ended.store(true, Ordering::SeqCst);
         }
     }

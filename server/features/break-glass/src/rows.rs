@@ -5,18 +5,17 @@ use std::cmp::Reverse;
 use keyward_approvals::rows::{Requests, not_found};
 use keyward_approvals::{Applied, State};
 use keyward_core::error::Refusal;
+use keyward_core::rows::{Records, works};
 use keyward_core::runtime::worker::Worker;
 use keyward_model::event::Ulid;
 use keyward_model::{OrderBy as _, Table};
-use keyward_state::error::storage;
-use keyward_state::{Columns, Draft, Opened};
+use keyward_state::Draft;
 
 use crate::emergency::{Emergency, parse_id};
 
 /// The accesses that are pending, active or not yet reviewed.
 pub(crate) const OPEN: Requests<Emergency> = Requests::new(keyward_api::break_glass::ID_PREFIX);
-/// The key prefix of the others, in `Table::Works`.
-pub(crate) const ENDED: &[u8] = b"~break-glass/";
+const ENDED: Records<Emergency> = Records::new(Table::Works);
 /// The ended accesses that one page looks at.
 const PAGE_ROWS: usize = 200;
 
@@ -43,11 +42,9 @@ pub fn page(worker: &Worker, after: Option<Ulid>) -> Result<Page, Refusal> {
 
 /// Like [`page`], without the open ones.
 pub(crate) fn ended(worker: &Worker, after: Option<Ulid>) -> Result<Page, Refusal> {
-    let (keys, after) = (worker.app.barrier.keyring()?, after.map(ended_key));
-    let rows = worker.reader().children(Table::Works, ENDED, after.as_deref(), PAGE_ROWS).map_err(storage)?;
-    let emergencies = rows.iter().map(|row| decode(&keyward_state::draft::open(&keys, Table::Works, row)?));
-    let emergencies = emergencies.collect::<Result<Vec<_>, Refusal>>()?;
-    let next = emergencies.last().map(|last| last.id).filter(|_| rows.len() == PAGE_ROWS);
+    let after = after.map(ended_key);
+    let emergencies = ENDED.page(&mut Applied::of(worker)?, works::ENDED_EMERGENCIES, after.as_deref(), PAGE_ROWS)?;
+    let next = emergencies.last().map(|last| last.id).filter(|_| emergencies.len() == PAGE_ROWS);
     Ok(Page { emergencies, next })
 }
 
@@ -61,7 +58,7 @@ pub(crate) fn open(state: &mut impl State) -> Result<Vec<Emergency>, Refusal> {
 pub(crate) fn stored(state: &mut impl State, name: &str) -> Result<Option<Emergency>, Refusal> {
     let Some(id) = parse_id(name) else { return Ok(None) };
     match OPEN.get(state, name)? {
-        None => state.work(&ended_key(id))?.as_ref().map(decode).transpose(),
+        None => ENDED.get(state, &ended_key(id)),
         open => Ok(open),
     }
 }
@@ -77,19 +74,14 @@ pub(crate) fn put(draft: &mut Draft<'_>, emergency: &Emergency) -> Result<(), Re
         return OPEN.put(draft, &emergency.name(), emergency);
     }
     OPEN.remove(draft, &emergency.name())?;
-    let body = serde_json::to_vec(emergency).map_err(|error| Refusal::internal(error.to_string()))?;
-    Ok(draft.put(Table::Works, &ended_key(emergency.id), Columns::default(), &body)?)
+    ENDED.put(draft, &ended_key(emergency.id), emergency)
 }
 
 pub(crate) fn remove_ended(draft: &mut Draft<'_>, id: Ulid) -> Result<(), Refusal> {
-    Ok(draft.remove(Table::Works, &ended_key(id))?)
+    ENDED.remove(draft, &ended_key(id))
 }
 
 /// The bits are inverted, so that the newest access has the first key.
 fn ended_key(id: Ulid) -> Vec<u8> {
-    [ENDED, &(!id.0).to_be_bytes()].concat()
-}
-
-fn decode(row: &Opened) -> Result<Emergency, Refusal> {
-    serde_json::from_slice(row.body.expose()).map_err(|error| Refusal::damaged("row of an emergency access", error))
+    [works::ENDED_EMERGENCIES, &(!id.0).to_be_bytes()].concat()
 }

@@ -9,8 +9,9 @@ use keyward_core::audit::caller_name::Subject;
 use keyward_core::error::Refusal;
 use keyward_core::identity::origins;
 use keyward_core::identity::token::{self, Session, TokenKind};
-use keyward_core::pipeline::author::{Author, EGRESS_RULES, SCHEDULES};
+use keyward_core::pipeline::author::Author;
 use keyward_core::pipeline::certificates::{Certificates, Enrolment};
+use keyward_core::rows::{decode, works};
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::blocks::Block;
 use keyward_core::tables::mounts::Mount;
@@ -131,8 +132,8 @@ pub(crate) async fn take(worker: &Worker, record: &Record) -> Result<Inventory, 
     }
     scan.found.gaps.extend(RemovedMounts::all(worker)?.iter().filter_map(|removed| removed.gap(block, now)));
     scan.requests()?;
-    scan.settings(SCHEDULE, SCHEDULES).await?;
-    scan.settings(EGRESS_LIST, EGRESS_RULES).await?;
+    scan.settings(SCHEDULE, works::SCHEDULES).await?;
+    scan.settings(EGRESS_LIST, works::EGRESS_RULES).await?;
     Ok(scan.found)
 }
 
@@ -379,7 +380,7 @@ impl Scan<'_> {
             let Some((last, _)) = rows.last() else { return Ok(()) };
             after = Some(last.clone());
             for (_, body) in &rows {
-                let Setting { mount, path, author, kept } = record::decode(body)?;
+                let Setting { mount, path, author, kept } = decode(body)?;
                 let mut authors = kept.iter().map(|earlier| &earlier.author).chain([&author]);
                 // The egress rules of a single secret do not depend on their author.
                 if (kind == SCHEDULE || path.is_empty() || path.ends_with('/'))

@@ -4,6 +4,7 @@ use keyward_api::incidents::{AuditFilter, Change, Event, ID_PREFIX, Item, Kind, 
 use keyward_core::error::Refusal;
 use keyward_core::formats;
 use keyward_core::pipeline::author::Author;
+use keyward_core::rows::{Applied, Records, decode, works};
 use keyward_core::runtime::due::AT_ONCE;
 use keyward_core::runtime::worker::Worker;
 use keyward_model::{Id, Table, Timestamp, Ulid};
@@ -19,10 +20,8 @@ use crate::changes::Search;
 use crate::principal::Principal;
 use crate::secrets::ExposedVersion;
 
-const HEADS: &[u8] = b"~incident/";
-const PARTS: &[u8] = b"~incident-part/";
-/// The incidents that are not closed. The body is the time of the workflow's next step, or null.
-pub(crate) const OPEN: &[u8] = b"~incident-open/";
+const INCIDENTS: Records<Record> = Records::new(Table::Works);
+
 /// The entries of a list in one row.
 const PART_ENTRIES: usize = 64;
 /// The most entries of a timeline. The oldest and the newest half are kept.
@@ -92,8 +91,7 @@ pub(crate) struct Lists {
 impl Record {
     /// Reads an incident without its lists.
     pub(crate) fn head(worker: &Worker, id: Id) -> Result<Self, Refusal> {
-        let row = worker.app.barrier.read(worker.reader(), Table::Works, &key(id))?;
-        decode(row.ok_or(Refusal::AbsentBecause("there is no such incident".into()))?.body.expose())
+        INCIDENTS.find(worker, &key(id))?.ok_or(Refusal::AbsentBecause("there is no such incident".into()))
     }
 
     pub(crate) fn load(worker: &Worker, id: Id) -> Result<Self, Refusal> {
@@ -109,7 +107,7 @@ impl Record {
 
     /// Up to `limit` incidents without their lists, newest first.
     pub(crate) fn page(worker: &Worker, after: Option<Id>, limit: usize) -> Result<Vec<Self>, Refusal> {
-        read_rows(worker, HEADS, after.map(key).as_deref(), limit)?.iter().map(|(_, body)| decode(body)).collect()
+        INCIDENTS.page(&mut Applied::of(worker)?, works::INCIDENTS, after.map(key).as_deref(), limit)
     }
 
     /// The parts of its lists that differ from the stored ones.
@@ -124,7 +122,7 @@ impl Record {
         ];
         for (tag, bodies) in all {
             for (number, body) in (0_u32..).zip(bodies?) {
-                let key = [PARTS, &self.id.0, &[tag], &number.to_be_bytes()].concat();
+                let key = [works::INCIDENT_PARTS, &self.id.0, &[tag], &number.to_be_bytes()].concat();
                 let stored = worker.app.barrier.read(worker.reader(), Table::Works, &key)?;
                 if stored.is_none_or(|row| *row.body.expose() != body) {
                     changed.push((key, body));
@@ -136,7 +134,7 @@ impl Record {
 
     /// Writes it without its lists, if it has changed.
     pub(crate) fn put_head(&self, draft: &mut Draft<'_>) -> Result<(), Refusal> {
-        let (head, index, body) = (key(self.id), [OPEN, &self.id.0].concat(), encode(self)?);
+        let (head, index, body) = (key(self.id), [works::OPEN_INCIDENTS, &self.id.0].concat(), encode(self)?);
         if draft.get(Table::Works, &head)?.is_some_and(|row| *row.body.expose() == body) {
             return Ok(());
         }
@@ -190,7 +188,7 @@ impl Record {
 
 /// The incidents that are not closed, with the time of their next step.
 pub(crate) fn open_ids(worker: &Worker) -> Result<Vec<(Id, Option<Timestamp>)>, Refusal> {
-    let rows = read_rows(worker, OPEN, None, usize::MAX)?;
+    let rows = read_rows(worker, works::OPEN_INCIDENTS, None, usize::MAX)?;
     rows.iter().map(|(key, body)| Ok((Id(key.last_chunk().copied().unwrap_or_default()), decode(body)?))).collect()
 }
 
@@ -206,7 +204,7 @@ pub(crate) fn parse_id(text: &str) -> Result<Id, Refusal> {
 
 /// The bits are inverted, so that the newest incident has the first key.
 pub(crate) fn key(id: Id) -> Vec<u8> {
-    [HEADS, &id.0.map(|byte| !byte)].concat()
+    [works::INCIDENTS, &id.0.map(|byte| !byte)].concat()
 }
 
 /// A tenant at its size limit must still be able to contain a leak.
@@ -226,10 +224,6 @@ pub(crate) fn read_rows(worker: &Worker, prefix: &[u8], after: Option<&[u8]>, li
     rows.iter().map(|row| Ok((row.key.clone(), open(&keys, Table::Works, row)?.body.expose().clone()))).collect()
 }
 
-pub(crate) fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, Refusal> {
-    serde_json::from_slice(body).map_err(|error| Refusal::damaged("row of an incident", error))
-}
-
 pub(crate) fn encode<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, Refusal> {
     serde_json::to_vec(value).map_err(|error| Refusal::internal(error.to_string()))
 }
@@ -240,7 +234,7 @@ fn parts<T: Serialize>(list: &[T]) -> Result<Vec<Vec<u8>>, Refusal> {
 
 fn read_parts<T: DeserializeOwned>(worker: &Worker, id: Id, tag: u8) -> Result<Vec<T>, Refusal> {
     let mut list = Vec::new();
-    for (_, body) in read_rows(worker, &[PARTS, &id.0, &[tag]].concat(), None, usize::MAX)? {
+    for (_, body) in read_rows(worker, &[works::INCIDENT_PARTS, &id.0, &[tag]].concat(), None, usize::MAX)? {
         list.extend(decode::<Vec<T>>(&body)?);
     }
     Ok(list)

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::certificates::{Certificate, Certificates};
+use keyward_core::rows::{decode, works};
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::blocks::Block;
 use keyward_core::tables::mounts::{Mount, background_audit_context};
@@ -15,7 +16,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::record;
 
-const REMOVED_MOUNTS: &[u8] = b"~incident-removed/";
 /// The most origins in a row.
 const HOLDERS_MAX: usize = 512;
 
@@ -30,9 +30,9 @@ pub(crate) struct RemovedMounts {
 
 impl RemovedMounts {
     pub(crate) fn all(worker: &Worker) -> Result<Vec<Self>, Refusal> {
-        record::read_rows(worker, REMOVED_MOUNTS, None, usize::MAX)?
+        record::read_rows(worker, works::REMOVED_MOUNTS, None, usize::MAX)?
             .iter()
-            .map(|(_, body)| record::decode(body))
+            .map(|(_, body)| decode(body))
             .collect()
     }
 
@@ -77,10 +77,10 @@ pub async fn remember_mount(worker: &Worker, mount: &Mount) -> Result<(), Refusa
     } else if !keyward_leases::is_irrevocable(&worker.app, engine) {
         return Ok(());
     }
-    let key = [REMOVED_MOUNTS, engine.as_bytes()].concat();
+    let key = [works::REMOVED_MOUNTS, engine.as_bytes()].concat();
     let decide = |draft: &mut Draft<'_>| -> Result<(), Refusal> {
         let known: RemovedMounts = match draft.get(Table::Works, &key)? {
-            Some(row) => record::decode(row.body.expose())?,
+            Some(row) => decode(row.body.expose())?,
             None => RemovedMounts::default(),
         };
         let mut merged = found.clone();

@@ -12,6 +12,7 @@ use keyward_core::pipeline::author::Author;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::pep::delegate::Delegate;
 use keyward_core::request::Reply;
+use keyward_core::rows::works;
 use keyward_core::runtime::job::RunsOn;
 use keyward_core::runtime::queue::RowLock;
 use keyward_core::runtime::worker::Worker;
@@ -36,7 +37,9 @@ pub static WORKFLOW: Workflow = Workflow {
     name: "incidents",
     on: RunsOn::ResumedLeader,
     steps_per_turn: 1,
-    next_due: |rows| rows.unless_suspended(rows.first_of(Table::Works, record::OPEN, |due: Option<Timestamp>| due)),
+    next_due: |rows| {
+        rows.unless_suspended(rows.first_of(Table::Works, works::OPEN_INCIDENTS, |due: Option<Timestamp>| due))
+    },
     unfinished: |worker| {
         let (now, open) = (worker.app.barrier.effective_now(), record::open_ids(worker)?);
         Ok(open.into_iter().filter(|(_, due)| due.is_some_and(|due| due <= now)).map(|(id, _)| id).collect())

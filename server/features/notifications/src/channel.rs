@@ -1,17 +1,17 @@
 //! The stored settings of a channel.
 
 use keyward_core::error::Refusal;
+use keyward_core::rows::{Records, works};
 use keyward_core::runtime::worker::Worker;
-use keyward_model::{Secret, SecretBytes, Table, Timestamp};
-use keyward_state::{Columns, Draft};
+use keyward_model::{Secret, Table, Timestamp};
+use keyward_state::Draft;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::payload::Format;
-use crate::queue::{decode, encode};
 use crate::signature::SigningKey;
 
-/// The start of the row keys. The id of the channel's queue follows.
-const PREFIX: &[u8] = b"~notify/channel/";
+/// By the id of the channel's queue.
+const CHANNELS: Records<Channel> = Records::new(Table::Works);
 
 /// A receiver of notifications. Its name and events are in its [`Queue`](crate::queue::Queue).
 #[derive(Debug, Serialize, Deserialize)]
@@ -36,25 +36,24 @@ impl Channel {
 }
 
 pub(crate) fn load(worker: &Worker, id: u64) -> Result<Channel, Refusal> {
-    decode(worker.app.barrier.read(worker.reader(), Table::Works, &key(id))?)?.ok_or_else(absent)
+    CHANNELS.find(worker, &key(id))?.ok_or_else(absent)
 }
 
 pub(crate) fn get(draft: &mut Draft<'_>, id: u64) -> Result<Channel, Refusal> {
-    decode(draft.get(Table::Works, &key(id))?)?.ok_or_else(absent)
+    CHANNELS.get(draft, &key(id))?.ok_or_else(absent)
 }
 
 pub(crate) fn put(draft: &mut Draft<'_>, id: u64, channel: &Channel) -> Result<(), Refusal> {
-    let body = SecretBytes::new(encode(channel)?);
-    Ok(draft.put(Table::Works, &key(id), Columns::default(), body.expose())?)
+    CHANNELS.put(draft, &key(id), channel)
 }
 
 pub(crate) fn remove(draft: &mut Draft<'_>, id: u64) -> Result<(), Refusal> {
-    Ok(draft.remove(Table::Works, &key(id))?)
+    CHANNELS.remove(draft, &key(id))
 }
 
 /// The id in a row key; `None` for the key of another kind of row.
 pub(crate) fn id_of(key: &[u8]) -> Option<u64> {
-    Some(u64::from_be_bytes(key.strip_prefix(PREFIX)?.try_into().ok()?))
+    Some(u64::from_be_bytes(key.strip_prefix(works::CHANNELS)?.try_into().ok()?))
 }
 
 pub(crate) fn absent() -> Refusal {
@@ -62,7 +61,7 @@ pub(crate) fn absent() -> Refusal {
 }
 
 pub(crate) fn key(id: u64) -> Vec<u8> {
-    [PREFIX, &id.to_be_bytes()].concat()
+    [works::CHANNELS, &id.to_be_bytes()].concat()
 }
 
 fn expose<S: Serializer>(url: &Secret<String>, serializer: S) -> Result<S::Ok, S::Error> {

@@ -3,17 +3,18 @@
 use std::ops::Range;
 
 use keyward_core::error::Refusal;
+use keyward_core::rows::{Records, StateView, encode, works};
 use keyward_core::runtime::due::{Due, TenantRows};
 use keyward_core::runtime::worker::Worker;
 use keyward_model::event::Ulid;
 use keyward_model::{Entropy, Table, Timestamp};
-use keyward_state::draft::open;
-use keyward_state::error::storage;
-use keyward_state::{Columns, Draft, Opened};
-use serde::de::DeserializeOwned;
+use keyward_state::{Columns, Draft};
 use serde::{Deserialize, Serialize};
 
 use crate::notification::Notification;
+
+const QUEUES: Records<Vec<Queue>> = Records::new(Table::Works);
+const MESSAGES: Records<Message> = Records::new(Table::Works);
 
 /// The most urgent messages that wait for one channel.
 const URGENT_MAX: u64 = 5000;
@@ -21,9 +22,6 @@ const URGENT_MAX: u64 = 5000;
 const ROUTINE_MAX: u64 = 1000;
 /// The most messages of a deleted channel that one command removes.
 const CLEARED_MAX: usize = 256;
-/// The key of the row that lists the queues. Without channels there is no such row.
-const INDEX: &[u8] = b"~notify/queues";
-const MESSAGES: &[u8] = b"~notify/message/";
 
 /// The queue of one channel.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -79,11 +77,11 @@ pub fn enqueue(draft: &mut Draft<'_>, notification: &Notification) -> Result<(),
     for queue in queues.iter_mut().filter(|queue| wanted(queue)) {
         let Range { start, end } = *queue.numbers(is_urgent);
         if end - start >= if is_urgent { URGENT_MAX } else { ROUTINE_MAX } {
-            draft.remove(Table::Works, &queue.key(Position { is_urgent, number: start }))?;
+            MESSAGES.remove(draft, &queue.key(Position { is_urgent, number: start }))?;
             queue.numbers(is_urgent).start += 1;
             queue.dropped += 1;
         }
-        draft.put(Table::Works, &queue.key(Position { is_urgent, number: end }), Columns::default(), &body)?;
+        draft.put(Table::Works, &queue.key(Position { is_urgent, number: end }), Columns::default(), body.expose())?;
         queue.numbers(is_urgent).end += 1;
     }
     put(draft, &queues)
@@ -139,7 +137,7 @@ impl Queue {
     }
 
     fn message(&self, worker: &Worker, position: Position) -> Result<Message, Refusal> {
-        let message = decode(worker.app.barrier.read(worker.reader(), Table::Works, &self.key(position))?)?;
+        let message = MESSAGES.find(worker, &self.key(position))?;
         // A newer message may have displaced it since the queue was read.
         message.ok_or_else(|| Refusal::Unavailable("the queue of a channel has changed; try again".into()))
     }
@@ -154,7 +152,8 @@ impl Queue {
     }
 
     fn key(&self, position: Position) -> Vec<u8> {
-        [MESSAGES, &self.id.to_be_bytes(), &[u8::from(position.is_urgent)], &position.number.to_be_bytes()].concat()
+        [works::MESSAGES, &self.id.to_be_bytes(), &[u8::from(position.is_urgent)], &position.number.to_be_bytes()]
+            .concat()
     }
 }
 
@@ -163,7 +162,7 @@ pub(crate) fn remove(draft: &mut Draft<'_>, id: u64, position: Position, is_lost
     let mut queues = get(draft)?;
     let is_first = |queue: &&mut Queue| queue.id == id && queue.firsts().any(|first| first == position);
     let Some(queue) = queues.iter_mut().find(is_first) else { return Ok(()) };
-    draft.remove(Table::Works, &queue.key(position))?;
+    MESSAGES.remove(draft, &queue.key(position))?;
     queue.numbers(position.is_urgent).start += 1;
     queue.dropped += u64::from(is_lost);
     queue.reported += u64::from(is_lost);
@@ -180,7 +179,7 @@ pub(crate) fn clear(draft: &mut Draft<'_>, id: u64) -> Result<(), Refusal> {
     let Some(queue) = queues.iter_mut().find(|queue| queue.id == id) else { return Ok(()) };
     for _ in 0..CLEARED_MAX {
         let Some(position) = queue.firsts().next() else { break };
-        draft.remove(Table::Works, &queue.key(position))?;
+        MESSAGES.remove(draft, &queue.key(position))?;
         queue.numbers(position.is_urgent).start += 1;
     }
     queues.retain(|queue| queue.id != id || queue.len() > 0);
@@ -195,32 +194,22 @@ pub(crate) fn update(draft: &mut Draft<'_>, id: u64, change: impl FnOnce(&mut Qu
 }
 
 pub(crate) fn next_due(tenant: &TenantRows<'_>) -> Due {
-    let row = tenant.reader.row(Table::Works, INDEX).map_err(storage)?;
-    let queues: Option<Vec<Queue>> = decode(row.map(|row| open(tenant.keys, Table::Works, &row)).transpose()?)?;
+    let queues = QUEUES.get(&mut StateView { keyring: tenant.keys, reader: tenant.reader }, works::CHANNEL_QUEUES)?;
     tenant.unless_suspended(Ok(queues.iter().flatten().any(Queue::has_work).then_some(tenant.now)))
 }
 
 /// The queues in the applied state.
 pub(crate) fn load(worker: &Worker) -> Result<Vec<Queue>, Refusal> {
-    Ok(decode(worker.app.barrier.read(worker.reader(), Table::Works, INDEX)?)?.unwrap_or_default())
+    Ok(QUEUES.find(worker, works::CHANNEL_QUEUES)?.unwrap_or_default())
 }
 
 pub(crate) fn get(draft: &mut Draft<'_>) -> Result<Vec<Queue>, Refusal> {
-    Ok(decode(draft.get(Table::Works, INDEX)?)?.unwrap_or_default())
+    Ok(QUEUES.get(draft, works::CHANNEL_QUEUES)?.unwrap_or_default())
 }
 
 pub(crate) fn put(draft: &mut Draft<'_>, queues: &[Queue]) -> Result<(), Refusal> {
     if queues.is_empty() {
-        return Ok(draft.remove(Table::Works, INDEX)?);
+        return Ok(draft.remove(Table::Works, works::CHANNEL_QUEUES)?);
     }
-    Ok(draft.put(Table::Works, INDEX, Columns::default(), &encode(&queues)?)?)
-}
-
-pub(crate) fn encode(value: &impl Serialize) -> Result<Vec<u8>, Refusal> {
-    serde_json::to_vec(value).map_err(|error| Refusal::internal(error.to_string()))
-}
-
-pub(crate) fn decode<T: DeserializeOwned>(row: Option<Opened>) -> Result<Option<T>, Refusal> {
-    let decoded = row.map(|row| serde_json::from_slice(row.body.expose())).transpose();
-    decoded.map_err(|error| Refusal::damaged("row of notifications", error))
+    Ok(draft.put(Table::Works, works::CHANNEL_QUEUES, Columns::default(), encode(queues)?.expose())?)
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use keyward_core::audit::record::AuditContext;
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::pipeline::pep;
+use keyward_core::rows::works;
 use keyward_core::runtime::due::TenantJob;
 use keyward_core::runtime::job::RunsOn;
 use keyward_core::runtime::queue::{Items, Outcome, RowDue, RowLock, Work};
@@ -29,7 +30,7 @@ const REQUEST_WAIT: Duration = Duration::from_secs(5);
 pub static WORK: Work = Work {
     name: "rotations",
     on: RunsOn::ResumedLeader,
-    items: Items::Rows(Table::Works, |_| Ok(vec![rows::PREFIX.to_vec()]), due),
+    items: Items::Rows(Table::Works, |_| Ok(vec![works::ROTATIONS.to_vec()]), due),
     group_max: RUNNING_MAX,
     run: |worker, key| Box::pin(run(worker, key)),
 };

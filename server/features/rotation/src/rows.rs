@@ -1,20 +1,19 @@
 //! The rows of rotations, in `Table::Works`: one for each rotation, and for each target the ids of its rotations.
 
 use keyward_core::error::Refusal;
+use keyward_core::rows::{Applied, Records, works};
 use keyward_core::runtime::worker::Worker;
 use keyward_crypto::Keyring;
 use keyward_model::event::Ulid;
 use keyward_model::{Id, Table};
-use keyward_state::draft::open;
 use keyward_state::error::storage;
-use keyward_state::{Columns, Draft, Opened};
-use serde::Serialize;
-use serde::de::DeserializeOwned;
+use keyward_state::{Columns, Draft};
 
 use crate::rotation::{Rotation, RotationId};
 
-/// The key prefix of rotations.
-pub(crate) const PREFIX: &[u8] = b"rot/";
+const ROTATIONS: Records<Rotation> = Records::new(Table::Works);
+const INDEXES: Records<Vec<RotationId>> = Records::new(Table::Works);
+
 /// The most rotations that are kept for one target.
 const KEPT_MAX: usize = 10;
 
@@ -23,7 +22,7 @@ const KEPT_MAX: usize = 10;
 /// # Errors
 /// The node is sealed, or the row cannot be read.
 pub fn load(worker: &Worker, id: RotationId) -> Result<Option<Rotation>, Refusal> {
-    decode(worker.app.barrier.read(worker.reader(), Table::Works, &key(id))?)
+    ROTATIONS.find(worker, &key(id))
 }
 
 /// Reads the newest rotation of a target. Only that one can be active.
@@ -48,9 +47,8 @@ pub fn latest_in(draft: &mut Draft<'_>, mount: Id, path: &str) -> Result<Option<
 /// # Errors
 /// As [`load`].
 pub fn ids(worker: &Worker, mount: Id, path: &str) -> Result<Vec<RotationId>, Refusal> {
-    let barrier = &worker.app.barrier;
-    let index = index_key(&*barrier.keyring()?, mount, path);
-    Ok(decode(barrier.read(worker.reader(), Table::Works, &index)?)?.unwrap_or_default())
+    let index = index_key(&*worker.app.barrier.keyring()?, mount, path);
+    Ok(INDEXES.find(worker, &index)?.unwrap_or_default())
 }
 
 /// Whether a mount has any rotation.
@@ -64,13 +62,7 @@ pub(crate) fn in_mount(worker: &Worker, mount: Id) -> Result<bool, Refusal> {
 /// # Errors
 /// As [`load`].
 pub fn page(worker: &Worker, after: Option<RotationId>, limit: usize) -> Result<Vec<Rotation>, Refusal> {
-    let (keys, after) = (worker.app.barrier.keyring()?, after.map(key));
-    let rows = worker.reader().children(Table::Works, PREFIX, after.as_deref(), limit).map_err(storage)?;
-    let mut rotations = Vec::with_capacity(rows.len());
-    for row in rows {
-        rotations.extend(decode::<Rotation>(Some(open(&keys, Table::Works, &row)?))?);
-    }
-    Ok(rotations)
+    ROTATIONS.page(&mut Applied::of(worker)?, works::ROTATIONS, after.map(key).as_deref(), limit)
 }
 
 /// Removes the rotations of a mount that is being removed, as many as `left` allows. Returns whether none remain.
@@ -86,20 +78,20 @@ pub fn forget_mount(draft: &mut Draft<'_>, mount: Id, left: &mut usize) -> Resul
         let ids = ids_in(draft, &index)?;
         *left = left.saturating_sub(ids.len() + 1);
         for id in ids {
-            draft.remove(Table::Works, &key(id))?;
+            ROTATIONS.remove(draft, &key(id))?;
         }
-        draft.remove(Table::Works, &index)?;
+        INDEXES.remove(draft, &index)?;
     }
     Ok(true)
 }
 
 pub(crate) fn load_in(draft: &mut Draft<'_>, id: RotationId) -> Result<Option<Rotation>, Refusal> {
-    decode(draft.get(Table::Works, &key(id))?)
+    ROTATIONS.get(draft, &key(id))
 }
 
 pub(crate) fn put(draft: &mut Draft<'_>, rotation: &Rotation) -> Result<(), Refusal> {
     let columns = Columns { due: rotation.due().map(|due| due.0), ..Columns::default() };
-    Ok(draft.put(Table::Works, &key(rotation.id), columns, &encode(rotation)?)?)
+    ROTATIONS.put_with(draft, &key(rotation.id), columns, rotation)
 }
 
 /// Makes a rotation the newest of its target, and removes the oldest beyond [`KEPT_MAX`].
@@ -108,9 +100,9 @@ pub(crate) fn register(draft: &mut Draft<'_>, rotation: &Rotation) -> Result<(),
     let mut ids = ids_in(draft, &index)?;
     ids.push(rotation.id);
     for oldest in ids.drain(..ids.len().saturating_sub(KEPT_MAX)) {
-        draft.remove(Table::Works, &key(oldest))?;
+        ROTATIONS.remove(draft, &key(oldest))?;
     }
-    Ok(draft.put(Table::Works, &index, Columns::default(), &encode(&ids)?)?)
+    INDEXES.put(draft, &index, &ids)
 }
 
 /// Removes a finished rotation.
@@ -118,25 +110,25 @@ pub(crate) fn remove(draft: &mut Draft<'_>, rotation: &Rotation) -> Result<(), R
     let index = index_key(draft.keyring(), rotation.mount, &rotation.path);
     let mut ids = ids_in(draft, &index)?;
     ids.retain(|id| *id != rotation.id);
-    draft.remove(Table::Works, &key(rotation.id))?;
+    ROTATIONS.remove(draft, &key(rotation.id))?;
     if ids.is_empty() {
-        return Ok(draft.remove(Table::Works, &index)?);
+        return INDEXES.remove(draft, &index);
     }
-    Ok(draft.put(Table::Works, &index, Columns::default(), &encode(&ids)?)?)
+    INDEXES.put(draft, &index, &ids)
 }
 
 /// The bits are inverted, so that the newest rotation has the first key.
 pub(crate) fn key(id: RotationId) -> Vec<u8> {
-    [PREFIX, &(!id.0.0).to_be_bytes()].concat()
+    [works::ROTATIONS, &(!id.0.0).to_be_bytes()].concat()
 }
 
 /// The inverse of [`key`]; `None` for the key of another kind of row.
 pub(crate) fn id_of(key: &[u8]) -> Option<RotationId> {
-    Some(RotationId(Ulid(!u128::from_be_bytes(key.strip_prefix(PREFIX)?.try_into().ok()?))))
+    Some(RotationId(Ulid(!u128::from_be_bytes(key.strip_prefix(works::ROTATIONS)?.try_into().ok()?))))
 }
 
 pub(crate) fn index_folder(keyring: &Keyring, mount: Id) -> Id {
-    keyring.names().folder(mount, b"\0rotations")
+    keyring.names().folder(mount, works::ROTATIONS_LABEL)
 }
 
 fn index_key(keyring: &Keyring, mount: Id, path: &str) -> Vec<u8> {
@@ -144,14 +136,5 @@ fn index_key(keyring: &Keyring, mount: Id, path: &str) -> Vec<u8> {
 }
 
 fn ids_in(draft: &mut Draft<'_>, index: &[u8]) -> Result<Vec<RotationId>, Refusal> {
-    Ok(decode(draft.get(Table::Works, index)?)?.unwrap_or_default())
-}
-
-fn encode(value: &impl Serialize) -> Result<Vec<u8>, Refusal> {
-    serde_json::to_vec(value).map_err(|error| Refusal::internal(error.to_string()))
-}
-
-fn decode<T: DeserializeOwned>(row: Option<Opened>) -> Result<Option<T>, Refusal> {
-    let decoded = row.map(|row| serde_json::from_slice(row.body.expose())).transpose();
-    decoded.map_err(|error| Refusal::damaged("row of a rotation", error))
+    Ok(INDEXES.get(draft, index)?.unwrap_or_default())
 }

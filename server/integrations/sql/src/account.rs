@@ -43,7 +43,7 @@ impl Kind {
     /// MariaDB accepts it.
     ///
     /// # Errors
-    /// It fails [`Kind::check_name`], or has a character that [`clean_name`] would replace.
+    /// It fails [`Kind::check_name`], or has a character other than ASCII letters, digits and `_-.@+:`.
     pub fn check_new_name(self, name: &str) -> Result<(), Error> {
         self.check_name(name)?;
         if name.chars().all(is_name_character) {
@@ -67,11 +67,6 @@ impl Kind {
         }
         Ok(())
     }
-}
-
-/// Replaces each character that the name of a new account may not have with `-`. For display names and role names.
-pub fn clean_name(text: &str) -> String {
-    text.chars().map(|character| if is_name_character(character) { character } else { '-' }).collect()
 }
 
 fn is_name_character(character: char) -> bool {

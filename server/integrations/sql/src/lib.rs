@@ -25,7 +25,7 @@ mod tests;
 mod tls;
 mod url;
 
-pub use account::{Creation, NewAccount, PASSWORD_BYTES_MAX, clean_name};
+pub use account::{Creation, NewAccount, PASSWORD_BYTES_MAX};
 pub use database::{CALL_MAX, Database, OUTCOME_MAX, PreparedPassword, ServerInfo};
 pub use error::{Error, ErrorKind};
 pub use membership::{MemberUpdate, RoleProperty};

@@ -6,8 +6,8 @@ use keyward_core::error::{Problem, Refusal};
 use keyward_core::pipeline::context::Context;
 use keyward_core::runtime::pause;
 use keyward_dynamic::issue::{self, LeaseTerms};
-use keyward_dynamic::role::Role;
-use keyward_dynamic::{rows, static_roles};
+use keyward_dynamic::role::ROLES;
+use keyward_dynamic::static_roles;
 use keyward_leases::Terms;
 use keyward_model::SecretBytes;
 use keyward_providers::Fault;
@@ -31,7 +31,7 @@ pub(super) fn check_issue(context: &Context<'_>, role: &str) -> Result<(), Refus
     let mount = context.mount()?;
     if mount.kind == keyward_aws_sts::KIND {
         keyward_aws_sts::check_role(context.worker, mount, role)?;
-    } else if mount.is_local() && rows::find::<Role>(context.worker, mount.id, role)?.is_none() {
+    } else if mount.is_local() && ROLES.parsed(context.worker, mount.id, role)?.is_none() {
         return Err(Refusal::explained(Problem::SECRET_NOT_FOUND, NO_DYNAMIC_ROLE));
     }
     pause::ensure_resumed(context.worker)

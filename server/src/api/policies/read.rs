@@ -5,8 +5,9 @@ use keyward_approvals::{Applied, Person, diff};
 use keyward_cedar::Document;
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::pipeline::context::Context;
+use keyward_core::rows::StateView;
 use keyward_core::tables::rules::drafts::{Proposal, ProposedChange};
-use keyward_core::tables::rules::rows::{DRAFTS, DocumentChange, Origin, RulesView, TextLocation, Version};
+use keyward_core::tables::rules::rows::{DRAFTS, DocumentChange, Origin, TextLocation, Version};
 use keyward_core::tables::rules::{drafts, rows};
 use keyward_state::keys::Keys;
 use keyward_wire::response::ApiResponse;
@@ -111,7 +112,7 @@ fn version_summary(version: &Version) -> Value {
 /// Lists the drafts that have not ended, the oldest first.
 pub(super) fn drafts(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     check_request(context)?;
-    let proposals: Vec<Proposal> = rules_view(context, &*context.keys()?).scan(DRAFTS, None, usize::MAX)?;
+    let proposals: Vec<Proposal> = rows::records().all(&mut Applied::of(context.worker)?, DRAFTS)?;
     let (mut state, active, mut drafts) =
         (Applied::of(context.worker)?, context.worker.tables()?.rules.version, Vec::new());
     for proposal in &proposals {
@@ -157,8 +158,8 @@ pub(super) fn changed_lines(before: &str, after: &str) -> String {
 }
 
 /// A row reader for this request.
-pub(super) fn rules_view<'a>(context: &'a Context<'_>, keyring: &'a Keys) -> RulesView<'a> {
-    RulesView { keyring, reader: context.reader() }
+pub(super) fn rules_view<'a>(context: &'a Context<'_>, keyring: &'a Keys) -> StateView<'a> {
+    StateView { keyring, reader: context.reader() }
 }
 
 fn check_request(context: &Context<'_>) -> Result<(), Refusal> {

@@ -10,10 +10,10 @@ use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::endpoint::Engine;
 use keyward_core::pipeline::registry::Registry;
 use keyward_core::pipeline::tenancy;
+use keyward_core::rows::StateView;
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::engine::{EngineType, MountPoint};
 use keyward_core::tables::mounts::{Mount, current, generate_accessor, put};
-use keyward_core::tables::rules::rows::RulesView;
 use keyward_kv::KvConfig;
 use keyward_model::Id;
 use keyward_secrets::engines::{kv1, kv2};
@@ -92,7 +92,7 @@ pub(super) async fn enable(context: &Context<'_>, auth: bool, mount_path: &str) 
 /// Fails if a rule uses another scheme and would stop applying.
 pub(super) fn check_rules(worker: &Worker, mount_path: &str, scheme: &str) -> Result<(), Refusal> {
     let (rules, keyring) = (Arc::clone(&worker.tables()?.rules), worker.app.barrier.keyring()?);
-    let mut seen = RulesView { keyring: &keyring, reader: worker.reader() };
+    let mut seen = StateView { keyring: &keyring, reader: worker.reader() };
     rules.check_scheme(&mut seen, mount_path.trim_end_matches('/'), scheme)
 }
 

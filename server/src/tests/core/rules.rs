@@ -5,11 +5,12 @@ use std::rc::Rc;
 use keyward_cedar::{Document, Language};
 use keyward_core::audit::record::AuditContext;
 use keyward_core::error::{Problem, Refusal};
+use keyward_core::rows::StateView;
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::rules::active::ActiveRules;
 use keyward_core::tables::rules::change::{Edit, VersionInfo};
 use keyward_core::tables::rules::drafts::ProposedChange;
-use keyward_core::tables::rules::rows::{Origin, RulesView, Text, Version};
+use keyward_core::tables::rules::rows::{Origin, Text, Version};
 use keyward_core::tables::rules::{change, drafts};
 use keyward_state::Draft;
 use keyward_state::tenant::Tenant;
@@ -41,7 +42,7 @@ async fn roll_back(worker: &Worker, to: u64) -> Version {
     let keyring = worker.app.barrier.keyring().unwrap();
     let base = worker.tables().unwrap().rules.version;
     let edits =
-        change::rollback_edits(&mut RulesView { keyring: &keyring, reader: worker.reader() }, base, to).unwrap();
+        change::rollback_edits(&mut StateView { keyring: &keyring, reader: worker.reader() }, base, to).unwrap();
     let edits: Vec<_> = edits.iter().map(|(name, edit)| (name.as_str(), edit.clone())).collect();
     apply(worker, &edits).await.unwrap()
 }
@@ -101,7 +102,7 @@ fn reloads_only_changed_documents() {
         // Loading from scratch gives the same result.
         let keyring = worker.app.barrier.keyring().unwrap();
         let reloaded = ActiveRules::load(
-            &mut RulesView { keyring: &keyring, reader: worker.reader() },
+            &mut StateView { keyring: &keyring, reader: worker.reader() },
             None,
             (Tenant::DEFAULT, false),
         )

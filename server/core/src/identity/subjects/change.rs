@@ -5,11 +5,12 @@ use keyward_state::{Columns, Draft};
 use serde::Serialize;
 
 use super::records::{Alias, AliasName, Entity, Group, GroupAlias, GroupKind};
-use super::rows::{self, AliasKind, Rows as _};
+use super::rows::{self, AliasKind};
 use super::{FORMAT, ancestors, asserted, merge, validation};
 use crate::error::Refusal;
 use crate::formats;
 use crate::identity::lease_orders::{self, Selector};
+use crate::rows::Records;
 
 /// Creates or updates an entity.
 ///
@@ -310,7 +311,7 @@ fn update_name_index(
 ) -> Result<(), Refusal> {
     let renamed = before.as_deref() != Some(now);
     let body: Vec<u8> = to.iter().flat_map(|id| id.0).collect();
-    match draft.row(now)? {
+    match draft.get(Table::Subjects, now)? {
         Some(_) if renamed => return Err(Refusal::malformed(conflict_message)),
         Some(row) if *row.body.expose() == body => return Ok(()),
         _ => draft.put(Table::Subjects, now, Columns::default(), &body)?,
@@ -322,7 +323,6 @@ fn update_name_index(
 }
 
 fn put(draft: &mut Draft<'_>, of: Id, id: Id, owner: Id, record: &impl Serialize) -> Result<(), Refusal> {
-    let body = serde_json::to_vec(record).map_err(|error| Refusal::internal(format!("subject: {error}")))?;
     let group = if owner == Id::ZERO { Vec::new() } else { owner.0.to_vec() };
-    Ok(draft.put(Table::Subjects, &rows::key(of, id), Columns { group, ..Columns::default() }, &body)?)
+    Records::new(Table::Subjects).put_with(draft, &rows::key(of, id), Columns { group, ..Columns::default() }, record)
 }

@@ -20,14 +20,14 @@
 
 use keyward_crypto::Keyring;
 use keyward_model::{Id, Table, Timestamp};
-use keyward_state::draft::open;
-use keyward_state::error::{integrity, storage};
-use keyward_state::{Draft, Opened};
-use keyward_storage::Reader;
+use keyward_state::Opened;
+use keyward_state::error::integrity;
 use serde::de::DeserializeOwned;
 
 use super::records::{Alias, AliasName, Entity, Group};
 use crate::error::Refusal;
+use crate::rows::{Records, works};
+pub use crate::rows::{Rows, StateView};
 pub use crate::runtime::subject_keys::{ALIASES, ENTITIES, ENTITY_MEMBERS, GROUP_MEMBERS, GROUPS};
 
 /// Namespace of encrypted entity names.
@@ -51,83 +51,6 @@ pub enum AliasKind {
     Barred,
 }
 
-/// Read access to the identity store, from a reader or a draft.
-pub trait Rows {
-    /// Returns the keyring that encrypts names.
-    fn keyring(&self) -> &Keyring;
-
-    /// Reads and decrypts a row.
-    ///
-    /// # Errors
-    /// It cannot be read or decrypted.
-    fn row(&mut self, key: &[u8]) -> Result<Option<Opened>, Refusal>;
-
-    /// Keys of all rows that belong to an entity or a group, in no particular order.
-    ///
-    /// # Errors
-    /// They cannot be read.
-    fn keys_of(&mut self, owner: Id) -> Result<Vec<Vec<u8>>, Refusal>;
-
-    /// Returns the keys with this prefix, in order.
-    ///
-    /// # Errors
-    /// They cannot be read.
-    fn keys_with_prefix(&mut self, prefix: &[u8]) -> Result<Vec<Vec<u8>>, Refusal>;
-}
-
-impl Rows for Draft<'_> {
-    fn keyring(&self) -> &Keyring {
-        Draft::keyring(self)
-    }
-
-    fn row(&mut self, key: &[u8]) -> Result<Option<Opened>, Refusal> {
-        Ok(self.get(Table::Subjects, key)?)
-    }
-
-    fn keys_of(&mut self, owner: Id) -> Result<Vec<Vec<u8>>, Refusal> {
-        Ok(self.keys_in_group(Table::Subjects, &owner.0, usize::MAX >> 1)?)
-    }
-
-    fn keys_with_prefix(&mut self, prefix: &[u8]) -> Result<Vec<Vec<u8>>, Refusal> {
-        Ok(Draft::keys_below(self, Table::Subjects, prefix, None, usize::MAX >> 1)?)
-    }
-}
-
-/// A view of the applied state through one thread's reader.
-pub struct StateView<'a> {
-    /// Decrypts the rows.
-    pub keyring: &'a Keyring,
-    /// Reads a consistent state.
-    pub reader: &'a Reader,
-}
-
-impl Rows for StateView<'_> {
-    fn keyring(&self) -> &Keyring {
-        self.keyring
-    }
-
-    fn row(&mut self, key: &[u8]) -> Result<Option<Opened>, Refusal> {
-        let row = self.reader.row(Table::Subjects, key).map_err(storage)?;
-        Ok(row.map(|row| open(self.keyring, Table::Subjects, &row)).transpose()?)
-    }
-
-    fn keys_of(&mut self, owner: Id) -> Result<Vec<Vec<u8>>, Refusal> {
-        let rows = self.reader.group(Table::Subjects, &owner.0, None, usize::MAX).map_err(storage)?;
-        Ok(rows.into_iter().map(|row| row.key).collect())
-    }
-
-    fn keys_with_prefix(&mut self, prefix: &[u8]) -> Result<Vec<Vec<u8>>, Refusal> {
-        let rows = self.reader.children(Table::Subjects, prefix, None, usize::MAX).map_err(storage)?;
-        Ok(rows.into_iter().map(|row| row.key).collect())
-    }
-}
-
-impl std::fmt::Debug for StateView<'_> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("StateView").finish_non_exhaustive()
-    }
-}
-
 /// Returns the row key of `id` under the prefix `of`.
 pub fn key(of: Id, id: Id) -> Vec<u8> {
     [of.0, id.0].concat()
@@ -135,7 +58,7 @@ pub fn key(of: Id, id: Id) -> Vec<u8> {
 
 /// The key of an entity's second factors. They are in [`Table::Works`], because every code changes them.
 pub fn factors_key(entity: Id) -> Vec<u8> {
-    [b"~mfa/".as_slice(), &entity.0].concat()
+    [works::SECOND_FACTORS, &entity.0].concat()
 }
 
 /// The key of a name.
@@ -170,7 +93,7 @@ pub fn member_key(of: Id, group: Id, member: Id) -> Vec<u8> {
 pub fn barred_since(rows: &mut impl Rows, place: &AliasName) -> Result<Option<Timestamp>, Refusal> {
     let key = alias_name_key(rows.keyring(), AliasKind::Barred, place.mount, &place.name);
     let time = |row: Opened| row.body.expose().first_chunk().map_or(i64::MAX, |bytes| i64::from_be_bytes(*bytes));
-    Ok(rows.row(&key)?.map(time).map(Timestamp))
+    Ok(rows.row(Table::Subjects, &key)?.map(time).map(Timestamp))
 }
 
 /// An entity by its id.
@@ -212,7 +135,7 @@ pub fn stored_name(rows: &mut impl Rows, names: Id, name: &str) -> Result<Option
     // The index folds only ASCII letters.
     if id.is_none() && name.chars().any(|c| !c.is_ascii() && (c.is_lowercase() || c.is_uppercase())) {
         let wanted = name.to_lowercase();
-        for key in rows.keys_with_prefix(&names.0)? {
+        for key in rows.keys_with_prefix(Table::Subjects, &names.0)? {
             let sealed = key.get(names.0.len()..).unwrap_or_default();
             let other = rows.keyring().names().open(names, sealed).map_err(integrity)?;
             if String::from_utf8_lossy(&other).to_lowercase() == wanted {
@@ -259,7 +182,7 @@ pub fn alias_at(rows: &mut impl Rows, alias_name: &AliasName) -> Result<Option<A
 /// # Errors
 /// A row cannot be read.
 pub fn alias_by_key(rows: &mut impl Rows, key: &[u8]) -> Result<Option<Alias>, Refusal> {
-    let Some(row) = rows.row(key)? else { return Ok(None) };
+    let Some(row) = rows.row(Table::Subjects, key)? else { return Ok(None) };
     match ids(row.body.expose()).as_slice() {
         [_, id] => alias(rows, *id),
         _ => Err(Refusal::internal("malformed index row of an alias name")),
@@ -324,7 +247,7 @@ pub struct Relations {
 /// The rows cannot be read.
 pub fn relations(rows: &mut impl Rows, owner: Id) -> Result<Relations, Refusal> {
     let mut found = Relations::default();
-    for key in rows.keys_of(owner)? {
+    for key in rows.keys_of(Table::Subjects, &owner.0)? {
         match ids(&key).as_slice() {
             [ALIASES, alias] => found.aliases.push(*alias),
             [ENTITY_MEMBERS | GROUP_MEMBERS, group, _] => found.groups.push(*group),
@@ -351,25 +274,17 @@ pub fn aliases_of(rows: &mut impl Rows, entity: Id) -> Result<Vec<Alias>, Refusa
 /// # Errors
 /// The rows cannot be read.
 pub fn members(rows: &mut impl Rows, of: Id, group: Id) -> Result<Vec<Id>, Refusal> {
-    let keys = rows.keys_with_prefix(&key(of, group))?;
+    let keys = rows.keys_with_prefix(Table::Subjects, &key(of, group))?;
     Ok(keys.iter().filter_map(|key| ids(key).get(2).copied()).collect())
 }
 
 fn record<T: DeserializeOwned>(rows: &mut impl Rows, of: Id, id: Id) -> Result<Option<T>, Refusal> {
-    rows.row(&key(of, id))?.map(|opened| decode(&opened)).transpose()
-}
-
-/// Decodes the body of an entity, alias or group.
-///
-/// # Errors
-/// The body is malformed.
-pub fn decode<T: DeserializeOwned>(opened: &Opened) -> Result<T, Refusal> {
-    serde_json::from_slice(opened.body.expose()).map_err(|error| Refusal::damaged("subject row", error))
+    Records::new(Table::Subjects).get(rows, &key(of, id))
 }
 
 /// The first id in the row of a name.
 fn indexed_id(rows: &mut impl Rows, key: &[u8]) -> Result<Option<Id>, Refusal> {
-    let Some(row) = rows.row(key)? else { return Ok(None) };
+    let Some(row) = rows.row(Table::Subjects, key)? else { return Ok(None) };
     let first = ids(row.body.expose()).first().copied();
     first.map(Some).ok_or_else(|| Refusal::internal("malformed index row of an entity or group name"))
 }

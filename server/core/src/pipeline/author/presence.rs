@@ -11,7 +11,7 @@ use keyward_policy::sanitize_policies;
 use keyward_state::tenant::size::Allowance;
 use keyward_state::{Columns, Draft, Opened};
 
-use super::{Author, EGRESS_RULES, SCHEDULES};
+use super::Author;
 use crate::error::Refusal;
 use crate::identity::external::denied;
 use crate::identity::subjects::rows::{StateView, entity_at};
@@ -19,11 +19,10 @@ use crate::identity::token::{Session, Token};
 use crate::pipeline::endpoint::Engine;
 use crate::pipeline::login::Accounts;
 use crate::pipeline::registry::Registry;
+use crate::rows::works;
 use crate::runtime::worker::Worker;
 use crate::tables::mounts::{Closed, Mount, MountTable};
 
-/// The key prefix of the counts of removals, in [`Table::Works`].
-pub const REMOVALS: &[u8] = b"~removed/";
 /// Stands for the mount in the id of a token role.
 pub const TOKEN_ROLES: Id = Id::ZERO;
 
@@ -41,7 +40,7 @@ pub(super) type Presence = Result<Option<Arc<Session>>, &'static str>;
 /// A row cannot be read.
 pub fn note_removal(draft: &mut Draft<'_>, id: Id) -> Result<(), Refusal> {
     let mut has = |prefix: &[u8]| draft.keys_below(Table::Works, prefix, None, 1).map(|keys| !keys.is_empty());
-    if !has(SCHEDULES)? && !has(EGRESS_RULES)? {
+    if !has(works::SCHEDULES)? && !has(works::EGRESS_RULES)? {
         return Ok(());
     }
     draft.allow(Allowance::Unlimited); // a revocation
@@ -176,7 +175,7 @@ fn account_id(keyring: &Keyring, mount: Id, name: &str) -> Id {
 }
 
 fn key(id: Id) -> Vec<u8> {
-    [REMOVALS, &id.0].concat()
+    [works::REMOVALS, &id.0].concat()
 }
 
 fn count(row: Option<Opened>) -> u64 {

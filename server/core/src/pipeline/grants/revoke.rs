@@ -13,6 +13,7 @@ use crate::authorization::lease::Requester;
 use crate::error::Refusal;
 pub use crate::identity::grant_selector::Selector;
 use crate::pipeline::context::Context;
+use crate::rows::decode;
 use crate::runtime::worker::Worker;
 
 /// Maximum number of rows that one command removes or changes.
@@ -123,7 +124,7 @@ pub async fn reap(worker: &Worker) -> Result<usize, Refusal> {
                     continue;
                 };
                 // A row that does not decode must not stop the removal of the others.
-                let grant = rows::decode(found.body.expose()).ok().filter(|grant| grant.suspension_end().is_some());
+                let grant = decode::<Grant>(found.body.expose()).ok().filter(|grant| grant.suspension_end().is_some());
                 match grant.zip(<[u8; 32]>::try_from(row.key.as_slice()).ok()) {
                     Some((mut grant, key)) => {
                         if grant.close_suspension(now) {

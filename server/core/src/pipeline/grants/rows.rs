@@ -19,7 +19,10 @@ use crate::formats;
 use crate::identity::token::Session;
 use crate::metrics::Cache;
 use crate::pipeline::grants::GrantState;
+use crate::rows::{Records, decode};
 use crate::runtime::worker::Worker;
+
+const GRANTS: Records<Grant> = Records::new(Table::Grants);
 
 /// Seconds for which an expired grant is retained, so that a caller who presents it gets a specific error.
 const RETENTION_S: i64 = 600;
@@ -54,7 +57,7 @@ pub fn holder(session: &Session) -> Holder {
 /// # Errors
 /// The row cannot be read.
 pub fn get(draft: &mut Draft<'_>, key: &[u8; 32]) -> Result<Option<Grant>, Refusal> {
-    draft.get(Table::Grants, key)?.map(|opened| decode(opened.body.expose())).transpose()
+    GRANTS.get(draft, key)
 }
 
 /// Stores a grant.
@@ -62,12 +65,11 @@ pub fn get(draft: &mut Draft<'_>, key: &[u8; 32]) -> Result<Option<Grant>, Refus
 /// # Errors
 /// The previous row cannot be read.
 pub fn put(draft: &mut Draft<'_>, key: &[u8; 32], grant: &Grant) -> Result<(), Refusal> {
-    let body = serde_json::to_vec(grant).map_err(|error| Refusal::internal(format!("grant: {error}")))?;
     if grant.remote.is_some() || grant.suspended.is_some() {
         formats::require(draft, formats::TENANTS)?;
     }
     let due = Some(grant.suspension_end().unwrap_or_else(|| grant.expires.plus_seconds(RETENTION_S)).0);
-    Ok(draft.put(Table::Grants, key, Columns { group: grant.holder.group().to_vec(), due, head: None }, &body)?)
+    GRANTS.put_with(draft, key, Columns { group: grant.holder.group().to_vec(), due, head: None }, grant)
 }
 
 /// The row key that records a holder's use of a `jti`.
@@ -82,10 +84,6 @@ pub fn key_of_jti(holder: &Holder, jti: &str, hash: impl FnOnce(&[u8]) -> [u8; 3
 pub fn put_jti(draft: &mut Draft<'_>, key: &[u8; 32], grant: &Grant) -> Result<(), Refusal> {
     let due = Some(grant.expires.plus_seconds(RETENTION_S).0);
     Ok(draft.put(Table::Grants, key, Columns { due, ..Columns::default() }, b"")?)
-}
-
-pub(super) fn decode(body: &[u8]) -> Result<Grant, Refusal> {
-    serde_json::from_slice(body).map_err(|error| Refusal::damaged("grant row", error))
 }
 
 impl Worker {

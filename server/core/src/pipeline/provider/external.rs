@@ -17,6 +17,7 @@ use crate::formats;
 use crate::pipeline::context::Context;
 use crate::pipeline::provider::ProviderOf;
 use crate::request::Reply;
+use crate::rows::works;
 use crate::runtime::app::App;
 use crate::runtime::state::NodeState;
 use crate::runtime::worker::Worker;
@@ -126,7 +127,7 @@ pub fn detach_settings(draft: &mut Draft<'_>, mount: Id, detach: bool) -> Result
 }
 
 fn detached_key(mount: Id) -> Vec<u8> {
-    [b"store/", &mount.0[..]].concat()
+    [works::DETACHED_STORES, &mount.0[..]].concat()
 }
 
 /// The key of the settings row: an entry that is removed with the mount, under the empty name, which no secret has.

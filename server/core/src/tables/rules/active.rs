@@ -8,8 +8,9 @@ use keyward_cedar::{CompileContext, Compiled, Document, Language, RuleDiagnostic
 use keyward_model::secret_uri::{Form, SecretUri};
 use keyward_state::tenant::Tenant;
 
-use super::rows::{self, DOCUMENTS, DocumentEntry, RulesView, Text, TextLocation};
+use super::rows::{self, DOCUMENTS, DocumentEntry, Text, TextLocation};
 use crate::error::Refusal;
+use crate::rows::StateView;
 
 /// Most versions that are loaded incrementally. Beyond this, all documents are scanned.
 const STEPS_MAX: u64 = 1000;
@@ -48,7 +49,7 @@ impl ActiveRules {
     /// # Errors
     /// A row cannot be read.
     pub fn load(
-        view: &mut RulesView<'_>,
+        view: &mut StateView<'_>,
         before: Option<&Arc<Self>>,
         (tenant, strict): (Tenant, bool),
     ) -> Result<Arc<Self>, Refusal> {
@@ -100,7 +101,7 @@ impl ActiveRules {
     }
 
     /// Reads a document of a later version, and compiles it unless exactly this text was offered.
-    fn read(&self, view: &mut RulesView<'_>, entry: DocumentEntry) -> Result<LoadedDocument, Refusal> {
+    fn read(&self, view: &mut StateView<'_>, entry: DocumentEntry) -> Result<LoadedDocument, Refusal> {
         let DocumentEntry { name, place: location } = entry;
         let text = rows::text(view, &location)?;
         Ok(match self.precompiled.load().get(&name) {
@@ -114,7 +115,7 @@ impl ActiveRules {
     /// Returns the documents, with those in `names` reloaded.
     fn reload_documents(
         &self,
-        view: &mut RulesView<'_>,
+        view: &mut StateView<'_>,
         names: &BTreeSet<String>,
     ) -> Result<BTreeMap<String, LoadedDocument>, Refusal> {
         let mut documents = self.documents.clone();
@@ -141,7 +142,7 @@ fn set(tenant: &Tenant, documents: &BTreeMap<String, LoadedDocument>, strict: bo
 }
 
 /// Returns the names of documents changed since `before`; `None` if that is unknown or a full scan is faster.
-fn changed(view: &mut RulesView<'_>, before: &ActiveRules, now: u64) -> Result<Option<BTreeSet<String>>, Refusal> {
+fn changed(view: &mut StateView<'_>, before: &ActiveRules, now: u64) -> Result<Option<BTreeSet<String>>, Refusal> {
     let known = rows::version(view, before.version)? == before.stamp;
     if !known || now < before.version || now - before.version > STEPS_MAX {
         return Ok(None);
@@ -157,10 +158,10 @@ fn changed(view: &mut RulesView<'_>, before: &ActiveRules, now: u64) -> Result<O
 /// Loads all active documents, reusing those in `known`.
 fn all(
     tenant: &Tenant,
-    view: &mut RulesView<'_>,
+    view: &mut StateView<'_>,
     known: &BTreeMap<String, LoadedDocument>,
 ) -> Result<BTreeMap<String, LoadedDocument>, Refusal> {
-    let entry: Vec<DocumentEntry> = view.scan(&DOCUMENTS.0, None, usize::MAX)?;
+    let entry: Vec<DocumentEntry> = rows::records().all(view, &DOCUMENTS.0)?;
     let mut documents = BTreeMap::new();
     for entry in entry {
         let name = entry.name.clone();

@@ -7,11 +7,12 @@ use keyward_state::Draft;
 use sha2::{Digest as _, Sha256};
 
 use super::active::ActiveRules;
-use super::rows::{self, DocumentChange, DocumentEntry, Origin, Rows, Text, TextLocation, Version};
+use super::rows::{self, DocumentChange, DocumentEntry, Origin, Text, TextLocation, Version};
 use super::{CHANGES_MAX, DOCUMENTS_MAX, FORMAT};
 use crate::audit::record::ChangeHashes;
 use crate::error::{Problem, Refusal};
 use crate::formats;
+use crate::rows::Rows;
 
 /// A change to one document.
 #[derive(Clone, Debug)]
@@ -54,7 +55,7 @@ pub fn apply(
     let mut changes = Vec::new();
     for (name, edit) in edits {
         let key = rows::key_of_document(draft.keyring(), name);
-        let before = rows::get::<DocumentEntry>(draft, &key)?.map(|current| current.place);
+        let before = rows::records::<DocumentEntry>().get(draft, &key)?.map(|current| current.place);
         let at = u32::try_from(changes.len()).unwrap_or(u32::MAX);
         let after = match edit {
             Edit::Remove => None,
@@ -72,9 +73,9 @@ pub fn apply(
                     if !text.engines.is_empty() {
                         formats::require(draft, formats::RESOURCES)?;
                     }
-                    rows::put(draft, &rows::key_of_text(location), text, None)?;
+                    rows::records().put(draft, &rows::key_of_text(location), text)?;
                 }
-                rows::put(draft, &key, &DocumentEntry { name: name.clone(), place: location.clone() }, None)?;
+                rows::records().put(draft, &key, &DocumentEntry { name: name.clone(), place: location.clone() })?;
             }
         }
         head.documents = head.documents + usize::from(before.is_none()) - usize::from(after.is_none());
@@ -90,8 +91,8 @@ pub fn apply(
     }
     let VersionInfo { by, origin, reason } = info.clone();
     let version = Version { number: head.version, at: draft.now(), by, origin, reason, changes };
-    rows::put(draft, &rows::key_of_version(version.number), &version, None)?;
-    rows::put(draft, rows::HEAD, &head, None)?;
+    rows::records().put(draft, &rows::key_of_version(version.number), &version)?;
+    rows::records().put(draft, rows::HEAD, &head)?;
     Ok(version)
 }
 

@@ -6,10 +6,11 @@ use keyward_model::{Table, Timestamp};
 use keyward_state::Draft;
 use serde::{Deserialize, Serialize};
 
-use super::rows::{self, DRAFTS, Rows};
+use super::rows::{self, DRAFTS};
 use super::{FORMAT, change, shadow};
 use crate::error::{Problem, Refusal};
 use crate::formats;
+use crate::rows::Rows;
 
 /// Most drafts at once.
 const DRAFTS_MAX: usize = 100;
@@ -67,7 +68,7 @@ pub fn add(
     change::check(changes.iter().map(ProposedChange::name))?;
     let keys = draft.keys_below(Table::PolicySets, DRAFTS, None, DRAFTS_MAX)?;
     if keys.len() == DRAFTS_MAX {
-        let oldest = keys.first().map(|key| rows::get::<Proposal>(draft, key)).transpose()?.flatten();
+        let oldest = keys.first().map(|key| rows::records::<Proposal>().get(draft, key)).transpose()?.flatten();
         match oldest.filter(|oldest| oldest.created.plus_seconds(EVICTABLE_AFTER_S) < draft.now()) {
             Some(oldest) => remove(draft, &oldest.id)?,
             None => {
@@ -81,7 +82,7 @@ pub fn add(
     let id = Ulid::new(draft.now(), draft.entropy()).text();
     let id = format!("{PREFIX}{}", String::from_utf8_lossy(&id));
     let proposal = Proposal { id, base_version, created: draft.now(), by: by.to_owned(), changes };
-    rows::put(draft, &key(&proposal.id), &proposal, None)?;
+    rows::records().put(draft, &key(&proposal.id), &proposal)?;
     Ok(proposal)
 }
 
@@ -97,7 +98,7 @@ pub fn replace(
 ) -> Result<Proposal, Refusal> {
     change::check(changes.iter().map(ProposedChange::name))?;
     let proposal = Proposal { base_version, changes, ..find(draft, id)? };
-    rows::put(draft, &key(id), &proposal, None)?;
+    rows::records().put(draft, &key(id), &proposal)?;
     Ok(proposal)
 }
 
@@ -115,7 +116,7 @@ pub fn exists(draft: &mut Draft<'_>, id: &str) -> Result<bool, Refusal> {
 /// There is none; the row cannot be read.
 pub fn find(rows: &mut impl Rows, id: &str) -> Result<Proposal, Refusal> {
     let well_formed = id.starts_with(PREFIX) && id.len() == PREFIX.len() + 26;
-    let found = if well_formed { rows::get(rows, &key(id))? } else { None };
+    let found = if well_formed { rows::records().get(rows, &key(id))? } else { None };
     found.ok_or(Refusal::Problem(Problem::POLICY_NOT_FOUND))
 }
 

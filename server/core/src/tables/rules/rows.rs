@@ -15,14 +15,10 @@ use std::collections::BTreeMap;
 use keyward_cedar::Document;
 use keyward_crypto::Keyring;
 use keyward_model::{Id, Table, Timestamp};
-use keyward_state::draft::open;
-use keyward_state::error::storage;
-use keyward_state::{Columns, Draft, Opened};
-use keyward_storage::Reader;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::error::Refusal;
+use crate::rows::{Records, Rows, StateView};
 
 /// The key of the row with the newest version number.
 pub const HEAD: &[u8; 16] = b"cedar-rules-head";
@@ -115,64 +111,12 @@ pub struct DocumentChange {
     pub after: Option<TextLocation>,
 }
 
-/// Read access to the rule rows, from a reader or a draft.
-pub trait Rows {
-    /// Reads and decrypts a row.
-    ///
-    /// # Errors
-    /// It cannot be read or decrypted.
-    fn row(&mut self, key: &[u8]) -> Result<Option<Opened>, Refusal>;
-}
-
-impl Rows for Draft<'_> {
-    fn row(&mut self, key: &[u8]) -> Result<Option<Opened>, Refusal> {
-        Ok(self.get(Table::PolicySets, key)?)
-    }
-}
-
-/// A view of the applied state through one thread's reader.
-pub struct RulesView<'a> {
-    /// Decrypts the rows.
-    pub keyring: &'a Keyring,
-    /// Reads a consistent state.
-    pub reader: &'a Reader,
-}
-
-impl Rows for RulesView<'_> {
-    fn row(&mut self, key: &[u8]) -> Result<Option<Opened>, Refusal> {
-        let row = self.reader.row(Table::PolicySets, key).map_err(storage)?;
-        Ok(row.map(|row| open(self.keyring, Table::PolicySets, &row)).transpose()?)
-    }
-}
-
-impl RulesView<'_> {
-    /// Returns up to `limit` decoded rows with this prefix after the key `after`, in key order.
-    ///
-    /// # Errors
-    /// They cannot be read.
-    pub fn scan<T: DeserializeOwned>(
-        &self,
-        prefix: &[u8; 16],
-        after: Option<&[u8]>,
-        limit: usize,
-    ) -> Result<Vec<T>, Refusal> {
-        let rows = self.reader.children(Table::PolicySets, prefix, after, limit).map_err(storage)?;
-        rows.iter().map(|row| decode(&open(self.keyring, Table::PolicySets, row)?)).collect()
-    }
-}
-
-impl std::fmt::Debug for RulesView<'_> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("RulesView").finish_non_exhaustive()
-    }
-}
-
 /// The newest version; number 0 without documents before the first.
 ///
 /// # Errors
 /// The row cannot be read.
 pub fn head(rows: &mut impl Rows) -> Result<Head, Refusal> {
-    Ok(get(rows, HEAD)?.unwrap_or(Head { version: 0, documents: 0 }))
+    Ok(records().get(rows, HEAD)?.unwrap_or(Head { version: 0, documents: 0 }))
 }
 
 /// A version by its number.
@@ -180,7 +124,7 @@ pub fn head(rows: &mut impl Rows) -> Result<Head, Refusal> {
 /// # Errors
 /// The row cannot be read.
 pub fn version(rows: &mut impl Rows, number: u64) -> Result<Option<Version>, Refusal> {
-    get(rows, &key_of_version(number))
+    records().get(rows, &key_of_version(number))
 }
 
 /// Returns the text at `location`.
@@ -188,33 +132,21 @@ pub fn version(rows: &mut impl Rows, number: u64) -> Result<Option<Version>, Ref
 /// # Errors
 /// The row cannot be read.
 pub fn text(rows: &mut impl Rows, place: &TextLocation) -> Result<Text, Refusal> {
-    get(rows, &key_of_text(place))?.ok_or_else(|| Refusal::internal("a document whose text is gone"))
+    records().get(rows, &key_of_text(place))?.ok_or_else(|| Refusal::internal("a document whose text is gone"))
 }
 
 /// Returns the active document with this name.
 ///
 /// # Errors
 /// The row cannot be read.
-pub fn document_entry(view: &mut RulesView<'_>, name: &str) -> Result<Option<DocumentEntry>, Refusal> {
+pub fn document_entry(view: &mut StateView<'_>, name: &str) -> Result<Option<DocumentEntry>, Refusal> {
     let key = key_of_document(view.keyring, name);
-    get(view, &key)
+    records().get(view, &key)
 }
 
-/// The row with this key.
-///
-/// # Errors
-/// It cannot be read.
-pub fn get<T: DeserializeOwned>(rows: &mut impl Rows, key: &[u8]) -> Result<Option<T>, Refusal> {
-    rows.row(key)?.map(|opened| decode(&opened)).transpose()
-}
-
-/// Stores a row.
-///
-/// # Errors
-/// Its predecessor cannot be read.
-pub fn put(draft: &mut Draft<'_>, key: &[u8], row: &impl Serialize, due: Option<i64>) -> Result<(), Refusal> {
-    let body = serde_json::to_vec(row).map_err(|error| Refusal::internal(error.to_string()))?;
-    Ok(draft.put(Table::PolicySets, key, Columns { due, ..Columns::default() }, &body)?)
+/// The rows of rules that have the type `T`.
+pub const fn records<T>() -> Records<T> {
+    Records::new(Table::PolicySets)
 }
 
 /// The key of a document.
@@ -230,8 +162,4 @@ pub fn key_of_text(place: &TextLocation) -> Vec<u8> {
 /// The key of a version.
 pub fn key_of_version(number: u64) -> Vec<u8> {
     [VERSIONS.as_slice(), &number.to_be_bytes()].concat()
-}
-
-fn decode<T: DeserializeOwned>(opened: &Opened) -> Result<T, Refusal> {
-    serde_json::from_slice(opened.body.expose()).map_err(|error| Refusal::damaged("row of rules", error))
 }

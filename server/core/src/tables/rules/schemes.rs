@@ -4,8 +4,9 @@
 //! mounts that would make an active rule mismatch.
 
 use super::active::ActiveRules;
-use super::rows::{self, RulesView, Text};
+use super::rows::{self, Text};
 use crate::error::Refusal;
+use crate::rows::StateView;
 
 /// A URI in a document whose scheme is not that of its mount.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -46,7 +47,7 @@ impl ActiveRules {
     ///
     /// # Errors
     /// One does; or a row cannot be read.
-    pub fn check_scheme(&self, view: &mut RulesView<'_>, mount: &str, scheme: &str) -> Result<(), Refusal> {
+    pub fn check_scheme(&self, view: &mut StateView<'_>, mount: &str, scheme: &str) -> Result<(), Refusal> {
         let scheme_of = |name: &str| (name == mount).then(|| scheme.to_owned());
         for (name, document) in &self.documents {
             if let Some(SchemeMismatch { named, .. }) =

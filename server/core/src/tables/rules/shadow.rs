@@ -10,9 +10,10 @@ use keyward_state::Draft;
 
 use super::active::{ActiveRules, LoadedDocument};
 use super::drafts::{self, ProposedChange};
-use super::rows::{self, RulesView, Text, TextLocation};
+use super::rows::{self, Text, TextLocation};
 use crate::error::{Problem, Refusal};
 use crate::formats;
+use crate::rows::StateView;
 use crate::tables::mounts::MountTable;
 
 /// The key of the row with the draft's id.
@@ -36,7 +37,7 @@ pub struct ShadowRules {
 pub fn start(draft: &mut Draft<'_>, id: &str) -> Result<(), Refusal> {
     drafts::find(draft, id)?;
     formats::require(draft, formats::TENANTS)?;
-    rows::put(draft, SHADOW, &id, None)
+    rows::records().put(draft, SHADOW, &id)
 }
 
 /// Ends the shadow mode of a draft, if it is in it.
@@ -44,7 +45,7 @@ pub fn start(draft: &mut Draft<'_>, id: &str) -> Result<(), Refusal> {
 /// # Errors
 /// The row cannot be read.
 pub fn end(draft: &mut Draft<'_>, id: &str) -> Result<(), Refusal> {
-    if rows::get::<String>(draft, SHADOW)?.is_some_and(|named| named == id) {
+    if rows::records::<String>().get(draft, SHADOW)?.is_some_and(|named| named == id) {
         draft.remove(Table::PolicySets, SHADOW)?;
     }
     Ok(())
@@ -56,12 +57,12 @@ impl ShadowRules {
     /// # Errors
     /// A row cannot be read.
     pub(in crate::tables) fn load(
-        view: &mut RulesView<'_>,
+        view: &mut StateView<'_>,
         before: Option<&Arc<Self>>,
         (base, mounts): (&Arc<ActiveRules>, &MountTable),
         strict: bool,
     ) -> Result<Option<Arc<Self>>, Refusal> {
-        let Some(draft) = rows::get::<String>(view, SHADOW)? else { return Ok(None) };
+        let Some(draft) = rows::records::<String>().get(view, SHADOW)? else { return Ok(None) };
         let changes = match drafts::find(view, &draft) {
             Err(Refusal::Problem(Problem::POLICY_NOT_FOUND)) => return Ok(None),
             found => found?.changes,

@@ -7,8 +7,7 @@ use keyward_database::mask_password;
 use keyward_state::Draft;
 use serde_json::json;
 
-use super::{Connection, URL};
-use crate::rows;
+use super::{CONNECTIONS, Connection, URL};
 
 const OBJECT: &str = "database connection";
 
@@ -19,7 +18,7 @@ pub(super) fn redirection(
     name: &str,
     after: &Connection,
 ) -> Result<Option<Change>, Refusal> {
-    let Some(before) = rows::get::<Connection>(draft, mount.id, name)? else { return Ok(None) };
+    let Some(before) = CONNECTIONS.get(draft, mount.id, name)? else { return Ok(None) };
     let (before, after) = (destination(&before), destination(after));
     let summary = format!("change where the connection {name:?} of {} sends passwords", mount.path);
     Ok((before != after).then(|| Change::new(OBJECT, summary).with_texts(before, after).bound_to(&mount.id.0)))
@@ -27,7 +26,7 @@ pub(super) fn redirection(
 
 /// Describes a deletion; `None` if there is no such connection. Nobody can read its password to keep a copy.
 pub(super) fn removal(draft: &mut Draft<'_>, mount: &Mount, name: &str) -> Result<Option<Change>, Refusal> {
-    let found = rows::get::<Connection>(draft, mount.id, name)?.filter(|found| !found.is_deleted);
+    let found = CONNECTIONS.get(draft, mount.id, name)?.filter(|found| !found.is_deleted);
     let summary = format!("delete the connection {name:?} of {}, and destroy its password", mount.path);
     Ok(found.map(|found| Change::new(OBJECT, summary).with_texts(destination(&found), "").bound_to(&mount.id.0)))
 }

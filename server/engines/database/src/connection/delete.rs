@@ -9,6 +9,7 @@ use std::time::Duration;
 use keyward_approvals::changes;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
+use keyward_core::rows::folder::Folder;
 use keyward_core::runtime::due::{Due, TenantRows};
 use keyward_core::runtime::job::{Job, RunsOn, repeat};
 use keyward_core::runtime::worker::Worker;
@@ -19,8 +20,9 @@ use keyward_state::Draft;
 use keyward_wire::response::ApiResponse;
 use serde::Deserialize;
 
-use super::{Connection, approval};
-use crate::{KIND, rows};
+use super::{CONNECTIONS, Connection, approval};
+use crate::KIND;
+use crate::static_roles::STATIC_ROLES;
 
 const NAME: &str = "deleted database connections";
 const INTERVAL: Duration = Duration::from_secs(60);
@@ -51,12 +53,12 @@ pub(crate) async fn delete(context: &Context<'_>, name: &str) -> Result<ApiRespo
 
 /// Removes a connection, or hides it and returns a warning.
 pub(crate) fn remove(draft: &mut Draft<'_>, mount: Id, name: &str) -> Result<Option<String>, Refusal> {
-    let Some(connection) = rows::get::<Connection>(draft, mount, name)? else { return Ok(None) };
+    let Some(connection) = CONNECTIONS.get(draft, mount, name)? else { return Ok(None) };
     let (leases, static_roles) = dependents(draft, mount, name)?;
     if (leases, static_roles) == (0, 0) {
-        return rows::remove::<Connection>(draft, mount, name).map(|()| None);
+        return CONNECTIONS.remove(draft, mount, name).map(|()| None);
     }
-    rows::put(draft, mount, name, &Connection { is_deleted: true, ..connection })?;
+    CONNECTIONS.put(draft, mount, name, &Connection { is_deleted: true, ..connection })?;
     Ok(Some(format!(
         "the connection is deleted, but stays in use for its unrevoked leases ({leases}) and static roles \
          ({static_roles}) until they are gone"
@@ -64,7 +66,7 @@ pub(crate) fn remove(draft: &mut Draft<'_>, mount: Id, name: &str) -> Result<Opt
 }
 
 pub(crate) fn next_due(tenant: &TenantRows<'_>, mount: Id) -> Due {
-    let folder = tenant.keys.names().folder(mount, <Connection as rows::Row>::FOLDER.as_bytes());
+    let folder = CONNECTIONS.prefix(tenant.keys, mount);
     let again = tenant.every(INTERVAL.as_secs().cast_signed());
     tenant.first_of(Table::Entries, &folder.0, |connection: Connection| connection.is_deleted.then_some(again))
 }
@@ -72,14 +74,14 @@ pub(crate) fn next_due(tenant: &TenantRows<'_>, mount: Id) -> Due {
 async fn remove_unused(worker: &Worker) -> Result<(), Refusal> {
     let tables = worker.tables()?;
     for mount in tables.mounts.iter().filter(|mount| mount.kind == KIND).map(|mount| mount.id) {
-        for name in rows::names::<Connection>(worker, mount)? {
+        for name in CONNECTIONS.names(worker, mount)? {
             if Connection::find(worker, mount, &name)?.is_some() {
                 continue;
             }
             let decide = |draft: &mut Draft<'_>| {
-                let is_deleted = rows::get::<Connection>(draft, mount, &name)?.is_some_and(|found| found.is_deleted);
+                let is_deleted = CONNECTIONS.get(draft, mount, &name)?.is_some_and(|found| found.is_deleted);
                 if is_deleted && dependents(draft, mount, &name)? == (0, 0) {
-                    rows::remove::<Connection>(draft, mount, &name)?;
+                    CONNECTIONS.remove(draft, mount, &name)?;
                 }
                 Ok(())
             };
@@ -93,7 +95,7 @@ async fn remove_unused(worker: &Worker) -> Result<(), Refusal> {
 
 /// Counts the unrevoked leases and the static roles of a connection.
 fn dependents(draft: &mut Draft<'_>, mount: Id, name: &str) -> Result<(u64, usize), Refusal> {
-    let static_roles = rows::all::<StaticRole>(draft, mount, rows::STATIC_ROLES)?;
+    let static_roles = Folder::<StaticRole>::new(STATIC_ROLES.name).all(draft, mount)?;
     let static_roles = static_roles.iter().filter(|role| role.db_name == name).count();
     Ok((keyward_leases::count(draft, mount, Scope::System(name))?, static_roles))
 }

@@ -11,8 +11,8 @@ use keyward_wire::response::ApiResponse;
 use serde_json::json;
 
 use super::update::invalid;
-use super::{Connection, FIELDS, approval};
-use crate::{pool, rows, static_roles};
+use super::{CONNECTIONS, Connection, FIELDS, approval};
+use crate::{pool, static_roles};
 
 /// Vault's warning.
 const PASSWORD_IN_URL: &str = "Password found in connection_url, use a templated url to enable root rotation and \
@@ -50,7 +50,7 @@ pub(crate) async fn write(context: &Context<'_>, name: &str) -> Result<ApiRespon
         }
         // The write may have repaired the cause of failing revocations.
         keyward_leases::retry_system(draft, mount, name)?;
-        rows::put(draft, mount, name, &connection).map(|()| [warnings, privileges.clone()].concat())
+        CONNECTIONS.put(draft, mount, name, &connection).map(|()| [warnings, privileges.clone()].concat())
     };
     let vault_warnings = Vec::from_iter(proposed.has_password_in_url().then(|| PASSWORD_IN_URL.to_owned()));
     let respond = |warnings| Ok(ApiResponse::with_warnings(vault_warnings.clone()).and_warn(warnings));
@@ -78,7 +78,7 @@ pub(crate) fn reload(context: &Context<'_>, plugin: &str) -> Result<ApiResponse,
 /// Returns the connection as the request would leave it, and warnings.
 fn merge(context: &Context<'_>, draft: &mut Draft<'_>, name: &str) -> Result<(Connection, Vec<String>), Refusal> {
     let (mount, strict) = (context.mount()?.id, context.worker.app.config.enforcement.strict);
-    let (mut connection, deleted) = match rows::get::<Connection>(draft, mount, name)? {
+    let (mut connection, deleted) = match CONNECTIONS.get(draft, mount, name)? {
         Some(connection) if !connection.is_deleted => (connection, None),
         deleted => (Connection::new(), deleted),
     };
@@ -100,7 +100,7 @@ fn merge(context: &Context<'_>, draft: &mut Draft<'_>, name: &str) -> Result<(Co
     let mut warnings = Vec::new();
     if !connection.verify_connection
         && deleted.is_none()
-        && let Some(before) = rows::get::<Connection>(draft, mount, name)?
+        && let Some(before) = CONNECTIONS.get(draft, mount, name)?
     {
         if connection.keep_rotated_password(&before) {
             warnings.push(ROTATED_PASSWORD_KEPT.to_owned());
@@ -116,7 +116,7 @@ fn merge(context: &Context<'_>, draft: &mut Draft<'_>, name: &str) -> Result<(Co
 
 fn names(context: &Context<'_>, is_wanted: impl Fn(&Connection) -> bool) -> Result<Vec<String>, Refusal> {
     let (mount, mut names) = (context.mount()?.id, Vec::new());
-    for name in rows::names::<Connection>(context.worker, mount)? {
+    for name in CONNECTIONS.names(context.worker, mount)? {
         if Connection::find(context.worker, mount, &name)?.is_some_and(|connection| is_wanted(&connection)) {
             names.push(name);
         }

@@ -2,13 +2,13 @@
 
 use keyward_core::error::Refusal;
 use keyward_database::Kind;
+use keyward_leases::username::{self, Fields};
 use keyward_model::{Entropy, Secret, Timestamp};
 use keyward_node::build::PLUGIN_VERSION;
 use keyward_wire::fields::{Field, Params};
 
 use super::{Connection, PASSWORD, PLUGINS, Stored, URL};
 use crate::params::{self, set};
-use crate::username::{self, Fields};
 
 /// The parameters of the engine. All others belong to the plugin.
 pub const FIELDS: [Field; 13] = [

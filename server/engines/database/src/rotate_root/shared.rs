@@ -10,8 +10,8 @@ use keyward_database::{Database, ErrorKind};
 use keyward_model::Id;
 use keyward_state::Draft;
 
-use crate::connection::Connection;
-use crate::{KIND, pool, rows};
+use crate::connection::{CONNECTIONS, Connection};
+use crate::{KIND, pool};
 
 /// The time for another connection's server to identify itself.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -33,8 +33,8 @@ pub(super) fn find(
 ) -> Result<(Vec<Entry>, Vec<Entry>), Refusal> {
     let mut found = Vec::new();
     for mount in mounts::current(draft)?.iter().filter(|mount| mount.kind == KIND && mount.is_local()) {
-        for name in rows::names::<Connection>(worker, mount.id)? {
-            let Some(connection) = rows::get::<Connection>(draft, mount.id, &name)? else { continue };
+        for name in CONNECTIONS.names(worker, mount.id)? {
+            let Some(connection) = CONNECTIONS.get(draft, mount.id, &name)? else { continue };
             let has_password = connection.passwords().any(|password| rotated.passwords().any(|own| own == password));
             if connection.kind() == rotated.kind() && (has_password || connection.has_password_in_url()) {
                 found.push(Entry { mount: mount.id, path: format!("{}config/{name}", mount.path), name, connection });

@@ -3,6 +3,7 @@
 use keyward_api::Hidden;
 use keyward_core::authorization::secret::{Authorization, Read, VersionSelector};
 use keyward_core::error::Refusal;
+use keyward_core::rows::encode;
 use keyward_model::secret_uri::NEXT_OR_CURRENT;
 use keyward_model::{SecretBytes, Timestamp};
 use keyward_usage::{Kind, SecretKey, ValueRead};
@@ -10,8 +11,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::link;
-use super::state::{Credential, Phase, Selector, StaticRole};
-use crate::rows;
+use super::state::{Credential, Phase, STATIC_ROLES, Selector, StaticRole};
 
 /// Credentials for a reader.
 #[derive(Debug)]
@@ -37,7 +37,7 @@ struct Data<'a> {
 /// Vault's `unknown role`; the connection does not allow the role; the version or alias is not readable.
 pub fn credentials(authorization: &Authorization<'_, Read>) -> Result<Credentials, Refusal> {
     let (worker, mount, name) = (authorization.worker(), authorization.mount().id, authorization.path());
-    let role = rows::find::<StaticRole>(worker, mount, name)?.filter(|role| !role.is_abandoned());
+    let role = STATIC_ROLES.parsed(worker, mount, name)?.filter(|role| !role.is_abandoned());
     let role = role.ok_or_else(|| Refusal::malformed(format!("unknown role: {name}")))?;
     link::check_allowed(worker, mount, name, &role.settings)?;
     if role.phase == Phase::Creating {
@@ -65,7 +65,7 @@ pub fn credentials(authorization: &Authorization<'_, Read>) -> Result<Credential
     if role.alternates() {
         public["version"] = json!(credential.version);
     }
-    let data = rows::encode(&Data { public, password: &credential.password })?;
+    let data = encode(&Data { public, password: &credential.password })?;
     authorization.audit().borrow_mut().version = Some(credential.version);
     let obtained = ValueRead {
         key: SecretKey::of_id(role.id),

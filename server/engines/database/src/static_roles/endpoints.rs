@@ -9,6 +9,7 @@ use keyward_core::identity::scopes::Scope::{SecretsRead, SecretsReadMetadata, Se
 use keyward_core::metrics::RouteFamily;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Handler, Safeguard, ScopeRule};
+use keyward_core::pipeline::listing;
 use keyward_model::event::EventKind;
 use keyward_policy::Operation;
 use keyward_wire::fields::Field;
@@ -18,10 +19,10 @@ use serde_json::json;
 use super::credentials::{credentials, last_rotation};
 use super::locked::{Halt, Locked};
 use super::settings::FIELDS;
-use super::state::{Selector, StaticRole};
+use super::state::{STATIC_ROLES, Selector};
 use super::{OBJECT, lifecycle};
+use crate::KIND;
 use crate::endpoints::{reads, writes};
-use crate::{KIND, rows};
 
 const CREDS_FIELDS: [Field; 3] = [Field::captured("name"), Field::int("version"), Field::text("alias")];
 const FORCE_FIELDS: [Field; 2] = [Field::captured("name"), Field::bool("force")];
@@ -54,7 +55,7 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
         pattern: "static-roles/",
         scopes: ScopeRule::AnyOf(&[SecretsReadMetadata]),
         verbs: &[Operation::List],
-        handler: Handler::Sync(rows::list::<StaticRole>),
+        handler: Handler::Sync(|context, _| listing::of_folder(context, STATIC_ROLES.name)),
         ..reads(OBJECT)
     },
     Endpoint {
@@ -70,7 +71,7 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
         pattern: "static-roles/*",
         effect: Effect::Widens(Safeguard::Approval),
         existence_check: Some(|worker, _, mount, name| {
-            Ok(rows::find::<StaticRole>(worker, mount.id, name)?.is_some_and(|role| !role.is_abandoned()))
+            Ok(STATIC_ROLES.parsed(worker, mount.id, name)?.is_some_and(|role| !role.is_abandoned()))
         }),
         handler: Handler::Async(|context, name| Box::pin(write(context, name))),
         ..writes(OBJECT)
@@ -96,7 +97,7 @@ fn read_credentials(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refus
 }
 
 fn read(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
-    let role = rows::find::<StaticRole>(context.worker, context.mount()?.id, name)?.ok_or(Refusal::Absent)?;
+    let role = STATIC_ROLES.parsed(context.worker, context.mount()?.id, name)?.ok_or(Refusal::Absent)?;
     let (mut data, current) = (role.settings.describe(), role.select(Selector::Current));
     data["last_vault_rotation"] = json!(last_rotation(current));
     if let Some(current) = current.filter(|_| role.alternates()) {

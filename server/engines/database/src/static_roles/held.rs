@@ -2,6 +2,7 @@
 
 use keyward_api::Hidden;
 use keyward_core::error::{Problem, Refusal};
+use keyward_core::rows::encode;
 use keyward_core::runtime::worker::Worker;
 use keyward_model::event::Ulid;
 use keyward_model::{Id, SecretBytes};
@@ -10,8 +11,7 @@ use serde::Serialize;
 
 use super::link;
 use super::locked::{Halt, Locked, changed_meanwhile};
-use super::state::{Phase, Stage, StaticRole};
-use crate::rows;
+use super::state::{Phase, STATIC_ROLES, Stage};
 
 /// The error for a role that does not exist.
 pub const NO_ROLE: Refusal = Refusal::Problem(Problem::SECRET_NOT_FOUND);
@@ -54,7 +54,7 @@ pub enum Change {
 /// # Errors
 /// The role, its connection or its password policy does not exist.
 pub fn new_password(worker: &Worker, mount: Id, name: &str, given: Option<Hidden>) -> Result<Hidden, Refusal> {
-    let role = rows::find::<StaticRole>(worker, mount, name)?.ok_or(NO_ROLE)?;
+    let role = STATIC_ROLES.parsed(worker, mount, name)?.ok_or(NO_ROLE)?;
     link::check_allowed(worker, mount, name, &role.settings)
         .and_then(|()| given.map_or_else(|| link::generate_password(worker, mount, &role.settings), Ok))
         .map_err(|refusal| Refusal::Unavailable(refusal.to_string().into()))
@@ -72,8 +72,7 @@ pub fn hold(
     password: &Hidden,
 ) -> Result<RoleHold, Refusal> {
     let conflict = |text| Refusal::explained(Problem::ROTATION_STATE_CONFLICT, text);
-    let mut role =
-        rows::get::<StaticRole>(draft, mount, name)?.filter(|role| role.phase == Phase::Ready).ok_or(NO_ROLE)?;
+    let mut role = STATIC_ROLES.get(draft, mount, name)?.filter(|role| role.phase == Phase::Ready).ok_or(NO_ROLE)?;
     let current = role.current.as_ref().ok_or(NO_ROLE)?;
     if role.next.as_ref().is_some_and(|next| next.stage != Stage::Stored) {
         return Err(conflict("the role has not finished a rotation of its own; reading the role shows why"));
@@ -84,7 +83,7 @@ pub fn hold(
     let from = current.version;
     let to = role.stage(password.clone(), draft.now());
     role.holder = Some(holder);
-    rows::put(draft, mount, name, &role)?;
+    role.put(draft, mount)?;
     Ok(RoleHold { id: role.id, from, to, alternates: role.alternates() })
 }
 
@@ -93,7 +92,7 @@ pub fn hold(
 /// # Errors
 /// The row cannot be read.
 pub fn is_held(draft: &mut Draft<'_>, mount: Id, name: &str, holder: Ulid) -> Result<bool, Refusal> {
-    Ok(rows::get::<StaticRole>(draft, mount, name)?.is_some_and(|role| role.holder == Some(holder)))
+    Ok(STATIC_ROLES.get(draft, mount, name)?.is_some_and(|role| role.holder == Some(holder)))
 }
 
 /// Changes a held role.
@@ -101,7 +100,7 @@ pub fn is_held(draft: &mut Draft<'_>, mount: Id, name: &str, holder: Ulid) -> Re
 /// # Errors
 /// The role does not exist, or the database does not have the password that is to be served.
 pub fn change(draft: &mut Draft<'_>, mount: Id, name: &str, change: Change) -> Result<(), Refusal> {
-    let (mut role, now) = (rows::get::<StaticRole>(draft, mount, name)?.ok_or(NO_ROLE)?, draft.now());
+    let (mut role, now) = (STATIC_ROLES.get(draft, mount, name)?.ok_or(NO_ROLE)?, draft.now());
     let is_set = role.next.as_ref().is_some_and(|next| next.stage >= Stage::Set);
     match change {
         Change::Publish(_) | Change::Promote if !is_set => return Err(changed_meanwhile()),
@@ -111,7 +110,7 @@ pub fn change(draft: &mut Draft<'_>, mount: Id, name: &str, change: Change) -> R
         Change::Retire => role.hide_old(),
         Change::Release => role.release(),
     }
-    rows::put(draft, mount, name, &role)
+    role.put(draft, mount)
 }
 
 /// The user and the password of a version as a JSON object, for a hook. A retired version has only its user, and
@@ -125,11 +124,11 @@ pub fn hook_value(worker: &Worker, mount: Id, name: &str, version: u64) -> Resul
         username: &'a str,
         password: Option<&'a Hidden>,
     }
-    let role = rows::find::<StaticRole>(worker, mount, name)?.ok_or(NO_ROLE)?;
+    let role = STATIC_ROLES.parsed(worker, mount, name)?.ok_or(NO_ROLE)?;
     let is_retired = role.alternates() && role.current.as_ref().is_some_and(|current| version < current.version);
     match role.version(version) {
-        Some(found) => rows::encode(&Account { username: &found.username, password: Some(&found.password) }),
-        None if is_retired => rows::encode(&Account { username: role.next_user(), password: None }),
+        Some(found) => encode(&Account { username: &found.username, password: Some(&found.password) }),
+        None if is_retired => encode(&Account { username: role.next_user(), password: None }),
         None => Ok(SecretBytes::new(b"null".to_vec())),
     }
 }
@@ -152,7 +151,7 @@ impl Locked<'_> {
 /// # Errors
 /// The database cannot be asked.
 pub async fn old_connections(worker: &Worker, mount: Id, name: &str) -> Result<u64, Halt> {
-    let role = rows::find::<StaticRole>(worker, mount, name)?.ok_or(NO_ROLE)?;
+    let role = STATIC_ROLES.parsed(worker, mount, name)?.ok_or(NO_ROLE)?;
     let Some(old) = role.old.as_ref().filter(|_| role.alternates()) else { return Ok(0) };
     Ok(link::open(worker, mount, &role.settings).await?.sessions(&old.credential.username).await?)
 }

@@ -10,9 +10,8 @@ use keyward_state::Draft;
 
 use super::lifecycle;
 use super::settings::{FIELDS, Settings};
-use super::state::StaticRole;
-use crate::connection::Connection;
-use crate::rows;
+use super::state::{STATIC_ROLES, StaticRole};
+use crate::connection::CONNECTIONS;
 
 /// A static role, from [`content::StaticRole`].
 pub(crate) const IMPORTER: Importer = Importer {
@@ -27,7 +26,7 @@ pub(crate) const IMPORTER: Importer = Importer {
 
 /// A rotation here is a local change: a later snapshot must not bring back a password that no longer works.
 fn read_state(draft: &mut Draft<'_>, at: ImportTarget<'_>) -> Result<Option<SecretBytes>, Refusal> {
-    let role = rows::get::<StaticRole>(draft, at.mount.id, at.name)?;
+    let role = STATIC_ROLES.get(draft, at.mount.id, at.name)?;
     role.map(|role| state_of(&(role.settings, role.current, role.last_version))).transpose()
 }
 
@@ -42,7 +41,7 @@ fn prepare<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result<Prepared<
     }
     let password = password.unwrap_or_else(|| keyward_api::Hidden::new(""));
     let put = move |draft: &mut Draft<'_>| {
-        if rows::get::<Connection>(draft, at.mount.id, &settings.db_name)?.is_none() {
+        if CONNECTIONS.get(draft, at.mount.id, &settings.db_name)?.is_none() {
             return Err(missing_dependency("its connection has not been imported"));
         }
         remove(draft, at)?;
@@ -54,7 +53,7 @@ fn prepare<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result<Prepared<
 }
 
 fn remove(draft: &mut Draft<'_>, at: ImportTarget<'_>) -> Result<(), Refusal> {
-    match rows::get::<StaticRole>(draft, at.mount.id, at.name)? {
+    match STATIC_ROLES.get(draft, at.mount.id, at.name)? {
         None => Ok(()),
         Some(role) if role.holder.is_some() => Err(conflict("a rotation of this static role is under way")),
         Some(role) if !role.created_users.is_empty() => {

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use keyward_core::audit::record::AuditContext;
 use keyward_core::error::Refusal;
+use keyward_core::rows::decode;
 use keyward_core::runtime::due::{Due, TenantRows};
 use keyward_core::runtime::job::{Job, RunsOn};
 use keyward_core::runtime::queue::{Items, Key, Outcome, RowDue, Work};
@@ -14,8 +15,7 @@ use keyward_model::{Id, Row, Table};
 use keyward_state::draft::open;
 
 use super::locked::{Halt, Locked};
-use super::state::{StaticRole, Task};
-use crate::rows::{self, STATIC_ROLES};
+use super::state::{STATIC_ROLES, StaticRole, Task};
 
 const NAME: &str = "static roles";
 /// The most roles of one connection that are worked on at a time. Further ones wait.
@@ -33,7 +33,7 @@ static WORK: Work = Work {
 };
 
 pub(crate) fn next_due(tenant: &TenantRows<'_>, mount: Id) -> Due {
-    let folder = tenant.keys.names().folder(mount, STATIC_ROLES.as_bytes());
+    let folder = STATIC_ROLES.prefix(tenant.keys, mount);
     let due = |role: StaticRole| role.task(tenant.now).map(|(_, at)| at);
     tenant.unless_suspended(tenant.first_of(Table::Entries, &folder.0, due))
 }
@@ -42,12 +42,12 @@ pub(crate) fn next_due(tenant: &TenantRows<'_>, mount: Id) -> Due {
 fn folders(worker: &Worker) -> Result<BTreeMap<Key, Id>, Refusal> {
     let (keys, tables) = (worker.app.barrier.keyring()?, worker.tables()?);
     let mounts = tables.mounts.iter().filter(|mount| mount.kind == crate::KIND);
-    Ok(mounts.map(|mount| (keys.names().folder(mount.id, STATIC_ROLES.as_bytes()).0.to_vec(), mount.id)).collect())
+    Ok(mounts.map(|mount| (STATIC_ROLES.prefix(&keys, mount.id).0.to_vec(), mount.id)).collect())
 }
 
 /// A role's group is its folder and its connection.
 fn due(worker: &Worker, row: &Row) -> RowDue {
-    let role: StaticRole = rows::decode(&open(&*worker.app.barrier.keyring()?, Table::Entries, row)?.body)?;
+    let role: StaticRole = decode(open(&*worker.app.barrier.keyring()?, Table::Entries, row)?.body.expose())?;
     let group: Key = row.key.iter().copied().take(size_of::<Id>()).chain(role.settings.db_name.bytes()).collect();
     Ok(role.task(worker.app.barrier.effective_now()).map(|(_, at)| (at, group)))
 }
@@ -56,7 +56,7 @@ async fn run(worker: &Worker, key: &[u8]) -> Result<Outcome, Refusal> {
     let mount = folders(worker)?.into_iter().find(|(folder, _)| key.starts_with(folder));
     let row = worker.app.barrier.read(worker.reader(), Table::Entries, key)?;
     let Some(((_, mount), row)) = mount.zip(row) else { return Ok(Outcome::Done) };
-    let name = rows::decode::<StaticRole>(&row.body)?.name;
+    let name = decode::<StaticRole>(row.body.expose())?.name;
     let result = Box::pin(work(worker, mount, &name)).await;
     if let Err(halt @ (Halt::Database(_) | Halt::Refused(_))) = &result {
         tracing::warn!(job = NAME, error = %halt, "a step of a static role failed and will be retried");

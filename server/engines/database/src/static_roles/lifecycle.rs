@@ -17,11 +17,10 @@ use keyward_wire::fields::Params;
 use super::locked::{Halt, Lock, Locked, changed_meanwhile};
 use super::passwords::test_login;
 use super::settings::Settings;
-use super::state::{Credential, NO_VERSION, Phase, Stage, StaticRole};
+use super::state::{Credential, NO_VERSION, Phase, STATIC_ROLES, Stage, StaticRole};
 use super::{link, users};
 use crate::connection::Connection;
-use crate::role::Role;
-use crate::rows::{self, Row as _};
+use crate::role::ROLES;
 
 /// Vault's words before the database's message.
 const SETTING_FAILED: &str = "error setting credentials";
@@ -30,7 +29,7 @@ const SETTING_FAILED: &str = "error setting credentials";
 pub(super) async fn save(context: &Context<'_>, name: &str) -> Result<Vec<String>, Refusal> {
     let (worker, mount) = (context.worker, context.mount()?.id);
     let lock = Lock::acquire(worker, mount, name).await;
-    let mut locked = match rows::find::<StaticRole>(worker, mount, name)? {
+    let mut locked = match STATIC_ROLES.parsed(worker, mount, name)? {
         None => create(context, name, lock).await?,
         Some(role) => {
             let mut locked = Locked::new(worker, mount, StaticRole::clone(&role), context.audit(), lock);
@@ -131,7 +130,7 @@ fn new_settings(draft: &mut Draft<'_>, mount: Id, name: &str, params: &Params<'_
 }
 
 fn check_name_is_free(draft: &mut Draft<'_>, mount: Id, name: &str) -> Result<(), Refusal> {
-    if rows::exists(draft, mount, Role::FOLDER, name)? {
+    if ROLES.exists(draft, mount, name)? {
         return Err(Refusal::malformed("Role and Static Role names must be unique"));
     }
     Ok(())
@@ -139,15 +138,15 @@ fn check_name_is_free(draft: &mut Draft<'_>, mount: Id, name: &str) -> Result<()
 
 pub(super) fn insert(draft: &mut Draft<'_>, mount: Id, role: &StaticRole) -> Result<(), Refusal> {
     check_name_is_free(draft, mount, &role.name)?;
-    if rows::exists(draft, mount, StaticRole::FOLDER, &role.name)? {
+    if STATIC_ROLES.exists(draft, mount, &role.name)? {
         return Err(changed_meanwhile());
     }
     users::claim(draft, mount, &role.name, &role.settings)?;
-    rows::put(draft, mount, &role.name, role)
+    role.put(draft, mount)
 }
 
 fn configure(context: &Context<'_>, draft: &mut Draft<'_>, mount: Id, name: &str) -> Result<StaticRole, Refusal> {
-    let mut role = rows::get::<StaticRole>(draft, mount, name)?.ok_or_else(changed_meanwhile)?;
+    let mut role = STATIC_ROLES.get(draft, mount, name)?.ok_or_else(changed_meanwhile)?;
     let settings = Settings::from_params(context.params, Some(&role.settings))?;
     if settings.db_name != role.settings.db_name {
         if settings.member_of.is_some() || role.next.is_some() || role.old.is_some() {
@@ -166,7 +165,7 @@ fn configure(context: &Context<'_>, draft: &mut Draft<'_>, mount: Id, name: &str
         changes::gate(draft, context.authorizer()?, &change)?;
     }
     role.configure(settings, draft.now());
-    rows::put(draft, mount, name, &role).map(|()| role)
+    role.put(draft, mount).map(|()| role)
 }
 
 /// Deletes the roles of a mount that have created users, before the mount is removed.
@@ -178,7 +177,7 @@ pub async fn delete_with_created_users(
     mount: Id,
     audit: &RefCell<AuditContext>,
 ) -> Result<(), Refusal> {
-    for name in rows::names::<StaticRole>(worker, mount)? {
+    for name in STATIC_ROLES.names(worker, mount)? {
         delete_if_it_created_users(worker, mount, &name, audit).await?;
     }
     Ok(())
@@ -194,7 +193,7 @@ pub async fn try_all_with_created_users(
     audit: &RefCell<AuditContext>,
 ) -> Result<(), Refusal> {
     let mut result = Ok(());
-    for name in rows::names::<StaticRole>(worker, mount)? {
+    for name in STATIC_ROLES.names(worker, mount)? {
         result = result.and(delete_if_it_created_users(worker, mount, &name, audit).await);
     }
     result
@@ -213,7 +212,7 @@ async fn delete_if_it_created_users(
 
 pub(super) fn remove(draft: &mut Draft<'_>, mount: Id, role: &StaticRole) -> Result<(), Refusal> {
     users::release(draft, mount, &role.name, &role.settings)?;
-    rows::remove::<StaticRole>(draft, mount, &role.name)
+    STATIC_ROLES.remove(draft, mount, &role.name)
 }
 
 impl Locked<'_> {

@@ -7,8 +7,9 @@ use keyward_database::Database;
 use keyward_model::Id;
 
 use super::settings::Settings;
-use crate::connection::Connection;
-use crate::{password, pool, rows};
+use super::state::STATIC_ROLES;
+use crate::connection::{CONNECTIONS, Connection};
+use crate::{password, pool};
 
 /// Returns the client of a role's connection.
 ///
@@ -24,7 +25,7 @@ pub(super) async fn open(worker: &Worker, mount: Id, settings: &Settings) -> Res
 
 /// Generates a password by the policy of the role, or else of its connection.
 pub(super) fn generate_password(worker: &Worker, mount: Id, settings: &Settings) -> Result<Hidden, Refusal> {
-    let connection = rows::find::<Connection>(worker, mount, &settings.db_name)?;
+    let connection = CONNECTIONS.parsed(worker, mount, &settings.db_name)?;
     let inherited = connection.as_ref().map_or("", |connection| &connection.password_policy);
     let policy = if settings.password_policy.is_empty() { inherited } else { &settings.password_policy };
     password::generate(worker, policy).map(Hidden)
@@ -32,7 +33,7 @@ pub(super) fn generate_password(worker: &Worker, mount: Id, settings: &Settings)
 
 /// Checks that a role's connection exists and has it in `allowed_roles`.
 pub(super) fn check_allowed(worker: &Worker, mount: Id, name: &str, settings: &Settings) -> Result<(), Refusal> {
-    let connection = rows::find::<Connection>(worker, mount, &settings.db_name)?;
+    let connection = CONNECTIONS.parsed(worker, mount, &settings.db_name)?;
     connection.ok_or_else(|| Connection::missing(&settings.db_name))?.check_allows(name)
 }
 
@@ -48,12 +49,12 @@ pub(crate) async fn test_current(
     mount: Id,
     name: &str,
 ) -> Result<Result<(), keyward_database::Error>, Refusal> {
-    let Some(role) = rows::find::<super::state::StaticRole>(worker, mount, name)? else { return Ok(Ok(())) };
+    let Some(role) = STATIC_ROLES.parsed(worker, mount, name)? else { return Ok(Ok(())) };
     let Some(current) = role.current.as_ref().filter(|current| !current.password.expose().is_empty()) else {
         return Ok(Ok(()));
     };
     let db_name = &role.settings.db_name;
-    let connection = rows::find::<Connection>(worker, mount, db_name)?.ok_or_else(|| Connection::missing(db_name))?;
+    let connection = CONNECTIONS.parsed(worker, mount, db_name)?.ok_or_else(|| Connection::missing(db_name))?;
     let database = pool::client(worker, &connection, connection.password()).map_err(pool::refusal)?;
     Ok(database.login(&current.username, &current.password.0).await)
 }

@@ -18,9 +18,8 @@ use keyward_state::Draft;
 use tokio::sync::OwnedMutexGuard;
 
 use super::link;
-use super::state::{Delay, StaticRole};
+use super::state::{Delay, STATIC_ROLES, StaticRole};
 use crate::pool;
-use crate::rows::{self, Row as _};
 
 /// The reason why a step did not succeed.
 #[derive(Debug)]
@@ -86,7 +85,7 @@ impl<'a> Locked<'a> {
         audit: &'a RefCell<AuditContext>,
     ) -> Result<Option<Self>, Refusal> {
         let lock = Lock::acquire(worker, mount, name).await;
-        let found = rows::find::<StaticRole>(worker, mount, name)?;
+        let found = STATIC_ROLES.parsed(worker, mount, name)?;
         Ok(found.map(|role| Self::new(worker, mount, StaticRole::clone(&role), audit, lock)))
     }
 
@@ -122,7 +121,7 @@ impl<'a> Locked<'a> {
         let mount = self.mount;
         let decide = |draft: &mut Draft<'_>, mut role: StaticRole| {
             let result = change(&mut role, draft.now())?;
-            rows::put(draft, mount, &role.name, &role)?;
+            role.put(draft, mount)?;
             Ok((result, role))
         };
         let (result, role) = self.write(kind, decide).await?;
@@ -138,7 +137,7 @@ impl<'a> Locked<'a> {
     ) -> Result<T, Refusal> {
         let audit = RefCell::new(AuditContext { kind, object: Some(super::OBJECT), ..self.audit.borrow().clone() });
         let decide = |draft: &mut Draft<'_>| {
-            let stored = rows::get::<StaticRole>(draft, self.mount, &self.role.name)?;
+            let stored = STATIC_ROLES.get(draft, self.mount, &self.role.name)?;
             let role = stored.filter(|role| role.id == self.role.id).ok_or_else(changed_meanwhile)?;
             // Watchers learn of the role's own rotation as they do of a promotion by a rotation object.
             if kind == EventKind::RotationPromoted && role.current.is_some() {
@@ -149,7 +148,7 @@ impl<'a> Locked<'a> {
             }
             let was_readable = role.current.is_some();
             let result = decide(draft, role)?;
-            if was_readable && !rows::exists(draft, self.mount, StaticRole::FOLDER, &self.role.name)? {
+            if was_readable && !STATIC_ROLES.exists(draft, self.mount, &self.role.name)? {
                 self.announce_removal(draft, &audit)?;
             }
             Ok(result)

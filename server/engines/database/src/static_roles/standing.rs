@@ -5,16 +5,15 @@ use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::resources::Standing;
 use keyward_model::{Id, Timestamp};
 
-use super::state::{Credential, Phase, StaticRole};
-use crate::role::Role;
-use crate::rows;
+use super::state::{Credential, Phase, STATIC_ROLES, StaticRole};
+use crate::role::ROLES;
 
 /// A rotation takes a moment, so a role is overdue only this many seconds after its due time.
 const GRACE_S: i64 = 60;
 
 /// The sorted names of a mount's dynamic and static roles.
 pub(crate) fn all_names(worker: &Worker, mount: Id) -> Result<Vec<String>, Refusal> {
-    let mut names = [rows::names::<Role>(worker, mount)?, rows::names::<StaticRole>(worker, mount)?].concat();
+    let mut names = [ROLES.names(worker, mount)?, STATIC_ROLES.names(worker, mount)?].concat();
     names.sort_unstable();
     names.dedup();
     Ok(names)
@@ -26,8 +25,8 @@ pub(crate) fn all_names(worker: &Worker, mount: Id) -> Result<Vec<String>, Refus
 /// The server is sealed, or a row cannot be read.
 pub(crate) fn standings(worker: &Worker, mount: Id) -> Result<Vec<(String, Standing)>, Refusal> {
     let (now, mut all) = (worker.app.barrier.effective_now(), Vec::new());
-    for name in rows::names::<StaticRole>(worker, mount)? {
-        all.extend(rows::find::<StaticRole>(worker, mount, &name)?.map(|role| (name, role.standing(now))));
+    for name in STATIC_ROLES.names(worker, mount)? {
+        all.extend(STATIC_ROLES.parsed(worker, mount, &name)?.map(|role| (name, role.standing(now))));
     }
     Ok(all)
 }

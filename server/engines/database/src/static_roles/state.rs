@@ -8,14 +8,20 @@
 mod tests;
 
 use keyward_api::Hidden;
+use keyward_core::error::Refusal;
+use keyward_core::rows::folder::Folder;
 use keyward_database::{OUTCOME_MAX, RoleProperty};
 use keyward_model::event::Ulid;
 use keyward_model::{Id, Timestamp};
+use keyward_state::Draft;
 use serde::{Deserialize, Serialize};
 
 use super::settings::Settings;
 use super::timing::Timing;
-use crate::rows::{Row, STATIC_ROLES};
+use crate::FORMAT;
+
+/// Written by [`StaticRole::put`], since the format depends on the schedule.
+pub(crate) const STATIC_ROLES: Folder<StaticRole> = Folder::new("static-roles");
 
 /// The longest time in seconds for which the former user is kept after a rotation by the role's own timing, if unused.
 pub(super) const OVERLAP_MAX_S: i64 = 86_400;
@@ -24,7 +30,7 @@ pub(super) const NO_VERSION: u64 = 0;
 
 /// A static role.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct StaticRole {
+pub(crate) struct StaticRole {
     /// Distinguishes it from a deleted role of the same name.
     pub(super) id: Id,
     pub(super) name: String,
@@ -149,18 +155,15 @@ pub(super) enum Selector {
     Version(u64),
 }
 
-impl Row for StaticRole {
-    const FOLDER: &'static str = STATIC_ROLES;
-
-    fn format(&self) -> u32 {
-        match &self.settings.timing {
-            Timing::Schedule { cron, .. } => keyward_core::runtime::cron::format_of(cron.as_str()),
-            Timing::Period(_) => crate::rows::FORMAT,
-        }
-    }
-}
-
 impl StaticRole {
+    pub(super) fn put(&self, draft: &mut Draft<'_>, mount: Id) -> Result<(), Refusal> {
+        let format = match &self.settings.timing {
+            Timing::Schedule { cron, .. } => keyward_core::runtime::cron::format_of(cron.as_str()),
+            Timing::Period(_) => FORMAT,
+        };
+        STATIC_ROLES.since(format).put(draft, mount, &self.name, self)
+    }
+
     /// A role without a credential.
     pub(super) fn new(id: Id, name: &str, settings: Settings, now: Timestamp) -> Self {
         Self {

@@ -1,14 +1,17 @@
 //! The index of the users of static roles. Two roles with one user would each invalidate the other's password.
 
 use keyward_core::error::Refusal;
+use keyward_core::rows::folder::Folder;
 use keyward_model::Id;
 use keyward_state::Draft;
 use serde::{Deserialize, Serialize};
 
 use super::link::admin_refused;
 use super::settings::Settings;
-use crate::connection::Connection;
-use crate::rows::{self, Row};
+use crate::FORMAT;
+use crate::connection::{CONNECTIONS, Connection};
+
+const OWNERS: Folder<Owners> = Folder::new("static-users").since(FORMAT);
 
 /// The roles that have a user of one name, each on another database server.
 #[derive(Default, Serialize, Deserialize)]
@@ -20,17 +23,13 @@ struct Owner {
     db_name: String,
 }
 
-impl Row for Owners {
-    const FOLDER: &'static str = "static-users";
-}
-
 /// Enters the users of a role.
 ///
 /// # Errors
 /// On this database server, one is the admin of a connection or belongs to another role of the mount.
 pub(super) fn claim(draft: &mut Draft<'_>, mount: Id, role: &str, settings: &Settings) -> Result<(), Refusal> {
     let connection = Connection::require(draft, mount, &settings.db_name)?;
-    let mut connections = rows::all::<Connection>(draft, mount, Connection::FOLDER)?;
+    let mut connections = CONNECTIONS.all(draft, mount)?;
     connections.retain(|other| is_same_server(other, &connection));
     for user in settings.users() {
         connection.kind().check_name(user).map_err(|error| Refusal::malformed(error.message))?;
@@ -40,9 +39,9 @@ pub(super) fn claim(draft: &mut Draft<'_>, mount: Id, role: &str, settings: &Set
         if let Some(other) = owner(draft, mount, user, &settings.db_name, &connection)? {
             return Err(Refusal::malformed(format!("user {user:?} already belongs to the static role {other:?}")));
         }
-        let mut owners = rows::get::<Owners>(draft, mount, &row_name(user))?.unwrap_or_default();
+        let mut owners = OWNERS.get(draft, mount, &row_name(user))?.unwrap_or_default();
         owners.0.push(Owner { role: role.to_owned(), db_name: settings.db_name.clone() });
-        rows::put(draft, mount, &row_name(user), &owners)?;
+        OWNERS.put(draft, mount, &row_name(user), &owners)?;
     }
     Ok(())
 }
@@ -50,12 +49,12 @@ pub(super) fn claim(draft: &mut Draft<'_>, mount: Id, role: &str, settings: &Set
 /// Removes the users of a role.
 pub(super) fn release(draft: &mut Draft<'_>, mount: Id, role: &str, settings: &Settings) -> Result<(), Refusal> {
     for name in settings.users().map(|user| row_name(user)) {
-        let mut owners = rows::get::<Owners>(draft, mount, &name)?.unwrap_or_default();
+        let mut owners = OWNERS.get(draft, mount, &name)?.unwrap_or_default();
         owners.0.retain(|owner| owner.role != role);
         if owners.0.is_empty() {
-            rows::remove::<Owners>(draft, mount, &name)?;
+            OWNERS.remove(draft, mount, &name)?;
         } else {
-            rows::put(draft, mount, &name, &owners)?;
+            OWNERS.put(draft, mount, &name, &owners)?;
         }
     }
     Ok(())
@@ -85,10 +84,9 @@ fn owner(
     db_name: &str,
     connection: &Connection,
 ) -> Result<Option<String>, Refusal> {
-    for owner in rows::get::<Owners>(draft, mount, &row_name(user))?.unwrap_or_default().0 {
+    for owner in OWNERS.get(draft, mount, &row_name(user))?.unwrap_or_default().0 {
         if owner.db_name == db_name
-            || rows::get::<Connection>(draft, mount, &owner.db_name)?
-                .is_some_and(|other| is_same_server(&other, connection))
+            || CONNECTIONS.get(draft, mount, &owner.db_name)?.is_some_and(|other| is_same_server(&other, connection))
         {
             return Ok(Some(owner.role));
         }

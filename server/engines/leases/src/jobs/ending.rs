@@ -51,7 +51,7 @@ pub(super) async fn end_owned(worker: &Worker) -> Result<bool, Refusal> {
                     break 'orders;
                 }
                 left -= 1;
-                if let Some(mut lease) = rows::get::<Lease>(draft, &key)? {
+                if let Some(mut lease) = rows::LEASE.get(draft, &key)? {
                     changes.enqueue(draft, &mut lease)?;
                 }
             }

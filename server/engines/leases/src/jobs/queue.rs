@@ -12,7 +12,7 @@ use super::{REST, working_term};
 use crate::calls;
 use crate::changes::BACKOFF_MAX_S;
 use crate::lease::Lease;
-use crate::rows::{self, BACKLOG, QUEUED, System};
+use crate::rows::{self, BACKLOG, QUEUED};
 
 /// The most leases of one batch. Further ones wait.
 const BATCH_LEASES: usize = 64;
@@ -60,6 +60,5 @@ fn may_call(worker: &Worker, system: &[u8]) -> Result<bool, Refusal> {
     let now = worker.app.barrier.effective_now();
     // A longer wait than any backoff was set by a clock that was ahead.
     let is_due = |retry: Timestamp| retry <= now || retry > now.plus_seconds(BACKOFF_MAX_S);
-    Ok(rows::read::<System>(worker, system)?
-        .is_some_and(|system| system.outage.is_none_or(|outage| is_due(outage.retry))))
+    Ok(rows::SYSTEM.find(worker, system)?.is_some_and(|system| system.outage.is_none_or(|outage| is_due(outage.retry))))
 }

@@ -3,6 +3,7 @@
 use http::header::LOCATION;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::certificates::Requester;
+use keyward_core::rows::folder::Folder;
 use keyward_core::runtime::worker::Worker;
 use keyward_model::Id;
 use keyward_state::Draft;
@@ -16,9 +17,10 @@ use super::directory::Directory;
 use super::jws::{AccountKey, Jws};
 use super::problem::{Failure, Outcome};
 use super::{DAY_S, KEYS, binding, hash, located, with_header};
-use crate::rows;
 
-pub(super) const FOLDER: &str = "acme/accounts";
+pub(super) const ACCOUNTS: Folder<Account> = Folder::new("acme/accounts");
+/// The ids of accounts, by [`Account::key_path`].
+pub(super) const KEY_HOLDERS: Folder<String> = Folder::TOP;
 pub(super) const VALID: &str = "valid";
 /// The life of an account that gets no certificate, after its last order.
 pub(super) const UNUSED_S: i64 = 14 * DAY_S;
@@ -51,30 +53,26 @@ pub(super) struct Account {
 }
 
 impl Account {
-    pub(super) fn path(id: &str) -> String {
-        format!("{FOLDER}/{id}")
-    }
-
     pub(super) fn key_path(&self) -> String {
         format!("{KEYS}{}", hash(&format!("{}{}", self.directory, self.key)))
     }
 
     pub(super) fn find(worker: &Worker, mount: Id, id: &str) -> Result<Option<Self>, Refusal> {
-        rows::find(worker, mount, &Self::path(id))
+        ACCOUNTS.find(worker, mount, id)
     }
 
     pub(super) fn put(&self, draft: &mut Draft<'_>, mount: Id) -> Result<(), Refusal> {
-        rows::put(draft, mount, &Self::path(&self.id), self)
+        ACCOUNTS.put(draft, mount, &self.id, self)
     }
 
     pub(super) fn remove(&self, draft: &mut Draft<'_>, mount: Id) -> Result<(), Refusal> {
-        rows::remove(draft, mount, &self.key_path())?;
-        rows::remove(draft, mount, &Self::path(&self.id))
+        KEY_HOLDERS.remove(draft, mount, &self.key_path())?;
+        ACCOUNTS.remove(draft, mount, &self.id)
     }
 
     /// Reads it again in a command, in case it has lost its key or its status since the request was verified.
     pub(super) fn reload(&self, directory: &Directory<'_>, draft: &mut Draft<'_>) -> Outcome<Self> {
-        let found: Option<Self> = rows::get(draft, directory.mount, &Self::path(&self.id))?;
+        let found: Option<Self> = ACCOUNTS.get(draft, directory.mount, &self.id)?;
         found.filter(|found| found.key == self.key).ok_or_else(unknown)?.admitted(directory)
     }
 
@@ -136,7 +134,7 @@ pub(super) async fn create(directory: &Directory<'_>, jws: &Jws) -> Outcome {
     let mut account = new.clone();
     let mut decide = |draft: &mut Draft<'_>| {
         account = new.clone();
-        if let Some(id) = rows::get(draft, mount, &new.key_path())? {
+        if let Some(id) = KEY_HOLDERS.get(draft, mount, &new.key_path())? {
             account.id = id;
             account = account.reload(directory, draft)?;
             return Ok(());
@@ -152,7 +150,7 @@ pub(super) async fn create(directory: &Directory<'_>, jws: &Jws) -> Outcome {
                 (account.is_proven, account.kept_until_s) = (true, i64::MAX);
             }
         }
-        rows::put(draft, mount, &new.key_path(), &new.id)?;
+        KEY_HOLDERS.put(draft, mount, &new.key_path(), &new.id)?;
         budget::charge(directory, draft, &mut account, new.bytes(), new.kept_until_s)
     };
     directory.write(("create_account", &new.id, ""), &mut decide).await?;
@@ -190,12 +188,12 @@ pub(super) async fn change_key(directory: &Directory<'_>, signer: &Account, jws:
     let mut holder: Option<String> = None;
     let mut decide = |draft: &mut Draft<'_>| {
         let mut account = Account { key: key.clone(), ..signer.reload(directory, draft)? };
-        holder = rows::get(draft, mount, &account.key_path())?;
+        holder = KEY_HOLDERS.get(draft, mount, &account.key_path())?;
         if holder.is_some() {
             return Ok(());
         }
-        rows::put(draft, mount, &account.key_path(), &account.id)?;
-        rows::remove(draft, mount, &signer.key_path())?;
+        KEY_HOLDERS.put(draft, mount, &account.key_path(), &account.id)?;
+        KEY_HOLDERS.remove(draft, mount, &signer.key_path())?;
         budget::charge(directory, draft, &mut account, key.len(), directory.now_s + UNUSED_S)
     };
     directory.write(("change_key", &signer.id, ""), &mut decide).await?;

@@ -6,6 +6,7 @@ use keyward_core::identity::origins;
 use keyward_core::pipeline::certificates::Enrolment;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::listing;
+use keyward_core::rows::folder::Folder;
 use keyward_core::runtime::worker::Worker;
 use keyward_model::{Id, SecretBytes, Timestamp};
 use keyward_state::Draft;
@@ -13,16 +14,15 @@ use keyward_wire::response::ApiResponse;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::account::{self, Account};
+use super::account::{self, ACCOUNTS, Account};
 use super::directory::Directory;
 use super::jws::{AccountKey, Jws};
 use super::management::ACCOUNTS_ROUTE;
 use super::problem::{Failure, Outcome};
 use super::{decode, encode};
-use crate::rows;
 use crate::x509::format_time;
 
-const FOLDER: &str = "acme/bindings";
+const BINDINGS: Folder<BindingKey> = Folder::new("acme/bindings");
 /// Part of the key in base64url. Secret scanners know it.
 const PREFIX: &str = "vault-eab-0-";
 
@@ -54,7 +54,7 @@ pub(super) async fn create(context: &Context<'_>) -> Result<ApiResponse, Refusal
         origins: [context.worker.lineage(context.session()?)?, vec![origins::of_accessor(&id)]].concat(),
     };
     context.name_object(&format!("{}eab/{id}", mount.path), &new.directory);
-    context.write(|draft| rows::put(draft, mount.id, &path(&id), &new)).await?;
+    context.write(|draft| BINDINGS.put(draft, mount.id, &id, &new)).await?;
     let mut data = new.describe();
     data["id"] = id.into();
     data["key"] = new.key.expose().into();
@@ -63,9 +63,9 @@ pub(super) async fn create(context: &Context<'_>) -> Result<ApiResponse, Refusal
 
 pub(super) fn list(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
     let (worker, mount, mut details) = (context.worker, context.mount()?.id, json!({}));
-    let ids = listing::page(context, rows::list(worker, mount, FOLDER)?)?;
+    let ids = listing::page(context, BINDINGS.names(worker, mount)?)?;
     for id in &ids {
-        details[id] = rows::find(worker, mount, &path(id))?.as_ref().map(BindingKey::describe).into();
+        details[id] = BINDINGS.find(worker, mount, id)?.as_ref().map(BindingKey::describe).into();
     }
     if ids.is_empty() {
         Err(Refusal::Absent)
@@ -76,8 +76,8 @@ pub(super) fn list(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusa
 
 pub(super) async fn delete(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
     let mount = context.mount()?.id;
-    let decide = |draft: &mut Draft<'_>| match rows::get_body(draft, mount, &path(id))? {
-        Some(_) => rows::remove(draft, mount, &path(id)).map(|()| Vec::new()),
+    let decide = |draft: &mut Draft<'_>| match BINDINGS.get(draft, mount, id)? {
+        Some(_) => BINDINGS.remove(draft, mount, id).map(|()| Vec::new()),
         None => Ok(vec![format!("No key id found with id: {id}")]),
     };
     context.write_with_response(decide, |warnings| Ok(ApiResponse::with_warnings(warnings))).await
@@ -95,14 +95,14 @@ pub(super) fn consume(
         return Err(Failure::malformed("the external account binding is for another key"));
     }
     let id = proof.header["kid"].as_str().unwrap_or_default();
-    let found = rows::get::<BindingKey>(draft, directory.mount, &path(id))?.filter(|found| {
+    let found = BINDINGS.get(draft, directory.mount, id)?.filter(|found| {
         decode(found.key.expose()).map(SecretBytes::new).is_some_and(|key| proof.has_mac_of(key.expose()))
     });
     let found = found.ok_or_else(|| Failure::unauthorized("the external account binding is unknown, used or wrong"))?;
     if found.directory != directory.path {
         return Err(Failure::unauthorized(format!("the external account binding is for {}directory", found.directory)));
     }
-    rows::remove(draft, directory.mount, &path(id))?;
+    BINDINGS.remove(draft, directory.mount, id)?;
     (account.binding, account.origins) = (Some((id.to_owned(), found.created_s)), found.origins);
     Ok(())
 }
@@ -110,8 +110,8 @@ pub(super) fn consume(
 /// The unused keys, and the valid accounts that were created with one.
 pub(crate) fn enrolments(worker: &Worker, mount: Id) -> Result<Vec<Enrolment>, Refusal> {
     let mut all = Vec::new();
-    for id in rows::list(worker, mount, FOLDER)? {
-        let Some(key) = rows::find::<BindingKey>(worker, mount, &path(&id))? else { continue };
+    for id in BINDINGS.names(worker, mount)? {
+        let Some(key) = BINDINGS.find(worker, mount, &id)? else { continue };
         all.push(Enrolment {
             noun: "acme binding key",
             path: format!("eab/{id}"),
@@ -120,7 +120,7 @@ pub(crate) fn enrolments(worker: &Worker, mount: Id) -> Result<Vec<Enrolment>, R
             created: Timestamp(0).plus_seconds(key.created_s),
         });
     }
-    for id in rows::list(worker, mount, account::FOLDER)? {
+    for id in ACCOUNTS.names(worker, mount)? {
         let valid = Account::find(worker, mount, &id)?.filter(|found| found.status == account::VALID);
         let Some(Account { binding: Some((_, created_s)), origins, .. }) = valid else { continue };
         all.push(Enrolment {
@@ -132,8 +132,4 @@ pub(crate) fn enrolments(worker: &Worker, mount: Id) -> Result<Vec<Enrolment>, R
         });
     }
     Ok(all)
-}
-
-fn path(id: &str) -> String {
-    format!("{FOLDER}/{id}")
 }

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::{Mutex, PoisonError};
 
+use keyward_core::rows::folder::Folder;
 use keyward_core::runtime::app::App;
 use keyward_core::runtime::state::NodeState;
 use keyward_state::Draft;
@@ -16,7 +17,8 @@ use super::DAY_S;
 use super::account::Account;
 use super::directory::Directory;
 use super::problem::{Failure, Outcome};
-use crate::rows;
+
+pub(super) const BUDGET: Folder<[Ledger; 2]> = Folder::TOP;
 
 /// The charge for one command: its audit record, and the keys and fixed fields of its rows.
 pub(super) const COMMAND_BYTES: usize = 1 << 10;
@@ -45,7 +47,7 @@ pub(super) fn charge(
     until_s: i64,
 ) -> Outcome<()> {
     let (today, last_day, bytes) = (directory.now_s / DAY_S, until_s / DAY_S, bytes + COMMAND_BYTES);
-    let mut ledgers: [Ledger; 2] = rows::get(draft, directory.mount, PATH)?.unwrap_or_default();
+    let mut ledgers = BUDGET.get(draft, directory.mount, PATH)?.unwrap_or_default();
     let limit = if account.is_proven { PROVEN_BYTES_MAX } else { UNPROVEN_BYTES_MAX };
     let exhausted = if account.usage.add(today, last_day, bytes) > limit / ACCOUNT_SHARE {
         "this account"
@@ -54,7 +56,7 @@ pub(super) fn charge(
     } else if !account.is_proven && add_to_source(directory, today, bytes) > SOURCE_BYTES_MAX {
         "new accounts from this address"
     } else {
-        rows::put(draft, directory.mount, PATH, &ledgers)?;
+        BUDGET.put(draft, directory.mount, PATH, &ledgers)?;
         return Ok(account.put(draft, directory.mount)?);
     };
     Err(Failure::new(429, "rateLimited", format!("the space for {exhausted} is used up, until older entries expire")))

@@ -6,6 +6,7 @@ use ipnet::IpNet;
 use keyward_approvals::changes::{self, Change};
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
+use keyward_core::rows::folder::Folder;
 use keyward_core::runtime::worker::Worker;
 use keyward_model::Id;
 use keyward_state::Draft;
@@ -16,8 +17,9 @@ use serde_json::json;
 
 use super::{DAY_S, budget};
 use crate::authority::Authority;
-use crate::role::Role;
-use crate::rows;
+use crate::role::ROLES;
+
+pub(crate) const CONFIG: Folder<Config> = Folder::TOP;
 
 pub(crate) const PATH: &str = "config/acme";
 pub(super) const OBJECT: &str = "acme settings";
@@ -76,11 +78,11 @@ impl Default for Config {
 
 impl Config {
     pub(super) fn find(worker: &Worker, mount: Id) -> Result<Self, Refusal> {
-        Ok(rows::find(worker, mount, PATH)?.unwrap_or_default())
+        Ok(CONFIG.find(worker, mount, PATH)?.unwrap_or_default())
     }
 
     pub(super) fn get(draft: &mut Draft<'_>, mount: Id) -> Result<Self, Refusal> {
-        Ok(rows::get(draft, mount, PATH)?.unwrap_or_default())
+        Ok(CONFIG.get(draft, mount, PATH)?.unwrap_or_default())
     }
 
     pub(super) fn is_active(&self) -> bool {
@@ -143,7 +145,7 @@ impl Config {
     fn check_references(&self, draft: &mut Draft<'_>, mount: Id) -> Result<(), Refusal> {
         let listed = self.allowed_roles.iter().map(String::as_str).filter(|_| self.allowed_roles != ["*"]);
         for name in listed.chain(self.default_role()) {
-            let cause = match rows::get::<Role>(draft, mount, &Role::path(name))? {
+            let cause = match ROLES.get(draft, mount, name)? {
                 None => "role does not exist",
                 Some(role) if role.no_store => "role can not be used as NoStore is set to true",
                 Some(_) => continue,
@@ -187,10 +189,10 @@ pub(super) async fn write(context: &Context<'_>) -> Result<ApiResponse, Refusal>
             changes::gate(draft, context.authorizer()?, &change.bound_to(&mount.id.0))?;
         }
         // The operator's way out if clients have used up the space.
-        if !config.enabled && rows::get_body(draft, mount.id, budget::PATH)?.is_some() {
-            rows::remove(draft, mount.id, budget::PATH)?;
+        if !config.enabled && budget::BUDGET.exists(draft, mount.id, budget::PATH)? {
+            budget::BUDGET.remove(draft, mount.id, budget::PATH)?;
         }
-        rows::put(draft, mount.id, PATH, &after).map(|()| after)
+        CONFIG.put(draft, mount.id, PATH, &config).map(|()| after)
     };
     context
         .write_with_response(decide, |data| Ok(context.with_parameter_warnings(ApiResponse::data(&data), &FIELDS)))

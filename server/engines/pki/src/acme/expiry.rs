@@ -5,18 +5,18 @@ use std::time::Duration;
 
 use keyward_core::audit::record::AuditContext;
 use keyward_core::error::Refusal;
+use keyward_core::rows::{Applied, Rows as _, decode};
 use keyward_core::runtime::due::{Due, TenantRows};
 use keyward_core::runtime::job::{Job, RunsOn, repeat};
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::{self, Mount};
-use keyward_model::{Id, SecretBytes, Table};
+use keyward_model::{Id, Table};
 use keyward_state::Draft;
-use keyward_state::draft::open;
-use keyward_state::error::storage;
+use serde::de::DeserializeOwned;
 
-use super::account::{Account, FOLDER};
-use super::order::Order;
-use crate::{KIND, rows};
+use super::account::{ACCOUNTS, Account};
+use super::order::{ORDERS, Order};
+use crate::KIND;
 
 const NAME: &str = "expired acme orders";
 const INTERVAL: Duration = Duration::from_secs(3600);
@@ -41,30 +41,30 @@ pub async fn remove_expired(worker: &Worker) -> Result<(), Refusal> {
 }
 
 pub(crate) fn next_due(rows: &TenantRows<'_>, mount: Id) -> Due {
-    let any = rows.while_any(Table::Entries, &rows.keys.names().folder(mount, FOLDER.as_bytes()).0)?;
+    let any = rows.while_any(Table::Entries, &ACCOUNTS.prefix(rows.keys, mount).0)?;
     Ok(any.map(|_| rows.every(INTERVAL.as_secs().cast_signed())))
 }
 
 /// Reads the rows of a folder that follow `after`, and moves that on; to `None` at the end.
-pub(super) fn page(
+pub(super) fn page<T: DeserializeOwned>(
     worker: &Worker,
     mount: Id,
     folder: &str,
     after: &mut Option<Vec<u8>>,
     limit: usize,
-) -> Result<Vec<SecretBytes>, Refusal> {
-    let keys = worker.app.barrier.keyring()?;
-    let folder = keys.names().folder(mount, folder.as_bytes());
-    let found = worker.reader().children(Table::Entries, &folder.0, after.as_deref(), limit).map_err(storage)?;
-    *after = found.get(limit - 1).map(|last| last.key.clone());
-    found.iter().map(|row| Ok(open(&keys, Table::Entries, row)?.body)).collect()
+) -> Result<Vec<T>, Refusal> {
+    let mut rows = Applied::of(worker)?;
+    let prefix = rows.keyring().names().folder(mount, folder.as_bytes());
+    let found = rows.page(Table::Entries, &prefix.0, after.as_deref(), limit)?;
+    *after = found.get(limit - 1).map(|(key, _)| key.clone());
+    found.iter().map(|(_, body)| decode(body.expose())).collect()
 }
 
 async fn sweep_mount(worker: &Worker, mount: &Mount) -> Result<(), Refusal> {
     let mut after = None;
     loop {
-        for body in page(worker, mount.id, FOLDER, &mut after, PAGE_ROWS)? {
-            sweep_account(worker, mount, &rows::decode(&body)?).await?;
+        for account in page(worker, mount.id, ACCOUNTS.name, &mut after, PAGE_ROWS)? {
+            sweep_account(worker, mount, &account).await?;
         }
         if after.is_none() {
             return Ok(());
@@ -76,17 +76,15 @@ async fn sweep_mount(worker: &Worker, mount: &Mount) -> Result<(), Refusal> {
 async fn sweep_account(worker: &Worker, mount: &Mount, account: &Account) -> Result<(), Refusal> {
     let (now_s, mut after) = (worker.app.barrier.now().seconds(), None);
     loop {
-        let found = page(worker, mount.id, &Order::folder(account), &mut after, PAGE_ROWS)?;
-        let mut orders = found.iter().map(rows::decode).collect::<Result<Vec<Order>, _>>()?;
+        let mut orders: Vec<Order> = page(worker, mount.id, &Order::folder(account), &mut after, PAGE_ROWS)?;
         orders.retain(|order| order.kept_until_s() < now_s);
         let is_unused = |account: &Account| after.is_none() && account.kept_until_s < now_s;
         let decide = |draft: &mut Draft<'_>| {
             mounts::ensure_unchanged(draft, mount)?;
             for order in &orders {
-                rows::remove(draft, mount.id, &Order::path(account, &order.id))?;
+                ORDERS.remove(draft, mount.id, &Order::path(account, &order.id))?;
             }
-            if let Some(unused) = rows::get::<Account>(draft, mount.id, &Account::path(&account.id))?.filter(is_unused)
-            {
+            if let Some(unused) = ACCOUNTS.get(draft, mount.id, &account.id)?.filter(is_unused) {
                 unused.remove(draft, mount.id)?;
             }
             Ok(())

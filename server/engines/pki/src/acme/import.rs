@@ -7,21 +7,20 @@ use keyward_core::pipeline::import::{
 use keyward_state::Draft;
 use serde_json::{Value, json};
 
-use super::account::{Account, GRACE_S};
+use super::account::{ACCOUNTS as STORED, Account, GRACE_S, KEY_HOLDERS};
 use super::jws::AccountKey;
-use crate::rows;
 use crate::x509::parse_time;
 
 pub(crate) const ACCOUNTS: Importer = Importer {
     prefix: "acme/accounts/",
     object: "imported acme accounts",
     read_state: |draft, at| {
-        let found = rows::get::<Account>(draft, at.mount.id, at.path)?;
+        let found = STORED.get(draft, at.mount.id, at.name)?;
         found.map(|it| state_of(&json!([it.key, it.status, it.contacts]))).transpose()
     },
     prepare,
     remove: |draft, at| {
-        let Some(mut account) = rows::get::<Account>(draft, at.mount.id, at.path)? else { return Ok(()) };
+        let Some(mut account) = STORED.get(draft, at.mount.id, at.name)? else { return Ok(()) };
         // An account that has ordered here must expire with its orders.
         if account.usage.is_empty() {
             return account.remove(draft, at.mount.id);
@@ -57,14 +56,14 @@ fn prepare<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result<Prepared<
     };
     Ok(Prepared::new(move |draft: &mut Draft<'_>| {
         let (mut account, mount) = (imported.clone(), at.mount.id);
-        if let Some(here) = rows::get::<Account>(draft, mount, at.path)? {
-            rows::remove(draft, mount, &here.key_path())?;
+        if let Some(here) = STORED.get(draft, mount, at.name)? {
+            KEY_HOLDERS.remove(draft, mount, &here.key_path())?;
             (account.kept_until_s, account.usage) = (here.kept_until_s.max(account.kept_until_s), here.usage);
         }
-        if rows::get_body(draft, mount, &account.key_path())?.is_some() {
+        if KEY_HOLDERS.exists(draft, mount, &account.key_path())? {
             return Err(conflict("its key has another account here"));
         }
-        rows::put(draft, mount, &account.key_path(), &account.id)?;
+        KEY_HOLDERS.put(draft, mount, &account.key_path(), &account.id)?;
         account.put(draft, mount)
     }))
 }

@@ -7,15 +7,14 @@ use keyward_state::Draft;
 use keyward_wire::response::ApiResponse;
 use serde_json::{Value, json};
 
-use super::account::{Account, FOLDER, VALID};
+use super::account::{ACCOUNTS, Account, VALID};
 use super::order::Order;
-use crate::rows;
 use crate::x509::{colon_hex, format_time};
 
 pub(super) const ACCOUNTS_ROUTE: &str = "acme/mgmt/account/keyid/";
 
 pub(super) fn list(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
-    listing::response(context, rows::list(context.worker, context.mount()?.id, FOLDER)?)
+    listing::response(context, ACCOUNTS.names(context.worker, context.mount()?.id)?)
 }
 
 pub(super) fn read(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
@@ -44,7 +43,7 @@ pub(super) async fn write(context: &Context<'_>, id: &str) -> Result<ApiResponse
         return Err(Refusal::malformed("invalid status: expected valid or revoked"));
     }
     let decide = |draft: &mut Draft<'_>| {
-        let mut account: Account = rows::get(draft, mount, &Account::path(id))?.ok_or_else(|| unknown(id))?;
+        let mut account: Account = ACCOUNTS.get(draft, mount, id)?.ok_or_else(|| unknown(id))?;
         if account.status != status {
             (account.status, account.ended_s) = (status.clone(), (status != VALID).then(|| draft.now().seconds()));
             account.put(draft, mount)?;

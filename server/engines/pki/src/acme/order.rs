@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use keyward_core::error::Refusal;
+use keyward_core::rows::folder::Folder;
 use keyward_core::runtime::worker::Worker;
 use keyward_model::Id;
 use keyward_state::Draft;
@@ -16,8 +17,11 @@ use super::challenge::{self, Authorization, Status};
 use super::directory::Directory;
 use super::problem::{Failure, Outcome};
 use super::{DAY_S, expiry, located};
+use crate::issuance;
 use crate::x509::{Names, format_time};
-use crate::{issuance, rows};
+
+/// By [`Order::path`].
+pub(super) const ORDERS: Folder<Order> = Folder::TOP;
 
 const IDENTIFIERS_MAX: usize = 100;
 /// The orders in the list of one account.
@@ -48,20 +52,20 @@ impl Order {
     }
 
     pub(super) fn find(directory: &Directory<'_>, account: &Account, id: &str) -> Outcome<Self> {
-        rows::find(directory.worker, directory.mount, &Self::path(account, id))?.ok_or_else(unknown)
+        ORDERS.find(directory.worker, directory.mount, &Self::path(account, id))?.ok_or_else(unknown)
     }
 
     pub(super) fn get(directory: &Directory<'_>, draft: &mut Draft<'_>, account: &Account, id: &str) -> Outcome<Self> {
-        rows::get(draft, directory.mount, &Self::path(account, id))?.ok_or_else(unknown)
+        ORDERS.get(draft, directory.mount, &Self::path(account, id))?.ok_or_else(unknown)
     }
 
     pub(super) fn put(&self, directory: &Directory<'_>, draft: &mut Draft<'_>, account: &Account) -> Outcome<()> {
-        Ok(rows::put(draft, directory.mount, &Self::path(account, &self.id), self)?)
+        Ok(ORDERS.put(draft, directory.mount, &Self::path(account, &self.id), self)?)
     }
 
     /// Up to [`LISTED_MAX`] of an account's orders.
     pub(super) fn of_account(worker: &Worker, mount: Id, account: &Account) -> Result<Vec<Self>, Refusal> {
-        expiry::page(worker, mount, &Self::folder(account), &mut None, LISTED_MAX)?.iter().map(rows::decode).collect()
+        expiry::page(worker, mount, &Self::folder(account), &mut None, LISTED_MAX)
     }
 
     pub(super) fn status(&self, now_s: i64) -> &'static str {

@@ -2,6 +2,8 @@
 
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
+use keyward_core::rows::Applied;
+use keyward_core::rows::folder::{self, Folder};
 use keyward_core::runtime::worker::Worker;
 use keyward_model::{Id, SecretBytes};
 use keyward_state::Draft;
@@ -12,7 +14,6 @@ use serde_json::{Map, Value};
 
 use self::Setting::{Duration, Flag, Limit, Seconds};
 use super::stored;
-use crate::rows;
 
 const HOUR: i64 = 3600;
 const ENTRIES_DEFAULT: i64 = 100_000;
@@ -93,15 +94,15 @@ pub(super) struct Settings(pub(super) Map<String, Value>);
 
 impl Schema {
     pub(super) fn find(&self, worker: &Worker, mount: Id) -> Result<Settings, Refusal> {
-        self.decode(rows::find_body(worker, mount, self.path)?)
+        self.decode(folder::get_body(&mut Applied::of(worker)?, mount, self.path)?)
     }
 
     pub(super) fn get(&self, draft: &mut Draft<'_>, mount: Id) -> Result<Settings, Refusal> {
-        self.decode(rows::get_body(draft, mount, self.path)?)
+        self.decode(folder::get_body(draft, mount, self.path)?)
     }
 
     pub(super) fn put(&self, draft: &mut Draft<'_>, mount: Id, settings: &Settings) -> Result<(), Refusal> {
-        rows::put(draft, mount, self.path, &settings.0)?;
+        Folder::TOP.put(draft, mount, self.path, &settings.0)?;
         if self.path == CRL.path { stored::renew_crls(draft, mount) } else { Ok(()) }
     }
 

@@ -10,8 +10,8 @@ use serde_json::json;
 
 use super::stored::{self, CERTS, StoredCertificate};
 use crate::authority::{Authority, DEFAULT, Issuer};
-use crate::role::{self, Role};
-use crate::{rows, x509};
+use crate::role::{ROLES, Role};
+use crate::x509;
 
 pub(crate) static DECLARATION: Certificates = Certificates {
     list_route: "certs/",
@@ -129,7 +129,7 @@ fn names_issuer(certificate: &x509::Certificate, issuer: &x509::Certificate) -> 
 
 fn roles(worker: &Worker, mount: Id, pick: &dyn Fn(String, &Role) -> Option<String>) -> Result<Vec<String>, Refusal> {
     let mut picked = Vec::new();
-    for name in rows::list(worker, mount, role::FOLDER)? {
+    for name in ROLES.names(worker, mount)? {
         picked.extend(Role::find(worker, mount, &name)?.and_then(|role| pick(name, &role)));
     }
     Ok(picked)

@@ -4,6 +4,7 @@ use keyward_core::error::Refusal;
 use keyward_core::pipeline::import::{
     ImportInput, ImportTarget, Importer, Prepared, conflict, missing_dependency, parse_id, state_of, unknown_format,
 };
+use keyward_core::rows::folder;
 use keyward_leases::Imported;
 use keyward_model::{Id, SecretBytes, Table, Timestamp};
 use keyward_state::Draft;
@@ -13,10 +14,10 @@ use serde_json::json;
 use super::config::{AUTO_TIDY, CRL, Schema};
 use super::leases::{LEASES, SYSTEM};
 use super::stored::{self, CERTS, CHANGE, NOTICED, StoredCertificate};
+use crate::acme;
 use crate::authority::{self, Authority, Config, Issuer, Key, Urls};
-use crate::role::Role;
+use crate::role::{ROLES, Role};
 use crate::x509::{Certificate, PrivateKey};
-use crate::{acme, rows};
 
 const ISSUER_FIELDS: [Field; 12] = [
     Field::text("certificate"),
@@ -55,7 +56,7 @@ pub(crate) const IMPORTERS: &[Importer] = &[
         prefix: "issuers/",
         object: "imported issuers",
         read_state: |draft, at| {
-            let Some(mut issuer) = rows::get::<Issuer>(draft, at.mount.id, at.path)? else { return Ok(None) };
+            let Some(mut issuer) = authority::ISSUERS.get(draft, at.mount.id, at.name)? else { return Ok(None) };
             issuer.key = None;
             state_of(&issuer).map(Some)
         },
@@ -108,10 +109,10 @@ pub(crate) const IMPORTERS: &[Importer] = &[
 const ROW: Importer = Importer {
     prefix: "",
     object: "imported PKI settings",
-    read_state: |draft, at| rows::get_body(draft, at.mount.id, at.path),
+    read_state: |draft, at| folder::get_body(draft, at.mount.id, at.path),
     prepare: prepare_role,
     remove: |draft, at| {
-        rows::remove(draft, at.mount.id, at.path)?;
+        folder::remove(draft, at.mount.id, at.path)?;
         remove_part(draft, at, &|_| {})
     },
     keeps_removals: false,
@@ -176,13 +177,16 @@ fn prepare_role<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result<Prep
     let ((params, note), mut role) = (given.params(Role::FIELDS)?, Role::default());
     role.apply(&params, &|_| true)?;
     let state = Some(state_of(&role)?);
-    Ok(Prepared { state, note, ..Prepared::new(move |draft| rows::put(draft, at.mount.id, at.path, &role)) })
+    Ok(Prepared { state, note, ..Prepared::new(move |draft| ROLES.put(draft, at.mount.id, at.name, &role)) })
 }
 
 fn prepare_acme<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result<Prepared<'a>, Refusal> {
     let (params, note) = given.params(&acme::config::FIELDS)?;
     let config = acme::config::Config::default().with(&params)?;
-    Ok(Prepared { note, ..Prepared::new(move |draft| rows::put(draft, at.mount.id, acme::config::PATH, &config)) })
+    Ok(Prepared {
+        note,
+        ..Prepared::new(move |draft| acme::config::CONFIG.put(draft, at.mount.id, acme::config::PATH, &config))
+    })
 }
 
 fn prepare_certificate<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result<Prepared<'a>, Refusal> {
@@ -193,8 +197,8 @@ fn prepare_certificate<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Resu
     }
     let (body, revoked) = (StoredCertificate::of(&der, &stored::parse(&der)?).encode()?, time(&params, "revoked")?);
     let put = move |draft: &mut Draft<'_>| {
-        if rows::get_body(draft, at.mount.id, at.path)?.is_none() {
-            stored::put(draft, at.mount.id, at.path, &body)?;
+        if folder::get_body(draft, at.mount.id, at.path)?.is_none() {
+            folder::put_body(draft, at.mount.id, at.path, &body)?;
         }
         revoked.map_or(Ok(()), |revoked| stored::revoke_at(draft, at.mount.id, &der, 0, revoked).map(drop))
     };
@@ -290,9 +294,9 @@ fn remove_part(draft: &mut Draft<'_>, at: ImportTarget<'_>, remove: &dyn Fn(&mut
     let mut config = Authority::get(draft, at.mount.id)?.config;
     config.revision = 0;
     if config == Config::default() {
-        rows::remove(draft, at.mount.id, authority::PATH)?;
-        rows::remove(draft, at.mount.id, CHANGE)?;
-        rows::remove(draft, at.mount.id, NOTICED)?;
+        folder::remove(draft, at.mount.id, authority::PATH)?;
+        folder::remove(draft, at.mount.id, CHANGE)?;
+        folder::remove(draft, at.mount.id, NOTICED)?;
     }
     Ok(())
 }

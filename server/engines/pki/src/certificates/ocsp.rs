@@ -7,6 +7,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
+use keyward_core::rows::{Applied, folder};
 use keyward_core::runtime::app::App;
 use keyward_core::runtime::shared_limit::Permits;
 use keyward_core::runtime::state::NodeState;
@@ -19,7 +20,6 @@ use super::config::CRL;
 use super::crl::{ENUMERATED, INTEGER};
 use super::stored::{self, REVOKED, Revocation, Scope};
 use crate::authority::{Authority, DEFAULT, Issuer};
-use crate::rows;
 use crate::x509::{Algorithm, der};
 
 /// Vault's limit, which allows about 25 certificates.
@@ -132,7 +132,7 @@ fn status(
     if !id.is_of(issuer) {
         return Ok(der::implicit(2, &[]));
     }
-    let row = rows::find_body(worker, mount, &stored::path(REVOKED, id.serial))?;
+    let row = folder::get_body(&mut Applied::of(worker)?, mount, &stored::path(REVOKED, id.serial))?;
     let Some(row) = row else { return Ok(der::implicit(0, &[])) };
     let revocation = Revocation::decode(row.expose())?;
     if !Scope::of(authority, issuer).contains(&revocation) {

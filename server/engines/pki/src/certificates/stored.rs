@@ -3,11 +3,12 @@
 use aws_lc_rs::digest::{SHA256, digest};
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::certificates::Requester;
+use keyward_core::rows::folder::{get_body, put_body, tree};
+use keyward_core::rows::{Applied, StateView};
 use keyward_core::runtime::worker::Worker;
 use keyward_crypto::Keyring;
 use keyward_model::{Id, SecretBytes, Table, Timestamp};
-use keyward_state::draft::open;
-use keyward_state::error::{integrity, storage};
+use keyward_state::error::integrity;
 use keyward_state::tenant::size::Allowance;
 use keyward_state::{Columns, Draft};
 use keyward_storage::Reader;
@@ -16,7 +17,6 @@ use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::ParsedExtension;
 
 use crate::authority::{Authority, Issuer};
-use crate::rows::{find_body, get_body, tree};
 use crate::x509::der::without_leading_zeros;
 
 pub(super) const CERTS: &str = "certs";
@@ -93,7 +93,9 @@ pub(crate) fn store(draft: &mut Draft<'_>, mount: Id, new: &NewCertificate<'_>) 
 
 /// Reads a certificate by its big-endian serial number.
 pub(crate) fn find(worker: &Worker, mount: Id, serial: &[u8]) -> Result<Option<StoredCertificate>, Refusal> {
-    find_body(worker, mount, &path(CERTS, serial))?.map(|body| StoredCertificate::decode(body.expose())).transpose()
+    get_body(&mut Applied::of(worker)?, mount, &path(CERTS, serial))?
+        .map(|body| StoredCertificate::decode(body.expose()))
+        .transpose()
 }
 
 /// Revokes a certificate, which the caller has found stored, or signed by an issuer of the mount. `reason` is a
@@ -110,7 +112,7 @@ pub(crate) fn revoke(draft: &mut Draft<'_>, mount: Id, der: &[u8], reason: u8) -
 pub(crate) fn renew_crls(draft: &mut Draft<'_>, mount: Id) -> Result<(), Refusal> {
     let last = decode_change(get_body(draft, mount, CHANGE)?.as_ref());
     let micros = (draft.wall_time().0 / 1000).max(last + 1);
-    put(draft, mount, CHANGE, &micros.to_be_bytes())
+    put_body(draft, mount, CHANGE, &micros.to_be_bytes())
 }
 
 pub(super) fn revoke_at(
@@ -134,8 +136,8 @@ pub(super) fn revoke_at(
         return Ok(RevokeOutcome::Expired);
     }
     stored.revoked = Some(at);
-    put(draft, mount, &path(CERTS, serial), &stored.encode()?)?;
-    put(draft, mount, &path(REVOKED, serial), &Revocation::of(&parsed, at, reason).encode())?;
+    put_body(draft, mount, &path(CERTS, serial), &stored.encode()?)?;
+    put_body(draft, mount, &path(REVOKED, serial), &Revocation::of(&parsed, at, reason).encode())?;
     renew_crls(draft, mount)?;
     Ok(RevokeOutcome::Revoked(at))
 }
@@ -165,8 +167,7 @@ pub(super) fn read_with(
     mount: Id,
     path: &str,
 ) -> Result<Option<SecretBytes>, Refusal> {
-    let Some(row) = reader.row(Table::Entries, &tree(mount).key(keys, path)).map_err(storage)? else { return Ok(None) };
-    Ok(Some(open(keys, Table::Entries, &row)?.body))
+    get_body(&mut StateView { keyring: keys, reader }, mount, path)
 }
 
 /// Removes certificates with their revocations. Returns how many of each there were.
@@ -193,12 +194,6 @@ pub(super) fn remove_certificates(
 pub(super) fn serial_in_key(keys: &Keyring, folder: Id, key: &[u8]) -> Result<Vec<u8>, Refusal> {
     let name = keys.names().open(folder, key.get(folder.0.len()..).unwrap_or_default()).map_err(integrity)?;
     hex::decode(name).map_err(|_| Refusal::internal("the name of a certificate is not its serial number"))
-}
-
-pub(super) fn put(draft: &mut Draft<'_>, mount: Id, path: &str, body: &[u8]) -> Result<(), Refusal> {
-    tree(mount).add_folders(draft, path)?;
-    let key = tree(mount).key(draft.keyring(), path);
-    Ok(draft.put(Table::Entries, &key, Columns::default(), body)?)
 }
 
 pub(super) fn path(folder: &str, serial: &[u8]) -> String {

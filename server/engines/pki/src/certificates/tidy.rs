@@ -12,6 +12,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use keyward_core::audit::record::AuditContext;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
+use keyward_core::rows::folder::Folder;
 use keyward_core::runtime::app::App;
 use keyward_core::runtime::due::{AT_ONCE, Due, TenantRows};
 use keyward_core::runtime::job::{JOB_INTERVAL, Job, RunsOn, repeat};
@@ -29,8 +30,11 @@ use serde_json::Value;
 
 use super::config::{AUTO_TIDY, Settings, TIDY};
 use super::stored::{self, CERTS, NOTICED, StoredCertificate};
+use crate::KIND;
 use crate::authority::Authority;
-use crate::{KIND, rows};
+
+/// The row at [`NOTICED`].
+const NOTICE: Folder<i64> = Folder::TOP;
 
 const NAME: &str = "expired certificates";
 /// The rows of one command, after which other requests of the thread get a turn.
@@ -216,7 +220,7 @@ async fn remove_page(
     let folder = keys.names().folder(mount.id, CERTS.as_bytes());
     let page =
         worker.reader().children(Table::Entries, &folder.0, scan.after.as_deref(), PAGE_ROWS).map_err(storage)?;
-    let noticed = rows::find::<i64>(worker, mount.id, NOTICED)?;
+    let noticed = NOTICE.find(worker, mount.id, NOTICED)?;
     let wait_s = settings.number("safety_buffer").min(CORRECTION_S);
     let trusted_s = match Timestamp::parse_rfc3339(&scan.request) {
         Some(requested) => requested.seconds(),
@@ -259,8 +263,8 @@ async fn remove_page(
             draft.mark_urgent();
             draft.allow(Allowance::Unlimited);
             match notice {
-                Some(at) => rows::put(draft, mount.id, NOTICED, &at)?,
-                None => rows::remove(draft, mount.id, NOTICED)?,
+                Some(at) => NOTICE.put(draft, mount.id, NOTICED, &at)?,
+                None => NOTICE.remove(draft, mount.id, NOTICED)?,
             }
         }
         if is_requested {

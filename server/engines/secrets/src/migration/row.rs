@@ -1,21 +1,22 @@
 //! The state of a migration: one encrypted row, from which a new leader resumes.
 
 use keyward_core::error::Refusal;
+use keyward_core::rows::{Records, decode, works};
 use keyward_core::runtime::due::{Due, TenantRows};
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::{Closed, Mount, decode as decode_mount, key_of};
 use keyward_kv::KvConfig;
 use keyward_model::{Id, Table, Timestamp};
+use keyward_state::Draft;
 use keyward_state::draft::open;
 use keyward_state::error::storage;
-use keyward_state::{Columns, Draft};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::settings;
 
-/// Key prefix of migration rows.
-const PREFIX: &[u8] = b"migration/";
+const MIGRATIONS: Records<Migration> = Records::new(Table::Works);
+
 /// Maximum number of stored notes. Further notes are only counted.
 const NOTES_MAX: usize = 100;
 
@@ -171,14 +172,13 @@ impl Migration {
     /// # Errors
     /// The previous row cannot be read.
     pub(super) fn put(&self, draft: &mut Draft<'_>, mount: Id) -> Result<(), Refusal> {
-        let body = serde_json::to_vec(self).map_err(|error| Refusal::internal(error.to_string()))?;
-        Ok(draft.put(Table::Works, &key(mount), Columns::default(), &body)?)
+        MIGRATIONS.put(draft, &key(mount), self)
     }
 }
 
 /// The row key of a mount's migration.
 pub(super) fn key(mount: Id) -> Vec<u8> {
-    [PREFIX, &mount.0[..]].concat()
+    [works::MIGRATIONS, &mount.0[..]].concat()
 }
 
 /// Reads a mount's migration, including the effects of all earlier commands.
@@ -186,7 +186,7 @@ pub(super) fn key(mount: Id) -> Vec<u8> {
 /// # Errors
 /// The row cannot be read.
 pub(super) fn current(draft: &mut Draft<'_>, mount: Id) -> Result<Option<Migration>, Refusal> {
-    draft.get(Table::Works, &key(mount))?.map(|opened| decode(opened.body.expose())).transpose()
+    MIGRATIONS.get(draft, &key(mount))
 }
 
 /// Returns the migration and its mount if `pass` is still the current pass and the mount is usable.
@@ -210,8 +210,7 @@ pub(super) fn load_for_pass(
 /// # Errors
 /// The node is sealed, or the row cannot be read.
 pub(super) fn load(worker: &Worker, mount: Id) -> Result<Option<Migration>, Refusal> {
-    let opened = worker.app.barrier.read(worker.reader(), Table::Works, &key(mount))?;
-    opened.map(|opened| decode(opened.body.expose())).transpose()
+    MIGRATIONS.find(worker, &key(mount))
 }
 
 /// All migrations, by the ids of their mounts.
@@ -220,9 +219,9 @@ pub(super) fn load(worker: &Worker, mount: Id) -> Result<Option<Migration>, Refu
 /// Sealed, or a row cannot be read.
 pub(super) fn all(worker: &Worker) -> Result<Vec<(Id, Migration)>, Refusal> {
     let keys = worker.app.barrier.keyring()?;
-    let rows = worker.reader().children(Table::Works, PREFIX, None, usize::MAX).map_err(storage)?;
+    let rows = worker.reader().children(Table::Works, works::MIGRATIONS, None, usize::MAX).map_err(storage)?;
     let opened = rows.into_iter().filter_map(|row| {
-        let mount = Id(row.key.strip_prefix(PREFIX)?.try_into().ok()?);
+        let mount = Id(row.key.strip_prefix(works::MIGRATIONS)?.try_into().ok()?);
         Some(
             open(&keys, Table::Works, &row)
                 .map_err(Refusal::from)
@@ -234,9 +233,5 @@ pub(super) fn all(worker: &Worker) -> Result<Vec<(Id, Migration)>, Refusal> {
 
 pub(super) fn next_due(rows: &TenantRows<'_>) -> Due {
     let due = |found: Migration| found.state.is_in_progress().then_some(rows.now);
-    rows.unless_suspended(rows.first_of(Table::Works, PREFIX, due))
-}
-
-fn decode(body: &[u8]) -> Result<Migration, Refusal> {
-    serde_json::from_slice(body).map_err(|error| Refusal::damaged("row of a migration", error))
+    rows.unless_suspended(rows.first_of(Table::Works, works::MIGRATIONS, due))
 }

@@ -9,13 +9,14 @@ mod revived;
 use keyward_core::authorization::secret::{Authorization, ReadMetadata};
 use keyward_core::error::Refusal;
 use keyward_core::formats;
+use keyward_core::rows::{Records, decode, works};
 use keyward_core::tables::mounts::Mount;
 use keyward_crypto::Keyring;
 use keyward_kv::{SecretRecord, Status, Version};
 use keyward_model::{Id, Row, Table, Timestamp};
+use keyward_state::Draft;
 use keyward_state::draft::open;
 use keyward_state::error::storage;
-use keyward_state::{Columns, Draft};
 use keyward_storage::Reader;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -25,7 +26,7 @@ use super::{KV2, SecretStore};
 use crate::engines::kv1;
 
 /// The key prefix of all rows of the record. It is also the key of the [`Coverage`].
-pub const PREFIX: &[u8] = b"~destroyed/";
+pub const PREFIX: &[u8] = works::DESTROYED;
 /// Rows that are read at once.
 const PAGE_ROWS: usize = 1024;
 
@@ -227,14 +228,9 @@ fn place(keys: &Keyring, mount: Id, path: &str) -> Id {
 }
 
 fn put_row(draft: &mut Draft<'_>, key: &[u8], body: &impl Serialize) -> Result<(), Refusal> {
-    let body = serde_json::to_vec(body).map_err(|error| Refusal::internal(error.to_string()))?;
-    Ok(draft.put(Table::Works, key, Columns::default(), &body)?)
+    Records::new(Table::Works).put(draft, key, body)
 }
 
 fn open_row<T: DeserializeOwned>(keys: &Keyring, row: &Row) -> Result<T, Refusal> {
     decode(open(keys, Table::Works, row)?.body.expose())
-}
-
-fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, Refusal> {
-    serde_json::from_slice(body).map_err(|error| Refusal::damaged("row of a destruction", error))
 }

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use keyward_core::authorization::secret::{OperatorAuthorization, Reason};
 use keyward_core::error::Refusal;
+use keyward_core::rows::{Records, decode, works};
 use keyward_core::runtime::worker::Worker;
 use keyward_crypto::Keyring;
 use keyward_kv::{Attributes, SecretRecord, Status, from_stored, to_stored};
@@ -196,8 +197,7 @@ fn read_by_path<T: DeserializeOwned>(worker: &Worker, parent: Id) -> Result<BTre
     let rows = worker.reader().children(Table::Works, &parent.0, None, usize::MAX).map_err(storage)?;
     let decoded = rows.into_iter().map(|row| {
         let name = keys.names().open(parent, row.key.get(parent.0.len()..).unwrap_or_default()).map_err(integrity)?;
-        let body = serde_json::from_slice(open(&keys, Table::Works, &row)?.body.expose());
-        let body = body.map_err(|error| Refusal::damaged("row of a migrated secret", error))?;
+        let body = decode(open(&keys, Table::Works, &row)?.body.expose())?;
         Ok((String::from_utf8_lossy(&name).into_owned(), body))
     });
     decoded.collect()
@@ -205,14 +205,7 @@ fn read_by_path<T: DeserializeOwned>(worker: &Worker, parent: Id) -> Result<BTre
 
 /// Removes up to `left` rows below `parent`. Returns whether that was all.
 fn remove_below(draft: &mut Draft<'_>, parent: Id, left: &mut usize) -> Result<bool, Refusal> {
-    for key in draft.keys_below(Table::Works, &parent.0, None, left.saturating_add(1))? {
-        if *left == 0 || !draft.has_capacity(0) {
-            return Ok(false);
-        }
-        draft.remove(Table::Works, &key)?;
-        *left -= 1;
-    }
-    Ok(true)
+    keyward_core::rows::remove_below(draft, Table::Works, &parent.0, left)
 }
 
 fn open_version(
@@ -245,16 +238,15 @@ pub(super) fn remember_removal(draft: &mut Draft<'_>, mount: Id, path: &str) -> 
         return Ok(()); // removed and created again: the external store has the first one
     }
     let removed = Removed { newest: record.newest, created: record.created };
-    let body = serde_json::to_vec(&removed).map_err(|error| Refusal::internal(error.to_string()))?;
-    Ok(draft.put(Table::Works, &key, Columns::default(), &body)?)
+    Records::new(Table::Works).put(draft, &key, &removed)
 }
 
 fn tracking_key(mount: Id) -> Vec<u8> {
-    [b"back/", &mount.0[..]].concat()
+    [works::TRACKED_MOUNTS, &mount.0[..]].concat()
 }
 
 fn removals_prefix(keyring: &Keyring, mount: Id) -> Id {
-    keyring.names().folder(mount, b"\0removed")
+    keyring.names().folder(mount, works::REMOVED_LABEL)
 }
 
 fn removal_key(keyring: &Keyring, mount: Id, path: &str) -> Vec<u8> {

@@ -11,6 +11,7 @@ use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::grants::approved::APPROVER_PATH;
 use keyward_core::pipeline::grants::{self, audit};
 use keyward_core::request::access::AccessRequest;
+use keyward_core::rows::Applied;
 use keyward_core::runtime::worker::Worker;
 use keyward_model::Timestamp;
 use keyward_model::event::EventKind;
@@ -24,7 +25,7 @@ use super::{Access, ROWS, WAIT_S};
 use crate::approval::{Approval, Approvals};
 use crate::kind::{Kind, OpenRequest};
 use crate::person::Person;
-use crate::rows::{Applied, not_found};
+use crate::rows::not_found;
 use crate::{approver, independence};
 
 /// Access requests, with ids that start with `ar_`.

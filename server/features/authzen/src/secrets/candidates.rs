@@ -5,6 +5,7 @@ use keyward_core::authorization::secret::OperatorAuthorization;
 use keyward_core::error::Refusal;
 use keyward_core::identity::subjects::records::Entity;
 use keyward_core::identity::subjects::rows::{self, ENTITIES};
+use keyward_core::rows::decode;
 use keyward_core::tables::mounts::Mount;
 use keyward_model::{Id, Table, secret_uri};
 use keyward_secrets::store::{KV2, SearchPosition, SecretStore};
@@ -44,7 +45,7 @@ impl Secrets<'_> {
         let last = at.name.as_deref().and_then(Id::from_uuid).map(|id| rows::key(ENTITIES, id));
         let mut ids = Vec::new();
         for row in reader.children(Table::Subjects, &ENTITIES.0, last.as_deref(), BATCH).map_err(storage)? {
-            let entity: Entity = rows::decode(&open(&keys, Table::Subjects, &row)?)?;
+            let entity: Entity = decode(open(&keys, Table::Subjects, &row)?.body.expose())?;
             ids.push((entity.name, decider::after(Some(entity.id.to_uuid()))));
         }
         Ok(Candidates { next: ids.get(BATCH - 1).map(|(_, at)| at.clone()), ids })

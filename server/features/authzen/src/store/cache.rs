@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use arc_swap::ArcSwapOption;
 use keyward_cedar::generic::{EntityDocument, PolicyDocument, Store};
 use keyward_core::error::Refusal;
+use keyward_core::rows::works;
 use keyward_core::runtime::app::App;
 use keyward_core::runtime::shared_limit::Permits;
 use keyward_core::runtime::state::NodeState;
@@ -17,7 +18,7 @@ use sha2::{Digest as _, Sha256};
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::task::spawn_blocking;
 
-use super::{Contents, Document, Kind, PREFIX, Profile, SETTINGS_KEY, Settings};
+use super::{Contents, Document, Kind, Profile, SETTINGS, SETTINGS_KEY};
 
 struct Cache {
     /// Increases when a row changes, so that rows which were read before are known to be stale.
@@ -80,7 +81,7 @@ async fn load(worker: &Worker) -> Result<Arc<Loaded>, Refusal> {
         return Ok(loaded);
     }
     let generation = cache.generation.load(Ordering::SeqCst);
-    let settings: Settings = super::read(worker, SETTINGS_KEY)?.unwrap_or_default();
+    let settings = SETTINGS.find(worker, SETTINGS_KEY)?.unwrap_or_default();
     let contents = (settings.profile == Profile::Generic).then(|| Contents::load(worker)).transpose()?;
     let Some(contents) = contents.filter(|contents| contents.settings.profile == Profile::Generic) else {
         return Ok(cache.keep(Loaded { generation, version: 0, store: None, parsed: Parsed::default() }));
@@ -148,7 +149,7 @@ impl NodeState for Cache {
     }
 
     fn on_row_change(&self, table: Table, key: &[u8]) {
-        if table == Table::Works && key.starts_with(PREFIX) {
+        if table == Table::Works && key.starts_with(works::AUTHZEN) {
             self.invalidate();
         }
     }

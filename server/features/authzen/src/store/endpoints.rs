@@ -7,6 +7,7 @@ use keyward_core::formats;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Handler, Safeguard};
 use keyward_core::pipeline::login::is_valid_name;
+use keyward_core::rows::encode;
 use keyward_model::Table;
 use keyward_policy::Operation;
 use keyward_state::{Columns, Draft};
@@ -15,8 +16,8 @@ use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
 use super::{
-    Contents, Document, Kind, Profile, SETTINGS_KEY, STORE_BYTES_MAX, STORE_DOCUMENT_BYTES_MAX, STORE_DOCUMENTS_MAX,
-    Settings, cache, decode, encode,
+    Contents, DOCUMENTS, Document, Kind, Profile, SETTINGS, SETTINGS_KEY, STORE_BYTES_MAX, STORE_DOCUMENT_BYTES_MAX,
+    STORE_DOCUMENTS_MAX, Settings, cache,
 };
 
 const OBJECT: &str = "authzen store";
@@ -88,7 +89,7 @@ async fn set_profile(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
 
 fn read(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refusal> {
     let (kind, name) = locate(path)?;
-    let document: Document = super::read(context.worker, &kind.key(&*context.keys()?, name))?.ok_or(Refusal::Absent)?;
+    let document = DOCUMENTS.find(context.worker, &kind.key(&*context.keys()?, name))?.ok_or(Refusal::Absent)?;
     let content = match kind {
         Kind::Policies => Value::from(document.text),
         Kind::Entities => serde_json::from_str(&document.text).map_err(|error| Refusal::damaged(OBJECT, error))?,
@@ -132,7 +133,7 @@ async fn write(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refusal
         }
         advance(draft, checked)?;
         let key = kind.key(draft.keyring(), name);
-        Ok(draft.put(Table::Works, &key, Columns::default(), &row)?)
+        Ok(draft.put(Table::Works, &key, Columns::default(), row.expose())?)
     };
     context.write_with_response(decide, |()| Ok(ApiResponse::no_content())).await
 }
@@ -143,8 +144,7 @@ async fn delete(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refusa
     let (kind, name) = locate(path)?;
     let decide = |draft: &mut Draft<'_>| {
         let key = kind.key(draft.keyring(), name);
-        let Some(row) = draft.get(Table::Works, &key)? else { return Ok(()) };
-        let document: Document = decode(&row)?;
+        let Some(document) = DOCUMENTS.get(draft, &key)? else { return Ok(()) };
         audit_change(context, Some(&document), None);
         let change = change("delete", &document).with_texts(document.text, "");
         changes::gate(draft, context.authorizer()?, &change)?;
@@ -204,12 +204,11 @@ fn audit_change(context: &Context<'_>, before: Option<&Document>, after: Option<
 }
 
 fn settings(draft: &mut Draft<'_>) -> Result<Settings, Refusal> {
-    Ok(draft.get(Table::Works, SETTINGS_KEY)?.as_ref().map(decode).transpose()?.unwrap_or_default())
+    Ok(SETTINGS.get(draft, SETTINGS_KEY)?.unwrap_or_default())
 }
 
 /// Stores the settings with the next version.
 fn advance(draft: &mut Draft<'_>, settings: Settings) -> Result<(), Refusal> {
     formats::require(draft, formats::TENANTS)?;
-    let row = encode(&Settings { version: settings.version + 1, ..settings })?;
-    Ok(draft.put(Table::Works, SETTINGS_KEY, Columns::default(), &row)?)
+    SETTINGS.put(draft, SETTINGS_KEY, &Settings { version: settings.version + 1, ..settings })
 }

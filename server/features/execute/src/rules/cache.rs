@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use keyward_core::error::Refusal;
+use keyward_core::rows::{Applied, works};
 use keyward_core::runtime::app::App;
 use keyward_core::runtime::shared_limit::Share;
 use keyward_core::runtime::state::NodeState;
@@ -40,7 +41,7 @@ pub(super) fn list(worker: &Worker, mount: Id, path: &str) -> Result<Option<Arc<
         }
         entries.generation
     };
-    let list = rows::load(worker, mount, path)?.map(Arc::new);
+    let list = rows::get(&mut Applied::of(worker)?, mount, path)?.map(Arc::new);
     let mut entries = cache.lock();
     if cache.share.is_full(entries.bytes) {
         entries.clear();
@@ -69,7 +70,7 @@ impl NodeState for Cache {
     }
 
     fn on_row_change(&self, table: Table, key: &[u8]) {
-        if table == Table::Works && key.starts_with(rows::PREFIX) {
+        if table == Table::Works && key.starts_with(works::EGRESS_RULES) {
             self.lock().clear();
         }
     }

@@ -2,17 +2,15 @@
 
 use keyward_api::egress::{Rule, RuleList};
 use keyward_core::error::Refusal;
-use keyward_core::formats;
-use keyward_core::pipeline::author::{self, Author};
+use keyward_core::pipeline::author::Author;
+use keyward_core::rows::{Applied, Records, Rows, decode, remove_below, works};
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::Mount;
 use keyward_crypto::Keyring;
 use keyward_model::{Id, Table, Timestamp};
-use keyward_state::error::storage;
-use keyward_state::{Columns, Draft};
+use keyward_state::Draft;
 use serde::{Deserialize, Serialize};
 
-pub(super) const PREFIX: &[u8] = author::EGRESS_RULES;
 /// The first data format with egress rules.
 const FORMAT: u32 = 8;
 /// The first with `body:FIELD` and `cookies`.
@@ -60,18 +58,7 @@ impl StoredList {
 /// # Errors
 /// A row cannot be read.
 pub fn forget_mount(draft: &mut Draft<'_>, mount: Id, left: &mut usize) -> Result<bool, Refusal> {
-    for key in draft.keys_below(Table::Works, &mount_prefix(mount), None, left.saturating_add(1))? {
-        let Some(fewer) = left.checked_sub(1) else { return Ok(false) };
-        *left = fewer;
-        draft.remove(Table::Works, &key)?;
-    }
-    Ok(true)
-}
-
-pub(super) fn load(worker: &Worker, mount: Id, path: &str) -> Result<Option<StoredList>, Refusal> {
-    let barrier = &worker.app.barrier;
-    let row = barrier.read(worker.reader(), Table::Works, &key(&*barrier.keyring()?, mount, path))?;
-    row.map(|row| decode(row.body.expose())).transpose()
+    remove_below(draft, Table::Works, &mount_prefix(mount), left)
 }
 
 /// Up to `limit` lists of one mount or of all, after the row key `after`, with their keys.
@@ -81,23 +68,21 @@ pub(super) fn page(
     after: Option<&[u8]>,
     limit: usize,
 ) -> Result<Vec<(Vec<u8>, StoredList)>, Refusal> {
-    let (keys, prefix) = (worker.app.barrier.keyring()?, mount.map_or_else(|| PREFIX.to_vec(), mount_prefix));
-    let rows = worker.reader().children(Table::Works, &prefix, after, limit).map_err(storage)?;
-    let open = |row| decode(keyward_state::draft::open(&keys, Table::Works, row)?.body.expose());
-    rows.iter().map(|row| Ok((row.key.clone(), open(row)?))).collect()
+    let prefix = mount.map_or_else(|| works::EGRESS_RULES.to_vec(), mount_prefix);
+    let rows = Applied::of(worker)?.page(Table::Works, &prefix, after, limit)?;
+    rows.into_iter().map(|(key, body)| Ok((key, decode_list(body.expose())?))).collect()
 }
 
-pub(super) fn get(draft: &mut Draft<'_>, mount: Id, path: &str) -> Result<Option<StoredList>, Refusal> {
-    let key = key(draft.keyring(), mount, path);
-    draft.get(Table::Works, &key)?.map(|row| decode(row.body.expose())).transpose()
+pub(super) fn get(rows: &mut dyn Rows, mount: Id, path: &str) -> Result<Option<StoredList>, Refusal> {
+    let key = key(rows.keyring(), mount, path);
+    rows.row(Table::Works, &key)?.map(|row| decode_list(row.body.expose())).transpose()
 }
 
 pub(super) fn put(draft: &mut Draft<'_>, list: &StoredList) -> Result<(), Refusal> {
     let is_newer = |rule: &Rule| rule.cookies || rule.placements.iter().any(|it| it.starts_with("body:"));
-    formats::require(draft, if list.rules.iter().any(is_newer) { FIELDS_FORMAT } else { FORMAT })?;
-    let body = serde_json::to_vec(list).map_err(|error| Refusal::internal(error.to_string()))?;
+    let format = if list.rules.iter().any(is_newer) { FIELDS_FORMAT } else { FORMAT };
     let key = key(draft.keyring(), list.mount, &list.path);
-    Ok(draft.put(Table::Works, &key, Columns::default(), &body)?)
+    Records::new(Table::Works).since(format).put(draft, &key, list)
 }
 
 pub(super) fn remove(draft: &mut Draft<'_>, mount: Id, path: &str) -> Result<(), Refusal> {
@@ -106,15 +91,14 @@ pub(super) fn remove(draft: &mut Draft<'_>, mount: Id, path: &str) -> Result<(),
 }
 
 fn mount_prefix(mount: Id) -> Vec<u8> {
-    [PREFIX, &mount.0].concat()
+    [works::EGRESS_RULES, &mount.0].concat()
 }
 
 /// No folder begins with two slashes, so the hash is not the id of one.
 fn key(keyring: &Keyring, mount: Id, path: &str) -> Vec<u8> {
-    [PREFIX, &mount.0, &keyring.names().folder(mount, format!("//egress/{path}").as_bytes()).0].concat()
+    [works::EGRESS_RULES, &mount.0, &keyring.names().folder(mount, format!("//egress/{path}").as_bytes()).0].concat()
 }
 
-fn decode(body: &[u8]) -> Result<StoredList, Refusal> {
-    let list = serde_json::from_slice(body).map_err(|error| Refusal::damaged("row of egress rules", error))?;
-    Ok(StoredList { bytes: body.len(), ..list })
+fn decode_list(body: &[u8]) -> Result<StoredList, Refusal> {
+    Ok(StoredList { bytes: body.len(), ..decode(body)? })
 }

@@ -11,8 +11,8 @@ use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::uses::{PermittedUse, Uses};
 use keyward_core::runtime::worker::Worker;
 use keyward_dynamic::issue::{self, LeaseTerms};
-use keyward_dynamic::role::Role;
-use keyward_dynamic::{rows, static_roles};
+use keyward_dynamic::role::ROLES;
+use keyward_dynamic::static_roles;
 use keyward_leases::{Lease, Mode};
 use keyward_model::SecretBytes;
 use keyward_providers::Fault;
@@ -38,7 +38,7 @@ pub(super) fn may_be_dynamic(worker: &Worker, permitted: &PermittedUse) -> Resul
     let PermittedUse { mount, path, may_issue, .. } = permitted;
     Ok(*may_issue
         && mount.kind != keyward_aws_sts::KIND
-        && (!mount.is_local() || rows::find::<Role>(worker, mount.id, path)?.is_some()))
+        && (!mount.is_local() || ROLES.parsed(worker, mount.id, path)?.is_some()))
 }
 
 /// Returns the JSON object with the credentials of a role.

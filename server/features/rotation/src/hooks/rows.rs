@@ -1,22 +1,18 @@
 //! The stored form of hooks.
 
 use keyward_core::error::Refusal;
-use keyward_core::formats;
+use keyward_core::rows::{Applied, Records, Rows, works};
 use keyward_core::runtime::worker::Worker;
 use keyward_crypto::Keyring;
-use keyward_model::{Id, SecretBytes, Table, Timestamp};
+use keyward_model::{Id, Table, Timestamp};
 use keyward_notifications::signature::SigningKey;
-use keyward_state::draft::open;
-use keyward_state::error::storage;
-use keyward_state::{Columns, Draft};
+use keyward_state::Draft;
 use serde::{Deserialize, Serialize};
 
 /// Maximum number of hooks.
 pub(super) const HOOKS_MAX: usize = 1000;
-/// The start of the row keys. A keyed hash of the name follows.
-const PREFIX: &[u8] = b"~hook/";
-/// The first data format with hooks.
-const FORMAT: u32 = 7;
+/// By a keyed hash of the name.
+const HOOKS: Records<Hook> = Records::new(Table::Works).since(7);
 
 /// A named destination of calls.
 #[derive(Debug, Serialize, Deserialize)]
@@ -42,46 +38,36 @@ impl Hook {
 }
 
 pub(super) fn load(worker: &Worker, name: &str) -> Result<Option<Hook>, Refusal> {
-    let barrier = &worker.app.barrier;
-    let row = barrier.read(worker.reader(), Table::Works, &key(&*barrier.keyring()?, name))?;
-    row.map(|row| decode(&row.body)).transpose()
+    get(&mut Applied::of(worker)?, name)
 }
 
 /// All hooks, sorted by name.
 pub(super) fn all(worker: &Worker) -> Result<Vec<Hook>, Refusal> {
-    let keys = worker.app.barrier.keyring()?;
-    let rows = worker.reader().children(Table::Works, PREFIX, None, HOOKS_MAX).map_err(storage)?;
-    let hooks = rows.iter().map(|row| decode(&open(&keys, Table::Works, row)?.body));
-    let mut hooks = hooks.collect::<Result<Vec<_>, Refusal>>()?;
+    let mut hooks = HOOKS.all(&mut Applied::of(worker)?, works::HOOKS)?;
     hooks.sort_unstable_by(|a, b| a.name.cmp(&b.name));
     Ok(hooks)
 }
 
-pub(super) fn get(draft: &mut Draft<'_>, name: &str) -> Result<Option<Hook>, Refusal> {
-    let key = key(draft.keyring(), name);
-    draft.get(Table::Works, &key)?.map(|row| decode(&row.body)).transpose()
+pub(super) fn get(rows: &mut dyn Rows, name: &str) -> Result<Option<Hook>, Refusal> {
+    let key = key(rows.keyring(), name);
+    HOOKS.get(rows, &key)
 }
 
 pub(super) fn put(draft: &mut Draft<'_>, hook: &Hook) -> Result<(), Refusal> {
-    formats::require(draft, FORMAT)?;
     let key = key(draft.keyring(), &hook.name);
-    if !draft.exists(Table::Works, &key)? && draft.keys_below(Table::Works, PREFIX, None, HOOKS_MAX)?.len() >= HOOKS_MAX
+    if !draft.exists(Table::Works, &key)?
+        && draft.keys_below(Table::Works, works::HOOKS, None, HOOKS_MAX)?.len() >= HOOKS_MAX
     {
         return Err(Refusal::malformed(format!("there are {HOOKS_MAX} hooks: delete one first")));
     }
-    let body = serde_json::to_vec(hook).map(SecretBytes::new).map_err(|error| Refusal::internal(error.to_string()))?;
-    Ok(draft.put(Table::Works, &key, Columns::default(), body.expose())?)
+    HOOKS.put(draft, &key, hook)
 }
 
 pub(super) fn remove(draft: &mut Draft<'_>, name: &str) -> Result<(), Refusal> {
     let key = key(draft.keyring(), name);
-    Ok(draft.remove(Table::Works, &key)?)
+    HOOKS.remove(draft, &key)
 }
 
 fn key(keyring: &Keyring, name: &str) -> Vec<u8> {
-    [PREFIX, &keyring.names().folder(Id::ZERO, &[PREFIX, name.as_bytes()].concat()).0].concat()
-}
-
-fn decode(body: &SecretBytes) -> Result<Hook, Refusal> {
-    serde_json::from_slice(body.expose()).map_err(|error| Refusal::damaged("row of a hook", error))
+    [works::HOOKS, &keyring.names().folder(Id::ZERO, &[works::HOOKS, name.as_bytes()].concat()).0].concat()
 }

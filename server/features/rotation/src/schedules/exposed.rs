@@ -3,6 +3,7 @@
 //! The rows are in `Table::Works`, under `~exposed/` and the hash of the path.
 
 use keyward_core::error::Refusal;
+use keyward_core::rows::{Records, works};
 use keyward_core::runtime::worker::Worker;
 use keyward_crypto::Keyring;
 use keyward_model::{Id, Table, Timestamp};
@@ -12,9 +13,10 @@ use serde::{Deserialize, Serialize};
 
 use super::rows;
 
+const EXPOSED: Records<Exposed> = Records::new(Table::Works);
+
 /// Seconds within which an exposed secret must be rotated.
 pub const ROTATE_WITHIN_S: i64 = 24 * 3600;
-pub(super) const PREFIX: &[u8] = b"~exposed/";
 /// The most versions that are remembered for one secret; the highest are kept.
 const VERSIONS_MAX: usize = 64;
 
@@ -39,13 +41,14 @@ pub fn add(
     since: Timestamp,
 ) -> Result<(), Refusal> {
     let key = key(draft.keyring(), mount, path);
-    let mut all = load_in(draft, &key)?.filter(|row| row.secret == secret).map(|row| row.versions).unwrap_or_default();
+    let mut all =
+        EXPOSED.get(draft, &key)?.filter(|row| row.secret == secret).map(|row| row.versions).unwrap_or_default();
     all.extend(versions.iter().map(|version| (*version, since)));
     // A second emergency does not move the deadline of the first.
     all.sort_unstable();
     all.dedup_by_key(|(version, _)| *version);
     all.drain(..all.len().saturating_sub(VERSIONS_MAX));
-    rows::put(draft, &key, &Exposed { secret, versions: all })
+    EXPOSED.put(draft, &key, &Exposed { secret, versions: all })
 }
 
 /// Forgets the versions of a secret that became due at or before `until`.
@@ -54,13 +57,13 @@ pub fn add(
 /// A row cannot be read or written.
 pub fn forget(draft: &mut Draft<'_>, (mount, path): (Id, &str), until: Timestamp) -> Result<(), Refusal> {
     let key = key(draft.keyring(), mount, path);
-    let Some(mut row) = load_in(draft, &key)? else { return Ok(()) };
+    let Some(mut row) = EXPOSED.get(draft, &key)? else { return Ok(()) };
     row.versions.retain(|(_, since)| *since > until);
-    if row.versions.is_empty() { Ok(draft.remove(Table::Works, &key)?) } else { rows::put(draft, &key, &row) }
+    if row.versions.is_empty() { EXPOSED.remove(draft, &key) } else { EXPOSED.put(draft, &key, &row) }
 }
 
 pub(super) fn any(worker: &Worker) -> Result<bool, Refusal> {
-    Ok(worker.reader().has_child(Table::Works, PREFIX).map_err(storage)?)
+    Ok(worker.reader().has_child(Table::Works, works::EXPOSED).map_err(storage)?)
 }
 
 /// The time since which a version is due, if it was exposed.
@@ -70,15 +73,11 @@ pub(super) fn since(
     secret: Id,
     version: u64,
 ) -> Result<Option<Timestamp>, Refusal> {
-    let row: Option<Exposed> = rows::load(worker, &key(&*worker.app.barrier.keyring()?, mount, path))?;
+    let row = EXPOSED.find(worker, &key(&*worker.app.barrier.keyring()?, mount, path))?;
     let versions = row.filter(|row| row.secret == secret).map(|row| row.versions).unwrap_or_default();
     Ok(versions.into_iter().find(|(number, _)| *number == version).map(|(_, since)| since))
 }
 
 fn key(keyring: &Keyring, mount: Id, path: &str) -> Vec<u8> {
-    [PREFIX, &rows::hash(keyring, mount, path).0].concat()
-}
-
-fn load_in(draft: &mut Draft<'_>, key: &[u8]) -> Result<Option<Exposed>, Refusal> {
-    draft.get(Table::Works, key)?.map(|row| rows::decode(row.body.expose())).transpose()
+    [works::EXPOSED, &rows::hash(keyring, mount, path).0].concat()
 }

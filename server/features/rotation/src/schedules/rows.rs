@@ -11,7 +11,8 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 use keyward_api::schedules::{self as api, Settings};
 use keyward_core::error::Refusal;
-use keyward_core::pipeline::author::{self, Author};
+use keyward_core::pipeline::author::Author;
+use keyward_core::rows::{Applied, Records, Rows as _, decode, works};
 use keyward_core::runtime::app::App;
 use keyward_core::runtime::due::{Due, TenantRows};
 use keyward_core::runtime::state::NodeState;
@@ -22,16 +23,13 @@ use keyward_model::{Id, Table, Timestamp};
 use keyward_secrets::store::require_format;
 use keyward_state::error::storage;
 use keyward_state::{Columns, Draft};
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::exposed;
 use crate::rotation::RotationId;
 
-pub(super) const SCHEDULE: &[u8] = author::SCHEDULES;
-pub(super) const ENTRY: &[u8] = b"~entry/";
-const QUEUE: &[u8] = b"~queue/";
-const RUNNING: &[u8] = b"~running/";
+const SCHEDULES: Records<Schedule> = Records::new(Table::Works);
+const ENTRIES: Records<Entry> = Records::new(Table::Works);
+
 /// The first data format with schedules.
 const FORMAT: u32 = 7;
 
@@ -94,10 +92,10 @@ impl NodeState for Changes {
     fn on_row_change(&self, table: Table, key: &[u8]) {
         if table == Table::Mounts
             || (table == Table::Works
-                && [SCHEDULE, exposed::PREFIX, author::REMOVALS].iter().any(|it| key.starts_with(it)))
+                && [works::SCHEDULES, works::EXPOSED, works::REMOVALS].iter().any(|it| key.starts_with(it)))
         {
             self.schedules.store(true, Ordering::SeqCst);
-        } else if table == Table::Works && key.starts_with(ENTRY) {
+        } else if table == Table::Works && key.starts_with(works::SCHEDULE_ENTRIES) {
             self.wake_at.store(0, Ordering::SeqCst);
         }
     }
@@ -136,11 +134,11 @@ pub(super) fn hash(keyring: &Keyring, mount: Id, path: &str) -> Id {
 }
 
 pub(super) fn has_schedules(worker: &Worker) -> Result<bool, Refusal> {
-    Ok(worker.reader().has_child(Table::Works, SCHEDULE).map_err(storage)?)
+    Ok(worker.reader().has_child(Table::Works, works::SCHEDULES).map_err(storage)?)
 }
 
 pub(super) fn schedule(worker: &Worker, mount: Id, path: &str) -> Result<Option<Schedule>, Refusal> {
-    load(worker, &schedule_key(&*worker.app.barrier.keyring()?, mount, path))
+    SCHEDULES.find(worker, &schedule_key(&*worker.app.barrier.keyring()?, mount, path))
 }
 
 /// Up to `limit` schedules after the row key `after`, with their keys.
@@ -149,18 +147,17 @@ pub(super) fn schedules(
     after: Option<&[u8]>,
     limit: usize,
 ) -> Result<Vec<(Vec<u8>, Schedule)>, Refusal> {
-    let keys = worker.app.barrier.keyring()?;
-    let rows = worker.reader().children(Table::Works, SCHEDULE, after, limit).map_err(storage)?;
-    let open = |row| decode(keyward_state::draft::open(&keys, Table::Works, row)?.body.expose());
-    rows.iter().map(|row| Ok((row.key.clone(), open(row)?))).collect()
+    let rows = Applied::of(worker)?.page(Table::Works, works::SCHEDULES, after, limit)?;
+    rows.into_iter().map(|(key, body)| Ok((key, decode(body.expose())?))).collect()
 }
 
 /// Up to `limit` keys of the schedules of one mount that no longer exists.
 pub(super) fn orphans(worker: &Worker, limit: usize) -> Result<Vec<Vec<u8>>, Refusal> {
     let (tables, mut after) = (worker.tables()?, None::<Vec<u8>>);
-    while let Some(row) = worker.reader().children(Table::Works, SCHEDULE, after.as_deref(), 1).map_err(storage)?.pop()
+    while let Some(row) =
+        worker.reader().children(Table::Works, works::SCHEDULES, after.as_deref(), 1).map_err(storage)?.pop()
     {
-        let prefix = row.key.get(..SCHEDULE.len() + size_of::<Id>()).unwrap_or(&row.key);
+        let prefix = row.key.get(..works::SCHEDULES.len() + size_of::<Id>()).unwrap_or(&row.key);
         if !tables.mounts.iter().any(|mount| prefix.ends_with(&mount.id.0)) {
             let rows = worker.reader().children(Table::Works, prefix, None, limit).map_err(storage)?;
             return Ok(rows.into_iter().map(|row| row.key).collect());
@@ -176,14 +173,18 @@ pub(super) fn put_schedule(draft: &mut Draft<'_>, schedule: &Schedule) -> Result
     let formats = crons.flatten().map(|text| keyward_core::runtime::cron::format_of(text));
     require_format(draft, formats.fold(FORMAT, u32::max))?;
     let key = schedule_key(draft.keyring(), schedule.mount, &schedule.path);
-    put(draft, &key, schedule)
+    SCHEDULES.put(draft, &key, schedule)
 }
 
 /// Writes a schedule, unless it was set again or removed since it was read.
 pub(super) fn update_schedule(draft: &mut Draft<'_>, schedule: &Schedule) -> Result<(), Refusal> {
     let key = schedule_key(draft.keyring(), schedule.mount, &schedule.path);
-    let stored = draft.get(Table::Works, &key)?.map(|row| decode::<Schedule>(row.body.expose())).transpose()?;
-    if stored.is_some_and(|stored| stored.revision == schedule.revision) { put(draft, &key, schedule) } else { Ok(()) }
+    let stored = SCHEDULES.get(draft, &key)?;
+    if stored.is_some_and(|stored| stored.revision == schedule.revision) {
+        SCHEDULES.put(draft, &key, schedule)
+    } else {
+        Ok(())
+    }
 }
 
 /// Returns whether there was one.
@@ -195,7 +196,7 @@ pub(super) fn remove_schedule(draft: &mut Draft<'_>, mount: Id, path: &str) -> R
 }
 
 pub(super) fn entry(worker: &Worker, hash: Id) -> Result<Option<Entry>, Refusal> {
-    load(worker, &[ENTRY, &hash.0].concat())
+    ENTRIES.find(worker, &[works::SCHEDULE_ENTRIES, &hash.0].concat())
 }
 
 /// Whether an encoded [`Entry`] is known to have no attempt, without decoding it.
@@ -205,30 +206,32 @@ pub(super) fn lacks_attempt(body: &[u8]) -> bool {
 
 /// The time at which the runner has work.
 pub(super) fn next_due(tenant: &TenantRows<'_>) -> Due {
-    let first = tenant.reader.children(Table::Works, QUEUE, None, 1).map_err(storage)?.pop();
-    let queued = first.and_then(|row| Some(Timestamp(i64::from_be_bytes(*row.key.get(QUEUE.len()..)?.first_chunk()?))));
-    Ok(tenant.while_any(Table::Works, RUNNING)?.or(queued))
+    let first = tenant.reader.children(Table::Works, works::SCHEDULE_QUEUE, None, 1).map_err(storage)?.pop();
+    let queued = first.and_then(|row| {
+        Some(Timestamp(i64::from_be_bytes(*row.key.get(works::SCHEDULE_QUEUE.len()..)?.first_chunk()?)))
+    });
+    Ok(tenant.while_any(Table::Works, works::SCHEDULE_RUNNING)?.or(queued))
 }
 
 /// The first entry of the queue.
 pub(super) fn first_queued(worker: &Worker) -> Result<Option<Entry>, Refusal> {
-    Ok(entries_at(worker, QUEUE, 1)?.pop())
+    Ok(entries_at(worker, works::SCHEDULE_QUEUE, 1)?.pop())
 }
 
 pub(super) fn running(worker: &Worker) -> Result<Vec<Entry>, Refusal> {
-    entries_at(worker, RUNNING, usize::MAX)
+    entries_at(worker, works::SCHEDULE_RUNNING, usize::MAX)
 }
 
 /// Replaces or removes the entry of a secret, and moves it to its place.
 pub(super) fn set_entry(draft: &mut Draft<'_>, mount: Id, path: &str, entry: Option<&Entry>) -> Result<(), Refusal> {
     let hash = hash(draft.keyring(), mount, path);
-    let key = [ENTRY, &hash.0].concat();
-    if let Some(old) = draft.get(Table::Works, &key)? {
-        draft.remove(Table::Works, &place_key(decode::<Entry>(old.body.expose())?.place, hash))?;
+    let key = [works::SCHEDULE_ENTRIES, &hash.0].concat();
+    if let Some(old) = ENTRIES.get(draft, &key)? {
+        draft.remove(Table::Works, &place_key(old.place, hash))?;
     }
     let Some(entry) = entry else { return Ok(draft.remove(Table::Works, &key)?) };
     draft.put(Table::Works, &place_key(entry.place, hash), Columns::default(), b"")?;
-    put(draft, &key, entry)
+    ENTRIES.put(draft, &key, entry)
 }
 
 fn entries_at(worker: &Worker, place: &[u8], limit: usize) -> Result<Vec<Entry>, Refusal> {
@@ -241,25 +244,12 @@ fn entries_at(worker: &Worker, place: &[u8], limit: usize) -> Result<Vec<Entry>,
 }
 
 fn schedule_key(keyring: &Keyring, mount: Id, path: &str) -> Vec<u8> {
-    [SCHEDULE, &mount.0, &hash(keyring, mount, path).0].concat()
+    [works::SCHEDULES, &mount.0, &hash(keyring, mount, path).0].concat()
 }
 
 fn place_key(place: EntryState, hash: Id) -> Vec<u8> {
     match place {
-        EntryState::Queued(at) => [QUEUE, &at.0.max(0).to_be_bytes(), &hash.0].concat(),
-        EntryState::Running(_) => [RUNNING, &hash.0].concat(),
+        EntryState::Queued(at) => [works::SCHEDULE_QUEUE, &at.0.max(0).to_be_bytes(), &hash.0].concat(),
+        EntryState::Running(_) => [works::SCHEDULE_RUNNING, &hash.0].concat(),
     }
-}
-
-pub(super) fn load<T: DeserializeOwned>(worker: &Worker, key: &[u8]) -> Result<Option<T>, Refusal> {
-    worker.app.barrier.read(worker.reader(), Table::Works, key)?.map(|row| decode(row.body.expose())).transpose()
-}
-
-pub(super) fn put(draft: &mut Draft<'_>, key: &[u8], value: &impl Serialize) -> Result<(), Refusal> {
-    let body = serde_json::to_vec(value).map_err(|error| Refusal::internal(error.to_string()))?;
-    Ok(draft.put(Table::Works, key, Columns::default(), &body)?)
-}
-
-pub(super) fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, Refusal> {
-    serde_json::from_slice(body).map_err(|error| Refusal::damaged("row of a schedule", error))
 }

@@ -6,6 +6,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use keyward_core::error::Refusal;
+use keyward_core::rows::works;
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::Mount;
 use keyward_model::{Id, Table};
@@ -13,7 +14,7 @@ use keyward_state::draft::open;
 use keyward_state::error::storage;
 
 use super::assess::Loaded;
-use super::{exposed, rows};
+use super::rows;
 
 /// A report scans this many rows for every [`SECRETS_PER_SCAN`] secrets. A small report thus reads few rows, and a large
 /// one does not hold up other requests.
@@ -99,9 +100,9 @@ impl Shortcuts {
     fn scan(&mut self, worker: &Worker, source: Source) -> Result<(), Refusal> {
         let keys = worker.app.barrier.keyring()?;
         let prefix = match source {
-            Source::Schedules => rows::SCHEDULE.to_vec(),
-            Source::Attempts => rows::ENTRY.to_vec(),
-            Source::Exposures => exposed::PREFIX.to_vec(),
+            Source::Schedules => works::SCHEDULES.to_vec(),
+            Source::Attempts => works::SCHEDULE_ENTRIES.to_vec(),
+            Source::Exposures => works::EXPOSED.to_vec(),
             Source::Rotations(mount) => crate::rows::index_folder(&keys, mount).0.to_vec(),
         };
         let page = worker.reader().children(Table::Works, &prefix, self.after.as_deref(), ROWS_PER_SCAN);

@@ -10,6 +10,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use keyward_core::audit::record::AuditContext;
 use keyward_core::error::Refusal;
+use keyward_core::rows::works;
 use keyward_core::runtime::app::App;
 use keyward_core::runtime::due::{Due, TenantRows};
 use keyward_core::runtime::state::NodeState;
@@ -107,7 +108,7 @@ fn leading_term(app: &App) -> Option<u64> {
 /// The time of a tenant's next survey.
 pub(super) fn next_due(tenant: &TenantRows<'_>) -> Due {
     let has_census = tenant.app.is_some_and(|app| tenant_census(app, app.tenant().id()) != Census::default());
-    if !has_census && tenant.while_any(Table::Works, rows::SCHEDULE)?.is_none() {
+    if !has_census && tenant.while_any(Table::Works, works::SCHEDULES)?.is_none() {
         return Ok(None);
     }
     Ok(Some(match tenant.app {

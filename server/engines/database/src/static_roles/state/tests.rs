@@ -1,10 +1,10 @@
+use keyward_core::rows::{decode, encode};
 use keyward_usage::{Reader, Readers};
 use keyward_wire::fields::{Check, Params};
 use keyward_wire::json::{Limits, Object};
 use serde_json::{Value, json};
 
 use super::*;
-use crate::rows;
 use crate::static_roles::passwords::remaining_reader;
 
 fn at(seconds: i64) -> Timestamp {
@@ -61,8 +61,8 @@ fn two_users_take_turns_and_the_former_is_retired_before_the_next_rotation() {
 
 #[test]
 fn the_due_time_is_stored_and_changes_only_with_the_timing() {
-    let stored = rows::encode(&role(json!({"rotation_period": 1000}))).unwrap();
-    let mut role: StaticRole = rows::decode(&stored).unwrap();
+    let stored = encode(&role(json!({"rotation_period": 1000}))).unwrap();
+    let mut role: StaticRole = decode(stored.expose()).unwrap();
     assert_eq!(role.task(at(900)), Some((Task::Rotate, at(1000))));
     for (body, due) in [
         (json!({"username": "a", "rotation_statements": "SELECT 1, 2"}), 1000),

@@ -7,9 +7,9 @@ use keyward_cedar::Language;
 use keyward_core::audit::record::AuditContext;
 use keyward_core::authorization::secret::Change;
 use keyward_core::error::Refusal;
+use keyward_core::rows::StateView;
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::rules::rows;
-use keyward_core::tables::rules::rows::RulesView;
 use keyward_kv::KvConfig;
 use keyward_state::Draft;
 use serde_json::{Map, Value};
@@ -128,7 +128,7 @@ async fn changed_paths(source: &Source<'_>) -> Result<Vec<String>, Refusal> {
 /// Whether a rule in force mentions the owner or the classification of secrets.
 fn rules_read_attributes(worker: &Worker) -> Result<bool, Refusal> {
     let (tables, keys) = (worker.tables()?, worker.app.barrier.keyring()?);
-    let mut seen = RulesView { keyring: &keys, reader: worker.reader() };
+    let mut seen = StateView { keyring: &keys, reader: worker.reader() };
     // JSON rules can only demand a low classification, and a secret in a store counts as class 2.
     for document in tables.rules.documents.values().filter(|document| document.language == Language::Cedar) {
         let text = rows::text(&mut seen, &document.location)?.document.text;

@@ -5,16 +5,19 @@ use std::collections::BTreeMap;
 
 use keyward_core::authorization::secret::OperatorAuthorization;
 use keyward_core::error::Refusal;
+use keyward_core::rows::{Records, works};
 use keyward_core::runtime::worker::Worker;
 use keyward_crypto::Keyring;
 use keyward_kv::{from_stored, to_stored};
 use keyward_model::{Id, SecretBytes, Table};
-use keyward_state::{Columns, Draft};
+use keyward_state::Draft;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
 use super::{read_by_path, remove_below};
 use crate::store::{SecretStore, canonical, rows};
+
+const BASELINES: Records<Baseline> = Records::new(Table::Works);
 
 /// Digests of a secret from when it was last equal on both sides. They differ if the store reformatted the value.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -85,10 +88,7 @@ impl SecretStore {
     /// # Errors
     /// Sealed, or the row cannot be read.
     pub fn baseline(worker: &Worker, operator: OperatorAuthorization, path: &str) -> Result<Option<Baseline>, Refusal> {
-        let barrier = &worker.app.barrier;
-        let opened = barrier.read(worker.reader(), Table::Works, &key(&*barrier.keyring()?, operator.mount(), path))?;
-        let baseline = opened.map(|opened| serde_json::from_slice(opened.body.expose())).transpose();
-        baseline.map_err(|error| Refusal::damaged("row of a migrated secret", error))
+        BASELINES.find(worker, &key(&*worker.app.barrier.keyring()?, operator.mount(), path))
     }
 
     /// All baselines of a mount, by path.
@@ -110,9 +110,8 @@ impl SecretStore {
         baseline: Option<Baseline>,
     ) -> Result<(), Refusal> {
         let key = key(draft.keyring(), operator.mount(), path);
-        let Some(baseline) = baseline else { return Ok(draft.remove(Table::Works, &key)?) };
-        let body = serde_json::to_vec(&baseline).map_err(|error| Refusal::internal(error.to_string()))?;
-        Ok(draft.put(Table::Works, &key, Columns::default(), &body)?)
+        let Some(baseline) = baseline else { return BASELINES.remove(draft, &key) };
+        BASELINES.put(draft, &key, &baseline)
     }
 
     /// Like [`SecretStore::forget_removals`], for baselines.
@@ -134,7 +133,7 @@ fn digest(value: &SecretBytes) -> [u8; 32] {
 }
 
 fn prefix(keyring: &Keyring, mount: Id) -> Id {
-    keyring.names().folder(mount, b"\0baselines")
+    keyring.names().folder(mount, works::BASELINES_LABEL)
 }
 
 fn key(keyring: &Keyring, mount: Id, path: &str) -> Vec<u8> {

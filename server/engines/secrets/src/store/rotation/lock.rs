@@ -4,6 +4,7 @@
 
 use keyward_core::authorization::secret::{Authorization, Change};
 use keyward_core::error::{Detail, Problem, Refusal};
+use keyward_core::rows::{remove_below, works};
 use keyward_crypto::Keyring;
 use keyward_kv::SecretRecord;
 use keyward_model::event::Ulid;
@@ -52,12 +53,7 @@ pub(super) fn any_in_mount(draft: &mut Draft<'_>, mount: Id) -> Result<Option<Ul
 /// Removes up to `left` locks of a mount that is being removed. Returns whether none remain.
 pub(in crate::store) fn clear(draft: &mut Draft<'_>, mount: Id, left: &mut usize) -> Result<bool, Refusal> {
     let folder = folder(draft.keyring(), mount);
-    for key in draft.keys_below(Table::Works, &folder.0, None, left.saturating_add(1))? {
-        let Some(fewer) = left.checked_sub(1) else { return Ok(false) };
-        *left = fewer;
-        draft.remove(Table::Works, &key)?;
-    }
-    Ok(true)
+    remove_below(draft, Table::Works, &folder.0, left)
 }
 
 /// Locks a secret. `values` are the old and the new value of a secret in an external store.
@@ -105,7 +101,7 @@ fn load<O>(authorization: &Authorization<'_, O>) -> Result<Option<Lock>, Refusal
 }
 
 fn folder(keyring: &Keyring, mount: Id) -> Id {
-    keyring.names().folder(mount, b"\0rotation locks")
+    keyring.names().folder(mount, works::ROTATION_LOCKS_LABEL)
 }
 
 fn key<O>(keyring: &Keyring, authorization: &Authorization<'_, O>) -> Vec<u8> {

@@ -1,21 +1,21 @@
-//! Cache of the parsed configurations and roles of auth methods, with their keys and connections.
+//! Cache of the parsed configurations and roles of mounts, with their keys and connections.
 //!
 //! After any change to the entries table, the next use reads the row and compares it with the bytes that were parsed.
 //! So a cached value survives changes to other rows and never needs to be invalidated.
 
 use std::any::Any;
 use std::collections::HashMap;
-use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 
 use keyward_model::{Id, SecretBytes, Table};
 use keyward_state::Draft;
-use keyward_state::tree::Tree;
 use serde::de::DeserializeOwned;
 
+use super::folder::tree;
 use crate::error::Refusal;
-use crate::pipeline::login::Logins;
+use crate::runtime::app::App;
+use crate::runtime::state::NodeState;
 use crate::runtime::worker::Worker;
 
 /// The table of users and roles, for caches that follow its generation.
@@ -29,7 +29,7 @@ type MountCache = HashMap<String, Arc<dyn Any + Send + Sync>>;
 
 /// The cached entries of all mounts, shared by all threads.
 #[derive(Default)]
-pub struct Cache(RwLock<HashMap<Id, MountCache>>);
+struct Cache(RwLock<HashMap<Id, MountCache>>);
 
 /// A row and its parsed content.
 pub struct Parsed<T> {
@@ -40,9 +40,12 @@ pub struct Parsed<T> {
     value: T,
 }
 
-impl Cache {
-    /// Drops all cached entries.
-    pub fn clear(&self) {
+impl NodeState for Cache {
+    fn new(_: &App) -> Self {
+        Self::default()
+    }
+
+    fn on_seal(&self) {
         self.0.write().unwrap_or_else(PoisonError::into_inner).clear();
     }
 }
@@ -57,7 +60,7 @@ pub fn load<T: DeserializeOwned + Send + Sync + 'static>(
     path: &str,
 ) -> Result<Option<Arc<Parsed<T>>>, Refusal> {
     let barrier = &worker.app.barrier;
-    let cache = &worker.app.state::<Logins>().parsed.0;
+    let cache = &worker.app.state::<Cache>().0;
     let lookup = |all: &HashMap<Id, MountCache>| Arc::clone(all.get(&mount)?.get(path)?).downcast::<Parsed<T>>().ok();
     // Read the generation first: a concurrent change then makes the entry look stale, never falsely fresh.
     let generation = barrier.generations().of(Table::Entries);
@@ -65,7 +68,7 @@ pub fn load<T: DeserializeOwned + Send + Sync + 'static>(
     if entry.as_ref().is_some_and(|entry| entry.verified_generation.load(Ordering::Relaxed) == generation) {
         return Ok(entry);
     }
-    let key = Tree { mount, leaves: Table::Entries }.key(&*barrier.keyring()?, path);
+    let key = tree(mount).key(&*barrier.keyring()?, path);
     let Some(row) = barrier.read(worker.reader(), Table::Entries, &key)? else { return Ok(None) };
     let is_current = |entry: &Arc<Parsed<T>>| entry.key == key && entry.body.expose() == row.body.expose();
     if let Some(entry) = entry.filter(is_current) {
@@ -98,7 +101,7 @@ pub fn load<T: DeserializeOwned + Send + Sync + 'static>(
 /// # Errors
 /// The row is corrupt.
 pub fn decode<T: DeserializeOwned>(body: &SecretBytes) -> Result<T, Refusal> {
-    serde_json::from_slice(body.expose()).map_err(|error| Refusal::damaged("auth method row", error))
+    super::decode(body.expose())
 }
 
 impl<T> Parsed<T> {
@@ -123,11 +126,5 @@ impl<T> std::ops::Deref for Parsed<T> {
 
     fn deref(&self) -> &T {
         &self.value
-    }
-}
-
-impl fmt::Debug for Cache {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Cache(…)")
     }
 }

@@ -8,12 +8,11 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use gotmpl::{MissingKey, Template, TemplateError, Value};
 use keyward_core::identity::token::random_text;
-use keyward_database::clean_name;
 use keyward_model::{Entropy, Id, Timestamp};
 use sha2::{Digest as _, Sha256};
 
 /// Most bytes of a template, and of any text that it computes.
-pub(crate) const TEMPLATE_BYTES_MAX: usize = 1024;
+const TEMPLATE_BYTES_MAX: usize = 1024;
 /// With this many random characters, a name is taken to be new.
 const UNIQUE_RANDOM_CHARS: usize = 8;
 /// The random characters drawn for one name; more than any database allows in it.
@@ -255,6 +254,11 @@ fn bounded(text: String) -> gotmpl::Result<Value> {
 
 fn failure(text: &str) -> TemplateError {
     TemplateError::Exec(text.to_owned())
+}
+
+/// Replaces each character that a database refuses in the name of a new account.
+fn clean_name(text: &str) -> String {
+    text.replace(|character: char| !character.is_ascii_alphanumeric() && !"_-.@+:".contains(character), "-")
 }
 
 #[cfg(test)]
