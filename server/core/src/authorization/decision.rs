@@ -91,7 +91,8 @@ impl AccessRequest<'static> {
     }
 
     pub(super) fn from_declared_uri(declared: Option<&Resources>, uri: &SecretUri, action: Action) -> Self {
-        let (mount, path) = (uri.mount().to_owned(), uri.stored_path());
+        let mount = uri.mount().to_owned();
+        let path = uri.stored_path();
         let declared = declared.and_then(|it| resources::acl_route(it, action, &mount, &path));
         let acl = declared.unwrap_or_else(|| equivalent_kv_route(action, &mount, &path));
         Self {
@@ -255,29 +256,21 @@ impl Worker {
         request: &Request,
         question: &AccessRequest<'_>,
     ) -> Result<Ruling, Refusal> {
-        let (rights, tables) = (self.rights(session)?, self.tables()?);
+        let rights = self.rights(session)?;
+        let tables = self.tables()?;
         let verdict = rights.acl_for(question, Some(request))?;
-        let evaluated = match rights.rule_evaluator() {
-            _ if question
-                .scheme
-                .as_ref()
-                .is_some_and(|named| !tables.mounts.accepts_scheme(named, &question.mount)) =>
-            {
-                Some(CombinedDecision { outcome: Outcome::OtherMount, rules: None, remote: None })
-            }
-            Some(evaluator) => {
-                let (decided, acl) = (
-                    evaluator.evaluate_with_permit(&verdict, Some(request), question)?,
-                    (verdict.allowed, verdict.denied),
-                );
-                evaluator.observe((session, request), question, acl, (decided.outcome, decided.rules.as_ref()));
-                Some(decided.answered()?)
-            }
-            None => None,
+        let names_other_scheme =
+            question.scheme.as_ref().is_some_and(|named| !tables.mounts.accepts_scheme(named, &question.mount));
+        let CombinedDecision { outcome, rules, remote } = if names_other_scheme {
+            CombinedDecision { outcome: Outcome::OtherMount, rules: None, remote: None }
+        } else if let Some(evaluator) = rights.rule_evaluator() {
+            let decided = evaluator.evaluate_with_permit(&verdict, Some(request), question)?;
+            let acl = (verdict.allowed, verdict.denied);
+            evaluator.observe((session, request), question, acl, (decided.outcome, decided.rules.as_ref()));
+            decided.answered()?
+        } else {
+            CombinedDecision { outcome: acl_outcome(&verdict), rules: None, remote: None }
         };
-        let outcome = if verdict.allowed { Outcome::Allowed } else { Outcome::NotPermitted };
-        let CombinedDecision { outcome, rules, remote } =
-            evaluated.unwrap_or(CombinedDecision { outcome, rules: None, remote: None });
         self.count_decision(question.action, outcome, rules.as_ref());
         Ok(Ruling {
             outcome,
@@ -401,7 +394,8 @@ impl RuleEvaluator<'_> {
     /// See [`RuleEvaluator::evaluate`].
     pub fn dependencies(&self, question: &AccessRequest<'_>) -> Result<Dependencies, Refusal> {
         // Neither attributes nor circumstances change which rules are in scope.
-        let (circumstances, attributes) = (self.circumstances(None, question), Some(Attributes::DEFAULT));
+        let circumstances = self.circumstances(None, question);
+        let attributes = Some(Attributes::DEFAULT);
         Ok(match self.with_rules(&circumstances, question, attributes, RuleSet::dependencies)? {
             RuleVerdict::Evaluated(dependencies) => dependencies,
             RuleVerdict::NotApplicable | RuleVerdict::Denied(_) => Dependencies::NONE,
@@ -441,17 +435,21 @@ impl RuleEvaluator<'_> {
 
     /// Combines the verdict of the ACL policies with the decision of the rules.
     fn outcome(&self, acl: &Verdict<'_>, decision: &Decision, question: &AccessRequest<'_>) -> Outcome {
-        let is_permitted = || decision.effect == Effect::Permit && self.denied_route(question).is_none();
-        let by_acl = acl.allowed && question.action != Action::BreakGlass;
+        // A denial from either source overrides every permit.
         if decision.effect.denies() {
-            Outcome::Forbidden
-        } else if acl.denied || !(by_acl || is_permitted()) {
-            Outcome::NotPermitted
-        } else if obligations::can_be_met(&decision.obligations, question) {
-            Outcome::Allowed
-        } else {
-            Outcome::Unfulfillable
+            return Outcome::Forbidden;
         }
+        if acl.denied {
+            return Outcome::NotPermitted;
+        }
+        // Only a rule permits emergency access, even for the root token.
+        let by_acl = acl.allowed && question.action != Action::BreakGlass;
+        // A rule permits the action on every route, so it must not lead around a `deny` on the usual one.
+        let by_rule = || decision.effect == Effect::Permit && self.denied_route(question).is_none();
+        if !by_acl && !by_rule() {
+            return Outcome::NotPermitted;
+        }
+        if obligations::can_be_met(&decision.obligations, question) { Outcome::Allowed } else { Outcome::Unfulfillable }
     }
 
     /// Calls `query` with the rule set and the Cedar request, if rules apply.
@@ -463,7 +461,8 @@ impl RuleEvaluator<'_> {
         query: impl FnOnce(&RuleSet, &keyward_cedar::RuleRequest<'_>) -> T,
     ) -> Result<RuleVerdict<T>, Refusal> {
         let found = self.mounts.get(&format!("{}/", question.mount));
-        let (is_uncovered, mut rules) = (found.is_some_and(|mount| mount.is_uncovered()), self.rules.set.as_ref());
+        let is_uncovered = found.is_some_and(|mount| mount.is_uncovered());
+        let mut rules = self.rules.set.as_ref();
         if let Some(all) = rules.filter(|_| is_uncovered) {
             let Some(explicit) = all.explicit() else { return Ok(RuleVerdict::NotApplicable) };
             rules = Some(explicit);
@@ -475,10 +474,12 @@ impl RuleEvaluator<'_> {
         {
             return Ok(RuleVerdict::Denied(Outcome::OtherMount));
         }
-        if question.path.match_indices('/').map(|(end, _)| end).sum::<usize>() > FOLDER_BYTES_MAX {
+        let folder_bytes: usize = question.path.match_indices('/').map(|(end, _)| end).sum();
+        if folder_bytes > FOLDER_BYTES_MAX {
             return Ok(RuleVerdict::Denied(Outcome::Forbidden));
         }
-        let (mut mount, mut path) = (String::new(), String::new());
+        let mut mount = String::new();
+        let mut path = String::new();
         escape(&question.mount, &mut mount);
         escape(question.path.trim_end_matches('/'), &mut path);
         let mount = mount.replace('/', "%2F");

@@ -65,6 +65,7 @@ impl Worker {
             Some(identity) if identity.enabled => {
                 (session.token.policies.as_slice(), identity.policies.as_slice(), &identity.subject)
             }
+            // A disabled entity has no rights, not even those of its token.
             Some(_) => (&[][..], &[][..], &no_entity),
         };
         let names: Vec<&str> = token_policies.iter().chain(identity_policies).map(String::as_str).collect();
@@ -72,7 +73,8 @@ impl Worker {
         let mut creators = session.token.restricted_by.iter();
         let subjects = creators.any(|creator| creator.other_entity(&session.token).is_some()).then(generation);
         self.inherit_denials(session, &mut acl, &names, subject, &tables, now)?;
-        let (policies, scopes) = (tables.policies_generation, self.enforced_scopes(&session.token));
+        let policies = tables.policies_generation;
+        let scopes = self.enforced_scopes(&session.token);
         let compiled = Arc::new(CompiledAcl { acl, policies, identity, subjects, scopes, principal: OnceLock::new() });
         session.compiled.store(Some(Arc::clone(&compiled)));
         Rights::new(compiled, self, session, tables)
@@ -116,12 +118,17 @@ impl<'a> Rights<'a> {
 
     /// Returns the [`Extension`] for a path in `aliases/` or `detailed-metadata/`; `None` for any other path.
     pub fn extension<'p>(&self, operation: Operation, path: &'p str) -> Option<Extension<'p>> {
-        let family = ["aliases", "detailed-metadata"].into_iter().find(|family| path.contains(family)).and_then(|_| {
-            let (mount, relative_path) = self.tables.mounts.resolve(path).filter(|(mount, _)| mount.has_uris())?;
-            Some((path.get(..mount.path.len())?, relative_path.split_once('/')?))
-        });
-        let (mount, (family, secret)) =
-            family.filter(|(_, (family, _))| ["aliases", "detailed-metadata"].contains(family))?;
+        const FAMILIES: [&str; 2] = ["aliases", "detailed-metadata"];
+        // This spares most requests the search for their mount.
+        if !FAMILIES.iter().any(|family| path.contains(family)) {
+            return None;
+        }
+        let (mount, relative_path) = self.tables.mounts.resolve(path)?;
+        let (family, secret) = relative_path.split_once('/')?;
+        if !mount.has_uris() || !FAMILIES.contains(&family) {
+            return None;
+        }
+        let mount = path.get(..mount.path.len())?;
         let names_family = |rule: DecidingRule| {
             rule.path
                 .split('/')
@@ -139,7 +146,8 @@ impl<'a> Rights<'a> {
         verdict: Verdict<'r>,
         extension: &Extension<'_>,
     ) -> Verdict<'r> {
-        let (acl, Extension { mount, secret, .. }) = (&self.compiled.acl, extension);
+        let acl = &self.compiled.acl;
+        let Extension { mount, secret, .. } = extension;
         let metadata = format!("{mount}metadata/{secret}");
         let usual = acl.decide(&AclRequest { path: &metadata, ..*acl_request });
         if acl_request.operation != Operation::Update {
@@ -194,12 +202,11 @@ impl<'a> Rights<'a> {
     /// The ACL verdict for one operation. For secrets, rules apply too: see [`Rights::rule_evaluator`].
     pub fn acl(&self, acl_request: &AclRequest<'_>) -> Verdict<'_> {
         let verdict = self.compiled.acl.decide(acl_request);
-        match self
-            .extension(acl_request.operation, acl_request.path)
-            .filter(|extension| verdict.allowed && !extension.is_named)
-        {
-            Some(extension) => self.extension_verdict(acl_request, verdict, &extension),
-            None => verdict,
+        match self.extension(acl_request.operation, acl_request.path) {
+            Some(extension) if verdict.allowed && !extension.is_named => {
+                self.extension_verdict(acl_request, verdict, &extension)
+            }
+            _ => verdict,
         }
     }
 
@@ -215,7 +222,10 @@ impl<'a> Rights<'a> {
 
     /// The evaluator for rules about secrets; `None` if ACL policies decide alone.
     pub fn rule_evaluator(&self) -> Option<RuleEvaluator<'_>> {
-        let (worker, tables) = (self.worker, Some(&self.tables).filter(|tables| tables.guarded)?);
+        let Self { worker, tables, .. } = self;
+        if !tables.guarded {
+            return None;
+        }
         let principal = self.compiled.principal.get()?;
         Some(RuleEvaluator { worker, mounts: &tables.mounts, rules: &tables.rules, principal, acl: self.policies() })
     }
@@ -236,6 +246,7 @@ impl<'a> Rights<'a> {
             request,
             &AccessRequest { sender: sender.unwrap_or(Sender::Unbound), ..question },
         );
+        // An error counts as a denial.
         Verdict { allowed: evaluated.is_ok_and(|(outcome, _)| outcome == Outcome::Allowed), ..verdict }
     }
 

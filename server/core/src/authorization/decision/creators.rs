@@ -62,13 +62,18 @@ impl Worker {
         if token.is_root() {
             return Ok(None);
         }
-        let (tables, identity, is_person) = (self.tables()?, self.identity(parent)?, self.is_person(parent)?);
+        let tables = self.tables()?;
+        let identity = self.identity(parent)?;
+        let is_person = self.is_person(parent)?;
         let rules = tables.rules.set.as_ref();
         let rules =
             rules.ok_or(Refusal::Forbidden("a rule cannot be read, so only a root token can create tokens".into()))?;
-        let (identity, is_detached) = (identity.as_deref(), child.entity != token.entity);
+        let identity = identity.as_deref();
+        let is_detached = child.entity != token.entity;
         let mfa_age_s = token.mfa_age_s(self.app.barrier.now());
-        if is_detached && is_person && rules.is_strict() && mfa_age_s.is_none_or(|age_s| age_s > GUARD_MFA_AGE_S) {
+        let has_recent_factor = mfa_age_s.is_some_and(|age_s| age_s <= GUARD_MFA_AGE_S);
+        // A token without the entity is no person, so making one must not avoid the second factor.
+        if is_detached && is_person && rules.is_strict() && !has_recent_factor {
             return Err(step_up_refusal());
         }
         child.is_person = (!is_detached && token.entity.is_some()).then_some(is_person);
@@ -88,7 +93,8 @@ impl Worker {
             rules.forbids_of(&named) != rules.forbids_of(&Principal { name: String::new(), ..named })
         };
         let mut creators = token.restricted_by.clone();
-        if is_detached || child.policies != token.policies || (token.entity.is_none() && is_named()) {
+        let could_lose_denial = is_detached || child.policies != token.policies;
+        if could_lose_denial || (token.entity.is_none() && is_named()) {
             creators.push(own);
         }
         let mut exemptions = Vec::new();
@@ -116,7 +122,9 @@ impl Worker {
             }
             if is_detached && creator.entity == token.entity {
                 creator.policies.extend(current.iter().flat_map(|identity| identity.policies.iter().cloned()));
-                (creator.name, creator.groups, creator.mfa_age_s) = (held.name, held.teams, mfa_age_s);
+                creator.name = held.name;
+                creator.groups = held.teams;
+                creator.mfa_age_s = mfa_age_s;
             }
         }
         creators.retain(Creator::restricts);
@@ -147,7 +155,8 @@ impl Worker {
     ) -> Result<(), Refusal> {
         let creators = session.token.restricted_by.iter().enumerate();
         for (position, creator) in creators.filter(|(_, creator)| creator.rules.is_none()) {
-            let (identity, no_entity) = (self.identity_of_creator(session, creator)?, Subject::default());
+            let identity = self.identity_of_creator(session, creator)?;
+            let no_entity = Subject::default();
             let names = creator.policies.iter().chain(identity.iter().flat_map(|identity| &identity.policies));
             let names: Vec<&str> = names.map(String::as_str).collect();
             let subject = identity.as_ref().map_or(&no_entity, |identity| &identity.subject);

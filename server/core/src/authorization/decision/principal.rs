@@ -17,7 +17,8 @@ impl Worker {
     /// # Errors
     /// The server is sealed, or a row cannot be read.
     pub fn principal(&self, session: &Session) -> Result<Principal, Refusal> {
-        let (token, identity) = (&session.token, self.identity(session)?);
+        let token = &session.token;
+        let identity = self.identity(session)?;
         let mut creators = Vec::new();
         for (position, creator) in token.restricted_by.iter().enumerate() {
             creators.push(keyward_cedar::Creator {

@@ -162,11 +162,16 @@ impl Worker {
                 break;
             }
             let circumstances = &Circumstances { mfa_age_s: creator.mfa_age_s, ..*access.circumstances };
-            let (access, mut part) = (Access { principal: &creator.principal, circumstances, ..access }, Vec::new());
+            let access = Access { principal: &creator.principal, circumstances, ..access };
+            let mut part = Vec::new();
             match self.remote_outcome_of_one(request, access, &mut part)? {
                 (Outcome::Allowed, Some(other)) => permit = permit.map(|own| Arc::new(own.and(&other))),
                 (Outcome::Allowed, None) => {}
-                (refused, _) => (outcome, permit, *determining) = (refused, None, part),
+                (refused, _) => {
+                    outcome = refused;
+                    permit = None;
+                    *determining = part;
+                }
             }
         }
         Ok((outcome, permit))
@@ -182,10 +187,14 @@ impl Worker {
         if self.tables()?.mounts.is_uncovered(&access.question.mount) {
             return Ok((Outcome::Allowed, None));
         }
-        let (named, question) = (self.one_remote_outcome(request, access, determining)?, access.question);
+        let named = self.one_remote_outcome(request, access, determining)?;
+        let question = access.question;
         let is_aliased = matches!(question.action, Action::Read | Action::Use)
             && matches!(&question.selector, Some(Selector::Alias(alias)) if alias != "current");
-        let (Outcome::Allowed, Some(permit), true) = (named.0, &named.1, is_aliased) else { return Ok(named) };
+        let permit = match &named {
+            (Outcome::Allowed, Some(permit)) if is_aliased => permit,
+            _ => return Ok(named),
+        };
         let Some(number) = self.selected_version(question)?.and_then(|(number, _)| u32::try_from(number).ok()) else {
             return Ok(named);
         };
@@ -209,7 +218,8 @@ impl Worker {
         access: Access<'_>,
         determining: &mut Vec<Arc<str>>,
     ) -> Result<(Outcome, Option<Arc<RemotePermit>>), Refusal> {
-        let (consultation, action) = (request.consultation(), access.question.action);
+        let consultation = request.consultation();
+        let action = access.question.action;
         let mode = consultation.mode();
         match &mode {
             Mode::Require | Mode::Tolerate => {}
@@ -219,7 +229,8 @@ impl Worker {
             Mode::Local => return Ok((Outcome::Allowed, None)),
         }
         let asked = self.remote_question(request, access)?;
-        let (key, resource) = (asked.key, asked.resource_id().to_owned());
+        let key = asked.key;
+        let resource = asked.resource_id().to_owned();
         let cached = || {
             let denial = self.app.state::<RemoteEngine>().cached_denial(&self.app, &asked)?;
             self.metrics.decisions.negative_cache_hits.increment();
@@ -296,7 +307,8 @@ impl Worker {
 
     /// Builds the AuthZEN evaluation. It has only identifiers and facts about the request.
     pub(super) fn remote_question(&self, request: &Request, access: Access<'_>) -> Result<Question, Refusal> {
-        let (Access { principal, question, circumstances, is_own }, tables) = (access, self.tables()?);
+        let Access { principal, question, circumstances, is_own } = access;
+        let tables = self.tables()?;
         let is_bound = is_own && question.sender != Sender::Unbound;
         let mut facts = request.consultation().caller_facts(&principal.name, is_bound);
         facts.extend(stable_facts(request, access));

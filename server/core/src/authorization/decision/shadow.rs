@@ -70,7 +70,8 @@ impl RuleEvaluator<'_> {
         question: &AccessRequest<'_>,
         (allowed, denied): (bool, bool),
     ) -> Result<(), Refusal> {
-        let (worker, tables) = (self.worker, self.worker.tables()?);
+        let worker = self.worker;
+        let tables = self.worker.tables()?;
         let asks_remote = worker.app.config.enforcement.effective_pdp_mode() == PdpMode::Shadow;
         if (tables.shadow.is_none() && !asks_remote) || matches!(request.consultation().mode(), Mode::Local) {
             return Ok(());
@@ -102,7 +103,8 @@ impl RuleEvaluator<'_> {
         request: &Request,
         question: &AccessRequest<'_>,
     ) -> Result<(), Refusal> {
-        let (worker, engine) = (self.worker, self.worker.app.state::<RemoteEngine>());
+        let worker = self.worker;
+        let engine = self.worker.app.state::<RemoteEngine>();
         let circumstances = &self.circumstances(Some(request), question);
         let principal = &*self.principal_for(question);
         let access = Access { principal, question, circumstances, is_own: true };
@@ -116,7 +118,8 @@ impl RuleEvaluator<'_> {
             worker.count_in_shadow(&record, PDP_NOT_ASKED);
             return Ok(());
         };
-        let (question, purpose) = (question.to_static(), question.purpose.map(str::to_owned));
+        let purpose = question.purpose.map(str::to_owned);
+        let question = question.to_static();
         drop(tokio::task::spawn_local(async move {
             let (mut answers, _) = worker.app.state::<RemoteEngine>().ask(&worker, &[asked]).await;
             let question = AccessRequest { purpose: purpose.as_deref(), ..question };
