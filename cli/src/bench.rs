@@ -406,7 +406,10 @@ fn cores() -> usize {
 
 /// Checks the mount with the regular client, so that errors get the usual explanations.
 fn check_mount(client: &Client, mount: &str) -> Result<(), CliError> {
-    let info = client.get(&format!("{MOUNT_LOOKUP}{mount}"), &[])?.and_then(|response| response.data::<MountInfo>());
+    let info = client
+        .get(&format!("{MOUNT_LOOKUP}{mount}"), &[])?
+        .map(|response| response.parse_data::<MountInfo>())
+        .transpose()?;
     if info.is_some_and(|info| info.options.is_kv2()) {
         return Ok(());
     }

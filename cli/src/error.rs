@@ -90,6 +90,12 @@ impl From<io::Error> for CliError {
     }
 }
 
+impl From<keyward_api::ParseError> for CliError {
+    fn from(error: keyward_api::ParseError) -> Self {
+        Self::Unexpected(error.to_string())
+    }
+}
+
 impl From<keyward_sdk::Error> for CliError {
     fn from(error: keyward_sdk::Error) -> Self {
         use keyward_sdk::Error;

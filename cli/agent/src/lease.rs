@@ -115,7 +115,7 @@ impl HeldLease {
     }
 
     fn renew(&self, client: &Client, increment: Duration) -> Result<Envelope<Value>, Error> {
-        Ok(client.put("sys/leases/renew", &json!({ "lease_id": self.id, "increment": increment.as_secs() }))?.decode())
+        client.put("sys/leases/renew", &json!({ "lease_id": self.id, "increment": increment.as_secs() }))?.parse()
     }
 
     /// Takes a new TTL. A third of the first one is always left to move to a new secret.
@@ -151,9 +151,10 @@ mod tests {
     const MINUTE: Duration = Duration::from_secs(60);
 
     fn response(minutes: u64, renewable: bool) -> Envelope<Value> {
-        keyward_api::decode(
+        keyward_api::parse(
             &json!({ "lease_id": "db/creds/a/1", "lease_duration": minutes * 60, "renewable": renewable }),
         )
+        .unwrap()
     }
 
     #[test]
@@ -181,7 +182,7 @@ mod tests {
 
     #[test]
     fn static_secrets_have_no_lease() {
-        let kv1: Envelope<Value> = keyward_api::decode(&json!({ "lease_id": "", "lease_duration": 2_764_800 }));
+        let kv1: Envelope<Value> = keyward_api::parse(&json!({ "lease_id": "", "lease_duration": 2_764_800 })).unwrap();
         assert!(HeldLease::new(&kv1, Duration::ZERO).is_none());
         let due = |data: Value| until_rotation(data.as_object().unwrap());
         assert_eq!(due(json!({ "ttl": 59, "last_vault_rotation": "2026-01-01T00:00:00Z" })), Some(MINUTE));

@@ -158,7 +158,7 @@ mod tests {
 
     #[test]
     fn api_paths_become_uris() {
-        let uri = |mount: Value, path| uri(&keyward_api::decode(&mount), path);
+        let uri = |mount: Value, path| uri(&keyward_api::parse(&mount).unwrap(), path);
         let kv = json!({"path": "secret/", "type": "kv"});
         assert_eq!(uri(kv.clone(), "secret/data/prod/a b").unwrap(), "keyward+kv2://secret/prod/a%20b");
         assert_eq!((uri(kv.clone(), "secret/metadata/a"), uri(kv, "other/data/a")), (None, None));

@@ -40,7 +40,7 @@ pub(crate) fn make(
         let uri = uri.map_err(|_| CliError::Usage("--mount and --prefix must be valid in a URI".into()))?.to_string();
         let max_uses = counts.then_some(USES_MAX);
         let wanted = json!({ "uri": uri, "purpose": "bench", "ttl_seconds": 3600, "max_uses": max_uses });
-        let created: Created = client.post("grants", &wanted)?.decode();
+        let created: Created = client.post("grants", &wanted)?.parse()?;
         let handle = created.handle.ok_or_else(|| CliError::Unexpected("a grant without a handle".into()))?;
         Ok(Grant { uri, handle: handle.0, counts })
     };

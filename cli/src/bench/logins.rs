@@ -70,7 +70,7 @@ impl<'a> Mount<'a> {
             Method::Jwt | Method::Kubernetes => self.jwts(callers, role),
         }?;
         for body in bodies.iter().take(callers) {
-            let auth = self.post("login", body)?.decode::<Envelope<()>>().auth;
+            let auth = self.post("login", body)?.parse::<Envelope<serde::de::IgnoredAny>>()?.auth;
             self.entities.extend(auth.and_then(|auth| auth.entity_id).filter(|id| !id.is_empty()));
         }
         self.credentials = bodies.iter().map(|body| Secret::new(body.to_string())).collect();

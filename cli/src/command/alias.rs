@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 
 use clap::{Args, Subcommand};
-use keyward_api::decode;
 use keyward_api::kv::Aliases;
+use keyward_api::parse;
 use keyward_model::OrderBy as _;
 use keyward_sdk::{Client, Refusal};
 use serde_json::{Value, json};
@@ -78,7 +78,7 @@ fn get(session: &mut Session, arguments: &Get) -> Result<(), CliError> {
     let (path, name) = paths(&client, &arguments.name)?;
     let body = fetch(&client, &path)?;
     let alias = arguments.alias.as_str();
-    let Some(version) = aliases(&body).remove(alias) else {
+    let Some(version) = aliases(&body)?.remove(alias) else {
         return Err(CliError::Absent(
             format!("`{name}` has no alias `{alias}`"),
             Some(format!("list them: `keyward alias list {name}`")),
@@ -95,7 +95,7 @@ fn list(session: &mut Session, name: &Name) -> Result<(), CliError> {
     let client = session.client()?.plain();
     let (path, _) = paths(&client, name)?;
     let body = fetch(&client, &path)?;
-    let mut pairs: Vec<_> = aliases(&body).into_iter().collect();
+    let mut pairs: Vec<_> = aliases(&body)?.into_iter().collect();
     // Built-in aliases first, in lifecycle order.
     let rank = |alias: &str| ["next", "current", "previous"].iter().position(|known| *known == alias).unwrap_or(3);
     pairs.order_by(|(a, _), (b, _)| rank(a).cmp(&rank(b)).then(a.cmp(b)));
@@ -110,7 +110,7 @@ fn set(session: &mut Session, arguments: &Set) -> Result<(), CliError> {
     let expected = match arguments.from {
         Some(From::Nothing) => None,
         Some(From::Version(version)) => Some(version),
-        None => aliases(&fetch(&client, &path)?).remove(alias),
+        None => aliases(&fetch(&client, &path)?)?.remove(alias),
     };
     let body = json!({"alias": alias, "version": arguments.version, "expected_previous_version": expected});
     let response = client.post(&path, &body).map_err(|error| explain_race(error.into(), &name, alias, expected))?;
@@ -137,9 +137,9 @@ fn unwrapped(body: &Value) -> &Value {
     if body["data"].is_object() { &body["data"] } else { body }
 }
 
-fn aliases(body: &Value) -> BTreeMap<String, u64> {
-    let Aliases { aliases } = decode(unwrapped(body));
-    aliases.into_iter().filter_map(|(alias, version)| Some((alias, version?))).collect()
+fn aliases(body: &Value) -> Result<BTreeMap<String, u64>, CliError> {
+    let Aliases { aliases } = parse(unwrapped(body))?;
+    Ok(aliases.into_iter().filter_map(|(alias, version)| Some((alias, version?))).collect())
 }
 
 fn explain_race(error: CliError, name: &str, alias: &str, expected: Option<u64>) -> CliError {

@@ -236,7 +236,7 @@ fn data<T: DeserializeOwned>(response: &Response) -> Result<T, CliError> {
     } else {
         "the response has no data"
     };
-    response.data().ok_or_else(|| CliError::Unexpected(why.into()))
+    response.parse_data::<Option<T>>()?.ok_or_else(|| CliError::Unexpected(why.into()))
 }
 
 fn unsupported() -> CliError {

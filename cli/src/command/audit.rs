@@ -76,8 +76,9 @@ fn cluster_heads(session: &mut Session) -> Result<Value, CliError> {
 }
 
 /// The signed checkpoints of the heads.
-fn checkpoints(heads: &Value) -> impl Iterator<Item = String> + use<> {
-    keyward_api::decode::<Vec<StreamHead>>(heads).into_iter().filter_map(|head| head.checkpoint)
+fn checkpoints(heads: &Value) -> Result<impl Iterator<Item = String> + use<>, CliError> {
+    let heads: Vec<StreamHead> = keyward_api::parse(heads)?;
+    Ok(heads.into_iter().filter_map(|head| head.checkpoint))
 }
 
 fn show_heads(session: &mut Session) -> Result<(), CliError> {
@@ -85,5 +86,5 @@ fn show_heads(session: &mut Session) -> Result<(), CliError> {
     if session.output.format() != Format::Table || session.output.field().is_some() {
         return session.output.document(&heads);
     }
-    session.output.text(&checkpoints(&heads).map(|line| format!("{line}\n")).collect::<String>())
+    session.output.text(&checkpoints(&heads)?.map(|line| format!("{line}\n")).collect::<String>())
 }

@@ -38,7 +38,7 @@ pub(crate) fn run(session: &mut Session, arguments: &List) -> Result<(), CliErro
     let (devices, document) = found.unwrap_or_else(|| {
         let own =
             json!({"audit/": {"type": "file", "description": OWN, "local": true, "options": {}, "path": "audit/"}});
-        (keyward_api::decode(&own), own)
+        (keyward_api::parse(&own).unwrap_or_default(), own)
     });
     let is_own = devices.get("audit/").is_some_and(|device| device.description.as_deref() == Some(OWN));
     let rows: Vec<_> = devices

@@ -3,8 +3,8 @@
 mod trial;
 
 use clap::{Args, Subcommand};
-use keyward_api::decode;
 use keyward_api::mounts::{MountEntry, MountTable};
+use keyward_api::parse;
 use keyward_sdk::{Client, Method};
 use serde_json::{Map, Value, json};
 
@@ -244,7 +244,7 @@ fn list(session: &mut Session, arguments: &List) -> Result<(), CliError> {
         }
         row
     };
-    let rows: Vec<_> = decode::<MountTable>(methods).0.iter().map(row).collect();
+    let rows: Vec<_> = parse::<MountTable>(methods)?.0.iter().map(row).collect();
     let headers = ["Path", "Type", "Accessor", "Description", "Default TTL", "Max TTL", "Token Type", "UUID"];
     session.output.rows(methods, &headers[..if arguments.detailed { 8 } else { 4 }], &rows)
 }
@@ -288,7 +288,11 @@ fn help(session: &mut Session, method: Option<&str>) -> Result<(), CliError> {
 
 /// The method that is mounted at `path`.
 fn kind(client: &Client, path: &str) -> Result<Option<String>, CliError> {
-    let methods = client.get("sys/auth", &[])?.and_then(|response| response.data::<MountTable>()).unwrap_or_default();
+    let methods = client
+        .get("sys/auth", &[])?
+        .map(|response| response.parse_data::<MountTable>())
+        .transpose()?
+        .unwrap_or_default();
     Ok(methods.get(&format!("{path}/")).and_then(|method| method.kind.clone()))
 }
 

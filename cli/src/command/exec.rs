@@ -47,10 +47,11 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
     show::check_field(session, request.dry_run)?;
     let response = client.post("execute", &request).map_err(|error| explain(error.into()))?;
     if request.dry_run {
-        return show::dry_run(session, &response.body, &response.decode::<DryRun>());
+        return show::dry_run(session, &response.body, &response.parse::<DryRun>()?);
     }
-    let answer = response.decode::<Answer>();
-    if answer.execution_id.is_empty() {
+    let answer = response.parse::<Answer>()?;
+    // A missing status would read as 0, which means success.
+    if answer.execution_id.is_empty() || response.body["status"].is_null() {
         return Err(CliError::Unexpected("it is not the result of a call".into()));
     }
     show::answer(session, &request, &response.body, &answer)

@@ -15,7 +15,7 @@ mod failure;
 mod second_factor;
 
 use keyward_api::token::TokenInfo;
-use keyward_api::{Envelope, decode};
+use keyward_api::{Envelope, parse};
 use keyward_model::Secret;
 use keyward_model::text::pasted;
 use keyward_sdk::Login;
@@ -93,7 +93,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), Cl
 
 /// Stores and prints the token.
 fn deliver(session: &mut Session, arguments: &Arguments, response: &Value) -> Result<(), CliError> {
-    let envelope: Envelope<IgnoredAny> = decode(response);
+    let envelope: Envelope<IgnoredAny> = parse(response)?;
     if let Some(token) = envelope.wrap_info.and_then(|wrap| wrap.token).filter(|_| arguments.token_only) {
         return session.output.text(&format!("{}\n", token.expose()));
     }
@@ -153,7 +153,7 @@ fn look_up(session: &Session, token: &str) -> Result<Value, CliError> {
         .map_err(|error| explain_invalid_token(error.into()))?
         .map_or(Value::Null, |response| response.body);
     let data = &body["data"];
-    if decode::<TokenInfo>(data).policies.is_none() {
+    if parse::<TokenInfo>(data)?.policies.is_none() {
         return Err(CliError::Unexpected("the server returned no information about the token".into()));
     }
     let mut response = body.clone();
@@ -198,7 +198,7 @@ fn by_method(session: &mut Session, method: String, arguments: &Arguments) -> Re
 }
 
 fn outcome(response: &Value) -> Option<Login> {
-    decode::<Envelope<IgnoredAny>>(response).auth.map(Login::from)
+    parse::<Envelope<IgnoredAny>>(response).ok()?.auth.map(Login::from)
 }
 
 /// Rewords the error for a token that the server does not recognise.

@@ -104,7 +104,7 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
         }
     };
     let mount = trim(mount);
-    let (begun, _) = split_data::<MigrationStatus>(client.post(&path(mount), &json!({ "step": step }))?);
+    let (begun, _) = split_data::<MigrationStatus>(client.post(&path(mount), &json!({ "step": step }))?)?;
     let (mut state, document) = follow(session, &client, mount)?;
     if step == "verify" {
         state.settings = begun.settings;
@@ -229,7 +229,7 @@ fn size(bytes: u64) -> String {
 }
 
 fn plan(session: &mut Session, client: &Client, mount: &str) -> Result<(), CliError> {
-    let (plan, document) = split_data::<MigrationPlan>(client.post(&path(mount), &json!({ "step": "plan" }))?);
+    let (plan, document) = split_data::<MigrationPlan>(client.post(&path(mount), &json!({ "step": "plan" }))?)?;
     let more = if plan.complete { "" } else { "more than " };
     let [stay, lacking] = [&plan.stay_behind, &plan.lacking].map(|list| list.iter().map(cell_of).collect::<Vec<_>>());
     let mut details = vec![

@@ -43,7 +43,7 @@ pub(super) fn confirm_removal(
 fn describe_mount(client: &Client, table: &str, path: &str) -> Result<Option<String>, CliError> {
     let name = format!("{path}/");
     let mounts: MountTable = match client.get(table, &[]) {
-        Ok(Some(response)) => response.data().unwrap_or_default(),
+        Ok(Some(response)) => response.parse_data()?,
         Ok(None) | Err(Error::Refused(_)) => return Ok(Some(name)),
         Err(error) => return Err(error.into()),
     };
@@ -64,11 +64,11 @@ pub(super) fn relocate(session: &mut Session, client: &Client, from: &str, to: &
     let all = reply.body["warnings"].as_array().into_iter().flatten().filter_map(serde_json::Value::as_str);
     let warnings: Vec<&str> = all.filter(|text| !text.starts_with("Mount move has been queued")).collect();
     session.output.warnings(&json!({ "warnings": warnings }));
-    let id = reply.data::<Remount>().unwrap_or_default().migration_id;
+    let id = reply.parse_data::<Remount>()?.migration_id;
     let status = format!("sys/remount/status/{id}");
     for _ in 0..POLLS_MAX {
         let remount: Remount = match client.get(&status, &[]) {
-            Ok(Some(response)) => response.data().unwrap_or_default(),
+            Ok(Some(response)) => response.parse_data()?,
             // A caller may be allowed to move a mount but not to read the status.
             Ok(None) | Err(Error::Refused(_)) => break,
             Err(error) => return Err(error.into()),

@@ -121,7 +121,7 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
 
 fn list(session: &mut Session, client: &Client) -> Result<(), CliError> {
     let response = client.get("sys/notifications/status", &[])?;
-    let status: Status = response.and_then(|response| response.data()).unwrap_or_default();
+    let status: Status = response.map(|response| response.parse_data()).transpose()?.unwrap_or_default();
     if status.channels.is_empty() {
         let hint = "define one: `keyward notifications set NAME -url=-`".to_owned();
         return Err(CliError::Absent("there are no notification channels".into(), Some(hint)));

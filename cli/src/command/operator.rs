@@ -146,19 +146,16 @@ fn key_status(session: &mut Session) -> Result<(), CliError> {
 }
 
 /// Reads the `data` at `path`, both decoded and as sent, for `-format=json`. `None` if the path does not exist.
-pub(super) fn read_data<T: DeserializeOwned + Default>(
-    client: &Client,
-    path: &str,
-) -> Result<Option<(T, Value)>, Error> {
-    Ok(client.get(path, &[])?.map(split_data))
+pub(super) fn read_data<T: DeserializeOwned>(client: &Client, path: &str) -> Result<Option<(T, Value)>, Error> {
+    client.get(path, &[])?.map(split_data).transpose()
 }
 
 /// Returns the `data` of a response, both decoded and as sent.
-pub(super) fn split_data<T: DeserializeOwned + Default>(mut response: Response) -> (T, Value) {
+pub(super) fn split_data<T: DeserializeOwned>(mut response: Response) -> Result<(T, Value), Error> {
     let data = response.body.get_mut("data").map(Value::take).unwrap_or_default();
-    (keyward_api::decode(&data), data)
+    Ok((keyward_api::parse(&data)?, data))
 }
 
 fn seal_status(client: &Client) -> Result<SealStatus, Error> {
-    Ok(client.get("sys/seal-status", &[])?.map(|response| response.decode()).unwrap_or_default())
+    Ok(client.get("sys/seal-status", &[])?.map(|response| response.parse()).transpose()?.unwrap_or_default())
 }

@@ -27,7 +27,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), Cl
     };
     // A server that ignores `help` returns the data at the path, which must not be printed.
     let Some((body, help)) =
-        response.as_ref().and_then(|response| Some((&response.body, response.decode::<PathHelp>().help?)))
+        response.as_ref().and_then(|response| Some((&response.body, response.parse::<PathHelp>().ok()?.help?)))
     else {
         return Err(CliError::Absent(
             format!("this server has no help for `{path}`"),

@@ -84,7 +84,7 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
             if session.output.wrapped(&response.body)? {
                 return Ok(());
             }
-            let policy = response.data::<AclPolicy>().and_then(|data| data.policy);
+            let policy = response.parse_data::<AclPolicy>()?.policy;
             if session.output.format() == crate::output::Format::Table && session.output.field().is_none() {
                 let text = policy.as_deref().unwrap_or_default();
                 let end = if text.ends_with('\n') { "" } else { "\n" };

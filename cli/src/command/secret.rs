@@ -158,7 +158,7 @@ pub(crate) fn with_mount_scheme(client: &Client, name: &str, uri: String) -> Res
     let Some(rest) = uri.strip_prefix(OWN).filter(|_| !name.contains("://")) else { return Ok(uri) };
     let look_up = |path: &str| {
         let response = client.plain().get(&format!("{MOUNT_LOOKUP}{path}"), &[]);
-        response.map(|response| response.and_then(|response| response.data::<MountInfo>()))
+        response.and_then(|response| response.map(|response| response.parse_data::<MountInfo>()).transpose())
     };
     // Errors are ignored: the actual request reports a missing permission or mount.
     match look_up(rest.split('/').next().unwrap_or_default()) {

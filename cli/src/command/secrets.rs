@@ -3,8 +3,8 @@
 mod store;
 
 use clap::{Args, Subcommand};
-use keyward_api::decode;
 use keyward_api::mounts::{MountEntry, MountTable};
+use keyward_api::parse;
 use keyward_model::text::quoted;
 use keyward_sdk::{Client, Method};
 use serde_json::{Map, Value, json};
@@ -229,7 +229,7 @@ fn list(session: &mut Session, client: &Client, arguments: &List) -> Result<(), 
         return Ok(());
     }
     let mounts = &body["data"];
-    let MountTable(entries) = decode(mounts);
+    let MountTable(entries) = parse(mounts)?;
     let has_regions = entries.iter().any(|(_, entry)| !entry.regions.is_empty());
     let rows: Vec<_> = entries
         .into_iter()

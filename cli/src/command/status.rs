@@ -4,8 +4,8 @@ mod backups;
 
 use keyward_api::backup::BackupStatus;
 use keyward_api::cluster::Members;
-use keyward_api::decode;
 use keyward_api::health::Condition;
+use keyward_api::parse;
 use keyward_api::status::{LeaderStatus, SealStatus};
 use keyward_sdk::{Client, Error};
 use serde_json::{Value, json};
@@ -28,18 +28,18 @@ pub(crate) struct Arguments {}
 pub(crate) fn run(session: &mut Session, _: &Arguments) -> Result<(), CliError> {
     let client = session.client()?.plain();
     let status = match client.get("sys/seal-status", &[]) {
-        Ok(Some(response)) => response.body,
-        Ok(None) => return Err(CliError::Local("there is no seal status at this address".into())),
+        Ok(Some(response)) if response.body["sealed"].is_boolean() => response.body,
+        Ok(_) => return Err(CliError::Local("there is no seal status at this address".into())),
         Err(error) => {
             session.output.hint(CliError::from(error).explain().trim_end());
             return Err(CliError::Quiet(1));
         }
     };
-    let SealStatus { sealed, paused, .. } = decode(&status);
+    let SealStatus { sealed, paused, .. } = parse(&status)?;
     let sealed = sealed.unwrap_or(true);
     let leader = if sealed { Value::Null } else { leader(session, &client) };
     show(session, &status, &leader)?;
-    let members: Members = decode(&leader);
+    let members: Members = parse(&leader)?;
     let rows = cluster::rows(&members);
     if session.output.format() == Format::Table && session.output.field().is_none() {
         if rows.len() > 1 {
@@ -61,7 +61,9 @@ pub(crate) fn run(session: &mut Session, _: &Arguments) -> Result<(), CliError> 
 /// The output cannot be written, or the requested field does not exist.
 pub(crate) fn show(session: &mut Session, status: &Value, leader: &Value) -> Result<(), CliError> {
     let mut document = status.clone();
-    let (seal, ha, cluster): (SealStatus, LeaderStatus, Members) = (decode(status), decode(leader), decode(leader));
+    let seal: SealStatus = parse(status)?;
+    let ha: LeaderStatus = parse(leader)?;
+    let cluster: Members = parse(leader)?;
     let mut rows = Vec::new();
     let mut row = |label: &str, value: Value| {
         if !value.is_null() && value.as_str() != Some("") {
@@ -110,7 +112,7 @@ pub(crate) fn show(session: &mut Session, status: &Value, leader: &Value) -> Res
     row("Leader Timeout", json!(cluster.leader_timeout_ms.filter(|_| voters > 1).map(|ms| format!("{ms} ms"))));
     let disk_left_s = cluster.members.iter().filter_map(|member| member.disk_left_s).min();
     row("Disk Full In", json!(disk_left_s.map(|left_s| format!("about {}", keyward_doctor::text::span(left_s)))));
-    let backups: Option<BackupStatus> = leader.get("backups").and_then(decode);
+    let backups: Option<BackupStatus> = parse(&leader["backups"])?;
     for (label, text) in backups.iter().flat_map(|backups| backups::rows(backups, seal.paused == Some(true))) {
         row(label, json!(text));
     }

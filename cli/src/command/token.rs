@@ -180,7 +180,7 @@ fn create(session: &mut Session, arguments: &Create) -> Result<(), CliError> {
     };
     let response = session.client()?.post(&path, &body)?;
     // Another server only warns of a parameter that it does not know, and its token has no such limit.
-    let warnings = response.decode::<Envelope<IgnoredAny>>().warnings.unwrap_or_default();
+    let warnings = response.parse::<Envelope<IgnoredAny>>()?.warnings.unwrap_or_default();
     let is_ignored = |name: &&str| {
         !body[*name].is_null() && warnings.iter().any(|text| text.contains("unrecognized") && text.contains(*name))
     };
@@ -237,7 +237,7 @@ fn revoke(session: &mut Session, arguments: &Revoke) -> Result<(), CliError> {
         done => done?,
     };
     session.output.warnings(&response.body);
-    let warnings = response.decode::<Envelope<IgnoredAny>>().warnings.unwrap_or_default();
+    let warnings = response.parse::<Envelope<IgnoredAny>>()?.warnings.unwrap_or_default();
     if warnings.iter().any(|warning| warning.starts_with("No token found")) {
         return Ok(());
     }

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use clap::Args;
-use keyward_api::decode;
 use keyward_api::events::EventDetails;
+use keyward_api::parse;
 use keyward_model::text::printable;
 use keyward_sdk::Event;
 use keyward_sdk::time::pause;
@@ -75,7 +75,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), Cl
 fn show(session: &mut Session, change: &Value) -> Result<(), CliError> {
     match session.output.format() {
         _ if session.output.field().is_some() => session.output.document(change),
-        Format::Table => session.output.text(&line(change)),
+        Format::Table => session.output.text(&line(&parse(change)?)),
         Format::Json => session.output.text(&format!("{change}\n")),
         Format::Yaml => {
             session.output.text("---\n")?;
@@ -85,8 +85,7 @@ fn show(session: &mut Session, change: &Value) -> Result<(), CliError> {
 }
 
 /// Formats an event as one line: time, type, secret and details.
-fn line(change: &Value) -> String {
-    let change: EventDetails = decode(change);
+fn line(change: &EventDetails) -> String {
     let text = |text: &Option<String>| text.as_deref().map(printable);
     if change.kind == "resync" {
         return "changes may have been missed: read cached secrets again\n".to_owned();
@@ -126,7 +125,7 @@ mod tests {
                 "2026-12-23T08:20:46Z  policy_activated  pv_4\n",
             ),
         ] {
-            assert_eq!(line(&change), expected);
+            assert_eq!(line(&parse(&change).unwrap()), expected);
         }
     }
 }

@@ -55,11 +55,32 @@ fn losing_own_permissions_requires_force() {
 }
 
 #[test]
+fn malformed_validation_changes_nothing() {
+    for (field, value) in [
+        ("loses_own", Value::Null),
+        ("loses_own", json!("true")),
+        ("effects", Value::Null),
+        ("approvals_needed", json!("1")),
+        ("failed_tests", json!([{}])),
+    ] {
+        let mut malformed = validation(false);
+        malformed[field] = value;
+        let server = server(malformed);
+        let run = server.run(&["authz", "policy", "write", "-yes", "pay", "-"], "x").expect(2);
+        assert!(run.err.contains(&format!("unexpected response: `{field}")), "{}", run.err);
+        assert_eq!(server.count(DRAFTS), 0);
+    }
+}
+
+#[test]
 fn policy_error_reports_file_line_and_column() {
     let home = tempfile::tempdir().unwrap();
     fs::write(home.path().join("Pay.cedar"), "permit (\n").unwrap();
     let error = json!({"name": "pay", "line": 2, "column": 1, "text": "unexpected end"});
-    let server = server(json!({"valid": false, "errors": [error], "warnings": [], "readings": []}));
+    let mut invalid = validation(false);
+    invalid["valid"] = json!(false);
+    invalid["errors"] = json!([error]);
+    let server = server(invalid);
     let token = [("KEYWARD_TOKEN", "t")];
     for line in [&["check", "Pay.cedar"][..], &["write", "-yes", "pay", "Pay.cedar"]] {
         let run = server.run_at(home.path(), &[&["authz", "policy"], line].concat(), "", &token).expect(1);

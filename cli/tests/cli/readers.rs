@@ -14,8 +14,10 @@ fn metadata_shows_the_readers_if_the_server_counts_them() {
         let server = server.on("GET /v1/sys/readers/secret/app/db", status, readers);
         server.run(&["kv", "metadata", "get", "secret/app/db"], "").expect(0)
     };
-    let reader = json!({"version": 1, "subject": "approle role web", "reads": 3, "seconds_ago": 300});
-    let counted = run(200, envelope(&json!({"readers": [reader], "gaps": ["node `b` is sealed"]})));
+    let reader = json!({"version": 1, "subject": "approle role web", "reads": 3, "last_read": "t", "seconds_ago": 300});
+    let readers =
+        json!({"readers": [reader], "incomplete": true, "gaps": ["node `b` is sealed"], "missing_nodes": ["b"]});
+    let counted = run(200, envelope(&readers));
     assert!(counted.out.ends_with("1          approle role web    3        5 min ago\n"), "{}", counted.out);
     assert_eq!(counted.err, "note: readers may be missing: node `b` is sealed\n");
     for status in [403, 404] {

@@ -81,13 +81,16 @@ fn the_guide_example_and_the_other_steps_work_on_a_development_server() {
 }
 
 fn rotation(state: &str) -> Value {
-    json!({"id": "rot_1", "path": "secret/a", "state": state, "from_version": 1, "to_version": 2})
+    json!({"id": "rot_1", "path": "secret/a", "state": state, "from_version": 1, "to_version": 2,
+        "strategy": "generate_only", "history": [], "overlap_seconds": 0, "rollback_seconds": 0, "hooks": {},
+        "auto_promote": false, "auto_complete": false, "overdue": false, "warnings": []})
 }
 
 #[test]
 fn only_a_step_that_is_done_exits_with_0() {
     let mut preparing = rotation("preparing");
-    preparing["pending"] = json!({"call": "apply", "cause": "the hook responded with 503"});
+    preparing["pending"] =
+        json!({"failures": 0, "next_attempt": "", "call": "apply", "cause": "the hook responded with 503"});
     let mut failed = rotation("failed");
     failed["error"] = "the hook refused".into();
     let start = |status: u16, later: Value, wait: &str| {
@@ -115,7 +118,7 @@ fn only_a_step_that_is_done_exits_with_0() {
 fn an_outcome_during_the_wait_is_reported() {
     let abort = |later: &Value| {
         let mut running = rotation("rolling_back");
-        running["pending"] = json!({"call": "restore"});
+        running["pending"] = json!({"failures": 0, "next_attempt": "", "call": "restore"});
         let server = Responder::start().on("POST /v1/rotations/rot_1/abort", 200, running);
         server.on("GET /v1/rotations/rot_1", 200, later.clone()).run(&["rotate", "abort", "rot_1"], "")
     };
@@ -124,7 +127,7 @@ fn an_outcome_during_the_wait_is_reported() {
     assert!(abort(&partly).expect(0).err.contains("warning: version 2 stays readable"));
 
     let mut not_restored = rotation("failed");
-    not_restored["history"] = json!([{"state": "rolling_back"}, {"state": "failed"}]);
+    not_restored["history"] = json!([{"state": "rolling_back", "time": ""}, {"state": "failed", "time": ""}]);
     assert!(abort(&not_restored).expect(2).out.is_empty());
 }
 

@@ -12,8 +12,6 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::lenient;
-
 /// The path of the inbox.
 pub const PATH: &str = "sys/approvals";
 /// The path of the settings.
@@ -21,82 +19,58 @@ pub const CONFIG_PATH: &str = "sys/approvals/config";
 
 /// A request of any kind, as one caller sees it. Times are in RFC 3339.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
 pub struct Request {
     /// Its id, whose prefix tells the kind.
-    #[serde(deserialize_with = "lenient")]
     pub id: String,
     /// `break_glass`, `draft`, `change`, `access` or `identity`.
-    #[serde(deserialize_with = "lenient")]
     pub kind: String,
     /// Its state, as its kind names it.
-    #[serde(deserialize_with = "lenient")]
     pub state: String,
     /// Whether it has not ended. Only such requests are listed by default.
-    #[serde(deserialize_with = "lenient")]
     pub open: bool,
     /// The person who made it.
-    #[serde(deserialize_with = "lenient")]
     pub requester: Person,
     /// The requester's reason; may be empty.
-    #[serde(deserialize_with = "lenient")]
     pub reason: String,
     /// One line that says what is requested.
-    #[serde(deserialize_with = "lenient")]
     pub summary: String,
     /// Further facts, in the order in which to show them.
-    #[serde(deserialize_with = "lenient")]
     pub details: Vec<Detail>,
     /// The change as lines that start with `+`, `-`, `@@` or a space; may be empty.
-    #[serde(deserialize_with = "lenient")]
     pub diff: String,
     /// The approvals that count.
-    #[serde(deserialize_with = "lenient")]
     pub approvals: Vec<Approval>,
     /// How many it needs.
-    #[serde(deserialize_with = "lenient")]
     pub approvals_needed: u32,
     /// When it was made.
-    #[serde(deserialize_with = "lenient")]
     pub created_at: String,
     /// When its present state ends by itself.
-    #[serde(deserialize_with = "lenient")]
     pub deadline: Option<String>,
     /// The hash of what is requested, in hex. An approval must repeat it.
-    #[serde(deserialize_with = "lenient")]
     pub sha256: String,
     /// Whether the caller may approve it, perhaps after a second factor.
-    #[serde(deserialize_with = "lenient")]
     pub may_approve: bool,
     /// Whether the caller must prove a second factor first.
-    #[serde(deserialize_with = "lenient")]
     pub needs_mfa: bool,
     /// Why the caller may not approve it.
-    #[serde(deserialize_with = "lenient")]
     pub why_not: Option<String>,
 }
 
 /// A requester or an approver.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
 pub struct Person {
     /// The name to show.
-    #[serde(deserialize_with = "lenient")]
     pub name: String,
     /// The id of the entity, if the token had one.
-    #[serde(deserialize_with = "lenient")]
     pub entity_id: Option<String>,
 }
 
 /// One fact about a request. A name can occur several times.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
 pub struct Detail {
     /// A name in snake case, such as `secret` or `ticket`.
-    #[serde(deserialize_with = "lenient")]
     pub name: String,
     /// One line.
-    #[serde(deserialize_with = "lenient")]
     pub value: String,
 }
 
@@ -109,28 +83,21 @@ impl Detail {
 
 /// An approval that was given.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
 pub struct Approval {
     /// The approver.
-    #[serde(deserialize_with = "lenient")]
     pub by: Person,
     /// When it was given.
-    #[serde(deserialize_with = "lenient")]
     pub at: String,
     /// The approver's comment; may be empty.
-    #[serde(deserialize_with = "lenient")]
     pub comment: String,
 }
 
 /// A page of the inbox. Its requests have no `diff`.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
 pub struct RequestPage {
     /// The requests, newest first.
-    #[serde(deserialize_with = "lenient")]
     pub requests: Vec<Request>,
     /// The value of `after` for the next page, if there is one.
-    #[serde(deserialize_with = "lenient")]
     pub next: Option<String>,
 }
 
@@ -148,19 +115,14 @@ pub struct Answer {
 
 /// The settings of approvals.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
 pub struct Config {
     /// The approvals that a dangerous change needs; 0 if they are off.
-    #[serde(deserialize_with = "lenient")]
     pub approvals: u32,
     /// Whether approvers of changes need a recent second factor.
-    #[serde(deserialize_with = "lenient")]
     pub require_mfa: bool,
     /// The group whose members approve break-glass requests; empty for none.
-    #[serde(deserialize_with = "lenient")]
     pub break_glass_approvers: String,
     /// When approvals were turned on.
-    #[serde(deserialize_with = "lenient")]
     pub enabled_at: Option<String>,
 }
 

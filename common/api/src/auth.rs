@@ -4,40 +4,30 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::Hidden;
 use crate::mfa::Requirement;
 use crate::token::TokenLimits;
-use crate::{Hidden, lenient};
 
 /// The `auth` of the response to a login or a renewal.
 #[derive(Debug, Default, Deserialize)]
-#[serde(default)]
 pub struct Auth {
     /// The token.
-    #[serde(deserialize_with = "lenient")]
     pub client_token: Option<Hidden>,
     /// The token's accessor.
-    #[serde(deserialize_with = "lenient")]
     pub accessor: Option<String>,
     /// The ID of the entity; empty if the token has none.
-    #[serde(deserialize_with = "lenient")]
     pub entity_id: Option<String>,
     /// The names of its policies.
-    #[serde(deserialize_with = "lenient")]
     pub policies: Option<Vec<String>>,
     /// Metadata set by the auth method.
-    #[serde(deserialize_with = "lenient")]
     pub metadata: Option<BTreeMap<String, String>>,
     /// The TTL in seconds; 0 if the token does not expire.
-    #[serde(deserialize_with = "lenient")]
     pub lease_duration: Option<u64>,
     /// Whether the token can be renewed.
-    #[serde(deserialize_with = "lenient")]
     pub renewable: Option<bool>,
     /// The remaining uses; 0 is unlimited.
-    #[serde(deserialize_with = "lenient")]
     pub num_uses: Option<i64>,
     /// Set if the login waits for a second factor; there is no token then.
-    #[serde(deserialize_with = "lenient")]
     pub mfa_requirement: Option<Requirement>,
 }
 
@@ -86,18 +76,14 @@ pub enum Credentials {
 
 /// The `data` of `POST auth/approle/role/<name>/secret-id`.
 #[derive(Debug, Default, Deserialize)]
-#[serde(default)]
 pub struct NewSecretId {
     /// The secret ID.
-    #[serde(deserialize_with = "lenient")]
     pub secret_id: Option<Hidden>,
 }
 
 /// The `data` of `PUT auth/<mount>/oidc/auth_url`.
 #[derive(Debug, Default, Deserialize)]
-#[serde(default)]
 pub struct OidcAuthUrl {
     /// The provider's login page; empty if the redirect URI is not allowed.
-    #[serde(deserialize_with = "lenient")]
     pub auth_url: Option<String>,
 }

@@ -2,32 +2,25 @@
 
 use serde::Deserialize;
 
-use crate::{Hidden, lenient};
+use crate::Hidden;
 
 /// The `data` of `GET sys/cluster/members`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct Members {
     /// All nodes.
-    #[serde(deserialize_with = "lenient")]
     pub members: Vec<Member>,
     /// The Raft ID of the leader.
-    #[serde(deserialize_with = "lenient")]
     pub leader: Option<String>,
     /// The current Raft term.
-    #[serde(deserialize_with = "lenient")]
     pub term: Option<u64>,
     /// The silence after which a leader on the slowest link is considered lost, in milliseconds.
-    #[serde(deserialize_with = "lenient")]
     pub leader_timeout_ms: Option<u64>,
     /// How many voters can fail without loss of quorum.
-    #[serde(deserialize_with = "lenient")]
     pub can_be_lost: Option<u64>,
     /// The phase of the node CA rotation; `settled` if none is in progress.
-    #[serde(deserialize_with = "lenient")]
     pub authority_rotation: Option<String>,
     /// The data formats; absent if the leader supports only format 1.
-    #[serde(deserialize_with = "lenient")]
     pub formats: Option<Formats>,
 }
 
@@ -36,79 +29,54 @@ pub struct Members {
 #[serde(default)]
 pub struct Member {
     /// The UUID of the node.
-    #[serde(deserialize_with = "lenient")]
     pub id: Option<String>,
     /// The Raft ID in hex.
-    #[serde(deserialize_with = "lenient")]
     pub raft_id: Option<String>,
     /// The name of the node.
-    #[serde(deserialize_with = "lenient")]
     pub name: Option<String>,
     /// The role, such as `voter`, `learner` or `replica`.
-    #[serde(deserialize_with = "lenient")]
     pub role: Option<String>,
     /// Set for a read replica, also while it joins: its region, or empty if it has no named one.
-    #[serde(deserialize_with = "lenient")]
     pub region: Option<String>,
     /// Whether a read replica is sealed; absent if it does not answer.
-    #[serde(deserialize_with = "lenient")]
     pub sealed: Option<bool>,
     /// Whether the node CA was rotated without this read replica, which therefore cannot connect again.
-    #[serde(deserialize_with = "lenient")]
     pub missed_ca_rotation: bool,
     /// Whether the node is the leader.
-    #[serde(deserialize_with = "lenient")]
     pub leader: bool,
     /// Whether it can become leader: `willing`, `reluctant` or `barred`.
-    #[serde(deserialize_with = "lenient")]
     pub candidacy: Option<String>,
     /// The names of its [conditions](crate::health::Condition).
-    #[serde(deserialize_with = "lenient")]
     pub conditions: Vec<String>,
     /// The forecast of the seconds until its disk is full.
-    #[serde(deserialize_with = "lenient")]
     pub disk_left_s: Option<u64>,
     /// The enforcement settings of the cluster that it lacks, so that it decides no request.
-    #[serde(deserialize_with = "lenient")]
     pub lacking_settings: Vec<String>,
     /// The other settings in which it permits more than another member.
-    #[serde(deserialize_with = "lenient")]
     pub looser_settings: Vec<String>,
     /// The number of log entries that it is behind.
-    #[serde(deserialize_with = "lenient")]
     pub lag: Option<u64>,
     /// Milliseconds since its last message.
-    #[serde(deserialize_with = "lenient")]
     pub last_heard_ms: Option<u64>,
     /// The round trip to it in milliseconds, from the node that responded.
-    #[serde(deserialize_with = "lenient")]
     pub round_trip_ms: Option<f64>,
     /// Why the node that responded cannot reach it.
-    #[serde(deserialize_with = "lenient")]
     pub link_error: Option<String>,
     /// Why a learner does not vote yet.
-    #[serde(deserialize_with = "lenient")]
     pub no_vote_reason: Option<String>,
     /// The address for traffic between nodes.
-    #[serde(deserialize_with = "lenient")]
     pub node_address: Option<String>,
     /// The address for clients.
-    #[serde(deserialize_with = "lenient")]
     pub api_address: Option<String>,
     /// When its node certificate expires.
-    #[serde(deserialize_with = "lenient")]
     pub certificate_until: Option<String>,
     /// Its Keyward release.
-    #[serde(deserialize_with = "lenient")]
     pub version: Option<String>,
     /// The newest data format that it supports.
-    #[serde(deserialize_with = "lenient")]
     pub format: Option<u64>,
     /// The Raft ID of the member that it replaces.
-    #[serde(deserialize_with = "lenient")]
     pub replaces: Option<String>,
     /// When it is removed unless it has connected.
-    #[serde(deserialize_with = "lenient")]
     pub awaited_until: Option<String>,
 }
 
@@ -135,30 +103,22 @@ impl Member {
 
 /// The data formats of a cluster.
 #[derive(Debug, Default, Deserialize)]
-#[serde(default)]
 pub struct Formats {
     /// The format in use.
-    #[serde(deserialize_with = "lenient")]
     pub in_use: Option<u64>,
     /// The newest format that every node supports.
-    #[serde(deserialize_with = "lenient")]
     pub known_by_all: Option<u64>,
 }
 
 /// The `data` of `POST sys/cluster/join-token`.
 #[derive(Debug, Default, Deserialize)]
-#[serde(default)]
 pub struct JoinToken {
     /// The token.
-    #[serde(deserialize_with = "lenient")]
     pub join_token: Option<Hidden>,
     /// The node name that the token is restricted to.
-    #[serde(deserialize_with = "lenient")]
     pub name: Option<String>,
     /// Set if it admits a read replica: the region, or empty for none.
-    #[serde(deserialize_with = "lenient")]
     pub region: Option<String>,
     /// When the token expires.
-    #[serde(deserialize_with = "lenient")]
     pub expires: Option<String>,
 }

@@ -4,7 +4,6 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use crate::auth::Auth;
-use crate::lenient;
 use crate::wrapping::WrapInfo;
 
 /// A response whose `data` is a `T`.
@@ -12,28 +11,20 @@ use crate::wrapping::WrapInfo;
 #[serde(default, bound = "T: DeserializeOwned")]
 pub struct Envelope<T> {
     /// The ID of the request, as in the audit log.
-    #[serde(deserialize_with = "lenient")]
     pub request_id: Option<String>,
     /// The ID of the lease; empty for a static secret.
-    #[serde(deserialize_with = "lenient")]
     pub lease_id: Option<String>,
     /// The TTL of the lease in seconds.
-    #[serde(deserialize_with = "lenient")]
     pub lease_duration: Option<u64>,
     /// Whether the lease can be renewed.
-    #[serde(deserialize_with = "lenient")]
     pub renewable: Option<bool>,
     /// The payload.
-    #[serde(deserialize_with = "lenient")]
     pub data: Option<T>,
     /// Warnings for the user.
-    #[serde(deserialize_with = "lenient")]
     pub warnings: Option<Vec<String>>,
     /// The token of a login or renewal.
-    #[serde(deserialize_with = "lenient")]
     pub auth: Option<Auth>,
     /// Set instead of the other fields if the response is wrapped.
-    #[serde(deserialize_with = "lenient")]
     pub wrap_info: Option<WrapInfo>,
 }
 
@@ -57,18 +48,14 @@ impl<T> Default for Envelope<T> {
 #[serde(default)]
 pub struct KeyList {
     /// The names; those of folders end in a slash.
-    #[serde(deserialize_with = "lenient")]
     pub keys: Vec<String>,
 }
 
 /// The fields by which a certificate is recognised in the `data` of Vault's PKI engine.
 #[derive(Debug, Default, Deserialize)]
-#[serde(default)]
 pub struct IssuedCertificate {
     /// The serial number.
-    #[serde(deserialize_with = "lenient")]
     pub serial_number: Option<String>,
     /// The end of validity in Unix seconds.
-    #[serde(deserialize_with = "lenient")]
     pub expiration: Option<i64>,
 }

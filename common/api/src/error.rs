@@ -3,7 +3,7 @@
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::{decode, lenient};
+use crate::parse;
 
 /// The prefix of the `type` of Keyward's problem documents.
 pub const PROBLEM_TYPE_PREFIX: &str = "urn:keyward:error:";
@@ -13,10 +13,8 @@ pub const PROBLEM_TYPE_PREFIX: &str = "urn:keyward:error:";
 #[serde(default)]
 pub struct ErrorBody {
     /// The error messages.
-    #[serde(deserialize_with = "lenient")]
     pub errors: Vec<String>,
     /// Some responses give the reason only as a warning.
-    #[serde(deserialize_with = "lenient")]
     pub warnings: Vec<String>,
 }
 
@@ -25,47 +23,37 @@ pub struct ErrorBody {
 #[serde(default)]
 pub struct Problem {
     /// The URN of the error.
-    #[serde(rename = "type", deserialize_with = "lenient")]
+    #[serde(rename = "type")]
     pub kind: String,
     /// The stable code, such as `GRANT_EXHAUSTED`.
-    #[serde(deserialize_with = "lenient")]
     pub code: Option<String>,
     /// A summary of this kind of error.
-    #[serde(deserialize_with = "lenient")]
     pub title: Option<String>,
     /// A description of this occurrence.
-    #[serde(deserialize_with = "lenient")]
     pub detail: Option<String>,
     /// How to make the request succeed.
-    #[serde(deserialize_with = "lenient")]
     pub hint: Option<String>,
     /// The ID of the authorisation decision.
-    #[serde(deserialize_with = "lenient")]
     pub decision_id: Option<String>,
     /// The rejected items of a batch.
-    #[serde(deserialize_with = "lenient")]
     pub errors: Vec<ItemError>,
 }
 
 /// A rejected item of a batch.
 #[derive(Debug, Default, Deserialize)]
-#[serde(default)]
 pub struct ItemError {
     /// Its position in the request.
-    #[serde(deserialize_with = "lenient")]
     pub index: Option<usize>,
     /// The stable code.
-    #[serde(deserialize_with = "lenient")]
     pub code: Option<String>,
     /// The defect, in words.
-    #[serde(deserialize_with = "lenient")]
     pub detail: Option<String>,
 }
 
 impl Problem {
     /// Reads a body; `None` if it is not a problem document of Keyward.
     pub fn from_body(body: &Value) -> Option<Self> {
-        Some(decode::<Self>(body)).filter(|problem| problem.kind.starts_with(PROBLEM_TYPE_PREFIX))
+        parse::<Self>(body).ok().filter(|problem| problem.kind.starts_with(PROBLEM_TYPE_PREFIX))
     }
 
     /// The most specific text. A batch has its detail in the item that gave it its code.
@@ -77,10 +65,12 @@ impl Problem {
 
 /// The messages of an error response: its `errors`, or else its `warnings` and the text of a problem document.
 pub fn messages(body: &Value) -> Vec<String> {
-    let ErrorBody { errors, mut warnings } = decode(body);
+    // The `errors` of a problem document are objects.
+    let errors = texts(&body["errors"]);
     if !errors.is_empty() {
         return errors;
     }
+    let mut warnings = texts(&body["warnings"]);
     warnings.extend(Problem::from_body(body).and_then(Problem::into_message));
     warnings
 }
@@ -88,4 +78,8 @@ pub fn messages(body: &Value) -> Vec<String> {
 /// Whether the body of a 404 is a regular response, as for a deleted version of a secret.
 pub fn carries_data(body: &Value) -> bool {
     body.get("errors").is_none() && body.get("data").is_some_and(|data| !data.is_null())
+}
+
+fn texts(list: &Value) -> Vec<String> {
+    list.as_array().into_iter().flatten().filter_map(Value::as_str).map(str::to_owned).collect()
 }

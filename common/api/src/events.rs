@@ -3,17 +3,14 @@
 use keyward_model::secret_uri::unescape;
 use serde::Deserialize;
 
-use crate::lenient;
-
 /// The `data` of one server-sent event.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct ChangeEvent {
     /// The kind of change.
-    #[serde(rename = "type", deserialize_with = "lenient")]
+    #[serde(rename = "type")]
     pub kind: EventKind,
     /// The URI of the secret, if the event is about one.
-    #[serde(deserialize_with = "lenient")]
     pub uri: Option<String>,
 }
 
@@ -49,27 +46,20 @@ impl ChangeEvent {
 #[serde(default)]
 pub struct EventDetails {
     /// The kind of change, including kinds that [`EventKind`] does not list.
-    #[serde(rename = "type", deserialize_with = "lenient")]
+    #[serde(rename = "type")]
     pub kind: String,
     /// When it happened, in RFC 3339.
-    #[serde(deserialize_with = "lenient")]
     pub time: String,
     /// The URI of the secret.
-    #[serde(deserialize_with = "lenient")]
     pub uri: Option<String>,
     /// The opaque reference to the secret.
-    #[serde(deserialize_with = "lenient")]
     pub resource_ref: Option<String>,
     /// The version of the secret.
-    #[serde(deserialize_with = "lenient")]
     pub version: Option<u64>,
     /// The alias that moved.
-    #[serde(deserialize_with = "lenient")]
     pub alias: Option<String>,
     /// The affected grant.
-    #[serde(deserialize_with = "lenient")]
     pub grant_id: Option<String>,
     /// The activated policy version.
-    #[serde(deserialize_with = "lenient")]
     pub policy_version: Option<String>,
 }

@@ -5,20 +5,17 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::{SecretData, lenient};
+use crate::SecretData;
 
 /// The `data` of `GET <mount>/data/<path>`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct SecretVersion {
     /// Whether the version is past its expiry, so that it cannot be undeleted. Only Keyward sets it.
-    #[serde(deserialize_with = "lenient")]
     pub expired: bool,
     /// The value; `None` if the version is deleted or destroyed.
-    #[serde(deserialize_with = "lenient")]
     pub data: Option<SecretData>,
     /// The metadata of the version.
-    #[serde(deserialize_with = "lenient")]
     pub metadata: VersionMetadata,
 }
 
@@ -27,16 +24,13 @@ pub struct SecretVersion {
 #[serde(default)]
 pub struct SecretMetadata {
     /// The versions, keyed by number.
-    #[serde(deserialize_with = "lenient")]
     pub versions: BTreeMap<String, VersionMetadata>,
 }
 
 /// The author of a change. Not every server reports it.
 #[derive(Debug, Default, Deserialize)]
-#[serde(default)]
 pub struct Attribution {
     /// The display name.
-    #[serde(deserialize_with = "lenient")]
     pub actor: Option<String>,
 }
 
@@ -45,7 +39,6 @@ pub struct Attribution {
 #[serde(default)]
 pub struct Aliases {
     /// The version that each alias points to.
-    #[serde(deserialize_with = "lenient")]
     pub aliases: BTreeMap<String, Option<u64>>,
 }
 
@@ -54,28 +47,20 @@ pub struct Aliases {
 #[serde(default)]
 pub struct VersionMetadata {
     /// The version number.
-    #[serde(deserialize_with = "lenient")]
     pub version: Option<u64>,
     /// When the version was written, in RFC 3339.
-    #[serde(deserialize_with = "lenient")]
     pub created_time: Option<String>,
     /// When the version was or will be deleted; empty if never.
-    #[serde(deserialize_with = "lenient")]
     pub deletion_time: String,
     /// Whether the value has been destroyed.
-    #[serde(deserialize_with = "lenient")]
     pub destroyed: bool,
     /// The custom metadata of the secret.
-    #[serde(deserialize_with = "lenient")]
     pub custom_metadata: Map<String, Value>,
     /// The caller that wrote the version.
-    #[serde(deserialize_with = "lenient")]
     pub created_by: Attribution,
     /// The caller that deleted the version.
-    #[serde(deserialize_with = "lenient")]
     pub deleted_by: Attribution,
     /// The caller that destroyed the version.
-    #[serde(deserialize_with = "lenient")]
     pub destroyed_by: Attribution,
 }
 

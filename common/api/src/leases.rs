@@ -2,8 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::Hidden;
 use crate::grants::{Confirmation, Grant};
-use crate::{Hidden, lenient};
 
 /// The body of `POST leases`.
 #[derive(Debug, Default, Serialize)]
@@ -28,43 +28,32 @@ pub struct RenewRequest {
 
 /// A lease, as issued, renewed, read or listed.
 #[derive(Debug, Default, Deserialize)]
-#[serde(default)]
 pub struct Lease {
     /// The id: `ls_…`.
-    #[serde(deserialize_with = "lenient")]
     pub lease_id: String,
     /// The URI of the role.
-    #[serde(deserialize_with = "lenient")]
     pub uri: Option<String>,
     /// `active`, `revoking` or, in the response to a revocation, `revoked`.
-    #[serde(deserialize_with = "lenient")]
     pub state: String,
     /// Its id on Vault's API.
-    #[serde(deserialize_with = "lenient")]
+    #[serde(default)]
     pub vault_lease_id: String,
     /// The account; only returned on issue.
-    #[serde(deserialize_with = "lenient")]
     pub data: Option<Account>,
     /// The remaining seconds.
-    #[serde(deserialize_with = "lenient")]
     pub ttl_seconds: u64,
     /// When the lease expires, in RFC 3339.
-    #[serde(deserialize_with = "lenient")]
     pub expires_at: Option<String>,
     /// The time that no renewal passes, in RFC 3339.
-    #[serde(deserialize_with = "lenient")]
     pub max_expires_at: Option<String>,
     /// Whether the lease can be renewed.
-    #[serde(deserialize_with = "lenient")]
     pub renewable: bool,
     /// The declared purpose.
-    #[serde(deserialize_with = "lenient")]
     pub purpose: Option<String>,
     /// The key or certificate that the lease is bound to.
-    #[serde(deserialize_with = "lenient")]
+    #[serde(default)]
     pub cnf: Confirmation,
     /// The grant that it was issued with; on issue, in its state after this use.
-    #[serde(deserialize_with = "lenient")]
     pub grant: Option<Grant>,
 }
 
@@ -73,21 +62,16 @@ pub struct Lease {
 #[serde(default)]
 pub struct Account {
     /// The user name.
-    #[serde(deserialize_with = "lenient")]
     pub username: String,
     /// The password.
-    #[serde(deserialize_with = "lenient")]
     pub password: Option<Hidden>,
 }
 
 /// The response to `GET leases`.
 #[derive(Debug, Default, Deserialize)]
-#[serde(default)]
 pub struct LeasePage {
     /// The leases. A page can be empty although another follows.
-    #[serde(deserialize_with = "lenient")]
     pub leases: Vec<Lease>,
     /// The cursor of the next page.
-    #[serde(deserialize_with = "lenient")]
     pub next: Option<String>,
 }

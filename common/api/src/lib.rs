@@ -1,9 +1,8 @@
 //! Typed requests and responses of Keyward's HTTP API, one module per subject. No I/O.
 //!
-//! Clients also talk to Vault and OpenBao, so responses are read leniently: unknown fields are ignored, and a field that is
-//! missing, null or of another type takes its default. To add a response, derive `Default` and `Deserialize`, put
-//! `#[serde(default)]` on the struct and `#[serde(deserialize_with = "lenient")]` on each field. Use `Option` where absence
-//! matters, and [`Hidden`] or [`SecretData`] for secrets. The messages of [`import`] are Keyward's own, and strict.
+//! A response is read with [`parse`]. Unknown fields are ignored, and a field of the wrong type is an error. So is a missing
+//! field, unless it is an `Option` or has `#[serde(default)]`. Give a default only where Vault, OpenBao or an earlier release
+//! omits the field. Use [`Hidden`] or [`SecretData`] for secrets.
 
 pub mod approvals;
 pub mod audit;
@@ -48,10 +47,11 @@ pub mod transit;
 pub mod warnings;
 pub mod wrapping;
 
-mod decode;
+mod parse;
 mod secret;
 
-use self::decode::lenient;
-pub use self::decode::{decode, try_decode};
 pub use self::envelope::Envelope;
+#[expect(deprecated, reason = "programs of earlier releases call it")]
+pub use self::parse::decode;
+pub use self::parse::{Null, ParseError, parse, parse_text, try_decode};
 pub use self::secret::{Hidden, SecretData};

@@ -4,7 +4,6 @@ use serde::{Deserialize, Serialize};
 
 /// The course and the result of a trial.
 #[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
 pub struct LoginTest {
     /// The operations in the directory, in order.
     pub steps: Vec<Step>,
@@ -26,7 +25,6 @@ pub struct LoginTest {
 
 /// One operation in the directory.
 #[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
 pub struct Step {
     /// `connect`, `bind` or `search`.
     pub operation: String,
@@ -42,7 +40,6 @@ pub struct Step {
 
 /// An object that gives policies.
 #[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
 pub struct PolicySource {
     /// Its path in the API.
     pub path: String,

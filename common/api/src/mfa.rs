@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Hidden, lenient};
+use crate::Hidden;
 
 /// The header that carries a code with a login: the id or name of a method, a colon, and the code.
 pub const HEADER: &str = "X-Vault-MFA";
@@ -49,10 +49,8 @@ pub const REMOVE: &str = "sys/mfa/remove";
 #[serde(default)]
 pub struct Requirement {
     /// Identifies the login to [`VALIDATE`].
-    #[serde(deserialize_with = "lenient")]
     pub mfa_request_id: Option<Hidden>,
     /// By the name of the enforcement. All must be met.
-    #[serde(deserialize_with = "lenient")]
     pub mfa_constraints: BTreeMap<String, Constraint>,
 }
 
@@ -61,7 +59,6 @@ pub struct Requirement {
 #[serde(default)]
 pub struct Constraint {
     /// One of these is enough.
-    #[serde(deserialize_with = "lenient")]
     pub any: Vec<Method>,
 }
 
@@ -70,16 +67,13 @@ pub struct Constraint {
 #[serde(default)]
 pub struct Method {
     /// `totp`; Vault has others.
-    #[serde(rename = "type", deserialize_with = "lenient")]
+    #[serde(rename = "type")]
     pub kind: String,
     /// Its id.
-    #[serde(deserialize_with = "lenient")]
     pub id: String,
     /// Its name; may be empty.
-    #[serde(deserialize_with = "lenient")]
     pub name: String,
     /// Whether the person types a code.
-    #[serde(deserialize_with = "lenient")]
     pub uses_passcode: bool,
 }
 
@@ -109,40 +103,29 @@ pub struct Code {
 
 /// The `data` of [`STATUS`].
 #[derive(Debug, Default, Deserialize, Serialize)]
-#[serde(default)]
 pub struct Status {
     /// The caller's entity; empty if the token has none, and so cannot have a second factor.
-    #[serde(deserialize_with = "lenient")]
     pub entity_id: String,
     /// The confirmed factors.
-    #[serde(deserialize_with = "lenient")]
     pub factors: Vec<Factor>,
     /// The number of unused recovery codes.
-    #[serde(deserialize_with = "lenient")]
     pub recovery_codes_left: u64,
     /// When this token last proved a second factor, in RFC 3339.
-    #[serde(deserialize_with = "lenient")]
     pub mfa_at: Option<String>,
     /// Until when codes are refused, in RFC 3339.
-    #[serde(deserialize_with = "lenient")]
     pub locked_until: Option<String>,
     /// Whether this token can only enrol.
-    #[serde(deserialize_with = "lenient")]
     pub enrolment_required: bool,
 }
 
 /// A confirmed factor.
 #[derive(Debug, Default, Deserialize, Serialize)]
-#[serde(default)]
 pub struct Factor {
     /// The id of its method.
-    #[serde(deserialize_with = "lenient")]
     pub method_id: String,
     /// The name of its method; may be empty.
-    #[serde(deserialize_with = "lenient")]
     pub method_name: String,
     /// When it was set up, in RFC 3339.
-    #[serde(deserialize_with = "lenient")]
     pub created_at: String,
 }
 
@@ -151,16 +134,12 @@ pub struct Factor {
 #[serde(default)]
 pub struct Enrolment {
     /// The id of the method.
-    #[serde(deserialize_with = "lenient")]
     pub method_id: String,
     /// The `otpauth://` URL, for a QR code.
-    #[serde(deserialize_with = "lenient")]
     pub url: Option<Hidden>,
     /// The key in base 32, for typing.
-    #[serde(deserialize_with = "lenient")]
     pub secret: Option<Hidden>,
     /// Until when it can be confirmed, in RFC 3339.
-    #[serde(deserialize_with = "lenient")]
     pub expires_at: String,
 }
 
@@ -169,21 +148,16 @@ pub struct Enrolment {
 #[serde(default)]
 pub struct RecoveryCodes {
     /// Each works once. They replace all earlier ones, and are not shown again.
-    #[serde(deserialize_with = "lenient")]
     pub recovery_codes: Vec<Hidden>,
 }
 
 /// The `data` of [`VERIFY`].
 #[derive(Debug, Default, Deserialize, Serialize)]
-#[serde(default)]
 pub struct Verified {
     /// The time of the proof, in RFC 3339.
-    #[serde(deserialize_with = "lenient")]
     pub mfa_at: String,
     /// Whether the code was a recovery code.
-    #[serde(deserialize_with = "lenient")]
     pub used_recovery_code: bool,
     /// The number of unused recovery codes.
-    #[serde(deserialize_with = "lenient")]
     pub recovery_codes_left: u64,
 }

@@ -3,7 +3,7 @@
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
-use crate::{decode, lenient};
+use crate::{ParseError, parse};
 
 /// The path below which a client looks up the mount of another path.
 pub const MOUNT_LOOKUP: &str = "sys/internal/ui/mounts/";
@@ -13,19 +13,15 @@ pub const MOUNT_LOOKUP: &str = "sys/internal/ui/mounts/";
 #[serde(default)]
 pub struct MountInfo {
     /// The path of the mount, with a trailing slash.
-    #[serde(deserialize_with = "lenient")]
     pub path: String,
     /// The type of the engine.
-    #[serde(rename = "type", deserialize_with = "lenient")]
+    #[serde(rename = "type")]
     pub kind: String,
     /// The options of the engine.
-    #[serde(deserialize_with = "lenient")]
     pub options: MountOptions,
     /// The URI scheme of its secrets. Only Keyward sets it.
-    #[serde(deserialize_with = "lenient")]
     pub scheme: Option<String>,
     /// The resources that its engine declares. Only Keyward sets it.
-    #[serde(deserialize_with = "lenient")]
     pub resources: Option<crate::engines::Resources>,
 }
 
@@ -46,12 +42,14 @@ impl MountOptions {
 
 /// The `data` of `GET sys/mounts` and `GET sys/auth`: the mounts by path, in the server's order.
 #[derive(Debug, Default, Deserialize)]
-#[serde(from = "Map<String, Value>")]
+#[serde(try_from = "Map<String, Value>")]
 pub struct MountTable(pub Vec<(String, MountEntry)>);
 
-impl From<Map<String, Value>> for MountTable {
-    fn from(mounts: Map<String, Value>) -> Self {
-        Self(mounts.into_iter().map(|(path, mount)| (path, decode(&mount))).collect())
+impl TryFrom<Map<String, Value>> for MountTable {
+    type Error = ParseError;
+
+    fn try_from(mounts: Map<String, Value>) -> Result<Self, ParseError> {
+        mounts.into_iter().map(|(path, mount)| Ok((path, parse(&mount)?))).collect::<Result<_, _>>().map(Self)
     }
 }
 
@@ -67,28 +65,21 @@ impl MountTable {
 #[serde(default)]
 pub struct MountEntry {
     /// The type of the engine or method.
-    #[serde(rename = "type", deserialize_with = "lenient")]
+    #[serde(rename = "type")]
     pub kind: Option<String>,
     /// The accessor.
-    #[serde(deserialize_with = "lenient")]
     pub accessor: Option<String>,
     /// The UUID.
-    #[serde(deserialize_with = "lenient")]
     pub uuid: Option<String>,
     /// The description.
-    #[serde(deserialize_with = "lenient")]
     pub description: Option<String>,
     /// The type of the external store. Only Keyward sets it.
-    #[serde(deserialize_with = "lenient")]
     pub provider: Option<String>,
     /// The tunable settings.
-    #[serde(deserialize_with = "lenient")]
     pub config: MountConfig,
     /// The options of the engine.
-    #[serde(deserialize_with = "lenient")]
     pub options: Option<Map<String, Value>>,
     /// The regions whose read replicas serve it; empty for all. Only Keyward sets it.
-    #[serde(deserialize_with = "lenient")]
     pub regions: Vec<String>,
 }
 
@@ -104,13 +95,10 @@ impl MountEntry {
 #[serde(default)]
 pub struct MountConfig {
     /// The default TTL in seconds; 0 is the system default.
-    #[serde(deserialize_with = "lenient")]
     pub default_lease_ttl: u64,
     /// The maximum TTL in seconds; 0 is the system default.
-    #[serde(deserialize_with = "lenient")]
     pub max_lease_ttl: u64,
     /// The type of token that an auth method issues.
-    #[serde(deserialize_with = "lenient")]
     pub token_type: Option<String>,
 }
 
@@ -119,7 +107,6 @@ pub struct MountConfig {
 #[serde(default)]
 pub struct VisibleMounts {
     /// The auth methods visible to the caller.
-    #[serde(deserialize_with = "lenient")]
     pub auth: MountTable,
 }
 
@@ -128,10 +115,8 @@ pub struct VisibleMounts {
 #[serde(default)]
 pub struct Remount {
     /// The ID of the move.
-    #[serde(deserialize_with = "lenient")]
     pub migration_id: String,
     /// The progress; only in a status response.
-    #[serde(deserialize_with = "lenient")]
     pub migration_info: RemountInfo,
 }
 
@@ -140,66 +125,48 @@ pub struct Remount {
 #[serde(default)]
 pub struct RemountInfo {
     /// `in-progress`, `success` or `failure`.
-    #[serde(deserialize_with = "lenient")]
     pub status: String,
 }
 
 /// The `data` of `GET sys/mounts/<path>/store`: the external store behind a mount.
 #[derive(Debug, Default, Deserialize)]
-#[serde(default)]
 pub struct StoreInfo {
     /// The URL of a remote store.
-    #[serde(deserialize_with = "lenient")]
     pub address: Option<String>,
     /// The path of a file store.
-    #[serde(deserialize_with = "lenient")]
     pub path: Option<String>,
     /// The KV mount in the remote store.
-    #[serde(deserialize_with = "lenient")]
     pub mount: Option<String>,
     /// The namespace in the remote store.
-    #[serde(deserialize_with = "lenient")]
     pub namespace: Option<String>,
     /// The version of that KV engine.
-    #[serde(deserialize_with = "lenient")]
     pub version: Option<u64>,
     /// How the server logs in.
-    #[serde(deserialize_with = "lenient")]
     pub auth: Option<StoreAuth>,
     /// Whether the store is reachable.
-    #[serde(deserialize_with = "lenient")]
     pub state: Option<StoreState>,
 }
 
 /// How the server logs in to an external store.
 #[derive(Debug, Default, Deserialize)]
-#[serde(default)]
 pub struct StoreAuth {
     /// The auth method.
-    #[serde(deserialize_with = "lenient")]
     pub method: Option<String>,
     /// The mount of the auth method.
-    #[serde(deserialize_with = "lenient")]
     pub mount: Option<String>,
     /// The AppRole role ID.
-    #[serde(deserialize_with = "lenient")]
     pub role_id: Option<String>,
 }
 
 /// The health of an external store.
 #[derive(Debug, Default, Deserialize)]
-#[serde(default)]
 pub struct StoreState {
     /// Whether the store responds.
-    #[serde(deserialize_with = "lenient")]
     pub ready: bool,
     /// The error, if it does not.
-    #[serde(deserialize_with = "lenient")]
     pub error: Option<String>,
     /// When the error began, in RFC 3339.
-    #[serde(deserialize_with = "lenient")]
     pub since: Option<String>,
     /// When the server's token for the store expires, in RFC 3339.
-    #[serde(deserialize_with = "lenient")]
     pub session_ends: Option<String>,
 }

@@ -4,7 +4,6 @@ use serde::{Deserialize, Serialize};
 
 /// The settings of a channel, and the state of its queue.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
 pub struct ChannelStatus {
     /// The channel's name.
     pub name: String,
@@ -32,7 +31,6 @@ pub struct ChannelStatus {
 
 /// The data of `GET sys/notifications/status`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
 pub struct Status {
     /// All channels, sorted by name.
     pub channels: Vec<ChannelStatus>,

@@ -114,7 +114,6 @@ pub struct Check {
 
 /// The answer to a [`DestinationsRequest`].
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
 pub struct Destinations {
     /// One for each HTTP rule of the secret under which the caller may use it. Empty if the secret has no HTTP rule.
     pub destinations: Vec<Destination>,

@@ -2,77 +2,53 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::lenient;
-
 /// The response to `POST policies/drafts/<id>/simulate`. Numbers count requests.
 #[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
 pub struct Replay {
     /// The version of the rules that the draft was compared with.
-    #[serde(deserialize_with = "lenient")]
     pub base_version: String,
     /// The start of the period, in RFC 3339.
-    #[serde(deserialize_with = "lenient")]
     pub since: String,
     /// Decided in the same way.
-    #[serde(deserialize_with = "lenient")]
     pub unchanged: u64,
     /// Allowed now, and denied by the draft.
-    #[serde(deserialize_with = "lenient")]
     pub newly_denied: u64,
     /// Denied now, and allowed by the draft.
-    #[serde(deserialize_with = "lenient")]
     pub newly_allowed: u64,
     /// The result depends on inputs that were not kept.
-    #[serde(deserialize_with = "lenient")]
     pub uncertain: u64,
     /// Known to have happened, but not replayed.
-    #[serde(deserialize_with = "lenient")]
     pub not_replayed: u64,
     /// Whether every request of the period was replayed with a certain result.
-    #[serde(deserialize_with = "lenient")]
     pub complete: bool,
     /// The requests that change or may change: denials first, then by their number.
-    #[serde(deserialize_with = "lenient")]
     pub changes: Vec<ChangedDecision>,
     /// The number of further entries that `changes` has no room for.
-    #[serde(deserialize_with = "lenient")]
     pub changes_omitted: usize,
     /// The reasons why requests are missing.
-    #[serde(deserialize_with = "lenient")]
     pub warnings: Vec<String>,
 }
 
 /// The requests of one subject for one action on one secret that a draft decides differently.
 #[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
 pub struct ChangedDecision {
     /// The caller, such as `approle role web`.
-    #[serde(deserialize_with = "lenient")]
     pub subject: String,
     /// The action.
-    #[serde(deserialize_with = "lenient")]
     pub action: String,
     /// The mount and path; `None` unless the caller may read the secret's metadata.
-    #[serde(deserialize_with = "lenient")]
     pub secret: Option<String>,
     /// The reference that audit records have for the secret.
-    #[serde(deserialize_with = "lenient")]
     pub resource_ref: String,
     /// The decision of the draft: `allow` or `deny`.
-    #[serde(deserialize_with = "lenient")]
     pub decision: String,
     /// False if that depends on inputs that were not kept.
-    #[serde(deserialize_with = "lenient")]
     pub certain: bool,
     /// The rules of the draft that decide; empty if a rule no longer applies.
-    #[serde(deserialize_with = "lenient")]
     pub rules: Vec<String>,
     /// The number of requests.
-    #[serde(deserialize_with = "lenient")]
     pub requests: u64,
     /// The time of the last one, in RFC 3339.
-    #[serde(deserialize_with = "lenient")]
     pub last: String,
 }
 
@@ -121,8 +97,9 @@ mod tests {
             json!({ "subject": "web", "action": "read", "secret": secret, "resource_ref": "rr1", "decision": "deny",
                 "certain": certain, "rules": ["pay#0"], "requests": 2, "last": "T2" })
         };
-        let replay: Replay = crate::decode(&json!({ "since": "T1", "newly_denied": 2, "uncertain": 2,
-            "warnings": ["node `b` is sealed"], "changes": [change(Some("secret/db"), true), change(None, false)] }));
+        let replay: Replay = crate::parse(&json!({ "base_version": "pv_1", "unchanged": 0, "newly_allowed": 0,
+            "not_replayed": 0, "complete": false, "changes_omitted": 0, "since": "T1", "newly_denied": 2, "uncertain": 2,
+            "warnings": ["node `b` is sealed"], "changes": [change(Some("secret/db"), true), change(None, false)] })).unwrap();
         assert_eq!(
             replay.lines(2),
             [

@@ -15,7 +15,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::readers::Holder;
-use crate::{Hidden, SecretData, lenient};
+use crate::{Hidden, SecretData};
 
 /// Stands in a request path in place of an id, for the newest rotation of a secret.
 pub const LATEST: &str = "latest";
@@ -311,76 +311,54 @@ impl State {
 
 /// A rotation. It never contains a value. Times are RFC 3339.
 #[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
 pub struct Rotation {
     /// `rot_…`
-    #[serde(deserialize_with = "lenient")]
     pub id: String,
     /// The URI of the secret, unless a URI cannot express its name.
-    #[serde(deserialize_with = "lenient")]
     pub uri: Option<String>,
     /// The path of the secret, with its mount.
-    #[serde(deserialize_with = "lenient")]
     pub path: String,
     /// Its state. An unknown one is not guessed, so the response does not decode.
     pub state: State,
     /// Its strategy.
-    #[serde(deserialize_with = "lenient")]
     pub strategy: Strategy,
     /// The version that is replaced.
-    #[serde(deserialize_with = "lenient")]
     pub from_version: u64,
     /// The new version. An external store numbers it at the promotion.
-    #[serde(deserialize_with = "lenient")]
     pub to_version: Option<u64>,
     /// The states that it has entered, oldest first.
-    #[serde(deserialize_with = "lenient")]
     pub history: Vec<Transition>,
     /// Its canary, if it has one.
-    #[serde(deserialize_with = "lenient")]
     pub canary: Option<CanaryStatus>,
     /// See [`StartRequest::overlap_seconds`].
-    #[serde(deserialize_with = "lenient")]
     pub overlap_seconds: u32,
     /// See [`StartRequest::rollback_seconds`].
-    #[serde(deserialize_with = "lenient")]
     pub rollback_seconds: u32,
     /// The end of the overlap, once it is promoted.
-    #[serde(deserialize_with = "lenient")]
     pub overlap_until: Option<String>,
     /// The last time for a rollback, once it is promoted.
-    #[serde(deserialize_with = "lenient")]
     pub rollback_until: Option<String>,
     /// Its hooks.
-    #[serde(deserialize_with = "lenient")]
     pub hooks: Hooks,
     /// See [`StartRequest::auto_promote`].
-    #[serde(deserialize_with = "lenient")]
     pub auto_promote: bool,
     /// See [`StartRequest::auto_complete`].
-    #[serde(deserialize_with = "lenient")]
     pub auto_complete: bool,
     /// Its deadline.
-    #[serde(deserialize_with = "lenient")]
     pub deadline: Option<String>,
     /// Whether it is unfinished after its deadline.
-    #[serde(deserialize_with = "lenient")]
     pub overdue: bool,
     /// Its ticket.
-    #[serde(deserialize_with = "lenient")]
     pub ticket: Option<Ticket>,
     /// The call to another system that is not done yet.
-    #[serde(deserialize_with = "lenient")]
     pub pending: Option<Pending>,
     /// Why it failed, or why the server rolled it back.
-    #[serde(deserialize_with = "lenient")]
     pub error: Option<String>,
     /// The users of the old version. Only in a status between promotion and completion, and only for a caller who may read
     /// the secret's metadata.
-    #[serde(deserialize_with = "lenient", skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub usage: Option<Usage>,
     /// All warnings so far, oldest first. In the response to a step, only the new ones.
-    #[serde(deserialize_with = "lenient")]
     pub warnings: Vec<String>,
 }
 
@@ -393,81 +371,60 @@ impl Rotation {
 
 /// The entry into a state.
 #[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
 pub struct Transition {
     /// The state.
     pub state: State,
     /// When.
-    #[serde(deserialize_with = "lenient")]
     pub time: String,
     /// The display name of the caller; `None` for the server.
-    #[serde(deserialize_with = "lenient")]
     pub actor: Option<String>,
     /// The reason that was given.
-    #[serde(deserialize_with = "lenient")]
     pub reason: Option<String>,
 }
 
 /// The conditions and the reports of a canary.
 #[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
 pub struct CanaryStatus {
     /// See [`Canary::min_seconds`].
-    #[serde(deserialize_with = "lenient")]
     pub min_seconds: u32,
     /// See [`Canary::max_error_rate`].
-    #[serde(deserialize_with = "lenient")]
     pub max_error_rate: f64,
     /// See [`Canary::reports_required`].
-    #[serde(deserialize_with = "lenient")]
     pub reports_required: u32,
     /// Its earliest end, once it has begun.
-    #[serde(deserialize_with = "lenient")]
     pub until: Option<String>,
     /// The number of subjects that have reported.
-    #[serde(deserialize_with = "lenient")]
     pub reports: u32,
     /// The sum of their successes.
-    #[serde(deserialize_with = "lenient")]
     pub ok: u64,
     /// The sum of their errors.
-    #[serde(deserialize_with = "lenient")]
     pub errors: u64,
 }
 
 /// A call to a hook, a database or an external store that is not done yet.
 #[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
 pub struct Pending {
     /// `apply`, `promote`, `restore`, `revoke_new` or `revoke_old`.
-    #[serde(deserialize_with = "lenient")]
     pub call: String,
     /// The number of failed attempts.
-    #[serde(deserialize_with = "lenient")]
     pub failures: u32,
     /// The time of the next attempt.
-    #[serde(deserialize_with = "lenient")]
     pub next_attempt: String,
     /// Why the last attempt did not succeed.
-    #[serde(deserialize_with = "lenient")]
     pub cause: Option<String>,
 }
 
 /// The remaining users of the old version, for which `complete` waits.
 #[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
 pub struct Usage {
     /// The subjects that read it in the last ten minutes, the latest first.
-    #[serde(deserialize_with = "lenient")]
     pub readers: Vec<Reader>,
     /// The subjects whose clients have reported a cached copy of it, the latest first.
-    #[serde(deserialize_with = "lenient")]
+    #[serde(default)]
     pub holders: Vec<Holder>,
     /// Open connections of the old database account.
-    #[serde(deserialize_with = "lenient")]
     pub connections: u64,
     /// Why there may be more users, such as a node that did not answer.
-    #[serde(deserialize_with = "lenient")]
     pub incomplete: Vec<String>,
 }
 
@@ -480,33 +437,25 @@ impl Usage {
 
 /// A subject that read a version.
 #[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
 pub struct Reader {
     /// Such as `approle role web`.
-    #[serde(deserialize_with = "lenient")]
     pub subject: String,
     /// The number of its reads.
-    #[serde(deserialize_with = "lenient")]
     pub reads: u64,
     /// The time of the last one.
-    #[serde(deserialize_with = "lenient")]
     pub last_read: String,
     /// Its age by the server's clock.
-    #[serde(deserialize_with = "lenient")]
     pub seconds_ago: u64,
     /// Whether it has read the new version since, and reports no copy of the old one.
-    #[serde(deserialize_with = "lenient")]
+    #[serde(default)]
     pub moved: bool,
 }
 
 /// The response to `GET rotations`. A page may be short or empty although another follows.
 #[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
 pub struct RotationPage {
     /// The rotations, newest first.
-    #[serde(deserialize_with = "lenient")]
     pub rotations: Vec<Rotation>,
     /// The `after` of the next page.
-    #[serde(deserialize_with = "lenient")]
     pub next: Option<String>,
 }

@@ -132,7 +132,6 @@ impl RotationStatus {
 
 /// The age and the deadline of a secret or static role. Times are RFC 3339.
 #[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
 pub struct Deadline {
     /// The path with its mount.
     pub path: String,
@@ -154,7 +153,6 @@ pub struct Deadline {
 
 /// The schedule that applies to a secret or folder.
 #[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
 pub struct ScheduleStatus {
     /// Its own schedule, or else the inherited one that rotates it.
     pub schedule: Option<Schedule>,

@@ -1,8 +1,7 @@
 //! The messages between the server and clients that cache secrets.
 
-use serde::{Deserialize, Serialize};
-
-use crate::lenient;
+use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::Value;
 
 /// The path of a [`Report`], below `/v1/`.
 pub const REPORT_PATH: &str = "sdk/report";
@@ -19,10 +18,10 @@ pub const HOLDS_MAX: usize = 2000;
 #[serde(default)]
 pub struct CacheGuidance {
     /// For how long the value is fresh.
-    #[serde(deserialize_with = "lenient")]
+    #[serde(deserialize_with = "seconds")]
     pub ttl_seconds: Option<u64>,
     /// For how much longer it may be served while it cannot be refreshed.
-    #[serde(deserialize_with = "lenient")]
+    #[serde(deserialize_with = "seconds")]
     pub max_stale_seconds: Option<u64>,
 }
 
@@ -55,4 +54,9 @@ pub struct Held {
     pub uri: String,
     /// The version's number.
     pub version: u64,
+}
+
+/// Guidance that a library cannot read counts as none, and does not fail the read of the secret.
+fn seconds<'de, D: Deserializer<'de>>(field: D) -> Result<Option<u64>, D::Error> {
+    Ok(Value::deserialize(field)?.as_u64())
 }

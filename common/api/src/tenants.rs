@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Hidden, lenient};
+use crate::Hidden;
 
 /// The path of the list; a tenant is below it, under its name.
 pub const PATH: &str = "sys/tenants";
@@ -20,82 +20,64 @@ pub const DELETING: &str = "deleting";
 #[serde(default)]
 pub struct Tenant {
     /// Its name, which is also its namespace.
-    #[serde(deserialize_with = "lenient")]
     pub name: String,
     /// Its id. A later tenant of the same name has another.
-    #[serde(deserialize_with = "lenient")]
     pub id: String,
     /// [`ACTIVE`], [`SUSPENDED`] or [`DELETING`].
-    #[serde(deserialize_with = "lenient")]
     pub status: String,
     /// The time of its creation, in RFC 3339.
-    #[serde(deserialize_with = "lenient")]
     pub created_time: String,
     /// The operator's labels.
-    #[serde(deserialize_with = "lenient")]
     pub custom_metadata: BTreeMap<String, String>,
     /// Its limits.
-    #[serde(deserialize_with = "lenient")]
     pub limits: Limits,
     /// The numbers that its limits apply to.
-    #[serde(deserialize_with = "lenient")]
     pub usage: Usage,
     /// Its leases that are not revoked. A list does not have them.
-    #[serde(deserialize_with = "lenient")]
     pub leases: Option<Leases>,
     /// In a list: the subjects of alerts to which it contributes, such as `leases`. `None` if they are not known.
-    #[serde(deserialize_with = "lenient")]
     pub attention: Option<Vec<String>>,
     /// The cause, if a deletion cannot continue.
-    #[serde(deserialize_with = "lenient")]
     pub deletion_waits_for: Option<String>,
     /// The first administrator's token; only in the response to a creation or an invitation.
-    #[serde(deserialize_with = "lenient")]
     pub admin: Option<Invitation>,
 }
 
 /// The limits of a tenant. 0 is no limit; in a request, `None` changes nothing.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
 pub struct Limits {
     /// Requests per second and node.
-    #[serde(deserialize_with = "lenient", skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub rate_max: Option<u64>,
     /// Secrets in all mounts.
-    #[serde(deserialize_with = "lenient", skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub secrets_max: Option<u64>,
     /// Policies.
-    #[serde(deserialize_with = "lenient", skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub policies_max: Option<u64>,
     /// Stored tokens.
-    #[serde(deserialize_with = "lenient", skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub tokens_max: Option<u64>,
     /// Secrets engines and auth methods.
-    #[serde(deserialize_with = "lenient", skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub mounts_max: Option<u64>,
     /// Bytes of everything that it stores.
-    #[serde(deserialize_with = "lenient", skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub bytes_max: Option<u64>,
 }
 
 /// The counts of a tenant.
 #[derive(Clone, Copy, Debug, Default, Deserialize)]
-#[serde(default)]
 pub struct Usage {
     /// See [`Limits::secrets_max`].
-    #[serde(deserialize_with = "lenient")]
     pub secrets: u64,
     /// See [`Limits::policies_max`].
-    #[serde(deserialize_with = "lenient")]
     pub policies: u64,
     /// See [`Limits::tokens_max`].
-    #[serde(deserialize_with = "lenient")]
     pub tokens: u64,
     /// See [`Limits::mounts_max`].
-    #[serde(deserialize_with = "lenient")]
     pub mounts: u64,
     /// See [`Limits::bytes_max`]; `None` without that limit.
-    #[serde(deserialize_with = "lenient")]
     pub bytes: Option<u64>,
 }
 
@@ -113,13 +95,10 @@ pub struct Leases {
 #[serde(default)]
 pub struct Invitation {
     /// The wrapping token.
-    #[serde(deserialize_with = "lenient")]
     pub token: Option<Hidden>,
     /// Its accessor.
-    #[serde(deserialize_with = "lenient")]
     pub accessor: String,
     /// The seconds within which it must be unwrapped.
-    #[serde(deserialize_with = "lenient")]
     pub ttl: u64,
 }
 
@@ -142,10 +121,8 @@ pub struct Settings {
 #[serde(default)]
 pub struct Page {
     /// The names, sorted.
-    #[serde(deserialize_with = "lenient")]
     pub keys: Vec<String>,
     /// The tenants by name, with only some of their fields.
-    #[serde(deserialize_with = "lenient")]
     pub key_info: BTreeMap<String, Tenant>,
 }
 

@@ -4,26 +4,18 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::lenient;
-
 /// The `data` of `GET auth/token/lookup-self`.
 #[derive(Debug, Default, Deserialize)]
-#[serde(default)]
 pub struct TokenInfo {
     /// The remaining TTL in seconds. Prefer [`TokenInfo::limits`].
-    #[serde(deserialize_with = "lenient")]
     pub ttl: Option<u64>,
     /// When the token expires, in RFC 3339.
-    #[serde(deserialize_with = "lenient")]
     pub expire_time: Option<String>,
     /// Whether the token can be renewed.
-    #[serde(deserialize_with = "lenient")]
     pub renewable: Option<bool>,
     /// The remaining uses; 0 is unlimited.
-    #[serde(deserialize_with = "lenient")]
     pub num_uses: Option<i64>,
     /// The names of its policies.
-    #[serde(deserialize_with = "lenient")]
     pub policies: Option<Vec<String>>,
 }
 
@@ -53,14 +45,12 @@ pub struct CapabilitiesRequest<'a> {
 
 /// The `data` of `POST sys/capabilities-self`: the capabilities on each path.
 #[derive(Debug, Default, Deserialize)]
-pub struct Capabilities(BTreeMap<String, CapabilityList>);
-
-#[derive(Debug, Deserialize)]
-struct CapabilityList(#[serde(deserialize_with = "lenient")] Vec<String>);
+#[serde(transparent)]
+pub struct Capabilities(BTreeMap<String, Option<Vec<String>>>);
 
 impl Capabilities {
     /// Whether the token has `capability` on `path`, or is a root token.
     pub fn allows(&self, path: &str, capability: &str) -> bool {
-        self.0.get(path).is_some_and(|list| list.0.iter().any(|held| held == capability || held == "root"))
+        self.0.get(path).is_some_and(|list| list.iter().flatten().any(|held| held == capability || held == "root"))
     }
 }

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Hidden, lenient};
+use crate::Hidden;
 
 /// The body of `POST <mount>/decrypt/<key>`.
 #[derive(Debug, Serialize)]
@@ -13,9 +13,7 @@ pub struct DecryptRequest<'a> {
 
 /// The `data` of the response to a [`DecryptRequest`].
 #[derive(Debug, Default, Deserialize)]
-#[serde(default)]
 pub struct Decrypted {
     /// The plaintext in base64.
-    #[serde(deserialize_with = "lenient")]
     pub plaintext: Option<Hidden>,
 }

@@ -2,17 +2,15 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Hidden, lenient};
+use crate::Hidden;
 
 /// The `wrap_info` of a wrapped response, and the `data` of `PUT sys/wrapping/lookup`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct WrapInfo {
     /// The wrapping token; a lookup does not repeat it.
-    #[serde(deserialize_with = "lenient")]
     pub token: Option<Hidden>,
     /// The path of the request whose response is wrapped.
-    #[serde(deserialize_with = "lenient")]
     pub creation_path: String,
 }
 

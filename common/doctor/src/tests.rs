@@ -1,11 +1,14 @@
 //! Tests of thresholds and of states that take days to reach. The integration tests cover real clusters.
 
-use keyward_api::decode;
 use serde_json::{Value, json};
 
 use super::failure::{Cause, Failure};
 use super::report::{Check, Report, Status};
 use super::survey::{Node, Survey};
+
+fn decode<T: serde::de::DeserializeOwned>(body: &Value) -> T {
+    keyward_api::parse(body).unwrap()
+}
 
 fn verdict(survey: &Survey, check: Check) -> Status {
     let mut report = Report::default();
@@ -101,14 +104,18 @@ fn backups_and_rehearsals_age() {
     let (week, weekly) = (7 * 86_400, json!({"destination": "/b"}));
     for (backups, check, status) in [
         (json!(null), Check::Backups, Status::Skipped),
-        (json!({}), Check::Backups, Status::Warn),
-        (json!({"last_backup": {"age_s": week}}), Check::Backups, Status::Warn),
-        (json!({"last_backup": {"age_s": week}, "schedule": weekly}), Check::Backups, Status::Ok),
+        (json!({"overdue": false}), Check::Backups, Status::Warn),
+        (json!({"overdue": false, "last_backup": {"age_s": week}}), Check::Backups, Status::Warn),
+        (json!({"overdue": false, "last_backup": {"age_s": week}, "schedule": weekly}), Check::Backups, Status::Ok),
         (json!({"last_backup": {"age_s": 1}, "overdue": true}), Check::Backups, Status::Fail),
-        (json!({"last_backup": {"age_s": 1}, "failure": {"error": "full"}}), Check::Backups, Status::Fail),
-        (json!({"last_rehearsal": {"age_s": week, "ok": true}}), Check::Rehearsal, Status::Ok),
-        (json!({"last_rehearsal": {"age_s": 6 * week, "ok": true}}), Check::Rehearsal, Status::Warn),
-        (json!({"last_rehearsal": {"age_s": 1, "ok": false}}), Check::Rehearsal, Status::Fail),
+        (
+            json!({"overdue": false, "last_backup": {"age_s": 1}, "failure": {"error": "full"}}),
+            Check::Backups,
+            Status::Fail,
+        ),
+        (json!({"overdue": false, "last_rehearsal": {"age_s": week, "ok": true}}), Check::Rehearsal, Status::Ok),
+        (json!({"overdue": false, "last_rehearsal": {"age_s": 6 * week, "ok": true}}), Check::Rehearsal, Status::Warn),
+        (json!({"overdue": false, "last_rehearsal": {"age_s": 1, "ok": false}}), Check::Rehearsal, Status::Fail),
     ] {
         let survey = Survey { backups: decode(&backups), ..Survey::default() };
         assert_eq!(verdict(&survey, check), status, "{backups}");
@@ -176,7 +183,7 @@ fn a_node_that_surveys_itself_judges_the_others_by_the_member_list() {
 #[test]
 fn a_check_that_ran_is_not_also_skipped() {
     let mut report = Report::default();
-    super::check(&Survey { backups: decode(&json!({})), ..Survey::default() }, &mut report);
+    super::check(&Survey { backups: decode(&json!({"overdue": false})), ..Survey::default() }, &mut report);
     assert!(report.has(Check::Backups));
     assert!(!report.findings.iter().any(|finding| finding.status == Status::Skipped && report.has(finding.check)));
 }
@@ -184,9 +191,9 @@ fn a_check_that_ran_is_not_also_skipped() {
 #[test]
 fn a_replica_that_is_away_is_a_warning_unless_it_cannot_return() {
     for (state, status) in [
-        (json!({"last_heard_ms": 90, "round_trip_ms": 400.0}), Status::Ok),
-        (json!({"last_heard_ms": 60_000}), Status::Warn),
-        (json!({"last_heard_ms": 60_000, "missed_ca_rotation": true}), Status::Fail),
+        (json!({"overdue": false, "last_heard_ms": 90, "round_trip_ms": 400.0}), Status::Ok),
+        (json!({"overdue": false, "last_heard_ms": 60_000}), Status::Warn),
+        (json!({"overdue": false, "last_heard_ms": 60_000, "missed_ca_rotation": true}), Status::Fail),
     ] {
         let mut replica = state.clone();
         (replica["name"], replica["role"], replica["region"]) = (json!("far"), json!("replica"), json!("eu"));
@@ -260,6 +267,7 @@ fn every_condition_is_reported_once() {
 fn new_keys_need_a_new_backup_and_rehearsal() {
     for (is_old, status) in [(false, Status::Ok), (true, Status::Warn)] {
         let backups = decode(&json!({
+            "overdue": false,
             "last_backup": {"age_s": 1, "needs_old_keys": is_old},
             "last_rehearsal": {"age_s": 1, "ok": true, "used_old_keys": is_old},
         }));

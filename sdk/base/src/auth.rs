@@ -1,12 +1,11 @@
 //! Logins, and requests about the client's own token.
 
+use keyward_api::Hidden;
 use keyward_api::auth::{Auth, Credentials};
 use keyward_api::mfa::{ENROLMENT_METADATA, Requirement, VALIDATE, Validate};
 use keyward_api::token::{Capabilities, CapabilitiesRequest, TokenInfo};
 use keyward_api::wrapping::{LookupRequest, WrapInfo};
-use keyward_api::{Envelope, Hidden};
 use keyward_model::Secret;
-use serde::de::IgnoredAny;
 use serde_json::Map;
 
 use crate::{Client, Error, Response};
@@ -52,7 +51,7 @@ impl Client {
     /// # Errors
     /// As [`Client::login`].
     pub fn login_with(&self, mount: &str, parameters: &impl serde::Serialize) -> Result<Auth, Error> {
-        Self::without_second_factor(mount, auth(&self.put(&format!("{mount}/login"), parameters)?).into())
+        Self::without_second_factor(mount, auth(&self.put(&format!("{mount}/login"), parameters)?)?.into())
     }
 
     fn without_second_factor(mount: &str, login: Login) -> Result<Auth, Error> {
@@ -73,7 +72,7 @@ impl Client {
             Credentials::Userpass { username, .. } => format!("{mount}/login/{username}"),
             _ => format!("{mount}/login"),
         };
-        Ok(auth(&self.put(&path, credentials)?).into())
+        Ok(auth(&self.put(&path, credentials)?)?.into())
     }
 
     /// Completes a login that [needs a code](Login::NeedsCode).
@@ -81,7 +80,7 @@ impl Client {
     /// # Errors
     /// As [`Client::put`].
     pub fn validate_login(&self, codes: &Validate) -> Result<Auth, Error> {
-        Ok(auth(&self.put(VALIDATE, codes)?))
+        auth(&self.put(VALIDATE, codes)?)
     }
 
     /// Looks up the client's token. This takes one of its uses, if they are limited.
@@ -89,7 +88,11 @@ impl Client {
     /// # Errors
     /// As [`Client::get`].
     pub fn lookup_self(&self) -> Result<TokenInfo, Error> {
-        Ok(self.get("auth/token/lookup-self", &[])?.and_then(|response| response.data()).unwrap_or_default())
+        Ok(self
+            .get("auth/token/lookup-self", &[])?
+            .map(|response| response.parse_data())
+            .transpose()?
+            .unwrap_or_default())
     }
 
     /// Renews the client's token once; [`renewal`](crate::renewal) keeps doing so.
@@ -97,7 +100,7 @@ impl Client {
     /// # Errors
     /// As [`Client::put`].
     pub fn renew_self(&self) -> Result<Auth, Error> {
-        Ok(auth(&self.put("auth/token/renew-self", &Map::new())?))
+        auth(&self.put("auth/token/renew-self", &Map::new())?)
     }
 
     /// The capabilities of the client's token on `paths`.
@@ -105,7 +108,7 @@ impl Client {
     /// # Errors
     /// As [`Client::post`].
     pub fn capabilities(&self, paths: &[&str]) -> Result<Capabilities, Error> {
-        Ok(self.post("sys/capabilities-self", &CapabilitiesRequest { paths })?.data().unwrap_or_default())
+        self.post("sys/capabilities-self", &CapabilitiesRequest { paths })?.parse_data()
     }
 
     /// Looks up a wrapping token without using it.
@@ -114,7 +117,7 @@ impl Client {
     /// As [`Client::put`].
     pub fn lookup_wrapping(&self, token: &Secret<String>) -> Result<WrapInfo, Error> {
         let request = LookupRequest { token: Hidden::new(token.expose()) };
-        Ok(self.put("sys/wrapping/lookup", &request)?.data().unwrap_or_default())
+        self.put("sys/wrapping/lookup", &request)?.parse_data()
     }
 
     /// Returns the response that a wrapping token holds. This works once.
@@ -126,6 +129,6 @@ impl Client {
     }
 }
 
-fn auth(response: &Response) -> Auth {
-    response.decode::<Envelope<IgnoredAny>>().auth.unwrap_or_default()
+fn auth(response: &Response) -> Result<Auth, Error> {
+    Ok(keyward_api::parse(&response.body["auth"])?)
 }

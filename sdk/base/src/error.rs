@@ -53,6 +53,12 @@ impl Error {
     }
 }
 
+impl From<keyward_api::ParseError> for Error {
+    fn from(error: keyward_api::ParseError) -> Self {
+        Self::Unexpected(error.to_string())
+    }
+}
+
 /// An I/O error without the code of the operating system.
 pub fn describe_io(error: &io::Error) -> String {
     let text = error.to_string();

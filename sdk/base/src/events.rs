@@ -66,7 +66,9 @@ fn events(stream: impl Read + Send + 'static) -> impl Iterator<Item = Event> {
 impl Event {
     /// The typed form of `data`.
     pub fn change(&self) -> Option<ChangeEvent> {
-        self.data.as_ref().map(keyward_api::decode)
+        // An event that cannot be read may be about any secret.
+        let resync = ChangeEvent { kind: keyward_api::events::EventKind::Resync, uri: None };
+        Some(keyward_api::parse(self.data.as_ref()?).unwrap_or(resync))
     }
 
     fn read(&mut self, line: &str) {

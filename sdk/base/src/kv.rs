@@ -149,7 +149,7 @@ pub fn locate(client: &Client, mount: Option<&str>, path: &str) -> Result<Secret
         let (mount, rest) = lookup_path.split_once('/').unwrap_or((lookup_path, ""));
         return Ok(secret_path(Engine::V1, mount, if lookup_path == path { rest } else { path }));
     };
-    let info: MountInfo = response.data().unwrap_or_default();
+    let info: MountInfo = response.parse_data()?;
     let found = trim(&info.path);
     if found.is_empty() {
         return Err(Error::Unexpected(format!("the server names no mount for `{lookup_path}`")));
@@ -179,10 +179,11 @@ pub fn locate(client: &Client, mount: Option<&str>, path: &str) -> Result<Secret
 /// # Errors
 /// As [`Client::get`].
 pub fn read(client: &Client, path: &SecretPath, query: &[(&str, &str)]) -> Result<Option<SecretData>, Error> {
-    Ok(client.get(&path.value(), query)?.and_then(|response| match path.engine {
-        Engine::V1 => response.data(),
-        Engine::V2 => response.data::<SecretVersion>()?.data,
-    }))
+    let Some(response) = client.get(&path.value(), query)? else { return Ok(None) };
+    match path.engine {
+        Engine::V1 => response.parse_data(),
+        Engine::V2 => Ok(response.parse_data::<SecretVersion>()?.data),
+    }
 }
 
 /// Lists the names at an API path, such as [`SecretPath::listing`]. Those of folders end with a slash.
@@ -190,8 +191,8 @@ pub fn read(client: &Client, path: &SecretPath, query: &[(&str, &str)]) -> Resul
 /// # Errors
 /// As [`Client::send`].
 pub fn list(client: &Client, path: &str) -> Result<Vec<String>, Error> {
-    let response = client.send(Method::List, path, &[], None)?;
-    Ok(response.map(|response| keyward_api::decode::<Vec<String>>(&response.body["data"]["keys"])).unwrap_or_default())
+    let Some(response) = client.send(Method::List, path, &[], None)? else { return Ok(Vec::new()) };
+    Ok(response.parse_data::<keyward_api::envelope::KeyList>()?.keys)
 }
 
 /// Writes a secret at an API path, such as [`SecretPath::value`].

@@ -12,7 +12,7 @@ impl Client {
     /// # Errors
     /// As [`Client::post`].
     pub fn issue_lease(&self, request: &IssueRequest<'_>) -> Result<Lease, Error> {
-        Ok(self.plain().post("leases", request)?.decode())
+        self.plain().post("leases", request)?.parse()
     }
 
     /// Makes a lease end `ttl_seconds` from now, or after its role's default TTL.
@@ -20,7 +20,7 @@ impl Client {
     /// # Errors
     /// As [`Client::post`].
     pub fn renew_lease(&self, id: &str, ttl_seconds: Option<u64>) -> Result<Lease, Error> {
-        Ok(self.plain().post(&format!("leases/{id}/renew"), &RenewRequest { ttl_seconds })?.decode())
+        self.plain().post(&format!("leases/{id}/renew"), &RenewRequest { ttl_seconds })?.parse()
     }
 
     /// Ends a lease. Returns whether its account is gone; if not, the server keeps trying.
@@ -28,7 +28,8 @@ impl Client {
     /// # Errors
     /// As [`Client::post`].
     pub fn revoke_lease(&self, id: &str) -> Result<bool, Error> {
-        Ok(self.plain().post(&format!("leases/{id}/revoke"), &Map::new())?.decode::<Lease>().state == "revoked")
+        let response = self.plain().post(&format!("leases/{id}/revoke"), &Map::new())?;
+        Ok(keyward_api::parse::<String>(&response.body["state"])? == "revoked")
     }
 
     /// Reads a lease of the caller; `None` if there is no such lease.
@@ -38,9 +39,10 @@ impl Client {
     pub fn lease(&self, id: &str) -> Result<Option<Lease>, Error> {
         match self.plain().get(&format!("leases/{id}"), &[]) {
             Err(Error::Refused(refusal)) if refusal.is("LEASE_NOT_FOUND") => Ok(None),
-            response => {
-                Ok(response?.map(|response| response.decode::<Lease>()).filter(|lease| !lease.lease_id.is_empty()))
-            }
+            response => response?
+                .filter(|response| response.body.get("lease_id").is_some_and(|id| id != ""))
+                .map(|response| response.parse())
+                .transpose(),
         }
     }
 
@@ -52,7 +54,8 @@ impl Client {
         let (client, mut leases, mut after) = (self.plain(), Vec::new(), None::<String>);
         loop {
             let query: Vec<_> = after.iter().map(|after| ("after", after.as_str())).collect();
-            let page: LeasePage = client.get("leases", &query)?.map(|response| response.decode()).unwrap_or_default();
+            let page: LeasePage =
+                client.get("leases", &query)?.map(|response| response.parse()).transpose()?.unwrap_or_default();
             leases.extend(page.leases);
             if page.next.is_none() || page.next == after {
                 return Ok(leases);

@@ -72,7 +72,7 @@ fn data<T: DeserializeOwned>(response: &Response) -> Result<T, Error> {
 }
 
 fn proved<T: DeserializeOwned>(response: &Response) -> Result<Proved<T>, Error> {
-    let Envelope { data, auth, .. } = response.decode::<Envelope<T>>();
+    let Envelope { data, auth, .. } = response.parse::<Envelope<T>>()?;
     let data = data.ok_or_else(|| Error::Unexpected("it holds no data".into()))?;
     Ok(Proved { data, successor: auth.and_then(|auth| auth.client_token).filter(|token| !token.expose().is_empty()) })
 }

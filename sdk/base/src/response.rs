@@ -5,6 +5,8 @@ use std::fmt;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
+use crate::Error;
+
 /// A response with a status below 300, or a 404 that carries data.
 pub struct Response {
     /// The HTTP status.
@@ -15,13 +17,30 @@ pub struct Response {
 
 impl Response {
     /// The whole body as a message of [`keyward_api`].
-    pub fn decode<T: DeserializeOwned + Default>(&self) -> T {
-        keyward_api::decode(&self.body)
+    ///
+    /// # Errors
+    /// A required field is missing, or a field has the wrong type.
+    pub fn parse<T: DeserializeOwned>(&self) -> Result<T, Error> {
+        Ok(keyward_api::parse(&self.body)?)
+    }
+
+    /// The `data` of the envelope.
+    ///
+    /// # Errors
+    /// As [`Response::parse`].
+    pub fn parse_data<T: DeserializeOwned>(&self) -> Result<T, Error> {
+        Ok(keyward_api::parse(&self.body["data"])?)
     }
 
     /// The `data` of the envelope; `None` if it is missing or not a `T`.
     pub fn data<T: DeserializeOwned>(&self) -> Option<T> {
-        keyward_api::decode(&self.body["data"])
+        self.parse_data().ok().flatten()
+    }
+
+    /// The whole body, or the default if it is not a `T`.
+    #[deprecated(note = "use `parse`, which reports a malformed response")]
+    pub fn decode<T: DeserializeOwned + Default>(&self) -> T {
+        self.parse().unwrap_or_default()
     }
 }
 

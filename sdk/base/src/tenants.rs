@@ -51,7 +51,8 @@ impl Client {
             let after = all.last().map(|tenant| tenant.name.clone());
             let mut query = vec![("limit", PAGE_SIZE)];
             query.extend(after.as_deref().map(|after| ("after", after)));
-            let page = client.send(Method::List, PATH, &query, None)?.and_then(|response| response.data());
+            let page =
+                client.send(Method::List, PATH, &query, None)?.map(|response| response.parse_data()).transpose()?;
             let Page { keys, mut key_info } = page.unwrap_or_default();
             if keys.last() <= after.as_ref() {
                 return Ok(all);

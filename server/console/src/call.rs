@@ -206,6 +206,13 @@ impl Failure {
     }
 }
 
+impl From<keyward_api::ParseError> for Failure {
+    fn from(error: keyward_api::ParseError) -> Self {
+        Self::new(StatusCode::BAD_GATEWAY, format!("The server's response has an unknown form: {error}."))
+            .with_hint("If you made a change, check whether it took effect.")
+    }
+}
+
 impl From<askama::Error> for Failure {
     fn from(error: askama::Error) -> Self {
         tracing::error!(%error, "a page of the console could not be rendered");

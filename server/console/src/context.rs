@@ -132,13 +132,13 @@ impl Context {
     }
 
     /// Calls the native API, and decodes the body of the response.
-    pub(crate) async fn decode<T: DeserializeOwned + Default>(&self, call: Call) -> Result<T, Failure> {
-        Ok(keyward_api::decode(&self.send(call).await?))
+    pub(crate) async fn decode<T: DeserializeOwned>(&self, call: Call) -> Result<T, Failure> {
+        Ok(keyward_api::parse(&self.send(call).await?)?)
     }
 
     /// Calls Vault's API, and decodes the `data` of the response.
-    pub(crate) async fn data<T: DeserializeOwned + Default>(&self, call: Call) -> Result<T, Failure> {
-        Ok(keyward_api::decode(&self.send(call).await?["data"]))
+    pub(crate) async fn data<T: DeserializeOwned>(&self, call: Call) -> Result<T, Failure> {
+        Ok(keyward_api::parse(&self.send(call).await?["data"])?)
     }
 
     /// Whether the person has each capability on each path of a policy. Asking first spares the audit log a denial. All are

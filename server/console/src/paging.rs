@@ -1,8 +1,6 @@
 //! Lists of the native API, whose pages can be short or empty although another follows.
 
-use http::StatusCode;
 use serde::de::DeserializeOwned;
-use serde_json::Value;
 
 use crate::call::{Call, Failure};
 use crate::context::Context;
@@ -30,19 +28,11 @@ pub(crate) async fn fill<T: DeserializeOwned>(
     for _ in 0..CALLS_MAX {
         let after = page.next.as_deref().unwrap_or(after);
         let body = context.send(call().query("limit", ROWS_MAX - page.rows.len()).query("after", after)).await?;
-        page.rows.extend(strictly::<Vec<T>>(&body[member])?);
+        page.rows.extend(keyward_api::parse::<Vec<T>>(&body[member])?);
         page.next = body["next"].as_str().map(str::to_owned);
         if page.next.is_none() || page.rows.len() >= ROWS_MAX {
             break;
         }
     }
     Ok(page)
-}
-
-/// Decodes a response without defaults, so that an unknown one never reads as an empty list or a known state.
-pub(crate) fn strictly<T: DeserializeOwned>(value: &Value) -> Result<T, Failure> {
-    keyward_api::try_decode(value).ok_or_else(|| {
-        Failure::new(StatusCode::BAD_GATEWAY, "The server's response has an unknown form.")
-            .with_hint("If you made a change, check whether it took effect.")
-    })
 }

@@ -95,7 +95,7 @@ impl Session {
             return Ok(self.renew_in_s(context));
         }
         let renew_at = match context.send(Call::post("auth/token/renew-self").body(json!({}))).await {
-            Ok(body) => renewal_time(&keyward_api::decode(&body["auth"]), context.now().seconds()),
+            Ok(body) => renewal_time(&keyward_api::parse(&body["auth"])?, context.now().seconds()),
             Err(failure) if matches!(failure.status.as_u16(), 400 | 403) && !failure.is_invalid_token() => None,
             Err(failure) => return Err(failure),
         };

@@ -5,13 +5,13 @@
 mod bench;
 
 use keyward_api::conditions::Missing;
-use keyward_api::error::ErrorBody;
+use keyward_api::error::messages;
 use keyward_api::events::{ChangeEvent, EventDetails};
 use keyward_api::kv::SecretMetadata;
 use keyward_api::mounts::MountTable;
 use keyward_api::replay::Replay;
 use keyward_api::token::TokenInfo;
-use keyward_api::{Envelope, decode};
+use keyward_api::{Envelope, parse};
 use keyward_sdk::ErrorDetails;
 use keyward_sdk::files::document;
 use serde_json::{Value, json};
@@ -32,21 +32,21 @@ pub(crate) fn documents() -> Vec<Vec<u8>> {
     vec![text.into(), wide(u16::to_le_bytes), wide(u16::to_be_bytes)]
 }
 
-/// Fuzzes the lenient decoding of responses.
+/// Fuzzes the decoding of responses.
 pub(crate) fn api_response(bytes: &[u8]) {
     let Ok(body) = serde_json::from_slice::<Value>(bytes) else { return };
-    let envelope = decode::<Envelope<TokenInfo>>(&body);
+    let envelope = parse::<Envelope<TokenInfo>>(&body).unwrap_or_default();
     let _limits = (envelope.auth.map(|auth| auth.limits()), envelope.data.map(|token| token.limits()));
-    let _missing = decode::<ErrorBody>(&body).errors.iter().find_map(|error| Missing::from_message(error));
-    drop((ErrorDetails::from_problem(&body), decode::<Replay>(&body).lines(3)));
-    drop((decode::<MountTable>(&body), decode::<SecretMetadata>(&body)));
-    drop((decode::<ChangeEvent>(&body), decode::<EventDetails>(&body)));
+    let _missing = messages(&body).iter().find_map(|error| Missing::from_message(error));
+    drop((ErrorDetails::from_problem(&body), parse::<Replay>(&body).map(|replay| replay.lines(3))));
+    drop((parse::<MountTable>(&body), parse::<SecretMetadata>(&body)));
+    drop((parse::<ChangeEvent>(&body), parse::<EventDetails>(&body)));
 }
 
 pub(crate) fn api_responses() -> Vec<Vec<u8>> {
-    let token = json!({"ttl": 60, "lease_duration": 60, "renewable": true, "policies": ["a", 1], "meta": {"a": null}});
+    let token = json!({"ttl": 60, "lease_duration": 60, "renewable": true, "policies": ["a"], "meta": {"a": null}});
     [
-        json!({"auth": token, "data": token, "warnings": ["a", {}], "lease_id": 1}),
+        json!({"auth": token, "data": token, "warnings": ["a"], "lease_id": ""}),
         json!({"errors": ["permission denied", 1]}),
         json!({"status": 400, "title": "a", "code": "B", "detail": "c", "errors": [{"index": 1, "code": "D"}]}),
         json!({"secret/": {"type": "kv", "options": {"version": "2"}, "config": {"max_lease_ttl": 1}}}),

@@ -221,7 +221,7 @@ fn id(token: &Secret<String>) -> TokenId {
 #[cfg(test)]
 mod tests {
     use keyward_api::auth::Auth;
-    use keyward_api::decode;
+    use keyward_api::parse;
     use keyward_api::token::TokenInfo;
     use serde_json::json;
 
@@ -236,7 +236,11 @@ mod tests {
     }
 
     fn limits(about: &Value) -> TokenLimits {
-        if about.get("ttl").is_some() { decode::<TokenInfo>(about).limits() } else { decode::<Auth>(about).limits() }
+        if about.get("ttl").is_some() {
+            parse::<TokenInfo>(about).unwrap().limits()
+        } else {
+            parse::<Auth>(about).unwrap().limits()
+        }
     }
 
     fn cache_with(about: &Value) -> (Cache, Secret<String>) {

@@ -15,9 +15,9 @@ use hyper::http::request::Parts;
 use hyper::http::uri::Authority;
 use hyper::{Method, Request, StatusCode};
 use keyward_api::auth::Auth;
-use keyward_api::error::ErrorBody;
+use keyward_api::error::messages;
 use keyward_api::token::TokenInfo;
-use keyward_api::{Envelope, decode, tenants};
+use keyward_api::{Envelope, parse, tenants};
 use keyward_model::{Clock as _, Secret, SystemClock};
 use keyward_sdk::time::now;
 use serde_json::{Value, json};
@@ -197,7 +197,7 @@ impl Exchange<'_> {
         }
         let json: Value = serde_json::from_slice(&start).unwrap_or_default();
         // Sealing is how an operator stops all access.
-        if status == 503 && decode::<ErrorBody>(&json).errors.iter().any(|error| error.contains("sealed")) {
+        if status == 503 && messages(&json).iter().any(|error| error.contains("sealed")) {
             state.with_cache(|cache| cache.invalidate(&Change::All));
         }
         if matches!(status.as_u16(), 502..=504) {
@@ -250,7 +250,8 @@ impl Exchange<'_> {
         if state.cache.is_none() {
             return;
         }
-        let Envelope::<TokenInfo> { lease_id, auth, data, .. } = decode(json);
+        // Nothing is cached from a malformed response.
+        let Envelope::<serde::de::IgnoredAny> { lease_id, auth, .. } = parse(json).unwrap_or_default();
         state.with_cache(|cache| {
             if let Some(reservation) = &self.reservation {
                 // Checked on the raw body: a token in an unexpected form must not be cached either.
@@ -274,7 +275,7 @@ impl Exchange<'_> {
             {
                 cache.admit(&token.0, auth.limits(), self.sent_at);
             } else if path == "auth/token/lookup-self" {
-                cache.admit(&self.token, data.unwrap_or_default().limits(), self.sent_at);
+                cache.admit(&self.token, parse::<TokenInfo>(&json["data"]).unwrap_or_default().limits(), self.sent_at);
             } else if self.is_revocation() {
                 // The revoked token may have had children.
                 cache.invalidate(&Change::All);

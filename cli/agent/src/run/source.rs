@@ -125,9 +125,9 @@ fn fetch(
     let response = client.get(&path, selector.as_slice())?.ok_or_else(absent)?;
     versions.extend(reporting::version(&path, &response.body).map(|version| (path, version)));
     if location.engine == Engine::V2 {
-        return Ok((response.data::<SecretVersion>().and_then(|secret| secret.data).ok_or_else(absent)?, None));
+        return Ok((response.parse_data::<SecretVersion>()?.data.ok_or_else(absent)?, None));
     }
-    let envelope: Envelope<SecretData> = response.decode();
+    let envelope: Envelope<SecretData> = response.parse()?;
     let lease = HeldLease::new(&envelope, sent_at);
     Ok((envelope.data.ok_or_else(absent)?, lease))
 }

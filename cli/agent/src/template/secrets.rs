@@ -219,7 +219,10 @@ impl Secrets {
                 let response = client.send(Method::List, &path, &query, None)?;
                 return Ok((
                     format!("{path}/"),
-                    response.map(|response| SecretResponse::from_response(&path, &response)).unwrap_or_default(),
+                    response
+                        .map(|response| SecretResponse::from_response(&path, &response))
+                        .transpose()?
+                        .unwrap_or_default(),
                 ));
             }
             Call::Read(_) => client.get(&path, &query)?,
@@ -233,20 +236,20 @@ impl Secrets {
         };
         // A deleted version is a 404 with metadata.
         match response.filter(|response| response.status != 404) {
-            Some(response) => Ok((path.clone(), SecretResponse::from_response(&path, &response))),
+            Some(response) => Ok((path.clone(), SecretResponse::from_response(&path, &response)?)),
             None => Err(Error::NotFound(format!("no value found at `{path}`"), None)),
         }
     }
 }
 
 impl SecretResponse {
-    fn from_response(path: &str, response: &Response) -> Self {
-        Self {
-            envelope: response.decode(),
+    fn from_response(path: &str, response: &Response) -> Result<Self, Error> {
+        Ok(Self {
+            envelope: response.parse()?,
             keys: response.data::<KeyList>().unwrap_or_default().keys,
             version: reporting::version(path, &response.body),
             certificate: response.data().unwrap_or_default(),
-        }
+        })
     }
 
     /// Returns the TTL of a token or a certificate that was issued for this request.

@@ -101,7 +101,7 @@ fn check(session: &mut Session, arguments: &Verify) -> Result<bool, CliError> {
     let mut heads = arguments.checkpoints.as_deref().map(|file| lines(file, head)).transpose()?.unwrap_or_default();
     if arguments.cluster {
         let stored = cluster_heads(session)?;
-        for line in checkpoints(&stored) {
+        for line in checkpoints(&stored)? {
             heads.push(head(&line).ok_or_else(|| CliError::Unexpected("a head has an invalid signature".into()))?);
         }
     }

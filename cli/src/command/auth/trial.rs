@@ -1,8 +1,8 @@
 //! `auth test`: the searches of a directory login, and the policies that follow.
 
 use clap::Args;
-use keyward_api::decode;
 use keyward_api::login_test::LoginTest;
+use keyward_api::parse;
 use serde_json::json;
 
 use super::mount_path;
@@ -36,7 +36,7 @@ pub(super) fn run(session: &mut Session, arguments: &Test) -> Result<(), CliErro
         }
         response => response?,
     };
-    let (test, mut lines) = (decode::<LoginTest>(&response.body["data"]), Vec::new());
+    let (test, mut lines) = (parse::<LoginTest>(&response.body["data"])?, Vec::new());
     for step in &test.steps {
         let request = format!("{} {}", step.target, step.filter);
         lines.push((step.operation.as_str(), format!("{}: {}", request.trim(), step.result)));

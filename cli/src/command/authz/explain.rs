@@ -60,7 +60,7 @@ pub(super) fn run(session: &mut Session, arguments: &Explain) -> Result<(), CliE
     if session.output.format() != Format::Table || session.output.field().is_some() {
         return session.output.document(&response.body);
     }
-    session.output.text(&(lines(&response.decode()).join("\n  ") + "\n"))
+    session.output.text(&(lines(&response.parse()?).join("\n  ") + "\n"))
 }
 
 /// Formats the decision, followed by one line per reason.
@@ -166,7 +166,7 @@ mod tests {
     use super::*;
 
     fn lines(body: &serde_json::Value) -> Vec<String> {
-        super::lines(&keyward_api::decode(body))
+        super::lines(&keyward_api::parse(body).unwrap())
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! `authz who-can`: the subjects that may use a secret, the policy that allows it, and their current token counts.
 
 use clap::Args;
-use keyward_api::decode;
+use keyward_api::parse;
 use keyward_api::policies::{PermittedSubject, WhoCanPage};
 use keyward_model::text::printable;
 use serde_json::{Value, json};
@@ -42,7 +42,7 @@ pub(super) fn run(session: &mut Session, arguments: &WhoCan) -> Result<(), CliEr
     }
     let mut who: Vec<Value> = Vec::new();
     loop {
-        let page: WhoCanPage = client.post("policies/who-can", &body)?.decode();
+        let page: WhoCanPage = client.post("policies/who-can", &body)?.parse()?;
         who.extend(page.who);
         match page.next.as_deref() {
             Some(next) if body["after"] != next => body["after"] = next.into(),
@@ -55,14 +55,13 @@ pub(super) fn run(session: &mut Session, arguments: &WhoCan) -> Result<(), CliEr
     if who.is_empty() {
         return session.output.print_status(&format!("nobody may {action} {}", secret::format_server_uri(&uri)));
     }
-    session.output.text(&table(&who))
+    session.output.text(&table(parse(&who.into())?))
 }
 
 /// Formats the subject, policy and token count as columns.
-fn table(who: &[Value]) -> String {
+fn table(who: Vec<PermittedSubject>) -> String {
     let rows: Vec<[String; 3]> = who
-        .iter()
-        .map(decode::<PermittedSubject>)
+        .into_iter()
         .map(|one| {
             let by = printable(&one.by);
             let by = one.rule.map_or_else(|| by.clone(), |rule| format!("{by}: {}", printable(&rule)));
@@ -92,7 +91,7 @@ mod tests {
             json!({"subject": "approle role web", "by": "ACL policy app", "rule": "secret/data/prod/*", "tokens": 14}),
         ];
         assert_eq!(
-            table(&who),
+            table(parse(&json!(who)).unwrap()),
             "policy:root         ACL policy root                           1 token\n\
              approle role web    ACL policy app: secret/data/prod/*        14 tokens\n"
         );

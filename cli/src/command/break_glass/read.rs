@@ -36,7 +36,7 @@ pub(super) fn run(session: &mut Session, arguments: &Read) -> Result<(), CliErro
     if session.output.wrapped(&response.body)? {
         return Ok(());
     }
-    let read: GrantedRead = response.decode();
+    let read: GrantedRead = response.parse()?;
     if read.data.is_none() {
         return Err(CliError::Unexpected("it has no value".into()));
     }

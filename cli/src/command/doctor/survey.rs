@@ -32,8 +32,12 @@ pub(super) fn collect(client: &Client) -> Survey {
             survey.backups = data(&mut survey, source, "sys/backups/status");
             survey.seals = data(&mut survey, source, "sys/seals").unwrap_or_default();
             // An older release denies this path to most tokens. The requests above report any other failure.
-            let engines = source.get(keyward_api::engines::PATH, &[]).ok().flatten();
-            survey.engines = engines.and_then(|response| response.data()).unwrap_or_default();
+            if let Ok(Some(response)) = source.get(keyward_api::engines::PATH, &[]) {
+                match response.parse_data() {
+                    Ok(engines) => survey.engines = engines,
+                    Err(error) => survey.errors.push(failure(&error.into())),
+                }
+            }
         }
     }
     survey.nodes = if survey.members().len() > 1 { query_members(&survey, client, entry) } else { vec![entry] };
@@ -47,8 +51,9 @@ pub(super) fn failed(address: &str, error: &CliError) -> Survey {
 }
 
 fn data<T: DeserializeOwned>(survey: &mut Survey, client: &Client, path: &str) -> Option<T> {
-    match client.get(path, &[]).map_err(CliError::from) {
-        Ok(response) => response?.data(),
+    let data = client.get(path, &[]).and_then(|response| response.map(|response| response.parse_data()).transpose());
+    match data.map_err(CliError::from) {
+        Ok(data) => data,
         // An older release does not have the path.
         Err(CliError::Refused(refusal)) if refusal.status == 404 => None,
         Err(error) => {
@@ -123,14 +128,14 @@ fn failure(error: &CliError) -> Failure {
 }
 
 fn get<T: DeserializeOwned + Default>(client: &Client, path: &str) -> Result<T, CliError> {
-    Ok(client.get(path, &[])?.map(|response| response.decode()).unwrap_or_default())
+    Ok(client.get(path, &[])?.map(|response| response.parse()).transpose()?.unwrap_or_default())
 }
 
 /// How far the node's time lies outside the interval of the request, so that latency is not mistaken for skew.
 fn clock(client: &Client) -> Option<i64> {
     let before = SystemClock.now().seconds();
     let query = [("standbycode", "200"), ("sealedcode", "200"), ("uninitcode", "200")];
-    let theirs = client.get("sys/health", &query).ok()??.decode::<Health>().server_time_utc?;
+    let theirs = client.get("sys/health", &query).ok()??.parse::<Health>().ok()?.server_time_utc?;
     Some(theirs.saturating_sub(theirs.clamp(before, SystemClock.now().seconds().max(before))))
 }
 

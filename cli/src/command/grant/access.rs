@@ -140,7 +140,7 @@ fn request(session: &mut Session, arguments: &Ask) -> Result<(), CliError> {
     let sender = needs_key.then(DpopSigner::generate).transpose()?.map(Arc::new);
     let proving = session.client()?.plain().with_dpop(sender.clone());
     let mut response = proving.post(PATH, &arguments.destination.add_to(body))?;
-    let made: Request = response.data().unwrap_or_default();
+    let made: Request = response.parse_data()?;
     let id = id(&made.id).map_err(|_| CliError::Unexpected("it names no request".into()))?;
     let approve = format!("another person approves it with: `keyward approvals approve {id}`");
     let Some((wait_s, handles)) = wait_s.zip(handles) else {
@@ -169,7 +169,7 @@ fn wait(client: &Client, id: &str, wait_s: u64) -> Result<Request, CliError> {
         let left = Duration::from_secs(wait_s).saturating_sub(began.elapsed());
         match client.get(&format!("{INBOX}/{id}"), &[]).map_err(CliError::from) {
             Ok(response) => {
-                let request = response.and_then(|response| response.data::<Request>());
+                let request = response.map(|response| response.parse_data::<Request>()).transpose()?;
                 let request = request.ok_or_else(|| CliError::Absent(format!("you have no request `{id}`"), None))?;
                 if request.state != "pending" || left.is_zero() {
                     return Ok(request);
@@ -214,7 +214,7 @@ fn collect(
 ) -> Result<(), CliError> {
     let requested_at = now();
     let mut response = client.post(&format!("{PATH}/{id}/collect"), &json!({}))?;
-    let grant: Grant = response.data().unwrap_or_default();
+    let grant: Grant = response.parse_data()?;
     let stored = keep(&grant, &issuer(client), grant.ttl_seconds, requested_at, sender);
     handles.keep(session, vec![stored.ok_or_else(|| CliError::Unexpected("it has no grant".into()))?])?;
     let document: Value = response.body["data"].take();

@@ -126,7 +126,10 @@ pub(super) fn run(session: &mut Session, arguments: &Create) -> Result<(), CliEr
         body.insert("items".into(), uris.iter().zip(&actions).map(item).collect());
         client.post("grants/batch", &Value::Object(body)).map_err(|error| refused(error.into(), &uris, action))?
     };
-    let grants = response.decode::<GrantBatch>().grants.unwrap_or_else(|| vec![response.decode()]);
+    let grants = match response.parse::<GrantBatch>()?.grants {
+        Some(grants) => grants,
+        None => vec![response.parse()?],
+    };
     let keep = |grant| keep(grant, &issuer(&client), arguments.ttl, requested_at, sender.as_deref());
     let stored_grants = grants.iter().filter_map(keep).collect();
     handles.keep(session, stored_grants)?;

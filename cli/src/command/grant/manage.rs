@@ -1,8 +1,8 @@
 //! `grant list`, `show`, `renew` and `revoke`.
 
 use clap::Args;
-use keyward_api::decode;
 use keyward_api::grants::{Grant, GrantPage, Revoked};
+use keyward_api::parse;
 use keyward_model::SecretUri;
 use keyward_model::text::printable;
 use keyward_sdk::{Client, Method};
@@ -86,8 +86,7 @@ pub(super) fn list(session: &mut Session, arguments: &List) -> Result<(), CliErr
     let grants = fetch(&client, prefix.as_deref(), arguments.all)?;
     let mut headers = vec!["Grant", "Secret", "Purpose", "Uses", "Ends", "State"];
     headers.extend(arguments.all.then_some("Subject"));
-    let row = |grant: &Value| {
-        let grant: Grant = decode(grant);
+    let row = |grant: Grant| {
         let text = |text: &Option<String>| printable(text.as_deref().unwrap_or("-"));
         let name = secret::format_server_uri(grant.uri.as_deref().unwrap_or_default());
         let uses =
@@ -97,7 +96,7 @@ pub(super) fn list(session: &mut Session, arguments: &List) -> Result<(), CliErr
         row.extend(arguments.all.then(|| text(&grant.subject)));
         row
     };
-    let rows: Vec<_> = grants.iter().map(row).collect();
+    let rows = grants.iter().map(|grant| parse(grant).map(row)).collect::<Result<Vec<_>, _>>()?;
     if rows.is_empty() {
         session.output.hint("there are no grants; get one: `keyward grant create NAME`");
     }
@@ -115,7 +114,8 @@ fn fetch(client: &Client, prefix: Option<&str>, all: bool) -> Result<Vec<Value>,
         query.extend(prefix.map(|prefix| ("prefix", prefix)));
         query.extend(all.then_some(("all", "true")));
         query.extend(after.as_deref().map(|after| ("after", after)));
-        let page: GrantPage = client.get("grants", &query)?.map(|response| response.decode()).unwrap_or_default();
+        let page: GrantPage =
+            client.get("grants", &query)?.map(|response| response.parse()).transpose()?.unwrap_or_default();
         grants.extend(page.grants);
         match page.next {
             Some(next) if after.as_ref() != Some(&next) => after = Some(next),
@@ -130,7 +130,7 @@ pub(super) fn show(session: &mut Session, grant_ref: &GrantRef) -> Result<(), Cl
     let id = grant_ref.id(session, &client)?;
     let response = client.get(&format!("grants/{id}"), &[]).map_err(|error| unknown(error.into(), &id))?;
     let Some(response) = response else { return Err(absent(&id)) };
-    let grant: Grant = response.decode();
+    let grant: Grant = response.parse()?;
     let mut details = create::facts(&grant);
     let left = grant.uses_remaining.filter(|_| grant.max_uses.is_some());
     details.extend(left.map(|left| ("left", left.to_string())));
@@ -160,7 +160,7 @@ pub(super) fn renew(session: &mut Session, grant_ref: &GrantRef) -> Result<(), C
             }
             other => unknown(other, &id),
         })?;
-    let grant: Grant = response.decode();
+    let grant: Grant = response.parse()?;
     let stored = create::keep(&grant, &issuer(&client), None, requested_at, sender.as_deref());
     handles.keep(session, stored.into_iter().collect())?;
     create::show(session, &handles, response.body, &[grant])
@@ -205,7 +205,7 @@ pub(super) fn revoke(session: &mut Session, arguments: &Revoke) -> Result<(), Cl
     if arguments.all {
         forget(session, |stored| stored.address == issuer(&client));
     }
-    let Revoked { revoked, leases } = response.decode();
+    let Revoked { revoked, leases } = response.parse()?;
     print_revoked_count(session, revoked)?;
     match leases {
         0 => Ok(()),
@@ -254,13 +254,8 @@ impl GrantRef {
 /// The IDs of the caller's grants for a secret that are neither revoked nor expired.
 fn own_grant_ids(client: &Client, uri: &SecretUri) -> Result<Vec<String>, CliError> {
     let text = uri.to_string();
-    let grants = fetch(client, Some(&text), false)?;
-    Ok(grants
-        .iter()
-        .map(decode::<Grant>)
-        .filter(|grant| grant.uri.as_ref() == Some(&text))
-        .filter_map(active)
-        .collect())
+    let grants: Vec<Grant> = parse(&fetch(client, Some(&text), false)?.into())?;
+    Ok(grants.into_iter().filter(|grant| grant.uri.as_ref() == Some(&text)).filter_map(active).collect())
 }
 
 fn active(grant: Grant) -> Option<String> {

@@ -62,7 +62,7 @@ pub(super) fn run(session: &mut Session, arguments: &Read) -> Result<(), CliErro
     let action = action.unwrap_or(secret::default_action(&uri.base(), &arguments.name));
     let path = if action == secret::ISSUE_LEASE { "leases" } else { "secrets/read" };
     let response = client.with_dpop(sender).with_grant(&permit.handle)?.post(path, &body);
-    let response = response.map_err(CliError::from).and_then(|response| match response.decode::<GrantedRead>() {
+    let response = response.map_err(CliError::from).and_then(|response| match response.parse::<GrantedRead>()? {
         read if read.data.is_some() => Ok((read, response.body)),
         _ => Err(CliError::Unexpected("it has no value".into())),
     });

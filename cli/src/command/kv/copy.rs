@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 use keyward_api::bulk::{BulkResponse, OperationResult, SearchPage};
-use keyward_api::decode;
+use keyward_api::parse;
 use keyward_sdk::{Client, Error};
 use serde_json::{Value, json};
 
@@ -95,8 +95,8 @@ fn one(session: &mut Session, client: &Client, transfer: &Transfer, action: &Ope
         }
         response => response?,
     };
-    let raw = response.decode::<BulkResponse>().results.into_iter().next().unwrap_or_default();
-    let result: &OperationResult = &decode(&raw);
+    let raw = response.parse::<BulkResponse>()?.results.into_iter().next().unwrap_or_default();
+    let result: &OperationResult = &parse(&raw)?;
     let (from, to) = (trim(&transfer.from), trim(&transfer.to));
     if !result.is_done() {
         let hint = match result.code.as_deref() {
@@ -159,7 +159,7 @@ fn folder(session: &mut Session, client: &Client, transfer: &Transfer, action: &
         if let Some(after) = after {
             query["after"] = after.into();
         }
-        let page: SearchPage = client.post("secrets/search", &query)?.decode();
+        let page: SearchPage = client.post("secrets/search", &query)?.parse()?;
         let (mut names, mut operations) = (Vec::new(), Vec::new());
         for found in page.secrets {
             let name = found.path;
@@ -177,13 +177,13 @@ fn folder(session: &mut Session, client: &Client, transfer: &Transfer, action: &
         if !operations.is_empty() {
             let body = json!({ "operations": operations, "continue_on_error": true });
             let response = client.post("bulk", &body).inspect_err(|_| session.output.progress(""))?;
-            let results = response.decode::<BulkResponse>().results;
+            let results = response.parse::<BulkResponse>()?.results;
             for (name, result) in names.into_iter().zip(results) {
                 if let Some(warning) = result["warnings"][0].as_str() {
                     session.output.progress("");
                     session.output.warnings(&json!({ "warnings": [format!("{name}: {warning}")] }));
                 }
-                report.add(name, decode(&result));
+                report.add(name, parse(&result)?);
             }
         }
         let total = report.total();

@@ -70,7 +70,9 @@ pub(super) fn read(client: &Client, secret: &SecretPath, version: u64) -> Result
     Ok(match secret.engine {
         Engine::V1 => Version { number: 0, data: data.as_object().cloned() },
         Engine::V2 => Version {
-            number: data["metadata"]["version"].as_u64().unwrap_or_default(),
+            number: data["metadata"]["version"]
+                .as_u64()
+                .ok_or_else(|| Error::Unexpected("it has no version".into()))?,
             data: data["data"].as_object().cloned(),
         },
     })

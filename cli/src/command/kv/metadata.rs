@@ -1,8 +1,8 @@
 //! `kv metadata`: the settings and version history of a secret.
 
 use clap::{Args, Subcommand};
-use keyward_api::decode;
 use keyward_api::kv::{Attribution, SecretMetadata, VersionMetadata};
+use keyward_api::parse;
 use keyward_api::schedules::{RotationStatus, ScheduleStatus};
 use keyward_model::secret_uri;
 use keyward_sdk::kv::SecretPath;
@@ -97,7 +97,10 @@ fn get(session: &mut Session, name: &Name) -> Result<(), CliError> {
         .iter()
         .filter(|(name, _)| *name != "versions")
         .map(|(name, value)| {
-            (name.clone(), decode::<Attribution>(value).actor.map_or_else(|| value.clone(), Value::from))
+            (
+                name.clone(),
+                parse::<Attribution>(value).ok().and_then(|by| by.actor).map_or_else(|| value.clone(), Value::from),
+            )
         })
         .collect();
     if is_keyward && let Some(status) = rotation_status(&client.plain(), &location) {
@@ -105,7 +108,7 @@ fn get(session: &mut Session, name: &Name) -> Result<(), CliError> {
     }
     session.output.envelope(&body, &Value::Object(settings))?;
     session.output.print_status("")?;
-    let metadata: SecretMetadata = decode(&body["data"]);
+    let metadata: SecretMetadata = parse(&body["data"])?;
     let mut versions: Vec<(u64, &VersionMetadata)> =
         metadata.versions.iter().filter_map(|(number, of)| Some((number.parse().ok()?, of))).collect();
     versions.sort_unstable_by_key(|(number, _)| *number);

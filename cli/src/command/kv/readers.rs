@@ -25,7 +25,7 @@ pub(super) fn print(session: &mut Session, client: &Client, location: &SecretPat
             return Ok(());
         }
     };
-    let Some(SecretReaders { mut readers, mut holders, gaps, .. }) = response.data() else { return Ok(()) };
+    let SecretReaders { mut readers, mut holders, gaps, .. } = response.parse_data()?;
     readers.order_by_key(|reader| Reverse(reader.version));
     let rows: Vec<_> = readers
         .iter()

@@ -42,7 +42,7 @@ pub(super) fn search(session: &mut Session, arguments: &Search) -> Result<(), Cl
     }
     let mut paths = Vec::new();
     loop {
-        let page: SearchPage = client.post("secrets/search", &query)?.decode();
+        let page: SearchPage = client.post("secrets/search", &query)?.parse()?;
         paths.extend(page.secrets.into_iter().map(|found| found.path));
         for mount in &page.unavailable {
             let why = "its store is not responding, or it is limited to other regions";

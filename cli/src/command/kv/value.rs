@@ -2,7 +2,7 @@
 
 use clap::{Args, ValueEnum};
 use keyward_api::kv::{SecretVersion, WriteOptions};
-use keyward_api::{SecretData, decode};
+use keyward_api::{SecretData, parse};
 use keyward_sdk::kv::{self, Engine, SecretPath};
 use keyward_sdk::{Client, Method, Refusal};
 use serde_json::{Map, Value, json};
@@ -126,7 +126,7 @@ pub(super) fn get(session: &mut Session, arguments: &Get) -> Result<(), CliError
     }
     session.output.envelope(&body, &data["data"])?;
     if session.output.format() == Format::Table && session.output.field().is_none() {
-        describe(session, &location, &decode(data))?;
+        describe(session, &location, &parse(data)?)?;
     }
     Ok(())
 }
@@ -188,7 +188,7 @@ fn read_then_write(
     cas: Option<u64>,
 ) -> Result<Value, CliError> {
     let current = client.plain().get(&location.value(), &[])?.filter(|reply| reply.status < 300);
-    let current: SecretVersion = current.and_then(|response| response.data()).unwrap_or_default();
+    let current: SecretVersion = current.map(|response| response.parse_data()).transpose()?.unwrap_or_default();
     let (Some(data), Some(version)) = (current.data, current.metadata.version) else {
         return Err(nothing_to_patch(location));
     };

@@ -97,11 +97,13 @@ pub(super) fn rollback(session: &mut Session, arguments: &Rollback) -> Result<()
     let location = arguments.name.locate(&client)?.versioned()?;
     let read = client.plain();
     let current: SecretVersion =
-        read.get(&location.value(), &[])?.and_then(|response| response.data()).unwrap_or_default();
+        read.get(&location.value(), &[])?.map(|response| response.parse_data()).transpose()?.unwrap_or_default();
     let Some(cas) = current.metadata.version else { return Err(location.absent(None).into()) };
     let wanted = arguments.version.to_string();
-    let old =
-        read.get(&location.value(), &[("version", &wanted)])?.and_then(|response| response.data::<SecretVersion>());
+    let old = read
+        .get(&location.value(), &[("version", &wanted)])?
+        .map(|response| response.parse_data::<SecretVersion>())
+        .transpose()?;
     let gone = |why: &str, hint: Option<String>| {
         CliError::Absent(
             format!("version {wanted} of `{}` {why}: there is nothing to go back to", location.name()),

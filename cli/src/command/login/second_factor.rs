@@ -159,7 +159,7 @@ mod tests {
             let any = |ids: &str| json!({ "any": ids.chars().map(|id| json!({ "id": id })).collect::<Vec<_>>() });
             let constraints: BTreeMap<_, _> =
                 enforcements.iter().enumerate().map(|(at, ids)| (at.to_string(), any(ids))).collect();
-            let requirement: Requirement = keyward_api::decode(&json!({ "mfa_constraints": constraints }));
+            let requirement: Requirement = keyward_api::parse(&json!({ "mfa_constraints": constraints })).unwrap();
             let chosen = choose(&requirement, |any| Ok(any.last().unwrap())).unwrap();
             assert_eq!(chosen.iter().map(|method| method.id.as_str()).collect::<String>(), expected);
         }

@@ -80,8 +80,10 @@ pub(super) fn run(session: &mut Session, open: &Open) -> Result<(), CliError> {
         return Err(CliError::Usage("this command sends many requests; -dry-run shows what they would do".into()));
     }
     let client = session.client()?.plain();
-    let is_uninitialized =
-        client.get("sys/init", &[])?.is_some_and(|response| response.decode::<InitStatus>().initialized == Some(false));
+    let is_uninitialized = match client.get("sys/init", &[])? {
+        Some(response) => response.parse::<InitStatus>()?.initialized == Some(false),
+        None => false,
+    };
     if is_uninitialized && !open.dry_run && session.output.field().is_some() {
         return Err(CliError::Usage(
             "the server is not initialised, and -field would hide its keys and its root token; nothing was changed\n\

@@ -78,7 +78,7 @@ pub(crate) fn join_token(session: &mut Session, arguments: &JoinToken) -> Result
         return Ok(());
     }
     session.output.warnings(&response.body);
-    let (token, data) = super::split_data::<api::JoinToken>(response);
+    let (token, data) = super::split_data::<api::JoinToken>(response)?;
     // An older leader ignores the parameters, and its token would admit a voter.
     if (*replica || region.is_some()) && token.region.is_none() {
         return Err(CliError::Local("the leader's release has no read replicas: upgrade all members first".into()));
@@ -294,12 +294,12 @@ mod tests {
              "round_trip_ms": 80.4, "link_error": "refused",
              "last_heard_ms": 12, "node_address": "h:3", "api_address": null, "certificate_until": null},
         ]});
-        let rows = rows(&keyward_api::decode(&data));
+        let rows = rows(&keyward_api::parse(&data).unwrap());
         assert!(rows.iter().all(|row| row.len() == HEADERS.len()));
         assert_eq!(rows[0][..7], ["a", "one", "voter", "*", "yes", "0", "answers here"]);
         assert_eq!(rows[1][..7], ["2", "-", "leaving", "", "-", "-", "12 ms ago"]);
         assert_eq!([rows[0].last().unwrap(), rows[1].last().unwrap()], ["-", "80 ms"]);
-        let members: Members = keyward_api::decode(&data);
+        let members: Members = keyward_api::parse(&data).unwrap();
         assert_eq!(Vec::from_iter(members.members.iter().filter_map(problem)), ["2 is unreachable: refused"]);
     }
 }

@@ -263,7 +263,8 @@ fn split_object(url: &str) -> Option<(Location, &str)> {
 /// The name has the server's time, so that it sorts correctly among scheduled backups.
 fn new_name(client: &Client) -> Result<String, CliError> {
     let codes = [("standbycode", "200"), ("sealedcode", "200"), ("uninitcode", "200")];
-    let health = client.get("sys/health", &codes)?.map(|response| response.decode::<Health>()).unwrap_or_default();
+    let health =
+        client.get("sys/health", &codes)?.map(|response| response.parse::<Health>()).transpose()?.unwrap_or_default();
     let known = health.cluster_id.as_deref().and_then(Id::from_uuid).zip(health.server_time_utc);
     let (cluster, seconds) = known.ok_or_else(|| {
         CliError::Absent("the server is sealed or not initialised".into(), Some("see `keyward status`".into()))

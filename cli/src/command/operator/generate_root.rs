@@ -85,7 +85,7 @@ impl GenerateRoot {
         }
         let attempt = client.put(ATTEMPT, &body)?;
         // An older release ignores the parameter, and would issue a root token of the whole cluster.
-        if attempt.decode::<RootGeneration>().tenant.as_deref() != self.tenant() {
+        if attempt.parse::<RootGeneration>()?.tenant.as_deref() != self.tenant() {
             client.send(Method::Delete, ATTEMPT, &[], None)?;
             return Err(CliError::Server("this server does not generate root tokens of tenants".into()));
         }
@@ -126,7 +126,7 @@ pub(crate) fn run(session: &mut Session, arguments: &GenerateRoot) -> Result<(),
         return show(session, &status(&client)?);
     }
     if arguments.generate_otp {
-        let status: RootGeneration = status(&client)?.decode();
+        let status: RootGeneration = status(&client)?.parse()?;
         let length = status.otp_length.and_then(|length| usize::try_from(length).ok()).unwrap_or_default();
         // The token of a tenant ends in a dot and its name.
         let suffix = |tenant: Option<&str>| tenant.map_or(0, |name| name.len() + 1);
@@ -165,8 +165,8 @@ pub(crate) fn run(session: &mut Session, arguments: &GenerateRoot) -> Result<(),
 /// # Errors
 /// A request fails, or the key is not enough.
 pub(crate) fn with_one_key(client: &Client, key: &str) -> Result<Secret<String>, CliError> {
-    let attempt: RootGeneration = client.put(ATTEMPT, &json!({}))?.decode();
-    let result: RootGeneration = client.put(UPDATE, &json!({"key": key, "nonce": attempt.nonce}))?.decode();
+    let attempt: RootGeneration = client.put(ATTEMPT, &json!({}))?.parse()?;
+    let result: RootGeneration = client.put(UPDATE, &json!({"key": key, "nonce": attempt.nonce}))?.parse()?;
     decode(&cell_of(&result.encoded_token), &cell_of(&attempt.otp))
 }
 
@@ -175,13 +175,13 @@ fn contribute(client: &Client, nonce: &str, text: &str) -> Result<Response, CliE
     let mut found = keys::parse(text, Kind::Unseal);
     // Only the server knows which seal the attempt is for. It is not asked if that makes no difference.
     if [Kind::Recovery, Kind::Passphrase].iter().any(|kind| keys::parse(text, *kind) != found) {
-        let term = status(client)?.decode::<RootGeneration>().keyward_key.unwrap_or_default();
+        let term = status(client)?.parse::<RootGeneration>()?.keyward_key.unwrap_or_default();
         found = keys::parse(text, Seal::kind_of(&term));
     }
     let mut last = None;
     for key in found {
         let response = last.insert(client.put(UPDATE, &json!({"key": key.as_str(), "nonce": nonce}))?);
-        if response.decode::<RootGeneration>().complete == Some(true) {
+        if response.parse::<RootGeneration>()?.complete == Some(true) {
             break;
         }
     }
@@ -195,7 +195,7 @@ fn status(client: &Client) -> Result<Response, CliError> {
 
 /// Runs all steps at one terminal.
 fn run_all_steps(session: &mut Session, client: &Client, arguments: &GenerateRoot) -> Result<(), CliError> {
-    let status: RootGeneration = status(client)?.decode();
+    let status: RootGeneration = status(client)?.parse()?;
     let what = arguments.with.map(Seal::key).or(status.keyward_key.as_deref()).unwrap_or("share").to_owned();
     if status.started == Some(true) {
         return Err(CliError::Server(format!(
@@ -222,7 +222,7 @@ fn run_all_steps(session: &mut Session, client: &Client, arguments: &GenerateRoo
     };
     let kind = Seal::kind_of(&what);
     let mut lines = given.map(|text| keys::parse(&text, kind).into_iter());
-    let attempt: RootGeneration = arguments.begin(client, json!({}))?.decode();
+    let attempt: RootGeneration = arguments.begin(client, json!({}))?.parse()?;
     let otp = Secret::new(cell_of(&attempt.otp));
     let required = attempt.required.unwrap_or(1);
     let mut progress = 0;
@@ -235,7 +235,7 @@ fn run_all_steps(session: &mut Session, client: &Client, arguments: &GenerateRoo
             }),
         };
         let given = key.and_then(|key| Ok(client.put(UPDATE, &json!({"key": key.as_str(), "nonce": attempt.nonce}))?));
-        match given.map(|response| response.decode::<RootGeneration>()) {
+        match given.and_then(|response| Ok(response.parse::<RootGeneration>()?)) {
             Ok(status_now) if status_now.complete == Some(true) => {
                 let token = decode(&cell_of(&status_now.encoded_token), otp.expose())?;
                 show_token(session, &token)?;
@@ -249,7 +249,7 @@ fn run_all_steps(session: &mut Session, client: &Client, arguments: &GenerateRoo
             // The server cannot tell which of several shares was wrong.
             Err(CliError::Refused(refusal)) if at_terminal && lines.is_none() && refusal.status == 400 => {
                 session.output.hint(CliError::Refused(refusal).explain().trim_end());
-                progress = self::status(client)?.decode::<RootGeneration>().progress.unwrap_or(0);
+                progress = self::status(client)?.parse::<RootGeneration>()?.progress.unwrap_or(0);
             }
             Err(error) => {
                 client.send(Method::Delete, ATTEMPT, &[], None).ok();
@@ -277,7 +277,7 @@ fn show_token(session: &mut Session, token: &Secret<String>) -> Result<(), CliEr
 }
 
 fn show(session: &mut Session, response: &Response) -> Result<(), CliError> {
-    let status: RootGeneration = response.decode();
+    let status: RootGeneration = response.parse()?;
     let rows = [
         ("Nonce", cell_of(&status.nonce)),
         ("Tenant", status.tenant.clone().unwrap_or_default()),

@@ -51,7 +51,8 @@ fn status(session: &mut Session) -> Result<(), CliError> {
             return Err(CliError::Quiet(1));
         }
     };
-    match response.and_then(|response| response.decode::<InitStatus>().initialized) {
+    let status: Option<InitStatus> = response.map(|response| response.parse()).transpose()?;
+    match status.and_then(|status| status.initialized) {
         Some(true) => session.output.print_status("the server is initialised"),
         _ => {
             session.output.print_status("the server is not initialised")?;
@@ -76,7 +77,7 @@ impl NewKeys {
     pub(crate) fn make_and_show(session: &mut Session) -> Result<Self, CliError> {
         let client = session.client_with(None)?;
         let (init_request, response) = make_keys(&client, &Init::default())?;
-        let made: InitKeys = response.decode();
+        let made: InitKeys = response.parse()?;
         let lost = |error| keys_not_printed_error(&init_request, error);
         if session.output.format() == Format::Table {
             session.output.text(&format!("{}\n", format_keys(&made))).map_err(lost)?;
@@ -147,7 +148,7 @@ fn init(session: &mut Session, arguments: &Init) -> Result<(), CliError> {
     add_vault_fields(&mut like, &InitKeys::default(), &InitRequest::default());
     session.output.check_field(&like)?;
     let (init_request, mut response) = make_keys(&session.client_with(None)?, arguments)?;
-    let keys: InitKeys = response.decode();
+    let keys: InitKeys = response.parse()?;
     if session.output.format() != Format::Table || session.output.field().is_some() {
         add_vault_fields(&mut response.body, &keys, &init_request);
         return session.output.document(&response.body).map_err(|error| keys_not_printed_error(&init_request, error));

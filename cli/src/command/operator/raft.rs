@@ -105,7 +105,7 @@ mod tests {
             {"id": null, "raft_id": "2", "name": null, "role": "learner", "leader": false, "node_address": "h:2"},
         ]});
         assert_eq!(
-            Value::Array(peers(&keyward_api::decode(&data))),
+            Value::Array(peers(&keyward_api::parse(&data).unwrap())),
             json!([
                 {"node_id": "one", "address": "h:1", "leader": true, "voter": true},
                 {"node_id": "2", "address": "h:2", "leader": false, "voter": false},

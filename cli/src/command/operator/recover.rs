@@ -139,7 +139,9 @@ fn probe_api(address: String) -> ProbeResult {
         timeout: PROBE_TIMEOUT,
     });
     match client.and_then(|client| client.get("sys/leader", &[])) {
-        Ok(Some(response)) if response.decode::<LeaderStatus>().has_leader() => ProbeResult::HasLeader,
+        Ok(Some(response)) if response.parse::<LeaderStatus>().is_ok_and(|status| status.has_leader()) => {
+            ProbeResult::HasLeader
+        }
         Ok(Some(response)) => {
             let applied = response.body.get("raft_applied_index").and_then(Value::as_u64);
             applied.map_or(ProbeResult::Running, ProbeResult::Applied)

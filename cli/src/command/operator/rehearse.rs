@@ -135,7 +135,8 @@ fn scheduled(client: &Client, config: Option<&Config>) -> Result<String, CliErro
     if let Some(destination) = config.and_then(|config| config.backup.destination.as_ref()) {
         return Ok(destination.to_string());
     }
-    let status = client.get("sys/backups/status", &[])?.and_then(|response| response.data::<BackupStatus>());
+    let status =
+        client.get("sys/backups/status", &[])?.map(|response| response.parse_data::<BackupStatus>()).transpose()?;
     status.and_then(|status| status.schedule?.destination).ok_or_else(|| {
         CliError::Usage("the server has no backup schedule: name a backup, a directory or s3://bucket/prefix".into())
     })

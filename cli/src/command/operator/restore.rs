@@ -82,7 +82,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Restore) -> Result<(), CliE
         return secrets::run(session, arguments, file, (&summary.manifest, &lists), path);
     }
     let client = session.client_with(None)?.plain();
-    let check: RestoreCheck = client.post("sys/restore/check", &json!(summary.manifest))?.decode();
+    let check: RestoreCheck = client.post("sys/restore/check", &json!(summary.manifest))?.parse()?;
     if let Some(error) = &check.key_service_error {
         session.output.hint(&format!(
             "warning: until this is corrected, the node needs other keys at each start: {}",
@@ -122,7 +122,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Restore) -> Result<(), CliE
                 );
             }
         })?;
-    let text = report(&done.decode(), &done.body, arguments.revoke_tokens, began);
+    let text = report(&done.parse()?, &done.body, arguments.revoke_tokens, began);
     document["restored"] = done.body;
     conclude(session, &document, &text)
 }
@@ -144,7 +144,7 @@ pub(crate) fn replace(session: &mut Session, arguments: &Replace) -> Result<(), 
     let route = format!("{SNAPSHOT}{}", if arguments.force { "-force" } else { "" });
     let done = arguments.destructions.upload(&client, (&route, &[]), &lists, &fetched.path, &[])?;
     let mut status = client.get("sys/seal-status", &[])?.map_or(Value::Null, |response| response.body);
-    let text = report(&keyward_api::decode(&status), &done.body, false, began);
+    let text = report(&keyward_api::parse(&status)?, &done.body, false, began);
     if let (Some(status), Some(destructions)) = (status.as_object_mut(), done.body.get("destructions")) {
         status.insert("destructions".into(), destructions.clone());
     }
@@ -156,7 +156,7 @@ pub(crate) fn replace(session: &mut Session, arguments: &Replace) -> Result<(), 
 /// # Errors
 /// The request fails.
 pub(crate) fn resume(session: &mut Session) -> Result<(), CliError> {
-    let (resumed, data) = super::split_data::<Resumed>(session.client()?.plain().post("sys/resume", &json!({}))?);
+    let (resumed, data) = super::split_data::<Resumed>(session.client()?.plain().post("sys/resume", &json!({}))?)?;
     let text = if resumed.was_paused { "the cluster is resumed" } else { "the cluster was not paused" };
     conclude(session, &data, text)?;
     // The cluster is resumed whatever this finds, so the exit code stays 0.
@@ -182,7 +182,7 @@ fn check_passwords(session: &mut Session) -> Result<PasswordCheck, CliError> {
     let (client, mut remaining) = (session.client()?.plain(), usize::MAX);
     loop {
         let response = client.get("sys/database-passwords", &[])?;
-        let check: PasswordCheck = response.and_then(|response| response.data()).unwrap_or_default();
+        let check: PasswordCheck = response.map(|response| response.parse_data()).transpose()?.unwrap_or_default();
         if !(1..remaining).contains(&check.remaining) {
             return Ok(check);
         }

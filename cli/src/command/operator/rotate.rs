@@ -118,7 +118,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Rotate) -> Result<(), CliEr
     if arguments.verify || arguments.nonce.is_some() {
         return contribute(session, &client, running, arguments);
     }
-    let started: Status = split_data(client.put(INIT, &arguments.request.body(&client, file)?)?);
+    let started: Status = split_data(client.put(INIT, &arguments.request.body(&client, file)?)?)?;
     if arguments.init {
         show(session, &started)?;
         let nonce = cell_of(&started.0.nonce);
@@ -279,7 +279,7 @@ fn send(session: &mut Session, client: &Client, status: &RootRotation, keys: &Ke
                 );
             }
         });
-        if last.insert(split_data(sent?)).0.nonce != status.nonce {
+        if last.insert(split_data(sent?)?).0.nonce != status.nonce {
             break;
         }
     }

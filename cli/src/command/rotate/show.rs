@@ -46,7 +46,7 @@ pub(super) fn list(session: &mut Session, arguments: &List) -> Result<(), CliErr
             [prefix, filter, after.as_deref().map(|after| ("after", after))].into_iter().flatten().collect();
         let unexpected = || CliError::Unexpected("it is no list of rotations that this release knows".into());
         let mut response = client.get("rotations", &query)?.ok_or_else(unexpected)?;
-        let page: RotationPage = response.decode();
+        let page: RotationPage = response.parse()?;
         match response.body.get_mut("rotations").map(Value::take) {
             Some(Value::Array(sent)) if sent.len() == page.rotations.len() => documents.extend(sent),
             _ => return Err(unexpected()),

@@ -1,8 +1,8 @@
 //! `secrets store`: the settings and health of the external store behind a mount.
 
 use clap::Args;
-use keyward_api::decode;
 use keyward_api::mounts::{StoreAuth, StoreInfo, StoreState};
+use keyward_api::parse;
 use keyward_model::text::printable;
 use serde_json::{Map, Value};
 
@@ -122,7 +122,7 @@ pub(super) fn run(session: &mut Session, arguments: &Store) -> Result<(), CliErr
         return Ok(());
     }
     let data = &body["data"];
-    let store: StoreInfo = decode(data);
+    let store: StoreInfo = parse(data)?;
     let rows = [
         ("address", store.address),
         ("path", store.path),

@@ -74,10 +74,11 @@ fn log_in(environment: &Environment, running: &Running) -> Result<String, CliErr
         let key = Secret::new(files::read_text(&path).map_err(|error| CliError::file(&path, "cannot read", &error))?);
         generate_root::with_one_key(&anonymous, key.expose().trim())?
     } else {
-        Secret::new(cell_of(&anonymous.put("sys/init", &json!({}))?.decode::<InitKeys>().root_token))
+        Secret::new(cell_of(&anonymous.put("sys/init", &json!({}))?.parse::<InitKeys>()?.root_token))
     };
     let root = own_client(running, Some(&token))?;
-    let mounts: MountTable = root.get("sys/mounts", &[])?.and_then(|response| response.data()).unwrap_or_default();
+    let mounts: MountTable =
+        root.get("sys/mounts", &[])?.map(|response| response.parse_data()).transpose()?.unwrap_or_default();
     if !mounts.0.iter().any(|(path, _)| path.starts_with("secret/")) {
         root.post("sys/mounts/secret", &json!({"type": "kv-v2"}))?;
     }

@@ -105,7 +105,11 @@ fn poll(client: &Client, name: &str, id: &str) -> Result<Progress, Error> {
         Some(_) => Ok(Progress::Gone),
         // A gateway without a backend also responds with 404.
         None => {
-            let status = client.plain().get("sys/seal-status", &[])?.map(|response| response.decode::<SealStatus>());
+            let status = client
+                .plain()
+                .get("sys/seal-status", &[])?
+                .map(|response| response.parse::<SealStatus>())
+                .transpose()?;
             Ok(if status.is_some_and(|status| status.sealed == Some(false)) { Progress::Gone } else { unavailable() })
         }
     });

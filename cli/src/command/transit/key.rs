@@ -61,7 +61,7 @@ pub(super) fn check_mount(client: &Client, mount: &str) -> Result<(), CliError> 
                 )),
             ));
         }
-        found => found?.and_then(|response| response.data::<MountInfo>()),
+        found => found?.map(|response| response.parse_data::<MountInfo>()).transpose()?,
     };
     match found {
         Some(info) if info.kind != "transit" => Err(CliError::Usage(format!(

@@ -55,7 +55,6 @@ pub enum BodyEncoding {
 
 /// The secret version that holds a captured value.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
 pub struct Captured {
     /// The version number, if the secret's mount has versions.
     pub version: Option<u64>,
@@ -63,7 +62,6 @@ pub struct Captured {
 
 /// The response to a request with `dry_run`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
 pub struct DryRun {
     /// Whether the call would be made.
     pub would_permit: bool,

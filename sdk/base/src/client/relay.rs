@@ -42,7 +42,7 @@ impl Client {
         let response =
             self.with_step_up(|| client.try_send(Method::Post, DESTINATIONS_PATH, &[], Some(&body), None))?;
         let absent = || Error::Refused(self.refusal(404, Method::Post, DESTINATIONS_PATH, Vec::new(), None));
-        Ok(response.ok_or_else(absent)?.decode())
+        response.ok_or_else(absent)?.parse()
     }
 
     /// A relay with this client's address, TLS settings, token and DPoP key. It sends no request yet.

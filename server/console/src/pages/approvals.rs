@@ -10,7 +10,7 @@ use serde_json::json;
 use self::wording::visible;
 use crate::call::{Call, Failure};
 use crate::context::Context;
-use crate::paging::{ROWS_MAX, strictly};
+use crate::paging::ROWS_MAX;
 use crate::reply::{Outcome, Page, Reply};
 use crate::routes::Route;
 use crate::view::{Command, Link, Time};
@@ -56,7 +56,7 @@ struct RequestDetailPage<'a> {
 async fn inbox(context: &Context) -> Outcome {
     let (is_all, kind) = (!context.param("all").is_empty(), context.param("kind"));
     let call = Call::get(PATH).query("all", is_all).query("kind", kind).query("limit", ROWS_MAX);
-    let page: RequestPage = strictly(&context.send(call.query("after", context.param("after"))).await?["data"])?;
+    let page: RequestPage = context.data(call.query("after", context.param("after"))).await?;
     let (yours, others): (Vec<_>, Vec<_>) = page.requests.into_iter().partition(|request| request.may_approve);
     let (open, ended): (Vec<_>, Vec<_>) = others.into_iter().partition(|request| request.open);
     let mut groups = vec![("Waiting for you", yours), ("Open, for others to act on", open), ("Ended", ended)];
@@ -71,7 +71,7 @@ async fn show(context: &Context) -> Outcome {
     if id.is_empty() {
         return Ok(Reply::done(Link::to("approvals"), ""));
     }
-    let request: Request = strictly(&context.send(Call::get(PATH).segment(id)).await?["data"])?;
+    let request: Request = context.data(Call::get(PATH).segment(id)).await?;
     let is_waiting = request.open && request.approvals.len() < request.approvals_needed as usize;
     // An emergency access that is approved is closed instead.
     let may_end = request.open && (request.kind != "break_glass" || request.state == "pending");
@@ -105,7 +105,7 @@ async fn answer(context: &Context) -> Outcome {
         context.send(Call::post("sys/mfa/verify").body(json!({ "code": context.typed("code") }))).await?;
     }
     let call = Call::post(PATH).segment(context.param("id")).path(verb).body(json!(answer));
-    let request: Request = strictly(&context.send(call).await?["data"])?;
+    let request: Request = context.data(call).await?;
     let notice = match verb {
         "approve" => wording::after_approval(&request),
         "reject" => "You rejected the request.".to_owned(),

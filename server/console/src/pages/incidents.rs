@@ -7,7 +7,6 @@ use serde_json::json;
 
 use crate::call::{Call, Failure};
 use crate::context::Context;
-use crate::paging::strictly;
 use crate::reply::{Outcome, Page, Reply};
 use crate::routes::Route;
 use crate::view::{Command, Link, Time};
@@ -47,7 +46,7 @@ struct Detail<'a> {
 async fn list(context: &Context) -> Outcome {
     let mut page = None;
     if context.permits([("read", PATH)]).await == [true] {
-        page = Some(strictly(&context.send(Call::get(PATH).query("after", context.param("after"))).await?["data"])?);
+        page = Some(context.data(Call::get(PATH).query("after", context.param("after"))).await?);
     }
     let page = Page::new("Incidents", &List { page })?.command(Command::new("incident list -all"));
     Ok(page.command(Command::new("incident open").flag("principal", "NAME")).reply())
@@ -58,19 +57,19 @@ async fn page(context: &Context) -> Outcome {
     if id.is_empty() {
         return Ok(Reply::done(Link::to("incidents"), ""));
     }
-    let incident: Incident = strictly(&context.send(Call::get(PATH).segment(id)).await?["data"])?;
+    let incident: Incident = context.data(Call::get(PATH).segment(id)).await?;
     let noun = if incident.summary.kind == Kind::Offboarding { "Offboarding" } else { "Incident" };
     let page = Page::new(format!("{noun}: {}", incident.summary.target), &Detail::new(incident, Vec::new()))?;
     Ok(page.below("Incidents", Link::to("incidents")).command(Command::new("incident status").arg(id)).reply())
 }
 
 async fn plan(context: &Context) -> Outcome {
-    let incident = strictly(&context.send(Call::ask(PATH).path("plan").body(json!(request(context)))).await?["data"])?;
+    let incident = context.data(Call::ask(PATH).path("plan").body(json!(request(context)))).await?;
     Reply::fragment(&Detail::new(incident, FIELDS.map(|name| (name, context.typed(name))).to_vec()))
 }
 
 async fn open(context: &Context) -> Outcome {
-    let incident: Incident = strictly(&context.send(Call::post(PATH).body(json!(request(context)))).await?["data"])?;
+    let incident: Incident = context.data(Call::post(PATH).body(json!(request(context)))).await?;
     Ok(Reply::done(Link::to("incident").with("id", &incident.summary.id), ""))
 }
 

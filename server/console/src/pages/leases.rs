@@ -10,7 +10,7 @@ use serde_json::json;
 
 use crate::call::{Call, Failure};
 use crate::context::Context;
-use crate::paging::{self, ROWS_MAX, Rows, strictly};
+use crate::paging::{self, ROWS_MAX, Rows};
 use crate::reply::{Outcome, Page, Reply};
 use crate::routes::Route;
 use crate::view::{Command, Link, Time};
@@ -87,8 +87,8 @@ async fn own(context: &Context) -> Outcome {
 
 async fn queue(context: &Context) -> Outcome {
     let body = context.send(Call::get("sys/leases").query("type", "revoking").query("limit", ROWS_MAX)).await?;
-    let rows: Vec<Queued> = strictly(&body["data"]["leases"])?;
-    let mut warnings: Vec<String> = keyward_api::decode(&body["warnings"]);
+    let rows: Vec<Queued> = keyward_api::parse(&body["data"]["leases"])?;
+    let mut warnings = keyward_api::parse::<Option<Vec<String>>>(&body["warnings"])?.unwrap_or_default();
     warnings.retain(|warning| !warning.contains("limit=none"));
     let mut total = rows.len() as u64;
     if rows.len() == ROWS_MAX

@@ -8,9 +8,6 @@ mod rotations;
 mod start;
 
 use askama::Template;
-use http::StatusCode;
-use serde::de::DeserializeOwned;
-use serde_json::Value;
 
 use crate::call::Failure;
 use crate::context::Context;
@@ -95,12 +92,6 @@ impl Part {
     fn total(&self) -> Count {
         Count(self.items.len() as u64)
     }
-}
-
-/// Decodes without defaults, so that no other response reads as "all is well".
-fn strict<T: DeserializeOwned>(value: &Value) -> Result<T, Failure> {
-    keyward_api::try_decode(value)
-        .ok_or_else(|| Failure::new(StatusCode::BAD_GATEWAY, "the response has an unknown form"))
 }
 
 #[derive(Template)]

@@ -210,7 +210,22 @@ async fn users(run: &Run<'_>, record: &Record, gaps: &mut Vec<String>) -> Result
             return Ok(Vec::new());
         }
     };
-    let found: SecretReaders = keyward_api::decode(&data);
+    let found = if has_versions {
+        keyward_api::parse(&data)
+    } else {
+        keyward_api::parse::<keyward_api::reports::Summary>(&data).map(|report| SecretReaders {
+            gaps: report.gaps,
+            missing_nodes: report.missing_nodes,
+            ..SecretReaders::default()
+        })
+    };
+    let found = match found {
+        Ok(found) => found,
+        Err(error) => {
+            gaps.push(format!("its users are not known: {error}"));
+            return Ok(Vec::new());
+        }
+    };
     let recent = |text: &str| Timestamp::parse_rfc3339(text).filter(|at| *at >= since).map(time);
     if !found.missing_nodes.is_empty() || found.lost_until.as_deref().is_none_or(|until| recent(until).is_some()) {
         gaps.extend(found.gaps);

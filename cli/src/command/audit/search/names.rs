@@ -49,7 +49,7 @@ impl Names {
                 );
             }
         })?;
-        let references = response.data::<Resolved>().unwrap_or_default().refs;
+        let references = response.parse_data::<Resolved>()?.refs;
         if references.is_empty() {
             return Err(CliError::Unexpected("the server returned no reference".into()));
         }
@@ -84,8 +84,8 @@ impl Names {
         }
         let response =
             session.client().and_then(|client| Ok(client.post(RESOLVE, &json!({ "refs": refs, "tokens": tokens }))?));
-        let mut data: Resolved = match response {
-            Ok(response) => response.data().unwrap_or_default(),
+        let mut data: Resolved = match response.and_then(|response| Ok(response.parse_data()?)) {
+            Ok(data) => data,
             Err(error) => {
                 self.unavailable = true;
                 let why = error.explain();

@@ -112,10 +112,10 @@ pub(super) fn check(session: &mut Session, arguments: &Check) -> Result<(), CliE
     let validated = content.validate(&client)?;
     if session.output.format() != Format::Table || session.output.field().is_some() {
         session.output.document(&validated.body)?;
-        return if is_acceptable(&validated.decode()) { Ok(()) } else { Err(CliError::Quiet(1)) };
+        return if is_acceptable(&validated.parse()?) { Ok(()) } else { Err(CliError::Quiet(1)) };
     }
     report_validation(session, &validated, &[(&name, file)])?;
-    session.output.print_status(&match validated.decode::<Validation>().approvals_needed {
+    session.output.print_status(&match validated.parse::<Validation>()?.approvals_needed {
         0 => "it can be written; nothing was changed".to_owned(),
         needed => format!("it can be submitted, and needs {}; nothing was changed", draft::approvals(needed)),
     })
@@ -134,7 +134,7 @@ pub(super) fn write(session: &mut Session, arguments: &Write) -> Result<(), CliE
     let client = session.client()?.plain();
     let validated = content.validate(&client)?;
     report_validation(session, &validated, &[(name, file)])?;
-    let validation: Validation = validated.decode();
+    let validation: Validation = validated.parse()?;
     if !arguments.draft && validation.approvals_needed > 0 && is_in_force(&client, name, &content) {
         session.output.hint("the active document has this text already");
         return print_version(session, validation.base_version.as_deref());
@@ -166,7 +166,7 @@ pub(super) fn delete(session: &mut Session, arguments: &Delete) -> Result<(), Cl
 /// `authz policy activate`.
 pub(super) fn activate(session: &mut Session, arguments: &Activate) -> Result<(), CliError> {
     let client = session.client()?.plain();
-    let found: Draft = draft::open(&client, &arguments.id)?.decode();
+    let found: Draft = draft::open(&client, &arguments.id)?.parse()?;
     let mut validated = Content { changes: found.changes, tests: Vec::new() }.validate(&client)?;
     // Lints bar only the submission, and the server runs the tests if they are due.
     if let Some(body) = validated.body.as_object_mut() {
@@ -193,7 +193,7 @@ pub(super) fn rollback(session: &mut Session, arguments: &Rollback) -> Result<()
         }
     }
     let response = client.post("policies/rollback", &body).map_err(|error| explain(error.into(), AGAIN))?;
-    let ActiveVersion { version, confirmation } = response.decode();
+    let ActiveVersion { version, confirmation } = response.parse()?;
     if let Some(id) = confirmation.as_deref().map(printable) {
         session
             .output
@@ -210,7 +210,7 @@ fn apply(
     content: &Content,
     validated: &Response,
 ) -> Result<(), CliError> {
-    if validated.decode::<Validation>().approvals_needed > 0 {
+    if validated.parse::<Validation>()?.approvals_needed > 0 {
         return apply_with_approval(session, client, given, reason, content, validated);
     }
     consent(session, given, validated)?;
@@ -232,7 +232,7 @@ fn apply_with_approval(
     content: &Content,
     validated: &Response,
 ) -> Result<(), CliError> {
-    let earlier = draft::find_own(client, content, &validated.decode())?;
+    let earlier = draft::find_own(client, content, &validated.parse()?)?;
     let id = match earlier.as_ref().and_then(|found| Some((found, found.id.as_ref()?))) {
         Some((found, id)) if found.state == "approved" => {
             consent(session, given, validated)?;
@@ -246,12 +246,12 @@ fn apply_with_approval(
     }
     let id = id.map_or_else(|| propose(client, content, validated), Ok)?;
     let submitted = draft::send_for_review(client, &id, reason)?;
-    Err(draft::not_in_force(&id, &submitted.decode()))
+    Err(draft::not_in_force(&id, &submitted.parse()?))
 }
 
 /// Obtains confirmation for the change.
 fn consent(session: &mut Session, given: &Consent, validated: &Response) -> Result<(), CliError> {
-    if validated.decode::<Validation>().loses_own && !given.force {
+    if validated.parse::<Validation>()?.loses_own && !given.force {
         session.output.hint("your own token would lose permissions");
         return Err(CliError::Usage("nothing was changed; pass -force to proceed anyway".into()));
     }
@@ -268,9 +268,9 @@ fn confirm(question: &str) -> Result<(), CliError> {
 /// Creates a draft of the validated changes, based on the version they were validated against.
 fn propose(client: &Client, content: &Content, validated: &Response) -> Result<String, CliError> {
     let mut body = content.body();
-    body["base_version"] = json!(validated.decode::<Validation>().base_version);
+    body["base_version"] = json!(validated.parse::<Validation>()?.base_version);
     let response = client.post("policies/drafts", &body).map_err(|error| explain(error.into(), AGAIN))?;
-    response.decode::<Draft>().id.ok_or_else(|| CliError::Unexpected("the draft has no id".into()))
+    response.parse::<Draft>()?.id.ok_or_else(|| CliError::Unexpected("the draft has no id".into()))
 }
 
 fn start(client: &Client, id: &str, given: &Consent, conflict_hint: &str) -> Result<Response, CliError> {
@@ -298,7 +298,7 @@ pub(super) fn explain(error: CliError, conflict_hint: &str) -> CliError {
 
 fn print_active_version(session: &mut Session, response: &Response) -> Result<(), CliError> {
     session.output.hint("undo it: `keyward authz policy rollback`");
-    print_version(session, response.decode::<ActiveVersion>().version.as_deref())
+    print_version(session, response.parse::<ActiveVersion>()?.version.as_deref())
 }
 
 fn print_version(session: &mut Session, version: Option<&str>) -> Result<(), CliError> {

@@ -1,7 +1,7 @@
 //! `authz policy show`, `edit`, `submit`, `shadow` and `withdraw`. Approvers use `keyward approvals`.
 
 use clap::Args;
-use keyward_api::decode;
+use keyward_api::parse;
 use keyward_api::policies::{Draft, Drafts, Validation};
 use keyward_model::text::printable;
 use keyward_sdk::{Client, Error, Method, Response};
@@ -62,7 +62,7 @@ pub(crate) struct Shadow {
 /// `authz policy show`.
 pub(super) fn show(session: &mut Session, arguments: &Named) -> Result<(), CliError> {
     let body = get(&session.client()?.plain(), &arguments.id)?.body;
-    let draft: Draft = decode(&body);
+    let draft: Draft = parse(&body)?;
     let line = |value: &Value| value.as_str().map(|text| printable(text).replace('\n', " "));
     let members = ["id", "state", "by", "created", "base_version", "reason", "content_sha256", "version"];
     let mut facts: Vec<_> = members.into_iter().filter_map(|name| Some((name, line(&body[name])?))).collect();
@@ -97,7 +97,7 @@ pub(super) fn edit(session: &mut Session, arguments: &Edit) -> Result<(), CliErr
         _ => None,
     };
     let (id, client) = (&arguments.id, session.client()?.plain());
-    let before: Draft = open(&client, id)?.decode();
+    let before: Draft = open(&client, id)?.parse()?;
     let mut changes = before.changes.as_array().cloned().unwrap_or_default();
     if let Some((name, file)) = &named {
         changes.retain(|change| change["name"] != name.as_str());
@@ -107,7 +107,7 @@ pub(super) fn edit(session: &mut Session, arguments: &Edit) -> Result<(), CliErr
     let validated = content.validate(&client)?;
     let files: Vec<_> = named.iter().map(|(name, file)| (name.as_str(), file.as_str())).collect();
     report_validation(session, &validated, &files)?;
-    let validation: Validation = validated.decode();
+    let validation: Validation = validated.parse()?;
     let mut body = content.body();
     body["base_version"] = json!(validation.base_version);
     let edited = client.put(&format!("policies/drafts/{id}"), &body);
@@ -120,12 +120,12 @@ pub(super) fn edit(session: &mut Session, arguments: &Edit) -> Result<(), CliErr
 /// `authz policy submit`.
 pub(super) fn submit(session: &mut Session, arguments: &Submit) -> Result<(), CliError> {
     let (id, client) = (&arguments.id, session.client()?.plain());
-    let found: Draft = open(&client, id)?.decode();
+    let found: Draft = open(&client, id)?.parse()?;
     let validated = Content { changes: found.changes, tests: found.tests }.validate(&client)?;
     report_validation(session, &validated, &[])?;
     let submitted = send_for_review(&client, id, arguments.reason.as_deref())?;
     session.output.hint(&next_steps(id));
-    print(session, &submitted.body, &waiting(id, &submitted.decode()))
+    print(session, &submitted.body, &waiting(id, &submitted.parse()?))
 }
 
 /// `authz policy shadow`.
@@ -153,7 +153,7 @@ pub(super) fn withdraw(session: &mut Session, arguments: &Named) -> Result<(), C
 /// Reads a draft that has not ended.
 pub(super) fn open(client: &Client, id: &str) -> Result<Response, CliError> {
     let response = get(client, id)?;
-    match response.decode::<Draft>().state.as_str() {
+    match response.parse::<Draft>()?.state.as_str() {
         state @ ("active" | "superseded" | "rejected" | "withdrawn") => Err(CliError::Absent(
             format!("draft {id} is {state}; nothing was changed"),
             Some(format!("show it: `keyward authz policy show {id}`")),
@@ -169,7 +169,7 @@ pub(super) fn find_own(client: &Client, content: &Content, validation: &Validati
         changes.map(|change| (change["name"].clone(), change["text"].clone())).collect()
     };
     let Some(response) = client.get("policies/drafts", &[])? else { return Ok(None) };
-    Ok(response.decode::<Drafts>().drafts.into_iter().rfind(|draft| {
+    Ok(response.parse::<Drafts>()?.drafts.into_iter().rfind(|draft| {
         draft.own
             && draft.base_version == validation.base_version
             && draft.tests == content.tests

@@ -26,7 +26,7 @@ pub(super) fn run(session: &mut Session, Arguments { days, id }: &Arguments) -> 
     if session.output.format() != Format::Table || session.output.field().is_some() {
         return session.output.document(&response.body);
     }
-    let lines = response.decode::<Replay>().lines(usize::MAX);
+    let lines = response.parse::<Replay>()?.lines(usize::MAX);
     session
         .output
         .text(&lines.iter().map(|line| format!("{}\n", printable(&line.replace('\n', " ")))).collect::<String>())

@@ -86,7 +86,7 @@ pub(super) fn report_validation(
     validated: &Response,
     files: &[(&str, &str)],
 ) -> Result<(), CliError> {
-    let validation: Validation = validated.decode();
+    let validation: Validation = validated.parse()?;
     let format_location = |of: &Diagnostic| {
         let name = of.name.as_str();
         let file = files.iter().find(|(known, _)| *known == name).map_or(name, |(_, file)| *file);

@@ -1,7 +1,7 @@
 //! `authz policy list` and `read`.
 
 use clap::Args;
-use keyward_api::decode;
+use keyward_api::parse;
 use keyward_api::policies::{ActiveVersion, Document};
 use keyward_sdk::Error;
 use serde_json::Value;
@@ -63,7 +63,7 @@ pub(super) fn list(session: &mut Session, arguments: &List) -> Result<(), CliErr
     }
     let headers: Vec<_> = columns.iter().map(|(header, _)| *header).collect();
     session.output.rows(&response, &headers, &rows)?;
-    if let Some(version) = decode::<ActiveVersion>(&response).version.filter(|_| is_table) {
+    if let Some(version) = parse::<ActiveVersion>(&response)?.version.filter(|_| is_table) {
         session.output.hint(&format!("version {version}"));
     }
     Ok(())
@@ -83,7 +83,7 @@ pub(super) fn read(session: &mut Session, arguments: &Read) -> Result<(), CliErr
     if session.output.format() != Format::Table || session.output.field().is_some() {
         return session.output.document(&response);
     }
-    let Document { text } = decode(&response);
+    let Document { text } = parse(&response)?;
     let end = if text.ends_with('\n') { "" } else { "\n" };
     session.output.text(&format!("{text}{end}"))
 }

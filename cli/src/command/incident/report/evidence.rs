@@ -266,7 +266,7 @@ fn reference(record: &Value) -> Option<&str> {
 }
 
 fn resolve(session: &Session, body: &Value) -> Result<Resolved, CliError> {
-    retry(|| Ok(session.client()?.plain().post("audit/resolve", body)?.data().unwrap_or_default()))
+    retry(|| Ok(session.client()?.plain().post("audit/resolve", body)?.parse_data()?))
 }
 
 /// Waits out a rate limit, since a large report takes thousands of requests.

@@ -3,7 +3,7 @@
 use std::io::{self, IsTerminal as _};
 use std::path::Path;
 
-use keyward_api::decode;
+use keyward_api::parse;
 use keyward_api::seals::RekeyStatus;
 use keyward_sdk::{Client, Error, Method};
 use serde_json::{Value, json};
@@ -29,7 +29,7 @@ type Keys = Vec<Zeroizing<String>>;
 
 /// Begins the change that `request` describes and, unless `-init` was given, goes through its steps.
 pub(crate) fn begin(session: &mut Session, client: &Client, mut request: Value, proof: &Proof) -> Result<(), CliError> {
-    let running: RekeyStatus = decode(&status(client, false)?);
+    let running: RekeyStatus = parse(&status(client, false)?)?;
     if running.started == Some(true) {
         return Err(CliError::Server(format!(
             "a rekey is in progress: {}\nsee it with `keyward operator rekey -status`, or end it with -cancel",
@@ -40,7 +40,7 @@ pub(crate) fn begin(session: &mut Session, client: &Client, mut request: Value, 
         request["with"] = with.name().into();
     }
     let response = client.put(INIT, &request)?;
-    let started: RekeyStatus = response.decode();
+    let started: RekeyStatus = response.parse()?;
     // The check of a key service needs no keys.
     if started.complete {
         return report(session, client, &started, &response.body);
@@ -53,18 +53,19 @@ pub(crate) fn begin(session: &mut Session, client: &Client, mut request: Value, 
     let (what, required) = (cell_of(&started.keyward_key), started.required.unwrap_or(1));
     let authorised = read_keys(session, client, &what, required, proof)
         .and_then(|keys| send(session, client, UPDATE, started.nonce.as_deref(), &keys))
-        .and_then(|last_response| match decode::<RekeyStatus>(&last_response).complete {
+        .and_then(|last_response| match parse::<RekeyStatus>(&last_response)?.complete {
             true => Ok(last_response),
             false => Err(CliError::Usage(format!("too few keys: {required} are needed ({what}), one per line"))),
         });
     let last_response = authorised.inspect_err(|_| {
         // Another client may have started a different rekey in the meantime.
-        if status(client, false).is_ok_and(|now| decode::<RekeyStatus>(&now).nonce == started.nonce) {
+        if status(client, false).is_ok_and(|now| parse::<RekeyStatus>(&now).is_ok_and(|now| now.nonce == started.nonce))
+        {
             client.send(Method::Delete, INIT, &[], None).ok();
         }
     })?;
     report(session, client, &started, &last_response)?;
-    let RekeyStatus { verification_required, verification_nonce, .. } = decode(&last_response);
+    let RekeyStatus { verification_required, verification_nonce, .. } = parse(&last_response)?;
     if !verification_required || !input::is_interactive() {
         return Ok(());
     }
@@ -75,7 +76,7 @@ pub(crate) fn begin(session: &mut Session, client: &Client, mut request: Value, 
 
 /// Submits keys to the rekey in progress: current keys, or new shares with `-verify`.
 pub(super) fn contribute(session: &mut Session, client: &Client, arguments: &Rekey) -> Result<(), CliError> {
-    let running: RekeyStatus = decode(&status(client, false)?);
+    let running: RekeyStatus = parse(&status(client, false)?)?;
     if running.started != Some(true) {
         return Err(CliError::Server(
             "no rekey is in progress: it is complete, was cancelled, or ended with a restart or a change of leader\n\
@@ -119,7 +120,7 @@ pub(super) fn status(client: &Client, verification: bool) -> Result<Value, CliEr
 
 /// Prints the result of [`status`].
 pub(super) fn show(session: &mut Session, body: &Value) -> Result<(), CliError> {
-    let status: RekeyStatus = decode(body);
+    let status: RekeyStatus = parse(body)?;
     let shares = match status.shares {
         Some(0) => String::new(),
         shares => format!("{} of {}", number(status.threshold), number(shares)),
@@ -181,7 +182,7 @@ fn send(
             }
         });
         last_response = sent?.body;
-        if decode::<RekeyStatus>(&last_response).complete {
+        if parse::<RekeyStatus>(&last_response)?.complete {
             break;
         }
     }
@@ -190,7 +191,7 @@ fn send(
 
 /// Prints the response to a key: the progress, the new shares or a confirmation.
 fn report(session: &mut Session, client: &Client, rekey: &RekeyStatus, last_response: &Value) -> Result<(), CliError> {
-    let result: RekeyStatus = decode(last_response);
+    let result: RekeyStatus = parse(last_response)?;
     if !result.complete {
         return show(session, last_response);
     }

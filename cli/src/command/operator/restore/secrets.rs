@@ -33,8 +33,8 @@ pub(super) fn run(
         ));
     }
     let response = arguments.destructions.upload(&client, ("sys/restore/secrets", &query), lists, file, &keys)?;
-    let warnings = response.decode::<Envelope<()>>().warnings;
-    let (restored, data) = split_data::<RestoredSecrets>(response);
+    let warnings = response.parse::<Envelope<serde::de::IgnoredAny>>()?.warnings;
+    let (restored, data) = split_data::<RestoredSecrets>(response)?;
     let word = |result: &str| if arguments.dry_run && result == "restored" { "to restore" } else { result }.to_owned();
     let row = |(index, secret): (usize, &RestoredSecret)| {
         let version = secret.version.map(|version| format!(" as version {version}")).unwrap_or_default();

@@ -69,7 +69,7 @@ struct Details {
 pub(super) async fn show(context: &Context) -> Outcome {
     let id = context.param("id");
     let body = read(context, id).await?;
-    let draft: Draft = keyward_api::decode(&body);
+    let draft: Draft = keyward_api::parse(&body)?;
     let is_open = matches!(draft.state.as_str(), "draft" | "in_review" | "approved");
     let active = context.send(Call::get("policies/active")).await?;
     let mut documents = Vec::new();

@@ -137,7 +137,7 @@ mod tests {
     fn only_mounts_with_a_uri_are_supported() {
         let is_supported = |path: &str, version: &str| {
             let mount = json!({ "path": path, "type": "kv", "options": { "version": version } });
-            unsupported(&keyward_api::decode(&mount)).is_none()
+            unsupported(&keyward_api::parse(&mount).unwrap()).is_none()
         };
         assert_eq!([is_supported("a/", "2"), is_supported("a/", "1"), is_supported("a/b/", "2")], [true, false, false]);
     }

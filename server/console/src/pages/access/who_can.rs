@@ -1,7 +1,7 @@
 //! The subjects that are permitted an action on a secret.
 
 use askama::Template;
-use keyward_api::decode;
+use keyward_api::parse;
 use keyward_api::policies::{PermittedSubject, WhoCanPage};
 
 use super::listing::Named;
@@ -54,7 +54,7 @@ pub(super) async fn result(context: &Context) -> Outcome {
         body["after"] = context.param("after").into();
     }
     let page: WhoCanPage = context.decode(Call::ask("policies/who-can").body(body)).await.map_err(reworded)?;
-    let rows = page.who.iter().map(decode::<PermittedSubject>).map(|one| {
+    let rows = parse::<Vec<PermittedSubject>>(&page.who.into())?.into_iter().map(|one| {
         let policy = one.by.strip_prefix("ACL policy ");
         let link = policy.map_or_else(|| Link::to("rules"), |name| Link::to("policy").with("name", name));
         Row {

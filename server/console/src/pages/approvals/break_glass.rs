@@ -13,7 +13,6 @@ use serde_json::{Value, json};
 use super::wording::{self, visible};
 use crate::call::{Call, Failure};
 use crate::context::Context;
-use crate::paging::strictly;
 use crate::reply::{Outcome, Page, Reply};
 use crate::view::{Command, Link, Time};
 
@@ -40,13 +39,13 @@ struct Revealed<'a> {
 pub(super) async fn page(context: &Context) -> Outcome {
     let (id, path, is_all) = (context.typed("id"), context.param("path"), !context.param("all").is_empty());
     if !id.is_empty() {
-        let accesses = vec![strictly(&context.send(Call::get("break-glass").segment(id)).await?)?];
+        let accesses = vec![context.decode(Call::get("break-glass").segment(id)).await?];
         let page = Page::new("Emergency access", &Accesses { path, is_all, is_single: true, accesses, next: None })?;
         let page = page.below("Break-glass", Link::to("break-glass"));
         return Ok(page.command(Command::new("break-glass show").arg(id)).reply());
     }
     let call = Call::get("break-glass").query("open", if is_all { "" } else { "true" });
-    let list: api::Page = strictly(&context.send(call.query("after", context.param("after"))).await?)?;
+    let list: api::Page = context.decode(call.query("after", context.param("after"))).await?;
     let next = list.next.map(|after| context.link_with("after", &after));
     let page = Page::new("Break-glass", &Accesses { path, is_all, is_single: false, accesses: list.accesses, next })?;
     let request =
@@ -69,7 +68,7 @@ pub(super) async fn request(context: &Context) -> Outcome {
     if !context.typed("ticket").is_empty() {
         body["ticket"] = context.typed("ticket").into();
     }
-    let access: Access = strictly(&context.send(Call::post("break-glass").body(body)).await?)?;
+    let access: Access = context.decode(Call::post("break-glass").body(body)).await?;
     let is_active = access.state == State::Active;
     Ok(done(&access, if is_active { "You can read now." } else { "Your request is sent, and waits for approval." }))
 }
@@ -108,7 +107,7 @@ pub(super) async fn review(context: &Context) -> Outcome {
 }
 
 async fn step(context: &Context, step: &str, body: Value) -> Result<Access, Failure> {
-    strictly(&context.send(Call::post("break-glass").segment(context.param("id")).path(step).body(body)).await?)
+    context.decode(Call::post("break-glass").segment(context.param("id")).path(step).body(body)).await
 }
 
 fn done(access: &Access, notice: &str) -> Reply {

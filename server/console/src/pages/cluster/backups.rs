@@ -138,9 +138,9 @@ pub(super) async fn page(context: &Context) -> Outcome {
     let [is_permitted] = context.permits([("read", BACKUPS)]).await;
     let data: Result<Value, _> = read(context, is_permitted, BACKUPS).await;
     let mut report = Report::default();
-    let survey = Survey { backups: data.as_ref().ok().map(keyward_api::decode), ..Survey::default() };
+    let survey = Survey { backups: data.as_ref().ok().map(keyward_api::parse).transpose()?, ..Survey::default() };
     keyward_doctor::check(&survey, &mut report);
-    let backups = data.map(|data| keyward_api::decode::<Backups>(&data));
+    let backups = data.and_then(|data| Ok(keyward_api::parse::<Backups>(&data)?));
     let proof = backups.as_ref().map_or(Proof::NoBackup, Proof::of);
     // The statement at the top of the page says the same as the findings that are left out here.
     report.findings.retain(|finding| match (finding.check, finding.status) {
@@ -178,7 +178,7 @@ mod tests {
             (&manual, run("3", None, true), Proof::Unknown),
             (&manual, run("1", None, true), Proof::OtherBackup),
         ] {
-            let backups = keyward_api::decode(&json!({"last_backup": backup, "last_rehearsal": rehearsal}));
+            let backups = keyward_api::parse(&json!({"last_backup": backup, "last_rehearsal": rehearsal})).unwrap();
             assert_eq!(Proof::of(&backups), proof, "{backup} {rehearsal}");
         }
     }

@@ -57,7 +57,7 @@ async fn list(context: &Context) -> Result<(Vec<Mount>, bool), Failure> {
     let table: MountTable = if is_complete {
         context.data(Call::get(MOUNTS)).await?
     } else {
-        keyward_api::decode(&context.send(Call::get("sys/internal/ui/mounts")).await?["data"]["secret"])
+        keyward_api::parse(&context.send(Call::get("sys/internal/ui/mounts")).await?["data"]["secret"])?
     };
     let later = table.0.into_iter().filter(|(path, _)| path.as_str() > context.param("after"));
     let mut mounts: Vec<_> = later.map(|(path, entry)| Mount { path, entry }).collect();

@@ -7,7 +7,7 @@ use serde_json::json;
 
 use crate::call::{Call, Failure};
 use crate::context::Context;
-use crate::paging::{ROWS_MAX, strictly};
+use crate::paging::ROWS_MAX;
 use crate::reply::{Outcome, Reply};
 use crate::view::{Link, Time};
 
@@ -94,7 +94,7 @@ pub(super) async fn fragment(context: &Context) -> Outcome {
 async fn names_in(context: &Context, prefix: &str, after: &str) -> Result<Vec<String>, Failure> {
     let call = Call::list("sys/leases/lookup").path(prefix).query("limit", ROWS_MAX + 1).query("after", after);
     match context.send(call).await {
-        Ok(body) => strictly(&body["data"]["keys"]),
+        Ok(body) => Ok(keyward_api::parse(&body["data"]["keys"])?),
         Err(failure) if failure.is_absent() => Ok(Vec::new()),
         Err(failure) => Err(failure),
     }

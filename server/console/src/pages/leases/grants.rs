@@ -10,7 +10,7 @@ use serde_json::{Map, json};
 
 use crate::call::{Call, Failure};
 use crate::context::Context;
-use crate::paging::{self, Rows, strictly};
+use crate::paging::{self, Rows};
 use crate::reply::{Outcome, Page, Reply};
 use crate::view::{Command, Link, Time};
 
@@ -89,7 +89,7 @@ pub(super) async fn revoke_several(context: &Context) -> Outcome {
     if !context.typed("reason").is_empty() {
         body["reason"] = context.typed("reason").into();
     }
-    match strictly(&context.send(Call::post("grants/revoke").body(body)).await?)? {
+    match context.decode(Call::post("grants/revoke").body(body)).await? {
         Revoked { revoked: 0, leases: 0 } => Err(Failure::invalid("No active grant matches, so nothing was revoked.")),
         Revoked { revoked, leases } => {
             Ok(Reply::done(Link::to("grants"), format!("Grants revoked: {revoked}. Leases ended: {leases}.")))

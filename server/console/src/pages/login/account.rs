@@ -48,8 +48,8 @@ impl Token {
             path: text("path"),
             kind: text("type"),
             entity: text("entity_id"),
-            policies: keyward_api::decode(&data["policies"]),
-            identity_policies: keyward_api::decode(&data["identity_policies"]),
+            policies: keyward_api::parse(&data["policies"]).unwrap_or_default(),
+            identity_policies: keyward_api::parse(&data["identity_policies"]).unwrap_or_default(),
             issued: Time::relative(&text("issue_time")),
             expires: data["expire_time"].as_str().map(Time::relative),
         }

@@ -117,7 +117,7 @@ impl Attempt {
 
     /// Continues with the response of an auth method: to the second factor, or to the page.
     pub(super) async fn advance(self, context: &Context, response: &Value) -> Outcome {
-        let auth: Auth = keyward_api::decode(&response["auth"]);
+        let auth: Auth = keyward_api::parse(&response["auth"])?;
         if let Some(requirement) = &auth.mfa_requirement {
             return second_factor::wait_for_code(context, self, requirement);
         }

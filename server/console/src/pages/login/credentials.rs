@@ -35,7 +35,7 @@ pub(super) async fn token(context: &Context, attempt: Attempt) -> Outcome {
             .with_hint("It may be mistyped, expired, revoked, used up, or bound to another address."),
         false => failure,
     })?;
-    let info: TokenInfo = keyward_api::decode(&found["data"]);
+    let info: TokenInfo = keyward_api::parse(&found["data"])?;
     if info.num_uses.is_some_and(|uses| uses != 0) {
         return Err(limited_uses().with_hint("This check has spent one. Log in with a token that has no such limit."));
     }

@@ -25,7 +25,7 @@ pub(super) struct NewKey {
 
 impl NewKey {
     pub(super) fn new(response: &Value, action: &'static str) -> Result<Self, Failure> {
-        let Enrolment { url, secret, .. } = keyward_api::decode(&response["data"]);
+        let Enrolment { url, secret, .. } = keyward_api::parse(&response["data"])?;
         let key = secret.ok_or_else(|| Failure::new(StatusCode::BAD_GATEWAY, "The server returned no key."))?;
         Ok(Self { qr: url.and_then(|url| Qr::encode(url.expose())), key, action })
     }
@@ -41,8 +41,8 @@ pub(super) struct NewRecoveryCodes {
 }
 
 impl NewRecoveryCodes {
-    pub(super) fn new(response: &Value, label: &'static str, next: Link) -> Self {
-        Self { codes: keyward_api::decode::<RecoveryCodes>(&response["data"]).recovery_codes, label, next }
+    pub(super) fn new(response: &Value, label: &'static str, next: Link) -> Result<Self, Failure> {
+        Ok(Self { codes: keyward_api::parse::<RecoveryCodes>(&response["data"])?.recovery_codes, label, next })
     }
 }
 
@@ -78,7 +78,7 @@ pub(super) fn explain(failure: Failure) -> Failure {
 /// Sends the form's code, and continues the session with the successor of a batch token.
 async fn prove(context: &Context, path: &str) -> Result<Value, Failure> {
     let response = context.send(with_code(context, path)).await.map_err(explain)?;
-    if let Some((session, token)) = context.session.as_ref().zip(issued_token(&keyward_api::decode(&response["auth"])))
+    if let Some((session, token)) = context.session.as_ref().zip(issued_token(&keyward_api::parse(&response["auth"])?))
     {
         session.replace_token(context, token)?;
     }
@@ -91,7 +91,7 @@ pub(super) async fn step_up_form(context: &Context) -> Outcome {
 }
 
 pub(super) async fn step_up(context: &Context) -> Outcome {
-    let verified: Verified = keyward_api::decode(&prove(context, mfa::VERIFY).await?["data"]);
+    let verified: Verified = keyward_api::parse(&prove(context, mfa::VERIFY).await?["data"])?;
     // The dialog stays on its page, and ignores the redirect.
     let notice = match verified.used_recovery_code {
         true => format!("The recovery code was accepted. You have {} left.", verified.recovery_codes_left),
@@ -107,7 +107,7 @@ pub(super) async fn enrol(context: &Context) -> Outcome {
 }
 
 pub(super) async fn confirm(context: &Context) -> Outcome {
-    Reply::fragment(&NewRecoveryCodes::new(&prove(context, mfa::CONFIRM).await?, "Done", Link::to("account")))
+    Reply::fragment(&NewRecoveryCodes::new(&prove(context, mfa::CONFIRM).await?, "Done", Link::to("account"))?)
 }
 
 pub(super) async fn remove(context: &Context) -> Outcome {
@@ -117,5 +117,5 @@ pub(super) async fn remove(context: &Context) -> Outcome {
 
 pub(super) async fn replace_recovery_codes(context: &Context) -> Outcome {
     let response = context.send(Call::post(mfa::RECOVERY_CODES).body(json!({}))).await?;
-    Reply::fragment(&NewRecoveryCodes::new(&response, "Done", Link::to("account")))
+    Reply::fragment(&NewRecoveryCodes::new(&response, "Done", Link::to("account"))?)
 }

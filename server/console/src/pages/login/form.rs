@@ -97,7 +97,7 @@ fn asked_tenant(context: &Context) -> Option<String> {
 async fn listed(context: &Context, tenant: &str) -> Vec<Choice> {
     let Ok(call) = Call::get(VISIBLE_MOUNTS).in_tenant(tenant) else { return Vec::new() };
     let body = context.send_as(None, call).await.unwrap_or_default();
-    let mounts = keyward_api::decode::<VisibleMounts>(&body["data"]).auth.0.into_iter();
+    let mounts = keyward_api::parse::<VisibleMounts>(&body["data"]).unwrap_or_default().auth.0.into_iter();
     mounts.filter_map(|(path, mount)| Some(Choice::new(Method::parse(mount.kind.as_deref()?)?, &path, ""))).collect()
 }
 

@@ -62,7 +62,7 @@ pub(super) async fn begin(context: &Context, attempt: Attempt) -> Outcome {
             .with_hint("If it is at another path, enter that under Options."),
         false => failure,
     })?;
-    let url = keyward_api::decode::<OidcAuthUrl>(&response["data"]).auth_url.unwrap_or_default();
+    let url = keyward_api::parse::<OidcAuthUrl>(&response["data"])?.auth_url.unwrap_or_default();
     if url.is_empty() {
         let hint =
             format!("An administrator adds {redirect_uri} to allowed_redirect_uris of the role, and at the provider.");

@@ -93,7 +93,7 @@ pub(super) async fn show(context: &Context) -> Outcome {
         Step::Enrolment { token, .. } => {
             let status = match context.send_as(Some(token.expose()), Call::get(mfa::STATUS)).await {
                 Err(failure) if failure.is_invalid_token() => return Ok(Reply::done(again, "")),
-                response => keyward_api::decode::<Status>(&response?["data"]),
+                response => keyward_api::parse::<Status>(&response?["data"])?,
             };
             Page::new("Set up a second factor", &EnrolmentForm { has_other_factor: !status.factors.is_empty(), again })?
         }
@@ -110,7 +110,7 @@ pub(super) async fn validate(context: &Context) -> Outcome {
     let call = Call::post(mfa::VALIDATE).body(json!({ "mfa_request_id": request_id, "mfa_payload": payload }));
     let response = attempt.choice.send(context, call).await.map_err(explain)?;
     WAITING.clear(context);
-    attempt.complete(context, &keyward_api::decode(&response["auth"])).await?;
+    attempt.complete(context, &keyward_api::parse(&response["auth"])?).await?;
     Ok(Reply::done(attempt.next(), ""))
 }
 
@@ -134,11 +134,11 @@ pub(super) async fn confirm(context: &Context) -> Outcome {
     let response = response.map_err(explain)?;
     WAITING.clear(context);
     // The recovery codes are shown even if the login needs a further factor or fails: the next login says why.
-    let auth: Auth = keyward_api::decode(&response["auth"]);
+    let auth: Auth = keyward_api::parse(&response["auth"]).unwrap_or_default();
     let is_logged_in = issued_token(&auth).is_some() && attempt.complete(context, &auth).await.is_ok();
     let codes = match is_logged_in {
-        true => NewRecoveryCodes::new(&response, "Continue", attempt.next()),
-        false => NewRecoveryCodes::new(&response, "Log in again", attempt.again()),
+        true => NewRecoveryCodes::new(&response, "Continue", attempt.next())?,
+        false => NewRecoveryCodes::new(&response, "Log in again", attempt.again())?,
     };
     Reply::fragment(&codes)
 }
@@ -158,7 +158,7 @@ mod tests {
             let any = |ids: &str| json!({ "any": ids.chars().map(|id| json!({ "id": id })).collect::<Vec<_>>() });
             let constraints: Map<_, _> =
                 enforcements.split(' ').enumerate().map(|(at, ids)| (at.to_string(), any(ids))).collect();
-            let lists = lists(&keyward_api::decode(&json!({ "mfa_constraints": constraints })));
+            let lists = lists(&keyward_api::parse(&json!({ "mfa_constraints": constraints })).unwrap());
             let ids: Vec<String> = lists.iter().map(|list| list.iter().map(|app| app.id.as_str()).collect()).collect();
             assert_eq!(ids.join(" "), expected);
         }

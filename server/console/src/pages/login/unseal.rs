@@ -31,11 +31,11 @@ struct Unseal<'a> {
 }
 
 async fn status(context: &Context) -> Result<SealStatus, Failure> {
-    Ok(keyward_api::decode(&context.send_as(None, Call::get("sys/seal-status")).await?))
+    Ok(keyward_api::parse(&context.send_as(None, Call::get("sys/seal-status")).await?)?)
 }
 
 async fn send(context: &Context, body: Value) -> Result<SealStatus, Failure> {
-    Ok(keyward_api::decode(&context.send_as(None, Call::put("sys/unseal").body(body)).await?))
+    Ok(keyward_api::parse(&context.send_as(None, Call::put("sys/unseal").body(body)).await?)?)
 }
 
 fn here(context: &Context) -> Link {

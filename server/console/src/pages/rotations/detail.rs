@@ -9,7 +9,6 @@ use super::lists::target;
 use super::progress;
 use crate::call::{Call, Failure};
 use crate::context::Context;
-use crate::paging::strictly;
 use crate::reply::{Outcome, Page, Reply};
 use crate::view::{Command, Count, Link, Time};
 
@@ -31,7 +30,7 @@ pub(super) async fn page(context: &Context) -> Outcome {
         ("", path) => Call::get("rotations").path(LATEST).query("path", path),
         (id, _) => Call::get("rotations").segment(id),
     };
-    let rotation: Rotation = strictly(&context.send(call).await?)?;
+    let rotation: Rotation = context.decode(call).await?;
     let steps: &[Step] = match rotation.state {
         State::Preparing => &[Step::Abort],
         State::Ready | State::Canary => &[Step::Promote, Step::Abort],
@@ -64,7 +63,7 @@ pub(super) async fn step(context: &Context) -> Outcome {
     }
     let call = Call::post("rotations").segment(context.param("id")).path(step.name());
     let body = json!(StepRequest { force, reason, ..StepRequest::default() });
-    let rotation: Rotation = strictly(&context.send(call.body(body)).await?)?;
+    let rotation: Rotation = context.decode(call.body(body)).await?;
     let notice = result(&rotation, step)?;
     Ok(Reply::done(Link::to("rotation").with("id", &rotation.id), notice))
 }

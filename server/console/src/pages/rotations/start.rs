@@ -7,7 +7,6 @@ use serde_json::json;
 
 use crate::call::{Call, Failure};
 use crate::context::Context;
-use crate::paging::strictly;
 use crate::reply::{Outcome, Page, Reply};
 use crate::view::{Command, Link};
 
@@ -49,7 +48,7 @@ pub(super) async fn start(context: &Context) -> Outcome {
         ticket: text("ticket").map(|id| Ticket { id }),
         ..StartRequest::default()
     };
-    let rotation: Rotation = strictly(&context.send(Call::post("rotations").body(json!(request))).await?)?;
+    let rotation: Rotation = context.decode(Call::post("rotations").body(json!(request))).await?;
     // The page of the rotation shows why it failed.
     let has_failed = matches!(rotation.state, State::Failed | State::RollingBack | State::RolledBack);
     let notice = if has_failed { "" } else { "The rotation has started." };

@@ -180,7 +180,7 @@ async fn transfer(context: &Context, mut submission: Submission, operation: &str
     let body = json!({"operations": [{"op": operation, "from": from.bulk_uri()?, "to": to.bulk_uri()?}]});
     let response = context.send(with_ticket(context, Call::post("bulk").body(body))?).await?;
     // The status is 200 even if the operation has failed.
-    let result: OperationResult = keyward_api::decode(&response["results"][0]);
+    let result: OperationResult = keyward_api::parse(&response["results"][0])?;
     if result.code.as_deref() == Some("CAS_MISMATCH") {
         let failure = Failure::invalid(format!("{} exists already. Nothing was changed.", to.path));
         return Err(failure.with_hint("Choose another path, or remove that secret first."));

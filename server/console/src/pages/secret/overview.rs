@@ -141,7 +141,7 @@ pub(super) async fn page(context: &Context) -> Outcome {
         if has_native { native_metadata(context, &place).await? } else { Default::default() };
 
     let all = metadata.as_ref().map(|metadata| timeline::entries(metadata, &aliases, &native_versions, context.now()));
-    let mut entries = all.unwrap_or_default();
+    let mut entries = all.transpose()?.unwrap_or_default();
     let current = metadata.as_ref().and_then(|metadata| metadata["current_version"].as_u64()).filter(|n| *n > 0);
     let chosen = version_param(context, "version")?.filter(|chosen| place.is_versioned && Some(*chosen) != current);
     let shown = entries.iter().find(|entry| Some(entry.number) == chosen.or(current));
@@ -181,7 +181,7 @@ pub(super) async fn page(context: &Context) -> Outcome {
 /// The aliases, and the native API's metadata and versions; those are null if it cannot name the secret.
 async fn native_metadata(context: &Context, place: &SecretAddress) -> Result<(Aliases, Value, Value), Failure> {
     let body = place.aliases(context).await?;
-    let aliases = keyward_api::decode(&body);
+    let aliases = keyward_api::parse(&body)?;
     let Some(id) = place.id(context, &body).await? else { return Ok((aliases, Value::Null, Value::Null)) };
     let secret = || Call::get("secrets").segment(&id);
     let aliases =

@@ -93,7 +93,7 @@ pub(super) async fn access(context: &Context) -> Outcome {
     let body = json!({"uri": uri(&place)?, "action": "read"});
     let page: WhoCanPage = context.decode(Call::ask("policies/who-can").body(body)).await?;
     let has_more = page.next.is_some() || page.who.len() > SUBJECTS_SHOWN;
-    let subjects = page.who.iter().take(SUBJECTS_SHOWN).map(keyward_api::decode).collect();
+    let subjects = page.who.iter().take(SUBJECTS_SHOWN).map(keyward_api::parse).collect::<Result<_, _>>()?;
     Reply::fragment(&Access { place: &place, subjects, has_more })
 }
 

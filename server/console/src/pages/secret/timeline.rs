@@ -56,13 +56,18 @@ impl Entry {
 }
 
 /// Joins Vault's metadata with the aliases and the native list of versions, which may be empty. The newest is first.
-pub(super) fn entries(metadata: &Value, aliases: &Aliases, native: &Value, now: Timestamp) -> Vec<Entry> {
+pub(super) fn entries(
+    metadata: &Value,
+    aliases: &Aliases,
+    native: &Value,
+    now: Timestamp,
+) -> Result<Vec<Entry>, keyward_api::ParseError> {
     let current = metadata["current_version"].as_u64();
     let native = native["versions"].as_array().into_iter().flatten();
     let native: std::collections::BTreeMap<_, _> =
         native.filter_map(|one| Some((one["version"].as_u64()?, one))).collect();
     let has_passed = |time: &str| Timestamp::parse_expiry(time).is_some_and(|time| time <= now);
-    let SecretMetadata { versions } = keyward_api::decode(metadata);
+    let SecretMetadata { versions } = keyward_api::parse(metadata)?;
     let entries = versions.into_iter().filter_map(|(number, version)| {
         let number: u64 = number.parse().ok()?;
         let detail = |name: &str| native.get(&number).and_then(|one| one[name].as_str()).unwrap_or_default();
@@ -91,7 +96,7 @@ pub(super) fn entries(metadata: &Value, aliases: &Aliases, native: &Value, now: 
     });
     let mut entries: Vec<_> = entries.collect();
     entries.order_by_key(|entry| std::cmp::Reverse(entry.number));
-    entries
+    Ok(entries)
 }
 
 #[cfg(test)]
@@ -107,9 +112,10 @@ mod tests {
             "5": {"destroyed": true}, "6": {"deletion_time": past}, "7": {"deletion_time": past}, "8": {},
             "9": {"deletion_time": future}, "10": {},
         }});
-        let aliases = keyward_api::decode(&json!({"aliases": {"blue": 9, "current": 9, "next": 10}}));
+        let aliases = keyward_api::parse(&json!({"aliases": {"blue": 9, "current": 9, "next": 10}})).unwrap();
         let native = json!({"versions": [{"version": 6, "expiresAt": past}, {"version": 10, "status": "PENDING"}]});
-        let entries = entries(&metadata, &aliases, &native, Timestamp::parse_rfc3339("2030-01-01T00:00:00Z").unwrap());
+        let entries =
+            entries(&metadata, &aliases, &native, Timestamp::parse_rfc3339("2030-01-01T00:00:00Z").unwrap()).unwrap();
         let states: Vec<_> = entries.iter().map(|entry| entry.state.name()).collect();
         assert_eq!(states, ["staged", "current", "earlier", "deleted", "expired", "destroyed"]);
         assert_eq!(entries[1].aliases, ["current", "blue"]);

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use keyward_api::reports::{Denials, Summary};
 use keyward_model::{OrderBy as _, Timestamp};
 
-use super::{Item, Part, Remark, strict};
+use super::{Item, Part, Remark};
 use crate::call::{Call, Failure};
 use crate::context::Context;
 use crate::view::{Count, Link, Time, person};
@@ -58,7 +58,7 @@ pub(super) async fn part(context: &Context) -> Result<Part, Failure> {
 async fn report(context: &Context, since_s: i64) -> Result<(Vec<Denials>, Summary), Failure> {
     let since = Timestamp(0).plus_seconds(since_s).rfc3339();
     let body = context.send(Call::get("sys/reports/denied").query("since", since).query("limit", ROWS_MAX)).await?;
-    Ok((strict(&body["data"]["rows"])?, strict(&body["data"])?))
+    Ok((keyward_api::parse(&body["data"]["rows"])?, keyward_api::parse(&body["data"])?))
 }
 
 /// Compares by principal; the largest spike comes first. `both` covers the recent and the earlier period.

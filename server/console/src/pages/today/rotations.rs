@@ -6,7 +6,7 @@ use keyward_api::rotations::{Rotation, RotationPage, State};
 use keyward_api::schedules::{Deadline, OverduePage, RotationStatus};
 use keyward_model::{OrderBy as _, Timestamp};
 
-use super::{ITEMS_MAX, Item, Part, Remark, strict};
+use super::{ITEMS_MAX, Item, Part, Remark};
 use crate::call::{Call, Failure};
 use crate::context::Context;
 use crate::view::{Count, Link, Time};
@@ -69,7 +69,7 @@ async fn overdue(context: &Context) -> Result<(Vec<Deadline>, u64, bool), Failur
     let (mut late, mut checked, mut after) = (Vec::new(), 0, String::new());
     for _ in 0..OVERDUE_PAGES_MAX {
         let call = Call::get("rotations/overdue").query("limit", ROWS_MAX).query("after", &after);
-        let page: OverduePage = strict(&context.send(call).await?)?;
+        let page: OverduePage = context.decode(call).await?;
         late.extend(page.overdue);
         checked += page.checked;
         let Some(next) = page.next else { return Ok((late, checked, true)) };

@@ -32,10 +32,11 @@ struct Mount {
 
 /// This is only an aid, so a failed call leaves its part out.
 pub(super) async fn find(context: &Context) -> Start {
-    let Ok(visible) = context.send(Call::get("sys/internal/ui/mounts")).await else {
+    let visible = context.send(Call::get("sys/internal/ui/mounts")).await;
+    let Ok(table) = visible.and_then(|visible| Ok(keyward_api::parse::<MountTable>(&visible["data"]["secret"])?))
+    else {
         return Start { has_failed: true, ..Start::default() };
     };
-    let table: MountTable = keyward_api::decode(&visible["data"]["secret"]);
     let has_store = table.0.iter().any(|(_, entry)| entry.provider.is_some());
     let mut mounts = Vec::new();
     for (path, entry) in table.0 {

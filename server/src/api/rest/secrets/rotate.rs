@@ -61,7 +61,8 @@ async fn rotate(
         body["purpose"] = json!(purpose);
     }
     let response = dispatcher.dispatch(Subrequest::new(Method::POST, "rotations").with_body(body)).await?;
-    let rotation: Rotation = keyward_api::decode(&response.json()?);
+    let rotation: Rotation = keyward_api::parse(&response.json()?)
+        .map_err(|_| Refusal::internal("a response to a router is no rotation"))?;
     let status = match rotation.entered(State::Promoted) {
         Some(_) => StatusCode::OK,
         None if rotation.state.is_final() => {

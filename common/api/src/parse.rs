@@ -1,0 +1,118 @@
+//! Reads messages from JSON. An error names the field and never quotes a value.
+//!
+//! Everything passes through its JSON text, so each type is compiled for one deserializer. Converting one `Value` into
+//! another would also rewrite numbers such as `0.0000001`.
+
+mod error;
+mod reader;
+
+use keyward_model::Secret;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+pub use self::error::ParseError;
+use self::reader::Reader;
+
+/// The meaning of null in a field that is not an `Option`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Null {
+    /// The same as a missing field. Vault writes empty lists and maps this way.
+    Absent,
+    /// A value of the wrong type.
+    Invalid,
+}
+
+/// Reads a response from its JSON body.
+///
+/// # Errors
+/// A required field is missing, or a field has the wrong type.
+pub fn parse<T: DeserializeOwned>(body: &Value) -> Result<T, ParseError> {
+    parse_text(Secret::new(body.to_string()).expose(), Null::Absent)
+}
+
+/// Reads a message from well-formed JSON.
+///
+/// # Errors
+/// As [`parse`], or the type refuses unknown fields and there is one.
+#[inline(never)]
+pub fn parse_text<T: DeserializeOwned>(text: &str, null: Null) -> Result<T, ParseError> {
+    T::deserialize(Reader { text: text.trim(), null })
+}
+
+/// Reads a response from its JSON body; `None` if that is not a `T`.
+pub fn try_decode<T: DeserializeOwned>(body: &Value) -> Option<T> {
+    parse(body).ok()
+}
+
+/// Reads a response from its JSON body. A body of another shape gives the default.
+#[deprecated(note = "use `parse`, which reports a malformed response")]
+pub fn decode<T: DeserializeOwned + Default>(body: &Value) -> T {
+    parse(body).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::backup::BackupStatus;
+    use crate::grants::Revoked;
+    use crate::rotations::StartRequest;
+    use crate::token::TokenInfo;
+    use crate::{Envelope, SecretData};
+
+    #[test]
+    fn missing_or_mistyped_field_is_an_error() {
+        for (body, message) in [
+            (json!(null), "`overdue` is missing"),
+            (json!({ "overdue": null }), "`overdue` is missing"),
+            (json!({ "overdue": "true" }), "`overdue` must be true or false"),
+            (json!({ "overdue": false, "failure": "disk full" }), "`failure` must be an object"),
+            (json!({ "overdue": false, "last_rehearsal": {} }), "`last_rehearsal.ok` is missing"),
+            (json!([true]), "the body must be an object"),
+        ] {
+            assert_eq!(parse::<BackupStatus>(&body).unwrap_err().to_string(), message);
+        }
+        assert!(parse::<Vec<String>>(&json!(["a", 1])).is_err());
+    }
+
+    #[test]
+    fn responses_of_other_releases_and_of_vault_are_read() {
+        let Revoked { revoked, leases } = parse(&json!({ "revoked": 2, "of_a_later_release": [] })).unwrap();
+        assert_eq!((revoked, leases), (2, 0));
+        let envelope: Envelope<TokenInfo> = parse(&json!({ "warnings": null, "data": { "ttl": 5 } })).unwrap();
+        assert_eq!(envelope.data.map(|data| (data.ttl, data.renewable)), Some((Some(5), None)));
+    }
+
+    #[test]
+    fn errors_quote_no_input() {
+        for text in [
+            r#"{"hunter2": 1}"#,
+            r#"{"keys": "hunter2"}"#,
+            r#"{"strategy": "hunter2"}"#,
+            r#"{"strategy": {"hunter2": 1}}"#,
+            r#"{"value": ["hunter2"]}"#,
+            r#"{"canary": {"min_seconds": "hunter2"}}"#,
+        ] {
+            let error = parse_text::<StartRequest>(text, Null::Invalid).unwrap_err();
+            assert!(!format!("{error} {error:?}").contains("hunter2"), "{error}");
+        }
+    }
+
+    #[test]
+    fn unknown_field_is_reported_before_an_invalid_one() {
+        let error = |text| parse_text::<StartRequest>(text, Null::Invalid).unwrap_err();
+        assert!(!error(r#"{"keys": null}"#).is_unknown_field());
+        assert!(error(r#"{"keys": null, "kyes": null}"#).is_unknown_field());
+    }
+
+    #[test]
+    fn secret_data_is_unchanged_and_not_printed() {
+        let text =
+            r#"{"data":{"a":0.0000001,"b":-0,"c":1.50,"d":"hunter2","e":null},"auth":{"client_token":"hunter2"}}"#;
+        let body: Value = text.parse().unwrap();
+        let envelope: Envelope<SecretData> = parse(&body).unwrap();
+        assert!(!format!("{envelope:?}").contains("hunter2"));
+        assert_eq!(json!(envelope.data).to_string(), body["data"].to_string());
+    }
+}

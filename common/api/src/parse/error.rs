@@ -1,0 +1,82 @@
+//! The error of a malformed message.
+
+use std::fmt;
+
+use serde::de;
+
+/// Why JSON is not the expected message. It holds only constant text, so it cannot disclose its input.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ParseError {
+    /// The fields that lead to the defect, the outermost first.
+    path: Vec<&'static str>,
+    defect: Defect,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Defect {
+    Missing,
+    Duplicate,
+    UnknownField,
+    Type(&'static str),
+    Variant(&'static [&'static str]),
+    Value,
+}
+
+impl ParseError {
+    /// Whether an object has a field that its type refuses.
+    pub fn is_unknown_field(&self) -> bool {
+        self.defect == Defect::UnknownField
+    }
+
+    pub(super) fn expected(what: &'static str) -> Self {
+        Self::new(Defect::Type(what))
+    }
+
+    pub(super) fn within(mut self, field: &'static str) -> Self {
+        self.path.insert(0, field);
+        self
+    }
+
+    fn new(defect: Defect) -> Self {
+        Self { path: Vec::new(), defect }
+    }
+}
+
+impl fmt::Display for ParseError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let place = if self.path.is_empty() { "the body".to_owned() } else { format!("`{}`", self.path.join(".")) };
+        match self.defect {
+            Defect::Missing => write!(f, "{place} is missing"),
+            Defect::Duplicate => write!(f, "{place} is given twice"),
+            Defect::UnknownField => write!(f, "{place} has an unknown field"),
+            Defect::Type(what) => write!(f, "{place} must be {what}"),
+            Defect::Variant(names) => write!(f, "{place} must be one of {}", names.join(", ")),
+            Defect::Value => write!(f, "{place} has the wrong type or is out of range"),
+        }
+    }
+}
+
+impl std::error::Error for ParseError {}
+
+impl de::Error for ParseError {
+    /// The messages of serde quote the input, so they are dropped.
+    fn custom<T: fmt::Display>(_: T) -> Self {
+        Self::new(Defect::Value)
+    }
+
+    fn unknown_variant(_: &str, expected: &'static [&'static str]) -> Self {
+        Self::new(Defect::Variant(expected))
+    }
+
+    fn unknown_field(_: &str, _: &'static [&'static str]) -> Self {
+        Self::new(Defect::UnknownField)
+    }
+
+    fn missing_field(field: &'static str) -> Self {
+        Self::new(Defect::Missing).within(field)
+    }
+
+    fn duplicate_field(field: &'static str) -> Self {
+        Self::new(Defect::Duplicate).within(field)
+    }
+}

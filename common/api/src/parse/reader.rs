@@ -1,0 +1,175 @@
+//! The deserializer of messages. `serde_json` splits the text; this adds the place of an error and the meaning of null.
+
+use std::collections::VecDeque;
+use std::fmt;
+
+use serde::de::value::{MapAccessDeserializer, StringDeserializer};
+use serde::de::{DeserializeSeed, Error as _, MapAccess, SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer};
+use serde_json::value::RawValue;
+
+use super::{Null, ParseError};
+
+/// One JSON value.
+#[derive(Clone, Copy)]
+pub(super) struct Reader<'de> {
+    pub(super) text: &'de str,
+    pub(super) null: Null,
+}
+
+impl<'de> Reader<'de> {
+    fn read<T: Deserialize<'de>>(self, what: &'static str) -> Result<T, ParseError> {
+        serde_json::from_str(self.text).map_err(|_| ParseError::expected(what))
+    }
+
+    fn json(self) -> serde_json::Deserializer<serde_json::de::StrRead<'de>> {
+        serde_json::Deserializer::from_str(self.text)
+    }
+
+    fn is_absent(self) -> bool {
+        self.null == Null::Absent && self.text == "null"
+    }
+
+    fn elements(self) -> Result<Elements<'de>, ParseError> {
+        let elements: Vec<&RawValue> = self.read("a list")?;
+        Ok(Elements(elements.into_iter().map(|element| Self { text: element.get(), ..self }).collect()))
+    }
+
+    /// The members of an object. Those that are not in `fields` come first, so that a misspelt name is the first error.
+    fn members(self, fields: &'static [&'static str]) -> Result<Members<'de>, ParseError> {
+        let mut members = VecDeque::new();
+        if self.is_absent() {
+            return Ok(Members(members));
+        }
+        let mut known = Vec::new();
+        for (name, value) in self.json().deserialize_map(InOrder).map_err(|_| ParseError::expected("an object"))? {
+            let field = fields.iter().copied().find(|field| *field == name);
+            let member = Member { name, field, value: Self { text: value.get(), ..self } };
+            if field.is_none() {
+                members.push_back(member);
+            } else if !member.value.is_absent() {
+                known.push(member);
+            }
+        }
+        members.extend(known);
+        Ok(Members(members))
+    }
+}
+
+macro_rules! scalars {
+    ($visit:ident, $what:literal: $($method:ident)+) => {$(
+        fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ParseError> {
+            visitor.$visit(self.read($what)?)
+        }
+    )+};
+}
+
+impl<'de> Deserializer<'de> for Reader<'de> {
+    type Error = ParseError;
+
+    scalars!(visit_bool, "true or false": deserialize_bool);
+    scalars!(visit_u64, "a whole number from 0": deserialize_u8 deserialize_u16 deserialize_u32 deserialize_u64);
+    scalars!(visit_i64, "a whole number": deserialize_i8 deserialize_i16 deserialize_i32 deserialize_i64);
+    scalars!(visit_f64, "a number": deserialize_f32 deserialize_f64);
+    scalars!(visit_string, "a string": deserialize_str deserialize_string);
+    serde::forward_to_deserialize_any!(char bytes byte_buf unit unit_struct tuple tuple_struct identifier);
+
+    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ParseError> {
+        self.json().deserialize_any(visitor).map_err(ParseError::custom)
+    }
+
+    fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ParseError> {
+        visitor.visit_unit()
+    }
+
+    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ParseError> {
+        if self.text == "null" { visitor.visit_none() } else { visitor.visit_some(self) }
+    }
+
+    /// Only `serde_json` can make a `RawValue`, which asks for this. Messages use `#[serde(transparent)]` instead.
+    fn deserialize_newtype_struct<V: Visitor<'de>>(
+        self,
+        name: &'static str,
+        visitor: V,
+    ) -> Result<V::Value, ParseError> {
+        self.json().deserialize_newtype_struct(name, visitor).map_err(ParseError::custom)
+    }
+
+    fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ParseError> {
+        visitor.visit_seq(self.elements()?)
+    }
+
+    fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ParseError> {
+        visitor.visit_map(self.members(&[])?)
+    }
+
+    fn deserialize_struct<V: Visitor<'de>>(
+        self,
+        _: &'static str,
+        fields: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value, ParseError> {
+        visitor.visit_map(self.members(fields)?)
+    }
+
+    fn deserialize_enum<V: Visitor<'de>>(
+        self,
+        _: &'static str,
+        _: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value, ParseError> {
+        match self.members(&[]) {
+            Ok(members) if members.0.len() == 1 => visitor.visit_enum(MapAccessDeserializer::new(members)),
+            _ => visitor.visit_enum(StringDeserializer::new(self.read("a string")?)),
+        }
+    }
+}
+
+struct Elements<'de>(VecDeque<Reader<'de>>);
+
+impl<'de> SeqAccess<'de> for Elements<'de> {
+    type Error = ParseError;
+
+    fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, ParseError> {
+        let Some(element) = self.0.pop_front() else { return Ok(None) };
+        seed.deserialize(element).map(Some).map_err(|error| error.within("*"))
+    }
+}
+
+struct Members<'de>(VecDeque<Member<'de>>);
+
+struct Member<'de> {
+    name: String,
+    /// The name as the type declares it. The keys of a map are input, so errors leave them out.
+    field: Option<&'static str>,
+    value: Reader<'de>,
+}
+
+impl<'de> MapAccess<'de> for Members<'de> {
+    type Error = ParseError;
+
+    fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, ParseError> {
+        let Some(member) = self.0.front_mut() else { return Ok(None) };
+        seed.deserialize(StringDeserializer::new(std::mem::take(&mut member.name))).map(Some)
+    }
+
+    fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, ParseError> {
+        let Some(member) = self.0.pop_front() else { return Err(ParseError::expected("an object")) };
+        seed.deserialize(member.value).map_err(|error| error.within(member.field.unwrap_or("*")))
+    }
+}
+
+/// Collects the members of an object in the sender's order.
+struct InOrder;
+
+impl<'de> Visitor<'de> for InOrder {
+    type Value = Vec<(String, &'de RawValue)>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an object")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
+        std::iter::from_fn(|| map.next_entry().transpose()).collect()
+    }
+}
