@@ -1,29 +1,3 @@
-//! Keyward's own APIs, served alongside the Vault-compatible API.
-
-pub(crate) mod input;
-
-pub(crate) mod reference;
+//! The routes below `/api`, which translate their requests into those of the endpoints.
 
 pub mod rest;
-
-pub mod break_glass;
-
-pub mod bulk;
-
-pub mod events;
-
-pub mod grants;
-
-pub mod leases;
-
-pub mod native;
-
-pub mod policies;
-
-pub mod rotations;
-
-pub mod schedules;
-
-pub mod sdk;
-
-pub mod search;

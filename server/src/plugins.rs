@@ -6,9 +6,10 @@ use keyward_backup::status;
 use keyward_cluster::root_rotation::hand_over;
 use keyward_cluster::{audit_heads, key_files};
 use keyward_core::pipeline::registry::Registry;
+use keyward_native::{bulk, events, leases, sdk, secrets};
 use keyward_secrets::engines::{cubbyhole, external, folder, kv1, kv2};
 
-use crate::api::{bulk, events, grants, leases, native, policies, rest, rotations, sdk};
+use crate::api::rest;
 use crate::sys;
 
 /// All plugins available to the request pipeline.
@@ -46,14 +47,14 @@ pub static REGISTRY: Registry = Registry {
         &cert::ENGINE,
     ],
     native: &[
-        &native::API,
+        &secrets::API,
         &bulk::API,
-        &crate::api::break_glass::API,
-        &grants::API,
+        &secrets::emergency::API,
+        &keyward_grants::API,
         &leases::API,
-        &policies::API,
+        &keyward_rules::API,
         &events::API,
-        &rotations::API,
+        &keyward_rotation::endpoints::API,
         &keyward_execute::API,
         &sdk::API,
         &keyward_authzen::API,
@@ -74,7 +75,7 @@ pub static REGISTRY: Registry = Registry {
         &[sys::tenants::scheduler::JOB, sys::tenants::deletion::JOB],
     ],
     tenant_jobs: &[
-        &[policies::JOB, identity::oidc::JOB],
+        &[keyward_rules::JOB, identity::oidc::JOB],
         keyward_core::jobs::JOBS,
         keyward_leases::jobs::JOBS,
         &[keyward_approvals::confirmation::JOB, keyward_approvals::changes::JOB],
@@ -102,7 +103,7 @@ pub static REGISTRY: Registry = Registry {
         keyward_usage::DENIALS,
         keyward_usage::decisions::DECISIONS,
         keyward_usage::holders::HOLDERS,
-        keyward_execute::relay::CANCEL,
+        keyward_core::runtime::cancellation::CANCEL,
         keyward_reports::PAGE,
         keyward_incidents::HAS_BLOCK,
         keyward_audit_search::SEARCH,
@@ -118,8 +119,8 @@ pub static LEASE_BACKENDS: &[&keyward_leases::Backend] =
 
 /// The kinds of requests in the inbox of approvals.
 pub static APPROVAL_KINDS: &[&keyward_approvals::Kind] = &[
-    &policies::DRAFT_KIND,
-    &policies::ROLLBACK_KIND,
+    &keyward_rules::DRAFT_KIND,
+    &keyward_rules::ROLLBACK_KIND,
     &keyward_break_glass::KIND,
     &keyward_approvals::changes::KIND,
     &keyward_approvals::access::KIND,

@@ -1,38 +1,22 @@
 //! The system backend at `sys/`, with one module per group of endpoints.
 
 pub mod audit;
-
 pub mod capabilities;
-
 pub mod catalog;
 pub mod engines;
-
 pub mod import;
-
 pub mod init;
-
 pub mod initialise;
-
 pub mod metrics;
-
 pub mod mounts;
-
 pub mod notifications;
-
 pub mod openapi;
-
 pub mod policy;
-
 pub mod quotas;
-
 pub mod readers;
-
 pub mod status;
-
 pub mod tenants;
-
 pub mod tools;
-
 pub mod wrapping;
 
 use keyward_core::error::Refusal;
@@ -76,7 +60,7 @@ pub static ENGINE: Engine = Engine {
         tenants::ENDPOINTS,
         tenants::namespaces::ENDPOINTS,
         notifications::ENDPOINTS,
-        crate::api::grants::access::ENDPOINTS,
+        keyward_grants::access::ENDPOINTS,
         keyward_rotation::hooks::ENDPOINTS,
         keyward_execute::rules::ENDPOINTS,
         catalog::ENDPOINTS,

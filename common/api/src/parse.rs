@@ -13,12 +13,14 @@ use serde_json::Value;
 pub use self::error::ParseError;
 use self::reader::Reader;
 
-/// The meaning of null in a field that is not an `Option`.
+/// The meaning of null in a field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Null {
     /// The same as a missing field. Vault writes empty lists and maps this way.
     Absent,
-    /// A value of the wrong type.
+    /// `None` in an `Option`, and elsewhere a value of the wrong type.
+    OnlyInOption,
+    /// A value of the wrong type. A missing variable in a script then cannot drop a condition.
     Invalid,
 }
 
@@ -94,14 +96,14 @@ mod tests {
             r#"{"value": ["hunter2"]}"#,
             r#"{"canary": {"min_seconds": "hunter2"}}"#,
         ] {
-            let error = parse_text::<StartRequest>(text, Null::Invalid).unwrap_err();
+            let error = parse_text::<StartRequest>(text, Null::OnlyInOption).unwrap_err();
             assert!(!format!("{error} {error:?}").contains("hunter2"), "{error}");
         }
     }
 
     #[test]
     fn unknown_field_is_reported_before_an_invalid_one() {
-        let error = |text| parse_text::<StartRequest>(text, Null::Invalid).unwrap_err();
+        let error = |text| parse_text::<StartRequest>(text, Null::OnlyInOption).unwrap_err();
         assert!(!error(r#"{"keys": null}"#).is_unknown_field());
         assert!(error(r#"{"keys": null, "kyes": null}"#).is_unknown_field());
     }

@@ -14,6 +14,7 @@ pub mod registry;
 mod requested;
 pub mod route;
 pub mod router;
+pub mod subject;
 pub mod tenancy;
 pub mod uses;
 pub mod wrapping;

@@ -9,6 +9,7 @@ pub mod consultation;
 pub mod error_response;
 pub mod evidence;
 pub mod idempotency_key;
+pub mod input;
 mod progress;
 pub mod staleness;
 mod strict;

@@ -1,6 +1,7 @@
 //! The state of a running node and of its threads, and its background jobs and workflows.
 
 pub mod app;
+pub mod cancellation;
 pub mod cron;
 pub mod denial_observer;
 pub mod destinations;

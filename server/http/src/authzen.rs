@@ -2,9 +2,8 @@
 //! errors as plain text. It applies on the node that has the client's connection.
 
 use http::{HeaderValue, Request, Response, StatusCode, header};
-use keyward_authzen::{REQUEST_ID, request_id};
 use keyward_core::request::NAMESPACE;
-use keyward_core::request::authzen::Target;
+use keyward_core::request::authzen::{REQUEST_ID, Target, request_id};
 use keyward_wire::response::Body;
 use serde_json::Value;
 

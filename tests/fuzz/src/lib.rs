@@ -11,6 +11,7 @@ mod audit_record;
 mod authzen;
 mod aws;
 mod certificate;
+mod certificate_names;
 mod client;
 mod client_address;
 mod config;
@@ -22,11 +23,8 @@ mod dpop;
 mod egress_request;
 mod egress_rule;
 mod kafka;
-
-mod certificate_names;
 mod kv;
 mod native;
-
 mod ocsp;
 mod peers;
 mod proxy;
@@ -42,9 +40,6 @@ mod websocket;
 mod yaml;
 
 // A file that is included from the server expects this path.
-mod api {
-    pub(crate) use crate::native::input;
-}
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::pin::pin;

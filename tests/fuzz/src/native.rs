@@ -1,22 +1,18 @@
 //! The queries and members of the native APIs, policies in base64, and the keys of webhooks.
 
 // Linking the crate of the server would add every feature to the instrumented build.
-#[path = "../../../server/src/api/input.rs"]
-#[expect(dead_code, reason = "some functions parse nothing")]
-pub(crate) mod input;
 #[path = "../../../server/src/sys/policy/text.rs"]
 mod policy_text;
-#[path = "../../../server/src/api/sdk/input.rs"]
+#[path = "../../../server/features/native/src/sdk/input.rs"]
 #[expect(dead_code, reason = "the counters have no invariant")]
 mod report;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use keyward_cedar::Action;
+use keyward_core::request::input::{self, Members, Query};
 use keyward_notifications::signature::SigningKey;
 use keyward_wire::json::{Limits, Object};
-
-use self::input::{Members, Query};
 
 const NAMES: [&str; 7] = ["uri", "prefix", "mount", "version", "alias", "purpose", "destination"];
 

@@ -12,8 +12,8 @@ const CONTROLS: [&str; 10] = [
     "server/features/reports/src",
     "server/features/rotation/src/schedules",
     "server/features/usage/src",
-    "server/src/api/events",
-    "server/src/api/policies",
+    "server/features/native/src/events",
+    "server/features/rules/src",
 ];
 const ENGINES: [&str; 7] = ["database", "db", "dynamic", "transit", "pki", "ssh", "aws"];
 /// It lists the values of a label, from which each engine chooses its own.

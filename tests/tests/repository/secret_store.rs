@@ -4,7 +4,12 @@
 use crate::sources::product_sources;
 
 /// The crates below `server/` that serve requests.
-const SEARCHED: [&str; 15] = [
+const SEARCHED: [&str; 20] = [
+    "features/grants/src",
+    "features/native/src",
+    "features/rules/src",
+    "features/break-glass/src",
+    "features/rotation/src",
     "features/authzen/src",
     "features/execute/src",
     "src",

@@ -28,6 +28,11 @@ impl ParseError {
         self.defect == Defect::UnknownField
     }
 
+    /// The outermost field that has the defect.
+    pub fn field(&self) -> Option<&'static str> {
+        self.path.first().copied()
+    }
+
     pub(super) fn expected(what: &'static str) -> Self {
         Self::new(Defect::Type(what))
     }

@@ -83,7 +83,7 @@ impl<'de> Deserializer<'de> for Reader<'de> {
     }
 
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ParseError> {
-        if self.text == "null" { visitor.visit_none() } else { visitor.visit_some(self) }
+        if self.text == "null" && self.null != Null::Invalid { visitor.visit_none() } else { visitor.visit_some(self) }
     }
 
     /// Only `serde_json` can make a `RawValue`, which asks for this. Messages use `#[serde(transparent)]` instead.

@@ -108,3 +108,22 @@ impl AccessRequest<'_> {
         others
     }
 }
+
+/// Checks that `issue_lease` names a whole role, and that the URI of a role has one segment.
+///
+/// # Errors
+/// It does not.
+pub fn check_uri_for(uri: &SecretUri, action: Action) -> Result<(), Refusal> {
+    check_uri(uri)?;
+    match (uri.is_resource(), action == Action::IssueLease) {
+        (false, true) => Err(Refusal::explained(
+            Problem::UNSUPPORTED_ENGINE,
+            "a lease needs the URI of a database role, like keyward+db://database/app",
+        )),
+        (true, true) if uri.key().is_some() => {
+            Err(Refusal::explained(Problem::ILLEGAL_FRAGMENT, "a lease is for a whole account: leave out the key"))
+        }
+        (true, true) if uri.selector().is_some() => Err(Refusal::Problem(Problem::VERSION_NOT_SUPPORTED)),
+        _ => Ok(()),
+    }
+}

@@ -1,5 +1,13 @@
 //! The request targets of the AuthZEN API. It lies outside `/v1`, and is otherwise part of the native API.
 
+use http::{HeaderMap, HeaderName, HeaderValue};
+
+use crate::error::Refusal;
+
+/// The header by which a caller matches responses to its requests.
+pub static REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
+/// The longest value of that header.
+const AUTHZEN_REQUEST_ID_BYTES_MAX: usize = 128;
 /// The path of the API, for routing. The default paths of the standard are below `v1/`.
 pub const PREFIX: &str = "access/";
 /// The path of the metadata document.
@@ -51,6 +59,20 @@ fn is_tenant(name: &str) -> bool {
     (1..=TENANT_BYTES_MAX).contains(&name.len())
         && name.bytes().all(|b| matches!(b, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_'))
         && !OTHER_APIS.contains(&name)
+}
+
+/// The caller's id of its request, which the response repeats.
+///
+/// # Errors
+/// It is too long, is not printable ASCII, or is given twice.
+pub fn request_id(headers: &HeaderMap) -> Result<Option<&HeaderValue>, Refusal> {
+    let mut values = headers.get_all(&REQUEST_ID).iter();
+    let Some(id) = values.next() else { return Ok(None) };
+    let is_valid = id.len() <= AUTHZEN_REQUEST_ID_BYTES_MAX && id.as_bytes().iter().all(|b| matches!(b, b' '..=b'~'));
+    if is_valid && values.next().is_none() {
+        return Ok(Some(id));
+    }
+    Err(super::input::invalid("X-Request-ID must be one value of at most 128 printable ASCII characters"))
 }
 
 #[cfg(test)]

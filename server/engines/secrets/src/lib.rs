@@ -3,12 +3,13 @@
 
 pub mod engines;
 pub mod migration;
+pub mod reference;
 pub mod rewrap;
 pub mod store;
 
-use crate::engines::external;
-
 use keyward_core::runtime::job::{JOB_INTERVAL, Job, RunsOn, repeat};
+
+use crate::engines::external;
 
 /// The jobs of this crate.
 pub static JOBS: &[Job] = &[

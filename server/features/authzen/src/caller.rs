@@ -1,18 +1,12 @@
 //! The program that asks: its headers and its rights.
 
-use http::{HeaderMap, HeaderName, HeaderValue};
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::identity::scopes::Scope;
 use keyward_core::pipeline::context::Context;
 use keyward_core::request::NAMESPACE;
+use keyward_core::request::authzen::request_id;
 use keyward_policy::{AclRequest, Operation};
 
-use crate::input::invalid;
-
-/// The header by which a caller matches responses to its requests.
-pub static REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
-/// The longest value of that header.
-const AUTHZEN_REQUEST_ID_BYTES_MAX: usize = 128;
 /// The ACL path of the rules.
 pub(crate) const RULES_PATH: &str = "sys/authz/policies";
 
@@ -45,20 +39,6 @@ impl Right {
         let request = AclRequest { operation, path, parameters: Some(context.params), wrap_ttl: None };
         Ok(rights.has_scope(scope) && rights.acl(&request).allowed)
     }
-}
-
-/// The caller's id of its request, which the response repeats.
-///
-/// # Errors
-/// It is too long, is not printable ASCII, or is given twice.
-pub fn request_id(headers: &HeaderMap) -> Result<Option<&HeaderValue>, Refusal> {
-    let mut values = headers.get_all(&REQUEST_ID).iter();
-    let Some(id) = values.next() else { return Ok(None) };
-    let is_valid = id.len() <= AUTHZEN_REQUEST_ID_BYTES_MAX && id.as_bytes().iter().all(|b| matches!(b, b' '..=b'~'));
-    if is_valid && values.next().is_none() {
-        return Ok(Some(id));
-    }
-    Err(invalid("X-Request-ID must be one value of at most 128 printable ASCII characters"))
 }
 
 /// Checks the headers of a call, and the right that it needs.

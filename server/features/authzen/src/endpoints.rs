@@ -14,7 +14,7 @@ use keyward_wire::response::ApiResponse;
 use serde_json::json;
 
 use crate::input::Role;
-use crate::{caller, evaluation, search};
+use crate::{evaluation, search};
 
 /// The API, as registered with the enforcement point. [`keyward_core::request::authzen`] maps its targets to paths.
 pub static API: Engine = Engine {
@@ -80,7 +80,7 @@ const fn call(action: &'static str) -> Endpoint {
 /// The document is the same whether or not the tenant exists, since anybody may ask for it.
 fn metadata(context: &Context<'_>, tenant: &str) -> Result<ApiResponse, Refusal> {
     let (app, headers) = (&context.worker.app, &context.request.headers);
-    caller::request_id(headers)?;
+    keyward_core::request::authzen::request_id(headers)?;
     // Caches keep the document, so it never repeats a host that this server does not know as its own.
     let requested = sender::address(app, context.request.listener, &http::Uri::default(), headers)
         .map(|url| url.origin().to_owned());

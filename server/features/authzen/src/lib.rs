@@ -20,6 +20,5 @@ mod search;
 mod secrets;
 mod store;
 
-pub use self::caller::{REQUEST_ID, request_id};
 pub use self::endpoints::API;
 pub use self::store::endpoints::ENDPOINTS as STORE_ENDPOINTS;

@@ -4,12 +4,14 @@
 //! |---|---|
 //! | `emergency`, `machine`, `rows` | the object, its transitions without I/O, its stored form |
 //! | [`request`], [`answer`], [`read`] | the steps that people take |
+//! | [`endpoints`] | the routes and their input |
 //! | [`viewer`] | who sees and answers a request |
 //! | [`job`], `notice`, [`metrics`] | deadlines and removal; records, notifications and counts of events |
 //! | [`view`], [`follow_up`], `inbox` | responses; the rotation after a read; the kind of request in the inbox |
 
 pub mod answer;
 mod emergency;
+pub mod endpoints;
 pub mod follow_up;
 mod inbox;
 pub mod job;

@@ -4,7 +4,6 @@
 //! the call and feeds the response, so that timeouts and the end of a right also reach a caller who reads nothing.
 
 mod call;
-mod cancel;
 mod channel;
 mod destinations;
 mod download;
@@ -24,6 +23,7 @@ use keyward_core::identity::scopes::Scope::SecretsUse;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Guard, Handler, ScopeRule};
 use keyward_core::pipeline::uses::UseWatch;
+use keyward_core::runtime::cancellation::Cancellation;
 use keyward_egress::{HttpRequest, Placeholder};
 use keyward_model::event::EventKind;
 use keyward_policy::Operation;
@@ -31,8 +31,6 @@ use keyward_wire::response::{ApiResponse, ResponseBody};
 use serde::de::DeserializeOwned;
 
 use self::call::Call;
-pub use self::cancel::CANCEL;
-use self::cancel::Cancellation;
 use self::channel::Channel;
 use self::slots::Slots;
 use self::upload::Reader;

@@ -6,11 +6,13 @@
 //! | [`start`](mod@start), [`steps`], [`transition`] | requests, and the commands that they become |
 //! | [`controller`], `calls`, [`usage`] | the steps that the leader takes |
 //! | [`scope`], [`target`], [`generator`] | the things that are rotated, and their new values |
+//! | [`endpoints`] | the routes and their input |
 //! | [`hooks`] | calls to other systems |
 //! | [`schedules`], [`metrics`] | rotations that start by themselves, deadlines, and counts of outcomes |
 
 mod calls;
 pub mod controller;
+pub mod endpoints;
 pub mod generator;
 pub mod hooks;
 pub mod machine;

@@ -20,7 +20,6 @@ use keyward_state::tenant::counts::Counts;
 use keyward_state::tenant::directory::{self, Status};
 use keyward_state::tenant::size::Size;
 
-use crate::api::policies;
 use crate::sys::metrics::grants;
 
 /// The time for which a request waits for new values. The measurement continues afterwards.
@@ -183,7 +182,7 @@ impl Gauges {
             !OPTIONAL_BACKENDS.contains(&name.as_str()) || *totals != Totals::default() || is_mounted(name)
         });
         self.has_certificates = has_certificates(worker);
-        let rollbacks = policies::overdue_rollbacks(worker).map(|count| self.rollbacks_overdue = count);
+        let rollbacks = keyward_rules::overdue_rollbacks(worker).map(|count| self.rollbacks_overdue = count);
         let approvals = keyward_approvals::inbox::backlog(worker).map(|backlog| {
             self.approvals_oldest_s = backlog.oldest_s;
             self.approvals = backlog.pending.into_iter().collect();

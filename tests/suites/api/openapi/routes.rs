@@ -71,7 +71,7 @@ fn served() -> Routes {
 
 /// The endpoints `secrets/**` leave the routing to two `match` expressions, whose arms are read from their source.
 fn routes_of_secrets() -> Routes {
-    let source = suite::read(suite::root().join("server/src/api/native/route.rs"));
+    let source = suite::read(suite::root().join("server/features/native/src/secrets/route.rs"));
     let (by_name, by_id) = source.split_once("\nfn by_id(").unwrap();
     let mut routes = Routes::new();
     for (prefix, code) in [("secrets", by_name), ("secrets/*", by_id)] {

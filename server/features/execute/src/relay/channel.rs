@@ -8,11 +8,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use http_body::{Body, Frame as HttpFrame};
 use keyward_api::relay::{Frame, PING_INTERVAL};
+use keyward_core::runtime::cancellation::Cancellation;
 use keyward_wire::response::{BoxError, Stream};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
-
-use super::cancel::Cancellation;
 
 /// Frames queued for the connection. The queue is short, so that a slow caller slows the target.
 const FRAMES_MAX: usize = 2;

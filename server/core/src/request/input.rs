@@ -1,0 +1,294 @@
+//! Strict input parsing for the native APIs: JSON bodies without unknown members, and queries without duplicate
+//! parameters.
+
+use std::borrow::Cow;
+
+use keyward_api::{Null, ParseError};
+use keyward_cedar::Action;
+use keyward_model::{SecretBytes, SecretUri};
+use keyward_policy::Destination;
+use keyward_wire::json::{Kind, Object, Raw};
+use percent_encoding::percent_decode_str;
+use serde::de::DeserializeOwned;
+
+use crate::error::Problem;
+use crate::error::Refusal;
+
+/// The highest version number.
+const VERSION_MAX: u64 = 4_294_967_295;
+
+/// An `INVALID_FIELD` error with a message that names the field.
+pub fn invalid(text: &'static str) -> Refusal {
+    Refusal::explained(Problem::INVALID_FIELD, text)
+}
+
+/// The action that a request means if it names none: the one that gets a value.
+pub fn default_action(uri: &SecretUri) -> Action {
+    if uri.is_resource() { Action::IssueLease } else { Action::Read }
+}
+
+/// Reads a request body as a message of [`keyward_api`].
+///
+/// # Errors
+/// It is not a `T`, or has both `mount` and `uri`.
+pub fn message<T: DeserializeOwned>(body: Option<&Object<'_>>, null: Null) -> Result<T, Refusal> {
+    Ok(keyward_api::parse_text(object(body)?.text(), null)?)
+}
+
+impl From<ParseError> for Refusal {
+    fn from(error: ParseError) -> Self {
+        if error.is_unknown_field() {
+            Self::Problem(Problem::UNKNOWN_FIELD)
+        } else {
+            Self::Described(Problem::INVALID_FIELD, error.to_string().into())
+        }
+    }
+}
+
+fn object<'a>(body: Option<&'a Object<'a>>) -> Result<Raw<'a>, Refusal> {
+    let Some(body) = body else { return Ok(Raw::trusted("{}")) };
+    if body.get("uri").is_some() && body.get("mount").is_some() {
+        return Err(Refusal::Problem(Problem::DOUBLE_MOUNT_SOURCE));
+    }
+    Ok(body.raw())
+}
+
+/// A JSON object that has been checked for unknown members.
+#[derive(Clone, Copy)]
+pub struct Members<'a>(Raw<'a>);
+
+impl<'a> Members<'a> {
+    /// Checks a request body against the `known` members.
+    ///
+    /// # Errors
+    /// An unknown member, or both `mount` and `uri` (which already names a mount).
+    pub fn of(body: Option<&'a Object<'a>>, known: &[&str]) -> Result<Self, Refusal> {
+        Self::within(object(body)?, known)
+    }
+
+    /// Checks a nested object against the `known` members.
+    ///
+    /// # Errors
+    /// An unknown member.
+    pub fn within(object: Raw<'a>, known: &[&str]) -> Result<Self, Refusal> {
+        let unknown = object.members().any(|(name, _)| !known.contains(&name.as_ref()));
+        if unknown { Err(Refusal::Problem(Problem::UNKNOWN_FIELD)) } else { Ok(Self(object)) }
+    }
+
+    /// Returns a member as raw JSON.
+    pub fn get(self, name: &str) -> Option<Raw<'a>> {
+        self.0.get(name)
+    }
+
+    /// Returns a string member, or `None` if it is absent.
+    ///
+    /// # Errors
+    /// Fails with `message` if it is not a string.
+    pub fn text(self, name: &str, message: &'static str) -> Result<Option<Cow<'a, str>>, Refusal> {
+        self.get(name).map(|raw| raw.string().ok_or_else(|| invalid(message))).transpose()
+    }
+
+    /// Like [`Members::text`], but null counts as absent.
+    ///
+    /// # Errors
+    /// Fails with `message` if it is neither a string nor null.
+    pub fn text_or_null(self, name: &str, message: &'static str) -> Result<Option<Cow<'a, str>>, Refusal> {
+        if self.get(name).is_some_and(|raw| raw.kind() == Kind::Null) { Ok(None) } else { self.text(name, message) }
+    }
+
+    /// Returns a version number (at least 1).
+    ///
+    /// # Errors
+    /// Fails with `message` if the member is missing or invalid.
+    pub fn version(self, name: &str, message: &'static str) -> Result<u64, Refusal> {
+        self.get(name)
+            .and_then(number)
+            .filter(|number| (1..=VERSION_MAX).contains(number))
+            .ok_or_else(|| invalid(message))
+    }
+
+    /// Returns a required number member, or `None` for null.
+    ///
+    /// # Errors
+    /// Fails with `message` if the member is missing or invalid.
+    pub fn number_or_null(self, name: &str, message: &'static str) -> Result<Option<u64>, Refusal> {
+        match self.get(name) {
+            Some(raw) if raw.kind() == Kind::Null => Ok(None),
+            Some(raw) => number(raw).map(Some).ok_or_else(|| invalid(message)),
+            None => Err(invalid(message)),
+        }
+    }
+}
+
+/// Parses a non-negative JSON integer (digits only).
+fn number(raw: Raw<'_>) -> Option<u64> {
+    (raw.kind() == Kind::Number).then(|| raw.text().parse().ok()).flatten()
+}
+
+/// Parses a version number: digits only, no leading zero.
+///
+/// # Errors
+/// `INVALID_VERSION`.
+pub fn version(text: &str) -> Result<u64, Refusal> {
+    let digits = !text.is_empty() && !text.starts_with('0') && text.bytes().all(|b| b.is_ascii_digit());
+    let number = digits.then(|| text.parse::<u64>().ok()).flatten().filter(|number| *number <= VERSION_MAX);
+    number.ok_or(Refusal::Problem(Problem::INVALID_VERSION))
+}
+
+/// Validates an alias name.
+///
+/// # Errors
+/// `INVALID_ALIAS`.
+pub fn alias(name: &str) -> Result<String, Refusal> {
+    if keyward_kv::is_alias(name) { Ok(name.to_owned()) } else { Err(Refusal::Problem(Problem::INVALID_ALIAS)) }
+}
+
+/// Parses the declared `purpose`: 2 to 64 characters of `a-z 0-9 -`, starting with a letter.
+///
+/// # Errors
+/// The purpose is malformed.
+pub fn purpose(body: Members<'_>) -> Result<Option<String>, Refusal> {
+    purpose_in(body.0)
+}
+
+/// Like [`purpose`], for an object whose members are checked elsewhere.
+///
+/// # Errors
+/// The purpose is malformed.
+pub fn purpose_in(object: Raw<'_>) -> Result<Option<String>, Refusal> {
+    const MESSAGE: &str = "`purpose` must be 2 to 64 characters of a-z, 0-9 and -, and begin with a letter";
+    let Some(text) = Members(object).text("purpose", MESSAGE)? else { return Ok(None) };
+    let fits = (2..=64).contains(&text.len())
+        && text.starts_with(|first: char| first.is_ascii_lowercase())
+        && text.bytes().all(|b| matches!(b, b'a'..=b'z' | b'0'..=b'9' | b'-'));
+    if fits { Ok(Some(text.into_owned())) } else { Err(invalid(MESSAGE)) }
+}
+
+/// Parses `destination`, which only the action `use` has.
+///
+/// # Errors
+/// It is malformed, or the action is another one.
+pub fn destination(body: Members<'_>, action: Action) -> Result<Option<Destination>, Refusal> {
+    const MESSAGE: &str =
+        "`destination` must be an object with `connector` (http, sql, ldap or ssh), `host` and `port`";
+    let Some(raw) = body.get("destination").filter(|raw| raw.kind() != Kind::Null) else { return Ok(None) };
+    if action != Action::Use {
+        return Err(invalid("only the action \"use\" has a `destination`"));
+    }
+    if raw.kind() != Kind::Object {
+        return Err(invalid(MESSAGE));
+    }
+    let members = Members::within(raw, &["connector", "host", "port"])?;
+    let port = members.get("port").and_then(|raw| raw.text().parse().ok());
+    let parts = members.text("connector", MESSAGE)?.zip(members.text("host", MESSAGE)?).zip(port);
+    let destination = parts.and_then(|((connector, host), port)| Destination::parse(&connector, &host, port));
+    destination.map(Some).ok_or_else(|| invalid(MESSAGE))
+}
+
+/// The parameters of a query.
+pub struct Query(Vec<(String, String)>);
+
+impl Query {
+    /// Parses a raw query string. Names and values are percent-decoded once; `+` stays a plus.
+    ///
+    /// # Errors
+    /// A parameter is not in `known`, is duplicated or has no `=`; an escape is invalid; or `mount` is given with a
+    /// URI, which already names one.
+    pub fn read(sent: &str, known: &[&str]) -> Result<Self, Refusal> {
+        let mut pairs: Vec<(String, String)> = Vec::new();
+        for pair in sent.split('&').filter(|_| !sent.is_empty()) {
+            let (name, value) = pair.split_once('=').ok_or(Refusal::Problem(Problem::AMBIGUOUS_QUERY))?;
+            let (name, value) = (decoded(name)?, decoded(value)?);
+            if pairs.iter().any(|(known, _)| *known == name) {
+                return Err(Refusal::Problem(Problem::AMBIGUOUS_QUERY));
+            }
+            if !known.contains(&name.as_str()) && name != "mount" {
+                return Err(Refusal::Problem(Problem::UNKNOWN_FIELD));
+            }
+            pairs.push((name, value));
+        }
+        let query = Self(pairs);
+        match query.get("mount") {
+            Some(_) if query.get("prefix").or_else(|| query.get("uri")).is_some() => {
+                Err(Refusal::Problem(Problem::DOUBLE_MOUNT_SOURCE))
+            }
+            Some(_) if !known.contains(&"mount") => Err(Refusal::Problem(Problem::UNKNOWN_FIELD)),
+            _ => Ok(query),
+        }
+    }
+
+    /// The value of a parameter.
+    pub fn get(&self, name: &str) -> Option<&str> {
+        self.0.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
+    }
+}
+
+fn decoded(sent: &str) -> Result<String, Refusal> {
+    let mut rest = sent;
+    while let Some((_, after)) = rest.split_once('%') {
+        let digits = after.get(..2).is_some_and(|digits| digits.bytes().all(|b| b.is_ascii_hexdigit()));
+        if !digits {
+            return Err(Refusal::Problem(Problem::ILLEGAL_ENCODING));
+        }
+        rest = after.get(2..).unwrap_or_default();
+    }
+    let text = percent_decode_str(sent).decode_utf8().map_err(|_| Refusal::Problem(Problem::ILLEGAL_ENCODING))?;
+    Ok(text.into_owned())
+}
+
+/// Converts a native API value to an object: a string becomes `{"value": …}`.
+pub fn whole_value(value: Raw<'_>) -> SecretBytes {
+    let text = value.text().as_bytes();
+    SecretBytes::new(if value.kind() == Kind::Object { text.to_vec() } else { [b"{\"value\":", text, b"}"].concat() })
+}
+
+/// Converts a version number to the signed type of Vault's API.
+pub fn signed(number: u64) -> i64 {
+    i64::try_from(number).unwrap_or(i64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn queries_name_each_parameter_once() {
+        let known = ["a", "b"];
+        let query = Query::read("a=x%20y&b=1+1", &known).unwrap();
+        assert_eq!((query.get("a"), query.get("b"), query.get("c")), (Some("x y"), Some("1+1"), None));
+        assert!(Query::read("", &known).is_ok());
+        for (sent, problem) in [
+            ("a", Problem::AMBIGUOUS_QUERY),
+            ("a=1&a=1", Problem::AMBIGUOUS_QUERY),
+            ("a=1&", Problem::AMBIGUOUS_QUERY),
+            ("c=1", Problem::UNKNOWN_FIELD),
+            ("a=1&mount=m", Problem::UNKNOWN_FIELD),
+            ("a=%2", Problem::ILLEGAL_ENCODING),
+            ("a=%ff", Problem::ILLEGAL_ENCODING),
+        ] {
+            assert_eq!(Query::read(sent, &known).err(), Some(Refusal::Problem(problem)), "{sent}");
+        }
+    }
+
+    #[test]
+    fn a_uri_is_decoded_once_and_names_the_mount() {
+        let read = |sent| Query::read(sent, &["prefix", "uri"]);
+        let query = read("uri=keyward%2Bkv2://secret/a%2520b").unwrap();
+        assert_eq!(query.get("uri"), Some("keyward+kv2://secret/a%20b"));
+        for (sent, problem) in [
+            ("uri=a&uri=a", Problem::AMBIGUOUS_QUERY),
+            ("uri=a&mount=secret", Problem::DOUBLE_MOUNT_SOURCE),
+            ("mount=secret&prefix=a", Problem::DOUBLE_MOUNT_SOURCE),
+        ] {
+            assert_eq!(read(sent).err(), Some(Refusal::Problem(problem)), "{sent}");
+        }
+    }
+
+    #[test]
+    fn versions_are_plain_numbers() {
+        assert_eq!(version("4294967295"), Ok(4_294_967_295));
+        for text in ["", "0", "01", "+1", "-1", "1e1", "4294967296", "99999999999999999999999"] {
+            assert_eq!(version(text), Err(Refusal::Problem(Problem::INVALID_VERSION)), "{text}");
+        }
+    }
+}

@@ -1,0 +1,335 @@
+//! The grants API: `/v1/grants…`. Callers create, read and revoke their own grants; administrators can also read and
+//! revoke those of others.
+
+pub mod access;
+mod cascade;
+mod input;
+pub mod output;
+
+use std::borrow::Cow;
+
+use keyward_core::authorization::lease::Requester;
+use keyward_core::error::{NoDecision, Problem, Refusal};
+use keyward_core::identity::scopes::Scope::{SecretsAdmin, SecretsLease, SecretsRead, SecretsUse};
+use keyward_core::metrics::RouteFamily;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Engine, Guard, Handler, ScopeRule};
+use keyward_core::pipeline::grants::issue::{GrantParams, Uses};
+use keyward_core::pipeline::grants::{OpenedGrant, audit, issue, revoke, rows};
+use keyward_core::request::input::{Members, Query, invalid, purpose};
+use keyward_core::tables::engine::MountPoint;
+use keyward_leases::Selector;
+use keyward_model::event::{EventKind, EventOutcome, Ulid};
+use keyward_policy::grant::{Grant, GrantStatus};
+use keyward_policy::{AclRequest, Operation};
+use keyward_wire::response::ApiResponse;
+use serde_json::json;
+
+/// The ACL path that allows reading and revoking other callers' grants. Requires `sudo`.
+const ADMIN_PATH: &str = "sys/authz/grants";
+/// Maximum grants per page.
+const PAGE_MAX: usize = 1000;
+
+/// The grants API, as registered with the enforcement point.
+pub static API: Engine = Engine {
+    kind: "grants",
+    family: RouteFamily::Grants,
+    mount_point: MountPoint::Fixed("grants/"),
+    endpoints: &[ENDPOINTS],
+    ..Engine::SECRETS
+};
+
+const ENDPOINTS: &[Endpoint] = &[
+    Endpoint { name: "grants.list", pattern: "", handler: Handler::Sync(|context, _| list(context)), ..READ },
+    Endpoint {
+        name: "grants.create",
+        pattern: "",
+        effect: Effect::Neutral,
+        scopes: ScopeRule::AnyOf(&[SecretsRead, SecretsUse, SecretsLease]),
+        audit: AuditSpec::new(EventKind::GrantIssued, "read", "grants"),
+        first_secret: Some(input::first_secret),
+        handler: Handler::Async(|context, _| Box::pin(create(context))),
+        ..WRITE
+    },
+    Endpoint {
+        name: "grants.batch",
+        pattern: "batch",
+        effect: Effect::Neutral,
+        scopes: ScopeRule::AnyOf(&[SecretsRead, SecretsUse, SecretsLease]),
+        audit: AuditSpec::new(EventKind::GrantIssued, "read", "grants"),
+        first_secret: Some(input::first_secret),
+        handler: Handler::Async(|context, _| Box::pin(batch(context))),
+        ..WRITE
+    },
+    Endpoint {
+        name: "grants.revoke",
+        pattern: "revoke",
+        effect: Effect::Neutral,
+        scopes: ScopeRule::AnyOf(&[SecretsRead, SecretsUse, SecretsLease, SecretsAdmin]),
+        handler: Handler::Async(|context, _| Box::pin(revoke(context))),
+        ..WRITE
+    },
+    Endpoint { name: "grants.read", pattern: "*", handler: Handler::Sync(show), ..READ },
+    Endpoint {
+        name: "grants.delete",
+        pattern: "*",
+        effect: Effect::Neutral,
+        scopes: ScopeRule::AnyOf(&[SecretsRead, SecretsUse, SecretsLease, SecretsAdmin]),
+        verbs: &[Operation::Delete],
+        handler: Handler::Async(|context, id| Box::pin(delete(context, id))),
+        ..WRITE
+    },
+    Endpoint {
+        name: "grants.renew",
+        pattern: "*/renew",
+        effect: Effect::Neutral,
+        scopes: ScopeRule::AnyOf(&[SecretsRead, SecretsUse, SecretsLease]),
+        audit: AuditSpec::new(EventKind::GrantIssued, "read", "grants"),
+        handler: Handler::Async(|context, id| Box::pin(renew(context, id))),
+        ..WRITE
+    },
+];
+
+const READ: Endpoint = Endpoint {
+    scopes: ScopeRule::AnyOf(&[SecretsRead, SecretsUse, SecretsLease, SecretsAdmin]),
+    guard: Guard::Custom,
+    audit: AuditSpec::new(EventKind::SysRead, "read", "grants"),
+    ..Endpoint::READ
+};
+const WRITE: Endpoint = Endpoint {
+    guard: Guard::Custom,
+    audit: AuditSpec::new(EventKind::GrantRevoked, "revoke", "grants"),
+    ..Endpoint::WRITE
+};
+
+async fn create(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    context.session()?;
+    let body = Members::of(context.params.body(), &input::CREATE)?;
+    input::check_binding(context, body)?;
+    let (wanted, jti) = (input::grant_params(context, body, body)?, input::jti(body)?);
+    issue_one(context, wanted, jti.as_deref(), None).await
+}
+
+/// Issues one grant, audited in the request's own record. `renews` is the row key of the grant that it replaces.
+async fn issue_one(
+    context: &Context<'_>,
+    wanted: GrantParams,
+    jti: Option<&str>,
+    renews: Option<&[u8; 32]>,
+) -> Result<ApiResponse, Refusal> {
+    let mut audit_context = context.audit().borrow().clone();
+    let authorized = issue::approve(context, wanted, &mut audit_context);
+    context.update_audit(|own| own.copy_resource_from(audit_context));
+    let issued = issue::write(context, vec![authorized?], jti, renews).await?;
+    let keys = context.keys()?;
+    let issued = issued.first().ok_or_else(|| Refusal::internal("the grant just written is missing"))?;
+    Ok(ApiResponse::bare(201, &output::issued(&keys, issued)))
+}
+
+/// Issues a batch of grants, with one audit record per item. If the whole batch is rejected, the request's record names
+/// no secret.
+async fn batch(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    context.session()?;
+    let body = Members::of(context.params.body(), &input::BATCH)?;
+    input::check_binding(context, body)?;
+    let (items, jti) = (input::items(context, body)?, input::jti(body)?);
+    let (mut authorized, mut indexes, mut denied, mut missing) = (Vec::new(), Vec::new(), Vec::new(), false);
+    let purpose = purpose(body)?;
+    context.update_audit(|audit_context| {
+        audit_context.details.get_or_insert_default().purpose_of_use = purpose.map(Cow::Owned)
+    });
+    let mut denial_records = Vec::new();
+    for (index, (wanted, required)) in items.into_iter().enumerate() {
+        let mut audit_context = context.audit().borrow().clone();
+        match issue::approve(context, wanted, &mut audit_context) {
+            Ok(one) => {
+                authorized.push(one);
+                indexes.push(index);
+            }
+            Err(refusal) if refusal.is_item_error() => {
+                missing |= required;
+                denied.push(refusal.for_item(index));
+                denial_records.push(context.worker.record(
+                    &audit_context,
+                    EventOutcome::Deny,
+                    Some(refusal.parts().code),
+                ));
+            }
+            // The other items add their questions to the same batch.
+            Err(Refusal::NoDecision(NoDecision::Pending)) => {}
+            Err(refusal) => return Err(refusal),
+        }
+    }
+    // Awaited together, so that they share one flush.
+    for record in denial_records {
+        record.await?;
+    }
+    context.request.check_answered()?;
+    if missing || authorized.is_empty() {
+        return Err(Refusal::Items(Problem::ACCESS_DENIED, denied));
+    }
+    let issued = issue::write(context, authorized, jti.as_deref(), None).await?;
+    let keys = context.keys()?;
+    let batch_id = issued.first().and_then(|issued| issued.grant.batch.clone());
+    let grants: Vec<_> = indexes
+        .into_iter()
+        .zip(&issued)
+        .map(|(index, issued)| {
+            let mut rendered = output::issued(&keys, issued);
+            rendered["index"] = json!(index);
+            rendered
+        })
+        .collect();
+    let denied: Vec<_> = denied.iter().map(|item| json!({ "index": item.index, "code": item.problem.code })).collect();
+    Ok(ApiResponse::bare(201, &json!({ "batch_id": batch_id, "grants": grants, "denied": denied })))
+}
+
+fn list(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    let query = Query::read(&context.request.query, &["prefix", "after", "limit", "all"])?;
+    let limit = match query.get("limit") {
+        None => PAGE_MAX,
+        Some(text) => {
+            let number = text.parse::<usize>().ok().filter(|number| (1..=PAGE_MAX).contains(number));
+            number.ok_or_else(|| invalid("`limit` must be a number from 1 to 1000"))?
+        }
+    };
+    let after = match query.get("after") {
+        None => None,
+        Some(id) => {
+            Some(output::cursor(id).ok_or_else(|| invalid("`after` must be the `next` value of the previous page"))?)
+        }
+    };
+    let all = match query.get("all") {
+        None | Some("false") => false,
+        Some("true") => true,
+        Some(_) => return Err(invalid("`all` must be true or false")),
+    };
+    if all && !is_grant_admin(context)? {
+        return Err(Refusal::Denied);
+    }
+    let holder = rows::holder(context.session()?);
+    let holder = if all { None } else { Some(&holder) };
+    let (found, last) = context.worker.grants_of(holder, after.as_deref(), limit)?;
+    let next = last.map(|key| output::next(&key));
+    let now = context.worker.app.barrier.effective_now();
+    let prefix = query.get("prefix").unwrap_or_default();
+    let matching = found.iter().filter(|(_, grant)| grant.uri.starts_with(prefix));
+    let grants: Vec<_> = matching.map(|(_, grant)| output::to_json(grant, now)).collect();
+    Ok(ApiResponse::bare(200, &json!({ "grants": grants, "next": next })))
+}
+
+fn show(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
+    Query::read(&context.request.query, &[])?;
+    let found = find_grant(context, id)?;
+    Ok(ApiResponse::bare(200, &output::to_json(&found.grant, context.worker.app.barrier.effective_now())))
+}
+
+async fn delete(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
+    let cascades = match Query::read(&context.request.query, &["cascade"])?.get("cascade") {
+        None | Some("false") => false,
+        Some("true") => true,
+        Some(_) => return Err(invalid(input::INVALID_CASCADE)),
+    };
+    let found = find_grant(context, id);
+    if let Ok(found) = &found {
+        revoke::revoke_rows(context, &[found.key]).await?;
+    }
+    if let Some(id) = parse_id(id)
+        && cascades
+        && matches!(found, Ok(_) | Err(Refusal::Problem(Problem::GRANT_NOT_FOUND)))
+    {
+        let (session, is_admin) = (context.session()?, is_grant_admin(context)?);
+        let is_selected = |requester: &Requester| {
+            requester.grant.as_ref().is_some_and(|grant| grant.id == id) && (is_admin || requester.is(session))
+        };
+        // A lease may outlive the row of its grant.
+        if cascade::end_leases(context, &Selector::Grant(id), is_admin, is_selected).await? > 0 {
+            return Ok(ApiResponse::no_content());
+        }
+    }
+    found.map(|_| ApiResponse::no_content())
+}
+
+async fn revoke(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    let own = rows::holder(context.session()?);
+    let body = Members::of(context.params.body(), &["selector", "reason", "cascade"])?;
+    let is_admin = is_grant_admin(context)?;
+    let (mut selector, all) = input::selector(context, body, is_admin)?;
+    let cascades = match body.get("cascade").map(|raw| raw.text()) {
+        None => all || selector.holder.is_some(),
+        Some("true") => true,
+        Some("false") => false,
+        Some(_) => return Err(invalid(input::INVALID_CASCADE)),
+    };
+    if !is_admin {
+        if all || selector.holder.is_some_and(|holder| holder != own) {
+            return Err(Refusal::Denied);
+        }
+        selector.holder = Some(own);
+    }
+    let revoked = revoke::revoke(context, &selector).await?;
+    let mut response = json!({ "revoked": revoked });
+    let leases = if cascades {
+        let is_selected = |requester: &Requester| selector.matches_lease(requester);
+        cascade::end_leases(context, &Selector::Grants(selector.clone()), is_admin, is_selected).await?
+    } else {
+        0
+    };
+    if leases > 0 {
+        response["leases"] = json!(leases);
+    }
+    Ok(ApiResponse::bare(200, &response))
+}
+
+/// Replaces a renewable grant with a new one, authorized from scratch and within the old grant's limits.
+async fn renew(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
+    Members::of(context.params.body(), &[])?;
+    let found = find_grant(context, id)?;
+    let grant: &Grant = &found.grant;
+    let now = context.worker.app.barrier.effective_now();
+    if !rows::is_holder(context.session()?, &grant.holder) || !context.permit.sender().satisfies_binding(grant) {
+        return Err(Refusal::Problem(Problem::GRANT_SUBJECT_MISMATCH));
+    }
+    if !grant.renewable || grant.status(now) == GrantStatus::Revoked {
+        return Err(Refusal::Problem(Problem::GRANT_NOT_RENEWABLE));
+    }
+    let wanted = GrantParams {
+        uri: input::uri(&grant.uri)?,
+        action: input::action(&grant.action)?,
+        destination: grant.destination.clone(),
+        purpose: grant.purpose.clone(),
+        ttl_s: u32::try_from(grant.ttl_s()).ok(),
+        uses: grant.max_uses.map_or(Uses::Unlimited, Uses::Count),
+        workflow_run: grant.workflow_run.clone(),
+        workflow_node: grant.workflow_node.clone(),
+        batch: None,
+        approval: None,
+    };
+    issue_one(context, wanted, None, Some(&found.key)).await
+}
+
+/// Looks up a grant by id and adds it to the request's audit record. Callers other than its holder or an administrator
+/// get "not found".
+fn find_grant(context: &Context<'_>, id: &str) -> Result<std::sync::Arc<OpenedGrant>, Refusal> {
+    let session = context.session()?;
+    let found = parse_id(id).map(|id| context.worker.grant_by_id(id)).transpose()?.flatten();
+    let found = match found {
+        Some(found) if rows::is_holder(session, &found.grant.holder) || is_grant_admin(context)? => found,
+        _ => return Err(Refusal::Problem(Problem::GRANT_NOT_FOUND)),
+    };
+    let keys = context.keys()?;
+    context.update_audit(|audit_context| audit::add_grant(audit_context, &keys, &found.grant));
+    Ok(found)
+}
+
+fn parse_id(id: &str) -> Option<Ulid> {
+    id.strip_prefix("gr_").and_then(Ulid::parse)
+}
+
+/// Whether the caller may see and revoke the grants of others.
+fn is_grant_admin(context: &Context<'_>) -> Result<bool, Refusal> {
+    let rights = context.rights()?;
+    let ask = AclRequest { operation: Operation::Update, path: ADMIN_PATH, parameters: None, wrap_ttl: None };
+    let verdict = rights.decide(&ask);
+    Ok(verdict.allowed && verdict.sudo && rights.has_scope(SecretsAdmin))
+}

@@ -1,0 +1,273 @@
+//! `/v1/bulk`: several operations in one request. All are authorized before the first one runs, and each gets its own
+//! audit record.
+
+mod copy;
+mod decide;
+mod input;
+mod rotate;
+mod run;
+
+use std::cell::{Cell, RefCell};
+
+use keyward_core::error::held::{approval_required, change_id};
+use keyward_core::error::{Detail, NoDecision, Problem, Refusal, rotation_active, rotation_id};
+use keyward_core::identity::scopes::Scope::{
+    SecretsAdmin, SecretsDelete, SecretsDestroy, SecretsPromote, SecretsReadMetadata, SecretsRotate, SecretsSetOwner,
+    SecretsWrite,
+};
+use keyward_core::metrics::RouteFamily;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Engine, Guard, Handler, Safeguard, ScopeRule};
+use keyward_core::request::input::{Members, Query};
+use keyward_core::runtime::idempotency::RequestFingerprint;
+use keyward_core::tables::engine::MountPoint;
+use keyward_model::event::{EventKind, EventOutcome};
+use keyward_wire::response::ApiResponse;
+use serde_json::{Value, json};
+
+use self::decide::{Authorized, BatchAuthorizer, Records};
+use self::input::{Batch, Operation};
+use self::run::Failed;
+
+/// The bulk API, as registered with the enforcement point.
+pub static API: Engine = Engine {
+    kind: "bulk",
+    family: RouteFamily::Bulk,
+    mount_point: MountPoint::Fixed("bulk"),
+    endpoints: &[ENDPOINTS],
+    ..Engine::SECRETS
+};
+
+const ENDPOINTS: &[Endpoint] = &[Endpoint {
+    name: "bulk",
+    pattern: "",
+    effect: Effect::Destroys(Safeguard::Approval),
+    scopes: ScopeRule::AnyOf(&[
+        SecretsWrite,
+        SecretsPromote,
+        SecretsDelete,
+        SecretsDestroy,
+        SecretsSetOwner,
+        SecretsAdmin,
+        SecretsRotate,
+        SecretsReadMetadata,
+    ]),
+    guard: Guard::Custom,
+    audit: AuditSpec::new(EventKind::Bulk, "", "kv2"),
+    first_secret: Some(input::first_secret),
+    handler: Handler::Async(|context, _| Box::pin(bulk(context))),
+    ..Endpoint::WRITE
+}];
+
+async fn bulk(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    let session = context.session()?;
+    Query::read(&context.request.query, &[])?;
+    let known = ["operations", "continue_on_error", "atomic", "purpose"];
+    let batch = Batch::read(Members::of(context.params.body(), &known)?)?;
+    let decider = BatchAuthorizer::new(context, batch.purpose.as_deref())?;
+    let fingerprint = RequestFingerprint::of(context.request, &session.key, &*context.keys()?);
+    if let Some(purpose) = &batch.purpose {
+        context.update_audit(|audit_context| audit_context.set_purpose(purpose));
+    }
+    let records: Vec<Records> = batch.operations.iter().map(|_| Records::of(context)).collect();
+    let (mut proofs, mut refused) = (Vec::with_capacity(records.len()), Vec::new());
+    for (index, (operation, records)) in batch.operations.iter().zip(&records).enumerate() {
+        let is_repeated = fingerprint.is_some_and(|fingerprint| {
+            fingerprint.part(index).completed_write(context.worker).is_ok_and(|done| done.is_some())
+        });
+        let proof = match Box::pin(decider.decide(operation, records, is_repeated)).await {
+            Ok(proof) if batch.atomic && !proof.is_local() => Err(Refusal::explained(
+                Problem::PROVIDER_NOT_SUPPORTED,
+                "`atomic` is for secrets stored in this server",
+            )),
+            // The other operations add their questions to the same batch.
+            Err(Refusal::NoDecision(NoDecision::Pending)) => continue,
+            Err(refusal) if !refusal.is_item_error() => return Err(refusal),
+            decided => decided,
+        };
+        refused.extend(proof.as_ref().err().map(|refusal| refusal.for_item(index)));
+        proofs.push(proof);
+        tokio::task::yield_now().await;
+    }
+    context.request.check_answered()?;
+    if let Some(first) = refused.first().filter(|_| batch.atomic || !batch.continue_on_error) {
+        let denied = refused.iter().any(|item| item.problem.is_denial());
+        return Err(Refusal::Items(if denied { Problem::ACCESS_DENIED } else { first.problem }, refused));
+    }
+    // Rejected operations are reported individually.
+    context.update_audit(|audit_context| audit_context.denial = None);
+    if batch.atomic {
+        let proofs: Vec<_> = proofs.into_iter().flatten().collect();
+        return run_atomically(context, &batch.operations, &proofs).await;
+    }
+    let results = run_sequentially(context, &batch, proofs, &records, fingerprint).await?;
+    Ok(ApiResponse::bare(200, &json!({ "results": results })))
+}
+
+/// Runs the operations sequentially.
+async fn run_sequentially(
+    context: &Context<'_>,
+    batch: &Batch<'_>,
+    proofs: Vec<Result<Authorized<'_>, Refusal>>,
+    records: &[Records],
+    fingerprint: Option<RequestFingerprint>,
+) -> Result<Vec<Value>, Refusal> {
+    let (mut results, mut stopped, mut metadata_bytes) = (Vec::with_capacity(proofs.len()), false, 0);
+    for (index, ((operation, proof), records)) in batch.operations.iter().zip(proofs).zip(records).enumerate() {
+        let result = match proof {
+            Err(refusal) => failure("refused", &refusal.into()),
+            Ok(_) if stopped => json!({ "status": "skipped" }),
+            Ok(proof) => {
+                let fingerprint = fingerprint.map(|fingerprint| fingerprint.part(index));
+                let done = Box::pin(run::run_one(&proof, fingerprint.as_ref(), &mut metadata_bytes)).await;
+                if records.has_written() {
+                    context.update_audit(|audit_context| audit_context.progress.has_effect = true);
+                }
+                match done {
+                    Ok(done) => success(done),
+                    Err(Failed { refusal: Refusal::Repeated(done), .. }) => {
+                        success(json!({ "version": done.version, "repeated": true }))
+                    }
+                    // Nothing has been written yet, so another node can handle the whole batch.
+                    Err(Failed { refusal: Refusal::NotLeader, .. })
+                        if !context.audit().borrow().progress.has_effect =>
+                    {
+                        return Err(Refusal::NotLeader);
+                    }
+                    Err(failed) => {
+                        stopped = !batch.continue_on_error || !is_operation_error(&failed.refusal);
+                        failure("failed", &failed)
+                    }
+                }
+            }
+        };
+        results.push(labeled(index, operation, result));
+    }
+    Ok(results)
+}
+
+/// Runs all operations atomically, in one command.
+async fn run_atomically(
+    context: &Context<'_>,
+    operations: &[Operation<'_>],
+    proofs: &[Authorized<'_>],
+) -> Result<ApiResponse, Refusal> {
+    let at = Cell::new(0);
+    let audit_contexts = |proof: &Authorized<'_>| match proof {
+        Authorized::Metadata(metadata) => vec![metadata.audit().borrow().clone()],
+        Authorized::Change(change) => vec![change.audit().borrow().clone()],
+        Authorized::Rotate(start) => vec![start.scope().audit.borrow().clone()],
+        Authorized::Copy(proof) => {
+            let write = proof.write.audit().borrow().clone();
+            std::iter::once(write).chain(proof.records().map(|audit_context| audit_context.borrow().clone())).collect()
+        }
+    };
+    let mut starts = Vec::with_capacity(proofs.len());
+    for proof in proofs {
+        starts.push(if let Authorized::Rotate(start) = proof { Some(start.prepare().await) } else { None });
+    }
+    let rotations = RefCell::new(Vec::new());
+    let written = context.write_with_response(
+        |draft| {
+            let mut results = Vec::with_capacity(operations.len());
+            rotations.borrow_mut().clear();
+            for (index, ((operation, proof), start)) in operations.iter().zip(proofs).zip(&starts).enumerate() {
+                at.set(index);
+                let result = match start {
+                    Some(start) => {
+                        let rotation = start.as_ref().map_err(Refusal::clone)?.decide_within(draft, context.audit())?;
+                        let result = rotate::result(&rotation);
+                        rotations.borrow_mut().push(rotation);
+                        result
+                    }
+                    None => run::apply_to_draft(draft, proof)?,
+                };
+                results.push(labeled(index, operation, success(result)));
+                for audit_context in audit_contexts(proof) {
+                    context.add_audit_record(draft, audit_context)?;
+                }
+            }
+            Ok(results)
+        },
+        |results| Ok(ApiResponse::bare(200, &json!({ "results": results }))),
+    );
+    let written = written.await.map_err(|refusal| {
+        if is_operation_error(&refusal) {
+            Refusal::Items(refusal.problem(), vec![refusal.for_item(at.get())])
+        } else {
+            refusal
+        }
+    });
+    for rotation in rotations.take().iter().filter(|_| written.is_ok()) {
+        keyward_rotation::committed(context.worker, rotation, 0);
+    }
+    // If nothing changed, no command carried the audit records, so they are written here.
+    let (outcome, code) = match &written {
+        Ok(_) => (EventOutcome::Success, None),
+        Err(refusal) if refusal.is_denial() => (EventOutcome::Deny, Some(refusal.parts().code)),
+        Err(refusal) => (EventOutcome::Error, Some(refusal.parts().code)),
+    };
+    if !context.audit().borrow().progress.has_effect {
+        let all = proofs.iter().flat_map(audit_contexts);
+        let recorded: Vec<_> = all.map(|audit_context| context.worker.record(&audit_context, outcome, code)).collect();
+        for record in recorded {
+            record.await?;
+        }
+    }
+    written
+}
+
+/// Whether the error concerns one operation rather than the server.
+fn is_operation_error(refusal: &Refusal) -> bool {
+    !matches!(
+        refusal,
+        Refusal::Sealed
+            | Refusal::NotLeader
+            | Refusal::OutcomeUnknown
+            | Refusal::AuditUnavailable
+            | Refusal::NoDecision(_)
+            | Refusal::Repeated(_)
+            | Refusal::Internal(_)
+            | Refusal::Integrity(_)
+    )
+}
+
+fn success(mut done: Value) -> Value {
+    if done["status"].is_null() {
+        done["status"] = json!("done");
+    }
+    done
+}
+
+fn failure(status: &str, failed: &Failed) -> Value {
+    let problem = failed.refusal.problem();
+    let mut labeled = json!({ "status": status, "code": problem.code, "title": problem.title });
+    let text = match &failed.refusal {
+        Refusal::Explained(_, Detail::Text(text)) => Some((*text).to_owned()),
+        Refusal::Explained(_, Detail::Rotation(id)) => {
+            labeled["rotation_id"] = json!(rotation_id(*id));
+            Some(rotation_active(*id))
+        }
+        Refusal::Explained(_, Detail::Approval(id)) => {
+            labeled["approval_id"] = json!(change_id(*id));
+            Some(approval_required(*id))
+        }
+        Refusal::Store(fault) => Some(fault.to_string()),
+        Refusal::Unavailable(text) => Some(text.to_string()),
+        Refusal::OutcomeUnknown => Some("it is not known whether this was done: read before you try again".to_owned()),
+        _ => None,
+    };
+    if let Some(text) = text {
+        labeled["detail"] = json!(text);
+    }
+    if let Some(stage) = failed.stage {
+        labeled["stage"] = json!(stage);
+    }
+    labeled
+}
+
+fn labeled(index: usize, operation: &Operation<'_>, mut result: Value) -> Value {
+    result["index"] = json!(index);
+    result["op"] = json!(operation.name());
+    result
+}

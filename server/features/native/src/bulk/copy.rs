@@ -1,0 +1,371 @@
+//! The `copy` and `move` operations. Values are never returned to the caller.
+
+use std::cell::RefCell;
+
+use keyward_core::audit::record::AuditContext;
+use keyward_core::authorization::secret::{Authorization, Change, Read, SecretSettings, VersionSelector, Versions};
+use keyward_core::error::{Problem, Refusal};
+use keyward_core::request::input::signed;
+use keyward_kv::{Status, from_stored, is_same};
+use keyward_model::SecretBytes;
+use keyward_policy::Operation;
+use keyward_providers::Fault;
+use keyward_providers::kv::Value;
+use keyward_secrets::store::{History, SecretStore, is_kv1};
+use keyward_state::Draft;
+use serde_json::json;
+
+use super::decide::AuthorizedCopy;
+use super::run::{self, Failed, OperationResult, write_audited};
+
+impl<'a> AuthorizedCopy<'a> {
+    /// Copies or moves a secret and writes the audit records.
+    ///
+    /// # Errors
+    /// The source cannot be read, or the destination is not in the expected state.
+    pub(super) async fn run(&self) -> Result<OperationResult, Failed> {
+        let (from_local, to_local) = (self.read.mount().is_local(), self.write.mount().is_local());
+        let copied = if from_local && to_local {
+            let done = write_audited(self.write.worker(), self.write.audit(), None, |draft| {
+                let done = self.apply_to_draft(draft)?;
+                self.add_audit_records(draft, self.records())?;
+                Ok(done)
+            });
+            done.await.map_err(Failed::from)
+        } else if to_local {
+            self.import().await
+        } else {
+            self.export().await
+        };
+        match copied {
+            Err(failed) if self.copy.expected == Some(0) && failed.destination_may_exist() => {
+                if !self.complete_earlier_copy().await? {
+                    return Err(failed);
+                }
+                Ok(with_warning(json!({ "unchanged": true }), &self.delete_source().await?))
+            }
+            Ok(done) if !(from_local && to_local) => Ok(with_warning(done, &self.delete_source().await?)),
+            done => done,
+        }
+    }
+
+    /// Adds the copy or move to `draft`. Both secrets must be local.
+    ///
+    /// # Errors
+    /// See [`AuthorizedCopy::run`].
+    pub(super) fn apply_to_draft(&self, draft: &mut Draft<'_>) -> Result<OperationResult, Refusal> {
+        let versions = SecretStore::take_versions(draft, &self.read, self.metadata.as_ref(), self.copy.all_versions)?;
+        let numbers = self.put(draft, &self.authorize_write(versions)?)?;
+        let Some(delete) = &self.delete else { return Ok(self.result(&numbers)) };
+        let missing = self.metadata.as_ref().map(|it| SecretStore::not_moved(draft, it, &self.write)).transpose()?;
+        SecretStore::apply(draft, delete)?;
+        Ok(with_warning(self.result(&numbers), &missing.unwrap_or_default()))
+    }
+
+    /// The audit contexts of the actions on the source.
+    pub(super) fn records(&self) -> impl Iterator<Item = &'a RefCell<AuditContext>> {
+        self.read_records().chain(self.delete.as_ref().map(Authorization::audit))
+    }
+
+    /// Whether a parameter rule on the destination inspects the values.
+    pub(super) fn has_parameter_rules(&self) -> Result<bool, Refusal> {
+        let Some(authorizer) = self.write.authorizer() else { return Ok(false) };
+        let below = if is_kv1(self.write.mount()) { "" } else { "data/" };
+        let path = format!("{}{below}{}", self.write.mount().path, self.write.path());
+        Ok(authorizer.rights()?.reads_parameters(Operation::Create, &path)
+            || authorizer.rights()?.reads_parameters(Operation::Update, &path))
+    }
+
+    fn read_records(&self) -> impl Iterator<Item = &'a RefCell<AuditContext>> + use<'a> {
+        std::iter::once(self.read.audit()).chain(self.metadata.as_ref().map(Authorization::audit))
+    }
+
+    /// Writes a local destination. Returns the numbers of the new versions.
+    fn put(&self, draft: &mut Draft<'_>, write: &Authorization<'_, Change>) -> Result<Vec<u64>, Refusal> {
+        if self.needs_absent_entry() {
+            SecretStore::check_absent(draft, write)?;
+        }
+        Ok(SecretStore::apply(draft, write)?.versions)
+    }
+
+    /// Whether the destination must not exist, and has no check-and-set to ensure that.
+    fn needs_absent_entry(&self) -> bool {
+        is_kv1(self.write.mount()) && self.copy.expected == Some(0)
+    }
+
+    fn authorize_write(&self, mut versions: Versions) -> Result<Authorization<'a, Change>, Refusal> {
+        if is_kv1(self.write.mount()) {
+            let (number, data) = versions.values.pop().ok_or(Fault::Absent)?;
+            // An object with a key has a quotation mark.
+            if !data.expose().contains(&b'"') {
+                let why = "the secret has no keys, which KV version 1 does not allow";
+                return Err(Refusal::explained(Problem::PROVIDER_NOT_SUPPORTED, why));
+            }
+            let expires = versions.expiries.get(&number).copied();
+            return self.write.reauthorize(Change::Write { data, cas: None, status: Status::Current, expires });
+        }
+        if !self.copy.is_move {
+            versions.settings = SecretSettings::default();
+        }
+        let (labels, cas) = (versions.labels.filter(|_| self.copy.custom_metadata), self.copy.expected.map(signed));
+        self.write.reauthorize(Change::AddVersions(Box::new(Versions { labels, cas, ..versions })))
+    }
+
+    /// Adds further audit records to the write's command.
+    fn add_audit_records(
+        &self,
+        draft: &mut Draft<'_>,
+        others: impl Iterator<Item = &'a RefCell<AuditContext>>,
+    ) -> Result<(), Refusal> {
+        for other in others {
+            let other = other.borrow().clone();
+            self.write.audit().borrow_mut().add_record(draft, other)?;
+        }
+        Ok(())
+    }
+
+    fn result(&self, numbers: &[u64]) -> OperationResult {
+        let version = self.write.audit().borrow().version;
+        if self.copy.all_versions {
+            json!({ "version": version, "versions": numbers })
+        } else {
+            json!({ "version": version })
+        }
+    }
+
+    /// Copies from an external store to this server.
+    async fn import(&self) -> Result<OperationResult, Failed> {
+        let versions = SecretStore::fetch_versions(&self.read, self.metadata.as_ref(), self.copy.all_versions).await;
+        let write = self.authorize_write(record_failure(&self.read, versions).await?);
+        let write = record_failure(&self.write, write).await?;
+        let put = |draft: &mut Draft<'_>| {
+            let numbers = self.put(draft, &write)?;
+            self.add_audit_records(draft, self.read_records())?;
+            Ok(numbers)
+        };
+        Ok(self.result(&write_audited(write.worker(), write.audit(), None, put).await?))
+    }
+
+    /// Copies to an external store, with one write per version so that only one value is in memory at a time. The
+    /// newest version becomes current there, so pending versions are skipped.
+    async fn export(&self) -> Result<OperationResult, Failed> {
+        let (history, last, earlier) = record_failure(&self.read, self.source().await).await?;
+        if !earlier.is_empty() || (self.copy.custom_metadata && !history.labels.is_empty()) {
+            record_failure(&self.write, SecretStore::check_keeps_history(&self.write)).await?;
+        }
+        self.check_values(&earlier, &last).await?;
+        // The reads must be audited before any value is sent.
+        self.read.record(Ok(())).await?;
+        if let Some(metadata) = &self.metadata {
+            metadata.record(Ok(())).await?;
+        }
+        if self.needs_absent_entry() {
+            record_failure(&self.write, SecretStore::check_absent_in_store(&self.write).await).await?;
+        }
+        let mut expected = self.copy.expected.filter(|_| !is_kv1(self.write.mount()));
+        let (mut numbers, mut next) = (Vec::new(), 0);
+        let failed =
+            |refusal, numbers: &[u64]| Failed { refusal, stage: (!numbers.is_empty()).then_some("copied_in_part") };
+        while next <= earlier.len() {
+            let value = match earlier.get(next) {
+                Some(pinned) => {
+                    SecretStore::take_unless_gone(pinned).await.map_err(|refusal| failed(refusal, &numbers))?
+                }
+                None => Some(SecretBytes::new(last.expose().clone())),
+            };
+            next += 1;
+            let Some(value) = value else { continue };
+            match self.send(Change::write(value, expected.map(signed))).await {
+                Ok(version) => {
+                    numbers.extend(version);
+                    expected = version;
+                }
+                // Resume an interrupted copy.
+                Err(refusal) if numbers.is_empty() && expected == Some(0) && is_cas_mismatch(&refusal) => {
+                    next = self.copied_before(&earlier).await;
+                    if next == 0 {
+                        return Err(refusal.into());
+                    }
+                    numbers.extend(1..=next as u64);
+                    expected = numbers.last().copied();
+                }
+                Err(refusal) => return Err(failed(refusal, &numbers)),
+            }
+        }
+        if self.copy.custom_metadata && !history.labels.is_empty() {
+            let sent = SecretStore::send_labels(&self.write, &history.labels, numbers.first() == Some(&1)).await;
+            SecretStore::record_sent(&self.write, sent).await.map_err(|refusal| failed(refusal, &numbers))?;
+        }
+        self.write.audit().borrow_mut().version = numbers.last().copied();
+        Ok(self.result(&numbers))
+    }
+
+    /// Returns the source's history, the value to write last, and authorizations for the earlier versions.
+    async fn source(&self) -> Result<(History, SecretBytes, Vec<Authorization<'a, Read>>), Refusal> {
+        let history = match &self.metadata {
+            Some(metadata) => SecretStore::history(metadata).await?,
+            None => History::default(),
+        };
+        let last = SecretStore::take(&self.read).await?;
+        let current = last.version.map_or(1, |version| version.number);
+        if self.copy.all_versions {
+            history.check_exportable(current)?;
+        }
+        let earlier = history.readable.iter().copied().filter(|number| self.copy.all_versions && *number < current);
+        let earlier = SecretStore::authorize_versions(&self.read, earlier)?.into_values().collect();
+        Ok((history, last.data, earlier))
+    }
+
+    /// Checks every value against the parameter rules before sending any. A rejection midway would leave an old value
+    /// current.
+    async fn check_values(&self, earlier: &[Authorization<'_, Read>], last: &SecretBytes) -> Result<(), Refusal> {
+        if earlier.is_empty() || !self.has_parameter_rules()? {
+            return Ok(());
+        }
+        let check = |value| self.write.reauthorize(Change::write(value, self.copy.expected.map(signed))).map(drop);
+        for pinned in earlier {
+            if let Some(value) = record_failure(pinned, SecretStore::read_unless_gone(pinned).await).await? {
+                record_failure(&self.write, check(value)).await?;
+            }
+            tokio::task::yield_now().await;
+        }
+        record_failure(&self.write, check(SecretBytes::new(last.expose().clone()))).await
+    }
+
+    /// Authorizes and sends one write. Returns the number of the new version.
+    async fn send(&self, change: Change) -> Result<Option<u64>, Refusal> {
+        let write = record_failure(&self.write, self.write.reauthorize(change)).await?;
+        Ok(SecretStore::record_sent(&write, SecretStore::send(&write).await).await?.version)
+    }
+
+    /// Returns the destination's version count if its versions are exactly a prefix of `earlier`, otherwise 0.
+    async fn copied_before(&self, earlier: &[Authorization<'_, Read>]) -> usize {
+        let Some(compare) = &self.compare else { return 0 };
+        let newest = recorded_read(compare).await.and_then(|found| found.version);
+        let count =
+            newest.and_then(|newest| usize::try_from(newest.number).ok()).filter(|count| *count <= earlier.len());
+        let Some(count) = count else { return 0 };
+        for (number, source) in (1..=count as u64).zip(earlier) {
+            let pinned = compare.reauthorize(Read::new(VersionSelector::Number(number), compare.operation().reason));
+            let Ok(pinned) = pinned else { return 0 };
+            if !has_same_value(&pinned, source).await {
+                return 0;
+            }
+        }
+        count
+    }
+
+    /// Whether the destination is an earlier copy of the source, as far as the caller may see: it has the same value
+    /// and the requested versions and labels. Sends any labels that an interrupted copy missed.
+    async fn complete_earlier_copy(&self) -> Result<bool, Failed> {
+        let Some(compare) = &self.compare else { return Ok(false) };
+        let Some(destination) = recorded_read(compare).await else { return Ok(false) };
+        let Some(source) = recorded_read(&self.read).await else { return Ok(false) };
+        if !is_same(destination.data.expose(), source.data.expose()) || self.outlives_source(&destination)? {
+            return Ok(false);
+        }
+        let Some(metadata) = &self.metadata else { return Ok(true) };
+        let history = SecretStore::history(metadata).await?;
+        let earlier = history.readable.iter().filter(|number| **number < history.current).count() as u64;
+        // Local mounts preserve version numbers; external stores count from 1.
+        let copied_as = if self.write.mount().is_local() { history.current } else { earlier + 1 };
+        if self.copy.all_versions
+            && earlier > 0
+            && destination.version.as_ref().map(|version| version.number) != Some(copied_as)
+        {
+            return Ok(false);
+        }
+        let rendered =
+            destination.metadata.as_deref().and_then(|text| serde_json::from_str::<serde_json::Value>(text).ok());
+        let labels = rendered.map(|mut rendered| rendered["custom_metadata"].take()).unwrap_or_default();
+        if !self.copy.custom_metadata || history.labels.is_empty() || labels == json!(history.labels) {
+            return Ok(true);
+        }
+        if self.write.mount().is_local() || labels.as_object().is_some_and(|labels| !labels.is_empty()) {
+            return Ok(false);
+        }
+        let sent = SecretStore::send_labels(&self.write, &history.labels, false).await;
+        let recorded = SecretStore::record_sent(&self.write, sent).await;
+        recorded.map(|_| true).map_err(|refusal| Failed { refusal, stage: Some("copied_in_part") })
+    }
+
+    /// Whether the source has an expiry, and `destination` stays readable beyond it.
+    fn outlives_source(&self, destination: &Value) -> Result<bool, Refusal> {
+        if !self.read.mount().is_local() || is_kv1(self.read.mount()) {
+            return Ok(false);
+        }
+        let end = destination.version.as_ref().and_then(|version| version.deletion);
+        let expires = SecretStore::read_version(&self.read)?.version.expires;
+        Ok(expires.is_some_and(|expires| end.is_none_or(|end| end > expires)))
+    }
+
+    /// Deletes all versions of the source of a move. Returns the names of its parts that were not moved.
+    async fn delete_source(&self) -> Result<Vec<&'static str>, Failed> {
+        let Some(delete) = &self.delete else { return Ok(Vec::new()) };
+        let deleted = async {
+            let Some(metadata) = &self.metadata else { return self.remove_entry(delete).await.map(|_| Vec::new()) };
+            let history = SecretStore::history(metadata).await?;
+            let missing = history.not_moved(&self.write)?;
+            if delete.mount().is_local() {
+                return run::change(delete, None).await.map(|_| missing);
+            }
+            let change = Change::DeleteVersions(history.undeleted.into_iter().map(signed).collect());
+            run::change(&record_failure(delete, delete.reauthorize(change)).await?, None).await.map(|_| missing)
+        };
+        deleted.await.map_err(|refusal| Failed { refusal, stage: Some("copied") })
+    }
+
+    /// Removes a KV version 1 source that was copied before. That cannot be undone, so the same command compares the two
+    /// secrets again. Both are local.
+    async fn remove_entry(&self, delete: &Authorization<'_, Change>) -> Result<OperationResult, Refusal> {
+        let compare = self.compare.as_ref().ok_or(Fault::CasMismatch)?;
+        let remove = |draft: &mut Draft<'_>| {
+            let source = SecretStore::take_versions(draft, &self.read, None, false)?.values.pop();
+            let destination = SecretStore::take_versions(draft, compare, None, false)?.values.pop();
+            if !source
+                .zip(destination)
+                .is_some_and(|((_, one), (_, other))| is_same(from_stored(one).expose(), from_stored(other).expose()))
+            {
+                return Err(Fault::CasMismatch.into());
+            }
+            SecretStore::apply(draft, delete)?;
+            Ok(json!({}))
+        };
+        write_audited(delete.worker(), delete.audit(), None, remove).await
+    }
+}
+
+impl Failed {
+    /// Whether nothing was written and the destination may already exist. A caller with only `create` is denied in that
+    /// case.
+    fn destination_may_exist(&self) -> bool {
+        self.stage.is_none() && (is_cas_mismatch(&self.refusal) || self.refusal == Refusal::Denied)
+    }
+}
+
+fn with_warning(mut result: OperationResult, missing: &[&str]) -> OperationResult {
+    if !missing.is_empty() {
+        result["warnings"] = json!([format!("the destination did not get the source's {}", missing.join(", "))]);
+    }
+    result
+}
+
+fn is_cas_mismatch(refusal: &Refusal) -> bool {
+    matches!(refusal, Refusal::Store(fault) if **fault == Fault::CasMismatch)
+}
+
+/// Audits a failed step. Successful steps are audited with the write.
+async fn record_failure<O, T>(authorization: &Authorization<'_, O>, step: Result<T, Refusal>) -> Result<T, Refusal> {
+    if step.is_ok() { step } else { authorization.record(step).await }
+}
+
+async fn recorded_read(read: &Authorization<'_, Read>) -> Option<Value> {
+    read.record(SecretStore::read_any(read).await).await.ok()
+}
+
+async fn has_same_value(one: &Authorization<'_, Read>, other: &Authorization<'_, Read>) -> bool {
+    match (recorded_read(one).await, recorded_read(other).await) {
+        (Some(one), Some(other)) => is_same(one.data.expose(), other.data.expose()),
+        _ => false,
+    }
+}

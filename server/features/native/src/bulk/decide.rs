@@ -1,0 +1,338 @@
+//! Authorizes all operations of a batch before the first one runs. The store repeats state-dependent checks, because
+//! earlier operations may change the state.
+
+use std::cell::{Cell, RefCell};
+use std::sync::Arc;
+
+use keyward_core::audit::record::{AuditContext, ExtraRecords};
+use keyward_core::authorization::secret::{
+    Authorization, Authorizer, Change, Read, ReadMetadata, Reason, SecretOperation, VersionSelector,
+};
+use keyward_core::error::{Problem, Refusal};
+use keyward_core::pipeline::context::Context;
+use keyward_core::request::access::AccessRequest;
+use keyward_core::request::input::{signed, whole_value};
+use keyward_core::tables::mounts::Mount;
+use keyward_kv::to_stored;
+use keyward_model::event::{EventKind, EventOutcome};
+use keyward_model::{SecretBytes, SecretUri};
+use keyward_rotation::{Scope, Start};
+use keyward_secrets::store::{SecretStore, is_kv1};
+
+use super::input::{Copy, Operation, key};
+
+/// The audit contexts of one operation, one per action on a secret.
+pub(super) struct Records([RefCell<AuditContext>; 5]);
+
+/// An authorized operation.
+pub(super) enum Authorized<'a> {
+    /// `read_metadata`.
+    Metadata(Authorization<'a, ReadMetadata>),
+    /// A change to one secret.
+    Change(Authorization<'a, Change>),
+    /// `rotate`.
+    Rotate(Box<Start<'a>>),
+    /// `copy` and `move`.
+    Copy(Box<AuthorizedCopy<'a>>),
+}
+
+/// The authorizations for the parts of a copy.
+pub(super) struct AuthorizedCopy<'a> {
+    /// The request.
+    pub(super) copy: &'a Copy,
+    /// Reads the source's requested or current version.
+    pub(super) read: Authorization<'a, Read>,
+    /// Writes the destination. The values are authorized once they are known.
+    pub(super) write: Authorization<'a, Change>,
+    /// Reads the source's metadata, to copy all versions or the labels.
+    pub(super) metadata: Option<Authorization<'a, ReadMetadata>>,
+    /// Deletes the source of a move.
+    pub(super) delete: Option<Authorization<'a, Change>>,
+    /// Reads the destination, if the caller may, to detect an existing copy.
+    pub(super) compare: Option<Authorization<'a, Read>>,
+}
+
+impl Records {
+    /// Creates the audit contexts for one operation of the request.
+    pub(super) fn of(context: &Context<'_>) -> Self {
+        let own =
+            AuditContext { extra_records: ExtraRecords::default(), object: None, ..context.audit().borrow().clone() };
+        Self(std::array::from_fn(|_| RefCell::new(own.clone())))
+    }
+
+    /// Whether a lasting change has been made.
+    pub(super) fn has_written(&self) -> bool {
+        self.0.iter().any(|audit_context| audit_context.borrow().progress.has_effect)
+    }
+}
+
+impl Authorized<'_> {
+    /// Whether this server stores all secrets of the operation.
+    pub(super) fn is_local(&self) -> bool {
+        match self {
+            Self::Metadata(metadata) => metadata.mount().is_local(),
+            Self::Change(change) => change.mount().is_local(),
+            Self::Rotate(start) => start.scope().mount.is_local(),
+            Self::Copy(copy) => copy.read.mount().is_local() && copy.write.mount().is_local(),
+        }
+    }
+}
+
+/// Maximum bytes of values that a batch decrypts in advance for parameter rules. Later copies are checked when they
+/// run.
+const PRECHECK_BYTES_MAX: usize = 4 << 20;
+
+/// Authorizes the operations of one batch.
+pub(super) struct BatchAuthorizer<'c, 'a> {
+    context: &'c Context<'a>,
+    authorizer: Authorizer<'a>,
+    purpose: Option<&'a str>,
+    prechecked_bytes: Cell<usize>,
+}
+
+impl<'c, 'a> BatchAuthorizer<'c, 'a> {
+    /// Creates the authorizer for a batch with the given purpose.
+    ///
+    /// # Errors
+    /// The request has no token.
+    pub(super) fn new(context: &'c Context<'a>, purpose: Option<&'a str>) -> Result<Self, Refusal> {
+        Ok(Self {
+            context,
+            authorizer: context.authorizer()?.with_purpose(purpose),
+            purpose,
+            prechecked_bytes: Cell::new(0),
+        })
+    }
+
+    /// Authorizes one operation. `is_repeated` means that an earlier attempt ran it and may have created the secret.
+    ///
+    /// # Errors
+    /// The operation is denied (and already audited), or no decision can be made.
+    pub(super) async fn decide(
+        &self,
+        operation: &'a Operation<'_>,
+        records: &'a Records,
+        is_repeated: bool,
+    ) -> Result<Authorized<'a>, Refusal> {
+        let [audit_context, ..] = &records.0;
+        let numbers = |numbers: &[u64]| numbers.iter().copied().map(signed).collect();
+        let (kind, uri, change) = match operation {
+            Operation::Copy(copy) => return Ok(Authorized::Copy(Box::new(self.copy(copy, records).await?))),
+            Operation::Rotate { uri, request } => {
+                audit_context.borrow_mut().set(EventKind::RotationStarted, "rotate", "rotations");
+                let scope = Scope::of_uri(self.authorizer.with_record(audit_context), uri);
+                return match scope.and_then(|scope| Start::authorize(scope, request)) {
+                    Err(refusal) if refusal.is_item_error() => Err(self.reject(audit_context, refusal).await),
+                    start => Ok(Authorized::Rotate(Box::new(start?))),
+                };
+            }
+            Operation::ReadMetadata { uri } => {
+                return self
+                    .authorize(EventKind::MetadataRead, uri, ReadMetadata, audit_context)
+                    .await
+                    .and_then(Self::check_versioned)
+                    .map(Authorized::Metadata);
+            }
+            Operation::Set { uri, value, expected } => {
+                let cas = expected.map(signed);
+                let change = match key(uri) {
+                    Some(key) => Change::SetKey { key, value: SecretBytes::new(value.text().as_bytes().to_vec()), cas },
+                    None => Change::write(to_stored(whole_value(*value).expose()), cas),
+                };
+                (EventKind::VersionCreated, uri, change)
+            }
+            Operation::Delete { uri, versions: None } => (EventKind::SecretDeleted, uri, Change::DeleteCurrent),
+            Operation::Delete { uri, versions: Some(versions) } => {
+                (EventKind::SecretDeleted, uri, Change::DeleteVersions(numbers(versions)))
+            }
+            Operation::Undelete { uri, versions } => {
+                (EventKind::SecretUndeleted, uri, Change::Undelete(numbers(versions)))
+            }
+            Operation::Destroy { uri, versions } => {
+                (EventKind::VersionDestroyed, uri, Change::Destroy(numbers(versions)))
+            }
+        };
+        let change = Self::check_versioned(self.authorize(kind, uri, change, audit_context).await?)?;
+        if !is_repeated {
+            self.precheck(&change, SecretStore::check_existence(&change).await).await?;
+        }
+        Ok(Authorized::Change(change))
+    }
+
+    async fn copy(&self, copy: &'a Copy, records: &'a Records) -> Result<AuthorizedCopy<'a>, Refusal> {
+        let Records([read, write, metadata, delete, compare]) = records;
+        let (from, to) = (&copy.from, &copy.to);
+        let tables = self.context.worker.tables()?;
+        let mount_of = |uri: &SecretUri| tables.mounts.get(&format!("{}/", uri.mount()));
+        let is_external = |uri: &SecretUri| mount_of(uri).is_some_and(|mount| !mount.is_local());
+        let (from_kv1, to_kv1) = (self.kv1_mount(from)?.is_some(), self.kv1_mount(to)?.is_some());
+        // Neither keeps the attributes of the source.
+        let reason = if is_external(to) || to_kv1 { Reason::Export } else { Reason::Copy };
+        let read = self.authorize(EventKind::SecretPermit, from, Read::new(copy.version.clone(), reason), read).await?;
+        let write =
+            self.authorize(EventKind::VersionCreated, to, Change::add_later(copy.expected.map(signed)), write).await?;
+        if let Some(why) = kv1_obstacle(copy, (from_kv1, to_kv1), is_external(from) || is_external(to)) {
+            return Err(Refusal::explained(Problem::PROVIDER_NOT_SUPPORTED, why));
+        }
+        let metadata = if (copy.custom_metadata || copy.all_versions) && !from_kv1 {
+            Some(self.authorize(EventKind::MetadataRead, from, ReadMetadata, metadata).await?)
+        } else {
+            None
+        };
+        let delete = if copy.is_move {
+            let change = if from_kv1 { Change::DeleteCurrent } else { Change::DeleteAll };
+            Some(self.authorize(EventKind::SecretDeleted, from, change, delete).await?)
+        } else {
+            None
+        };
+        let current = Read::new(VersionSelector::Current, Reason::Copy);
+        let compare = self.authorize_unrecorded(EventKind::SecretPermit, to, current, compare).ok();
+        // An existing copy needs no `update` capability, and `expected_version` prevents any change.
+        if !(write.is_create_only() && copy.expected == Some(0) && compare.is_some()) {
+            self.precheck(&write, SecretStore::check_existence(&write).await).await?;
+        }
+        let authorized = AuthorizedCopy { copy, read, write, metadata, delete, compare };
+        self.precheck_value(&authorized, &authorized.read).await?;
+        self.precheck_history(&authorized).await?;
+        Ok(authorized)
+    }
+
+    /// Checks a source value against the destination's parameter rules, if any.
+    async fn precheck_value(
+        &self,
+        authorized: &AuthorizedCopy<'_>,
+        read: &Authorization<'_, Read>,
+    ) -> Result<(), Refusal> {
+        if self.prechecked_bytes.get() > PRECHECK_BYTES_MAX || !authorized.has_parameter_rules()? {
+            return Ok(());
+        }
+        let AuthorizedCopy { copy, write, .. } = authorized;
+        // A source that cannot be read yet is reported when the operation runs.
+        let Ok(Some(value)) = SecretStore::read_unless_gone(read).await else { return Ok(()) };
+        self.prechecked_bytes.set(self.prechecked_bytes.get() + value.expose().len());
+        self.precheck(write, write.reauthorize(Change::write(value, copy.expected.map(signed))).map(drop)).await
+    }
+
+    /// Checks the parts of a copy that depend on the source's current versions and labels.
+    async fn precheck_history(&self, authorized: &AuthorizedCopy<'_>) -> Result<(), Refusal> {
+        let AuthorizedCopy { copy, read, write, metadata: Some(metadata), delete, .. } = authorized else {
+            return Ok(());
+        };
+        let Ok(history) = SecretStore::history(metadata).await else { return Ok(()) };
+        if copy.all_versions {
+            let others = || history.readable.iter().copied().filter(|number| *number != history.current);
+            match SecretStore::authorize_versions(read, others()) {
+                Ok(pinned) => {
+                    // An external store does not get pending versions.
+                    let last = if write.mount().is_local() { u64::MAX } else { history.current };
+                    for (_, version) in pinned.range(..=last) {
+                        self.precheck_value(authorized, version).await?;
+                    }
+                }
+                Err(refusal) => self.precheck(read, Err(refusal)).await?,
+            }
+            // An external store gets one write for each version.
+            if !write.mount().is_local() && others().any(|number| number < history.current) {
+                self.precheck(write, write.check_existence(true)).await?;
+            }
+        }
+        if copy.custom_metadata {
+            let checked = SecretStore::check_labels(write, &history.labels, copy.expected == Some(0)).await;
+            self.precheck(write, checked).await?;
+        }
+        if let Some(delete) = delete.as_ref().filter(|_| !history.undeleted.is_empty()) {
+            let numbers = Change::DeleteVersions(history.undeleted.iter().copied().map(signed).collect());
+            self.precheck(delete, delete.reauthorize(numbers).map(drop)).await?;
+        }
+        Ok(())
+    }
+
+    async fn authorize<O: SecretOperation>(
+        &self,
+        kind: EventKind,
+        uri: &SecretUri,
+        operation: O,
+        audit_context: &'a RefCell<AuditContext>,
+    ) -> Result<Authorization<'a, O>, Refusal> {
+        match self.authorize_unrecorded(kind, uri, operation, audit_context) {
+            Err(refusal) if refusal.is_item_error() => Err(self.reject(audit_context, refusal).await),
+            authorized => authorized,
+        }
+    }
+
+    fn authorize_unrecorded<O: SecretOperation>(
+        &self,
+        kind: EventKind,
+        uri: &SecretUri,
+        operation: O,
+        audit_context: &'a RefCell<AuditContext>,
+    ) -> Result<Authorization<'a, O>, Refusal> {
+        let (authorizer, kv1) = (self.authorizer.with_record(audit_context), self.kv1_mount(uri)?);
+        audit_context.borrow_mut().set(kind, operation.action().name(), if kv1.is_some() { "kv1" } else { "kv2" });
+        let Some(mount) = kv1 else { return authorizer.authorize_uri(uri, operation) };
+        audit_context.borrow_mut().provider = mount.provider_name();
+        authorizer.authorize(&mount, &uri.stored_path(), operation)
+    }
+
+    /// The mount that a URI names, if it is KV version 1.
+    fn kv1_mount(&self, uri: &SecretUri) -> Result<Option<Arc<Mount>>, Refusal> {
+        let tables = self.context.worker.tables()?;
+        let mount = tables.mounts.get(&format!("{}/", uri.mount()));
+        Ok(mount.filter(|mount| is_kv1(mount) && mount.scheme() == uri.scheme()).cloned())
+    }
+
+    /// Refuses an operation other than a copy in KV version 1. A caller without the right is not told what is mounted.
+    fn check_versioned<O>(authorization: Authorization<'a, O>) -> Result<Authorization<'a, O>, Refusal> {
+        let why = "the mount is KV version 1, where a batch can only copy and move";
+        if is_kv1(authorization.mount()) {
+            return Err(Refusal::explained(Problem::PROVIDER_NOT_SUPPORTED, why));
+        }
+        Ok(authorization)
+    }
+
+    /// Rejects the operation if a precheck was denied. Other failures are left to the operation itself.
+    async fn precheck<O>(
+        &self,
+        authorization: &Authorization<'_, O>,
+        checked: Result<(), Refusal>,
+    ) -> Result<(), Refusal> {
+        match checked {
+            Err(refusal) if refusal.is_denial() => Err(self.reject(authorization.audit(), refusal).await),
+            _ => Ok(()),
+        }
+    }
+
+    /// Audits a rejection, and stores the batch's first one so that it can be explained later.
+    async fn reject(&self, audit_context: &RefCell<AuditContext>, refusal: Refusal) -> Refusal {
+        let (context, worker) = (self.context, self.context.worker);
+        if context.audit().borrow().denial.is_none() {
+            let question = audit_context.borrow().denied_access.clone();
+            let question =
+                question.map(|question| AccessRequest { purpose: self.purpose, ..AccessRequest::clone(&question) });
+            let action = audit_context.borrow().action;
+            let refused = worker.cache_denial(self.authorizer.session(), context.request, action, question.as_ref());
+            context.update_audit(|audit_context| audit_context.denial = Some(refused));
+        }
+        let recorded = worker.record(&audit_context.borrow(), EventOutcome::Deny, Some(refusal.parts().code));
+        recorded.await.err().unwrap_or(refusal)
+    }
+}
+
+/// Why a copy from or to KV version 1 is not possible as it was asked for.
+fn kv1_obstacle(copy: &Copy, (from_kv1, to_kv1): (bool, bool), is_external: bool) -> Option<&'static str> {
+    if from_kv1 && copy.version != VersionSelector::Current {
+        Some("the source is in KV version 1, which has no versions")
+    } else if from_kv1 && copy.is_move && is_external {
+        Some(
+            "KV version 1 cannot undo a deletion, and with an external store a move is not one step: copy, then delete",
+        )
+    } else if to_kv1 && copy.expected.is_some_and(|expected| expected > 0) {
+        Some("the destination is in KV version 1, which has no versions: `expected_version` must be 0 or null")
+    } else if to_kv1 && !from_kv1 && (copy.all_versions || copy.custom_metadata) {
+        Some(
+            "the destination is in KV version 1, which keeps no versions and no metadata: copy only the current version",
+        )
+    } else {
+        None
+    }
+}

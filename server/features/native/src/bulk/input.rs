@@ -1,0 +1,268 @@
+//! Parsing and validation of bulk requests.
+
+use keyward_api::rotations::StartRequest;
+use keyward_cedar::Action;
+use keyward_core::authorization::resources::require_kv;
+use keyward_core::authorization::secret::{ReadMetadata, SecretOperation, VersionSelector};
+use keyward_core::error::Refusal;
+use keyward_core::request::input::{Members, invalid, purpose};
+use keyward_model::SecretUri;
+use keyward_model::secret_uri::{Form, Selector, unescape};
+use keyward_rotation::endpoints::input::{self as rotations, Named};
+use keyward_wire::fields::Params;
+use keyward_wire::json::{Kind, Raw};
+
+/// Maximum operations per request.
+const OPERATIONS_MAX: usize = 200;
+/// Maximum versions listed in one operation.
+const VERSIONS_MAX: usize = 100;
+
+/// A parsed bulk request.
+pub(super) struct Batch<'a> {
+    /// The operations, in order.
+    pub(super) operations: Vec<Operation<'a>>,
+    /// Whether to run the remaining operations when one is rejected or fails.
+    pub(super) continue_on_error: bool,
+    /// Whether to apply all operations or none.
+    pub(super) atomic: bool,
+    /// The declared purpose.
+    pub(super) purpose: Option<String>,
+}
+
+/// One operation.
+pub(super) enum Operation<'a> {
+    /// Writes a new version, or one key of it.
+    Set { uri: SecretUri, value: Raw<'a>, expected: Option<u64> },
+    /// Soft-deletes the given versions, or the current one.
+    Delete { uri: SecretUri, versions: Option<Vec<u64>> },
+    /// Restores soft-deleted versions.
+    Undelete { uri: SecretUri, versions: Vec<u64> },
+    /// Permanently destroys versions.
+    Destroy { uri: SecretUri, versions: Vec<u64> },
+    /// Reads the metadata.
+    ReadMetadata { uri: SecretUri },
+    /// Starts a rotation.
+    Rotate { uri: SecretUri, request: Box<StartRequest> },
+    /// Copies or moves a secret.
+    Copy(Copy),
+}
+
+/// Parameters of a copy or move.
+pub(super) struct Copy {
+    /// The source.
+    pub(super) from: SecretUri,
+    /// The destination.
+    pub(super) to: SecretUri,
+    /// The version of the source that becomes current.
+    pub(super) version: VersionSelector,
+    /// Whether to copy all other readable versions too.
+    pub(super) all_versions: bool,
+    /// Whether to copy the custom metadata too.
+    pub(super) custom_metadata: bool,
+    /// The version that the destination must have; 0 if it must not exist.
+    pub(super) expected: Option<u64>,
+    /// Whether to delete the source afterwards.
+    pub(super) is_move: bool,
+}
+
+impl<'a> Batch<'a> {
+    /// Parses a request body.
+    ///
+    /// # Errors
+    /// The body is invalid. Errors in operations are reported by index.
+    pub(super) fn read(body: Members<'a>) -> Result<Self, Refusal> {
+        const MESSAGE: &str = "`operations` must be a list of 1 to 200 objects with an `op`";
+        let list = body.get("operations").filter(|raw| raw.kind() == Kind::Array).ok_or_else(|| invalid(MESSAGE))?;
+        let list: Vec<_> = list.elements().take(OPERATIONS_MAX + 1).collect();
+        if !(1..=OPERATIONS_MAX).contains(&list.len()) || list.iter().any(|item| item.kind() != Kind::Object) {
+            return Err(invalid(MESSAGE));
+        }
+        let (mut operations, mut errors) = (Vec::with_capacity(list.len()), Vec::new());
+        for (index, item) in list.into_iter().enumerate() {
+            match Operation::read(item) {
+                Ok(operation) => operations.push(operation),
+                Err(refusal) => errors.push(refusal.for_item(index)),
+            }
+        }
+        if let Some(first) = errors.first() {
+            return Err(Refusal::Items(first.problem, errors));
+        }
+        Ok(Self {
+            operations,
+            continue_on_error: flag(body, "continue_on_error", "`continue_on_error` must be true or false")?
+                .unwrap_or_default(),
+            atomic: flag(body, "atomic", "`atomic` must be true or false")?.unwrap_or_default(),
+            purpose: purpose(body)?,
+        })
+    }
+}
+
+/// The secret and the action of the first operation.
+pub(super) fn first_secret(params: &Params<'_>) -> Option<(SecretUri, Action)> {
+    let first = params.body()?.raw().get("operations")?.elements().next()?;
+    Some(match Operation::read(first).ok()? {
+        Operation::Set { uri, .. } => (uri, Action::Write),
+        Operation::Delete { uri, .. } => (uri, Action::Delete),
+        Operation::Undelete { uri, .. } => (uri, Action::Undelete),
+        Operation::Destroy { uri, .. } => (uri, Action::Destroy),
+        Operation::ReadMetadata { uri } => (uri, ReadMetadata.action()),
+        Operation::Rotate { uri, .. } => (uri, Action::Rotate),
+        Operation::Copy(copy) => (copy.from, Action::Read),
+    })
+}
+
+impl<'a> Operation<'a> {
+    /// The operation's `op` name.
+    pub(super) fn name(&self) -> &'static str {
+        match self {
+            Self::Set { .. } => "set",
+            Self::Delete { .. } => "delete",
+            Self::Undelete { .. } => "undelete",
+            Self::Destroy { .. } => "destroy",
+            Self::ReadMetadata { .. } => "read_metadata",
+            Self::Rotate { .. } => "rotate",
+            Self::Copy(copy) if copy.is_move => "move",
+            Self::Copy(_) => "copy",
+        }
+    }
+
+    fn read(item: Raw<'a>) -> Result<Self, Refusal> {
+        const MESSAGE: &str = "`op` must be set, delete, undelete, destroy, rotate, read_metadata, copy or move";
+        let name = item.get("op").and_then(Raw::string).ok_or_else(|| invalid(MESSAGE))?;
+        let members = |known: &[&str]| Members::within(item, known);
+        Ok(match name.as_ref() {
+            "set" => {
+                let item = members(&["op", "uri", "value", "expected_version"])?;
+                let uri = uri(item, "uri")?;
+                check_selector(&uri)?;
+                set(item, uri)?
+            }
+            "delete" => {
+                let item = members(&["op", "uri", "versions"])?;
+                let versions = item.get("versions").map(|_| versions(item)).transpose()?;
+                Self::Delete { uri: whole_secret_uri(item, "uri")?, versions }
+            }
+            "undelete" => {
+                let item = members(&["op", "uri", "versions"])?;
+                Self::Undelete { uri: whole_secret_uri(item, "uri")?, versions: versions(item)? }
+            }
+            "destroy" => {
+                let item = members(&["op", "uri", "versions"])?;
+                Self::Destroy { uri: whole_secret_uri(item, "uri")?, versions: versions(item)? }
+            }
+            "read_metadata" => Self::ReadMetadata { uri: whole_secret_uri(members(&["op", "uri"])?, "uri")? },
+            "copy" => {
+                let known = ["op", "from", "to", "all_versions", "custom_metadata", "expected_version"];
+                Self::Copy(Copy::read(members(&known)?, false)?)
+            }
+            "move" => {
+                Self::Copy(Copy::read(members(&["op", "from", "to", "custom_metadata", "expected_version"])?, true)?)
+            }
+            "rotate" => {
+                let (Named::Uri(uri), mut request) = rotations::start(item, &["op"])? else {
+                    return Err(invalid("the secret must be given by its URI, in `uri`"));
+                };
+                if request.purpose.is_some() {
+                    return Err(invalid("`purpose` belongs to the batch, not to one operation"));
+                }
+                if request.value.is_none() && request.generator.is_none() {
+                    return Err(invalid("`rotate` needs a `value` or a `generator`, which may be `{}`"));
+                }
+                request.auto_promote.get_or_insert(request.canary.is_none_or(|canary| !canary.enabled));
+                Self::Rotate { uri, request: Box::new(request) }
+            }
+            _ => return Err(invalid(MESSAGE)),
+        })
+    }
+}
+
+fn set<'a>(item: Members<'a>, uri: SecretUri) -> Result<Operation<'a>, Refusal> {
+    let value = item.get("value");
+    if uri.key().is_some() {
+        let value = value.filter(|raw| raw.kind() != Kind::Null);
+        let value = value.ok_or_else(|| invalid("`value` must be the new value of the key that `uri` names"))?;
+        let expected = item.get("expected_version").map(|_| expected(item)).transpose()?.flatten();
+        return Ok(Operation::Set { uri, value, expected });
+    }
+    let value = value.filter(|raw| matches!(raw.kind(), Kind::String | Kind::Object));
+    let value = value.ok_or_else(|| invalid("`value` must be a string or an object"))?;
+    Ok(Operation::Set { uri, value, expected: expected(item)? })
+}
+
+impl Copy {
+    fn read(item: Members<'_>, is_move: bool) -> Result<Self, Refusal> {
+        let (from, to) = (uri(item, "from")?, whole_secret_uri(item, "to")?);
+        if from.key().is_some() {
+            return Err(invalid("`from` must name a whole secret: without `#`"));
+        }
+        let all = flag(item, "all_versions", "`all_versions` must be true or false")?.unwrap_or(is_move);
+        let version = match (from.selector(), all) {
+            (None, _) => VersionSelector::Current,
+            (Some(Selector::Version(number)), false) => VersionSelector::Number(u64::from(*number)),
+            (Some(_), true) => return Err(invalid("`from` must not name a version when all versions are copied")),
+            (Some(Selector::Alias(_)), _) => return Err(invalid("`from` must name a version by its number")),
+        };
+        if from.base() == to.base() {
+            return Err(invalid("`from` and `to` are the same secret"));
+        }
+        Ok(Self {
+            from,
+            to,
+            version,
+            all_versions: all,
+            custom_metadata: flag(item, "custom_metadata", "`custom_metadata` must be true or false")?
+                .unwrap_or(is_move),
+            expected: if item.get("expected_version").is_some() { expected(item)? } else { Some(0) },
+            is_move,
+        })
+    }
+}
+
+fn uri(item: Members<'_>, name: &str) -> Result<SecretUri, Refusal> {
+    const MESSAGE: &str = "the secret must be given by its URI, like keyward+kv2://secret/prod/app/db, in `uri`; for copy and move in \
+                       `from` and `to`";
+    let uri = SecretUri::parse(&item.text(name, MESSAGE)?.ok_or_else(|| invalid(MESSAGE))?, Form::Secret)?;
+    require_kv(&uri).map(|()| uri)
+}
+
+/// Parses a secret URI that must have no key or version.
+fn whole_secret_uri(item: Members<'_>, name: &str) -> Result<SecretUri, Refusal> {
+    let uri = uri(item, name)?;
+    check_selector(&uri)?;
+    if uri.key().is_some() { Err(invalid("the URI must name a whole secret here: without `#`")) } else { Ok(uri) }
+}
+
+fn check_selector(uri: &SecretUri) -> Result<(), Refusal> {
+    match uri.selector() {
+        Some(_) => Err(invalid("the URI must not name a version here: use `versions` if the operation supports it")),
+        None => Ok(()),
+    }
+}
+
+/// The unescaped key in a URI's fragment.
+pub(super) fn key(uri: &SecretUri) -> Option<String> {
+    uri.key().map(|key| unescape(key).unwrap_or_else(|| key.to_owned()))
+}
+
+fn expected(item: Members<'_>) -> Result<Option<u64>, Refusal> {
+    const MESSAGE: &str =
+        "`expected_version` must be given: the current version of the secret (0 if there is none), or null for any";
+    item.number_or_null("expected_version", MESSAGE)
+}
+
+fn versions(item: Members<'_>) -> Result<Vec<u64>, Refusal> {
+    const MESSAGE: &str = "`versions` must be a list of 1 to 100 version numbers";
+    let list = item.get("versions").filter(|raw| raw.kind() == Kind::Array).ok_or_else(|| invalid(MESSAGE))?;
+    let number = |raw: Raw<'_>| raw.text().parse::<u32>().ok().filter(|number| *number > 0).map(u64::from);
+    let numbers: Option<Vec<u64>> = list.elements().take(VERSIONS_MAX + 1).map(number).collect();
+    numbers.filter(|numbers| (1..=VERSIONS_MAX).contains(&numbers.len())).ok_or_else(|| invalid(MESSAGE))
+}
+
+fn flag(item: Members<'_>, name: &str, message: &'static str) -> Result<Option<bool>, Refusal> {
+    match item.get(name).map(|raw| raw.text()) {
+        None => Ok(None),
+        Some("false") => Ok(Some(false)),
+        Some("true") => Ok(Some(true)),
+        Some(_) => Err(invalid(message)),
+    }
+}

@@ -1,0 +1,171 @@
+//! The leases API: `/v1/leases…`. Callers get database accounts, and read, renew and revoke their own leases.
+
+mod engines;
+mod output;
+pub(super) mod role;
+
+use std::sync::Arc;
+
+use keyward_cedar::Action;
+use keyward_core::error::{Problem, Refusal};
+use keyward_core::identity::scopes::Scope::SecretsLease;
+use keyward_core::metrics::RouteFamily;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Engine, Guard, Handler, ScopeRule};
+use keyward_core::request::input::{Members, Query, invalid};
+use keyward_core::tables::engine::MountPoint;
+use keyward_leases::{Lease, Mode, RenewError, State};
+use keyward_model::event::{EventKind, Ulid};
+use keyward_wire::response::ApiResponse;
+use serde_json::json;
+
+/// Maximum leases per page.
+const PAGE_MAX: usize = 1000;
+
+/// The leases API, as registered with the enforcement point.
+pub static API: Engine = Engine {
+    kind: "leases",
+    family: RouteFamily::Leases,
+    mount_point: MountPoint::Fixed("leases/"),
+    endpoints: &[ENDPOINTS],
+    ..Engine::SECRETS
+};
+
+const ENDPOINTS: &[Endpoint] = &[
+    Endpoint {
+        name: "leases.list",
+        pattern: "",
+        handler: Handler::Async(|context, _| Box::pin(list(context))),
+        ..READ
+    },
+    Endpoint {
+        name: "leases.issue",
+        pattern: "",
+        effect: Effect::Neutral,
+        scopes: ScopeRule::AnyOf(&[SecretsLease]),
+        family: Some(RouteFamily::Credentials),
+        handler: Handler::Call(role::parse_issue),
+        ..Endpoint::WRITE
+    },
+    Endpoint { name: "leases.read", pattern: "*", handler: Handler::Sync(show), ..READ },
+    Endpoint {
+        name: "leases.renew",
+        pattern: "*/renew",
+        effect: Effect::Neutral,
+        scopes: ScopeRule::AnyOf(&[SecretsLease]),
+        guard: Guard::Custom,
+        audit: AuditSpec::new(EventKind::LeaseRenewed, "renew_lease", "database"),
+        handler: Handler::Async(|context, id| Box::pin(renew(context, id))),
+        ..Endpoint::WRITE
+    },
+    Endpoint {
+        name: "leases.revoke",
+        pattern: "*/revoke",
+        effect: Effect::Neutral,
+        scopes: ScopeRule::AnyOf(&[SecretsLease]),
+        guard: Guard::Custom,
+        audit: AuditSpec::new(EventKind::LeaseRevoked, "revoke_lease", "database"),
+        handler: Handler::Async(|context, id| Box::pin(revoke(context, id))),
+        ..Endpoint::WRITE
+    },
+];
+
+const READ: Endpoint = Endpoint {
+    scopes: ScopeRule::AnyOf(&[SecretsLease]),
+    guard: Guard::Custom,
+    audit: AuditSpec::new(EventKind::SysRead, "read", "leases"),
+    ..Endpoint::READ
+};
+
+const NOT_FOUND: Refusal = Refusal::Problem(Problem::LEASE_NOT_FOUND);
+
+async fn list(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    context.session()?;
+    let query = Query::read(&context.request.query, &["prefix", "after", "limit"])?;
+    let limit = query.get("limit").map_or(Some(PAGE_MAX), |text| text.parse().ok());
+    let limit = limit.filter(|limit| (1..=PAGE_MAX).contains(limit));
+    let limit = limit.ok_or_else(|| invalid("`limit` must be a number from 1 to 1000"))?;
+    let cursor =
+        |text| Ulid::parse(text).ok_or_else(|| invalid("`after` must be the `next` value of the previous page"));
+    let after = query.get("after").map(cursor).transpose()?;
+    let (mounts, prefix) = (Arc::clone(&context.worker.tables()?.mounts), query.get("prefix"));
+    let is_listed = |lease: &Lease| {
+        !matches!(lease.state, State::Pending { .. })
+            && prefix.is_none_or(|prefix| output::uri(&mounts, lease).is_some_and(|uri| uri.starts_with(prefix)))
+            && lease.is_own(context).unwrap_or(false)
+    };
+    let (found, next) = keyward_leases::select(context.worker, after, limit, is_listed).await?;
+    let now = context.worker.app.barrier.effective_now();
+    let leases: Vec<_> = found.iter().map(|lease| output::lease(&mounts, lease, now)).collect();
+    let next = next.map(|id| String::from_utf8_lossy(&id.text()).into_owned());
+    Ok(ApiResponse::bare(200, &json!({ "leases": leases, "next": next })))
+}
+
+fn show(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
+    context.session()?;
+    Query::read(&context.request.query, &[])?;
+    let (lease, true) = find(context, id)? else { return Err(NOT_FOUND) };
+    render(context, &lease)
+}
+
+async fn renew(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
+    context.session()?;
+    Query::read(&context.request.query, &[])?;
+    let ttl_s = ttl_seconds(Members::of(context.params.body(), &["ttl_seconds"])?)?;
+    let (lease, true) = find(context, id)? else { return Err(NOT_FOUND) };
+    authorize(context, &lease, Action::RenewLease, true)?;
+    let now = context.worker.app.barrier.effective_now();
+    let is_shortened = ttl_s > 0 && now.plus_seconds(ttl_s) <= lease.max_expires;
+    // Expiry times are rounded to seconds.
+    if lease.is_live(now) && lease.renewable && lease.expires.plus_seconds(1) > lease.max_expires && !is_shortened {
+        return Err(Refusal::Problem(Problem::LEASE_MAX_TTL));
+    }
+    let terms = keyward_leases::renew(context, &lease, ttl_s).await.map_err(RenewError::for_native)?;
+    render(context, &terms.lease)
+}
+
+/// Responds with 202 if the lease has ended but its account still exists.
+async fn revoke(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
+    context.session()?;
+    Query::read(&context.request.query, &[])?;
+    Members::of(context.params.body(), &[])?;
+    let (lease, is_own) = find(context, id)?;
+    match authorize(context, &lease, Action::RevokeLease, is_own) {
+        Err(refusal) if !is_own && refusal.is_denial() => return Err(NOT_FOUND),
+        result => result?,
+    }
+    let outcome = keyward_leases::revoke(context, &lease, Mode::Sync).await?;
+    let (status, state) = match outcome.unrevoked {
+        None => (200, "revoked"),
+        Some(_) => (202, "revoking"),
+    };
+    let mut body = json!({ "lease_id": lease.name(), "state": state });
+    if let Some(until) = outcome.valid_until {
+        (body["valid_until"], body["warnings"]) = (json!(until.rfc3339()), json!(outcome.warnings()));
+    }
+    Ok(ApiResponse::bare(status, &body))
+}
+
+/// Looks up a lease, and whether it is the caller's.
+fn find(context: &Context<'_>, id: &str) -> Result<(Lease, bool), Refusal> {
+    let lease = keyward_leases::find_native(context.worker, id)?.ok_or(NOT_FOUND)?;
+    let is_own = lease.is_own(context)?;
+    Ok((lease, is_own))
+}
+
+fn authorize(context: &Context<'_>, lease: &Lease, action: Action, is_own: bool) -> Result<(), Refusal> {
+    let access = lease.access(context.worker, action)?;
+    context.authorizer()?.authorize_lease(&access, &lease.id, is_own, context.permit.sender())
+}
+
+fn render(context: &Context<'_>, lease: &Lease) -> Result<ApiResponse, Refusal> {
+    let now = context.worker.app.barrier.effective_now();
+    Ok(ApiResponse::bare(200, &output::lease(&context.worker.tables()?.mounts, lease, now)))
+}
+
+/// Parses the requested TTL; 0 if there is none.
+fn ttl_seconds(body: Members<'_>) -> Result<i64, Refusal> {
+    let Some(raw) = body.get("ttl_seconds") else { return Ok(0) };
+    let seconds = raw.text().parse::<u32>().ok().filter(|seconds| *seconds > 0);
+    seconds.map(i64::from).ok_or_else(|| invalid("`ttl_seconds` must be a number from 1 to 4294967295"))
+}

@@ -1,0 +1,54 @@
+//! JSON representations of leases and credentials.
+
+use keyward_core::authorization::decision;
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::context::Context;
+use keyward_core::tables::mounts::MountTable;
+use keyward_grants::output::{after_use, bound_to, format_time};
+use keyward_leases::Lease;
+use keyward_model::{Timestamp, secret_uri};
+use keyward_wire::response::{ApiResponse, ResponseBody};
+use serde_json::{Value, json};
+
+/// A lease with its state at `now`.
+pub(super) fn lease(mounts: &MountTable, lease: &Lease, now: Timestamp) -> Value {
+    let requester = lease.requester.as_ref();
+    let grant = requester.and_then(|requester| requester.grant.as_ref());
+    json!({
+        "lease_id": lease.name(),
+        "vault_lease_id": lease.id,
+        "uri": uri(mounts, lease),
+        "state": if lease.is_live(now) { "active" } else { "revoking" },
+        "issued_at": format_time(lease.issued),
+        "expires_at": format_time(lease.expires),
+        "max_expires_at": format_time(lease.max_expires),
+        "ttl_seconds": lease.ttl_s(now),
+        "renewable": lease.renewable,
+        "purpose": requester.and_then(|requester| requester.purpose.as_deref()),
+        "cnf": requester.map(|requester| bound_to(requester.jkt.as_deref(), requester.x5t.as_deref())),
+        "grant": grant.map(|grant| json!({ "grant_id": format!("gr_{}", String::from_utf8_lossy(&grant.id.text())) })),
+    })
+}
+
+/// The URI of a lease's role; `None` if its mount or its name cannot be written as one.
+pub(super) fn uri(mounts: &MountTable, lease: &Lease) -> Option<String> {
+    let mount = mounts.iter().find(|mount| mount.id == lease.mount)?;
+    secret_uri::of(mount.scheme(), mount.path.trim_end_matches('/'), &lease.role)
+}
+
+/// Responds with `members`, the decision, the presented grant, and `data`, which is the text of a JSON object with a
+/// password. It is copied only into the response.
+pub(super) fn with_data(
+    context: &Context<'_>,
+    status: u16,
+    mut members: Value,
+    data: &[u8],
+) -> Result<ApiResponse, Refusal> {
+    members["decision_id"] = json!(decision::id(context.request.id, context.request.received));
+    if let Some(grant) = context.grant() {
+        members["grant"] = after_use(grant);
+    }
+    let members = members.to_string();
+    let open = members.strip_suffix('}').ok_or_else(|| Refusal::internal("a response is not an object"))?;
+    Ok(ApiResponse::new(status, ResponseBody::Bare([open.as_bytes(), b",\"data\":", data, b"}\n"].concat())))
+}

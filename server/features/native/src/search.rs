@@ -1,0 +1,139 @@
+//! `/v1/secrets/search`: finds secrets by name substring and labels. Each request examines a bounded number of secrets
+//! and returns a cursor for the next.
+
+mod input;
+
+use std::cell::RefCell;
+use std::sync::Arc;
+
+use keyward_core::audit::references;
+use keyward_core::authorization::secret::{Authorizer, List};
+use keyward_core::error::{Problem, Refusal};
+use keyward_core::identity::scopes::Scope::SecretsReadMetadata;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::endpoint::{AuditSpec, Endpoint, Guard, Handler, ScopeRule};
+use keyward_core::request::input::{Members, Query};
+use keyward_core::tables::mounts::Mount;
+use keyward_model::event::{EventKind, EventOutcome};
+use keyward_model::secret_uri::{Form, SecretUri, escape};
+use keyward_policy::Operation;
+use keyward_secrets::store::{SearchPage, SearchPosition, SecretStore, is_kv1};
+use keyward_wire::response::ApiResponse;
+use serde_json::{Value, json};
+
+use self::input::Search;
+
+/// The search endpoint, below `secrets`.
+pub(crate) const ENDPOINT: Endpoint = Endpoint {
+    name: "native.search",
+    pattern: "search",
+    scopes: ScopeRule::AnyOf(&[SecretsReadMetadata]),
+    verbs: &[Operation::Update],
+    guard: Guard::Custom,
+    audit: AuditSpec::new(EventKind::Listed, "list", "kv2"),
+    first_secret: Some(input::first_secret),
+    handler: Handler::Async(|context, _| Box::pin(search(context))),
+    ..Endpoint::READ
+};
+
+async fn search(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    let authorizer = context.authorizer()?;
+    Query::read(&context.request.query, &[])?;
+    let (keys, tables) = (context.keys()?, context.worker.tables()?);
+    let search = Search::read(&keys, Members::of(context.params.body(), &input::KNOWN_FIELDS)?)?;
+    // Only a copy accepts the URI of a KV version 1 secret, so such a mount is searched only if it is named.
+    let is_searched = |mount: &Mount| mount.has_uris() || (search.prefix.is_some() && is_kv1(mount));
+    let mounts: Vec<_> = tables.mounts.iter().filter(|mount| is_searched(mount) && search.covers(mount)).collect();
+    if let Some(prefix) = &search.prefix {
+        context.update_audit(|audit_context| audit_context.set_secret(references::of_uri(&keys, &prefix.to_string())));
+        // For a caller without any right there, a missing mount looks like an empty one.
+        if !tables.mounts.iter().any(|mount| search.covers(mount))
+            && authorizer.rights()?.has_access_under(&format!("{}/", prefix.mount()))
+        {
+            return Err(Refusal::Problem(Problem::TENANT_MOUNT_MISMATCH));
+        }
+    }
+    let mut page = SearchPage { secrets: Vec::new(), limit: search.limit };
+    let (mut after, mut next, mut unavailable) = (search.after.clone(), None, Vec::new());
+    for mount in mounts {
+        let position = match &after {
+            Some(position) if position.mount > mount.path => continue,
+            Some(position) if position.mount == mount.path => after.take(),
+            _ => None,
+        };
+        let start = || SearchPosition { mount: mount.path.clone(), folder: search.query.folder.clone(), name: None };
+        if mount.ensure_readable().is_err() || !authorizer.serves(mount) {
+            if authorizer.consult(|| may_know(authorizer, mount)).await? {
+                if search.prefix.is_some() {
+                    context.worker.check_region(context.request, mount)?;
+                }
+                unavailable.push(&mount.path);
+            }
+            continue;
+        }
+        if search.prefix.is_none() {
+            record_mount(context, authorizer, mount).await?;
+        }
+        // Only this mount is repeated with the answers of the remote decision point, so that it has one record.
+        let (found, limit) = (page.secrets.len(), page.limit);
+        let search_mount = async || {
+            page.secrets.truncate(found);
+            page.limit = limit;
+            SecretStore::search(authorizer, &search.query, mount, position.clone().unwrap_or_else(start), &mut page)
+                .await
+        };
+        match context.worker.consult(context.request, search_mount).await {
+            Err(refusal) if search.prefix.is_none() && refusal.problem().code.starts_with("PROVIDER_") => {
+                unavailable.push(&mount.path);
+            }
+            stopped => next = stopped?,
+        }
+        if next.is_some() {
+            break;
+        }
+    }
+    let secrets: Vec<_> = page.secrets.iter().map(|(mount, path)| to_json(mount, path)).collect();
+    let mut response = json!({ "secrets": secrets, "next": next.map(|position| input::seal(&keys, &position)) });
+    if !unavailable.is_empty() {
+        response["unavailable"] = json!(unavailable);
+    }
+    Ok(ApiResponse::bare(200, &response))
+}
+
+/// Whether the caller has any right in a mount, and so may know that it exists.
+fn may_know(authorizer: Authorizer<'_>, mount: &Arc<Mount>) -> Result<bool, Refusal> {
+    let rights = authorizer.rights()?;
+    Ok(rights.has_access_under(&mount.path)
+        || if authorizer.serves(mount) {
+            authorizer.try_authorize(mount, "", List::Folder)?.is_some()
+        } else {
+            rights.allows(Operation::List, &format!("{}metadata/", mount.path))
+        })
+}
+
+/// Audits one mount of a search across all mounts, if the caller may find anything in it. The first mount uses the
+/// request's own record.
+async fn record_mount(context: &Context<'_>, authorizer: Authorizer<'_>, mount: &Mount) -> Result<(), Refusal> {
+    let rights = authorizer.rights()?;
+    if rights.rule_evaluator().is_none() && !rights.has_access_under(&mount.path) {
+        return Ok(());
+    }
+    let is_first = context.audit().borrow().resource_ref.is_none();
+    let own = RefCell::new(context.audit().borrow().clone());
+    let audit_context = if is_first { context.audit() } else { &own };
+    audit_context.borrow_mut().set_secret(mount.references(&*context.keys()?, "", None));
+    audit_context.borrow_mut().provider = mount.provider_name();
+    if !is_first {
+        let recorded = context.worker.record(&own.borrow(), EventOutcome::Success, None);
+        recorded.await?;
+    }
+    Ok(())
+}
+
+fn to_json(mount: &Mount, path: &str) -> Value {
+    let mut uri = format!("{}://{}", mount.scheme(), mount.path);
+    escape(path, &mut uri);
+    // Vault's API accepts names that cannot be written as a URI.
+    let uri = SecretUri::parse(&uri, Form::Secret).is_ok().then_some(uri);
+    json!({ "path": format!("{}{path}", mount.path), "uri": uri })
+}

@@ -1,0 +1,114 @@
+//! Parsing of search requests and their cursors.
+
+use std::collections::BTreeMap;
+
+use base64::Engine as _;
+use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use keyward_cedar::Action;
+use keyward_core::authorization::resources::require_kv;
+use keyward_core::error::Refusal;
+use keyward_core::request::input::{Members, invalid};
+use keyward_core::tables::mounts::Mount;
+use keyward_crypto::Keyring;
+use keyward_model::secret_uri::{Form, SecretUri};
+use keyward_model::{Id, SecretUri as Uri};
+use keyward_secrets::store::{SearchPosition, SearchQuery};
+use keyward_wire::fields::Params;
+use keyward_wire::json::{Kind, Raw};
+
+/// Members of a request.
+pub(super) const KNOWN_FIELDS: [&str; 5] = ["prefix", "name", "label", "limit", "after"];
+/// Maximum and default number of secrets per page.
+const PAGE_MAX: usize = 1000;
+/// Maximum labels per search.
+const LABELS_MAX: usize = 16;
+/// Maximum length of a name substring, in bytes.
+const NAME_BYTES_MAX: usize = 512;
+/// The pseudo-folder under which cursors are encrypted. No real folder has this path.
+const CURSOR_FOLDER: &[u8] = b"/search/";
+
+/// A search request.
+pub(super) struct Search {
+    /// The mount or folder to search; `None` for all mounts.
+    pub(super) prefix: Option<Uri>,
+    /// The conditions.
+    pub(super) query: SearchQuery,
+    /// Secrets per page.
+    pub(super) limit: usize,
+    /// The position to resume from.
+    pub(super) after: Option<SearchPosition>,
+}
+
+/// Encrypts a position: the caller may have no right to the names in it.
+pub(super) fn seal(keyring: &Keyring, position: &SearchPosition) -> String {
+    let text = serde_json::to_vec(position).unwrap_or_default();
+    let names = keyring.names();
+    BASE64_URL_SAFE_NO_PAD.encode(names.seal(names.folder(Id::ZERO, CURSOR_FOLDER), &text))
+}
+
+fn open(keyring: &Keyring, sealed: &str) -> Option<SearchPosition> {
+    let (names, sealed) = (keyring.names(), BASE64_URL_SAFE_NO_PAD.decode(sealed).ok()?);
+    serde_json::from_slice(&names.open(names.folder(Id::ZERO, CURSOR_FOLDER), &sealed).ok()?).ok()
+}
+
+/// The folder that is searched.
+pub(super) fn first_secret(params: &Params<'_>) -> Option<(Uri, Action)> {
+    let prefix = params.body()?.raw().get("prefix")?.string()?;
+    Some((SecretUri::parse(&prefix, Form::Prefix).ok()?, Action::List))
+}
+
+impl Search {
+    /// Parses a request body.
+    ///
+    /// # Errors
+    /// The body is invalid.
+    pub(super) fn read(keyring: &Keyring, body: Members<'_>) -> Result<Self, Refusal> {
+        const PREFIX: &str = "`prefix` must be the URI of a folder or mount, with a trailing slash";
+        const LIMIT: &str = "`limit` must be a number from 1 to 1000";
+        const AFTER: &str = "`after` must be the `next` value of the previous page";
+        let prefix = body.text("prefix", PREFIX)?;
+        let prefix = prefix.map(|text| SecretUri::parse(&text, Form::Prefix)).transpose()?;
+        prefix.iter().try_for_each(require_kv)?;
+        let limit = |raw: Raw<'_>| raw.text().parse().ok().filter(|limit| (1..=PAGE_MAX).contains(limit));
+        let after = body.text("after", AFTER)?;
+        let after = after.map(|text| open(keyring, &text).ok_or_else(|| invalid(AFTER))).transpose()?;
+        let name = check_name(body.text("name", "`name` must be a string")?.map(std::borrow::Cow::into_owned))?;
+        let folder = prefix.as_ref().map(Uri::stored_path).unwrap_or_default();
+        let query = SearchQuery { folder, name: name.map(|name| name.to_lowercase()), labels: labels(body)? };
+        let limit = body.get("limit").map_or(Ok(PAGE_MAX), |raw| limit(raw).ok_or_else(|| invalid(LIMIT)))?;
+        let top = &query.folder;
+        let is_below =
+            |at: &SearchPosition| top.is_empty() || at.folder == *top || at.folder.starts_with(&format!("{top}/"));
+        if after.as_ref().is_some_and(|position| !is_below(position)) {
+            return Err(invalid(AFTER));
+        }
+        Ok(Self { prefix, query, limit, after })
+    }
+
+    /// Whether the search covers any part of `mount`.
+    pub(super) fn covers(&self, mount: &Mount) -> bool {
+        self.prefix.as_ref().is_none_or(|prefix| {
+            prefix.scheme() == mount.scheme() && Some(prefix.mount()) == mount.path.strip_suffix('/')
+        })
+    }
+}
+
+fn labels(body: Members<'_>) -> Result<BTreeMap<String, String>, Refusal> {
+    const MESSAGE: &str = "`label` must be an object of at most 16 names, each with a string value";
+    let Some(raw) = body.get("label") else { return Ok(BTreeMap::new()) };
+    let labels: Option<BTreeMap<_, _>> = raw
+        .members()
+        .take(LABELS_MAX + 1)
+        .map(|(name, value)| Some((name.into_owned(), value.string()?.into_owned())))
+        .collect();
+    labels.filter(|labels| raw.kind() == Kind::Object && labels.len() <= LABELS_MAX).ok_or_else(|| invalid(MESSAGE))
+}
+
+fn check_name(text: Option<String>) -> Result<Option<String>, Refusal> {
+    match text {
+        Some(text) if text.is_empty() || text.len() > NAME_BYTES_MAX => {
+            Err(invalid("`name` must be a string of 1 to 512 bytes"))
+        }
+        text => Ok(text),
+    }
+}

@@ -1,0 +1,314 @@
+//! Read handlers of the native API: values, metadata and lists.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use keyward_core::authorization::secret::{List, Read, ReadMetadata, VersionSelector};
+use keyward_core::error::{Problem, Refusal};
+use keyward_core::pipeline::context::Context;
+use keyward_kv::{Attribution, Client, DESCRIPTION, SecretRecord, Status, Version};
+use keyward_model::event::Ulid;
+use keyward_model::{Id, SecretBytes, Timestamp};
+use keyward_secrets::store::{FoundVersion, SecretStore, VersionValue};
+use keyward_wire::json::{Raw, write_string};
+use keyward_wire::response::{ApiResponse, ResponseBody};
+use serde_json::{Map, Value, json};
+
+use crate::secrets::cache::{Bounds, Guidance};
+use crate::secrets::call::NativeRequest;
+use crate::secrets::read_params::ReadParams;
+use crate::secrets::route::View;
+
+/// The value of a version, or of one of its keys.
+///
+/// # Errors
+/// No such secret, version or key; the version is deleted, disabled or destroyed.
+pub(super) fn value(context: &Context<'_>, call: &NativeRequest, reading: &ReadParams) -> Result<ApiResponse, Refusal> {
+    let found = SecretStore::read_version(&context.authorization::<Read>()?)?;
+    let (record, version, stored) = resolve(context, reading, found)?;
+    let stored = std::str::from_utf8(stored.expose()).map_err(|_| Refusal::internal("a value is not UTF-8"))?;
+    let (number, status, created) = (version.number, version.status.name(), format_time(version.created));
+    let details = format!(",\"version\":{number},\"status\":\"{status}\",\"created\":\"{created}\"");
+    let cache = Bounds::of_version(&record, &version).for_caller(
+        context,
+        &call.location.path,
+        &reading.version,
+        reading.has_key_or_purpose(),
+    )?;
+    let source = ValueSource { secret: Some(record.id), version: &details, expires: version.deletion.time(), cache };
+    Ok(response(context, call, reading, &source, stored))
+}
+
+/// The value of a secret without versions, or of one of its keys.
+///
+/// # Errors
+/// No such secret or key.
+pub(super) fn entry(context: &Context<'_>, call: &NativeRequest, reading: &ReadParams) -> Result<ApiResponse, Refusal> {
+    let stored = SecretStore::read_entry(&context.authorization::<Read>()?).map_err(|refusal| match refusal {
+        Refusal::Absent => Refusal::Problem(Problem::SECRET_NOT_FOUND),
+        other => other,
+    })?;
+    let stored = std::str::from_utf8(stored.expose()).map_err(|_| Refusal::internal("a value is not UTF-8"))?;
+    // A cubbyhole has no events.
+    let cache = if context.mount()?.is_fixed() {
+        Guidance::NEVER
+    } else {
+        Bounds::DEFAULT.for_caller(context, &call.location.path, &reading.version, reading.has_key_or_purpose())?
+    };
+    Ok(response(context, call, reading, &ValueSource { secret: None, version: "", expires: None, cache }, stored))
+}
+
+/// Bytes to reserve for the members of a read response other than names and values.
+const ENVELOPE_BYTES: usize = 576;
+
+/// The version that a value comes from.
+pub(super) struct ValueSource<'a> {
+    /// `None` in an external store.
+    pub(super) secret: Option<Id>,
+    /// The members that describe the version, each after a comma.
+    pub(super) version: &'a str,
+    /// When it stops being readable.
+    pub(super) expires: Option<Timestamp>,
+    /// The bounds for a client's cache.
+    pub(super) cache: Guidance,
+}
+
+/// Builds a read response. `value_json` is the JSON of the value or of one key.
+pub(super) fn response(
+    context: &Context<'_>,
+    call: &NativeRequest,
+    reading: &ReadParams,
+    source: &ValueSource<'_>,
+    value_json: &str,
+) -> ApiResponse {
+    let single = (reading.key.is_none() && reading.uri.is_none()).then(|| single_value(value_json)).flatten();
+    let named = || Cow::Owned(call.location.uri(&call.location.path).unwrap_or_default());
+    let uri = reading.uri.as_deref().map_or_else(named, Cow::Borrowed);
+    let mut out = Vec::with_capacity(ENVELOPE_BYTES + 2 * uri.len() + value_json.len() + single.map_or(0, str::len));
+    out.push(b'{');
+    if let Some(id) = source.secret {
+        out.extend_from_slice(b"\"secretId\":\"");
+        id.write_uuid(&mut out);
+        out.extend_from_slice(b"\",");
+    }
+    out.extend_from_slice(b"\"uri\":");
+    write_string(&mut out, &uri);
+    out.extend_from_slice(source.version.as_bytes());
+    out.extend_from_slice(b",\"expiresAt\":");
+    match source.expires {
+        Some(at) => write_string(&mut out, &format_time(at)),
+        None => out.extend_from_slice(b"null"),
+    }
+    out.extend_from_slice(b",\"cache\":");
+    source.cache.write(&mut out);
+    if reading.uri.is_some() {
+        write_decision(&mut out, context, reading.to_read_target(&call.location).alias);
+    } else {
+        // The path after `scheme://mount/environment/`, or the only segment.
+        out.extend_from_slice(b",\"path\":");
+        write_string(&mut out, uri.splitn(5, '/').last().unwrap_or_default());
+    }
+    if let Some(value) = single {
+        member(&mut out, "value", value);
+    }
+    match (&reading.key, &reading.uri) {
+        (None, _) => member(&mut out, "data", value_json),
+        (Some(_), None) => member(&mut out, "value", value_json),
+        (Some(key), Some(_)) => {
+            out.extend_from_slice(b",\"data\":{");
+            write_string(&mut out, key);
+            out.push(b':');
+            out.extend_from_slice(value_json.as_bytes());
+            out.push(b'}');
+        }
+    }
+    if let Some(grant) = context.grant() {
+        member(&mut out, "grant", &keyward_grants::output::after_use(grant).to_string());
+    }
+    out.extend_from_slice(b"}\n");
+    ApiResponse::new(200, ResponseBody::Bare(out))
+}
+
+/// The JSON of `value` in an object that has no other key, which is how a string is stored.
+fn single_value(object: &str) -> Option<&str> {
+    // Saves scanning the first value of other secrets.
+    object.strip_prefix('{')?.trim_start().strip_prefix("\"value\"")?;
+    let mut members = Raw::trusted(object).members();
+    let (_, value) = members.next()?;
+    members.next().is_none().then_some(value.text())
+}
+
+/// Appends the `alias` and `decision_id` members, for reads by URI.
+fn write_decision(out: &mut Vec<u8>, context: &Context<'_>, alias: Option<&str>) {
+    out.extend_from_slice(b",\"alias\":");
+    match alias {
+        Some(alias) => write_string(out, alias),
+        None => out.extend_from_slice(b"null"),
+    }
+    let request = context.request;
+    let random = request.id.0.first_chunk().copied().unwrap_or_default();
+    out.extend_from_slice(b",\"decision_id\":\"ev_");
+    out.extend_from_slice(&Ulid::from_parts(request.received, random).text());
+    out.push(b'"');
+}
+
+/// Appends a member to a non-empty, unclosed JSON object.
+fn member(out: &mut Vec<u8>, name: &str, json: &str) {
+    for part in [",\"", name, "\":", json] {
+        out.extend_from_slice(part.as_bytes());
+    }
+}
+
+/// Checks that the value is readable, before a grant use is consumed.
+///
+/// # Errors
+/// See [`value`].
+pub(super) fn check_readable(context: &Context<'_>, reading: &ReadParams) -> Result<(), Refusal> {
+    resolve(context, reading, SecretStore::inspect_version(&context.authorization::<Read>()?)?).map(drop)
+}
+
+/// A secret, its versions or its aliases, without any value.
+///
+/// # Errors
+/// No such secret.
+pub(super) fn show(context: &Context<'_>, call: &NativeRequest, view: View) -> Result<ApiResponse, Refusal> {
+    let record = SecretStore::record(&context.authorization::<ReadMetadata>()?)?;
+    let record = record.ok_or(Refusal::Problem(Problem::SECRET_NOT_FOUND))?;
+    let now = context.worker.app.barrier.effective_now();
+    let id = record.id.to_uuid();
+    let body = match view {
+        View::Secret => json!({
+            "secretId": id,
+            "uri": call.location.uri(&call.location.path),
+            "description": record.custom_metadata.get(DESCRIPTION),
+            "ownerTeam": owner_team(&record),
+            "rotationStrategy": record.custom_metadata.get("rotation_strategy"),
+            "classification": record.attributes.classification,
+            "egressOnly": record.attributes.egress_only,
+            "customMetadata": record.custom_metadata,
+            "created": format_time(record.created),
+            "updated": format_time(record.updated),
+            "updatedBy": record.last_updated_by.as_deref().map(attribution),
+            "currentVersion": record.aliases.current.map(|pointer| pointer.version),
+            "newestVersion": record.newest,
+            "rotation_status": keyward_rotation::schedules::status(context.worker, context.mount()?, &call.location.path, &record)?,
+        }),
+        View::Versions => {
+            let versions: Vec<Value> = record.versions.iter().map(|version| version_json(version, now)).collect();
+            json!({ "secretId": id, "versions": versions })
+        }
+        View::Aliases => {
+            let aliases: Map<String, Value> = record
+                .aliases
+                .iter()
+                .map(|(name, at)| (name.to_owned(), json!({ "version": at.version, "revision": at.revision })))
+                .collect();
+            json!({ "secretId": id, "aliases": aliases })
+        }
+    };
+    Ok(ApiResponse::bare(200, &body))
+}
+
+/// The owning team: the attribute that rules use or, failing that, the custom metadata label, as in older records.
+pub(super) fn owner_team(record: &SecretRecord) -> Option<&String> {
+    record.attributes.owner_team.as_ref().or_else(|| record.custom_metadata.get("owner_team"))
+}
+
+/// Lists a folder's secrets and subfolders by name. Entries without a URI are omitted; ids are included only if the
+/// caller may read the metadata.
+///
+/// # Errors
+/// A row cannot be read.
+pub(super) async fn list(
+    context: &Context<'_>,
+    call: &NativeRequest,
+    after: &str,
+    limit: usize,
+) -> Result<ApiResponse, Refusal> {
+    let listing = context.authorization::<List>()?;
+    let mut names = SecretStore::list(&listing).await?;
+    names.retain(|name| name.as_str() > after);
+    let limit = listing.pagination_limit().map_or(limit, |cap| cap.min(limit));
+    let next = names.get(limit.saturating_sub(1)).filter(|_| names.len() > limit).cloned();
+    names.truncate(limit);
+    let (mut secrets, mut prefixes) = (Vec::new(), Vec::new());
+    for name in names {
+        let path = format!("{}{name}", listing.path());
+        let Some(uri) = call.location.uri(&path) else { continue };
+        if path.ends_with('/') {
+            prefixes.push(uri);
+            continue;
+        }
+        let record = if call.is_external() { None } else { SecretStore::listed_record(&listing, &name).await? };
+        secrets.push(match record {
+            Some(record) => json!({ "uri": uri, "secretId": record.id.to_uuid() }),
+            None => json!({ "uri": uri }),
+        });
+    }
+    Ok(ApiResponse::bare(200, &json!({ "secrets": secrets, "prefixes": prefixes, "next": next })))
+}
+
+/// Formats a timestamp as UTC with milliseconds.
+pub(super) fn format_time(at: Timestamp) -> String {
+    let millis = at.0.rem_euclid(1_000_000_000) / 1_000_000;
+    let second = Timestamp(at.seconds().saturating_mul(1_000_000_000)).rfc3339();
+    format!("{}.{millis:03}Z", second.trim_end_matches('Z'))
+}
+
+/// Resolves the requested version and its value. A pinned read never falls back to another version.
+fn resolve(
+    context: &Context<'_>,
+    reading: &ReadParams,
+    found: FoundVersion,
+) -> Result<(Arc<SecretRecord>, Version, SecretBytes), Refusal> {
+    let FoundVersion { record, version, value } = found;
+    let now = context.worker.app.barrier.effective_now();
+    context.update_audit(|audit_context| audit_context.version_status = Some(version.status_at(now).name()));
+    let may_be_pending = match &reading.version {
+        VersionSelector::Current => false,
+        VersionSelector::Number(_) => true,
+        VersionSelector::Alias(name) => !matches!(name.as_str(), "current" | "previous"),
+    };
+    Err(Refusal::Problem(match value {
+        VersionValue::Live(value) if may_be_pending || version.status != Status::Pending => {
+            return Ok((record, version, value));
+        }
+        VersionValue::Live(_) => Problem::SECRET_VERSION_NOT_FOUND,
+        VersionValue::Deleted => Problem::SECRET_VERSION_DELETED,
+        VersionValue::Destroyed => Problem::SECRET_VERSION_DESTROYED,
+    }))
+}
+
+fn version_json(version: &Version, now: Timestamp) -> Value {
+    let mut out = json!({
+        "version": version.number,
+        "status": version.status_at(now).name(),
+        "created": format_time(version.created),
+    });
+    let mut add = |name: &str, at: Option<Timestamp>| {
+        if let Some(at) = at {
+            out[name] = json!(format_time(at));
+        }
+    };
+    add(if version.is_deleted(now) { "deletedAt" } else { "deleteAfter" }, version.deletion.time());
+    add("expiresAt", version.expires);
+    add("disableAfter", version.disable_after);
+    add("disabledAt", version.disabled_at);
+    for (name, by) in
+        [("createdBy", &version.created_by), ("deletedBy", &version.deleted_by), ("destroyedBy", &version.destroyed_by)]
+    {
+        if let Some(by) = by {
+            out[name] = attribution(by);
+        }
+    }
+    out
+}
+
+/// The actor and operation behind a change, as JSON.
+fn attribution(by: &Attribution) -> Value {
+    let mut out = json!({ "actor": by.actor, "clientId": by.client.id(), "operation": by.operation.name() });
+    if let Client::Entity(id) = by.client {
+        out["entityId"] = json!(id.to_uuid());
+    }
+    out
+}

@@ -1,0 +1,372 @@
+//! Routes a native API request to an action and validates its arguments. Syntax only; no state is read.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use http::header;
+use keyward_core::authorization::secret::{Lifecycle, VersionSelector};
+use keyward_core::error::{Problem, Refusal};
+use keyward_core::request::input;
+use keyward_core::request::input::{Members, Query, invalid};
+use keyward_core::request::{KV2_SEGMENTS, Request};
+use keyward_core::tables::mounts::Mount;
+use keyward_kv::{Attributes, DESCRIPTION, Demote, Disable, Expected, Scope, Status, is_label_value};
+use keyward_model::secret_uri::Form;
+use keyward_model::{Id, SecretUri, Timestamp, secret_uri};
+use keyward_policy::Operation;
+use keyward_wire::fields::Params;
+use keyward_wire::json::Kind as Json;
+
+use super::folder;
+use super::read_params::ReadParams;
+
+/// The mount used when a request names none.
+const MOUNT_DEFAULT: &str = "secret";
+/// Maximum length of a team, strategy or key, in bytes.
+const NAME_BYTES_MAX: usize = 128;
+/// Maximum and default number of entries per page.
+const PAGE_MAX: usize = 1000;
+/// Maximum cursor length, in bytes.
+const CURSOR_BYTES_MAX: usize = 1024;
+
+/// An action with its arguments.
+#[derive(Debug)]
+pub(super) enum Action {
+    /// Creates a secret without versions, with the given attributes and custom metadata.
+    Create(Attributes, BTreeMap<String, String>),
+    /// Writes a version. The value stays in the request body.
+    Write { status: Status, expected: Option<u64>, expires: Option<Timestamp> },
+    /// Reads the value of a version, or one key of it.
+    Read(ReadParams),
+    /// Reads a secret's metadata.
+    Show(View),
+    /// Lists a folder.
+    List { after: String, limit: usize },
+    /// Changes aliases, version status or attributes.
+    Lifecycle(Lifecycle),
+    /// Sets or removes the schedule. The settings stay in the request body.
+    Schedule,
+    /// Sets or removes the egress rules. They stay in the request body.
+    Egress,
+}
+
+/// The part of the metadata to return.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum View {
+    /// The secret itself.
+    Secret,
+    /// Its versions.
+    Versions,
+    /// Its aliases.
+    Aliases,
+}
+
+/// How a request addresses its target.
+pub(super) enum Target {
+    /// By its id.
+    Id(Id),
+    /// By mount and path.
+    Path { mount: String, path: String },
+    /// A folder, by its URI; its path may be empty.
+    Folder { scheme: String, mount: String, path: String },
+    /// By its URI.
+    Uri(SecretUri),
+    /// By the reference of a library, whose mount is already found.
+    Resolved(Arc<Mount>, String),
+}
+
+/// Parses the method, path, query and body.
+///
+/// # Errors
+/// The request is malformed, or matches no endpoint.
+pub(super) fn read(request: &Request, params: &Params<'_>) -> Result<(Action, Target), Refusal> {
+    let segments: Vec<&str> = request.path.split('/').skip(1).collect();
+    let query: &str = &request.query;
+    let (action, target) = match (request.operation, segments.as_slice()) {
+        (Operation::Read, []) => {
+            let (action, prefix) = list(query)?;
+            let (scheme, mount, path) = folder::read(&prefix).map_err(Refusal::Problem)?;
+            (action, Target::Folder { scheme, mount, path })
+        }
+        (Operation::Update, []) => create(members(params, &CREATE_FIELDS, query)?)?,
+        (Operation::Update, ["read"]) => read_by_body(members(params, &READ_FIELDS, query)?)?,
+        (Operation::Update, ["owner"]) => {
+            const MESSAGE: &str = "`uri` must name a secret, without key and version";
+            let body = members(params, &["uri", "ownerTeam"], query)?;
+            let uri = SecretUri::parse(&body.text("uri", MESSAGE)?.ok_or_else(|| invalid(MESSAGE))?, Form::Secret)?;
+            if uri.key().is_some() || uri.selector().is_some() {
+                return Err(invalid(MESSAGE));
+            }
+            (Action::Lifecycle(Lifecycle::SetOwner(short_string(body, "ownerTeam", INVALID_TEAM)?)), Target::Uri(uri))
+        }
+        (_, [first, rest @ ..]) if Id::from_uuid(first).is_some() => {
+            let id = Id::from_uuid(first).unwrap_or(Id::ZERO);
+            (by_id(request, params, rest)?, Target::Id(id))
+        }
+        (Operation::Read, [_, _, ..]) => {
+            let query = Query::read(query, &["version", "alias", "key"])?;
+            let selector = match (query.get("version"), query.get("alias")) {
+                (Some(_), Some(_)) => return Err(Refusal::Problem(Problem::VERSION_ALIAS_CONFLICT)),
+                (Some(number), None) => VersionSelector::Number(input::version(number)?),
+                (None, Some(name)) => VersionSelector::Alias(input::alias(name)?),
+                (None, None) => VersionSelector::Current,
+            };
+            let path = secret_uri::parse_path(&segments.join("/"))?;
+            let reading = ReadParams { version: selector, key: key(query.get("key"))?, purpose: None, uri: None };
+            (Action::Read(reading), Target::Path { mount: MOUNT_DEFAULT.to_owned(), path })
+        }
+        (Operation::Read, [_]) => return Err(invalid("the path of a secret is `<environment>/<path>`")),
+        _ => return Err(Refusal::UnsupportedOperation),
+    };
+    Ok((action, target))
+}
+
+const CREATE_FIELDS: [&str; 7] =
+    ["environment", "path", "ownerTeam", "rotationStrategy", "classification", "mount", "description"];
+/// Error message for an invalid `ownerTeam`.
+const INVALID_TEAM: &str = "`ownerTeam` must be a string of 1 to 128 bytes";
+const READ_FIELDS: [&str; 8] = ["uri", "environment", "path", "secretId", "alias", "version", "key", "purpose"];
+
+/// Checks the body's members and requires an empty query.
+fn members<'a>(params: &'a Params<'_>, known: &[&str], query: &str) -> Result<Members<'a>, Refusal> {
+    Query::read(query, &[])?;
+    Members::of(params.body(), known)
+}
+
+fn list(query: &str) -> Result<(Action, String), Refusal> {
+    let query = Query::read(query, &["prefix", "after", "limit"])?;
+    let prefix =
+        query.get("prefix").ok_or_else(|| invalid("`prefix` must be the URI of a folder, with a trailing slash"))?;
+    let limit = match query.get("limit") {
+        None => PAGE_MAX,
+        Some(text) => {
+            let number = text.parse::<usize>().ok().filter(|number| (1..=PAGE_MAX).contains(number));
+            number.ok_or_else(|| invalid("`limit` must be a number from 1 to 1000"))?
+        }
+    };
+    let after = query.get("after").unwrap_or_default();
+    if after.len() > CURSOR_BYTES_MAX {
+        return Err(invalid("`after` must be the `next` value of the previous page"));
+    }
+    Ok((Action::List { after: after.to_owned(), limit }, prefix.to_owned()))
+}
+
+fn create(body: Members<'_>) -> Result<(Action, Target), Refusal> {
+    let team = short_string(body, "ownerTeam", INVALID_TEAM)?;
+    let strategy = short_string(body, "rotationStrategy", "`rotationStrategy` must be a string of 1 to 128 bytes")?;
+    let classification =
+        body.get("classification").map_or(Ok(Attributes::UNSET.classification), |_| classification(body))?;
+    let mount = match body.get("mount").map(|raw| raw.text()) {
+        None => MOUNT_DEFAULT,
+        // Mount names need no JSON escapes, so the raw text can be used.
+        Some(text) => text
+            .strip_prefix('"')
+            .and_then(|text| text.strip_suffix('"'))
+            .ok_or_else(|| invalid("`mount` must be the name of a KV v2 mount"))?,
+    };
+    let path = path_of(body)?;
+    let mut metadata = BTreeMap::from([
+        ("owner_team".to_owned(), team.clone()),
+        ("rotation_strategy".to_owned(), strategy),
+        ("classification".to_owned(), classification.to_string()),
+    ]);
+    metadata.extend(description(body)?.map(|text| (DESCRIPTION.to_owned(), text)));
+    let attributes = Attributes { classification, owner_team: Some(team), ..Attributes::UNSET };
+    Ok((Action::Create(attributes, metadata), Target::Path { mount: mount.to_owned(), path }))
+}
+
+/// The member `description`; `None` if it is absent, null or empty.
+fn description(body: Members<'_>) -> Result<Option<String>, Refusal> {
+    const MESSAGE: &str = "`description` must be one line of at most 512 bytes";
+    match body.text_or_null("description", MESSAGE)?.filter(|text| !text.is_empty()) {
+        Some(text) if !is_label_value(&text) => Err(invalid(MESSAGE)),
+        text => Ok(text.map(Cow::into_owned)),
+    }
+}
+
+fn classification(body: Members<'_>) -> Result<u8, Refusal> {
+    let level = body.get("classification").and_then(|raw| raw.text().parse().ok());
+    level
+        .filter(|level| *level <= Attributes::CLASSIFICATION_MAX)
+        .ok_or_else(|| invalid("`classification` must be a number from 0 to 4"))
+}
+
+fn read_by_body(body: Members<'_>) -> Result<(Action, Target), Refusal> {
+    if let Some(uri) = body.text("uri", "`uri` must be the URI of a secret")? {
+        return ReadParams::by_uri(&uri, body).map(|(reading, target)| (Action::Read(reading), target));
+    }
+    let name = body.text("alias", "`alias` must be a string")?;
+    let selector = match (body.get("version"), name) {
+        (Some(_), Some(_)) => return Err(Refusal::Problem(Problem::VERSION_ALIAS_CONFLICT)),
+        (Some(raw), None) => VersionSelector::Number(input::version(raw.text())?),
+        (None, Some(name)) => VersionSelector::Alias(input::alias(&name)?),
+        (None, None) => VersionSelector::Current,
+    };
+    let key = key(body.text("key", "`key` must be a string")?.as_deref())?;
+    let target = match body.text("secretId", "`secretId` must be the id of a secret")? {
+        None => Target::Path { mount: MOUNT_DEFAULT.to_owned(), path: path_of(body)? },
+        Some(_) if body.get("environment").is_some() || body.get("path").is_some() => {
+            return Err(invalid("give either `secretId`, or `environment` and `path`"));
+        }
+        Some(id) => Target::Id(Id::from_uuid(&id).ok_or_else(|| invalid("`secretId` must be the id of a secret"))?),
+    };
+    Ok((Action::Read(ReadParams { version: selector, key, purpose: input::purpose(body)?, uri: None }), target))
+}
+
+/// Parses an action on a secret addressed by id; `rest` holds the path segments after the id.
+fn by_id(request: &Request, params: &Params<'_>, rest: &[&str]) -> Result<Action, Refusal> {
+    let query: &str = &request.query;
+    let body = |known: &[&str]| members(params, known, query);
+    let no_query = || Query::read(query, &[]).map(drop);
+    Ok(Action::Lifecycle(match (request.operation, rest) {
+        (Operation::Read, []) => return no_query().map(|()| Action::Show(View::Secret)),
+        (Operation::Read, ["versions"]) => return no_query().map(|()| Action::Show(View::Versions)),
+        (Operation::Read, ["aliases"]) => return no_query().map(|()| Action::Show(View::Aliases)),
+        (Operation::Update | Operation::Delete, ["schedule"]) => return no_query().map(|()| Action::Schedule),
+        (Operation::Update | Operation::Delete, ["egress"]) => return no_query().map(|()| Action::Egress),
+        (Operation::Update, ["versions"]) => {
+            return write(body(&["value", "status", "expected_version", "expiresAt"])?);
+        }
+        (Operation::Update, ["aliases", name]) => {
+            let name = input::alias(name)?;
+            set_alias(request, body(&["version", "expectedPreviousVersion", "demote"])?, name)?
+        }
+        (Operation::Delete, ["aliases", name]) => {
+            let name = input::alias(name)?;
+            let query = Query::read(query, &["expectedVersion"])?;
+            let version = query.get("expectedVersion");
+            let version = version
+                .ok_or_else(|| invalid("`expectedVersion` must be the version that the alias currently points to"))?;
+            let expected = Expected { version: Some(input::version(version)?), revision: revision(request)? };
+            Lifecycle::RemoveAlias { name, expected }
+        }
+        (Operation::Update, ["versions", number, "disable"]) => {
+            let number = input::version(number)?;
+            let how = match body(&["emergency"])?.get("emergency").map(|raw| raw.text()) {
+                None | Some("false") => Disable::Ordinary,
+                Some("true") => Disable::Emergency,
+                Some(_) => return Err(invalid("`emergency` must be true or false")),
+            };
+            Lifecycle::Disable(number, how)
+        }
+        (Operation::Update, ["versions", number, "enable"]) => {
+            body(&[]).and(input::version(number)).map(Lifecycle::Enable)?
+        }
+        (Operation::Update, ["versions", number, "destroy"]) => {
+            body(&[]).and(input::version(number)).map(Lifecycle::Destroy)?
+        }
+        (Operation::Update, ["versions", number, "undelete"]) => {
+            body(&[]).and(input::version(number)).map(|number| Lifecycle::Undelete(Scope::Version(number)))?
+        }
+        (Operation::Delete, ["versions", number]) => {
+            no_query().and(input::version(number)).map(|number| Lifecycle::Delete(Scope::Version(number)))?
+        }
+        (Operation::Update, ["owner"]) => {
+            Lifecycle::SetOwner(short_string(body(&["ownerTeam"])?, "ownerTeam", INVALID_TEAM)?)
+        }
+        (Operation::Update, ["description"]) => {
+            let body = body(&["description"])?;
+            body.get("description").ok_or_else(|| invalid("`description` must be given; null removes it"))?;
+            Lifecycle::Describe(description(body)?)
+        }
+        (Operation::Update, ["classification"]) => {
+            let body = body(&["classification", "egressOnly"])?;
+            let egress_only = match body.get("egressOnly").map(|raw| raw.text()) {
+                None => None,
+                Some("false") => Some(false),
+                Some("true") => Some(true),
+                Some(_) => return Err(invalid("`egressOnly` must be true or false")),
+            };
+            Lifecycle::Classify { classification: classification(body)?, egress_only }
+        }
+        (Operation::Delete, []) => no_query().map(|()| Lifecycle::Delete(Scope::Secret))?,
+        (Operation::Update, ["undelete"]) => body(&[]).map(|_| Lifecycle::Undelete(Scope::Secret))?,
+        _ => return Err(Refusal::UnsupportedOperation),
+    }))
+}
+
+fn write(body: Members<'_>) -> Result<Action, Refusal> {
+    match body.get("value").map(|raw| raw.kind()) {
+        Some(Json::String | Json::Object) => {}
+        _ => return Err(invalid("`value` must be a string or an object")),
+    }
+    let status = match body.text("status", "`status` must be \"PENDING\" or \"CURRENT\"")?.as_deref() {
+        Some("PENDING") => Status::Pending,
+        Some("CURRENT") => Status::Current,
+        _ => return Err(invalid("`status` must be \"PENDING\" or \"CURRENT\"")),
+    };
+    let message =
+        "`expected_version` must be given: the version that `current` points to (0 if there is none), or null for any";
+    let expected = match body.get("expected_version") {
+        // A pending version replaces nothing, so there is no update to lose.
+        None if status == Status::Pending => None,
+        _ => body.number_or_null("expected_version", message)?,
+    };
+    Ok(Action::Write { status, expected, expires: expiry(body)? })
+}
+
+/// The member `expiresAt`; `None` if it is absent, null, or a date such as the year 9999 that means "never".
+fn expiry(body: Members<'_>) -> Result<Option<Timestamp>, Refusal> {
+    const MESSAGE: &str = "`expiresAt` must be a time with its zone, like \"2027-01-31T12:00:00Z\"";
+    let Some(text) = body.text_or_null("expiresAt", MESSAGE)? else { return Ok(None) };
+    let at = Timestamp::parse_expiry(&text).ok_or_else(|| invalid(MESSAGE))?;
+    Ok((at != Timestamp::MAX).then_some(at))
+}
+
+fn set_alias(request: &Request, body: Members<'_>, name: String) -> Result<Lifecycle, Refusal> {
+    let version = body.version("version", "`version` must be a version number")?;
+    let message =
+        "`expectedPreviousVersion` must be given: the version that the alias points to, or null if it does not exist";
+    let expected =
+        Expected { version: body.number_or_null("expectedPreviousVersion", message)?, revision: revision(request)? };
+    let demote = match body.get("demote") {
+        None => Demote::Previous(None),
+        Some(raw) if raw.string().as_deref() == Some("disable") && name == "current" => Demote::Disable,
+        Some(_) => return Err(invalid("`demote` must be \"disable\", and applies only to the alias `current`")),
+    };
+    let demote = (name == "current").then_some(demote);
+    Ok(Lifecycle::SetAlias { name, version, expected, demote })
+}
+
+/// Parses the quoted revision in `If-Match`.
+fn revision(request: &Request) -> Result<Option<u64>, Refusal> {
+    let mut values = request.headers.get_all(header::IF_MATCH).iter();
+    let Some(value) = values.next() else { return Ok(None) };
+    let text = value.to_str().ok().and_then(|text| text.strip_prefix('"')?.strip_suffix('"'));
+    let number = text.filter(|text| text.bytes().all(|b| b.is_ascii_digit())).and_then(|text| text.parse().ok());
+    match (number, values.next()) {
+        (Some(number), None) => Ok(Some(number)),
+        _ => Err(invalid("`If-Match` must be the revision of the alias, in quotes")),
+    }
+}
+
+/// The members `environment` and `path`, decoded.
+fn path_of(body: Members<'_>) -> Result<String, Refusal> {
+    let message = "`environment` must be one segment that is neither an id nor a reserved KV v2 path segment";
+    let environment = body.text("environment", message)?.ok_or_else(|| invalid(message))?;
+    if environment.contains('/')
+        || KV2_SEGMENTS.contains(&environment.as_ref())
+        || Id::from_uuid(&environment).is_some()
+    {
+        return Err(invalid(message));
+    }
+    let message = "`path` must be the secret's path below its environment";
+    let path = body.text("path", message)?.ok_or_else(|| invalid(message))?;
+    Ok(secret_uri::parse_path(&format!("{environment}/{path}"))?)
+}
+
+fn short_string(body: Members<'_>, name: &str, message: &'static str) -> Result<String, Refusal> {
+    let text = body.text(name, message)?.ok_or_else(|| invalid(message))?;
+    let fits = !text.is_empty() && text.len() <= NAME_BYTES_MAX && text.chars().all(keyward_wire::gotext::is_printable);
+    if fits { Ok(text.into_owned()) } else { Err(invalid(message)) }
+}
+
+fn key(name: Option<&str>) -> Result<Option<String>, Refusal> {
+    match name {
+        Some(name) if name.is_empty() || name.len() > NAME_BYTES_MAX => {
+            Err(invalid("`key` must be a string of 1 to 128 bytes"))
+        }
+        other => Ok(other.map(str::to_owned)),
+    }
+}

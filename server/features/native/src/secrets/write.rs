@@ -1,0 +1,128 @@
+//! Write handlers of the native API: maps an action to a change and builds the response.
+
+use keyward_core::authorization::secret::{Change, Lifecycle, ReadMetadata};
+use keyward_core::error::{Detail, Problem, Refusal};
+use keyward_core::pipeline::context::Context;
+use keyward_core::request::input;
+use keyward_core::request::input::invalid;
+use keyward_kv::{Attributes, DESCRIPTION, KvError, LifecycleError, SecretRecord, Status, to_stored};
+use keyward_secrets::store::{ChangeError, ChangeOutcome, SecretStore};
+use keyward_wire::fields::Params;
+use keyward_wire::response::ApiResponse;
+use serde_json::{Value, json};
+
+use super::call::NativeRequest;
+use super::read::{format_time, owner_team};
+use super::route::Action;
+
+/// The change for an action; `None` if it changes no record.
+pub(super) fn change_of(action: &Action, params: &Params<'_>) -> Option<Change> {
+    Some(match action {
+        Action::Read(_) | Action::Show(_) | Action::List { .. } | Action::Schedule | Action::Egress => return None,
+        Action::Create(attributes, labels) => Change::Create { attributes: attributes.clone(), labels: labels.clone() },
+        Action::Write { status, expected, expires } => {
+            let data = to_stored(input::whole_value(params.body()?.get("value")?).expose());
+            Change::Write { data, cas: expected.map(input::signed), status: *status, expires: *expires }
+        }
+        Action::Lifecycle(change) => Change::Lifecycle(change.clone()),
+    })
+}
+
+/// Applies the change in one command. A no-op writes nothing.
+///
+/// # Errors
+/// The secret or version does not exist, a compare-and-swap fails, or the version's status forbids the change.
+pub(super) async fn apply(context: &Context<'_>, call: &NativeRequest) -> Result<ApiResponse, Refusal> {
+    let authorization = context.authorization::<Change>()?;
+    let render = |ChangeOutcome { record, versions }| {
+        let record = record.ok_or(Refusal::Problem(Problem::SECRET_NOT_FOUND))?;
+        Ok(response(call, authorization.operation(), &record, versions.last().copied()))
+    };
+    let apply = |draft: &mut keyward_state::Draft<'_>| {
+        SecretStore::apply(draft, &authorization).map_err(|error| match error {
+            ChangeError::Missing => Refusal::Problem(Problem::SECRET_NOT_FOUND),
+            ChangeError::Exists => Refusal::explained(Problem::CAS_MISMATCH, "a secret already exists at this path"),
+            ChangeError::Kv(KvError::CasRequired) => {
+                invalid("`expected_version` must be a number: this secret or mount requires check-and-set")
+            }
+            ChangeError::Kv(KvError::MetadataCasRequired) => {
+                invalid("this secret or mount requires `metadata_cas`: patch the label `description` at `metadata/`")
+            }
+            ChangeError::Kv(KvError::CustomMetadata(_)) => {
+                invalid("the secret has 64 labels already: remove one first")
+            }
+            ChangeError::Kv(KvError::CasMismatch) => Refusal::Problem(Problem::CAS_MISMATCH),
+            ChangeError::Lifecycle(error) => lifecycle_error(&error, || authorization.may(&ReadMetadata)),
+            other => other.into(),
+        })
+    };
+    context.write_with_response(apply, render).await
+}
+
+fn response(call: &NativeRequest, change: &Change, record: &SecretRecord, added: Option<u64>) -> ApiResponse {
+    let with_id = |status, mut body: Value| {
+        body["secretId"] = json!(record.id.to_uuid());
+        ApiResponse::bare(status, &body)
+    };
+    match change {
+        Change::Create { .. } => with_id(
+            201,
+            json!({ "uri": call.location.uri(&call.location.path), "created": format_time(record.created) }),
+        ),
+        Change::Write { status, .. } => {
+            let version = added.and_then(|number| record.version(number));
+            let created = version.map(|version| format_time(version.created));
+            let expires = version.and_then(|version| version.deletion.time()).map(format_time);
+            with_id(201, json!({ "version": added, "status": status.name(), "created": created, "expiresAt": expires }))
+        }
+        Change::Lifecycle(Lifecycle::SetAlias { name, version, .. }) => {
+            let revision = record.aliases.get(name).map(|pointer| pointer.revision);
+            with_id(200, json!({ "alias": name, "version": version, "revision": revision }))
+        }
+        Change::Lifecycle(Lifecycle::Disable(number, _) | Lifecycle::Enable(number) | Lifecycle::Destroy(number)) => {
+            let status = record.version(*number).map(|version| version.status.name());
+            with_id(200, json!({ "version": number, "status": status }))
+        }
+        Change::Lifecycle(Lifecycle::SetOwner(_) | Lifecycle::Classify { .. }) => {
+            let Attributes { classification, egress_only, .. } = record.attributes;
+            with_id(
+                200,
+                json!({ "ownerTeam": owner_team(record), "classification": classification, "egressOnly": egress_only }),
+            )
+        }
+        Change::Lifecycle(Lifecycle::Describe(_)) => {
+            with_id(200, json!({ "description": record.custom_metadata.get(DESCRIPTION) }))
+        }
+        _ => ApiResponse::no_content(),
+    }
+}
+
+/// Converts a lifecycle error. Only callers who may read the metadata learn where an alias points.
+fn lifecycle_error(error: &LifecycleError, may_read_metadata: impl FnOnce() -> bool) -> Refusal {
+    let conflict = |text| Refusal::explained(Problem::VERSION_STATE_CONFLICT, text);
+    match error {
+        LifecycleError::VersionNotFound(_) => Refusal::Problem(Problem::SECRET_VERSION_NOT_FOUND),
+        LifecycleError::StateConflict(Status::Disabled) => conflict("the version is disabled: enable it first"),
+        LifecycleError::StateConflict(Status::Destroyed) => conflict("the version is destroyed"),
+        LifecycleError::StateConflict(Status::Current) => {
+            conflict("`current` points to the version: promote another first")
+        }
+        LifecycleError::StateConflict(Status::Previous) => conflict("the version is still readable: disable it first"),
+        LifecycleError::StateConflict(Status::Pending) => conflict("the version is pending: promote it first"),
+        LifecycleError::Deleted => conflict("the version is deleted: undelete it first"),
+        LifecycleError::Expired(_) => conflict("the version has expired: write a new one"),
+        LifecycleError::Referenced => conflict("an alias points to the version: move it first"),
+        LifecycleError::Retained { .. } => {
+            conflict("the version is still in its retention period: see `lifecycle.retention_min_s`")
+        }
+        LifecycleError::AliasMismatch { actual } if may_read_metadata() => {
+            Refusal::Explained(Problem::ALIAS_CAS_MISMATCH, Detail::Actual(*actual))
+        }
+        LifecycleError::AliasMismatch { .. } | LifecycleError::AliasNotFound => {
+            Refusal::Problem(Problem::ALIAS_CAS_MISMATCH)
+        }
+        LifecycleError::AliasReserved => Refusal::Problem(Problem::ALIAS_RESERVED),
+        LifecycleError::AliasInvalid => Refusal::Problem(Problem::INVALID_ALIAS),
+        LifecycleError::TooManyAliases => invalid("a secret has at most 8 custom aliases: remove one first"),
+    }
+}

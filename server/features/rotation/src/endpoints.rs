@@ -1,0 +1,199 @@
+//! `/v1/rotations`: starts rotations, shows them, and takes their steps.
+
+pub mod input;
+mod list;
+pub mod schedules;
+
+use std::cell::RefCell;
+
+use keyward_api::rotations::{self as api, LATEST, Step};
+use keyward_core::authorization::secret::Authorizer;
+use keyward_core::error::{Problem, Refusal};
+use keyward_core::identity::scopes::Scope::{SecretsPromote, SecretsRead, SecretsReadMetadata, SecretsRotate};
+use keyward_core::metrics::RouteFamily;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Engine, Guard, Handler, Safeguard, ScopeRule};
+use keyward_core::request::input::{Query, invalid};
+use keyward_core::tables::engine::MountPoint;
+use keyward_model::event::EventKind;
+use keyward_state::Draft;
+use keyward_wire::response::ApiResponse;
+use serde_json::json;
+
+use self::input::Named;
+use crate::target::Right;
+use crate::transition::{self, NOT_FOUND};
+use crate::{Rotation, RotationId, Scope, Start, State, controller, rows, steps, usage, view};
+
+/// The rotations API, as registered with the enforcement point.
+pub static API: Engine = Engine {
+    kind: "rotations",
+    family: RouteFamily::Rotations,
+    mount_point: MountPoint::Fixed("rotations/"),
+    endpoints: &[schedules::ENDPOINTS, ENDPOINTS],
+    ..Engine::SECRETS
+};
+
+macro_rules! step {
+    ($name:literal, $step:ident, $kind:ident, $action:literal, $scope:ident) => {
+        Endpoint {
+            name: concat!("rotations.", $name),
+            pattern: concat!("*/", $name),
+            effect: Effect::Destroys(Safeguard::Policy),
+            scopes: ScopeRule::AnyOf(&[$scope]),
+            audit: AuditSpec::new(EventKind::$kind, $action, "rotations"),
+            first_secret: Some(|params| input::first_secret(params, $action)),
+            handler: Handler::Async(|context, id| Box::pin(take_step(context, id, Step::$step))),
+            ..WRITE
+        }
+    };
+}
+
+const ENDPOINTS: &[Endpoint] = &[
+    Endpoint { name: "rotations.list", handler: Handler::Async(|context, _| Box::pin(list::list(context))), ..READ },
+    Endpoint {
+        name: "rotations.start",
+        effect: Effect::Destroys(Safeguard::Policy),
+        scopes: ScopeRule::AnyOf(&[SecretsRotate]),
+        audit: AuditSpec::new(EventKind::RotationStarted, "rotate", "rotations"),
+        first_secret: Some(|params| input::first_secret(params, "rotate")),
+        handler: Handler::Async(|context, _| Box::pin(start(context))),
+        ..WRITE
+    },
+    Endpoint {
+        name: "rotations.read",
+        pattern: "*",
+        handler: Handler::Async(|context, id| Box::pin(show(context, id))),
+        ..READ
+    },
+    step!("canary", Canary, RotationCanary, "rotate", SecretsRotate),
+    step!("report", Report, MetadataChanged, "read", SecretsRead),
+    step!("promote", Promote, RotationPromoted, "promote", SecretsPromote),
+    step!("complete", Complete, RotationCompleted, "rotate", SecretsRotate),
+    step!("rollback", Rollback, RotationRolledBack, "rotate", SecretsRotate),
+    step!("abort", Abort, RotationAborted, "rotate", SecretsRotate),
+];
+
+const READ: Endpoint = Endpoint {
+    scopes: ScopeRule::AnyOf(&[SecretsReadMetadata, SecretsRotate]),
+    guard: Guard::Custom,
+    audit: AuditSpec::new(EventKind::MetadataRead, "read_metadata", "rotations"),
+    ..Endpoint::READ
+};
+const WRITE: Endpoint = Endpoint { guard: Guard::Custom, ..Endpoint::WRITE };
+
+async fn start(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    let caller = context.authorizer()?;
+    Query::read(&context.request.query, &[])?;
+    let (named, request) = input::start(input::body(context), &[])?;
+    if let Some(ticket) = &request.ticket {
+        Box::pin(context.worker.present_ticket(context.request, &ticket.id, context.audit())).await;
+    }
+    let start = Start::authorize(named.scope(caller.with_purpose(request.purpose.as_deref()))?, &request)?;
+    let prepared = Box::pin(start.prepare()).await?;
+    let render = |rotation: &Rotation| respond(201, &view::of(start.scope(), rotation));
+    write(context, |draft| Ok((prepared.decide(draft)?, 0)), render).await
+}
+
+async fn show(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
+    let caller = context.authorizer()?;
+    let query = Query::read(&context.request.query, &["uri", "path"])?;
+    let named = Named::optional(query.get("uri"), query.get("path"))?;
+    // Callers who may rotate get the same object from every step.
+    let (scope, rotation) = find(caller, id, named, |scope, _| {
+        if scope.may(Right::Rotate(None)) { Ok(()) } else { scope.authorize(Right::ReadMetadata) }
+    })?;
+    let mut shown = view::of(&scope, &rotation);
+    if scope.may(Right::ReadMetadata) {
+        shown.usage = Box::pin(usage::of(&scope, &rotation)).await?;
+    }
+    Ok(respond(200, &shown))
+}
+
+async fn take_step(context: &Context<'_>, id: &str, step: Step) -> Result<ApiResponse, Refusal> {
+    let caller = context.authorizer()?;
+    Query::read(&context.request.query, &[])?;
+    let (named, request) = input::step(context, step)?;
+    let caller = caller.with_purpose(request.purpose.as_deref());
+    let (scope, before) = find(caller, id, named, |scope, rotation| steps::authorize(scope, step, rotation))?;
+    let event = Box::pin(steps::event(&scope, &before, step, &request)).await?;
+    let sees_details = scope.may(Right::ReadMetadata) || scope.may(Right::Rotate(None));
+    let render = |rotation: &Rotation| {
+        let mut shown = view::of(&scope, rotation);
+        shown.warnings.drain(..before.warnings.len().min(shown.warnings.len()));
+        if !sees_details {
+            shown.ticket = None;
+            shown.history.iter_mut().for_each(|entered| (entered.actor, entered.reason) = (None, None));
+        }
+        respond(200, &shown)
+    };
+    let decide = |draft: &mut Draft<'_>| {
+        let decided = transition::decide(draft, &scope, before.id, &event, request.reason.as_deref())?;
+        // It may have been promoted since the step was authorized.
+        let right = steps::right(step, Some(&decided.0));
+        if matches!(right, Right::End { .. }) && before.entered(State::Promoted).is_none() {
+            scope.authorize(right)?;
+        }
+        Ok(decided)
+    };
+    write(context, decide, render).await
+}
+
+/// Finds a rotation by its id or by its target, for a caller who passes `authorize`.
+fn find<'a>(
+    caller: Authorizer<'a>,
+    id: &str,
+    named: Option<Named>,
+    authorize: impl Fn(&Scope<'a>, Option<&Rotation>) -> Result<(), Refusal>,
+) -> Result<(Scope<'a>, Rotation), Refusal> {
+    let worker = caller.worker();
+    let id = match (id, named) {
+        (LATEST, Some(named)) => {
+            let scope = named.scope(caller)?;
+            let rotation = rows::latest(worker, scope.mount.id, &scope.path)?;
+            authorize(&scope, rotation.as_ref())?;
+            return Ok((scope, rotation.ok_or(NOT_FOUND)?));
+        }
+        (id, None) => RotationId::parse(id),
+        (_, Some(_)) => None,
+    };
+    let id = id.ok_or_else(|| invalid("name the rotation by its id (`rot_…`), or by `latest` with `uri` or `path`"))?;
+    let (tables, rotation) = (worker.tables()?, rows::load(worker, id)?);
+    let mount = rotation.as_ref().and_then(|rotation| tables.mounts.iter().find(|mount| mount.id == rotation.mount));
+    let Some((rotation, mount)) = rotation.zip(mount) else {
+        return Err(if caller.rights()?.policies().is_root() { NOT_FOUND } else { Refusal::Denied });
+    };
+    let scope = Scope::for_caller(caller, mount, &rotation.path)?;
+    match authorize(&scope, Some(&rotation)) {
+        // The same as for an unknown id, and without a hint that would name the secret. Only a caller with the
+        // right is refused for the region.
+        Err(refusal) if refusal.is_denial() && refusal.problem() != Problem::REGION_NOT_ALLOWED => {
+            caller.audit().borrow_mut().denied_access = None;
+            Err(Refusal::Denied)
+        }
+        decided => decided.map(|()| (scope, rotation)),
+    }
+}
+
+/// Commits a change, and waits briefly for the calls that it causes. A retry with the same idempotency key gets the rotation
+/// as it was before these calls.
+async fn write(
+    context: &Context<'_>,
+    mut decide: impl FnMut(&mut Draft<'_>) -> Result<(Rotation, usize), Refusal>,
+    render: impl Fn(&Rotation) -> ApiResponse,
+) -> Result<ApiResponse, Refusal> {
+    let changed = RefCell::new(None);
+    let keep = |(rotation, seen): (Rotation, usize)| {
+        let response = render(&rotation);
+        changed.replace(Some((rotation, seen)));
+        Ok(response)
+    };
+    let response = Box::pin(context.write_with_response(&mut decide, keep)).await?;
+    let Some((rotation, seen)) = changed.into_inner() else { return Ok(response) };
+    crate::committed(context.worker, &rotation, seen);
+    Ok(render(&Box::pin(controller::advance(context.worker, rotation)).await))
+}
+
+fn respond(status: u16, rotation: &api::Rotation) -> ApiResponse {
+    ApiResponse::bare(status, &json!(rotation))
+}

@@ -1,0 +1,174 @@
+//! Schedules and the overdue report, below `/v1/rotations` and at `/v1/secrets/{id}/schedule`.
+
+use std::sync::Arc;
+
+use keyward_api::schedules::Settings;
+use keyward_cedar::Action;
+use keyward_core::audit::references;
+use keyward_core::error::{Problem, Refusal};
+use keyward_core::identity::scopes::Scope::{SecretsAdmin, SecretsReadMetadata};
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Guard, Handler, Safeguard, ScopeRule};
+use keyward_core::request::input::{Query, invalid};
+use keyward_core::tables::mounts::Mount;
+use keyward_model::SecretUri;
+use keyward_model::event::EventKind;
+use keyward_model::secret_uri::Form;
+use keyward_policy::Operation;
+use keyward_wire::fields::Params;
+use keyward_wire::response::ApiResponse;
+use serde::Serialize;
+use serde_json::{Map, Value};
+
+use crate::schedules::{self, PageQuery};
+
+/// Maximum size of a schedule's settings, in bytes.
+const BODY_BYTES_MAX: usize = 64 << 10;
+/// Maximum and default number of results per page.
+const PAGE_MAX: usize = 1000;
+const INVALID_URI: &str = "`uri` must name a secret without key and version, or a folder with a trailing slash";
+
+/// The endpoints below `rotations`.
+pub static ENDPOINTS: &[Endpoint] = &[
+    Endpoint {
+        name: "schedules.read",
+        pattern: "schedule",
+        audit: AuditSpec::new(EventKind::MetadataRead, "read_metadata", "kv2"),
+        handler: Handler::Sync(|context, _| show(context)),
+        ..READ
+    },
+    Endpoint {
+        name: "schedules.change",
+        pattern: "schedule",
+        effect: Effect::Destroys(Safeguard::Policy),
+        scopes: ScopeRule::AnyOf(&[SecretsAdmin]),
+        handler: Handler::Async(|context, _| Box::pin(change(context))),
+        ..WRITE
+    },
+    Endpoint {
+        name: "schedules.list",
+        pattern: "schedules",
+        handler: Handler::Async(|context, _| Box::pin(list(context))),
+        ..READ
+    },
+    Endpoint {
+        name: "schedules.overdue",
+        pattern: "overdue",
+        handler: Handler::Async(|context, _| Box::pin(overdue(context))),
+        ..READ
+    },
+];
+
+const READ: Endpoint = Endpoint {
+    scopes: ScopeRule::AnyOf(&[SecretsReadMetadata]),
+    guard: Guard::Custom,
+    audit: AuditSpec::new(EventKind::Listed, "list", "kv2"),
+    ..Endpoint::READ
+};
+const WRITE: Endpoint = Endpoint {
+    verbs: &[Operation::Update, Operation::Delete],
+    guard: Guard::Custom,
+    audit: AuditSpec::new(EventKind::MetadataChanged, "administer", "kv2"),
+    first_secret: Some(first_secret),
+    ..Endpoint::WRITE
+};
+
+fn show(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    let caller = context.authorizer()?;
+    let (mount, path) = by_uri(context, Query::read(&context.request.query, &["uri"])?.get("uri"))?;
+    respond(&schedules::show(caller, &mount, &path)?)
+}
+
+async fn change(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    context.session()?;
+    if context.request.operation == Operation::Delete {
+        let (mount, path) = by_uri(context, Query::read(&context.request.query, &["uri"])?.get("uri"))?;
+        return change_at(context, &mount, &path).await;
+    }
+    Query::read(&context.request.query, &[])?;
+    let mut body = members(context)?;
+    let (mount, path) = by_uri(context, body.remove("uri").as_ref().and_then(Value::as_str))?;
+    set(context, &mount, &path, body).await
+}
+
+/// Sets or removes the schedule at a path that the request has named outside its body.
+pub async fn change_at(context: &Context<'_>, mount: &Arc<Mount>, path: &str) -> Result<ApiResponse, Refusal> {
+    if context.request.operation == Operation::Delete {
+        return schedules::remove(context, mount, path).await.map(|()| ApiResponse::no_content());
+    }
+    set(context, mount, path, members(context)?).await
+}
+
+fn members(context: &Context<'_>) -> Result<Map<String, Value>, Refusal> {
+    if context.request.body.len() > BODY_BYTES_MAX {
+        return Err(Refusal::TooLarge);
+    }
+    let text = context.params.body().map_or("{}", |body| body.raw().text());
+    serde_json::from_str(text).map_err(|_| Refusal::Problem(Problem::MALFORMED_JSON))
+}
+
+async fn set(
+    context: &Context<'_>,
+    mount: &Arc<Mount>,
+    path: &str,
+    body: Map<String, Value>,
+) -> Result<ApiResponse, Refusal> {
+    let settings: Settings = serde_json::from_str(&Value::Object(body).to_string()).map_err(|error| {
+        if error.to_string().starts_with("unknown field") {
+            Refusal::Problem(Problem::UNKNOWN_FIELD)
+        } else {
+            invalid("a member has the wrong type or an unknown value; durations are strings, like \"30d\"")
+        }
+    })?;
+    respond(&schedules::set(context, mount, path, settings).await?)
+}
+
+async fn list(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    let (caller, query) = (context.authorizer()?, Query::read(&context.request.query, &["prefix", "after", "limit"])?);
+    respond(&schedules::list(caller, &page(context, &query)?).await?)
+}
+
+async fn overdue(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    let caller = context.authorizer()?;
+    let query = Query::read(&context.request.query, &["prefix", "owner", "after", "limit"])?;
+    respond(&schedules::overdue(caller, &page(context, &query)?).await?)
+}
+
+fn page<'a>(context: &Context<'_>, query: &'a Query) -> Result<PageQuery<'a>, Refusal> {
+    let prefix = query.get("prefix").map(|text| SecretUri::parse(text, Form::Prefix)).transpose()?;
+    if let Some(prefix) = &prefix {
+        let keys = context.keys()?;
+        context.update_audit(|audit| audit.set_secret(references::of_uri(&keys, &prefix.to_string())));
+    }
+    let limit = query.get("limit").map_or(Some(PAGE_MAX), |text| text.parse().ok());
+    let limit = limit.filter(|limit| (1..=PAGE_MAX).contains(limit));
+    let limit = limit.ok_or_else(|| invalid("`limit` must be a number from 1 to 1000"))?;
+    Ok(PageQuery { prefix, owner: query.get("owner"), after: query.get("after"), limit })
+}
+
+/// The mount and the path that a URI names. The path of a folder keeps its slash.
+fn by_uri(context: &Context<'_>, text: Option<&str>) -> Result<(Arc<Mount>, String), Refusal> {
+    let text = text.ok_or_else(|| invalid(INVALID_URI))?;
+    let uri = parse(text)?;
+    let (keys, tables) = (context.keys()?, context.worker.tables()?);
+    context.update_audit(|audit| audit.set_secret(references::of_uri(&keys, &uri.to_string())));
+    let mount = tables.mounts.get(&format!("{}/", uri.mount()));
+    let mount = mount.filter(|_| tables.mounts.accepts_scheme(&uri.scheme(), uri.mount()));
+    let path = uri.stored_path();
+    let slash = if text.ends_with('/') && !path.is_empty() { "/" } else { "" };
+    Ok((Arc::clone(mount.ok_or(Refusal::Problem(Problem::TENANT_MOUNT_MISMATCH))?), path + slash))
+}
+
+fn parse(text: &str) -> Result<SecretUri, Refusal> {
+    let uri = SecretUri::parse(text, if text.ends_with('/') { Form::Prefix } else { Form::Secret })?;
+    if uri.key().is_some() || uri.selector().is_some() { Err(invalid(INVALID_URI)) } else { Ok(uri) }
+}
+
+fn first_secret(params: &Params<'_>) -> Option<(SecretUri, Action)> {
+    Some((parse(&params.string("uri").ok()??).ok()?, Action::Administer))
+}
+
+fn respond(body: &impl Serialize) -> Result<ApiResponse, Refusal> {
+    let body = serde_json::to_value(body).map_err(|error| Refusal::internal(error.to_string()))?;
+    Ok(ApiResponse::bare(200, &body))
+}

@@ -1,0 +1,124 @@
+//! Activates drafts.
+
+use keyward_core::error::{Problem, Refusal};
+use keyward_core::formats;
+use keyward_core::pipeline::context::Context;
+use keyward_core::request::input::{Members, invalid};
+use keyward_core::tables::rules::change;
+use keyward_core::tables::rules::change::VersionInfo;
+use keyward_core::tables::rules::compiler::Compiler;
+use keyward_core::tables::rules::rows::{Origin, Version};
+use keyward_notifications::{Notification, enqueue};
+use keyward_state::Draft;
+use keyward_wire::response::ApiResponse;
+use serde_json::json;
+
+use super::check::CheckedChange;
+use super::draft::changed_meanwhile;
+use super::review::state::Event;
+use super::review::{Current, cases};
+use super::{caller_name, check_if_match, read, require_write, version_name};
+
+/// The first data format in which a JSON policy needs no `id`. An older node could not read the document, and would
+/// reject all requests for secrets.
+const DEFAULT_IDS_FORMAT: u32 = 6;
+
+/// `POST /v1/policies/drafts/{id}/activate`.
+pub(super) async fn activate(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
+    require_write(context)?;
+    let force = force(Members::of(context.params.body(), &["force"])?)?;
+    let seen = Current::read(context, id)?.review;
+    seen.after(Event::Activate)?;
+    let proposal = read::proposal(context, id)?;
+    let sha256 = seen.content.hash(&proposal);
+    let checked = CheckedChange::of(context, &context.worker.app.state::<Compiler>().changes, proposal.changes).await?;
+    check_if_match(context, checked.base.version)?;
+    if proposal.base_version != checked.base.version {
+        return Err(Refusal::Problem(Problem::POLICY_VERSION_CONFLICT));
+    }
+    checked.require_valid(force)?;
+    if seen.needed == 0 {
+        cases::require_passing(context, &checked, &seen.content.tests).await?;
+    }
+    let reason = Some(seen.reason).filter(|reason| !reason.is_empty());
+    let info = VersionInfo { by: caller_name(context)?, origin: Origin::Draft(proposal.id), reason };
+    prepare(context, &checked)?;
+    let decide = |draft: &mut Draft<'_>| {
+        let mut review = Current::for_update(context, draft, id)?.review;
+        review.state = review.after(Event::Activate)?;
+        if review.content.sha256 != sha256 {
+            return Err(changed_meanwhile());
+        }
+        if review.needed > 0 && review.content.mounts != checked.mounts() {
+            let text =
+                "the mounts have changed, so the draft names other secrets than when it was approved: write it again";
+            return Err(Refusal::explained(Problem::APPROVAL_STALE, text));
+        }
+        context.update_audit(|audit| review.audit(audit));
+        let version = apply(context, draft, &checked, &info)?;
+        review.version = Some(version.number);
+        review.store(draft)?;
+        if version.number != checked.base.version {
+            let approvers: Vec<&str> = review.approvals.0.iter().map(|approval| approval.by.name.as_str()).collect();
+            let notification = Notification::new("policy.activated", "The rules were changed")
+                .field("id", id)
+                .field("version", version_name(version.number))
+                .field("by", &info.by)
+                .field("summary", &review.content.summary)
+                .field("approvers", approvers.join(", "));
+            enqueue(draft, &notification)?;
+        }
+        Ok(version)
+    };
+    let response = |version: Version| Ok(ApiResponse::bare(200, &json!({ "version": version_name(version.number) })));
+    context.write_with_response(decide, response).await
+}
+
+/// The last step before the command that calls [`apply`].
+pub(super) fn prepare(context: &Context<'_>, checked: &CheckedChange) -> Result<(), Refusal> {
+    // The caller may have lost permission while the change was queued or being checked.
+    require_write(context)?;
+    checked.offer_compiled();
+    Ok(())
+}
+
+/// Writes the next version, and names it in the audit record.
+pub(super) fn apply(
+    context: &Context<'_>,
+    draft: &mut Draft<'_>,
+    checked: &CheckedChange,
+    info: &VersionInfo,
+) -> Result<Version, Refusal> {
+    if checked.has_default_ids() {
+        formats::require(draft, DEFAULT_IDS_FORMAT).map_err(|refusal| match refusal {
+            Refusal::Malformed(_) => invalid(
+                "not every member of the cluster can read a policy without `id`: add one, or upgrade keyward there; `keyward operator formats` shows where",
+            ),
+            other => other,
+        })?;
+    }
+    // An older node could not read the document, and would reject all requests for secrets.
+    if checked.waives_approval() {
+        formats::require(draft, formats::APPROVALS).map_err(|refusal| match refusal {
+            Refusal::Malformed(_) => invalid(
+                "not every member of the cluster can read `approvals` of 0: upgrade keyward there; `keyward operator formats` shows where",
+            ),
+            other => other,
+        })?;
+    }
+    let version = change::apply(draft, checked.base.version, &checked.edits, info)?;
+    context.update_audit(|audit_context| {
+        audit_context.changed = Some(Box::new(version.hashes()));
+        audit_context.details.get_or_insert_default().policy_version = Some(version_name(version.number).into());
+    });
+    Ok(version)
+}
+
+/// Parses the `force` member.
+pub(super) fn force(body: Members<'_>) -> Result<bool, Refusal> {
+    match body.get("force").map(|raw| raw.text()) {
+        None | Some("false") => Ok(false),
+        Some("true") => Ok(true),
+        Some(_) => Err(invalid("`force` must be true or false")),
+    }
+}

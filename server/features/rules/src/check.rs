@@ -1,0 +1,357 @@
+//! Validates a rule change before it is applied: compiles its documents and computes who gains or loses access.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Instant;
+
+use keyward_approvals::Settings;
+use keyward_cedar::{Compiled, Document, Expansion, Language, RuleDiagnostic, RuleSet};
+use keyward_core::error::{Problem, Refusal};
+use keyward_core::pipeline::context::Context;
+use keyward_core::request::input::{Members, invalid};
+use keyward_core::tables::mounts::MountTable;
+use keyward_core::tables::rules::active::{ActiveRules, LoadedDocument};
+use keyward_core::tables::rules::change::Edit;
+use keyward_core::tables::rules::compiler::{CompilePermit, Compiler, Queue};
+use keyward_core::tables::rules::drafts::ProposedChange;
+use keyward_core::tables::rules::rows::{Text, TextLocation};
+use keyward_core::tables::rules::schemes::{SchemeMismatch, find_mismatch};
+use keyward_core::tables::rules::{CHANGE_BYTES_MAX, CHANGE_RULES_MAX, change, rows};
+use keyward_wire::response::ApiResponse;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::effects::{self, Effects};
+use super::review::{self, cases, lints};
+use super::{read, require_read, resources, version_name};
+
+/// One element of `changes` in a request.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct ChangeInput {
+    name: String,
+    language: Option<Language>,
+    text: Option<String>,
+    remove: Option<bool>,
+}
+
+/// The result of checking a change.
+pub(super) struct CheckedChange {
+    /// The active rules at the time of the check.
+    pub(super) base: Arc<ActiveRules>,
+    /// The rules after the change; `None` if there are errors.
+    pub(super) after: Option<Arc<ActiveRules>>,
+    /// The edits to write.
+    pub(super) edits: BTreeMap<String, Edit>,
+    /// Access gained and lost; empty if there are errors.
+    pub(super) effects: Effects,
+    /// The documents that are written or restored, compiled.
+    documents: BTreeMap<String, (Text, LoadedDocument)>,
+    errors: Vec<Value>,
+    warnings: Vec<Value>,
+    readings: Vec<Value>,
+    /// Held as long as the compiled rules take up memory.
+    pub(super) permit: Option<CompilePermit>,
+}
+
+/// Parses the `changes` member.
+///
+/// # Errors
+/// It is not a list of documents.
+pub(super) fn changes(body: Members<'_>) -> Result<Vec<ProposedChange>, Refusal> {
+    const MESSAGE: &str = "`changes` must be a list of objects with a `name`, and a `text` or `remove`: true; `language` is \"cedar\" or \
+                       \"json\"";
+    let given = body.get("changes").and_then(|raw| serde_json::from_str::<Vec<ChangeInput>>(raw.text()).ok());
+    let read = |ChangeInput { name, language, text, remove }| match (text, remove) {
+        (Some(text), None | Some(false)) => {
+            let is_json = text.trim_start().starts_with(['{', '[']);
+            let language = language.unwrap_or(if is_json { Language::Json } else { Language::Cedar });
+            Ok(ProposedChange::Write(Document { name, language, text: keyward_cedar::with_line_feeds(&text) }))
+        }
+        (None, Some(true)) if language.is_none() => Ok(ProposedChange::Remove(name)),
+        _ => Err(invalid(MESSAGE)),
+    };
+    let changes = given.ok_or_else(|| invalid(MESSAGE))?.into_iter().map(read).collect::<Result<Vec<_>, _>>()?;
+    change::check(changes.iter().map(ProposedChange::name))?;
+    Ok(changes)
+}
+
+/// `POST /v1/policies/validate`.
+pub(super) async fn validate(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    require_read(context)?;
+    let body = Members::of(context.params.body(), &["changes", "tests"])?;
+    let (changes, tests) = (changes(body)?, cases::parse(body)?);
+    let checked = CheckedChange::of(context, &context.worker.app.state::<Compiler>().validations, changes).await?;
+    Ok(ApiResponse::bare(200, &checked.report(context, &tests).await?))
+}
+
+impl CheckedChange {
+    /// Checks a change to the active rules, after the requests already in `queue`.
+    ///
+    /// # Errors
+    /// The queue is full, or a row cannot be read. Errors in the documents are reported in the result instead.
+    pub(super) async fn of(
+        context: &Context<'_>,
+        queue: &Queue,
+        changes: Vec<ProposedChange>,
+    ) -> Result<Self, Refusal> {
+        if let Some(error) = over_limit(&changes) {
+            return Ok(Self { errors: vec![error], ..Self::new(&context.worker.tables()?.rules) });
+        }
+        let permit = queue.acquire().await?;
+        let tables = context.worker.tables()?;
+        let (mut checked, mounts) = (Self::new(&tables.rules), Arc::clone(&tables.mounts));
+        let compile = move || {
+            changes.into_iter().for_each(|wanted| checked.add(wanted, &mounts));
+            let mut named = Vec::new();
+            for (name, (_, document)) in &checked.documents {
+                named.extend(document.rules.as_ref().map(|rules| (name.clone(), rules.named_resources())));
+            }
+            (checked, named)
+        };
+        let (mut checked, named) = permit.run(compile).await?;
+        for (name, of_document) in &named {
+            let found = resources::open_leases(context.worker, of_document)?;
+            checked.warnings.extend(found.iter().map(|it| diagnostic(name, it)));
+        }
+        checked.compare(context, permit).await
+    }
+
+    /// Checks a rollback from `base`. The limits on a change do not apply, so previously active rules can always be
+    /// restored.
+    ///
+    /// # Errors
+    /// A row cannot be read.
+    pub(super) async fn rollback(
+        context: &Context<'_>,
+        permit: CompilePermit,
+        base: &Arc<ActiveRules>,
+        edits: BTreeMap<String, Edit>,
+    ) -> Result<Self, Refusal> {
+        let mut checked = Self::new(base);
+        for (name, edit) in &edits {
+            let Edit::Restore(text_location) = edit else { continue };
+            let (text, text_location) =
+                (rows::text(&mut read::rules_view(context, &*context.keys()?), text_location)?, text_location.clone());
+            let tenant = base.tenant;
+            let compile = move || {
+                let loaded = LoadedDocument::compile(&tenant, &text, text_location);
+                (text, loaded)
+            };
+            checked.documents.insert(name.clone(), permit.run(compile).await?);
+        }
+        Self { edits, ..checked }.compare(context, permit).await
+    }
+
+    fn new(base: &Arc<ActiveRules>) -> Self {
+        Self {
+            base: Arc::clone(base),
+            after: None,
+            edits: BTreeMap::new(),
+            effects: Effects::default(),
+            documents: BTreeMap::new(),
+            errors: Vec::new(),
+            warnings: Vec::new(),
+            readings: Vec::new(),
+            permit: None,
+        }
+    }
+
+    /// Compiles one document of the change.
+    fn add(&mut self, wanted: ProposedChange, mounts: &MountTable) {
+        let document = match wanted {
+            ProposedChange::Write(document) => document,
+            ProposedChange::Remove(name) if self.base.documents.contains_key(&name) => {
+                self.edits.insert(name, Edit::Remove);
+                return;
+            }
+            ProposedChange::Remove(name) => {
+                self.errors.push(json!({ "name": name, "text": "there is no such document" }));
+                return;
+            }
+        };
+        let (name, language, version) = (document.name.clone(), document.language, self.base.version + 1);
+        if document.text.trim().is_empty() {
+            self.errors.push(json!({ "name": name, "line": 1, "column": 1,
+                "text": "the document is empty; to deactivate its rules, delete it" }));
+            return;
+        }
+        match Text::of(&self.base.tenant, document, version, &|name| scheme_of(mounts, name)) {
+            Ok((text, rules)) => {
+                if !self.check_satisfiable(&name, &rules) {
+                    return;
+                }
+                self.warnings.extend(rules.warnings().iter().map(|warning| diagnostic(&name, warning)));
+                self.warnings.extend(resources::warnings(mounts, &rules).iter().map(|it| diagnostic(&name, it)));
+                for text in rules.resolved_resources().iter().filter_map(|it| resources::misreading(mounts, it)) {
+                    self.warnings.push(json!({ "name": name, "text": text }));
+                }
+                self.readings.extend(rules.resolved_resources().iter().map(|reading| json!(reading)));
+                let text_location = TextLocation { version, at: 0, sha256: change::hash(&text) };
+                let loaded = LoadedDocument { location: text_location, language, rules: Some(Arc::new(rules)) };
+                self.documents.insert(name.clone(), (text.clone(), loaded));
+                self.edits.insert(name, Edit::Write(text));
+            }
+            Err(faults) => self.errors.extend(faults.iter().map(|fault| diagnostic(&name, fault))),
+        }
+    }
+
+    /// Reports the parts that no request can meet, and returns whether the document is accepted. A fault that the active
+    /// document has, too, is only a warning: an earlier release accepted the file, so it can be written again.
+    fn check_satisfiable(&mut self, name: &str, rules: &Compiled) -> bool {
+        let faults = rules.unsatisfiable();
+        if faults.is_empty() {
+            return true;
+        }
+        let active = self.base.documents.get(name).and_then(|document| document.rules.as_ref());
+        let (mut known, errors) = (active.map(|rules| rules.unsatisfiable()).unwrap_or_default(), self.errors.len());
+        for fault in &faults {
+            match known.iter().position(|known| known.text == fault.text) {
+                Some(at) => {
+                    known.swap_remove(at);
+                    self.warnings.push(diagnostic(name, fault));
+                }
+                None => self.errors.push(diagnostic(name, fault)),
+            }
+        }
+        self.errors.len() == errors
+    }
+
+    /// The rules after the change. Adds the errors that only show in the whole set.
+    fn combine(&mut self, strict: bool) -> ActiveRules {
+        let loaded = |name: &String| (name.clone(), self.documents.get(name).map(|(_, loaded)| loaded.clone()));
+        let after = self.base.changed(self.edits.keys().map(loaded).collect(), strict);
+        for name in after.documents.iter().filter(|(_, document)| document.rules.is_none()).map(|(name, _)| name) {
+            self.errors
+                .push(json!({ "name": name, "text": "this release cannot read the document: change or remove it" }));
+        }
+        let rules: Vec<_> = after.documents.values().filter_map(|document| document.rules.clone()).collect();
+        self.errors.extend(RuleSet::duplicate_ids(&rules).iter().map(|(name, fault)| diagnostic(name, fault)));
+        after
+    }
+
+    async fn compare(mut self, context: &Context<'_>, permit: CompilePermit) -> Result<Self, Refusal> {
+        let strict = context.worker.app.config.enforcement.strict;
+        let (after, mut checked) = permit.run(move || (self.combine(strict), self)).await?;
+        if checked.errors.is_empty() {
+            let names: Vec<_> = checked.edits.keys().map(String::as_str).collect();
+            let texts: Vec<_> = checked.documents.values().map(|(text, _)| text.document.text.as_str()).collect();
+            let deadline = Instant::now() + effects::DURATION_MAX;
+            let effects = effects::between(context, (&checked.base, &after), &names, &texts, deadline).await?;
+            // Last, because a mount may have changed while this request was waiting.
+            let tables = context.worker.tables()?;
+            for (name, (text, _)) in &checked.documents {
+                let found = find_mismatch(text, &|mount| scheme_of(&tables.mounts, mount));
+                checked.errors.extend(found.map(|found| scheme_mismatch(name, &text.document.text, &found)));
+            }
+            if checked.errors.is_empty() {
+                checked.warnings.extend(effects.warning().map(|text| json!({ "name": names.first(), "text": text })));
+                checked.effects = effects;
+                checked.after = Some(Arc::new(after));
+            }
+        }
+        Ok(Self { permit: Some(permit), ..checked })
+    }
+
+    /// Whether a JSON policy of the change has no `id`.
+    pub(super) fn has_default_ids(&self) -> bool {
+        self.documents.values().filter_map(|(_, loaded)| loaded.rules.as_ref()).any(|rules| rules.has_default_ids())
+    }
+
+    /// Whether a JSON policy of the change has `"approvals": 0`.
+    pub(super) fn waives_approval(&self) -> bool {
+        self.documents.values().filter_map(|(_, loaded)| loaded.rules.as_ref()).any(|rules| rules.waives_approval())
+    }
+
+    /// The mounts that the short names in the documents were resolved to, with their schemes.
+    pub(super) fn mounts(&self) -> BTreeMap<String, String> {
+        self.documents.values().flat_map(|(text, _)| text.mounts.clone()).collect()
+    }
+
+    /// Passes the compiled documents to the active rules, so that this node does not recompile them on activation.
+    pub(super) fn offer_compiled(&self) {
+        self.base.offer(self.documents.clone());
+    }
+
+    /// Checks that the change can be activated.
+    ///
+    /// # Errors
+    /// The change is invalid, or the caller would lose access and `force` is not set.
+    pub(super) fn require_valid(&self, force: bool) -> Result<(), Refusal> {
+        if !self.errors.is_empty() {
+            Err(Refusal::explained(
+                Problem::POLICY_INVALID,
+                "`POST /v1/policies/validate` lists the errors and their positions",
+            ))
+        } else if self.effects.loses_own && !force {
+            Err(Refusal::Problem(Problem::POLICY_NEEDS_FORCE))
+        } else {
+            Ok(())
+        }
+    }
+
+    /// The validation result as JSON, with the result of `tests` and the demands of a review.
+    ///
+    /// # Errors
+    /// The node is sealed, or a row cannot be read.
+    pub(super) async fn report(&self, context: &Context<'_>, tests: &[Value]) -> Result<Value, Refusal> {
+        let (settings, failed_tests) = (Settings::of(context.worker)?, cases::failures(context, self, tests).await?);
+        let (needed, found) = if settings.is_on() {
+            (review::quorum(&settings, lints::is_sensitive(self).await?), lints::of(context, self).await?)
+        } else {
+            (0, Vec::new())
+        };
+        Ok(json!({
+            "valid": self.errors.is_empty(),
+            "errors": self.errors,
+            "warnings": self.warnings,
+            "readings": self.readings,
+            "effects": { "gains": self.effects.gains, "loses": self.effects.loses },
+            "base_version": version_name(self.base.version),
+            "loses_own": self.effects.loses_own,
+            "approvals_needed": needed,
+            "lints": found.iter().map(|(name, lint)| diagnostic(name, lint)).collect::<Vec<_>>(),
+            "failed_tests": failed_tests,
+        }))
+    }
+}
+
+/// The error for a change that expands beyond a limit. Names the document at which the limit is exceeded.
+fn over_limit(changes: &[ProposedChange]) -> Option<Value> {
+    let mut total = Expansion::default();
+    for wanted in changes {
+        let ProposedChange::Write(document) = wanted else { continue };
+        total = total.plus(Expansion::of(document));
+        let limit = if total.rules > CHANGE_RULES_MAX {
+            format!("{CHANGE_RULES_MAX} rules, one for each pair of principal and resource")
+        } else if total.bytes > CHANGE_BYTES_MAX {
+            format!("{CHANGE_BYTES_MAX} bytes, with conditions and obligations counted for each rule")
+        } else {
+            continue;
+        };
+        let text = format!("the change expands to more than {limit}: use groups or folders, or make several changes");
+        return Some(json!({ "name": document.name, "text": text }));
+    }
+    None
+}
+
+/// The scheme of a mount that holds secrets or database roles.
+fn scheme_of(mounts: &MountTable, name: &str) -> Option<String> {
+    let mount = mounts.get(&format!("{name}/"))?;
+    (mount.has_secrets() || mount.has_resources()).then(|| mount.scheme().to_owned())
+}
+
+/// The error for a URI whose scheme does not match its mount's.
+fn scheme_mismatch(name: &str, text: &str, found: &SchemeMismatch) -> Value {
+    let SchemeMismatch { at, mount, named, expected: own } = found;
+    let before = text.get(..at.unwrap_or_default()).unwrap_or_default();
+    let line = before.matches('\n').count() + 1;
+    let column = before.rsplit('\n').next().unwrap_or_default().chars().count() + 1;
+    let text = format!("{named}://{mount}/ names no secrets: those of {mount}/ begin with {own}://{mount}/");
+    json!({ "name": name, "line": line, "column": column, "text": text })
+}
+
+/// An error or warning as JSON, with its position in the document.
+fn diagnostic(name: &str, fault: &RuleDiagnostic) -> Value {
+    json!({ "name": name, "line": fault.line, "column": fault.column, "text": fault.text })
+}

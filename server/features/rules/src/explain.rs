@@ -1,0 +1,369 @@
+//! `explain`: why a subject is or is not allowed an action on a secret, and why an earlier request was denied.
+
+use std::collections::BTreeSet;
+
+use keyward_cedar::{Action, NearMiss};
+use keyward_core::audit::denial::{Denial, DenialDetails, Outcome};
+use keyward_core::audit::references;
+use keyward_core::authorization::decision::denials::RecentDenials;
+use keyward_core::authorization::decision::explain::ExplainDepth;
+use keyward_core::authorization::resources;
+use keyward_core::error::{Problem, Refusal};
+use keyward_core::identity::token::Session;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::login::Logins;
+use keyward_core::pipeline::subject;
+use keyward_core::request::access::{AccessRequest, DeclaredEmergency};
+use keyward_core::request::consultation::RemoteDenial;
+use keyward_core::request::input;
+use keyward_core::request::input::{Members, invalid};
+use keyward_core::tables::policies;
+use keyward_core::tables::resources::Resources;
+use keyward_model::secret_uri::{Form, SecretUri};
+use keyward_policy::{AclRequest, Destination, Operation, SkipCause, SkippedRule};
+use keyward_wire::response::ApiResponse;
+use serde_json::{Map, Value, json};
+
+use super::{check_acl, version_name};
+
+/// The hint for callers who may read neither the rules nor the secret's metadata.
+const REDACTED_HINT: &str = "the reason is shown only to callers who may read the secret's metadata or the rules";
+/// Maximum skipped rules reported per ACL policy.
+const SKIPPED_MAX: usize = 20;
+
+/// `POST /v1/policies/explain`.
+pub(super) fn explain(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    let session = context.session()?;
+    let known = ["decision_id", "subject", "action", "uri", "resource", "purpose", "destination", "context"];
+    let body = Members::of(context.params.body(), &known)?;
+    if let Some(id) = body.text("decision_id", "`decision_id` must be a string")? {
+        Members::of(context.params.body(), &["decision_id"])?;
+        return explain_decision(context, &id).map(|response| ApiResponse::bare(200, &response));
+    }
+    let subject_name = body.text("subject", "`subject` must be a string")?.unwrap_or("self".into());
+    let is_own = subject_name == "self";
+    let can_read_rules = reads_rules(context)?;
+    if !is_own && !can_read_rules {
+        return Err(Refusal::Denied);
+    }
+    let uri = uri(context, body)?;
+    let (action, purpose) = (action(context, body, &uri)?, input::purpose(body)?);
+    let changes = changes(body)?;
+    let subject_session = subject::resolve(context, &subject_name)?;
+    let question = AccessRequest { purpose: purpose.as_deref(), ..question(context, body, &uri, action)? };
+    let question = on_allowed_route(context, &subject_session, question)?;
+    let (request, sender) = (is_own.then_some(context.request), context.permit.sender().proof());
+    let mut question = if is_own { AccessRequest { sender, ..question } } else { question };
+    if let Some(emergency) = &mut question.emergency {
+        emergency.ticket = request.and_then(|request| request.ticket()?.for_emergency()).cloned();
+    }
+    let mut why =
+        context.worker.explain_decision(&subject_session, request, &question, ExplainDepth::Full(&changes))?;
+    if why.rules.as_ref().is_some_and(|rules| rules.schema_error.is_some()) {
+        return Err(invalid("`context` has an unknown member, or the action does not apply to this resource"));
+    }
+    let mut remote = None;
+    if why.outcome == Outcome::Allowed && why.rules.is_some() {
+        remote = context.worker.explain_remote(&subject_session, (context.request, is_own), &question)?;
+        why.outcome = if remote.is_some() { Outcome::Remote } else { Outcome::Allowed };
+    }
+    let is_allowed = why.outcome == Outcome::Allowed;
+    let mut response = json!({
+        "decision": if is_allowed { "allow" } else { "deny" },
+        "subject": subject_name,
+        "action": action.name(),
+        "uri": uri.to_string(),
+    });
+    if !can_read_rules && !context.worker.may_read_metadata(session, &question)? {
+        response["hint"] = json!((!is_allowed).then_some(REDACTED_HINT));
+        // The response to a real request tells as much.
+        if remote.is_some() && context.rights()?.acl_for(&question, request)?.allowed {
+            name_engine(&mut response, remote.as_ref(), false);
+        }
+        return Ok(ApiResponse::bare(200, &response));
+    }
+    let near = why.rules.as_ref().filter(|_| why.outcome == Outcome::NotPermitted);
+    let near = near.map_or(&[][..], |rules| &rules.near_misses).iter().map(|miss| near_miss(miss, can_read_rules));
+    let determining = why.determining().into_iter().map(|(id, effect)| json!({ "id": id, "effect": effect }));
+    response["policy_version"] = json!(version_name(context.worker.tables()?.rules.version));
+    response["determining"] = determining.collect();
+    response["near_misses"] = near.collect();
+    response["hint"] = json!(why.hint(&question));
+    if !is_allowed && context.worker.needs_remote_permit() {
+        name_engine(&mut response, remote.as_ref(), can_read_rules);
+    }
+    if let Some(cause) = why.other_route.as_ref().filter(|_| why.outcome == Outcome::NotPermitted) {
+        response["other_route"] = json!(cause);
+    }
+    let (operation, path) = (question.acl.0, &*question.acl.1);
+    let rights = context.worker.rights(&subject_session)?;
+    let by_read = is_allowed && action == Action::Use && !rights.names_use(&question);
+    let reads = if by_read { rights.reads_allowing_use(&question, request)? } else { Vec::new() };
+    let deciding = &reads.first().unwrap_or(&question).acl;
+    response["acl"] = acl(context, &subject_session, deciding.0, &deciding.1)?;
+    if action != Action::BreakGlass {
+        response["needs"] = json!(missing(context, &subject_session, why.outcome, operation, path)?);
+    }
+    Ok(ApiResponse::bare(200, &response))
+}
+
+/// Moves a question to a route of its action that the subject's ACL policies allow, if there is one.
+fn on_allowed_route<'q>(
+    context: &Context<'_>,
+    subject: &Session,
+    question: AccessRequest<'q>,
+) -> Result<AccessRequest<'q>, Refusal> {
+    let (rights, tables) = (context.worker.rights(subject)?, context.worker.tables()?);
+    let is_allowed = |question: &AccessRequest<'q>| rights.acl(&question.acl_request()).allowed;
+    if is_allowed(&question) {
+        return Ok(question);
+    }
+    Ok(question.on_other_routes(&tables).into_iter().find(is_allowed).unwrap_or(question))
+}
+
+/// Says which engine has refused. The words of the remote one are shown only to callers who may read rules.
+fn name_engine(response: &mut Value, remote: Option<&RemoteDenial>, can_read_rules: bool) {
+    response["engine"] = json!(if remote.is_some() { "remote" } else { "local" });
+    let Some(remote) = remote else { return };
+    response["hint"] = json!(remote.hint());
+    if can_read_rules {
+        response["remote"] =
+            json!({ "reason": remote.reason.as_deref(), "evaluation_id": remote.evaluation_id.as_deref() });
+    }
+}
+
+/// A rule that almost permits the request. Its failed conditions are shown only to callers who may read rules.
+fn near_miss(miss: &NearMiss, can_read_rules: bool) -> Value {
+    let failed = if can_read_rules { json!(miss.failed) } else { json!([]) };
+    json!({ "id": miss.id, "effect": "permit", "wants": miss.wants, "failed": failed })
+}
+
+/// Whether the caller may see rules.
+fn reads_rules(context: &Context<'_>) -> Result<bool, Refusal> {
+    match check_acl(context, Operation::Read) {
+        Ok(_) => Ok(true),
+        Err(Refusal::Denied) => Ok(false),
+        Err(refusal) => Err(refusal),
+    }
+}
+
+/// Parses the request's secret or folder URI, and adds it to the audit record.
+pub(super) fn uri(context: &Context<'_>, body: Members<'_>) -> Result<SecretUri, Refusal> {
+    let uri = parse_uri(context, body)?;
+    let reference = references::of_uri(&*context.keys()?, &uri.to_string()).resource;
+    context.update_audit(|audit_context| audit_context.resource_ref = Some(reference));
+    Ok(uri)
+}
+
+/// Parses the URI of a secret or folder in one of the mounts.
+pub(super) fn parse_uri(context: &Context<'_>, body: Members<'_>) -> Result<SecretUri, Refusal> {
+    const MESSAGE: &str = "`uri` must be the URI of a secret, or of a folder with a trailing slash";
+    let ((Some(text), None) | (None, Some(text))) = (body.text("uri", MESSAGE)?, body.text("resource", MESSAGE)?)
+    else {
+        return Err(invalid(MESSAGE));
+    };
+    let uri = SecretUri::parse(&text, if text.ends_with('/') { Form::Prefix } else { Form::Secret })?;
+    let tables = context.worker.tables()?;
+    let mount = tables.mounts.get(&format!("{}/", uri.mount()));
+    if mount.is_some_and(|mount| mount.has_secrets() && !mount.has_uris()) {
+        let why = "this question needs a URI, and secrets of KV version 1 have none: use `keyward token capabilities`, \
+                   or upgrade the mount with `keyward kv enable-versioning`";
+        return Err(Refusal::explained(Problem::UNSUPPORTED_ENGINE, why));
+    }
+    if mount.is_none_or(|mount| !mount.is_named_by(&uri.scheme())) {
+        return Err(Refusal::Problem(Problem::TENANT_MOUNT_MISMATCH));
+    }
+    resources::check_uri(&uri)?;
+    Ok(uri)
+}
+
+/// Parses `action`, which defaults to the one that gets the value.
+pub(super) fn action(context: &Context<'_>, body: Members<'_>, uri: &SecretUri) -> Result<Action, Refusal> {
+    const MESSAGE: &str = "`action` must be a rule action, such as \"read\", \"write\" or \"list\"";
+    let declared = Resources::of_uri(&context.worker.app, uri);
+    let Some(name) = body.text("action", MESSAGE)? else {
+        return Ok(declared.and_then(|it| it.actions.first()).map_or(Action::Read, |(action, _)| *action));
+    };
+    let action = Action::named(&name).filter(|action| !action.is_about_rules());
+    let action = action.filter(|action| !matches!(action, Action::AuditRead | Action::AuditResolve));
+    let action = action.ok_or_else(|| invalid(MESSAGE))?;
+    if let Some(declared) = declared.filter(|declared| !declared.has_action(action)) {
+        let names: Vec<_> = Action::ALL.iter().filter(|it| declared.has_action(**it)).map(|it| it.name()).collect();
+        let text = format!("the actions on a {} are {}", declared.noun, names.join(", "));
+        return Err(Refusal::Described(Problem::INVALID_FIELD, text.into()));
+    }
+    Ok(action)
+}
+
+/// Builds the authorization query for a URI, with the body's `destination`. Folder paths get a trailing slash.
+pub(super) fn question(
+    context: &Context<'_>,
+    body: Members<'_>,
+    uri: &SecretUri,
+    action: Action,
+) -> Result<AccessRequest<'static>, Refusal> {
+    let (mut question, destination) =
+        (AccessRequest::from_uri(&context.worker.app, uri, action), input::destination(body, action)?);
+    if question.is_outgoing_call() {
+        question = question.with_destination(destination.unwrap_or(Destination::UNSPECIFIED));
+    }
+    if action == Action::BreakGlass {
+        question.emergency = Some(Box::new(DeclaredEmergency::approved()));
+    }
+    let is_folder = action == Action::List || uri.to_string().ends_with('/');
+    if is_folder && !question.path.is_empty() {
+        question.path.to_mut().push('/');
+        question.acl.1.to_mut().push('/');
+    }
+    Ok(question)
+}
+
+/// Parses `context`, whose members override those of the request.
+pub(super) fn changes(body: Members<'_>) -> Result<Map<String, Value>, Refusal> {
+    let Some(raw) = body.get("context") else { return Ok(Map::new()) };
+    serde_json::from_str(raw.text()).map_err(|_| invalid("`context` must be an object"))
+}
+
+/// The verdict of each of the subject's ACL policies on a path.
+fn acl(context: &Context<'_>, subject_session: &Session, operation: Operation, path: &str) -> Result<Value, Refusal> {
+    let (worker, tables) = (context.worker, context.worker.tables()?);
+    let identity = worker.identity(subject_session)?;
+    let given = identity.iter().flat_map(|identity| &identity.policies);
+    let names: BTreeSet<&str> = subject_session.token.policies.iter().chain(given).map(String::as_str).collect();
+    let subject = identity.as_ref().map(|identity| identity.subject.clone()).unwrap_or_default();
+    let deciding = worker.rights(subject_session)?.deciding_rule(operation, path).map(|rule| rule.path);
+    let now = worker.app.barrier.effective_now();
+    let of = |name: &str| {
+        let alone = policies::compile(&tables.policies, &[name], &subject, now);
+        let verdict = alone.decide(&AclRequest { operation, path, parameters: None, wrap_ttl: None });
+        let rule = alone.deciding_rule(operation, path);
+        let is_overruled = rule.as_ref().is_some_and(|rule| deciding.as_ref().is_some_and(|path| *path != rule.path));
+        let effect = match &rule {
+            _ if is_overruled => "overruled",
+            _ if verdict.denied => "deny",
+            _ if verdict.allowed => "permit",
+            Some(rule) if rule.grants => "conditions",
+            _ => "none",
+        };
+        let mut rendered = json!({ "name": name, "rule": rule.map(|rule| rule.path), "effect": effect });
+        let skipped = tables.policies.get(name).map(|policy| policy.skipped_rules(&subject, now, operation, path));
+        if let Some(skipped) = skipped.filter(|skipped| !skipped.is_empty()) {
+            rendered["skipped"] = skipped.iter().take(SKIPPED_MAX).map(skipped_rule).collect();
+        }
+        rendered
+    };
+    let policies: Vec<Value> = names.into_iter().map(of).collect();
+    Ok(json!({ "path": path, "capability": operation.capability(), "policies": policies }))
+}
+
+/// A skipped templated rule. The value is left out, because the caller may have no right to read the entity.
+fn skipped_rule(rule: &SkippedRule<'_>) -> Value {
+    let (cause, reason) = match rule.cause {
+        SkipCause::NoValue => ("no_value", "has no value for this caller"),
+        SkipCause::Slash => ("slash", "contains `/`, and the policy does not set allow_slashes_in_identity_templates"),
+        SkipCause::Wildcard => {
+            ("wildcard", "contains `*` or `+`, and the policy does not set allow_wildcards_in_identity_templates")
+        }
+        SkipCause::InvalidPattern => ("invalid_pattern", "puts `+*` into the path, which is not a valid pattern"),
+    };
+    let template = format!("{{{{{}}}}}", rule.template);
+    json!({ "rule": rule.path, "template": template, "cause": cause, "reason": format!("{template} {reason}") })
+}
+
+/// The ACL policy line that would permit the request.
+fn missing(
+    context: &Context<'_>,
+    subject_session: &Session,
+    outcome: Outcome,
+    operation: Operation,
+    path: &str,
+) -> Result<Option<String>, Refusal> {
+    if outcome != Outcome::NotPermitted {
+        return Ok(None);
+    }
+    Ok(context.worker.rights(subject_session)?.missing_rule(&AclRequest {
+        operation,
+        path,
+        parameters: None,
+        wrap_ttl: None,
+    }))
+}
+
+/// Explains a denial that this node has cached. The ACL details reflect the current policies.
+fn explain_decision(context: &Context<'_>, id: &str) -> Result<Value, Refusal> {
+    let (worker, session) = (context.worker, context.session()?);
+    let can_read_rules = reads_rules(context)?;
+    if let Some(cause) = worker.app.state::<Logins>().causes.find(id).filter(|_| can_read_rules) {
+        return Ok(json!({
+            "decision": "deny",
+            "decision_id": cause.id,
+            "at": cause.at.rfc3339(),
+            "subject": cause.source.to_string(),
+            "action": "login",
+            "mount": cause.mount,
+            "hint": cause.text,
+        }));
+    }
+    let found =
+        worker.app.state::<RecentDenials>().find(id).filter(|refused| can_read_rules || refused.belongs_to(session));
+    let Some(refused) = found else { return Err(decision_not_found(context)) };
+    let is_own = refused.belongs_to(session);
+    let mut response = json!({
+        "decision": "deny",
+        "decision_id": refused.id,
+        "at": refused.at.rfc3339(),
+        "subject": if is_own { "self".to_owned() } else { subject(context, &refused)? },
+        "action": refused.action,
+    });
+    let Some(matter) = refused.details.as_ref().filter(|matter| can_read_rules || matter.hint_visible) else {
+        response["hint"] = json!(if can_read_rules { "there is no secret with this id" } else { REDACTED_HINT });
+        return Ok(response);
+    };
+    let DenialDetails { uri, purpose, acl: (operation, path), outcome, determining, near_misses: near, hint, .. } =
+        matter;
+    response["uri"] = json!(uri);
+    response["purpose"] = json!(purpose);
+    response["policy_version"] = json!(version_name(matter.rules_version));
+    response["determining"] = determining.iter().map(|id| json!({ "id": id, "effect": "forbid" })).collect();
+    let near = near.iter().map(|(id, wants)| json!({ "id": id, "effect": "permit", "wants": wants, "failed": [] }));
+    response["near_misses"] = near.collect();
+    response["hint"] = json!(hint);
+    if worker.needs_remote_permit() {
+        name_engine(&mut response, matter.remote.as_ref(), can_read_rules);
+    }
+    if let Some(subject_session) = worker.session_by_key(&refused.token)? {
+        response["acl"] = acl(context, &subject_session, *operation, path)?;
+        response["needs"] = json!(missing(context, &subject_session, *outcome, *operation, path)?);
+    }
+    Ok(response)
+}
+
+/// The denied caller's name, as shown to other callers.
+fn subject(context: &Context<'_>, refused: &Denial) -> Result<String, Refusal> {
+    let worker = context.worker;
+    if let Some(entity) = refused.entity
+        && let Some(entity) = worker.identity_of(entity)?.subject.entity
+    {
+        return Ok(format!("entity:{}", entity.name));
+    }
+    let session = worker.session_by_key(&refused.token)?;
+    Ok(session
+        .map_or_else(|| "a token that has ended".to_owned(), |session| format!("token:{}", session.token.accessor)))
+}
+
+/// The error for a decision id that is not cached here. A follower defers to the leader, which handles most forwarded
+/// requests.
+fn decision_not_found(context: &Context<'_>) -> Refusal {
+    let node = context.worker.app.barrier.node();
+    if !node.is_alone() && !node.is_leader() {
+        return Refusal::NotLeader;
+    }
+    Refusal::explained(
+        Problem::DECISION_NOT_FOUND,
+        if node.is_alone() {
+            "the decision is too old, or predates the last start or seal: look up its id in the audit log"
+        } else {
+            "neither this node nor the leader has the decision: query the node that handled the request, or look up its id in the audit log"
+        },
+    )
+}

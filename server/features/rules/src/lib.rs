@@ -1,0 +1,331 @@
+//! The rules API, `/v1/policies…`: validates, drafts, reviews, activates and rolls back rule documents.
+//!
+//! Only ACL policies on [`PATH`] control access, so a bad rule can never block its own rollback.
+
+mod change;
+mod check;
+mod draft;
+mod effects;
+mod explain;
+mod read;
+mod replay;
+mod resources;
+mod review;
+mod rollback;
+mod shadow;
+mod who_can;
+
+use std::time::Duration;
+
+use http::header::IF_MATCH;
+use keyward_core::error::{Problem, Refusal};
+use keyward_core::formats;
+use keyward_core::identity::scopes::Scope::{PoliciesActivate, PoliciesApprove, PoliciesRead, PoliciesWrite};
+use keyward_core::metrics::RouteFamily;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Engine, Guard, Handler, Safeguard, ScopeRule};
+use keyward_core::request::input::{Members, invalid};
+use keyward_core::runtime::due::{TenantJob, earliest};
+use keyward_core::runtime::job::{RunsOn, repeat};
+use keyward_core::runtime::worker::Worker;
+use keyward_core::tables::engine::MountPoint;
+use keyward_model::event::EventKind;
+use keyward_policy::{AclRequest, Operation};
+
+pub use self::review::APPROVAL_S;
+pub use self::review::inbox::KIND as DRAFT_KIND;
+pub use self::review::job::ENDED_KEPT_S;
+pub use self::rollback::confirmation::{KIND as ROLLBACK_KIND, overdue as overdue_rollbacks};
+
+/// The ACL path for reading rules (`read`) and changing them (`update` with `sudo`).
+const PATH: &str = "sys/authz/policies";
+/// Maximum length of a reason, in bytes.
+const REASON_BYTES_MAX: usize = 512;
+/// How often reviews and rollbacks are examined for lapses and reminders.
+const JOB_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Records lapsed approvals of drafts, and reminds of unconfirmed rollbacks.
+pub const JOB: TenantJob = TenantJob {
+    next_due: |tenant| earliest([review::job::next_due(tenant), rollback::confirmation::next_due(tenant)]),
+    run: |worker, stop| Box::pin(repeat(worker, stop, "rule reviews", (RunsOn::Leader, JOB_INTERVAL), run_job)),
+};
+
+/// The rules API, as registered with the enforcement point.
+pub static API: Engine = Engine {
+    kind: "policies",
+    family: RouteFamily::Policies,
+    mount_point: MountPoint::Fixed("policies/"),
+    endpoints: &[ENDPOINTS],
+    ..Engine::SECRETS
+};
+
+const ENDPOINTS: &[Endpoint] = &[
+    Endpoint {
+        name: "policies.active",
+        pattern: "active",
+        scopes: ScopeRule::AnyOf(&[PoliciesRead]),
+        handler: Handler::Sync(|context, _| read::active(context)),
+        ..READ
+    },
+    Endpoint {
+        name: "policies.documents.read",
+        pattern: "documents/*",
+        scopes: ScopeRule::AnyOf(&[PoliciesRead]),
+        handler: Handler::Sync(read::document),
+        ..READ
+    },
+    Endpoint {
+        name: "policies.versions",
+        pattern: "versions",
+        scopes: ScopeRule::AnyOf(&[PoliciesRead]),
+        handler: Handler::Sync(|context, _| read::versions(context)),
+        ..READ
+    },
+    Endpoint {
+        name: "policies.versions.read",
+        pattern: "versions/*",
+        scopes: ScopeRule::AnyOf(&[PoliciesRead]),
+        handler: Handler::Sync(read::version),
+        ..READ
+    },
+    Endpoint {
+        name: "policies.validate",
+        pattern: "validate",
+        scopes: ScopeRule::AnyOf(&[PoliciesRead, PoliciesWrite]),
+        verbs: &[Operation::Update],
+        handler: Handler::Async(|context, _| Box::pin(check::validate(context))),
+        ..READ
+    },
+    Endpoint {
+        name: "policies.explain",
+        pattern: "explain",
+        scopes: ScopeRule::AnyOf(&[PoliciesRead]),
+        verbs: &[Operation::Update],
+        handler: Handler::Sync(|context, _| explain::explain(context)),
+        ..READ
+    },
+    Endpoint {
+        name: "policies.who-can",
+        pattern: "who-can",
+        scopes: ScopeRule::AnyOf(&[PoliciesRead]),
+        verbs: &[Operation::Update],
+        handler: Handler::Async(|context, _| Box::pin(who_can::who_can(context))),
+        ..READ
+    },
+    Endpoint {
+        name: "policies.drafts.simulate",
+        pattern: "drafts/*/simulate",
+        scopes: ScopeRule::AnyOf(&[PoliciesRead, PoliciesWrite]),
+        verbs: &[Operation::Update],
+        handler: Handler::Async(|context, id| Box::pin(replay::simulate(context, id))),
+        ..READ
+    },
+    Endpoint {
+        name: "policies.drafts",
+        pattern: "drafts",
+        scopes: ScopeRule::AnyOf(&[PoliciesRead]),
+        handler: Handler::Sync(|context, _| read::drafts(context)),
+        ..READ
+    },
+    Endpoint {
+        name: "policies.drafts.create",
+        pattern: "drafts",
+        effect: Effect::Neutral,
+        verb: "create",
+        scopes: ScopeRule::AnyOf(&[PoliciesWrite]),
+        audit: audit_spec(EventKind::PolicyDrafted, "policy_write"),
+        handler: Handler::Async(|context, _| Box::pin(draft::create(context))),
+        ..WRITE
+    },
+    Endpoint {
+        name: "policies.drafts.read",
+        pattern: "drafts/*",
+        scopes: ScopeRule::AnyOf(&[PoliciesRead]),
+        handler: Handler::Sync(read::draft),
+        ..READ
+    },
+    Endpoint {
+        name: "policies.drafts.edit",
+        pattern: "drafts/*",
+        effect: Effect::Neutral,
+        verb: "edit",
+        scopes: ScopeRule::AnyOf(&[PoliciesWrite]),
+        audit: audit_spec(EventKind::PolicyDrafted, "policy_write"),
+        handler: Handler::Async(|context, id| Box::pin(draft::edit(context, id))),
+        ..WRITE
+    },
+    Endpoint {
+        name: "policies.drafts.submit",
+        pattern: "drafts/*/submit",
+        effect: Effect::Neutral,
+        verb: "submit",
+        scopes: ScopeRule::AnyOf(&[PoliciesWrite]),
+        audit: audit_spec(EventKind::PolicySubmitted, "policy_write"),
+        handler: Handler::Async(|context, id| Box::pin(draft::submit(context, id))),
+        ..WRITE
+    },
+    Endpoint {
+        name: "policies.drafts.approve",
+        pattern: "drafts/*/approve",
+        effect: Effect::Neutral,
+        verb: "approve",
+        scopes: ScopeRule::AnyOf(&[PoliciesApprove]),
+        audit: audit_spec(EventKind::PolicyApproved, "policy_approve"),
+        handler: Handler::Async(|context, id| Box::pin(review::answer::approve_route(context, id))),
+        ..WRITE
+    },
+    Endpoint {
+        name: "policies.drafts.reject",
+        pattern: "drafts/*/reject",
+        effect: Effect::Neutral,
+        verb: "reject",
+        scopes: ScopeRule::AnyOf(&[PoliciesApprove]),
+        audit: audit_spec(EventKind::PolicyRejected, "policy_approve"),
+        handler: Handler::Async(|context, id| Box::pin(review::answer::reject_route(context, id))),
+        ..WRITE
+    },
+    Endpoint {
+        name: "policies.drafts.activate",
+        pattern: "drafts/*/activate",
+        effect: Effect::Widens(Safeguard::Review),
+        verb: "activate",
+        scopes: ScopeRule::AnyOf(&[PoliciesActivate]),
+        handler: Handler::Async(|context, id| Box::pin(change::activate(context, id))),
+        ..WRITE
+    },
+    Endpoint {
+        name: "policies.drafts.withdraw",
+        pattern: "drafts/*/withdraw",
+        effect: Effect::Neutral,
+        verb: "withdraw",
+        scopes: ScopeRule::AnyOf(&[PoliciesWrite]),
+        audit: audit_spec(EventKind::PolicyWithdrawn, "policy_write"),
+        handler: Handler::Async(|context, id| Box::pin(review::answer::withdraw_route(context, id))),
+        ..WRITE
+    },
+    Endpoint {
+        name: "policies.drafts.shadow",
+        pattern: "drafts/*/shadow",
+        effect: Effect::Neutral,
+        verb: "shadow",
+        scopes: ScopeRule::AnyOf(&[PoliciesWrite]),
+        audit: SHADOW_AUDIT,
+        handler: Handler::Async(|context, id| Box::pin(shadow::start(context, id))),
+        ..WRITE
+    },
+    Endpoint {
+        name: "policies.drafts.shadow.end",
+        pattern: "drafts/*/shadow",
+        effect: Effect::Neutral,
+        verb: "end_shadow",
+        scopes: ScopeRule::AnyOf(&[PoliciesWrite]),
+        verbs: &[Operation::Delete],
+        audit: SHADOW_AUDIT,
+        handler: Handler::Async(|context, id| Box::pin(shadow::end(context, id))),
+        ..WRITE
+    },
+    Endpoint {
+        name: "policies.rollback",
+        pattern: "rollback",
+        effect: Effect::Widens(Safeguard::Review),
+        verb: "rollback",
+        scopes: ScopeRule::AnyOf(&[PoliciesActivate]),
+        audit: audit_spec(EventKind::PolicyRolledBack, "policy_activate"),
+        handler: Handler::Async(|context, _| Box::pin(rollback::roll_back(context))),
+        ..WRITE
+    },
+];
+
+const READ: Endpoint =
+    Endpoint { guard: Guard::Custom, audit: audit_spec(EventKind::SysRead, "policy_read"), ..Endpoint::READ };
+const WRITE: Endpoint = Endpoint {
+    guard: Guard::Custom,
+    audit: audit_spec(EventKind::PolicyActivated, "policy_activate"),
+    ..Endpoint::WRITE
+};
+
+const SHADOW_AUDIT: AuditSpec =
+    AuditSpec { object: Some("shadow rules"), ..audit_spec(EventKind::SysConfig, "policy_write") };
+
+const fn audit_spec(kind: EventKind, action: &'static str) -> AuditSpec {
+    AuditSpec { object: Some("rules"), ..AuditSpec::new(kind, action, "system") }
+}
+
+/// Checks that the caller may read rules.
+///
+/// # Errors
+/// Permission is denied.
+fn require_read(context: &Context<'_>) -> Result<(), Refusal> {
+    check_acl(context, Operation::Read).map(drop)
+}
+
+/// Checks that the caller may change rules.
+///
+/// # Errors
+/// Permission is denied.
+fn require_write(context: &Context<'_>) -> Result<(), Refusal> {
+    if check_acl(context, Operation::Update)? { Ok(()) } else { Err(Refusal::Denied) }
+}
+
+/// Checks `operation` on [`PATH`], and returns whether the caller also has `sudo`.
+fn check_acl(context: &Context<'_>, operation: Operation) -> Result<bool, Refusal> {
+    let request =
+        AclRequest { operation, path: PATH, parameters: Some(context.params), wrap_ttl: context.request.wrap_ttl };
+    let rights = context.rights()?;
+    let verdict = rights.acl(&request);
+    if verdict.allowed { Ok(verdict.sudo) } else { Err(Refusal::Denied) }
+}
+
+/// Checks the request's `If-Match`, if it has one, against the active version.
+///
+/// # Errors
+/// `POLICY_VERSION_CONFLICT`.
+fn check_if_match(context: &Context<'_>, active: u64) -> Result<(), Refusal> {
+    let (fields, active) = (context.request.headers.get_all(IF_MATCH), version_name(active));
+    let mut tags = fields.iter().flat_map(|field| field.to_str().unwrap_or_default().split(',')).peekable();
+    if tags.peek().is_none() || tags.any(|tag| tag.trim() == "*" || tag.trim().trim_matches('"') == active) {
+        return Ok(());
+    }
+    Err(Refusal::explained(Problem::POLICY_VERSION_CONFLICT, "`If-Match` does not name the active version"))
+}
+
+/// The caller's name, as recorded in versions.
+fn caller_name(context: &Context<'_>) -> Result<String, Refusal> {
+    Ok(context.session()?.token.display_name.clone())
+}
+
+/// Parses the `reason` member.
+fn reason(body: Members<'_>) -> Result<Option<String>, Refusal> {
+    match body.text("reason", "`reason` must be a string")? {
+        Some(reason) if reason.len() > REASON_BYTES_MAX => Err(invalid("`reason` must be at most 512 bytes")),
+        reason => Ok(reason.map(std::borrow::Cow::into_owned)),
+    }
+}
+
+/// Parses a member that names a version.
+fn version(body: Members<'_>, member: &str, message: &'static str) -> Result<Option<u64>, Refusal> {
+    let Some(text) = body.text(member, message)? else { return Ok(None) };
+    number(&text).map(Some).ok_or_else(|| invalid(message))
+}
+
+/// One round of [`JOB`].
+///
+/// # Errors
+/// A row cannot be read or written.
+pub async fn run_job(worker: &Worker) -> Result<(), Refusal> {
+    if worker.tables()?.format < formats::APPROVALS {
+        return Ok(());
+    }
+    review::job::run(worker).await?;
+    rollback::confirmation::run(worker).await
+}
+
+/// Formats a version number as `pv_<n>`.
+fn version_name(number: u64) -> String {
+    format!("pv_{number}")
+}
+
+/// Parses a `pv_<n>` version name.
+fn number(name: &str) -> Option<u64> {
+    name.strip_prefix("pv_")?.parse().ok().filter(|number| version_name(*number) == name)
+}

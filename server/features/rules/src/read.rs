@@ -1,0 +1,177 @@
+//! Read handlers for the active rules, their versions, and drafts.
+
+use http::{HeaderValue, header};
+use keyward_approvals::{Applied, Person, diff};
+use keyward_cedar::Document;
+use keyward_core::error::{Problem, Refusal};
+use keyward_core::pipeline::context::Context;
+use keyward_core::request::input::Query;
+use keyward_core::rows::StateView;
+use keyward_core::tables::rules::drafts::{Proposal, ProposedChange};
+use keyward_core::tables::rules::rows::{DRAFTS, DocumentChange, Origin, TextLocation, Version};
+use keyward_core::tables::rules::{drafts, rows};
+use keyward_state::keys::Keys;
+use keyward_wire::response::ApiResponse;
+use serde_json::{Value, json};
+
+use super::review::{Current, REVIEWS, Review};
+use super::{number, require_read, version_name};
+
+/// Versions per page.
+const PAGE: u64 = 100;
+
+pub(super) fn active(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    check_request(context)?;
+    let tables = context.worker.tables()?;
+    let documents = tables.rules.documents.iter().map(|(name, document)| {
+        let ids = document.rules.as_ref().map(|rules| rules.ids().collect::<Vec<_>>());
+        // Null ids mean that the document cannot be compiled, in which case nothing is served.
+        json!({ "name": name, "language": document.language, "policies": ids, "since": version_name(document.location.version) })
+    });
+    let documents: Vec<Value> = documents.collect();
+    let version = version_name(tables.rules.version);
+    let mut body = json!({ "version": version, "documents": documents });
+    if let Some(shadow) = &tables.shadow {
+        body["shadow"] = json!(shadow.draft);
+    }
+    let mut response = ApiResponse::bare(200, &body);
+    response.headers.extend(HeaderValue::try_from(format!("\"{version}\"")).ok().map(|tag| (header::ETAG, tag)));
+    Ok(response)
+}
+
+pub(super) fn document(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
+    check_request(context)?;
+    let tables = context.worker.tables()?;
+    let found = tables.rules.documents.get(name).ok_or(Refusal::Problem(Problem::POLICY_NOT_FOUND))?;
+    let Document { name, language, text } =
+        rows::text(&mut rules_view(context, &*context.keys()?), &found.location)?.document;
+    let version = version_name(found.location.version);
+    Ok(ApiResponse::bare(200, &json!({ "name": name, "language": language, "text": text, "version": version })))
+}
+
+/// Lists versions, newest first.
+pub(super) fn versions(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    require_read(context)?;
+    let query = Query::read(&context.request.query, &["before"])?;
+    let keys = context.keys()?;
+    let mut row_reader = rules_view(context, &keys);
+    let newest = rows::head(&mut row_reader)?.version;
+    let last = match query.get("before") {
+        None => newest,
+        Some(name) => {
+            let before = number(name).ok_or(Refusal::Problem(Problem::POLICY_NOT_FOUND))?;
+            before.saturating_sub(1).min(newest)
+        }
+    };
+    let first = last.saturating_sub(PAGE) + 1;
+    let mut versions = Vec::new();
+    for number in (first..=last).rev() {
+        let Some(version) = rows::version(&mut row_reader, number)? else { continue };
+        let mut summary = version_summary(&version);
+        summary["documents"] = version.changes.iter().map(|changed| changed.name.as_str()).collect();
+        versions.push(summary);
+    }
+    let next = (first > 1).then(|| version_name(first));
+    Ok(ApiResponse::bare(200, &json!({ "versions": versions, "next": next })))
+}
+
+/// A version with the texts that it changed.
+pub(super) fn version(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
+    check_request(context)?;
+    let keys = context.keys()?;
+    let mut row_reader = rules_view(context, &keys);
+    let found = number(name).map(|number| rows::version(&mut row_reader, number)).transpose()?.flatten();
+    let version = found.ok_or(Refusal::Problem(Problem::POLICY_NOT_FOUND))?;
+    let mut text = |location: Option<&TextLocation>| -> Result<Value, Refusal> {
+        let text = location.map(|location| rows::text(&mut row_reader, location)).transpose()?;
+        Ok(text.map_or(Value::Null, |text| json!({ "language": text.document.language, "text": text.document.text })))
+    };
+    let mut changes = Vec::new();
+    for DocumentChange { name, before, after } in &version.changes {
+        changes.push(json!({ "name": name, "before": text(before.as_ref())?, "after": text(after.as_ref())? }));
+    }
+    let mut summary = version_summary(&version);
+    summary["changes"] = changes.into();
+    Ok(ApiResponse::bare(200, &summary))
+}
+
+fn version_summary(version: &Version) -> Value {
+    let from = match &version.origin {
+        Origin::Draft(id) => id.clone(),
+        Origin::Rollback(to) => version_name(*to),
+    };
+    json!({
+        "version": version_name(version.number),
+        "at": version.at.rfc3339(),
+        "by": version.by,
+        "from": from,
+        "reason": version.reason,
+    })
+}
+
+/// Lists the drafts that have not ended, the oldest first.
+pub(super) fn drafts(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    check_request(context)?;
+    let proposals: Vec<Proposal> = rows::records().all(&mut Applied::of(context.worker)?, DRAFTS)?;
+    let (mut state, active, mut drafts) =
+        (Applied::of(context.worker)?, context.worker.tables()?.rules.version, Vec::new());
+    for proposal in &proposals {
+        let review = REVIEWS.get(&mut state, &proposal.id)?.unwrap_or_else(|| Review::new(proposal));
+        drafts.push(describe(context, review.settle(context.worker, &mut state, active)?.review, Some(proposal))?);
+    }
+    Ok(ApiResponse::bare(200, &json!({ "drafts": drafts })))
+}
+
+pub(super) fn draft(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
+    check_request(context)?;
+    let review = Current::read(context, id)?.review;
+    let found = review.state.is_open().then(|| proposal(context, id)).transpose()?;
+    Ok(ApiResponse::bare(200, &describe(context, review, found.as_ref())?))
+}
+
+fn describe(context: &Context<'_>, mut review: Review, proposal: Option<&Proposal>) -> Result<Value, Refusal> {
+    // The draft may have been edited between the reads of its two rows. The hash must be that of the text shown.
+    if let Some(proposal) = proposal {
+        review.content.sha256 = review.content.hash(proposal);
+    }
+    let is_own = review.is_stored() && review.has_author(&mut Applied::of(context.worker)?, &Person::of(context)?)?;
+    Ok(review.to_json(proposal, is_own))
+}
+
+/// The draft with this id, unless it has ended.
+pub(super) fn proposal(context: &Context<'_>, id: &str) -> Result<Proposal, Refusal> {
+    drafts::find(&mut rules_view(context, &*context.keys()?), id)
+}
+
+/// A change of a draft in the request format.
+pub(super) fn change(wanted: &ProposedChange) -> Value {
+    match wanted {
+        ProposedChange::Write(document) => json!(document),
+        ProposedChange::Remove(name) => json!({ "name": name, "remove": true }),
+    }
+}
+
+/// The difference of two texts of rules. A carriage return ends a Cedar comment, so it is shown as the end of a line.
+pub(super) fn changed_lines(before: &str, after: &str) -> String {
+    let [before, after] = [before, after].map(|text| text.replace("\r\n", "\n").replace('\r', "\n"));
+    diff::lines(&before, &after)
+}
+
+/// A row reader for this request.
+pub(super) fn rules_view<'a>(context: &'a Context<'_>, keyring: &'a Keys) -> StateView<'a> {
+    StateView { keyring, reader: context.reader() }
+}
+
+fn check_request(context: &Context<'_>) -> Result<(), Refusal> {
+    require_read(context)?;
+    Query::read(&context.request.query, &[]).map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_rule_after_a_carriage_return_is_not_shown_as_a_comment() {
+        let shown = super::changed_lines("a\r\n", "a\n// note\rpermit");
+        assert_eq!(shown, " a\n+// note\n+permit\n");
+    }
+}

@@ -1,0 +1,171 @@
+//! Drafts in the inbox of approvals.
+
+use std::fmt::Write as _;
+
+use keyward_api::approvals::{Answer, Detail, Request};
+use keyward_approvals::kind::OpenRequest;
+use keyward_approvals::rows::not_found;
+use keyward_approvals::{Applied, Kind, Person, approver};
+use keyward_cedar::Language;
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::context::Context;
+use keyward_core::runtime::worker::Worker;
+use keyward_core::tables::rules::drafts::{self, ProposedChange};
+use keyward_core::tables::rules::rows;
+use keyward_model::Timestamp;
+
+use super::state::DraftState;
+use super::{APPROVAL_S, Current, REVIEWS, Review, answer};
+use crate::{read, replay, version_name};
+
+/// The kind `draft`.
+pub static KIND: Kind = Kind {
+    name: "draft",
+    prefix: drafts::PREFIX,
+    list,
+    show: |context, id| Box::pin(show(context, id)),
+    approve: |context, id, given| Box::pin(approve(context, id, given)),
+    reject: |context, id, given| Box::pin(reject(context, id, given)),
+    withdraw: |context, id, _| Box::pin(withdraw(context, id)),
+    pending,
+    open,
+};
+
+fn list(context: &Context<'_>, all: bool) -> Result<Vec<Request>, Refusal> {
+    let (mut state, caller) = (Applied::of(context.worker)?, Person::of(context)?);
+    let (active, mut requests) = (context.worker.tables()?.rules.version, Vec::new());
+    for review in REVIEWS.all(&mut state)? {
+        if (all || is_submitted(&review)) && is_visible(context, &review, &caller)? {
+            let current = review.settle(context.worker, &mut state, active)?;
+            if all || is_submitted(&current.review) {
+                requests.push(with_standing(context, &current)?);
+            }
+        }
+    }
+    Ok(requests)
+}
+
+async fn show(context: &Context<'_>, id: &str) -> Result<Request, Refusal> {
+    let (current, _) = find(context, id)?;
+    let mut request = with_standing(context, &current)?;
+    if current.review.state.is_open() {
+        let proposal = read::proposal(context, id)?;
+        // The draft may have been edited since the review was read. The hash must be that of the text shown.
+        request.sha256 = current.review.content.hash(&proposal);
+        request.diff = difference(context, &proposal.changes)?;
+        request.details.extend(replay::details(context, id, proposal.changes).await);
+    }
+    Ok(request)
+}
+
+async fn approve(context: &Context<'_>, id: &str, given: &Answer) -> Result<Request, Refusal> {
+    let person = answer::check_approver(context, &find(context, id)?.0, Some(&given.sha256))?;
+    context.write(|draft| answer::approve(context, draft, id, &person, given)).await.map(|review| describe(&review))
+}
+
+async fn reject(context: &Context<'_>, id: &str, given: &Answer) -> Result<Request, Refusal> {
+    let (_, caller) = find(context, id)?;
+    approver::require_right(context, approver::CHANGES_PATH)?;
+    let rejected = context.write(|draft| answer::reject(context, draft, id, &caller, &given.reason));
+    rejected.await.map(|review| describe(&review))
+}
+
+async fn withdraw(context: &Context<'_>, id: &str) -> Result<Request, Refusal> {
+    let (current, caller) = find(context, id)?;
+    // Here the caller need not have the right to change rules, so this holds while approvals are off, too.
+    Review { needed: 1, ..current.review }.require_author(&mut Applied::of(context.worker)?, &caller)?;
+    context.write(|draft| answer::withdraw(context, draft, id, &caller)).await.map(|review| describe(&review))
+}
+
+fn open(worker: &Worker) -> Result<Vec<OpenRequest>, Refusal> {
+    let mut open = Vec::new();
+    for review in REVIEWS.all(&mut Applied::of(worker)?)?.into_iter().filter(is_submitted) {
+        open.extend(review.authors.iter().map(|by| OpenRequest::new(review.id.clone(), by.clone(), review.created)));
+    }
+    Ok(open)
+}
+
+fn pending(worker: &Worker) -> Result<Vec<Timestamp>, Refusal> {
+    let (mut state, active, mut since) = (Applied::of(worker)?, worker.tables()?.rules.version, Vec::new());
+    for review in REVIEWS.all(&mut state)?.into_iter().filter(is_submitted) {
+        let Current { review, is_base_active, .. } = review.settle(worker, &mut state, active)?;
+        since.extend(review.submitted.filter(|_| review.state == DraftState::InReview && is_base_active));
+    }
+    Ok(since)
+}
+
+/// Returns a review that the caller may see, and the caller.
+fn find(context: &Context<'_>, id: &str) -> Result<(Current, Person), Refusal> {
+    let (mut state, caller) = (Applied::of(context.worker)?, Person::of(context)?);
+    let review = REVIEWS.find(&mut state, id)?;
+    if !is_visible(context, &review, &caller)? {
+        return Err(not_found());
+    }
+    Ok((review.settle(context.worker, &mut state, context.worker.tables()?.rules.version)?, caller))
+}
+
+fn is_submitted(review: &Review) -> bool {
+    matches!(review.state, DraftState::InReview | DraftState::Approved)
+}
+
+fn is_visible(context: &Context<'_>, review: &Review, caller: &Person) -> Result<bool, Refusal> {
+    Ok((review.submitted.is_some() && approver::has_right(context, approver::CHANGES_PATH)?)
+        || review.has_author(&mut Applied::of(context.worker)?, caller)?)
+}
+
+fn with_standing(context: &Context<'_>, current: &Current) -> Result<Request, Refusal> {
+    let mut request = describe(&current.review);
+    approver::set_standing(&mut request, answer::check_approver(context, current, None))?;
+    Ok(request)
+}
+
+fn describe(review: &Review) -> Request {
+    let content = &review.content;
+    let mut details = vec![Detail::new("base_version", version_name(content.base_version))];
+    details.extend(review.authors.iter().skip(1).map(|editor| Detail::new("editor", &editor.name)));
+    details.extend(content.mounts.iter().map(|(mount, scheme)| Detail::new("mount", format!("{scheme}://{mount}/"))));
+    if content.is_sensitive {
+        let why = "it concerns `destroy`, break-glass, rules or the audit log, or allows something on a whole mount";
+        details.push(Detail::new("sensitive", why));
+    }
+    details.extend(content.tests.iter().map(|case| Detail::new("test", case)));
+    details.extend(review.returned.map(|cause| Detail::new("returned", cause.text())));
+    details
+        .extend(review.rejection.iter().map(|it| Detail::new("rejection", format!("{}: {}", it.by.name, it.comment))));
+    details.extend(review.version.map(|version| Detail::new("version", version_name(version))));
+    let oldest = review.approvals.0.first().filter(|_| review.state == DraftState::Approved);
+    Request {
+        id: review.id.clone(),
+        kind: KIND.name.to_owned(),
+        state: review.state.name().to_owned(),
+        open: is_submitted(review),
+        requester: review.authors.first().map(Person::describe).unwrap_or_default(),
+        reason: review.reason.clone(),
+        summary: content.summary.clone(),
+        details,
+        approvals: review.approvals.describe(),
+        approvals_needed: review.needed,
+        created_at: review.submitted.unwrap_or(review.created).rfc3339(),
+        deadline: oldest.map(|approval| approval.at.plus_seconds(APPROVAL_S).rfc3339()),
+        sha256: content.sha256.clone(),
+        ..Request::default()
+    }
+}
+
+/// The lines in which the documents differ from the active ones, each document below a line with its name.
+fn difference(context: &Context<'_>, changes: &[ProposedChange]) -> Result<String, Refusal> {
+    let (tables, keys, mut text) = (context.worker.tables()?, context.keys()?, String::new());
+    for change in changes {
+        let location = tables.rules.documents.get(change.name()).map(|document| &document.location);
+        let before =
+            location.map(|location| rows::text(&mut read::rules_view(context, &keys), location)).transpose()?;
+        let (after, form) = match change {
+            ProposedChange::Write(document) if document.language == Language::Json => (document.text.as_str(), "JSON"),
+            ProposedChange::Write(document) => (document.text.as_str(), "Cedar"),
+            ProposedChange::Remove(_) => ("", "removed"),
+        };
+        writeln!(text, "@@ {} ({form})", change.name()).ok();
+        text += &read::changed_lines(before.as_ref().map_or("", |before| before.document.text.as_str()), after);
+    }
+    Ok(text)
+}

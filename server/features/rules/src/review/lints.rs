@@ -1,0 +1,151 @@
+//! Examines a valid change for its review: whether it is sensitive, and which lints keep it from being submitted.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use keyward_approvals::Applied;
+use keyward_cedar::{Compiled, NamedPrincipal, RuleDiagnostic};
+use keyward_core::error::{Problem, Refusal};
+use keyward_core::identity::subjects::rows as subjects;
+use keyward_core::pipeline::context::Context;
+use keyward_core::runtime::worker::Worker;
+use keyward_core::tables::rules::active::ActiveRules;
+use keyward_model::Id;
+use tokio::task::yield_now;
+
+use crate::check::CheckedChange;
+
+/// Most members of a group that a rule may give secrets of class 3 or 4.
+const RESTRICTED_MEMBERS_MAX: usize = 200;
+/// Most rules after a change that adds some.
+const RULE_SET_MAX: usize = 20_000;
+/// Most lints that are reported.
+const LINTS_MAX: usize = 100;
+
+/// A lint, with the name of its document.
+pub(crate) type Lint = (String, RuleDiagnostic);
+
+/// The standing of a principal that a rule names.
+#[derive(Clone, Copy)]
+enum Standing {
+    Unknown,
+    Known,
+    LargeGroup,
+}
+
+/// Whether the change needs the larger quorum.
+///
+/// # Errors
+/// The server is stopping.
+pub(crate) async fn is_sensitive(checked: &CheckedChange) -> Result<bool, Refusal> {
+    let compare = |base: &ActiveRules, after: &ActiveRules, names: &[String]| {
+        names.iter().any(|name| {
+            // A document that this release cannot read may hold anything.
+            base.documents.get(name).is_some_and(|document| document.rules.is_none())
+                || Compiled::is_sensitive_change(compiled(base, name), compiled(after, name))
+        })
+    };
+    examine(checked, compare).await
+}
+
+/// The lints of the documents that the change writes.
+///
+/// # Errors
+/// The node is sealed, or a row cannot be read.
+pub(crate) async fn of(context: &Context<'_>, checked: &CheckedChange) -> Result<Vec<Lint>, Refusal> {
+    let (mut lints, principals) = examine(checked, of_texts).await?;
+    let mut known: BTreeMap<(String, String), Standing> = BTreeMap::new();
+    for (document, NamedPrincipal { line, column, kind, name, reaches_restricted }) in principals {
+        let key = (kind, name);
+        if !known.contains_key(&key) {
+            yield_now().await;
+            known.insert(key.clone(), standing(context.worker, &key.0, &key.1)?);
+        }
+        let text = match known.get(&key) {
+            Some(Standing::Unknown) => {
+                format!("the principal `{}` does not exist: correct the name, or create it", key.1)
+            }
+            Some(Standing::LargeGroup) if reaches_restricted => format!(
+                "`{}` has more than {RESTRICTED_MEMBERS_MAX} members: name a smaller group, or add `\"classificationMax\": 2`",
+                key.1
+            ),
+            _ => continue,
+        };
+        lints.push((document, RuleDiagnostic { line, column, text }));
+    }
+    lints.truncate(LINTS_MAX);
+    Ok(lints)
+}
+
+/// Like [`of`], as a check.
+///
+/// # Errors
+/// `POLICY_INVALID`, with the first lint.
+pub(crate) async fn require_none(context: &Context<'_>, checked: &CheckedChange) -> Result<(), Refusal> {
+    let first = of(context, checked).await?.into_iter().next();
+    first.map_or(Ok(()), |(name, lint)| {
+        Err(Refusal::Described(Problem::POLICY_INVALID, format!("`{name}`, {lint}").into()))
+    })
+}
+
+/// Runs `work` off the event loop, on the rules before and after the change and the names of its documents.
+async fn examine<T: Default + Send + 'static>(
+    checked: &CheckedChange,
+    work: fn(&ActiveRules, &ActiveRules, &[String]) -> T,
+) -> Result<T, Refusal> {
+    let (Some(after), Some(permit)) = (checked.after.clone(), &checked.permit) else { return Ok(T::default()) };
+    let (base, names) = (Arc::clone(&checked.base), checked.edits.keys().cloned().collect::<Vec<_>>());
+    permit.run(move || work(&base, &after, &names)).await
+}
+
+fn compiled<'a>(rules: &'a ActiveRules, name: &str) -> Option<&'a Compiled> {
+    rules.documents.get(name)?.rules.as_deref()
+}
+
+/// The lints that need no rows, and the principals to look up.
+fn of_texts(base: &ActiveRules, after: &ActiveRules, names: &[String]) -> (Vec<Lint>, Vec<(String, NamedPrincipal)>) {
+    let (mut lints, mut principals) = (Vec::new(), Vec::new());
+    let count = |rules: &ActiveRules| -> usize {
+        rules.documents.values().filter_map(|document| document.rules.as_ref()).map(|rules| rules.ids().count()).sum()
+    };
+    if let Some(name) = names.first().filter(|_| count(after) > RULE_SET_MAX.max(count(base))) {
+        let text = format!("there would be more than {RULE_SET_MAX} rules: use groups or folders");
+        lints.push((name.clone(), RuleDiagnostic { line: 1, column: 1, text }));
+    }
+    for (name, rules) in names.iter().filter_map(|name| Some((name, compiled(after, name)?))) {
+        lints.extend(rules.lints(after.tenant.name()).into_iter().map(|lint| (name.clone(), lint)));
+        principals.extend(rules.named_principals(after.tenant.name()).into_iter().map(|it| (name.clone(), it)));
+    }
+    (lints, principals)
+}
+
+/// Rules compare names with their case, whereas the lookup ignores it.
+fn standing(worker: &Worker, kind: &str, name: &str) -> Result<Standing, Refusal> {
+    let mut state = Applied::of(worker)?;
+    let exists = match (kind, name.split_once(':')) {
+        ("Group", Some(("policy", policy))) => policy == "root" || worker.tables()?.policies.contains_key(policy),
+        ("Group" | "Team", _) => match subjects::group_named(&mut state, name)?.filter(|group| group.name == name) {
+            Some(group) if is_large(&mut state, group.id)? => return Ok(Standing::LargeGroup),
+            group => group.is_some(),
+        },
+        ("Workload", Some(("token", accessor))) => worker.session_by_accessor(accessor)?.is_some(),
+        ("User" | "Workload", _) => subjects::entity_named(&mut state, name)?.is_some_and(|entity| entity.name == name),
+        _ => true,
+    };
+    Ok(if exists { Standing::Known } else { Standing::Unknown })
+}
+
+/// Whether a group and its subgroups have too many members for restricted secrets.
+fn is_large(state: &mut Applied<'_>, group: Id) -> Result<bool, Refusal> {
+    let (mut waiting, mut seen, mut members) = (vec![group], BTreeSet::from([group]), BTreeSet::new());
+    while let Some(group) = waiting.pop() {
+        members.extend(subjects::members(state, subjects::ENTITY_MEMBERS, group)?);
+        if members.len() > RESTRICTED_MEMBERS_MAX {
+            return Ok(true);
+        }
+        waiting.extend(
+            subjects::members(state, subjects::GROUP_MEMBERS, group)?.into_iter().filter(|id| seen.insert(*id)),
+        );
+    }
+    Ok(false)
+}

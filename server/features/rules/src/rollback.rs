@@ -1,0 +1,130 @@
+//! Restores an earlier version. While approvals are on, only the previous version is restored at once.
+
+pub(super) mod confirmation;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use keyward_approvals::{Person, Settings, approver};
+use keyward_core::error::{Problem, Refusal};
+use keyward_core::pipeline::context::Context;
+use keyward_core::request::input::Members;
+use keyward_core::tables::rules::active::ActiveRules;
+use keyward_core::tables::rules::change::{self, Edit, VersionInfo};
+use keyward_core::tables::rules::compiler::Compiler;
+use keyward_core::tables::rules::drafts::ProposedChange;
+use keyward_core::tables::rules::rows::{self, Origin};
+use keyward_model::event::EventKind;
+use keyward_notifications::{Notification, enqueue};
+use keyward_state::Draft;
+use keyward_wire::response::ApiResponse;
+use serde_json::{Value, json};
+
+use super::change::{apply, force, prepare};
+use super::check::CheckedChange;
+use super::draft::{Prepared, changed_meanwhile};
+use super::{caller_name, check_if_match, read, reason, require_write, version, version_name};
+
+/// `POST /v1/policies/rollback`.
+pub(super) async fn roll_back(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    require_write(context)?;
+    let body = Members::of(context.params.body(), &["to", "reason", "force"])?;
+    let (force, reason) = (force(body)?, reason(body)?);
+    let to = version(body, "to", "`to` must be a policy version, like \"pv_3\"")?;
+    let permit = context.worker.app.state::<Compiler>().changes.acquire().await?;
+    let base = Arc::clone(&context.worker.tables()?.rules);
+    check_if_match(context, base.version)?;
+    let to = target(context, base.version, to)?;
+    let edits = change::rollback_edits(&mut read::rules_view(context, &*context.keys()?), base.version, to)?;
+    let is_reviewed = Settings::of(context.worker)?.is_on();
+    if is_reviewed && to + 1 < base.version {
+        drop(permit);
+        return draft_instead(context, &base, to, edits).await;
+    }
+    if is_reviewed && reason.as_ref().is_none_or(|reason| reason.trim().is_empty()) {
+        return Err(Refusal::explained(
+            Problem::REASON_REQUIRED,
+            "while approvals are on, a rollback needs a `reason`",
+        ));
+    }
+    let checked = CheckedChange::rollback(context, permit, &base, edits).await?;
+    checked.require_valid(force)?;
+    let caller = is_reviewed.then(|| approver::require_mfa_for_changes(context).and_then(|()| Person::of(context)));
+    let caller = caller.transpose()?;
+    let info = VersionInfo { by: caller_name(context)?, origin: Origin::Rollback(to), reason };
+    prepare(context, &checked)?;
+    let decide = |draft: &mut Draft<'_>| {
+        if Settings::load(draft)?.is_on() != is_reviewed {
+            return Err(changed_meanwhile());
+        }
+        let version = apply(context, draft, &checked, &info)?;
+        let mut response = json!({ "version": version_name(version.number) });
+        if version.number == base.version {
+            return Ok(response);
+        }
+        let mut notification = Notification::new("policy.rolled_back", "The rules were rolled back")
+            .field("version", version_name(version.number))
+            .field("to", version_name(to))
+            .field("by", caller.as_ref().map_or(&info.by, |caller| &caller.name))
+            .field("reason", info.reason.as_deref().unwrap_or_default());
+        if let Some(caller) = &caller {
+            let id = confirmation::request(context, draft, caller, &version, to)?;
+            notification = notification.field("id", &id).command(format!("keyward approvals approve {id}")).urgent();
+            response["confirmation"] = id.into();
+        }
+        enqueue(draft, &notification)?;
+        Ok(response)
+    };
+    context.write_with_response(decide, |response: Value| Ok(ApiResponse::bare(200, &response))).await
+}
+
+/// The version to restore. Without a given one, consecutive rollbacks go further back, rather than undoing each other.
+fn target(context: &Context<'_>, active: u64, given: Option<u64>) -> Result<u64, Refusal> {
+    let version = rows::version(&mut read::rules_view(context, &*context.keys()?), active)?;
+    let effective =
+        version.map_or(active, |version| if let Origin::Rollback(to) = version.origin { to } else { active });
+    given.or(effective.checked_sub(1)).filter(|to| *to < active).ok_or(Refusal::Problem(Problem::POLICY_NOT_FOUND))
+}
+
+/// Copies an older version into a draft, and refuses the rollback with the draft's id.
+async fn draft_instead(
+    context: &Context<'_>,
+    base: &ActiveRules,
+    to: u64,
+    edits: BTreeMap<String, Edit>,
+) -> Result<ApiResponse, Refusal> {
+    let mut changes = Vec::new();
+    for (name, edit) in edits {
+        let active = base.documents.get(&name).map(|document| &document.location);
+        match edit {
+            Edit::Restore(location) if active != Some(&location) => {
+                let text = rows::text(&mut read::rules_view(context, &*context.keys()?), &location)?;
+                changes.push(ProposedChange::Write(text.document));
+            }
+            Edit::Remove if active.is_some() => changes.push(ProposedChange::Remove(name)),
+            _ => {}
+        }
+    }
+    if changes.is_empty() {
+        return Ok(ApiResponse::bare(200, &json!({ "version": version_name(base.version) })));
+    }
+    let prepared = Prepared::of(context, changes, Vec::new()).await?;
+    context.update_audit(|audit| audit.set(EventKind::PolicyDrafted, "policy_write", "system"));
+    let stored = context.write_step(|draft| {
+        if rows::head(draft)?.version != base.version {
+            return Err(Refusal::Problem(Problem::POLICY_VERSION_CONFLICT));
+        }
+        match prepared.find_own(draft)? {
+            Some(id) => Ok(id),
+            None => Ok(prepared.add(context, draft)?.0.id),
+        }
+    });
+    let stored = stored.await;
+    context.update_audit(|audit| audit.set(EventKind::PolicyRolledBack, "policy_activate", "system"));
+    let (id, to) = (stored?, version_name(to));
+    let text = format!(
+        "nothing was rolled back: only the previous version is restored without an approval; draft {id} has the \
+         content of {to}: run `keyward authz policy submit {id}`"
+    );
+    Err(Refusal::Described(Problem::APPROVAL_REQUIRED, text.into()))
+}

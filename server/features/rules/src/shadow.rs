@@ -1,0 +1,29 @@
+//! Puts a draft into shadow mode, and takes it out. It changes no decision, so it needs no approval.
+
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::context::Context;
+use keyward_core::request::input::{Members, Query};
+use keyward_core::tables::rules::compiler::Compiler;
+use keyward_core::tables::rules::{drafts, shadow};
+use keyward_state::Draft;
+use keyward_wire::response::ApiResponse;
+
+use super::check::CheckedChange;
+use super::{read, require_write};
+
+/// `POST /v1/policies/drafts/{id}/shadow`.
+pub(super) async fn start(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
+    require_write(context)?;
+    Members::of(context.params.body(), &[])?;
+    let changes = read::proposal(context, id)?.changes;
+    CheckedChange::of(context, &context.worker.app.state::<Compiler>().changes, changes).await?.require_valid(true)?;
+    context.write_with_response(|draft| shadow::start(draft, id), |()| Ok(ApiResponse::no_content())).await
+}
+
+/// `DELETE /v1/policies/drafts/{id}/shadow`.
+pub(super) async fn end(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
+    require_write(context)?;
+    Query::read(&context.request.query, &[])?;
+    let decide = |draft: &mut Draft<'_>| drafts::find(draft, id).and_then(|_| shadow::end(draft, id));
+    context.write_with_response(decide, |()| Ok(ApiResponse::no_content())).await
+}
