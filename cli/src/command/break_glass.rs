@@ -5,11 +5,9 @@ mod read;
 mod request;
 
 use clap::{Args, Subcommand, ValueEnum};
-use keyward_api::break_glass::{Access, ID_PREFIX, Outcome, Page, State};
+use keyward_api::break_glass::{Access, Comment, ID_PREFIX, Outcome, Page, ReviewRequest, State};
 use keyward_model::text::pasted;
-use keyward_sdk::{Client, Response};
-use serde::de::DeserializeOwned;
-use serde_json::json;
+use keyward_sdk::Client;
 
 use super::Session;
 use super::report::escaped;
@@ -106,8 +104,8 @@ fn close(session: &mut Session, arguments: &Close) -> Result<(), CliError> {
     let client = session.client()?.plain();
     let access = arguments.id.as_deref().map_or_else(|| only_running(&client), |id| fetch(&client, id))?;
     let step = if access.state == State::Pending { "reject" } else { "close" };
-    let body = json!({ "comment": arguments.comment });
-    let access = decode(client.post(&format!("break-glass/{}/{step}", access.id), &body)?)?;
+    let body = Comment { comment: arguments.comment.clone(), reason: None };
+    let access = client.post(&format!("break-glass/{}/{step}", access.id), &body)?.parse()?;
     describe::result(session, &access)
 }
 
@@ -117,8 +115,8 @@ fn review(session: &mut Session, arguments: &Review) -> Result<(), CliError> {
         OutcomeName::Justified => Outcome::Justified,
         OutcomeName::Unjustified => Outcome::Unjustified,
     };
-    let body = json!({ "outcome": outcome, "notes": arguments.notes });
-    let access = decode(session.client()?.plain().post(&format!("break-glass/{}/review", arguments.id), &body)?)?;
+    let body = ReviewRequest { outcome, notes: arguments.notes.clone() };
+    let access = session.client()?.plain().post(&format!("break-glass/{}/review", arguments.id), &body)?.parse()?;
     describe::result(session, &access)
 }
 
@@ -141,7 +139,7 @@ fn list(client: &Client, filter: &[(&str, &str)]) -> Result<Vec<Access>, CliErro
     let (mut accesses, mut after) = (Vec::new(), None::<String>);
     loop {
         let query: Vec<_> = filter.iter().copied().chain(after.as_deref().map(|after| ("after", after))).collect();
-        let page: Page = decode(client.get("break-glass", &query)?.ok_or_else(unsupported)?)?;
+        let page: Page = client.get("break-glass", &query)?.ok_or_else(unsupported)?.parse()?;
         accesses.extend(page.accesses);
         after = page.next;
         if after.is_none() {
@@ -151,17 +149,11 @@ fn list(client: &Client, filter: &[(&str, &str)]) -> Result<Vec<Access>, CliErro
 }
 
 fn fetch(client: &Client, id: &str) -> Result<Access, CliError> {
-    decode(client.get(&format!("break-glass/{id}"), &[])?.ok_or_else(unsupported)?)
+    Ok(client.get(&format!("break-glass/{id}"), &[])?.ok_or_else(unsupported)?.parse()?)
 }
 
 fn unsupported() -> CliError {
     CliError::Unexpected("the server has no break-glass API".into())
-}
-
-/// Unlike other responses, these are not read leniently: a guessed state could report an access as closed.
-fn decode<T: DeserializeOwned>(Response { body, .. }: Response) -> Result<T, CliError> {
-    keyward_api::try_decode(&body)
-        .ok_or_else(|| CliError::Unexpected("it is no emergency access that this release knows".into()))
 }
 
 fn id(text: &str) -> Result<String, String> {

@@ -66,18 +66,98 @@ pub enum Rotation {
 }
 
 /// The body of `POST /v1/break-glass`.
-#[derive(Clone, Debug, Default, Serialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
 pub struct Request {
     /// The secrets, as URIs, or without `scheme://` for that of the mount. One with a key limits the access to that key.
     pub uris: Vec<String>,
-    /// The emergency, in words.
+    /// One secret, instead of `uris`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub uri: Option<String>,
+    /// The emergency, in 10 to 500 characters.
     pub reason: String,
+    /// An id or a URL. By default the header `Keyward-Ticket`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ticket: Option<TicketReference>,
     /// The length of the window.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub duration_minutes: Option<u32>,
     /// The reads of each secret.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_uses_per_secret: Option<u32>,
+    /// Another name for `ticket`.
+    #[serde(rename = "ticketUrl", skip_serializing_if = "Option::is_none")]
+    pub ticket_alias: Option<String>,
+    /// Another name for `duration_minutes`.
+    #[serde(rename = "durationMinutes", skip_serializing_if = "Option::is_none")]
+    pub duration_alias: Option<u32>,
+    /// Another name for `max_uses_per_secret`.
+    #[serde(rename = "maxUsesPerSecret", skip_serializing_if = "Option::is_none")]
+    pub max_uses_alias: Option<u32>,
+}
+
+/// The ticket in a request.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(untagged)]
+pub enum TicketReference {
+    /// An id or a URL.
+    Text(String),
+    /// An id, a URL or both.
+    Parts {
+        /// Such as `INC-1842`.
+        id: Option<String>,
+        /// Its address.
+        url: Option<String>,
+    },
+}
+
+/// A comment on a rejection or a close.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Comment {
+    /// The person's comment.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub comment: Option<String>,
+    /// Another name for `comment`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
+}
+
+/// An approval.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Approval {
+    /// Approves only if the access has this hash.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sha256: Option<String>,
+    /// The person's comment.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub comment: Option<String>,
+    /// Another name for `comment`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
+}
+
+/// A review.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ReviewRequest {
+    /// The result.
+    pub outcome: Outcome,
+    /// The reviewer's notes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub notes: Option<String>,
+}
+
+/// The emergency access after a read.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct AccessUse {
+    /// `bg_…`
+    pub id: String,
+    /// The reads that are left of this secret.
+    pub uses_remaining: u32,
+    /// The end of the window.
+    pub window_end: Option<String>,
 }
 
 /// An emergency access.

@@ -1,7 +1,7 @@
 //! `break-glass read`
 
 use clap::Args;
-use keyward_api::break_glass::{Access, State};
+use keyward_api::break_glass::{Access, AccessUse, State};
 use keyward_api::grants::GrantedRead;
 use keyward_model::SecretUri;
 use keyward_sdk::Client;
@@ -41,11 +41,11 @@ pub(super) fn run(session: &mut Session, arguments: &Read) -> Result<(), CliErro
         return Err(CliError::Unexpected("it has no value".into()));
     }
     let printed = grant::show_value(session, &read, &response.body, &uri);
-    let after = &response.body["break_glass"];
+    let after: AccessUse = keyward_api::parse(&response.body["break_glass"])?;
     session.output.hint(&format!(
         "reads left: {}; the window ends at {}\n  when you are done: keyward break-glass close {}",
-        after["uses_remaining"].as_u64().unwrap_or_default(),
-        escaped(after["window_end"].as_str().unwrap_or_default()),
+        after.uses_remaining,
+        escaped(after.window_end.as_deref().unwrap_or_default()),
         escaped(&access.id)
     ));
     printed

@@ -7,7 +7,7 @@ use keyward_api::break_glass::{self as api, Access, MINUTES_MAX, SECRETS_MAX, St
 use keyward_sdk::Client;
 use keyward_wire::duration;
 
-use super::{decode, describe, fetch};
+use super::{describe, fetch};
 use crate::command::{Session, grant, secret};
 use crate::error::CliError;
 
@@ -46,8 +46,9 @@ pub(super) fn run(session: &mut Session, arguments: &Request) -> Result<(), CliE
         reason: arguments.reason.clone(),
         duration_minutes: arguments.minutes,
         max_uses_per_secret: arguments.uses,
+        ..api::Request::default()
     };
-    let mut access: Access = decode(client.post("break-glass", &request)?)?;
+    let mut access: Access = client.post("break-glass", &request)?.parse()?;
     if let Some(seconds) = arguments.wait.filter(|_| access.state == State::Pending) {
         session.output.hint(&describe::summary(&access));
         let decided = wait(session, &client, access, Duration::from_secs(seconds));

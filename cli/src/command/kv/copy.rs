@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
-use keyward_api::bulk::{BulkResponse, OperationResult, SearchPage};
+use keyward_api::bulk::{BulkResponse, OperationResult, SearchPage, SearchRequest};
 use keyward_api::parse;
 use keyward_sdk::{Client, Error};
 use serde_json::{Value, json};
@@ -155,10 +155,7 @@ fn folder(session: &mut Session, client: &Client, transfer: &Transfer, action: &
     }
     let (mut report, mut after) = (Report::default(), None::<String>);
     loop {
-        let mut query = json!({ "prefix": from, "limit": BATCH });
-        if let Some(after) = after {
-            query["after"] = after.into();
-        }
+        let query = SearchRequest { prefix: Some(from.clone()), limit: Some(BATCH), after, ..SearchRequest::default() };
         let page: SearchPage = client.post("secrets/search", &query)?.parse()?;
         let (mut names, mut operations) = (Vec::new(), Vec::new());
         for found in page.secrets {

@@ -1,9 +1,9 @@
 //! `kv search`: secrets by a part of their name and by labels.
 
 use clap::Args;
-use keyward_api::bulk::SearchPage;
+use keyward_api::bulk::{SearchPage, SearchRequest};
 use keyward_model::text::printable;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::command::{Session, secret};
 use crate::error::CliError;
@@ -27,17 +27,13 @@ pub(crate) struct Search {
 /// `kv search`.
 pub(super) fn search(session: &mut Session, arguments: &Search) -> Result<(), CliError> {
     let client = session.client()?;
-    let mut query = json!({});
-    if let Some(word) = arguments.word.as_ref().filter(|word| !word.is_empty()) {
-        query["name"] = word.as_str().into();
-    }
-    if !arguments.label.is_empty() {
-        query["label"] = Value::Object(input::labels(&arguments.label)?);
-    }
+    let name = arguments.word.clone().filter(|word| !word.is_empty());
+    let label = keyward_api::parse(&input::labels(&arguments.label)?.into())?;
+    let mut query = SearchRequest { name, label, ..SearchRequest::default() };
     if let Some(prefix) = &arguments.prefix {
-        query["prefix"] = secret::folder_or_one_at(&client, &format!("{}/", prefix.trim_end_matches('/')))?.into();
+        query.prefix = Some(secret::folder_or_one_at(&client, &format!("{}/", prefix.trim_end_matches('/')))?);
     }
-    if query == json!({}) {
+    if query.name.is_none() && query.label.is_empty() && query.prefix.is_none() {
         return Err(CliError::Usage("specify a search: a word, a -label, or a mount after an empty word".into()));
     }
     let mut paths = Vec::new();
@@ -50,7 +46,7 @@ pub(super) fn search(session: &mut Session, arguments: &Search) -> Result<(), Cl
         }
         session.output.progress(&format!("{} found", paths.len()));
         let Some(next) = page.next else { break };
-        query["after"] = next.into();
+        query.after = Some(next);
     }
     session.output.progress("");
     if paths.is_empty() {

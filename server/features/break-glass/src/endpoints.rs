@@ -2,7 +2,7 @@
 
 mod input;
 
-use keyward_api::break_glass::{Access, Page};
+use keyward_api::break_glass::{Access, Approval, Comment, Page, ReviewRequest};
 use keyward_core::error::Refusal;
 use keyward_core::identity::scopes::Scope::SecretsBreakGlass;
 use keyward_core::pipeline::context::Context;
@@ -88,26 +88,28 @@ async fn create(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
 }
 
 async fn approve(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
-    let (viewer, body) = (Viewer::of(context)?, input::body(context, &["sha256", "comment", "reason"])?);
-    let sha256 = body.text_or_null("sha256", "`sha256` must be a string")?;
-    let emergency = answer::approve(&viewer, id, sha256.as_deref(), &input::comment(body)?).await?;
+    let viewer = Viewer::of(context)?;
+    let Approval { sha256, comment, reason } = input::body(context)?;
+    let emergency = answer::approve(&viewer, id, sha256.as_deref(), &input::comment(comment, reason)?).await?;
     Ok(respond(200, &viewer.describe(&emergency)?))
 }
 
 async fn reject(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
-    let (viewer, body) = (Viewer::of(context)?, input::body(context, &["comment", "reason"])?);
-    Ok(respond(200, &viewer.describe(&answer::reject(&viewer, id, &input::comment(body)?).await?)?))
+    let viewer = Viewer::of(context)?;
+    let Comment { comment, reason } = input::body(context)?;
+    Ok(respond(200, &viewer.describe(&answer::reject(&viewer, id, &input::comment(comment, reason)?).await?)?))
 }
 
 async fn close(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
-    let (viewer, body) = (Viewer::of(context)?, input::body(context, &["comment", "reason"])?);
-    Ok(respond(200, &viewer.describe(&answer::close(&viewer, id, &input::comment(body)?).await?)?))
+    let viewer = Viewer::of(context)?;
+    let Comment { comment, reason } = input::body(context)?;
+    Ok(respond(200, &viewer.describe(&answer::close(&viewer, id, &input::comment(comment, reason)?).await?)?))
 }
 
 async fn review(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
-    let (viewer, body) = (Viewer::of(context)?, input::body(context, &["outcome", "notes"])?);
-    let notes = body.text_or_null("notes", "`notes` must be a string")?.unwrap_or_default();
-    Ok(respond(200, &viewer.describe(&answer::review(&viewer, id, input::outcome(body)?, &notes).await?)?))
+    let viewer = Viewer::of(context)?;
+    let ReviewRequest { outcome, notes } = input::body(context)?;
+    Ok(respond(200, &viewer.describe(&answer::review(&viewer, id, outcome, &notes.unwrap_or_default()).await?)?))
 }
 
 fn respond(status: u16, access: &Access) -> ApiResponse {

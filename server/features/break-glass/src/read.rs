@@ -1,6 +1,7 @@
 //! Reads a secret with an emergency access. Each read is one command on the leader, so a close holds at once on all
 //! nodes, and no value leaves without its record and its notification.
 
+use keyward_api::break_glass::AccessUse;
 use keyward_api::conditions::Ticket;
 use keyward_approvals::{Applied, Person, State, approver};
 use keyward_cedar::Emergency as Facts;
@@ -70,8 +71,9 @@ pub async fn read(
         secret.reads.push(version);
         let secret = secret.clone();
         Notice::Read.write(draft, context.audit(), &emergency, Some(&secret))?;
-        let (remaining, end) = (emergency.uses_max - secret.uses(), emergency.window_end().map(view::time));
-        Ok(json!({ "id": emergency.name(), "uses_remaining": remaining, "window_end": end }))
+        let uses_remaining = emergency.uses_max - secret.uses();
+        let window_end = emergency.window_end().map(view::time);
+        Ok(json!(AccessUse { id: emergency.name(), uses_remaining, window_end }))
     };
     let access = context.write(decide).await?;
     metrics::count(worker, Notice::Read);

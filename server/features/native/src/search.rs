@@ -6,20 +6,21 @@ mod input;
 use std::cell::RefCell;
 use std::sync::Arc;
 
+use keyward_api::{Null, bulk};
 use keyward_core::audit::references;
 use keyward_core::authorization::secret::{Authorizer, List};
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::identity::scopes::Scope::SecretsReadMetadata;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::endpoint::{AuditSpec, Endpoint, Guard, Handler, ScopeRule};
-use keyward_core::request::input::{Members, Query};
+use keyward_core::request::input::{Query, message};
 use keyward_core::tables::mounts::Mount;
 use keyward_model::event::{EventKind, EventOutcome};
 use keyward_model::secret_uri::{Form, SecretUri, escape};
 use keyward_policy::Operation;
 use keyward_secrets::store::{SearchPage, SearchPosition, SecretStore, is_kv1};
 use keyward_wire::response::ApiResponse;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use self::input::Search;
 
@@ -40,7 +41,7 @@ async fn search(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let authorizer = context.authorizer()?;
     Query::read(&context.request.query, &[])?;
     let (keys, tables) = (context.keys()?, context.worker.tables()?);
-    let search = Search::read(&keys, Members::of(context.params.body(), &input::KNOWN_FIELDS)?)?;
+    let search = Search::read(&keys, message(context.params.body(), Null::Invalid)?)?;
     // Only a copy accepts the URI of a KV version 1 secret, so such a mount is searched only if it is named.
     let is_searched = |mount: &Mount| mount.has_uris() || (search.prefix.is_some() && is_kv1(mount));
     let mounts: Vec<_> = tables.mounts.iter().filter(|mount| is_searched(mount) && search.covers(mount)).collect();
@@ -67,7 +68,7 @@ async fn search(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
                 if search.prefix.is_some() {
                     context.worker.check_region(context.request, mount)?;
                 }
-                unavailable.push(&mount.path);
+                unavailable.push(mount.path.clone());
             }
             continue;
         }
@@ -84,7 +85,7 @@ async fn search(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
         };
         match context.worker.consult(context.request, search_mount).await {
             Err(refusal) if search.prefix.is_none() && refusal.problem().code.starts_with("PROVIDER_") => {
-                unavailable.push(&mount.path);
+                unavailable.push(mount.path.clone());
             }
             stopped => next = stopped?,
         }
@@ -92,12 +93,9 @@ async fn search(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
             break;
         }
     }
-    let secrets: Vec<_> = page.secrets.iter().map(|(mount, path)| to_json(mount, path)).collect();
-    let mut response = json!({ "secrets": secrets, "next": next.map(|position| input::seal(&keys, &position)) });
-    if !unavailable.is_empty() {
-        response["unavailable"] = json!(unavailable);
-    }
-    Ok(ApiResponse::bare(200, &response))
+    let secrets: Vec<_> = page.secrets.iter().map(|(mount, path)| to_match(mount, path)).collect();
+    let next = next.map(|position| input::seal(&keys, &position));
+    Ok(ApiResponse::bare(200, &json!(bulk::SearchPage { secrets, unavailable, next })))
 }
 
 /// Whether the caller has any right in a mount, and so may know that it exists.
@@ -130,10 +128,10 @@ async fn record_mount(context: &Context<'_>, authorizer: Authorizer<'_>, mount: 
     Ok(())
 }
 
-fn to_json(mount: &Mount, path: &str) -> Value {
+fn to_match(mount: &Mount, path: &str) -> bulk::SearchMatch {
     let mut uri = format!("{}://{}", mount.scheme(), mount.path);
     escape(path, &mut uri);
     // Vault's API accepts names that cannot be written as a URI.
     let uri = SecretUri::parse(&uri, Form::Secret).is_ok().then_some(uri);
-    json!({ "path": format!("{}{path}", mount.path), "uri": uri })
+    bulk::SearchMatch { path: format!("{}{path}", mount.path), uri }
 }

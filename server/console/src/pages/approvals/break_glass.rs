@@ -59,15 +59,15 @@ pub(super) async fn request(context: &Context) -> Outcome {
         let invalid = |_| Failure::invalid("The minutes and the reads are whole numbers.");
         context.typed(name).parse::<u32>().map(Some).map_err(invalid)
     };
-    let mut body = json!(api::Request {
+    let ticket = context.typed("ticket");
+    let body = json!(api::Request {
         uris: context.param("secrets").lines().map(pasted).filter(|name| !name.is_empty()).map(str::to_owned).collect(),
         reason: context.typed("reason").to_owned(),
         duration_minutes: number("minutes")?,
         max_uses_per_secret: number("uses")?,
+        ticket: (!ticket.is_empty()).then(|| api::TicketReference::Text(ticket.to_owned())),
+        ..api::Request::default()
     });
-    if !context.typed("ticket").is_empty() {
-        body["ticket"] = context.typed("ticket").into();
-    }
     let access: Access = context.decode(Call::post("break-glass").body(body)).await?;
     let is_active = access.state == State::Active;
     Ok(done(&access, if is_active { "You can read now." } else { "Your request is sent, and waits for approval." }))
@@ -85,13 +85,9 @@ pub(super) async fn read(context: &Context) -> Outcome {
         Some(Value::Object(members)) => SecretData::new(members),
         _ => return Err(Failure::invalid("The response has no value.")),
     };
-    let after = &body["break_glass"];
-    let window_end = Time::relative(after["window_end"].as_str().unwrap_or_default());
-    Reply::fragment(&Revealed {
-        data: &data,
-        uses_remaining: after["uses_remaining"].as_u64().unwrap_or_default(),
-        window_end,
-    })
+    let after: api::AccessUse = keyward_api::parse(&body["break_glass"])?;
+    let window_end = Time::relative(after.window_end.as_deref().unwrap_or_default());
+    Reply::fragment(&Revealed { data: &data, uses_remaining: after.uses_remaining.into(), window_end })
 }
 
 pub(super) async fn close(context: &Context) -> Outcome {
@@ -99,10 +95,10 @@ pub(super) async fn close(context: &Context) -> Outcome {
 }
 
 pub(super) async fn review(context: &Context) -> Outcome {
-    let mut body = json!({ "outcome": context.param("outcome") });
-    if !context.typed("notes").is_empty() {
-        body["notes"] = context.typed("notes").into();
-    }
+    let outcome =
+        keyward_api::parse(&context.param("outcome").into()).map_err(|_| Failure::invalid("Choose the outcome."))?;
+    let notes = Some(context.typed("notes").to_owned()).filter(|notes| !notes.is_empty());
+    let body = json!(api::ReviewRequest { outcome, notes });
     Ok(done(&step(context, "review", body).await?, "Your review is recorded."))
 }
 

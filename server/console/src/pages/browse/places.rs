@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use keyward_api::bulk::{SearchPage, SearchRequest};
 use serde_json::{Value, json};
 
 use super::mounts::{Mount, Mounts};
@@ -52,12 +53,11 @@ pub(super) async fn below(context: &Context, mounts: &Mounts, folder: &str) -> V
     if mounts.0.is_empty()
         || mounts.0.iter().any(|mount| mount.has_local_metadata() && !is_listed(&places, &mount.path))
     {
-        let mut query = json!({ "limit": PLACES_MAX });
-        if let Some(uri) = mounts.find(folder).and_then(Mount::uri) {
-            query["prefix"] = uri.into();
-        }
-        let found = context.send(Call::ask("secrets/search").body(query)).await.unwrap_or_default();
-        for path in found["secrets"].as_array().into_iter().flatten().filter_map(|secret| secret["path"].as_str()) {
+        let prefix = mounts.find(folder).and_then(Mount::uri);
+        let query = SearchRequest { prefix, limit: Some(PLACES_MAX), ..SearchRequest::default() };
+        let found: SearchPage =
+            context.decode(Call::ask("secrets/search").body(json!(query))).await.unwrap_or_default();
+        for path in found.secrets.iter().map(|secret| secret.path.as_str()) {
             if !is_listed(&places, path) {
                 places.insert(split_name(path).0.to_owned(), true);
             }

@@ -1,8 +1,9 @@
 //! The search for secrets by name.
 
 use askama::Template;
+use keyward_api::bulk::{SearchPage, SearchRequest};
 use keyward_model::OrderBy as _;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::listing::PAGE_NAMES;
 use super::mounts::{self, Mount, Mounts};
@@ -118,16 +119,15 @@ pub(super) async fn results(context: &Context) -> Outcome {
             index += 1;
             continue;
         }
-        let body = match ask(context, *scope, name, &after, PAGE_NAMES - results.found.len()).await {
-            Err(_) if index > 0 => json!({ "unavailable": [path_of(*scope)] }),
-            body => body?,
+        let page = match ask(context, *scope, name, &after, PAGE_NAMES - results.found.len()).await {
+            Err(_) if index > 0 => SearchPage { unavailable: vec![path_of(*scope)], ..SearchPage::default() },
+            page => page?,
         };
-        let items = |member: &str| body[member].as_array().into_iter().flatten();
         // A mount without a URI is searched together with the others.
-        let paths = items("secrets").filter_map(|secret| secret["path"].as_str());
+        let paths = page.secrets.iter().map(|secret| secret.path.as_str());
         results.found.extend(paths.filter(|path| path.starts_with(&path_of(*scope))).map(Found::new));
-        results.unavailable.extend(items("unavailable").filter_map(Value::as_str).map(str::to_owned));
-        after = body["next"].as_str().unwrap_or_default().to_owned();
+        results.unavailable.extend(page.unavailable);
+        after = page.next.unwrap_or_default();
         index += usize::from(after.is_empty());
     }
     results.found.order_by(|a, b| (&a.folder, &a.name).cmp(&(&b.folder, &b.name)));
@@ -142,14 +142,14 @@ async fn ask(
     name: &str,
     after: &str,
     limit: usize,
-) -> Result<Value, Failure> {
-    let mut body = json!({ "limit": limit });
-    for (member, value) in
-        [("name", name), ("after", after), ("prefix", &mount.and_then(Mount::uri).unwrap_or_default())]
-    {
-        if !value.is_empty() {
-            body[member] = value.into();
-        }
-    }
-    context.send(Call::ask("secrets/search").body(body)).await
+) -> Result<SearchPage, Failure> {
+    let given = |text: &str| (!text.is_empty()).then(|| text.to_owned());
+    let request = SearchRequest {
+        prefix: mount.and_then(Mount::uri),
+        name: given(name),
+        limit: Some(limit),
+        after: given(after),
+        ..SearchRequest::default()
+    };
+    context.decode(Call::ask("secrets/search").body(json!(request))).await
 }

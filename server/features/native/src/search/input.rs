@@ -1,23 +1,19 @@
 //! Parsing of search requests and their cursors.
 
-use std::collections::BTreeMap;
-
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use keyward_api::bulk::SearchRequest;
 use keyward_cedar::Action;
 use keyward_core::authorization::resources::require_kv;
 use keyward_core::error::Refusal;
-use keyward_core::request::input::{Members, invalid};
+use keyward_core::request::input::invalid;
 use keyward_core::tables::mounts::Mount;
 use keyward_crypto::Keyring;
 use keyward_model::secret_uri::{Form, SecretUri};
 use keyward_model::{Id, SecretUri as Uri};
 use keyward_secrets::store::{SearchPosition, SearchQuery};
 use keyward_wire::fields::Params;
-use keyward_wire::json::{Kind, Raw};
 
-/// Members of a request.
-pub(super) const KNOWN_FIELDS: [&str; 5] = ["prefix", "name", "label", "limit", "after"];
 /// Maximum and default number of secrets per page.
 const PAGE_MAX: usize = 1000;
 /// Maximum labels per search.
@@ -62,20 +58,24 @@ impl Search {
     ///
     /// # Errors
     /// The body is invalid.
-    pub(super) fn read(keyring: &Keyring, body: Members<'_>) -> Result<Self, Refusal> {
-        const PREFIX: &str = "`prefix` must be the URI of a folder or mount, with a trailing slash";
-        const LIMIT: &str = "`limit` must be a number from 1 to 1000";
+    pub(super) fn read(keyring: &Keyring, request: SearchRequest) -> Result<Self, Refusal> {
         const AFTER: &str = "`after` must be the `next` value of the previous page";
-        let prefix = body.text("prefix", PREFIX)?;
+        let SearchRequest { prefix, name, label, limit, after } = request;
         let prefix = prefix.map(|text| SecretUri::parse(&text, Form::Prefix)).transpose()?;
         prefix.iter().try_for_each(require_kv)?;
-        let limit = |raw: Raw<'_>| raw.text().parse().ok().filter(|limit| (1..=PAGE_MAX).contains(limit));
-        let after = body.text("after", AFTER)?;
         let after = after.map(|text| open(keyring, &text).ok_or_else(|| invalid(AFTER))).transpose()?;
-        let name = check_name(body.text("name", "`name` must be a string")?.map(std::borrow::Cow::into_owned))?;
+        if name.as_ref().is_some_and(|name| name.is_empty() || name.len() > NAME_BYTES_MAX) {
+            return Err(invalid("`name` must be a string of 1 to 512 bytes"));
+        }
+        if label.len() > LABELS_MAX {
+            return Err(invalid("`label` must have at most 16 names"));
+        }
         let folder = prefix.as_ref().map(Uri::stored_path).unwrap_or_default();
-        let query = SearchQuery { folder, name: name.map(|name| name.to_lowercase()), labels: labels(body)? };
-        let limit = body.get("limit").map_or(Ok(PAGE_MAX), |raw| limit(raw).ok_or_else(|| invalid(LIMIT)))?;
+        let query = SearchQuery { folder, name: name.map(|name| name.to_lowercase()), labels: label };
+        let limit = limit.unwrap_or(PAGE_MAX);
+        if !(1..=PAGE_MAX).contains(&limit) {
+            return Err(invalid("`limit` must be a number from 1 to 1000"));
+        }
         let top = &query.folder;
         let is_below =
             |at: &SearchPosition| top.is_empty() || at.folder == *top || at.folder.starts_with(&format!("{top}/"));
@@ -90,25 +90,5 @@ impl Search {
         self.prefix.as_ref().is_none_or(|prefix| {
             prefix.scheme() == mount.scheme() && Some(prefix.mount()) == mount.path.strip_suffix('/')
         })
-    }
-}
-
-fn labels(body: Members<'_>) -> Result<BTreeMap<String, String>, Refusal> {
-    const MESSAGE: &str = "`label` must be an object of at most 16 names, each with a string value";
-    let Some(raw) = body.get("label") else { return Ok(BTreeMap::new()) };
-    let labels: Option<BTreeMap<_, _>> = raw
-        .members()
-        .take(LABELS_MAX + 1)
-        .map(|(name, value)| Some((name.into_owned(), value.string()?.into_owned())))
-        .collect();
-    labels.filter(|labels| raw.kind() == Kind::Object && labels.len() <= LABELS_MAX).ok_or_else(|| invalid(MESSAGE))
-}
-
-fn check_name(text: Option<String>) -> Result<Option<String>, Refusal> {
-    match text {
-        Some(text) if text.is_empty() || text.len() > NAME_BYTES_MAX => {
-            Err(invalid("`name` must be a string of 1 to 512 bytes"))
-        }
-        text => Ok(text),
     }
 }

@@ -1,11 +1,12 @@
-//! Parses the requests about rotations. The messages are constant, since those of serde quote the input.
+//! Parses the requests about rotations. The messages are constant, because an item of a batch can carry no others.
 
 use keyward_api::rotations::{StartRequest, Step, StepRequest};
+use keyward_api::{Null, parse_text};
 use keyward_cedar::Action;
 use keyward_core::authorization::secret::{Authorizer, VersionSelector};
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::pipeline::context::Context;
-use keyward_core::request::input::{Members, invalid, purpose};
+use keyward_core::request::input::{invalid, purpose_in};
 use keyward_model::secret_uri::{Form, unescape};
 use keyward_model::{Secret, SecretUri};
 use keyward_secrets::reference::Reference;
@@ -98,23 +99,15 @@ pub(super) fn first_secret(params: &Params<'_>, action: &str) -> Option<(SecretU
 fn decode<T: DeserializeOwned>(body: Raw<'_>, ignored: &[&str]) -> Result<T, Refusal> {
     let members = body.members().filter(|(name, _)| !ignored.contains(&name.as_ref()));
     let members: Vec<_> =
-        members.map(|(name, value)| (Secret::new(format!("{}:{}", json!(name), value.text())), name)).collect();
-    let parse = |text: &str| serde_json::from_str::<T>(Secret::new(format!("{{{text}}}")).expose());
-    // One at a time, to find the member that is wrong.
-    for (text, name) in &members {
-        match parse(text.expose()) {
-            Err(error) if error.to_string().starts_with("unknown field") => {
-                return Err(Refusal::Problem(Problem::UNKNOWN_FIELD));
-            }
-            Err(_) => return Err(invalid(expectation(name))),
-            Ok(_) if name == "purpose" => {
-                drop(purpose(Members::within(Raw::trusted(&format!("{{{}}}", text.expose())), &["purpose"])?)?)
-            }
-            Ok(_) => {}
-        }
-    }
-    let all: Vec<&str> = members.iter().map(|(text, _)| text.expose().as_str()).collect();
-    parse(Secret::new(all.join(",")).expose()).map_err(|_| Refusal::Problem(Problem::MALFORMED_JSON))
+        members.map(|(name, value)| Secret::new(format!("{}:{}", json!(name), value.text()))).collect();
+    let members: Vec<&str> = members.iter().map(|member| member.expose().as_str()).collect();
+    let text = Secret::new(format!("{{{}}}", Secret::new(members.join(",")).expose()));
+    let request = parse_text(text.expose(), Null::OnlyInOption).map_err(|error| match error.field() {
+        Some(field) if !error.is_unknown_field() => invalid(expectation(field)),
+        _ => error.into(),
+    })?;
+    purpose_in(body)?;
+    Ok(request)
 }
 
 fn expectation(member: &str) -> &'static str {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use keyward_api::schedules::Settings;
+use keyward_api::{Null, parse_text};
 use keyward_cedar::Action;
 use keyward_core::audit::references;
 use keyward_core::error::{Problem, Refusal};
@@ -113,13 +114,7 @@ async fn set(
     path: &str,
     body: Map<String, Value>,
 ) -> Result<ApiResponse, Refusal> {
-    let settings: Settings = serde_json::from_str(&Value::Object(body).to_string()).map_err(|error| {
-        if error.to_string().starts_with("unknown field") {
-            Refusal::Problem(Problem::UNKNOWN_FIELD)
-        } else {
-            invalid("a member has the wrong type or an unknown value; durations are strings, like \"30d\"")
-        }
-    })?;
+    let settings: Settings = parse_text(&Value::Object(body).to_string(), Null::OnlyInOption)?;
     respond(&schedules::set(context, mount, path, settings).await?)
 }
 
