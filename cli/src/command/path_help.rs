@@ -20,7 +20,14 @@ pub(crate) struct Arguments {
 /// The request fails, or the server has no help.
 pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), CliError> {
     let path = trim(&arguments.path);
-    let response = match session.client()?.get(path, &[("help", "1")]) {
+    let client = session.client()?;
+    // Keyward is asked first, because it would take Vault's request for an ordinary read.
+    let result = match client.get("sys/internal/specs/openapi", &[("help_for", path)]) {
+        Ok(Some(response)) if response.body.get("help").is_some() => Ok(Some(response)),
+        Ok(_) | Err(Error::Refused(_)) => client.get(path, &[("help", "1")]),
+        failed => failed,
+    };
+    let response = match result {
         Err(Error::Refused(refusal)) if !is_about_help(&refusal) => return Err(CliError::Refused(refusal)),
         Err(Error::Refused(_)) => None,
         other => other?,

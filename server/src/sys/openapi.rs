@@ -7,6 +7,7 @@ use keyward_core::pipeline::endpoint::{AuditSpec, Endpoint, Engine, Guard, Handl
 use keyward_core::tables::mounts::Mount;
 use keyward_node::build;
 use keyward_policy::{Operation, needs_sudo};
+use keyward_wire::fields::{Field, Support, Type};
 use keyward_wire::response::ApiResponse;
 use serde_json::{Value, json};
 
@@ -17,6 +18,11 @@ pub static ENDPOINTS: &[Endpoint] = &[Endpoint {
     pattern: "internal/specs/openapi",
     verbs: &[Operation::Read, Operation::Update],
     guard: Guard::Custom,
+    fields: &[
+        Field::text("help_for").help("Describes only this path, with a text in `help`."),
+        Field::text("context").harmless("operations have no ids"),
+        Field::bool("generic_mount_paths").harmless("each mount is described at its own path"),
+    ],
     handler: Handler::Sync(document),
     ..SYS_READ
 }];
@@ -28,25 +34,56 @@ fn document(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
     }
     let tables = context.worker.tables()?;
     let rights = context.permit.session().map(|session| context.worker.rights(session)).transpose()?;
-    let mut paths = json!({});
-    for mount in tables.mounts.iter() {
-        if mount.listing_visibility == "unauth"
+    let is_visible = |mount: &Mount| {
+        mount.listing_visibility == "unauth"
             || rights.as_ref().is_some_and(|rights| rights.has_access_under(&mount.path))
-        {
-            for endpoint in Engine::of(mount).iter().flat_map(|engine| engine.endpoints.iter().copied().flatten()) {
-                endpoint.verbs.iter().for_each(|verb| describe(&mut paths, mount, endpoint, *verb));
+    };
+    if let Some(path) = context.params.string("help_for")? {
+        let found = tables.mounts.resolve(&path).filter(|(mount, _)| is_visible(mount));
+        let (mount, rest) = found.ok_or(Refusal::Absent)?;
+        return Ok(ApiResponse::bare(200, &help(mount, rest).ok_or(Refusal::Absent)?));
+    }
+    let mut paths = json!({});
+    for mount in tables.mounts.iter().filter(|mount| is_visible(mount)) {
+        for endpoint in endpoints(mount) {
+            endpoint.verbs.iter().for_each(|verb| describe(&mut paths, mount, endpoint, *verb));
+        }
+    }
+    Ok(ApiResponse::bare(200, &document_of(&paths)))
+}
+
+/// Describes one path of a mount, in the form of Vault's help.
+fn help(mount: &Mount, path: &str) -> Option<Value> {
+    let mut paths = json!({});
+    let mut text = String::new();
+    let folder = format!("{}/", path.trim_end_matches('/'));
+    for verb in [Operation::Read, Operation::List, Operation::Update, Operation::Patch, Operation::Delete] {
+        let (endpoint, ..) = Engine::of(mount)?.find_endpoint(if verb.is_listing() { &folder } else { path }, verb);
+        if endpoint.verbs.contains(&verb) {
+            describe(&mut paths, mount, endpoint, verb);
+            text += &format!("{verb:?} {}{}\n", mount.path, endpoint.pattern);
+            for field in parameters(mount, endpoint, verb) {
+                text += format!("    {} ({}) {}", field.name(), type_name(field), support(field).1).trim_end();
+                text += "\n";
             }
         }
     }
-    let document = json!({
+    Some(json!({ "help": (!text.is_empty()).then_some(text), "openapi": document_of(&paths) }))
+}
+
+fn endpoints(mount: &Mount) -> impl Iterator<Item = &'static Endpoint> {
+    Engine::of(mount).into_iter().flat_map(|engine| engine.endpoints.iter().copied().flatten())
+}
+
+fn document_of(paths: &Value) -> Value {
+    json!({
         "openapi": "3.0.2",
         "info": { "title": "Keyward API", "version": build::VERSION },
         "servers": [{ "url": "/v1" }],
         "paths": paths,
         "components": { "securitySchemes": { "token": { "type": "apiKey", "in": "header", "name": "X-Vault-Token" } } },
         "security": [{ "token": [] }],
-    });
-    Ok(ApiResponse::bare(200, &document))
+    })
 }
 
 /// Adds one operation. As in Vault's document, a listing is a GET of the path with a final slash.
@@ -67,14 +104,21 @@ fn describe(paths: &mut Value, mount: &Mount, endpoint: &Endpoint, verb: Operati
     };
     let responses = json!({ "2XX": { "description": "OK" } });
     let mut operation = json!({ "summary": endpoint.name, "tags": [tag], "responses": responses });
+    let fields = parameters(mount, endpoint, verb).into_iter();
+    let mut query = Vec::new();
     if verb == Operation::List {
         path = format!("{}/", path.trim_end_matches('/'));
         let schema = json!({ "type": "string", "enum": ["true"] });
-        operation["parameters"] = json!([{ "name": "list", "in": "query", "required": true, "schema": schema }]);
+        query.push(json!({ "name": "list", "in": "query", "required": true, "schema": schema }));
     }
     if matches!(method, "post" | "patch") {
         let media = if method == "post" { "application/json" } else { "application/merge-patch+json" };
-        operation["requestBody"] = json!({ "content": { media: { "schema": { "type": "object" } } } });
+        let properties: Value = fields.map(|field| (field.name(), schema(field))).collect();
+        let schema = json!({ "type": "object", "properties": properties });
+        operation["requestBody"] = json!({ "content": { media: { "schema": schema } } });
+    } else {
+        query.extend(fields.map(|field| json!({ "name": field.name(), "in": "query", "schema": schema(field) })));
+        operation["parameters"] = query.into();
     }
     let item = &mut paths[format!("/{path}")];
     // If several endpoints match a path and verb, the first one handles the request.
@@ -98,4 +142,59 @@ fn describe(paths: &mut Value, mount: &Mount, endpoint: &Endpoint, verb: Operati
         }
     }
     item[method] = operation;
+}
+
+/// The parameters of one verb. As in Vault, a read also declares those of its path's write, only to check their types.
+fn parameters(mount: &Mount, endpoint: &Endpoint, verb: Operation) -> Vec<&'static Field> {
+    let mut fields = Field::flatten(endpoint.fields);
+    fields.retain(|field| !field.is_captured());
+    let is_write = |other: &&Endpoint| {
+        other.pattern == endpoint.pattern && other.writes && other.verbs.contains(&Operation::Update)
+    };
+    if !matches!(verb, Operation::Update | Operation::Patch)
+        && let Some(write) = endpoints(mount).find(is_write)
+    {
+        let selects =
+            |name| matches!((verb, name), (Operation::Read, "version") | (Operation::List, "after" | "limit"));
+        fields.retain(|field| selects(field.name()) || Field::named(write.fields, field.name()).is_none());
+    }
+    fields
+}
+
+fn schema(field: &Field) -> Value {
+    let mut schema = match (field.kind, type_name(field)) {
+        (Type::Texts, _) => json!({ "type": "array", "items": { "type": "string" } }),
+        (Type::Ints, _) => json!({ "type": "array", "items": { "type": "integer" } }),
+        (Type::Objects, _) => json!({ "type": "array", "items": { "type": "object" } }),
+        (_, format @ ("duration" | "date-time")) => json!({ "type": "string", "format": format }),
+        (_, name) => json!({ "type": name }),
+    };
+    let (support, description) = support(field);
+    schema["x-keyward-support"] = support.into();
+    schema["description"] = description.into();
+    if field.is_restriction() {
+        schema["x-keyward-restricts"] = true.into();
+    }
+    schema
+}
+
+fn type_name(field: &Field) -> &'static str {
+    match field.kind {
+        Type::Int | Type::Int64 | Type::Limit => "integer",
+        Type::Bool => "boolean",
+        Type::Duration | Type::SignedDuration => "duration",
+        Type::Time => "date-time",
+        Type::Ints | Type::Texts | Type::Objects => "array",
+        Type::Map | Type::Pairs => "object",
+        _ => "string",
+    }
+}
+
+/// What Keyward does with a parameter, and its description.
+fn support(field: &Field) -> (&'static str, String) {
+    match field.support {
+        Support::Served => ("served", field.help.trim().to_owned()),
+        Support::Harmless(reason) => ("harmless", format!("Has no effect: {reason}.")),
+        Support::Refused(hint) => ("refused", format!("Not supported: {hint}.")),
+    }
 }

@@ -16,7 +16,7 @@ impl Params<'_> {
         }
         let fault = self.find_by_name(&|name| match Field::named(fields, name) {
             Some(field) => self.type_error(field).map(|error| error.to_string()).or_else(|| self.refusal(field)),
-            None => self.misspelling(name, fields),
+            None => self.misspelling(name, fields).or_else(|| no_others(fields)),
         });
         let Some(fault) = fault else { return Ok(()) };
         // As in Vault, a wrong type comes before any other error.
@@ -61,15 +61,25 @@ impl Params<'_> {
     /// The message for a parameter that is refused and has another value than its default.
     pub fn refusal(&self, field: &Field) -> Option<String> {
         let Support::Refused(hint) = field.support else { return None };
+        (field.is_checked && !self.is_default(field))
+            .then(|| format!("Keyward does not support {}; {hint}", field.name))
+    }
+
+    /// The warning for a parameter that is harmless and has another value than its default.
+    pub fn lack_of_effect(&self, field: &Field) -> Option<String> {
+        let Support::Harmless(reason) = field.support else { return None };
+        (!self.is_default(field)).then(|| format!("`{}` has no effect: {reason}", field.name))
+    }
+
+    fn is_default(&self, field: &Field) -> bool {
         let name = field.name;
-        let is_default = match (field.default, field.kind) {
+        match (field.default, field.kind) {
             ("", _) => !self.is_set(name),
             _ if self.is_blank(name) => true,
             (default, Type::Bool) => self.bool(name) == Ok(default.parse().ok()),
             (default, Type::Duration) => !self.is_set(name) || self.duration(name) == Ok(default.parse().ok()),
             (default, _) => !self.is_set(name) || self.string(name) == Ok(Some(default.into())),
-        };
-        (field.is_checked && !is_default).then(|| format!("Keyward does not support {name}; {hint}"))
+        }
     }
 
     fn is_blank(&self, name: &str) -> bool {
@@ -84,11 +94,12 @@ impl Params<'_> {
         }
     }
 
-    /// To ignore a misspelt restriction would allow more than its author intended.
-    fn misspelling(&self, unknown: &str, fields: &[Field]) -> Option<String> {
+    /// The message for a name that is close to that of a restriction. To ignore it would allow more than was intended.
+    pub fn misspelling(&self, unknown: &str, fields: &[Field]) -> Option<String> {
         let is_meant = |field: &Field| {
             is_near(field.name, unknown)
                 && field.is_restriction()
+                && !matches!(field.support, Support::Harmless(_))
                 && if field.restricts { !self.is_blank(unknown) } else { self.is_set(unknown) }
         };
         let meant = Field::find(fields, &is_meant)?;
@@ -99,7 +110,7 @@ impl Params<'_> {
         let name = field.name;
         match field.kind {
             _ if !field.is_checked => None,
-            Type::Captured | Type::Any | Type::Objects | Type::Group(_) => None,
+            Type::Captured | Type::Any | Type::NoOthers | Type::Objects | Type::Group(_) => None,
             Type::Text => self.string(name).err(),
             Type::Limit if matches!(self.string(name), Ok(Some(text)) if text == "max") => None,
             Type::Int | Type::Limit => self.int(name).err(),
@@ -123,6 +134,13 @@ impl Params<'_> {
             Source::Query(pairs) => pairs.keys().find_map(|name| find(name)),
         }
     }
+}
+
+/// The message does not repeat the unknown name, which may be a secret in the wrong place.
+fn no_others(fields: &[Field]) -> Option<String> {
+    fields.last().filter(|last| matches!(last.kind, Type::NoOthers))?;
+    let known: Vec<_> = Field::flatten(fields).into_iter().map(Field::name).collect();
+    Some(format!("unknown parameter: this endpoint takes [{}]", known.join(", ")))
 }
 
 fn is_near(declared: &str, given: &str) -> bool {

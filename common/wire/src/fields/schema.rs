@@ -46,7 +46,7 @@ pub struct Field {
 pub enum Support {
     /// It has its effect.
     Served,
-    /// It has no effect, which is safe for this reason.
+    /// It has no effect, which is safe for this reason. A value other than the default gets a warning.
     Harmless(&'static str),
     /// Only an empty or default value is accepted. The text says what to do instead.
     Refused(&'static str),
@@ -71,12 +71,16 @@ pub enum Type {
     Time,
     Objects,
     Any,
+    NoOthers,
     Group(&'static [Field]),
 }
 
 impl Field {
     /// For an endpoint that takes any names, or parses its input strictly itself: no checks and no warnings.
     pub const OPEN: &[Self] = &[Self::new("", Type::Any)];
+
+    /// As the last of an endpoint's fields, refuses all unknown parameters. Only for routes that Vault lacks.
+    pub const NO_OTHERS: Self = Self::new("", Type::NoOthers);
 
     /// A parameter that is served.
     pub const fn new(name: &'static str, kind: Type) -> Self {
@@ -183,7 +187,7 @@ impl Field {
         Self { support: Support::Refused(hint), ..self }
     }
 
-    /// Sets the default value of a refused parameter. A duration is in seconds.
+    /// Sets the default value of a harmless or refused parameter. A duration is in seconds.
     pub const fn unless(self, default: &'static str) -> Self {
         Self { default, ..self }
     }
@@ -224,7 +228,7 @@ impl Field {
         for field in fields {
             match field.kind {
                 Type::Group(members) => all.extend(Self::flatten(members)),
-                Type::Any => {}
+                Type::Any | Type::NoOthers => {}
                 _ => all.push(field),
             }
         }
@@ -234,6 +238,7 @@ impl Field {
     pub(super) fn find<'a>(fields: &'a [Self], is_wanted: &impl Fn(&Self) -> bool) -> Option<&'a Self> {
         fields.iter().find_map(|field| match field.kind {
             Type::Group(members) => Self::find(members, is_wanted),
+            Type::NoOthers => None,
             _ => is_wanted(field).then_some(field),
         })
     }

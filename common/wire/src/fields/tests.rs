@@ -309,3 +309,61 @@ proptest! {
         }
     }
 }
+
+crate::settings! {
+    #[derive(Debug, PartialEq)]
+    struct Role {
+        /// Where from.
+        token_bound_cidrs: Vec<String>,
+        #[param(restricts)]
+        renewable: bool = true,
+        id: u8 as manual = 7,
+        #[param(rename("token_ttl"))]
+        ttl_s: i64 as duration,
+        max_ttl: Option<i64> as duration,
+    }
+}
+
+fn admit(body: &str) -> Result<(), String> {
+    let fields = [
+        Field::group(Role::FIELDS),
+        Field::texts("bound_claims"),
+        Field::map("plugin").refused("omit it"),
+        Field::duration("window").refused("omit it").unless("3600"),
+    ];
+    Params::from_body(Object::parse(body.as_bytes(), &Limits::DEFAULT).unwrap(), Check::Handler).admit(&fields)
+}
+
+#[test]
+fn settings_take_only_the_given_parameters() {
+    let mut role = Role::default();
+    role.apply(&Params::from_query("token_ttl=1m&id=1&token_bound_cidrs=a,b", Check::Handler)).unwrap();
+    let token_bound_cidrs = vec!["a".into(), "b".into()];
+    assert_eq!(role, Role { token_bound_cidrs, renewable: true, id: 7, ttl_s: 60, max_ttl: None });
+}
+
+#[test]
+fn a_misspelt_restriction_is_refused() {
+    for name in ["token_bound_cidr", "tokenBoundCidrs", "token-bound-cidrs", "bound_claim", "buond_claims", "maxttl"] {
+        assert!(admit(&format!(r#"{{"{name}": "a"}}"#)).unwrap_err().contains("did you mean"), "{name}");
+    }
+    assert!(admit(r#"{"renewabel": false}"#).is_err());
+}
+
+#[test]
+fn other_unknown_names_and_empty_values_are_accepted() {
+    assert_eq!(admit(r#"{"token_tl": 1, "name": "a", "min_ttl": 1, "": 1, "ä": 1}"#), Ok(()));
+    assert_eq!(admit(r#"{"token_bound_cidr": [], "bound_claim": null, "maxttl": "0s"}"#), Ok(()));
+}
+
+#[test]
+fn a_refused_parameter_may_have_its_default() {
+    assert_eq!(admit(r#"{"plugin": { }, "window": "1h"}"#), Ok(()));
+    assert_eq!(admit(r#"{"window": "2h"}"#).unwrap_err(), "Keyward does not support window; omit it");
+    assert!(admit(r#"{"plugin": {"a": 1}}"#).is_err());
+}
+
+#[test]
+fn a_wrong_type_is_reported_first() {
+    assert!(admit(r#"{"bound_claim": "a", "renewable": "x"}"#).unwrap_err().starts_with("Field validation failed"));
+}

@@ -517,7 +517,7 @@ impl Engine {
 
     /// Finds the endpoint for a mount-relative path. Also returns whether the operation is unsupported, and the text
     /// captured by the wildcard.
-    pub(super) fn find_endpoint<'a>(&self, path: &'a str, operation: Operation) -> (&'static Endpoint, bool, &'a str) {
+    pub fn find_endpoint<'a>(&self, path: &'a str, operation: Operation) -> (&'static Endpoint, bool, &'a str) {
         let mut path_match = None;
         let listing = matches!(operation, Operation::List | Operation::Scan);
         for endpoint in self.endpoints.iter().copied().flatten() {

@@ -120,11 +120,16 @@ impl<'a> ImportInput<'a> {
     /// parameters that are set but unsupported.
     ///
     /// # Errors
-    /// The content is not an object, or a parameter has the wrong type.
+    /// The content is not an object, a parameter has the wrong type, or a restriction is unsupported.
     pub fn params(self, fields: &[Field]) -> Result<(Params<'a>, Option<String>), Refusal> {
         let body = Object::parse(self.content.as_bytes(), &Limits::DEFAULT).map_err(|_| unknown_format())?;
         let params = Params::from_body(body, Check::Handler);
         params.check(fields)?;
+        // Without its restriction, the item would allow more than it did in the source.
+        let mut restrictions = Field::flatten(fields).into_iter().filter(|field| field.is_restriction());
+        if let Some(message) = restrictions.find_map(|field| params.refusal(field)) {
+            return Err(Refusal::malformed(message));
+        }
         let mut unknown = params.names();
         unknown.retain(|name| match Field::named(fields, name) {
             Some(field) => params.refusal(field).is_some(),
