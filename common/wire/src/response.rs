@@ -148,11 +148,17 @@ impl ApiResponse {
             && !envelope.raw
         {
             envelope.warnings.push(warning);
-        } else if let Some((_, value)) = self.headers.iter_mut().find(|(name, _)| *name == warnings::HEADER) {
-            warnings::append(value, &warning);
+        } else {
+            self.warn_in_header(&warning);
+        }
+    }
+
+    pub(crate) fn warn_in_header(&mut self, warning: &str) {
+        if let Some((_, value)) = self.headers.iter_mut().find(|(name, _)| *name == warnings::HEADER) {
+            warnings::append(value, warning);
         } else {
             let mut value = HeaderValue::from_static("");
-            warnings::append(&mut value, &warning);
+            warnings::append(&mut value, warning);
             self.headers.push((warnings::HEADER, value));
         }
     }

@@ -23,10 +23,12 @@ pub mod issued;
 
 use keyward_core::metrics::RouteFamily;
 use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Engine, Guard, Handler, Safeguard};
+use keyward_core::pipeline::listing;
 use keyward_core::pipeline::login::{Accounts, is_valid_name};
 use keyward_core::tables::engine::Login;
 use keyward_model::event::EventKind;
 use keyward_policy::Operation;
+use keyward_wire::fields::Field;
 
 /// The AppRole auth method.
 pub static ENGINE: Engine = Engine {
@@ -54,6 +56,7 @@ const ENDPOINTS: &[Endpoint] = &[
         family: Some(RouteFamily::Login),
         guard: Guard::Login,
         audit: AuditSpec::new(EventKind::AuthSuccess, "login", "approle"),
+        fields: login::FIELDS,
         handler: Handler::Login(|context, _| Box::pin(login::login(context))),
         ..Endpoint::WRITE
     },
@@ -61,17 +64,25 @@ const ENDPOINTS: &[Endpoint] = &[
         name: "approle.roles.list",
         pattern: "role/",
         verbs: &[Operation::List],
+        fields: &listing::FIELDS,
         handler: Handler::Sync(|context, _| roles::list(context)),
         ..READS
     },
     Endpoint { name: "approle.roles", pattern: "role", verbs: &[], ..READS },
-    Endpoint { name: "approle.role.read", pattern: "role/*", handler: Handler::Sync(roles::read), ..READS },
+    Endpoint {
+        name: "approle.role.read",
+        pattern: "role/*",
+        fields: role::FIELDS,
+        handler: Handler::Sync(roles::read),
+        ..READS
+    },
     Endpoint {
         name: "approle.role.write",
         pattern: "role/*",
         effect: Effect::Widens(Safeguard::Policy),
         existence_check: Some(roles::exists),
-        handler: Handler::Async(|context, role| Box::pin(roles::write(context, role))),
+        fields: role::FIELDS,
+        handler: Handler::Async(|context, role| Box::pin(roles::update_role(context, role, context.params, true))),
         ..WRITES
     },
     Endpoint {
@@ -94,6 +105,7 @@ const ENDPOINTS: &[Endpoint] = &[
         pattern: "role/*/role-id",
         effect: Effect::Widens(Safeguard::Policy),
         verb: "set_role_id",
+        fields: &[Field::captured("role_name"), Field::text("role_id")],
         handler: Handler::Async(|context, role| Box::pin(roles::write_role_id(context, role))),
         ..WRITES
     },
@@ -103,6 +115,7 @@ const ENDPOINTS: &[Endpoint] = &[
         pattern: "role/*/secret-id",
         effect: Effect::Widens(Safeguard::Policy),
         verb: "create_secret_id",
+        fields: secret_id::FIELDS,
         handler: Handler::Async(|context, role| Box::pin(secret_ids::create(context, role))),
         ..WRITES
     },
@@ -110,6 +123,7 @@ const ENDPOINTS: &[Endpoint] = &[
         name: "approle.secret-id.list",
         pattern: "role/*/secret-id/",
         verbs: &[Operation::List],
+        fields: &listing::FIELDS,
         handler: Handler::Sync(secret_ids::list),
         ..READS
     },
@@ -118,6 +132,7 @@ const ENDPOINTS: &[Endpoint] = &[
         pattern: "role/*/custom-secret-id",
         effect: Effect::Widens(Safeguard::Policy),
         verb: "create_custom_secret_id",
+        fields: &[Field::group(secret_id::FIELDS), Field::text("secret_id")],
         handler: Handler::Async(|context, role| Box::pin(secret_ids::create_custom(context, role))),
         ..WRITES
     },
@@ -126,6 +141,7 @@ const ENDPOINTS: &[Endpoint] = &[
         pattern: "role/*/secret-id/lookup",
         verb: "read_secret_id",
         verbs: &[Operation::Update],
+        fields: BY_SECRET_ID,
         handler: Handler::Sync(secret_ids::look_up),
         ..READS
     },
@@ -135,6 +151,7 @@ const ENDPOINTS: &[Endpoint] = &[
         effect: Effect::Neutral,
         verb: "destroy_secret_id",
         verbs: DESTROY_VERBS,
+        fields: BY_SECRET_ID,
         handler: Handler::Async(|context, role| Box::pin(secret_ids::destroy(context, role))),
         ..WRITES
     },
@@ -143,6 +160,7 @@ const ENDPOINTS: &[Endpoint] = &[
         pattern: "role/*/secret-id-accessor/lookup",
         verb: "read_secret_id",
         verbs: &[Operation::Update],
+        fields: BY_ACCESSOR,
         handler: Handler::Sync(secret_ids::look_up_accessor),
         ..READS
     },
@@ -152,6 +170,7 @@ const ENDPOINTS: &[Endpoint] = &[
         effect: Effect::Neutral,
         verb: "destroy_secret_id",
         verbs: DESTROY_VERBS,
+        fields: BY_ACCESSOR,
         handler: Handler::Async(|context, role| Box::pin(secret_ids::destroy_by_accessor(context, role))),
         ..WRITES
     },
@@ -166,11 +185,15 @@ const ENDPOINTS: &[Endpoint] = &[
 ];
 
 const DESTROY_VERBS: &[Operation] = &[Operation::Update, Operation::Delete];
+const BY_SECRET_ID: &[Field] = &[Field::captured("role_name"), Field::text("secret_id")];
+const BY_ACCESSOR: &[Field] = &[Field::captured("role_name"), Field::text("secret_id_accessor")];
 const READS: Endpoint = Endpoint {
+    fields: &[],
     audit: AuditSpec { object: Some("approle role"), ..AuditSpec::new(EventKind::SysRead, "administer", "approle") },
     ..Endpoint::READ
 };
 const WRITES: Endpoint = Endpoint {
+    fields: &[],
     audit: AuditSpec { object: Some("approle role"), ..AuditSpec::new(EventKind::SysConfig, "administer", "approle") },
     ..Endpoint::WRITE
 };

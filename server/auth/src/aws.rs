@@ -51,6 +51,7 @@ const ENDPOINTS: &[Endpoint] = &[
         name: "aws.login",
         effect: Effect::Neutral,
         family: Some(RouteFamily::Login),
+        fields: login::FIELDS,
         handler: Handler::Login(|context, _| Box::pin(login::login(context))),
         ..login_endpoint(KIND)
     },
@@ -65,6 +66,7 @@ const ENDPOINTS: &[Endpoint] = &[
         pattern: "config/client",
         effect: Effect::Widens(Safeguard::Policy),
         existence_check: Some(|worker, _, mount, _| Ok(client::find(worker, mount)?.is_some())),
+        fields: client::FIELDS,
         handler: Handler::Async(|context, _| Box::pin(client::write(context))),
         ..writes(KIND, CONFIG)
     },
@@ -81,6 +83,7 @@ const ENDPOINTS: &[Endpoint] = &[
         pattern: "config/rotate-root",
         effect: Effect::Neutral,
         verb: "rotate_root",
+        fields: &[],
         handler: Handler::Async(|context, _| Box::pin(client::rotate(context))),
         ..writes(KIND, CONFIG)
     },
@@ -94,6 +97,7 @@ const ENDPOINTS: &[Endpoint] = &[
         name: "aws.identity.write",
         pattern: "config/identity",
         effect: Effect::Widens(Safeguard::Policy),
+        fields: identity::Identity::FIELDS,
         handler: Handler::Async(|context, _| Box::pin(identity::write(context))),
         ..writes(KIND, CONFIG)
     },

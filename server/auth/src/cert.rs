@@ -34,6 +34,7 @@ use keyward_core::pipeline::endpoint::Engine;
 use keyward_core::pipeline::endpoint::Handler;
 use keyward_core::pipeline::endpoint::{Effect, Endpoint, Safeguard};
 use keyward_core::tables::engine::Login;
+use keyward_wire::fields::Field;
 
 const KIND: &str = "cert";
 
@@ -56,6 +57,7 @@ const ENDPOINTS: &[Endpoint] = &[
         name: "cert.login",
         effect: Effect::Neutral,
         family: Some(RouteFamily::Login),
+        fields: &[Field::text("name")],
         handler: Handler::Login(|context, _| Box::pin(login::login(context))),
         ..login_endpoint(KIND)
     },
@@ -69,6 +71,7 @@ const ENDPOINTS: &[Endpoint] = &[
         name: "cert.config.write",
         pattern: "config",
         effect: Effect::Widens(Safeguard::Policy),
+        fields: config::FIELDS,
         handler: Handler::Async(|context, _| Box::pin(config::write(context))),
         ..writes(KIND, "cert config")
     },

@@ -33,8 +33,6 @@ use serde_json::value::RawValue;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
-use super::text::reject_misspelt;
-
 /// Path of a mount's configuration row.
 pub(super) const CONFIG: &str = "config";
 /// The error for a client that is not allowed to log in.
@@ -42,7 +40,10 @@ pub(super) const DENIED: Refusal = Refusal::Forbidden(std::borrow::Cow::Borrowed
 
 /// Legacy aliases of the token settings that all auth methods now share.
 const LEGACY_NAMES: &[&str] = &["policies", "ttl", "max_ttl", "period", "num_uses", "bound_cidrs"];
-const LEGACY_FIELDS: [Field; 6] = [
+/// The parameters that all roles have.
+pub(super) const ROLE_FIELDS: &[Field] = &[
+    Field::captured("name"),
+    Field::group(settings::FIELDS),
     Field::texts("policies"),
     Field::duration("ttl"),
     Field::duration("max_ttl"),
@@ -66,7 +67,7 @@ pub(super) trait Entry: Default + Stored + DeserializeOwned + Send + Sync + 'sta
     /// The key of a token's metadata that names it; `None` if it issues no tokens.
     const METADATA_KEY: Option<&'static str> = Some("role");
     /// The parameters of a write.
-    fn fields() -> Vec<Field>;
+    const PARAMETERS: &'static [Field];
     /// Applies the given parameters and returns the warnings that Vault has, too.
     fn update(&mut self, params: &Params<'_>, mount: &Mount, name: &str) -> Result<Vec<String>, Refusal>;
     /// Returns the warnings that Vault lacks, which leave the status of a write as it is.
@@ -157,6 +158,7 @@ pub(super) const fn endpoints<T: Entry>(
         Endpoint { name: names[0], pattern: T::FOLDER, verbs: &[], ..reads },
         Endpoint {
             name: names[1],
+            fields: &listing::FIELDS,
             pattern: folder,
             verbs: &[Operation::List],
             handler: Handler::Sync(list::<T>),
@@ -165,6 +167,7 @@ pub(super) const fn endpoints<T: Entry>(
         Endpoint { name: names[2], pattern: at, handler: Handler::Sync(read::<T>), ..reads },
         Endpoint {
             name: names[3],
+            fields: T::PARAMETERS,
             effect: Effect::Widens(Safeguard::Policy),
             pattern: at,
             existence_check: Some(|worker, _, mount, name| Ok(find::<T>(worker, mount, name)?.is_some())),
@@ -251,11 +254,6 @@ fn trust(draft: &mut Draft<'_>, mount: Id, path: &str) -> Result<Option<[u8; 32]
     Ok(Some(digest.finalize().into()))
 }
 
-/// Returns a role's own parameters plus the token parameters.
-pub(super) fn role_fields(own: &[Field]) -> Vec<Field> {
-    [&[Field::captured("name")], own, &settings::FIELDS, &LEGACY_FIELDS].concat()
-}
-
 /// Applies the token parameters of a role and returns warnings.
 pub(super) fn update_token(params: &Params<'_>, mount: &Mount, token: &mut Settings) -> Result<Vec<String>, Refusal> {
     let (mut warnings, max_s) = (token.update(params, LEGACY_NAMES)?, mount.max_lease());
@@ -331,12 +329,7 @@ fn obstacle<T: TokenRole>(
 }
 
 fn list<T: Entry>(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
-    context.params.check(&listing::FIELDS)?;
-    let names = listing::page(context, names::<T>(context.worker, context.mount()?)?)?;
-    if names.is_empty() {
-        return Err(Refusal::Absent);
-    }
-    Ok(context.with_parameter_warnings(ApiResponse::data(&json!({ "keys": names })), &listing::FIELDS))
+    listing::response(context, names::<T>(context.worker, context.mount()?)?)
 }
 
 fn read<T: Entry>(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
@@ -345,20 +338,15 @@ fn read<T: Entry>(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refu
 }
 
 async fn write<T: Entry>(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
-    let (fields, mount, name) = (T::fields(), context.mount()?.id, canonical_name(context, name)?);
-    context.params.check(&fields)?;
-    reject_misspelt(context.params, &fields)?;
+    let mount = context.mount()?.id;
+    let name = canonical_name(context, name)?;
     let (path, administrator) = (path::<T>(&name), Administrator::of(context)?);
     let decide = |draft: &mut Draft<'_>| {
         let mut entry: T = get(draft, mount, &path)?.unwrap_or_default();
         let warnings = entry.update(context.params, context.mount()?, &name)?;
         put_trust(context, &administrator, draft, &path, &entry).map(|()| (warnings, entry.own_warnings()))
     };
-    context
-        .write_with_response(decide, |(warnings, own)| {
-            Ok(context.with_parameter_warnings(ApiResponse::with_warnings(warnings).and_warn(own), &fields))
-        })
-        .await
+    context.write_with_response(decide, |(warnings, own)| Ok(ApiResponse::with_warnings(warnings).and_warn(own))).await
 }
 
 /// Deletes an entry. Tokens of a deleted role remain valid but cannot be renewed.

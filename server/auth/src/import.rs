@@ -29,7 +29,7 @@ pub(super) const fn rows(
 
 /// Prepares an entry from the parameters of a write.
 pub(super) fn entry<'a, T: Entry>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result<Prepared<'a>, Refusal> {
-    let ((params, note), mut entry) = (given.params(&T::fields())?, T::default());
+    let ((params, note), mut entry) = (given.params(T::PARAMETERS)?, T::default());
     entry.update(&params, at.mount, at.name)?;
     prepared(at, entry, note)
 }

@@ -21,6 +21,7 @@ use keyward_core::metrics::RouteFamily;
 use keyward_core::tables::engine::{Login, LoginForm};
 use keyward_model::event::EventKind;
 use keyward_policy::Operation;
+use keyward_wire::fields::Field;
 
 use super::entries::{self, login_endpoint, reads, writes};
 use super::import;
@@ -48,6 +49,11 @@ const ENDPOINTS: &[Endpoint] = &[
         name: "jwt.login",
         effect: Effect::Neutral,
         family: Some(RouteFamily::Login),
+        fields: &[
+            Field::text("jwt"),
+            Field::text("role"),
+            Field::text("distributed_claim_access_token").harmless("it applies only with provider_config"),
+        ],
         handler: Handler::Login(|context, _| Box::pin(login::login(context))),
         ..login_endpoint("jwt")
     },
@@ -57,6 +63,7 @@ const ENDPOINTS: &[Endpoint] = &[
         verbs: &[Operation::Update],
         guard: Guard::Login,
         audit: AuditSpec::new(EventKind::SysRead, "begin_login", "jwt"),
+        fields: &[Field::text("role"), Field::text("redirect_uri"), Field::text("client_nonce").restricts()],
         handler: Handler::Async(|context, _| Box::pin(browser::auth_url(context))),
         ..Endpoint::READ
     },
@@ -66,6 +73,15 @@ const ENDPOINTS: &[Endpoint] = &[
         effect: Effect::Neutral,
         family: Some(RouteFamily::Login),
         verbs: &[Operation::Read],
+        fields: &[
+            Field::text("state"),
+            Field::text("code"),
+            Field::text("client_nonce"),
+            Field::text("error"),
+            Field::text("error_description"),
+            Field::text("id_token"),
+            Field::text("nonce"),
+        ],
         handler: Handler::Login(|context, _| Box::pin(browser::callback(context))),
         ..login_endpoint("jwt")
     },
@@ -79,6 +95,7 @@ const ENDPOINTS: &[Endpoint] = &[
         name: "jwt.config.write",
         pattern: "config",
         effect: Effect::Widens(Safeguard::Policy),
+        fields: config::FIELDS,
         handler: Handler::Async(|context, _| Box::pin(config::write(context))),
         ..writes("jwt", "jwt config")
     },

@@ -16,6 +16,7 @@ mod login;
 use keyward_core::metrics::RouteFamily;
 use keyward_core::pipeline::endpoint::{Effect, Endpoint, Engine, Handler, Safeguard};
 use keyward_core::tables::engine::Login;
+use keyward_wire::fields::Field;
 
 use super::entries::{self, login_endpoint, reads, writes};
 use super::import;
@@ -36,6 +37,7 @@ const ENDPOINTS: &[Endpoint] = &[
         name: "kubernetes.login",
         effect: Effect::Neutral,
         family: Some(RouteFamily::Login),
+        fields: &[Field::text("jwt"), Field::text("role")],
         handler: Handler::Login(|context, _| Box::pin(login::login(context))),
         ..login_endpoint(KIND)
     },
@@ -49,6 +51,7 @@ const ENDPOINTS: &[Endpoint] = &[
         name: "kubernetes.config.write",
         pattern: "config",
         effect: Effect::Widens(Safeguard::Policy),
+        fields: config::FIELDS,
         handler: Handler::Async(|context, _| Box::pin(config::write(context))),
         ..writes(KIND, "kubernetes config")
     },

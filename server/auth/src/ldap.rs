@@ -20,6 +20,7 @@ use keyward_core::pipeline::endpoint::{Effect, Endpoint, Engine, Handler, RunsOn
 use keyward_core::pipeline::login::Accounts;
 use keyward_core::tables::engine::{Login, LoginForm};
 use keyward_policy::Operation;
+use keyward_wire::fields::Field;
 
 pub use self::accounts::aliases_of_login;
 #[doc(hidden)]
@@ -58,6 +59,7 @@ const ENDPOINTS: &[Endpoint] = &[
         pattern: "login/**",
         effect: Effect::Neutral,
         family: Some(RouteFamily::Login),
+        fields: &[Field::captured("username"), Field::text("password")],
         handler: Handler::Login(|context, name| Box::pin(login::login(context, name))),
         ..login_endpoint(KIND)
     },
@@ -71,6 +73,7 @@ const ENDPOINTS: &[Endpoint] = &[
         name: "ldap.config.write",
         pattern: "config",
         effect: Effect::Widens(Safeguard::Policy),
+        fields: config::FIELDS,
         handler: Handler::Async(|context, _| Box::pin(config::write(context))),
         ..writes(KIND, "ldap config")
     },
@@ -79,6 +82,7 @@ const ENDPOINTS: &[Endpoint] = &[
         pattern: "config/rotate-root",
         effect: Effect::Neutral,
         verb: "rotate",
+        fields: &[],
         handler: Handler::Async(|context, _| Box::pin(rotate::rotate(context))),
         ..writes(KIND, "ldap config")
     },
@@ -89,6 +93,7 @@ const ENDPOINTS: &[Endpoint] = &[
         // Logins run there, and wrong passwords are counted there.
         runs_on: RunsOn::Leader,
         verb: "test",
+        fields: &[Field::captured("username"), Field::text("password")],
         handler: Handler::Async(|context, name| Box::pin(trial::run(context, name))),
         ..reads(KIND, "ldap user")
     },
@@ -97,10 +102,12 @@ const ENDPOINTS: &[Endpoint] = &[
 const USERS: [Endpoint; 4] = mappings::endpoints(
     "ldap user",
     "users/**",
+    mappings::USER_FIELDS,
     ["ldap.users.list", "ldap.user.read", "ldap.user.write", "ldap.user.delete"],
 );
 const GROUPS: [Endpoint; 4] = mappings::endpoints(
     "ldap group",
     "groups/**",
+    mappings::GROUP_FIELDS,
     ["ldap.groups.list", "ldap.group.read", "ldap.group.write", "ldap.group.delete"],
 );

@@ -13,6 +13,7 @@ pub static ENDPOINTS: &[Endpoint] = &[Endpoint {
     effect: Effect::Neutral,
     verb: "tidy",
     family: Some(RouteFamily::Leases),
+    fields: &[],
     handler: Handler::Async(|context, _| Box::pin(tidy(context))),
     ..SYS_WRITE
 }];

@@ -15,7 +15,6 @@ use crate::namespace;
 
 /// The object type in audit records.
 const OBJECT: &str = "locked user";
-const ACCESSOR: Field = Field::text("mount_accessor");
 
 /// The locked-user endpoints. Only the leader has the lockout state, since it handles all logins.
 pub static ENDPOINTS: &[Endpoint] = &[
@@ -23,6 +22,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
         name: "sys.locked-users",
         pattern: "locked-users",
         runs_on: RunsOn::Leader,
+        fields: &[Field::text("mount_accessor")],
         handler: Handler::Sync(|context, _| list(context)),
         audit: AuditSpec::system(OBJECT),
         ..Endpoint::READ
@@ -33,6 +33,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
         effect: Effect::Widens(Safeguard::Policy),
         verb: "unlock",
         verbs: &[Operation::Update],
+        fields: &[],
         handler: Handler::Async(|context, path| Box::pin(unlock(context, path))),
         audit: AuditSpec::config(OBJECT),
         ..Endpoint::WRITE
@@ -58,10 +59,7 @@ fn list(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let tenant = context.worker.app.tenant();
     let own = json!({ "namespace_id": namespace::id(tenant), "namespace_path": namespace::path(tenant), "counts": total, "mount_accessors": mounts });
     let by_namespace = if total == 0 { json!([]) } else { json!([own]) };
-    Ok(context.with_parameter_warnings(
-        ApiResponse::data(&json!({ "by_namespace": by_namespace, "total": total })),
-        &[ACCESSOR],
-    ))
+    Ok(ApiResponse::data(&json!({ "by_namespace": by_namespace, "total": total })))
 }
 
 /// Handles `<accessor>/unlock/<name>`. A name that is not locked is not an error.

@@ -15,6 +15,7 @@ use keyward_policy::Operation;
 use keyward_policy::text::PasswordPolicy;
 use keyward_state::error::{integrity, storage};
 use keyward_state::{Columns, Draft};
+use keyward_wire::fields::Field;
 use keyward_wire::response::ApiResponse;
 use serde_json::json;
 
@@ -49,6 +50,11 @@ pub static ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "sys.policies.password.write",
         effect: Effect::Neutral,
+        fields: &[
+            Field::captured("name"),
+            Field::text("policy"),
+            Field::text("entropy_source").refused("passwords come from the system's generator").unless("platform"),
+        ],
         handler: Handler::Async(|context, name| Box::pin(write(context, name))),
         ..WRITE
     },

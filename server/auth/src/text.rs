@@ -3,7 +3,7 @@
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::login::is_valid_name;
 use keyward_model::{Entropy, Secret};
-use keyward_wire::fields::{Field, Params};
+use keyward_wire::fields::Params;
 
 /// Maximum number of characters of a client's value to quote in an error.
 const QUOTED_CHARS_MAX: usize = 128;
@@ -38,25 +38,6 @@ pub(super) fn set<T>(setting: &mut T, given: Option<impl Into<T>>) {
 /// Returns the error for an unsupported OpenBao setting. Storing it without effect would mislead.
 pub(super) fn unsupported(setting: &str, hint: &str) -> Refusal {
     Refusal::malformed(format!("Keyward does not support {setting}; {hint}"))
-}
-
-/// Rejects an unknown parameter whose name is close to that of a restriction, since ignoring it would make the role
-/// more permissive than intended. Other unknown parameters are ignored, as in OpenBao.
-pub(super) fn reject_misspelt(params: &Params<'_>, fields: &[Field]) -> Result<(), Refusal> {
-    let known = || fields.iter().map(Field::name);
-    let restricts = |name: &&str| {
-        ["bound_", "allowed_", "required_", "audience", "verification_ttl"].iter().any(|part| name.contains(part))
-    };
-    for given in params.names().iter().filter(|given| known().all(|name| name != *given)) {
-        let is_near = |name: &&str| name.len().abs_diff(given.len()) <= 2 && strsim::osa_distance(name, given) <= 2;
-        if let Some(suggestion) = known().filter(restricts).find(is_near) {
-            return Err(Refusal::malformed(format!(
-                "unknown parameter {}: did you mean \"{suggestion}\"?",
-                quoted(given)
-            )));
-        }
-    }
-    Ok(())
 }
 
 /// Random letters and digits.
@@ -107,17 +88,6 @@ mod tests {
             [] => text.is_empty(),
             [b'*', rest @ ..] => (0..=text.len()).any(|at| reference_glob(rest, &text[at..])),
             [first, rest @ ..] => text.first() == Some(first) && reference_glob(rest, &text[1..]),
-        }
-    }
-
-    #[test]
-    fn rejects_misspelt_restriction() {
-        let fields = [Field::texts("bound_claims"), Field::texts("bound_claims_type"), Field::texts("token_ttl")];
-        for (query, accepted) in
-            [("bound_claim=a", false), ("buond_claims=a", false), ("bound_claims=a", true), ("token_tl=1&name=a", true)]
-        {
-            let params = Params::from_query(query, keyward_wire::fields::Check::Handler);
-            assert_eq!(reject_misspelt(&params, &fields).is_ok(), accepted, "{query}");
         }
     }
 

@@ -60,6 +60,7 @@ const ENDPOINTS: &[Endpoint] = &[
         scopes: ScopeRule::Open,
         accepts_enrolment_token: true,
         verbs: READ_OR_UPDATE,
+        fields: &[TOKEN],
         handler: Handler::Sync(|context, _| lookup::lookup_self(context)),
         ..READS
     },
@@ -68,12 +69,14 @@ const ENDPOINTS: &[Endpoint] = &[
         pattern: "lookup",
         verbs: READ_OR_UPDATE,
         pre_auth_check: Some(check_token_type),
+        fields: &[TOKEN],
         handler: Handler::Sync(|context, _| lookup::lookup(context)),
         ..READS
     },
     Endpoint {
         name: "token.lookup-accessor",
         pattern: "lookup-accessor",
+        fields: &[ACCESSOR],
         handler: Handler::Sync(|context, _| lookup::lookup_accessor(context)),
         ..READS
     },
@@ -81,6 +84,7 @@ const ENDPOINTS: &[Endpoint] = &[
         name: "token.accessors",
         pattern: "accessors/",
         verbs: &[Operation::List],
+        fields: &[],
         handler: Handler::Sync(|context, _| lookup::accessors(context)),
         ..READS
     },
@@ -90,6 +94,7 @@ const ENDPOINTS: &[Endpoint] = &[
         pattern: "create",
         effect: Effect::Widens(Safeguard::Policy),
         scopes: ScopeRule::Open,
+        fields: create::FIELDS,
         handler: Handler::Async(|context, _| Box::pin(create::create(context, Parentage::Child))),
         ..WRITES
     },
@@ -98,6 +103,7 @@ const ENDPOINTS: &[Endpoint] = &[
         pattern: "create-orphan",
         effect: Effect::Widens(Safeguard::Policy),
         scopes: ScopeRule::Open,
+        fields: create::FIELDS,
         handler: Handler::Async(|context, _| Box::pin(create::create(context, Parentage::Orphan))),
         ..WRITES
     },
@@ -106,6 +112,7 @@ const ENDPOINTS: &[Endpoint] = &[
         pattern: "create/*",
         effect: Effect::Widens(Safeguard::Policy),
         scopes: ScopeRule::Open,
+        fields: create::FIELDS,
         handler: Handler::Async(|context, role| Box::pin(create::create(context, Parentage::Role(role)))),
         ..WRITES
     },
@@ -114,6 +121,7 @@ const ENDPOINTS: &[Endpoint] = &[
         pattern: "renew",
         effect: Effect::Neutral,
         pre_auth_check: Some(check_token_type),
+        fields: &[TOKEN, renew::INCREMENT],
         handler: Handler::Async(|context, _| Box::pin(renew::renew(context))),
         ..WRITES
     },
@@ -122,6 +130,7 @@ const ENDPOINTS: &[Endpoint] = &[
         pattern: "renew-self",
         effect: Effect::Neutral,
         scopes: ScopeRule::Open,
+        fields: &[TOKEN, renew::INCREMENT],
         handler: Handler::Async(|context, _| Box::pin(renew::renew_self(context))),
         ..WRITES
     },
@@ -129,6 +138,7 @@ const ENDPOINTS: &[Endpoint] = &[
         name: "token.renew-accessor",
         pattern: "renew-accessor",
         effect: Effect::Neutral,
+        fields: &[ACCESSOR, renew::INCREMENT],
         handler: Handler::Async(|context, _| Box::pin(renew::renew_accessor(context))),
         ..WRITES
     },
@@ -137,6 +147,7 @@ const ENDPOINTS: &[Endpoint] = &[
         pattern: "revoke",
         effect: Effect::Neutral,
         pre_auth_check: Some(check_token_type),
+        fields: &[TOKEN],
         handler: Handler::Async(|context, _| Box::pin(revoke::revoke(context, RevokeScope::Tree))),
         ..WRITES
     },
@@ -146,6 +157,7 @@ const ENDPOINTS: &[Endpoint] = &[
         effect: Effect::Neutral,
         scopes: ScopeRule::Open,
         accepts_enrolment_token: true,
+        fields: &[],
         handler: Handler::Async(|context, _| Box::pin(revoke::revoke_self(context))),
         ..WRITES
     },
@@ -153,6 +165,7 @@ const ENDPOINTS: &[Endpoint] = &[
         name: "token.revoke-accessor",
         pattern: "revoke-accessor",
         effect: Effect::Neutral,
+        fields: &[ACCESSOR],
         handler: Handler::Async(|context, _| Box::pin(revoke::revoke_accessor(context))),
         ..WRITES
     },
@@ -161,12 +174,14 @@ const ENDPOINTS: &[Endpoint] = &[
         pattern: "revoke-orphan",
         effect: Effect::Neutral,
         pre_auth_check: Some(check_token_type),
+        fields: &[TOKEN],
         handler: Handler::Async(|context, _| Box::pin(revoke::revoke(context, RevokeScope::TokenOnly))),
         ..WRITES
     },
     Endpoint {
         name: "token.tidy",
         audit: AuditSpec { engine: "token", ..AuditSpec::config("token") },
+        fields: &[],
         pattern: "tidy",
         effect: Effect::Neutral,
         verb: "tidy",

@@ -12,10 +12,12 @@ mod import;
 
 use keyward_core::metrics::RouteFamily;
 use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Engine, Guard, Handler, Safeguard};
+use keyward_core::pipeline::listing;
 use keyward_core::pipeline::login::{Accounts, is_valid_name};
 use keyward_core::tables::engine::{Login, LoginForm};
 use keyward_model::event::EventKind;
 use keyward_policy::Operation;
+use keyward_wire::fields::Field;
 
 /// The userpass auth method.
 pub static ENGINE: Engine = Engine {
@@ -43,6 +45,7 @@ const ENDPOINTS: &[Endpoint] = &[
         family: Some(RouteFamily::Login),
         guard: Guard::Login,
         audit: AuditSpec::new(EventKind::AuthSuccess, "login", "userpass"),
+        fields: login::FIELDS,
         handler: Handler::Login(|context, name| Box::pin(login::login(context, name))),
         ..Endpoint::WRITE
     },
@@ -50,16 +53,24 @@ const ENDPOINTS: &[Endpoint] = &[
         name: "userpass.users.list",
         pattern: "users/",
         verbs: &[Operation::List],
+        fields: &listing::FIELDS,
         handler: Handler::Sync(|context, _| users::list(context)),
         ..READS
     },
     Endpoint { name: "userpass.users", pattern: "users", verbs: &[], ..READS },
-    Endpoint { name: "userpass.user.read", pattern: "users/*", handler: Handler::Sync(users::read), ..READS },
+    Endpoint {
+        name: "userpass.user.read",
+        pattern: "users/*",
+        fields: users::FIELDS,
+        handler: Handler::Sync(users::read),
+        ..READS
+    },
     Endpoint {
         name: "userpass.user.write",
         pattern: "users/*",
         effect: Effect::Widens(Safeguard::Policy),
         existence_check: Some(users::exists),
+        fields: users::FIELDS,
         handler: Handler::Async(|context, name| Box::pin(users::write(context, name))),
         ..WRITES
     },
@@ -76,6 +87,7 @@ const ENDPOINTS: &[Endpoint] = &[
         pattern: "users/*/password",
         effect: Effect::Widens(Safeguard::Policy),
         verb: "set_password",
+        fields: users::PASSWORD,
         handler: Handler::Async(|context, name| Box::pin(users::write_password(context, name))),
         ..WRITES
     },
@@ -84,6 +96,7 @@ const ENDPOINTS: &[Endpoint] = &[
         pattern: "users/*/policies",
         effect: Effect::Widens(Safeguard::Policy),
         verb: "set_policies",
+        fields: &[Field::captured("username"), Field::texts("token_policies"), Field::texts("policies")],
         handler: Handler::Async(|context, name| Box::pin(users::write_policies(context, name))),
         ..WRITES
     },

@@ -42,9 +42,9 @@ const DEVICES: [&str; 3] = ["audit", "stream", "file"];
 /// No secret is below these, so a path there is that of an administered object.
 const OBJECT_FOLDERS: [&str; 3] = ["sys/", "auth/", "identity/"];
 
-const FIELDS: [Field; 5] =
-    [Field::text("uri"), Field::text("accessor"), Field::text("ref"), Field::texts("refs"), Field::texts("tokens")];
-const HASH_FIELDS: [Field; 2] = [Field::captured("path"), Field::text("input")];
+const FIELDS: &[Field] =
+    &[Field::text("uri"), Field::text("accessor"), Field::text("ref"), Field::texts("refs"), Field::texts("tokens")];
+const HASH_FIELDS: &[Field] = &[Field::captured("path"), Field::text("input")];
 
 /// Audit endpoints under `sys/`.
 pub static ENDPOINTS: &[Endpoint] = &[
@@ -52,10 +52,11 @@ pub static ENDPOINTS: &[Endpoint] = &[
         name: "sys.audit-hash",
         pattern: "audit-hash/**",
         scopes: ScopeRule::AnyOf(&[AuditResolve]),
+        fields: HASH_FIELDS,
         handler: Handler::Sync(hash),
         ..SYS_QUERY
     },
-    Endpoint { name: "sys.audit", pattern: "audit", handler: Handler::Sync(devices::list), ..SYS_READ },
+    Endpoint { name: "sys.audit", pattern: "audit", fields: &[], handler: Handler::Sync(devices::list), ..SYS_READ },
     Endpoint {
         name: "sys.audit-sinks",
         pattern: "audit-sinks",
@@ -77,6 +78,7 @@ pub static RESOLVE: Engine = Engine {
         pattern: "",
         scopes: ScopeRule::AnyOf(&[AuditResolve]),
         audit: AuditSpec::new(EventKind::SysRead, RESOLVE_ACTION, "system"),
+        fields: FIELDS,
         handler: Handler::Async(|context, _| Box::pin(resolve(context))),
         ..SYS_QUERY
     }]],
@@ -122,7 +124,7 @@ async fn resolve(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
         context.update_audit(|audit_context| audit_context.object = Some("token"));
     }
     record(context, requested).await?;
-    Ok(context.with_parameter_warnings(ApiResponse::data(&data), &FIELDS))
+    Ok(ApiResponse::data(&data))
 }
 
 /// Writes one audit record per reference looked up. The request's own record covers the first.
@@ -166,7 +168,7 @@ fn hash(context: &Context<'_>, device: &str) -> Result<ApiResponse, Refusal> {
         let session = context.worker.session(&input)?;
         session.map_or_else(|| TokenAuditId::of(&input).hex, |session| session.audit_id.hex.clone())
     };
-    Ok(context.with_parameter_warnings(ApiResponse::injected(&json!({ "hash": hash })), &HASH_FIELDS))
+    Ok(ApiResponse::injected(&json!({ "hash": hash })))
 }
 
 /// The path that records have for an object with several routes or spellings; `None` if that is `path`.

@@ -23,7 +23,8 @@ pub static ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "sys.capabilities",
         pattern: "capabilities",
-        handler: Handler::Sync(|context, _| report(context, &[PATH, PATHS, token::TOKEN], || token_param(context))),
+        fields: &[PATH, PATHS, token::TOKEN],
+        handler: Handler::Sync(|context, _| report(context, || token_param(context))),
         ..SYS_QUERY
     },
     Endpoint {
@@ -31,21 +32,22 @@ pub static ENDPOINTS: &[Endpoint] = &[
         audit: AuditSpec::lookup("capabilities"),
         pattern: "capabilities-self",
         scopes: ScopeRule::Open,
-        handler: Handler::Sync(|context, _| report(context, &[PATH, PATHS, token::TOKEN], || own(context))),
+        fields: &[PATH, PATHS, token::TOKEN, Field::text("namespace").refused("send the header X-Vault-Namespace")],
+        handler: Handler::Sync(|context, _| report(context, || own(context))),
         ..SYS_QUERY
     },
     Endpoint {
         name: "sys.capabilities-accessor",
         pattern: "capabilities-accessor",
-        handler: Handler::Sync(|context, _| {
-            report(context, &[token::ACCESSOR, PATH, PATHS], || token_by_accessor(context))
-        }),
+        fields: &[token::ACCESSOR, PATH, PATHS],
+        handler: Handler::Sync(|context, _| report(context, || token_by_accessor(context))),
         ..SYS_QUERY
     },
     Endpoint {
         name: "sys.internal.ui.resultant-acl",
         audit: AuditSpec::lookup("capabilities"),
         pattern: "internal/ui/resultant-acl",
+        fields: &[],
         handler: Handler::Sync(resultant_acl),
         ..SYS_READ
     },
@@ -54,8 +56,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
 /// The caller's merged rules, as `sys/internal/ui/resultant-acl` shows them.
 fn resultant_acl(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
     let rights = context.rights()?;
-    let response = ApiResponse::data(&Value::Object(rights.resultant()));
-    Ok(context.with_parameter_warnings(response, &[]))
+    Ok(ApiResponse::data(&Value::Object(rights.resultant())))
 }
 
 /// The token whose capabilities are requested. It is resolved in stages, to keep the API's order of errors.
@@ -70,10 +71,8 @@ enum TargetToken {
 
 fn report(
     context: &Context<'_>,
-    fields: &[Field],
     target: impl FnOnce() -> Result<TargetToken, Refusal>,
 ) -> Result<ApiResponse, Refusal> {
-    context.params.check(fields)?;
     let target = target()?;
     let paths = paths(context)?;
     if paths.first().is_some_and(String::is_empty) {
@@ -97,7 +96,7 @@ fn report(
     if let [only] = paths.as_slice() {
         data.insert("capabilities".into(), json!(of(only)?));
     }
-    Ok(context.with_parameter_warnings(ApiResponse::injected(&Value::Object(data)), fields))
+    Ok(ApiResponse::injected(&Value::Object(data)))
 }
 
 fn missing_path() -> Refusal {

@@ -22,6 +22,7 @@ use keyward_model::event::EventKind;
 use keyward_node::config::SealKind;
 use keyward_node::key_file;
 use keyward_state::seal::{self, NewSeal, OpenError, OpenedKeys, SealName, Seals};
+use keyward_wire::fields::Field;
 use keyward_wire::response::ApiResponse;
 use serde_json::json;
 
@@ -61,6 +62,11 @@ pub static ENDPOINTS: &[Endpoint] = &[
         audit: AuditSpec::config("installation"),
         pattern: "init",
         effect: Effect::Neutral,
+        fields: &[
+            Field::group(seal_keys::SHARE_FIELDS),
+            Field::group(seal_keys::RECOVERY_FIELDS),
+            seal_keys::pgp(Field::text("root_token_pgp_key")),
+        ],
         handler: Handler::Async(|context, _| Box::pin(init(context))),
         ..NODE_LOCAL
     },
@@ -70,6 +76,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
         audit: AuditSpec::config("node"),
         pattern: "unseal",
         effect: Effect::Widens(Safeguard::KeyShares),
+        fields: &[Field::text("key"), Field::bool("reset"), Field::bool("migrate"), Field::text("with")],
         handler: Handler::Async(|context, _| Box::pin(unseal(context))),
         ..NODE_LOCAL
     },

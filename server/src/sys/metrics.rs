@@ -66,6 +66,7 @@ use keyward_core::runtime::worker::Worker;
 use keyward_node::build;
 use keyward_peers::rows;
 use keyward_raft::Status;
+use keyward_wire::fields::Field;
 use keyward_wire::response::{ApiResponse, ResponseBody};
 use prometheus_client::encoding::text::encode;
 use prometheus_client::encoding::{EncodeCounterValue, EncodeGaugeValue};
@@ -94,6 +95,7 @@ pub static ENDPOINTS: &[Endpoint] = &[Endpoint {
     family: Some(RouteFamily::Metrics),
     guard: Guard::PublicIf(|listen| listen.open_metrics),
     runs_on: RunsOn::ThisNode,
+    fields: &[Field::text("format")],
     handler: Handler::Async(|context, _| Box::pin(serve_metrics(context))),
     ..SYS_READ
 }];

@@ -14,7 +14,6 @@ pub mod migration;
 
 mod enable;
 
-mod ineffective;
 mod plugin;
 
 mod tune;
@@ -55,14 +54,14 @@ const LIST_SETTINGS: [&str; 4] = [
     "allowed_response_headers",
 ];
 /// Parameters of the mount endpoints.
-const FIELDS: [Field; 11] = [
+const FIELDS: &[Field] = &[
     Field::captured("path"),
     Field::text("type"),
     Field::text("description"),
     Field::map("config"),
-    Field::bool("local"),
-    Field::bool("seal_wrap"),
-    Field::bool("external_entropy_access"),
+    Field::bool("local").harmless("every node stores every mount; the option `regions` limits where it is served"),
+    Field::bool("seal_wrap").harmless("the keyring encrypts all mounts, and the seal adds no second layer"),
+    Field::bool("external_entropy_access").harmless("random bytes come from the operating system"),
     Field::text("plugin_name"),
     Field::pairs("options"),
     Field::text("plugin_version"),
@@ -91,12 +90,14 @@ pub static ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "sys.mounts",
         pattern: "mounts",
+        fields: &[],
         handler: Handler::Sync(|context, _| list_mounts(context, false)),
         ..READ
     },
     Endpoint {
         name: "sys.mounts.tune.read",
         pattern: "mounts/**/tune",
+        fields: tune::FIELDS,
         handler: Handler::Sync(|context, path| tune::read(context, &full_mount_path(false, path))),
         ..READ
     },
@@ -105,6 +106,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
         pattern: "mounts/**/tune",
         effect: Effect::Widens(Safeguard::Approval),
         verb: "tune",
+        fields: tune::FIELDS,
         handler: Handler::Async(|context, path| {
             Box::pin(async move { tune::write(context, &full_mount_path(false, path)).await })
         }),
@@ -113,6 +115,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "sys.mounts.migration.read",
         pattern: "mounts/**/migration",
+        fields: &[],
         handler: Handler::Sync(migration::read),
         ..READ
     },
@@ -121,12 +124,14 @@ pub static ENDPOINTS: &[Endpoint] = &[
         pattern: "mounts/**/migration",
         effect: Effect::Widens(Safeguard::Approval),
         verb: "migrate",
+        fields: &[Field::text("step"), Field::group(FIELDS)],
         handler: Handler::Async(|context, path| Box::pin(migration::write(context, path))),
         ..WRITE
     },
     Endpoint {
         name: "sys.mounts.store.read",
         pattern: "mounts/**/store",
+        fields: &[],
         handler: Handler::Async(|context, path| Box::pin(store::read(context, path))),
         ..READ
     },
@@ -141,6 +146,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "sys.mounts.read",
         pattern: "mounts/**",
+        fields: FIELDS,
         handler: Handler::Sync(|context, path| read(context, false, path)),
         ..READ
     },
@@ -149,18 +155,21 @@ pub static ENDPOINTS: &[Endpoint] = &[
         pattern: "mounts/**",
         effect: Effect::WidensAndDestroys(Safeguard::Approval),
         verbs: &[Operation::Update, Operation::Delete],
+        fields: FIELDS,
         handler: Handler::Async(|context, path| Box::pin(change(context, false, path))),
         ..WRITE
     },
     Endpoint {
         name: "sys.auth",
         pattern: "auth",
+        fields: &[],
         handler: Handler::Sync(|context, _| list_mounts(context, true)),
         ..READ
     },
     Endpoint {
         name: "sys.auth.tune.read",
         pattern: "auth/**/tune",
+        fields: tune::FIELDS,
         handler: Handler::Sync(|context, path| tune::read(context, &full_mount_path(true, path))),
         ..READ
     },
@@ -169,6 +178,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
         pattern: "auth/**/tune",
         effect: Effect::Widens(Safeguard::Policy),
         verb: "tune",
+        fields: tune::FIELDS,
         handler: Handler::Async(|context, path| {
             Box::pin(async move { tune::write(context, &full_mount_path(true, path)).await })
         }),
@@ -177,6 +187,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "sys.auth.read",
         pattern: "auth/**",
+        fields: FIELDS,
         handler: Handler::Sync(|context, path| read(context, true, path)),
         ..READ
     },
@@ -185,12 +196,14 @@ pub static ENDPOINTS: &[Endpoint] = &[
         pattern: "auth/**",
         effect: Effect::Widens(Safeguard::Approval),
         verbs: &[Operation::Update, Operation::Delete],
+        fields: FIELDS,
         handler: Handler::Async(|context, path| Box::pin(change(context, true, path))),
         ..WRITE
     },
     Endpoint {
         name: "sys.remount.status",
         pattern: "remount/status/**",
+        fields: &[Field::captured("migration_id")],
         handler: Handler::Sync(remount::status),
         ..READ
     },
@@ -199,12 +212,14 @@ pub static ENDPOINTS: &[Endpoint] = &[
         pattern: "remount",
         effect: Effect::Widens(Safeguard::Approval),
         verb: "move",
+        fields: &[Field::text("from"), Field::text("to")],
         handler: Handler::Async(|context, _| Box::pin(remount::remount(context))),
         ..WRITE
     },
     Endpoint {
         name: "sys.internal.ui.mounts",
         pattern: "internal/ui/mounts",
+        fields: &[Field::text("lookups")],
         handler: Handler::Sync(|context, _| preflight::list_mounts(context)),
         ..PREFLIGHT
     },
@@ -219,6 +234,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
         name: "sys.internal.ui.mounts.path",
         pattern: "internal/ui/mounts/**",
         scopes: ScopeRule::Open,
+        fields: &[Field::captured("path")],
         handler: Handler::Sync(preflight::read_mount),
         ..PREFLIGHT
     },
@@ -238,7 +254,6 @@ async fn change(context: &Context<'_>, auth: bool, path: &str) -> Result<ApiResp
     let is_removal = context.request.operation == Operation::Delete;
     name_in_audit(context, &mount_path, "");
     context.update_audit(|audit| audit.verb = Some(if is_removal { "disable" } else { "enable" }));
-    context.params.check(&FIELDS)?;
     if is_removal && !auth && mount_path.starts_with("auth/") {
         super::require_sudo_as_at(context, &format!("sys/{}", mount_path.trim_end_matches('/')))?;
     }
@@ -264,7 +279,6 @@ fn read(context: &Context<'_>, auth: bool, path: &str) -> Result<ApiResponse, Re
     if path.trim_matches('/').is_empty() {
         return Err(Refusal::UnsupportedPath);
     }
-    context.params.check(&FIELDS)?;
     let mount_path = &*full_mount_path(auth, path);
     let tables = context.worker.tables()?;
     let found = tables.mounts.resolve(mount_path).filter(|(_, below)| !auth || below.is_empty());
@@ -272,7 +286,7 @@ fn read(context: &Context<'_>, auth: bool, path: &str) -> Result<ApiResponse, Re
         let what = if auth { "No auth engine at" } else { "No secret engine mount at" };
         Refusal::malformed(format!("{what} {}", if auth { &mount_path["auth/".len()..] } else { mount_path }))
     })?;
-    Ok(context.with_parameter_warnings(regions::with_warning(ApiResponse::injected(&mount.info()), mount), &FIELDS))
+    Ok(regions::with_warning(ApiResponse::injected(&mount.info()), mount))
 }
 
 /// Lists all auth methods or all secrets engines, keyed by display path.
@@ -280,7 +294,7 @@ fn list_mounts(context: &Context<'_>, auth: bool) -> Result<ApiResponse, Refusal
     let tables = context.worker.tables()?;
     let mounts = tables.mounts.iter().filter(|mount| mount.is_auth() == auth);
     let display_path: Map<String, Value> = mounts.map(|mount| (api_mount_path(mount), mount.info())).collect();
-    Ok(context.with_parameter_warnings(ApiResponse::injected(&Value::Object(display_path)), &[]))
+    Ok(ApiResponse::injected(&Value::Object(display_path)))
 }
 
 /// Returns the path shown by the API, which omits `auth/` for auth methods.

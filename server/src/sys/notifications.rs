@@ -7,6 +7,7 @@ use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Handler, Run
 use keyward_notifications::manage::{self, Weakening};
 use keyward_policy::Operation;
 use keyward_state::Draft;
+use keyward_wire::fields::Field;
 
 /// The endpoints below `sys/`.
 pub static ENDPOINTS: &[Endpoint] = &[
@@ -27,6 +28,14 @@ pub static ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "sys.notifications.write",
         effect: Effect::Widens(Safeguard::Approval),
+        fields: &[
+            Field::text("url"),
+            Field::text("format"),
+            Field::texts("events"),
+            Field::text("ca_cert"),
+            Field::text("signing_key"),
+            Field::NO_OTHERS,
+        ],
         handler: Handler::Async(|context, name| Box::pin(manage::write(context, name, gate))),
         ..WRITE
     },
@@ -42,6 +51,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
         pattern: "notifications/channels/*/rotate-key",
         effect: Effect::Widens(Safeguard::Approval),
         verb: "rotate_key",
+        fields: &[Field::text("signing_key"), Field::duration("overlap"), Field::NO_OTHERS],
         handler: Handler::Async(|context, name| Box::pin(manage::rotate_key(context, name, gate))),
         ..WRITE
     },
@@ -50,6 +60,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
         pattern: "notifications/channels/*/test",
         effect: Effect::Neutral,
         verb: "test",
+        fields: &[Field::NO_OTHERS],
         handler: Handler::Async(|context, name| Box::pin(manage::test(context, name))),
         ..WRITE
     },

@@ -25,20 +25,19 @@ use keyward_wire::fields::Field;
 use keyward_wire::response::ApiResponse;
 use serde_json::{Value, json};
 
-/// Parameters of `sys/policy`. `sys/policies/acl` takes all but the last.
-const FIELDS: [Field; 9] = [
+const FIELDS: &[Field] = &[
     Field::bool("allow_slashes_in_identity_templates"),
     Field::bool("allow_wildcards_in_identity_templates"),
     Field::int("cas"),
     Field::bool("cas_required"),
-    Field::time("expiration"),
+    Field::time("expiration").restricts(),
     Field::captured("name"),
     Field::text("policy"),
     Field::duration("ttl"),
-    Field::text("rules"),
 ];
+const LEGACY_FIELDS: &[Field] = &[Field::group(FIELDS), Field::text("rules")];
 
-const DETAILED: [Field; 2] = [Field::bool("list"), Field::captured("name")];
+const DETAILED: &[Field] = &[Field::bool("list"), Field::captured("name")];
 
 /// The two APIs for ACL policies.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -49,22 +48,13 @@ enum PolicyApi {
     Legacy,
 }
 
-impl PolicyApi {
-    fn fields(self) -> &'static [Field] {
-        let [known @ .., _] = &FIELDS;
-        match self {
-            Self::Acl => known,
-            Self::Legacy => &FIELDS,
-        }
-    }
-}
-
 /// Policy endpoints.
 pub static ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "sys.policies.acl.read",
         pattern: "policies/acl/**",
         scopes: ScopeRule::AnyOf(&[PoliciesRead]),
+        fields: FIELDS,
         handler: Handler::Sync(|context, name| read_or_list(context, PolicyApi::Acl, name)),
         ..READ
     },
@@ -73,6 +63,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
         pattern: "policies/acl/**",
         effect: Effect::Widens(Safeguard::Approval),
         verbs: &[Operation::Update, Operation::Patch, Operation::Delete],
+        fields: FIELDS,
         handler: Handler::Async(|context, name| Box::pin(change(context, PolicyApi::Acl, name))),
         ..WRITE
     },
@@ -82,6 +73,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
         pattern: "policies/detailed/acl/**",
         scopes: ScopeRule::AnyOf(&[PoliciesRead]),
         verbs: &[Operation::List],
+        fields: DETAILED,
         handler: Handler::Sync(detailed),
         ..READ
     },
@@ -91,6 +83,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
         pattern: "policies/lint/**",
         verbs: &[Operation::Update],
         guard: Guard::Custom,
+        fields: &[Field::text("policy")],
         handler: Handler::Sync(lint::preview),
         ..READ
     },
@@ -99,13 +92,15 @@ pub static ENDPOINTS: &[Endpoint] = &[
         pattern: "policy",
         scopes: ScopeRule::AnyOf(&[PoliciesRead]),
         verbs: &[Operation::Read],
-        handler: Handler::Sync(|context, _| list(context, PolicyApi::Legacy, "", &[])),
+        fields: &[],
+        handler: Handler::Sync(|context, _| list(context, PolicyApi::Legacy, "")),
         ..READ
     },
     Endpoint {
         name: "sys.policy.read",
         pattern: "policy/**",
         scopes: ScopeRule::AnyOf(&[PoliciesRead]),
+        fields: LEGACY_FIELDS,
         handler: Handler::Sync(|context, name| read_or_list(context, PolicyApi::Legacy, name)),
         ..READ
     },
@@ -114,6 +109,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
         pattern: "policy/**",
         effect: Effect::Widens(Safeguard::Approval),
         verbs: &[Operation::Update, Operation::Delete],
+        fields: LEGACY_FIELDS,
         handler: Handler::Async(|context, name| Box::pin(change(context, PolicyApi::Legacy, name))),
         ..WRITE
     },
@@ -131,9 +127,9 @@ const WRITE: Endpoint =
 fn read_or_list(context: &Context<'_>, api: PolicyApi, name: &str) -> Result<ApiResponse, Refusal> {
     let listing = context.request.operation == Operation::List;
     match name {
-        "" if listing || api == PolicyApi::Legacy => list(context, api, name, &[]),
+        "" if listing || api == PolicyApi::Legacy => list(context, api, name),
         "" => Err(Refusal::UnsupportedOperation),
-        _ if listing => list(context, api, name, api.fields()),
+        _ if listing => list(context, api, name),
         _ => read(context, api, &policy_name(context, api, name)?),
     }
 }
@@ -159,7 +155,6 @@ fn policy_name(context: &Context<'_>, api: PolicyApi, given: &str) -> Result<Str
     context.name_object(&format!("sys/policies/acl/{name}"), "");
     let reference = policies::reference(&*context.keys()?, &name);
     context.update_audit(|audit_context| audit_context.resource_ref = Some(reference));
-    context.params.check(api.fields())?;
     Ok(name)
 }
 
@@ -208,25 +203,21 @@ fn list_order(a: &str, b: &str) -> Ordering {
 }
 
 /// Lists the names under `prefix`, or all names followed by `root`.
-fn list(context: &Context<'_>, api: PolicyApi, prefix: &str, fields: &[Field]) -> Result<ApiResponse, Refusal> {
-    context.params.check(fields)?;
+fn list(context: &Context<'_>, api: PolicyApi, prefix: &str) -> Result<ApiResponse, Refusal> {
     let mut names = names(context, prefix)?;
     if prefix.is_empty() {
         names.push("root".into());
     }
-    let response = match api {
+    Ok(match api {
         PolicyApi::Acl if names.is_empty() => return Err(Refusal::Absent),
         PolicyApi::Legacy if names.is_empty() => ApiResponse::injected(&json!({ "policies": null })),
         PolicyApi::Acl => ApiResponse::data(&json!({ "keys": names })),
         PolicyApi::Legacy => ApiResponse::injected(&json!({ "keys": names, "policies": names })),
-    };
-    Ok(context.with_parameter_warnings(response, fields))
+    })
 }
 
 /// Lists policies with their details. Always includes `root`.
 fn detailed(context: &Context<'_>, prefix: &str) -> Result<ApiResponse, Refusal> {
-    let fields = if prefix.is_empty() { &DETAILED[..1] } else { &DETAILED };
-    context.params.check(fields)?;
     let mut names = names(context, prefix)?;
     names.push("root".into());
     let mut info = serde_json::Map::new();
@@ -235,7 +226,7 @@ fn detailed(context: &Context<'_>, prefix: &str) -> Result<ApiResponse, Refusal>
             info.insert(name.clone(), policy_data);
         }
     }
-    Ok(context.with_parameter_warnings(ApiResponse::data(&json!({ "key_info": info, "keys": names })), fields))
+    Ok(ApiResponse::data(&json!({ "key_info": info, "keys": names })))
 }
 
 /// Returns a policy's response data. A plain policy has only name and text, unless `all` is set.
@@ -278,7 +269,7 @@ fn read(context: &Context<'_>, api: PolicyApi, name: &str) -> Result<ApiResponse
             ApiResponse::injected(&policy_data)
         }
     };
-    Ok(context.with_parameter_warnings(response, api.fields()))
+    Ok(response)
 }
 
 async fn delete(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {

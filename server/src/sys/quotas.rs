@@ -6,6 +6,7 @@ use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Handler};
 use keyward_core::pipeline::listing;
 use keyward_core::tables::quotas::{Quota, Settings};
 use keyward_policy::Operation;
+use keyward_wire::fields::Field;
 use keyward_wire::response::ApiResponse;
 use serde_json::json;
 
@@ -23,6 +24,12 @@ pub static ENDPOINTS: &[Endpoint] = &[
         name: "sys.quotas.config.write",
         pattern: "quotas/config",
         effect: Effect::Neutral,
+        fields: &[
+            Field::bool("enable_rate_limit_audit_logging"),
+            Field::bool("enable_rate_limit_response_headers"),
+            Field::texts("rate_limit_exempt_paths"),
+            Field::texts("absolute_rate_limit_exempt_paths").harmless("only rate_limit_exempt_paths exempts a path"),
+        ],
         handler: Handler::Async(|context, _| Box::pin(write_config(context))),
         ..WRITE
     },
@@ -37,6 +44,18 @@ pub static ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "sys.quotas.write",
         effect: Effect::Neutral,
+        fields: &[
+            Field::captured("name"),
+            Field::text("path"),
+            Field::text("rate"),
+            Field::duration("interval").restricts(),
+            Field::duration("block_interval").restricts(),
+            Field::text("role").refused(BY_ADDRESS),
+            Field::text("secondary_rate").refused(BY_ADDRESS),
+            Field::text("group_by").refused(BY_ADDRESS).unless("ip"),
+            Field::text("type").harmless("the path determines it").unless("rate-limit"),
+            Field::bool("inheritable").harmless("namespaces are not nested"),
+        ],
         handler: Handler::Async(|context, name| Box::pin(write(context, name))),
         ..WRITE
     },
@@ -49,6 +68,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
     },
 ];
 
+const BY_ADDRESS: &str = "quotas apply per path and source address";
 const READ: Endpoint = Endpoint { pattern: "quotas/rate-limit/*", audit: AuditSpec::system("quota"), ..Endpoint::READ };
 const WRITE: Endpoint = Endpoint { pattern: READ.pattern, audit: AuditSpec::config("quota"), ..Endpoint::WRITE };
 
@@ -106,9 +126,6 @@ fn read(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
 async fn write(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
     let text = |field: &str| context.params.string(field).map(Option::unwrap_or_default);
     check_length(name)?;
-    if !text("role")?.is_empty() || !["", "ip"].contains(&&*text("group_by")?) {
-        return Err(Refusal::malformed("quotas apply per path and source address: omit `role` and `group_by`"));
-    }
     let rate = text("rate")?.parse::<f64>().ok().filter(|rate| rate.is_finite() && *rate > 0.0);
     let quota = Quota {
         rate: rate.ok_or(Refusal::malformed("'rate' is invalid"))?,

@@ -48,9 +48,8 @@ pub static ENDPOINTS: &[Endpoint] = &[
         pattern: "ha-status",
         scopes: ScopeRule::AnyOf(&[SysOperate]),
         runs_on: RunsOn::PreferLeader,
-        handler: Handler::Sync(|context, _| {
-            Ok(with_warnings(context, ApiResponse::injected(&ha_status(context.worker)?)))
-        }),
+        fields: &[],
+        handler: Handler::Sync(|context, _| Ok(ApiResponse::injected(&ha_status(context.worker)?))),
         ..SYS_READ
     },
     Endpoint {
@@ -70,16 +69,16 @@ pub static ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "sys.config.cors",
         pattern: "config/cors",
-        handler: Handler::Sync(|context, _| {
-            Ok(with_warnings(context, ApiResponse::injected(&json!({ "enabled": false }))))
-        }),
+        fields: &[],
+        handler: Handler::Sync(|_, _| Ok(ApiResponse::injected(&json!({ "enabled": false })))),
         ..SYS_READ
     },
     Endpoint {
         name: "sys.host-info",
         pattern: "host-info",
         scopes: ScopeRule::AnyOf(&[SysOperate]),
-        handler: Handler::Sync(|context, _| Ok(with_warnings(context, ApiResponse::data(&host_info(context.worker))))),
+        fields: &[],
+        handler: Handler::Sync(|context, _| Ok(ApiResponse::data(&host_info(context.worker)))),
         ..SYS_READ
     },
     Endpoint {
@@ -100,6 +99,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
         pattern: "version-history/",
         scopes: ScopeRule::AnyOf(&[SysOperate]),
         verbs: &[Operation::List],
+        fields: &[],
         handler: Handler::Sync(|context, _| version_history(context)),
         ..SYS_READ
     },
@@ -115,11 +115,6 @@ pub static ENDPOINTS: &[Endpoint] = &[
 /// Template for unauthenticated, node-local endpoints.
 const NODE_LOCAL: Endpoint =
     Endpoint { family: Some(RouteFamily::Health), guard: Guard::Public, runs_on: RunsOn::ThisNode, ..SYS_READ };
-
-/// Adds a warning for any parameter, since these endpoints take none.
-fn with_warnings(context: &Context<'_>, response: ApiResponse) -> ApiResponse {
-    context.with_parameter_warnings(response, &[])
-}
 
 fn health(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
     let number = |name: &str, default: u16| match context.params.get(name) {
@@ -353,9 +348,7 @@ fn host_info(worker: &Worker) -> Value {
 fn version_history(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let installed = seal::installation(context.reader())?.map(|installation| installation.created.rfc3339());
     let audit_context = json!({ "commit_date": "", "previous_version": null, "timestamp_installed": installed });
-    let response =
-        ApiResponse::data(&json!({ "keys": [build::API_VERSION], "key_info": { build::API_VERSION: audit_context } }));
-    Ok(with_warnings(context, response))
+    Ok(ApiResponse::data(&json!({ "keys": [build::API_VERSION], "key_info": { build::API_VERSION: audit_context } })))
 }
 
 /// Lists all members as seen by the leader. A node that never had peers lists only itself.

@@ -25,6 +25,7 @@ use keyward_state::tenant::counts::Counts;
 use keyward_state::tenant::directory::{self, Record, Status};
 use keyward_state::tenant::size::{self, Size};
 use keyward_state::tenant::{TENANT_NAME_BYTES_MAX, Tenant};
+use keyward_wire::fields::Field;
 use keyward_wire::gotext::quote;
 use keyward_wire::response::ApiResponse;
 use serde_json::{Map, Value, json};
@@ -54,6 +55,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
         name: "sys.tenants.create",
         effect: Effect::Neutral,
         verb: "create",
+        fields: settings::FIELDS,
         handler: Handler::Async(|context, name| Box::pin(create(context, name))),
         ..WRITE
     },
@@ -61,6 +63,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
         name: "sys.tenants.delete",
         effect: Effect::Destroys(Safeguard::Approval),
         verbs: &[Operation::Delete],
+        fields: &[Field::bool("force")],
         handler: Handler::Async(|context, name| Box::pin(delete(context, name))),
         ..WRITE
     },
@@ -69,6 +72,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
         pattern: "tenants/*/tune",
         effect: Effect::Neutral,
         verb: "tune",
+        fields: settings::FIELDS.split_at(1).1,
         handler: Handler::Async(|context, name| Box::pin(tune(context, name))),
         ..WRITE
     },
@@ -101,6 +105,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
         pattern: "tenants/*/invite",
         effect: Effect::Widens(Safeguard::Policy),
         verb: "invite",
+        fields: &[Field::duration("wrap_ttl")],
         handler: Handler::Async(|context, name| Box::pin(invite(context, name))),
         ..WRITE
     },
@@ -157,7 +162,7 @@ async fn create(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusa
         Ok((record, admin))
     };
     let (record, admin) = context.write(create).await?;
-    Ok(context.with_parameter_warnings(with_invitation(context, &record, admin)?, &settings::FIELDS))
+    with_invitation(context, &record, admin)
 }
 
 async fn invite(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
@@ -190,8 +195,7 @@ async fn tune(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal>
         Ok(record)
     };
     let record = context.write(tune).await?;
-    let response = ApiResponse::data(&describe(context, &record)?);
-    Ok(context.with_parameter_warnings(response, &settings::FIELDS[1..]))
+    Ok(ApiResponse::data(&describe(context, &record)?))
 }
 
 /// Begins to count a tenant's bytes, and returns its id and the bytes from before.

@@ -19,7 +19,7 @@ use keyward_wire::json::Kind;
 use keyward_wire::response::{ApiResponse, ResponseBody};
 use serde_json::json;
 
-const FIELDS: [Field; 1] = [Field::text("token")];
+const FIELDS: &[Field] = &[Field::text("token")];
 
 /// Response wrapping endpoints.
 pub static ENDPOINTS: &[Endpoint] = &[
@@ -35,6 +35,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
         audit: AuditSpec::new(EventKind::WrapRead, "", "wrapping"),
         pre_auth_check: Some(check),
         skips_token_use: Some(|_, _, _| true),
+        fields: FIELDS,
         handler: Handler::Sync(lookup),
         ..SYS_QUERY
     },
@@ -50,6 +51,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
             let unwraps = request.operation == Operation::Update && is_own(request, params);
             unwraps && token.kind == TokenKind::Wrapping
         }),
+        fields: FIELDS,
         handler: Handler::Async(|context, _| Box::pin(unwrap(context))),
         ..SYS_WRITE
     },
@@ -59,6 +61,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
         effect: Effect::Neutral,
         audit: AuditSpec::new(EventKind::WrapIssued, "", "wrapping"),
         pre_auth_check: Some(check),
+        fields: FIELDS,
         handler: Handler::Async(|context, _| Box::pin(rewrap(context))),
         ..SYS_WRITE
     },
@@ -149,15 +152,13 @@ fn content(context: &Context<'_>, key: &[u8; 32]) -> Result<Wrapped, Refusal> {
 }
 
 fn lookup(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
-    context.params.check(&FIELDS)?;
     let key = token::key_of(&*context.keys()?, target_token(context)?.expose());
     let wrapped = content(context, &key)?;
-    let response = ApiResponse::data(&json!({
+    Ok(ApiResponse::data(&json!({
         "creation_path": wrapped.path,
         "creation_time": wrapped.created.rfc3339(),
         "creation_ttl": wrapped.ttl_s,
-    }));
-    Ok(context.with_parameter_warnings(response, &FIELDS))
+    })))
 }
 
 /// Returns the content and revokes the token in one command, so that exactly one caller receives it. If the request

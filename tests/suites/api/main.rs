@@ -13,6 +13,7 @@ mod folders;
 mod identity_templates;
 mod malformed;
 mod openapi;
+mod parameters;
 mod rules;
 mod system;
 mod warnings;

@@ -19,6 +19,7 @@ mod kms_clouds;
 mod kms_transit;
 mod migrate;
 mod migrate_open;
+mod parameters;
 mod providers;
 mod replica_seals;
 mod reverse_proxies;

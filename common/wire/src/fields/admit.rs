@@ -4,6 +4,7 @@ use super::schema::{Field, Support, Type};
 use super::{FieldError, Input, Params, Source};
 use crate::gotext::quote;
 use crate::json::Kind;
+use crate::response::ApiResponse;
 
 impl Params<'_> {
     /// Decides whether a handler may run with these parameters.
@@ -32,12 +33,23 @@ impl Params<'_> {
         Field::flatten(fields).into_iter().find_map(|field| self.type_error(field)).map_or(Ok(()), Err)
     }
 
+    /// Adds the warnings for all parameters that had no effect.
+    pub fn warn(&self, fields: &[Field], response: &mut ApiResponse) {
+        let is_used = |field: &&Field| !field.is_captured() && !matches!(field.support, Support::Harmless(_));
+        let unused = |name: &str| Field::named(fields, name).filter(is_used).is_none().then(String::new);
+        if Field::are_open(fields) || self.find_by_name(&unused).is_none() {
+            return;
+        }
+        self.warnings(fields).into_iter().for_each(|warning| response.warn(warning));
+        // Vault lacks these warnings, so they stay out of the body.
+        for warning in Field::flatten(fields).into_iter().filter_map(|field| self.lack_of_effect(field)) {
+            response.warn_in_header(&warning);
+        }
+    }
+
     /// Returns warnings for parameters that are not in `fields`, and for those overridden by the path.
     pub fn warnings(&self, fields: &[Field]) -> Vec<String> {
         let is_unused = |name: &str| Field::named(fields, name).is_none_or(Field::is_captured);
-        if Field::are_open(fields) || self.find_by_name(&|name| is_unused(name).then(String::new)).is_none() {
-            return Vec::new();
-        }
         let unused = self.names().into_iter().filter(|name| is_unused(name));
         let (unknown, overridden): (Vec<_>, Vec<_>) = unused.partition(|name| Field::named(fields, name).is_none());
         let mut warnings = Vec::new();

@@ -46,7 +46,7 @@ pub(super) const IMPORTERS: &[Importer] = &[
 /// Imports a role. A different HMAC key makes it a new role, which invalidates the old role's secret IDs.
 fn role<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result<Prepared<'a>, Refusal> {
     check_name(at.name)?;
-    let (params, note) = given.params(&[&role::fields()[..], &[Field::text(ROLE_KEY)]].concat())?;
+    let (params, note) = given.params(&[Field::group(role::FIELDS), Field::text(ROLE_KEY)])?;
     let mut role = Role::new(at.name, Id::random(at.worker.app.barrier.entropy()), String::new());
     role.update(&params, true)?;
     role.hmac_key = params.string(ROLE_KEY)?.map(Hidden::new);

@@ -24,7 +24,7 @@ use super::role::Role;
 use super::rows::{self, Key, ReaderRows, Rows};
 use super::secret_id::{SecretId, UseOutcome, check_role_source};
 
-const FIELDS: [Field; 2] = [Field::text("role_id"), Field::text("secret_id")];
+pub(super) const FIELDS: &[Field] = &[Field::text("role_id"), Field::text("secret_id")];
 
 /// The credentials that a client presents, and its address.
 struct LoginRequest {
@@ -44,7 +44,6 @@ struct CachedLogin {
 }
 
 pub(super) async fn login<'a>(context: &'a Context<'a>) -> Result<Claim<'a>, Refusal> {
-    context.params.check(&FIELDS)?;
     let text = |field| context.params.string(field).map(|text| text.unwrap_or_default().trim().to_owned());
     let request = LoginRequest {
         role_id: text("role_id")?,

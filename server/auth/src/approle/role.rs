@@ -10,8 +10,7 @@ use keyward_wire::json::Kind;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-/// Parameters of a role write, other than the token settings.
-const OWN_FIELDS: [Field; 10] = [
+pub(super) const FIELDS: &[Field] = &[
     Field::captured("role_name"),
     Field::bool("bind_secret_id"),
     Field::texts("bound_cidr_list"),
@@ -22,6 +21,7 @@ const OWN_FIELDS: [Field; 10] = [
     Field::texts("secret_id_bound_cidrs"),
     Field::int("secret_id_num_uses"),
     Field::duration("secret_id_ttl"),
+    Field::group(settings::FIELDS),
 ];
 
 /// Legacy aliases of token settings, without the `token_` prefix.
@@ -51,11 +51,6 @@ pub(super) struct Role {
     /// For a role imported from Vault, the HMAC key that is applied to its secret IDs first.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hmac_key: Option<Hidden>,
-}
-
-/// Returns all parameters of a role write.
-pub(super) fn fields() -> Vec<Field> {
-    [&OWN_FIELDS[..], &settings::FIELDS[..]].concat()
 }
 
 impl Role {

@@ -16,11 +16,9 @@ use keyward_wire::json::{Limits, Object, write_string};
 use keyward_wire::response::ApiResponse;
 use serde_json::{Value, json};
 
-use super::role::{self, Role};
+use super::role::Role;
 use super::rows::{self, ReaderRows};
 
-const NAME: Field = Field::captured("role_name");
-const ROLE_ID: Field = Field::text("role_id");
 const MAX_TTL_WARNING: &str = "token_max_ttl is greater than the backend mount's maximum TTL value; issued tokens' max TTL value \
                           will be truncated";
 
@@ -29,12 +27,7 @@ pub(super) fn exists(worker: &Worker, _: &Session, mount: &Mount, name: &str) ->
 }
 
 pub(super) fn list(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    context.params.check(&listing::FIELDS)?;
-    let names = listing::page(context, rows::role_names(context.worker, context.mount()?.id)?)?;
-    if names.is_empty() {
-        return Err(Refusal::Absent);
-    }
-    Ok(context.with_parameter_warnings(ApiResponse::data(&json!({ "keys": names })), &listing::FIELDS))
+    listing::response(context, rows::role_names(context.worker, context.mount()?.id)?)
 }
 
 /// Looks up the role named in the path with this thread's reader.
@@ -55,17 +48,8 @@ pub(super) fn holder(worker: &Worker, mount: &Mount, name: &str) -> Result<Optio
 }
 
 pub(super) fn read(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
-    let fields = role::fields();
-    context.params.check(&fields)?;
     let role = find(context, name)?.ok_or(Refusal::Absent)?;
-    Ok(context.with_parameter_warnings(ApiResponse::data(&Value::Object(role.to_response())), &fields))
-}
-
-pub(super) async fn write(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
-    let fields = role::fields();
-    context.params.check(&fields)?;
-    let response = update_role(context, name, context.params, true).await?;
-    Ok(context.with_parameter_warnings(response, &fields))
+    Ok(ApiResponse::data(&Value::Object(role.to_response())))
 }
 
 /// Applies `params` to a role. A missing role is created only if `create` is set.
@@ -127,21 +111,21 @@ pub(super) async fn delete(context: &Context<'_>, name: &str) -> Result<ApiRespo
 
 pub(super) fn read_role_id(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
     let role = find(context, name)?.ok_or(Refusal::Absent)?;
-    Ok(context.with_parameter_warnings(ApiResponse::data(&json!({ "role_id": role.role_id })), &[NAME, ROLE_ID]))
+    Ok(ApiResponse::data(&json!({ "role_id": role.role_id })))
 }
 
 pub(super) async fn write_role_id(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
     if context.params.string("role_id")?.is_none_or(|role_id| role_id.is_empty()) {
         return Err(Refusal::malformed("missing role_id"));
     }
-    let body = body_with_only(context.params, &["role_id"]);
+    let body = body_with_only(context.params, &[Field::text("role_id")]);
     update_role(context, name, &parse_params(&body)?, false).await
 }
 
 /// Builds a JSON body that contains only the named parameters, unmodified.
-pub(super) fn body_with_only(params: &Params<'_>, names: &[&str]) -> String {
+pub(super) fn body_with_only(params: &Params<'_>, fields: &[Field]) -> String {
     let mut body = vec![b'{'];
-    for name in names {
+    for name in fields.iter().map(Field::name) {
         let Some(input) = params.get(name) else { continue };
         if body.len() > 1 {
             body.push(b',');

@@ -16,13 +16,13 @@ use serde_json::{Value, json};
 use super::role::{Role, check_networks};
 
 /// Parameters of a request to create a secret ID.
-pub(super) const FIELDS: [Field; 6] = [
+pub(super) const FIELDS: &[Field] = &[
     Field::captured("role_name"),
     Field::texts("cidr_list"),
     Field::text("metadata"),
     Field::int("num_uses"),
     Field::texts("token_bound_cidrs"),
-    Field::duration("ttl"),
+    Field::duration("ttl").restricts(),
 ];
 
 /// The stored record of a secret ID. Does not contain the secret ID itself.

@@ -7,7 +7,6 @@ use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::listing;
 use keyward_core::pipeline::login::canonical_name;
 use keyward_model::{Id, Secret};
-use keyward_wire::fields::Field;
 use keyward_wire::response::{ApiResponse, ResponseBody};
 use keyward_wire::{go_json, gotext};
 use serde_json::json;
@@ -15,32 +14,20 @@ use serde_json::json;
 use super::role::Role;
 use super::roles::find;
 use super::rows::{self, Key, ReaderRows, Rows as _};
-use super::secret_id::{FIELDS, SecretId};
-
-const NAME: Field = Field::captured("role_name");
-const SECRET_ID: Field = Field::text("secret_id");
-const ACCESSOR: Field = Field::text("secret_id_accessor");
+use super::secret_id::SecretId;
 
 /// Creates a random secret ID.
 pub(super) async fn create(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
-    context.params.check(&FIELDS)?;
     let generated = Secret::new(Id::random(context.worker.app.barrier.entropy()).to_uuid());
-    issue(context, name, &generated, &FIELDS).await
+    issue(context, name, &generated).await
 }
 
 /// Creates a secret ID chosen by the caller.
 pub(super) async fn create_custom(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
-    let fields = [&FIELDS[..], &[SECRET_ID]].concat();
-    context.params.check(&fields)?;
-    issue(context, name, &required_param(context, "secret_id")?, &fields).await
+    issue(context, name, &required_param(context, "secret_id")?).await
 }
 
-async fn issue(
-    context: &Context<'_>,
-    name: &str,
-    text: &Secret<String>,
-    fields: &[Field],
-) -> Result<ApiResponse, Refusal> {
+async fn issue(context: &Context<'_>, name: &str, text: &Secret<String>) -> Result<ApiResponse, Refusal> {
     let (mount, name) = (context.mount()?, canonical_name(context, name)?);
     let accessor = Id::random(context.worker.app.barrier.entropy()).to_uuid();
     let administrator = Administrator::of(context)?;
@@ -76,19 +63,13 @@ async fn issue(
     if let ResponseBody::Envelope(envelope) = &mut response.form {
         envelope.accessor = Some(accessor);
     }
-    Ok(context.with_parameter_warnings(response, fields))
+    Ok(response)
 }
 
 /// Lists the accessors of a role's secret IDs.
 pub(super) fn list(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
-    let fields = [&listing::FIELDS[..], &[NAME]].concat();
-    context.params.check(&fields)?;
     let role = find(context, name)?.ok_or_else(|| Refusal::malformed(no_role(&name.to_ascii_lowercase())))?;
-    let accessors = listing::page(context, rows::accessors(context.worker, role.id)?)?;
-    if accessors.is_empty() {
-        return Err(Refusal::Absent);
-    }
-    Ok(context.with_parameter_warnings(ApiResponse::data(&json!({ "keys": accessors })), &fields))
+    listing::response(context, rows::accessors(context.worker, role.id)?)
 }
 
 pub(super) fn look_up(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
@@ -96,7 +77,7 @@ pub(super) fn look_up(context: &Context<'_>, name: &str) -> Result<ApiResponse, 
     let role = role(context, name)?;
     let mut rows = ReaderRows::new(context.worker)?;
     let key = rows::secret_id_key(rows.keyring(), Some(&role), text.expose());
-    Ok(lookup_response(context, rows::secret_id(&mut rows, &key)?, SECRET_ID))
+    Ok(lookup_response(context, rows::secret_id(&mut rows, &key)?))
 }
 
 pub(super) fn look_up_accessor(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
@@ -106,7 +87,7 @@ pub(super) fn look_up_accessor(context: &Context<'_>, name: &str) -> Result<ApiR
     match rows::by_accessor(&mut rows, context.mount()?.id, accessor.expose())? {
         None => Ok(ApiResponse::raw(404, go_json::to_vec(&json!({ "error": no_accessor(accessor.expose()) })))),
         Some((_, owner)) if owner != role.id => Ok(ApiResponse::no_content()),
-        Some((key, _)) => Ok(lookup_response(context, rows::secret_id(&mut rows, &key)?, ACCESSOR)),
+        Some((key, _)) => Ok(lookup_response(context, rows::secret_id(&mut rows, &key)?)),
     }
 }
 
@@ -137,7 +118,7 @@ pub(super) async fn tidy(context: &Context<'_>) -> Result<ApiResponse, Refusal> 
             .into(),
     ]);
     response.status = 202;
-    Ok(context.with_parameter_warnings(response, &[]))
+    Ok(response)
 }
 
 async fn remove(context: &Context<'_>, key: &Key) -> Result<ApiResponse, Refusal> {
@@ -154,10 +135,10 @@ async fn remove(context: &Context<'_>, key: &Key) -> Result<ApiResponse, Refusal
 }
 
 /// Builds a lookup response. An expired secret ID is treated as missing.
-fn lookup_response(context: &Context<'_>, secret: Option<SecretId>, field: Field) -> ApiResponse {
+fn lookup_response(context: &Context<'_>, secret: Option<SecretId>) -> ApiResponse {
     let now = context.worker.app.barrier.effective_now();
     match secret.filter(|secret| !secret.is_expired(now)) {
-        Some(secret) => context.with_parameter_warnings(ApiResponse::data(&secret.to_response()), &[NAME, field]),
+        Some(secret) => ApiResponse::data(&secret.to_response()),
         None => ApiResponse::no_content(),
     }
 }

@@ -4,11 +4,12 @@ use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::endpoint::{Effect, Endpoint, Handler, Safeguard};
 use keyward_policy::Operation;
+use keyward_wire::fields::Field;
 use keyward_wire::response::ApiResponse;
 use serde_json::{Map, Value, json};
 
 use super::roles::{body_with_only, find, parse_params, update_role};
-use super::{READS, WRITES, role};
+use super::{READS, WRITES};
 
 /// Defines a read, a write and a reset endpoint for each setting.
 macro_rules! endpoints {
@@ -26,6 +27,7 @@ macro_rules! endpoints {
                 pattern: concat!("role/*/", $at),
                 effect: Effect::Widens(Safeguard::Policy),
                 verb: concat!("set_", $at),
+                fields: $setting.fields,
                 handler: Handler::Async(|context, role| Box::pin(write(context, role, &$setting))),
                 ..WRITES
             },
@@ -60,34 +62,40 @@ endpoints! {
 pub(super) const LOCAL_SECRET_IDS: Endpoint = Endpoint {
     name: "approle.role.local-secret-ids.read",
     pattern: "role/*/local-secret-ids",
-    handler: Handler::Sync(|context, role| read(context, role, &Setting::new(&["local_secret_ids"], "{}"))),
+    handler: Handler::Sync(|context, role| read(context, role, &LOCAL)),
     ..READS
 };
 
-const POLICIES: Setting = Setting::new(&["token_policies", "policies"], r#"{"token_policies":[]}"#);
-const PERIOD: Setting =
-    Setting { missing: Some("period"), ..Setting::new(&["token_period", "period"], r#"{"token_period":0}"#) };
-const BIND_SECRET_ID: Setting = Setting::new(&["bind_secret_id"], r#"{"bind_secret_id":true}"#);
-const SECRET_ID_NUM_USES: Setting = Setting::new(&["secret_id_num_uses"], r#"{"secret_id_num_uses":0}"#);
-const SECRET_ID_TTL: Setting = Setting::new(&["secret_id_ttl"], r#"{"secret_id_ttl":0}"#);
-const SECRET_ID_BOUND_CIDRS: Setting =
-    Setting { missing: None, ..Setting::new(&["secret_id_bound_cidrs"], r#"{"secret_id_bound_cidrs":null}"#) };
+const LOCAL: Setting = Setting::new(&[Field::bool("local_secret_ids")], "{}");
+const POLICIES: Setting =
+    Setting::new(&[Field::texts("token_policies"), Field::texts("policies")], r#"{"token_policies":[]}"#);
+const PERIOD: Setting = Setting {
+    missing: Some("period"),
+    ..Setting::new(&[Field::duration("token_period"), Field::duration("period")], r#"{"token_period":0}"#)
+};
+const BIND_SECRET_ID: Setting = Setting::new(&[Field::bool("bind_secret_id")], r#"{"bind_secret_id":true}"#);
+const SECRET_ID_NUM_USES: Setting = Setting::new(&[Field::int("secret_id_num_uses")], r#"{"secret_id_num_uses":0}"#);
+const SECRET_ID_TTL: Setting = Setting::new(&[Field::duration("secret_id_ttl")], r#"{"secret_id_ttl":0}"#);
+const SECRET_ID_BOUND_CIDRS: Setting = Setting {
+    missing: None,
+    ..Setting::new(&[Field::texts("secret_id_bound_cidrs")], r#"{"secret_id_bound_cidrs":null}"#)
+};
 const BOUND_CIDR_LIST: Setting = Setting {
     missing: None,
     warning: Some("bound_cidr_list is the old name of secret_id_bound_cidrs; read that instead"),
-    ..Setting::new(&["bound_cidr_list"], "{}")
+    ..Setting::new(&[Field::texts("bound_cidr_list")], "{}")
 };
 const TOKEN_BOUND_CIDRS: Setting =
-    Setting { missing: None, ..Setting::new(&["token_bound_cidrs"], r#"{"token_bound_cidrs":[]}"#) };
-const TOKEN_NUM_USES: Setting = Setting::new(&["token_num_uses"], r#"{"token_num_uses":0}"#);
-const TOKEN_TTL: Setting = Setting::new(&["token_ttl"], r#"{"token_ttl":0}"#);
-const TOKEN_MAX_TTL: Setting = Setting::new(&["token_max_ttl"], r#"{"token_max_ttl":0}"#);
+    Setting { missing: None, ..Setting::new(&[Field::texts("token_bound_cidrs")], r#"{"token_bound_cidrs":[]}"#) };
+const TOKEN_NUM_USES: Setting = Setting::new(&[Field::int("token_num_uses")], r#"{"token_num_uses":0}"#);
+const TOKEN_TTL: Setting = Setting::new(&[Field::duration("token_ttl")], r#"{"token_ttl":0}"#);
+const TOKEN_MAX_TTL: Setting = Setting::new(&[Field::duration("token_max_ttl")], r#"{"token_max_ttl":0}"#);
 
 /// A setting of a role.
 #[derive(Clone, Copy, Debug)]
 struct Setting {
-    /// Parameter names: the current one, then the legacy one, if any.
-    names: &'static [&'static str],
+    /// The parameters: the current one, then the legacy one, if any.
+    fields: &'static [Field],
     /// The name reported as missing if no parameter is given; `None` if such a write is a no-op.
     missing: Option<&'static str>,
     /// The request body that restores the default.
@@ -97,8 +105,8 @@ struct Setting {
 }
 
 impl Setting {
-    const fn new(names: &'static [&'static str], default_body: &'static str) -> Self {
-        Self { names, missing: Some(names[0]), default_body, warning: None }
+    const fn new(fields: &'static [Field], default_body: &'static str) -> Self {
+        Self { fields, missing: Some(fields[0].name()), default_body, warning: None }
     }
 }
 
@@ -106,28 +114,28 @@ impl Setting {
 fn read(context: &Context<'_>, name: &str, setting: &Setting) -> Result<ApiResponse, Refusal> {
     let mut all_settings = find(context, name)?.ok_or(Refusal::Absent)?.to_response();
     let mut data = Map::new();
-    for (at, name) in setting.names.iter().enumerate() {
-        match all_settings.remove(*name) {
+    for (at, name) in setting.fields.iter().map(Field::name).enumerate() {
+        match all_settings.remove(name) {
             // This endpoint returns null for an empty CIDR list.
-            Some(value) if value == json!([]) && name.ends_with("_cidrs") => data.insert((*name).into(), Value::Null),
-            Some(value) => data.insert((*name).into(), value),
-            None if at == 0 => data.insert((*name).into(), Value::Null),
+            Some(value) if value == json!([]) && name.ends_with("_cidrs") => data.insert(name.into(), Value::Null),
+            Some(value) => data.insert(name.into(), value),
+            None if at == 0 => data.insert(name.into(), Value::Null),
             None => None,
         };
     }
     let mut response = ApiResponse::data(&Value::Object(data));
     setting.warning.into_iter().for_each(|warning| response.warn(warning.to_owned()));
-    Ok(context.with_parameter_warnings(response, &role::fields()))
+    Ok(response)
 }
 
 /// Writes one setting and ignores other parameters.
 async fn write(context: &Context<'_>, name: &str, setting: &Setting) -> Result<ApiResponse, Refusal> {
-    if setting.names.iter().all(|name| context.params.get(name).is_none())
+    if setting.fields.iter().all(|field| context.params.get(field.name()).is_none())
         && let Some(missing) = setting.missing
     {
         return Err(Refusal::malformed(format!("missing {missing}")));
     }
-    let body = body_with_only(context.params, setting.names);
+    let body = body_with_only(context.params, setting.fields);
     match update_role(context, name, &parse_params(&body)?, false).await {
         // On this endpoint an invalid CIDR block is a client error, as in Vault.
         Err(Refusal::MalformedAs500(text)) if text.contains("CIDR") => Err(Refusal::Malformed(text)),

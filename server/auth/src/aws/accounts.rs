@@ -14,16 +14,19 @@ use serde_json::{Value, json};
 
 use super::client::Client;
 use crate::entries::{self, Entry, Stored};
-use crate::text::{check_name, set};
+use crate::text::check_name;
 
 /// Most roles whose paths a mount remembers. At the limit it forgets all.
 const FULL_ARNS_MAX: usize = 4096;
 
-#[derive(Default, Serialize, Deserialize)]
-pub(super) struct Account {
-    sts_role: String,
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    external_id: String,
+keyward_wire::settings! {
+    #[derive(Serialize, Deserialize)]
+    pub(super) struct Account {
+        sts_role: String,
+        #[serde(default, skip_serializing_if = "String::is_empty")]
+        #[param(restricts)]
+        external_id: String,
+    }
 }
 
 impl Stored for Account {
@@ -36,13 +39,10 @@ impl Entry for Account {
     const FOLDER: &'static str = "config/sts";
     const METADATA_KEY: Option<&'static str> = None;
 
-    fn fields() -> Vec<Field> {
-        vec![Field::captured("account_id"), Field::text("external_id"), Field::text("sts_role")]
-    }
+    const PARAMETERS: &'static [Field] = &[Field::captured("account_id"), Field::group(Self::FIELDS)];
 
     fn update(&mut self, params: &Params<'_>, _: &Mount, _: &str) -> Result<Vec<String>, Refusal> {
-        set(&mut self.sts_role, params.string("sts_role")?);
-        set(&mut self.external_id, params.string("external_id")?);
+        self.apply(params)?;
         if self.sts_role.is_empty() { Err(Refusal::malformed("missing sts role")) } else { Ok(Vec::new()) }
     }
 
@@ -102,7 +102,7 @@ pub(super) async fn full_arn(
 
 pub(super) fn import<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result<Prepared<'a>, Refusal> {
     check_name(at.name)?;
-    let ((params, note), mut account) = (given.params(&Account::fields())?, Account::default());
+    let ((params, note), mut account) = (given.params(Account::PARAMETERS)?, Account::default());
     account.update(&params, at.mount, at.name)?;
     super::prepared(at, account, note)
 }

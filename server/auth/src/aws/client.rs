@@ -24,11 +24,11 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use crate::entries::{self, Stored};
-use crate::text::{set, unsupported};
+use crate::text::set;
 
 pub(super) const PATH: &str = "config/client";
 
-const FIELDS: &[Field] = &[
+pub(super) const FIELDS: &[Field] = &[
     Field::text("access_key"),
     Field::text("credential_source"),
     Field::text("iam_endpoint"),
@@ -38,19 +38,22 @@ const FIELDS: &[Field] = &[
     Field::text("sts_region"),
     Field::texts("allowed_sts_header_values"),
     Field::text("endpoint"),
-    Field::text("iam_server_id_header_value"),
+    Field::text("iam_server_id_header_value").restricts(),
     Field::bool("use_sts_region_from_client"),
+    Field::group(UNSUPPORTED),
+    Field::duration("identity_token_ttl").harmless("it applies only with identity_token_audience").unless("3600"),
 ];
 /// The settings of Vault Enterprise.
-const UNSUPPORTED: [Field; 7] = [
-    Field::text("role_arn"),
-    Field::text("identity_token_audience"),
-    Field::duration("rotation_period"),
-    Field::text("rotation_policy"),
-    Field::text("rotation_schedule"),
-    Field::duration("rotation_window"),
-    Field::bool("disable_automated_rotation"),
+const UNSUPPORTED: &[Field] = &[
+    Field::text("role_arn").refused(USE_KEY),
+    Field::text("identity_token_audience").refused(USE_KEY),
+    Field::duration("rotation_period").refused(USE_KEY),
+    Field::text("rotation_policy").refused(USE_KEY),
+    Field::text("rotation_schedule").refused(USE_KEY),
+    Field::duration("rotation_window").refused(USE_KEY),
+    Field::bool("disable_automated_rotation").refused(USE_KEY),
 ];
+const USE_KEY: &str = "give the server a role, or the mount a key that config/rotate-root replaces";
 
 /// The configuration of a mount.
 #[derive(Default, Serialize, Deserialize)]
@@ -98,12 +101,6 @@ impl Client {
     }
 
     fn update(&mut self, params: &Params<'_>, app: &App) -> Result<(), Refusal> {
-        if let Some(name) = params.first_set(&UNSUPPORTED) {
-            return Err(unsupported(
-                name,
-                "give the server a role, or the mount a key that config/rotate-root replaces",
-            ));
-        }
         params.update(FIELDS, &mut self.access)?;
         set(&mut self.secret_key, params.string("secret_key")?.map(Hidden::new));
         set(&mut self.server_id, params.string("iam_server_id_header_value")?);
@@ -127,18 +124,13 @@ pub(super) fn read(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusa
 }
 
 pub(super) async fn write(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    let fields = [FIELDS, &UNSUPPORTED, &[Field::duration("identity_token_ttl")]].concat();
-    context.params.check(&fields)?;
     let administrator = Administrator::of(context)?;
     let decide = |draft: &mut Draft<'_>| {
         let mut client: Client = entries::get(draft, context.mount()?.id, PATH)?.unwrap_or_default();
         client.update(context.params, &context.worker.app)?;
         entries::put_trust(context, &administrator, draft, PATH, &client)
     };
-    // A misspelt server id would accept the requests for other servers.
-    context
-        .write_with_response(decide, |()| Ok(ApiResponse::no_content().and_warn(context.params.warnings(&fields))))
-        .await
+    context.write_with_response(decide, |()| Ok(ApiResponse::no_content())).await
 }
 
 pub(super) async fn delete(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
@@ -174,6 +166,7 @@ pub(super) async fn rotate(context: &Context<'_>) -> Result<ApiResponse, Refusal
 
 pub(super) fn import<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result<Prepared<'a>, Refusal> {
     let ((params, note), mut client) = (given.params(FIELDS)?, Client::default());
+    params.admit(UNSUPPORTED).map_err(Refusal::malformed)?;
     client.update(&params, &at.worker.app)?;
     super::prepared(at, client, note)
 }

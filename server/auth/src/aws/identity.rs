@@ -9,7 +9,7 @@ use keyward_core::pipeline::login::parsed;
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::Mount;
 use keyward_state::Draft;
-use keyward_wire::fields::{Field, Params};
+use keyward_wire::fields::Params;
 use keyward_wire::response::ApiResponse;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -19,27 +19,20 @@ use crate::text::quoted;
 
 pub(super) const PATH: &str = "config/identity";
 
-const FIELDS: [Field; 4] =
-    [Field::text("ec2_alias"), Field::texts("ec2_metadata"), Field::text("iam_alias"), Field::texts("iam_metadata")];
 const IAM_ALIASES: &str = "role_id unique_id full_arn canonical_arn";
 const EC2_ALIASES: &str = "role_id instance_id image_id";
 const IAM_METADATA: &str = "account_id auth_type canonical_arn client_arn client_user_id inferred_aws_region \
                             inferred_entity_id inferred_entity_type inferred_hostname";
 const EC2_METADATA: &str = "account_id auth_type ami_id instance_id region";
 
-/// The settings, named after their parameters. Those for EC2 apply to no login, but tools always write them.
-#[derive(Clone, Serialize, Deserialize)]
-pub(super) struct Identity {
-    pub(super) iam_alias: String,
-    pub(super) iam_metadata: Vec<String>,
-    ec2_alias: String,
-    ec2_metadata: Vec<String>,
-}
-
-impl Default for Identity {
-    fn default() -> Self {
-        let (alias, metadata) = ("role_id".to_owned(), vec!["account_id".to_owned(), "auth_type".to_owned()]);
-        Self { iam_alias: alias.clone(), iam_metadata: metadata.clone(), ec2_alias: alias, ec2_metadata: metadata }
+keyward_wire::settings! {
+    /// The settings, named after their parameters. Those for EC2 apply to no login, but tools always write them.
+    #[derive(Clone, Serialize, Deserialize)]
+    pub(super) struct Identity {
+        pub(super) iam_alias: String = "role_id".into(),
+        pub(super) iam_metadata: Vec<String> = vec!["account_id".into(), "auth_type".into()],
+        ec2_alias: String = "role_id".into(),
+        ec2_metadata: Vec<String> = vec!["account_id".into(), "auth_type".into()],
     }
 }
 
@@ -55,7 +48,7 @@ impl Identity {
     }
 
     fn update(&mut self, params: &Params<'_>) -> Result<(), Refusal> {
-        params.update(&FIELDS, self)?;
+        self.apply(params)?;
         let lacks = |list: &str, name: &str| !list.split(' ').any(|known| known == name);
         for (field, alias, allowed) in
             [("iam_alias", &self.iam_alias, IAM_ALIASES), ("ec2_alias", &self.ec2_alias, EC2_ALIASES)]
@@ -99,7 +92,7 @@ pub(super) async fn write(context: &Context<'_>) -> Result<ApiResponse, Refusal>
 }
 
 pub(super) fn import<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result<Prepared<'a>, Refusal> {
-    let ((params, note), mut identity) = (given.params(&FIELDS)?, Identity::default());
+    let ((params, note), mut identity) = (given.params(Identity::FIELDS)?, Identity::default());
     identity.update(&params)?;
     super::prepared(at, identity, note)
 }

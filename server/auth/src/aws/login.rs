@@ -18,7 +18,21 @@ use super::{accounts, no_ec2};
 use crate::entries;
 use crate::text::{credential, quoted, string_or_empty};
 
-const OF_EC2: [Field; 3] = [Field::text("identity"), Field::text("pkcs7"), Field::text("signature")];
+pub(super) const FIELDS: &[Field] = &[
+    Field::text("role"),
+    Field::text("iam_http_request_method"),
+    Field::text("iam_request_url"),
+    Field::text("iam_request_body"),
+    Field::group(OF_EC2),
+    Field::text("iam_request_headers").checked_by_handler(),
+    Field::text("nonce").harmless("it applies only to the auth type ec2"),
+];
+const OF_EC2: &[Field] = &[
+    Field::text("identity").refused(USE_IAM).checked_by_handler(),
+    Field::text("pkcs7").refused(USE_IAM).checked_by_handler(),
+    Field::text("signature").refused(USE_IAM).checked_by_handler(),
+];
+const USE_IAM: &str = "use the auth type iam";
 
 pub(super) async fn login<'a>(context: &'a Context<'a>) -> Result<Claim<'a>, Refusal> {
     let (worker, mount) = (context.worker, context.mount()?);
@@ -89,7 +103,7 @@ pub(super) async fn login<'a>(context: &'a Context<'a>) -> Result<Claim<'a>, Ref
 /// Makes all checks that need no call.
 fn signed_request(context: &Context<'_>, client: &Client) -> Result<SignedRequest, Refusal> {
     let params = context.params;
-    if params.first_set(&OF_EC2).is_some() {
+    if OF_EC2.iter().any(|field| params.is_set(field.name())) {
         return Err(no_ec2());
     }
     let headers = match params.get("iam_request_headers") {

@@ -21,7 +21,7 @@ use super::client::{self, Client};
 use super::identity::Identity;
 use super::{accounts, no_ec2};
 use crate::entries::{self, Entry, Stored, TokenRole};
-use crate::text::{quoted, reject_misspelt, set, string_or_empty, unsupported};
+use crate::text::{quoted, set, string_or_empty};
 
 const ARNS: &str = "bound_iam_principal_arn";
 const IDS: &str = "bound_iam_principal_id";
@@ -30,22 +30,22 @@ const NOT_BOUND: &str = "failed to renew entry: role no longer bound to ARN";
 /// Most ARNs of a role. A write asks IAM for each.
 const ARNS_MAX: usize = 256;
 /// The restrictions that need EC2's API.
-const OF_EC2: [Field; 13] = [
-    Field::text("inferred_entity_type"),
-    Field::text("inferred_aws_region"),
-    Field::bool("allow_instance_migration"),
-    Field::texts("bound_account_id"),
-    Field::texts("bound_ami_id"),
-    Field::texts("bound_ec2_instance_id"),
-    Field::texts("bound_iam_instance_profile_arn"),
-    Field::texts("bound_iam_role_arn"),
-    Field::texts("bound_region"),
-    Field::texts("bound_subnet_id"),
-    Field::texts("bound_vpc_id"),
-    Field::bool("disallow_reauthentication"),
-    Field::text("role_tag"),
+const OF_EC2: &[Field] = &[
+    Field::text("inferred_entity_type").refused(NO_EC2),
+    Field::text("inferred_aws_region").refused(NO_EC2),
+    Field::bool("allow_instance_migration").refused(NO_EC2),
+    Field::texts("bound_account_id").refused(NO_EC2),
+    Field::texts("bound_ami_id").refused(NO_EC2),
+    Field::texts("bound_ec2_instance_id").refused(NO_EC2),
+    Field::texts("bound_iam_instance_profile_arn").refused(NO_EC2),
+    Field::texts("bound_iam_role_arn").refused(NO_EC2),
+    Field::texts("bound_region").refused(NO_EC2),
+    Field::texts("bound_subnet_id").refused(NO_EC2),
+    Field::texts("bound_vpc_id").refused(NO_EC2),
+    Field::bool("disallow_reauthentication").refused(NO_EC2),
+    Field::text("role_tag").refused(NO_EC2),
 ];
-const ALIAS_METADATA: Field = Field::pairs("alias_metadata");
+const NO_EC2: &str = "it needs the auth type ec2 or an inferred ec2_instance: use bound_iam_principal_arn";
 
 /// A role, stored under the names of its parameters.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -155,26 +155,20 @@ impl Stored for Role {
 impl Entry for Role {
     const FOLDER: &'static str = "role";
 
-    fn fields() -> Vec<Field> {
-        let own =
-            [Field::text("role"), Field::text("auth_type"), Field::texts(ARNS), Field::bool(RESOLVE), ALIAS_METADATA];
-        entries::role_fields(&[&own[..], &OF_EC2].concat())
-    }
+    const PARAMETERS: &'static [Field] = &[
+        Field::text("role"),
+        Field::text("auth_type"),
+        Field::group(entries::ROLE_FIELDS),
+        Field::group(OF_EC2),
+        Field::texts(ARNS),
+        Field::bool(RESOLVE),
+    ];
 
     fn update(&mut self, params: &Params<'_>, mount: &Mount, _: &str) -> Result<Vec<String>, Refusal> {
         match string_or_empty(params, "auth_type")?.as_str() {
             "" | "iam" => {}
             "ec2" => return Err(no_ec2()),
             other => return Err(Refusal::malformed(format!("unrecognized auth_type: {other}"))),
-        }
-        if let Some(name) = params.first_set(&OF_EC2) {
-            return Err(unsupported(
-                name,
-                "it needs the auth type ec2 or an inferred ec2_instance: use bound_iam_principal_arn",
-            ));
-        }
-        if let Some(name) = params.first_set(&[ALIAS_METADATA]) {
-            return Err(unsupported(name, "use the custom metadata of the alias"));
         }
         let resolves = params.bool(RESOLVE)?.unwrap_or(self.resolves || self.role_id.is_empty());
         if self.resolves && !resolves {
@@ -208,10 +202,9 @@ impl Entry for Role {
 
 /// Asks IAM before the command, which then checks that the role is still the same.
 pub(super) async fn write(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
-    let (params, fields, mount, name) =
-        (context.params, Role::fields(), context.mount()?, canonical_name(context, name)?);
-    params.check(&fields)?;
-    reject_misspelt(params, &fields)?;
+    let params = context.params;
+    let mount = context.mount()?;
+    let name = canonical_name(context, name)?;
     let before =
         entries::find::<Role>(context.worker, mount, &name)?.map(|stored| Role::clone(&stored)).unwrap_or_default();
     let mut role = before.clone();
@@ -229,10 +222,7 @@ pub(super) async fn write(context: &Context<'_>, name: &str) -> Result<ApiRespon
         }
         entries::put_trust(context, &administrator, draft, &path, &role)
     };
-    let render = |()| {
-        let response = ApiResponse::with_warnings(warnings.clone()).and_warn(role.own_warnings());
-        Ok(context.with_parameter_warnings(response, &fields))
-    };
+    let render = |()| Ok(ApiResponse::with_warnings(warnings.clone()).and_warn(role.own_warnings()));
     context.write_with_response(decide, render).await
 }
 
@@ -270,13 +260,14 @@ pub(super) fn renew(draft: &mut Draft<'_>, mount: &Mount, token: &Token, _: &Con
 
 /// Keeps the role's id, which names aliases, and the unique ids that Vault resolved.
 pub(super) fn import<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result<Prepared<'a>, Refusal> {
-    let (params, note) = given.params(&[Role::fields(), vec![Field::text("role_id"), Field::texts(IDS)]].concat())?;
+    let (params, note) = given.params(&[Field::group(Role::PARAMETERS), Field::text("role_id"), Field::texts(IDS)])?;
     let mut role = Role {
         role_id: string_or_empty(&params, "role_id")?,
         ids: params.strings(IDS)?.unwrap_or_default(),
         ..Role::default()
     };
     let warnings = role.update(&params, at.mount, at.name)?;
+    params.admit(OF_EC2).map_err(Refusal::malformed)?;
     if role.role_id.is_empty() {
         return Err(unknown_format());
     }

@@ -4,36 +4,35 @@ use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::import::{ImportInput, ImportTarget, Prepared};
 use keyward_state::Draft;
-use keyward_wire::fields::Params;
+use keyward_wire::fields::Field;
 use keyward_wire::response::ApiResponse;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use crate::entries;
 use crate::import::prepared;
-use crate::text::set;
 
-/// The mount's settings. Fields are named after the API parameters.
-#[derive(Clone, Copy, Default, Serialize, Deserialize)]
-pub(super) struct Config {
-    /// Allows token renewal without the certificate.
-    pub(super) disable_binding: bool,
-    /// Copies the token's metadata to the alias, for policy templates.
-    pub(super) enable_identity_alias_metadata: bool,
-    /// Unused; stored for clients that compare it.
-    ocsp_cache_size: i64,
+keyward_wire::settings! {
+    /// The mount's settings. Fields are named after the API parameters.
+    #[derive(Clone, Copy, Serialize, Deserialize)]
+    pub(super) struct Config {
+        /// Allows token renewal without the certificate.
+        pub(super) disable_binding: bool,
+        /// Copies the token's metadata to the alias, for policy templates.
+        pub(super) enable_identity_alias_metadata: bool,
+        /// Unused; stored for clients that compare it.
+        #[param(harmless("Keyward asks no OCSP server"), unless("100"))]
+        ocsp_cache_size: i64,
+    }
 }
 
 impl entries::Stored for Config {}
 
-impl Config {
-    fn update(&mut self, params: &Params<'_>) -> Result<(), Refusal> {
-        set(&mut self.disable_binding, params.bool("disable_binding")?);
-        set(&mut self.enable_identity_alias_metadata, params.bool("enable_identity_alias_metadata")?);
-        set(&mut self.ocsp_cache_size, params.int("ocsp_cache_size")?);
-        Ok(())
-    }
-}
+pub(super) const FIELDS: &[Field] = &[
+    Field::group(Config::FIELDS),
+    Field::bool("enable_metadata_on_failures").harmless("the cause of each failed login is always logged"),
+    Field::int("role_cache_size").harmless("the cache has a fixed size").unless("200"),
+];
 
 pub(super) fn current(context: &Context<'_>) -> Result<Config, Refusal> {
     Ok(entries::config::<Config>(context)?.map(|config| **config).unwrap_or_default())
@@ -47,7 +46,7 @@ pub(super) async fn write(context: &Context<'_>) -> Result<ApiResponse, Refusal>
     let (params, mount) = (context.params, context.mount()?.id);
     let decide = |draft: &mut Draft<'_>| {
         let mut config: Config = entries::get(draft, mount, entries::CONFIG)?.unwrap_or_default();
-        config.update(params)?;
+        config.apply(params)?;
         entries::put(draft, mount, entries::CONFIG, &config)
     };
     context.write_with_response(decide, |()| Ok(ApiResponse::no_content())).await
@@ -55,6 +54,6 @@ pub(super) async fn write(context: &Context<'_>) -> Result<ApiResponse, Refusal>
 
 pub(super) fn import<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result<Prepared<'a>, Refusal> {
     let mut config = Config::default();
-    config.update(&given.params(&[])?.0)?;
+    config.apply(&given.params(&[])?.0)?;
     prepared(at, config, None)
 }

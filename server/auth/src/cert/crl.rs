@@ -18,7 +18,7 @@ use super::certificate::Certificate;
 use crate::entries;
 use crate::entries::Entry;
 use crate::import::prepared;
-use crate::text::{pem, string_or_empty, unsupported};
+use crate::text::{pem, string_or_empty};
 
 /// The serial numbers of a CRL, in decimal. As in OpenBao, they apply to every CA of the mount.
 #[derive(Default, Serialize, Deserialize)]
@@ -35,14 +35,13 @@ impl Entry for Crl {
     const FOLDER: &'static str = "crls";
     const METADATA_KEY: Option<&'static str> = None;
 
-    fn fields() -> Vec<Field> {
-        vec![Field::captured("name"), Field::text("crl"), Field::text("url")]
-    }
+    const PARAMETERS: &'static [Field] = &[
+        Field::captured("name"),
+        Field::text("crl"),
+        Field::text("url").restricts().refused("give the list in 'crl'"),
+    ];
 
     fn update(&mut self, params: &Params<'_>, _: &Mount, _: &str) -> Result<Vec<String>, Refusal> {
-        if !string_or_empty(params, "url")?.is_empty() {
-            return Err(unsupported("fetching a CRL from a URL", "give the list in 'crl'"));
-        }
         let text = pem(&string_or_empty(params, "crl")?);
         let unreadable = || Refusal::malformed("failed to parse CRL: give it in 'crl', as PEM");
         let lists: Result<Vec<_>, _> = CertificateRevocationListDer::pem_slice_iter(text.as_bytes()).collect();

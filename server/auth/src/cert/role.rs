@@ -18,42 +18,30 @@ use super::crl::RevocationLists;
 use super::leaf::Leaf;
 use crate::entries;
 use crate::entries::{Entry, TokenRole};
-use crate::text::{glob, pem, quoted, set, unsupported};
+use crate::text::{glob, pem, quoted, set};
 
-const FIELDS: [Field; 13] = [
-    Field::texts("allowed_common_names"),
-    Field::texts("allowed_dns_sans"),
-    Field::texts("allowed_email_sans"),
-    Field::texts("allowed_metadata_extensions"),
-    Field::texts("allowed_names"),
-    Field::texts("allowed_organizational_units"),
-    Field::texts("allowed_organizations"),
-    Field::texts("allowed_uri_sans"),
-    Field::text("certificate"),
-    Field::text("display_name"),
-    Field::duration("lease"),
-    Field::bool("ocsp_enabled"),
-    Field::texts("required_extensions"),
-];
+const OF_OCSP: &str = "it applies only with ocsp_enabled";
 
-/// A role. Fields are named after the API parameters; lists that were never set are returned as null.
-#[derive(Default, Serialize, Deserialize)]
-pub(super) struct Role {
-    certificate: String,
-    pub(super) display_name: String,
-    allowed_names: Option<Vec<String>>,
-    allowed_common_names: Option<Vec<String>>,
-    allowed_dns_sans: Option<Vec<String>>,
-    allowed_email_sans: Option<Vec<String>>,
-    allowed_uri_sans: Option<Vec<String>>,
-    allowed_organizational_units: Option<Vec<String>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    allowed_organizations: Option<Vec<String>>,
-    required_extensions: Option<Vec<String>>,
-    pub(super) allowed_metadata_extensions: Option<Vec<String>>,
-    pub(super) token: Settings,
-    #[serde(skip)]
-    trusted: OnceLock<Vec<CertificateDer<'static>>>,
+keyward_wire::settings! {
+    /// A role. Fields are named after the API parameters; lists that were never set are returned as null.
+    #[derive(Serialize, Deserialize)]
+    pub(super) struct Role {
+        certificate: String,
+        pub(super) display_name: String,
+        allowed_names: Option<Vec<String>>,
+        allowed_common_names: Option<Vec<String>>,
+        allowed_dns_sans: Option<Vec<String>>,
+        allowed_email_sans: Option<Vec<String>>,
+        allowed_uri_sans: Option<Vec<String>>,
+        allowed_organizational_units: Option<Vec<String>>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        allowed_organizations: Option<Vec<String>>,
+        required_extensions: Option<Vec<String>>,
+        pub(super) allowed_metadata_extensions: Option<Vec<String>>,
+        pub(super) token: Settings as manual,
+        #[serde(skip)]
+        trusted: OnceLock<Vec<CertificateDer<'static>>> as manual,
+    }
 }
 
 impl TokenRole for Role {
@@ -78,28 +66,24 @@ impl Entry for Role {
     const FOLDER: &'static str = "certs";
     const METADATA_KEY: Option<&'static str> = Some(super::login::ROLE_METADATA_KEY);
 
-    fn fields() -> Vec<Field> {
-        entries::role_fields(&FIELDS)
-    }
+    const PARAMETERS: &'static [Field] = &[
+        Field::group(entries::ROLE_FIELDS),
+        Field::group(Self::FIELDS),
+        Field::duration("lease"),
+        Field::bool("ocsp_enabled").restricts().refused("instead of OCSP, write a revocation list to crls/NAME"),
+        Field::text("ocsp_ca_certificates").harmless(OF_OCSP),
+        Field::bool("ocsp_fail_open").harmless(OF_OCSP),
+        Field::bool("ocsp_query_all_servers").harmless(OF_OCSP),
+        Field::texts("ocsp_servers_override").harmless(OF_OCSP),
+        Field::duration("ocsp_this_update_max_age").harmless(OF_OCSP),
+        Field::int("ocsp_max_retries").harmless(OF_OCSP).unless("4"),
+    ];
 
     fn update(&mut self, params: &Params<'_>, mount: &Mount, name: &str) -> Result<Vec<String>, Refusal> {
-        if params.bool("ocsp_enabled")? == Some(true) {
-            return Err(unsupported("OCSP", "write a revocation list to crls/NAME"));
-        }
         // `lease` is the oldest alias of `token_ttl`; the newer names take precedence.
         set(&mut self.token.ttl_s, params.duration("lease")?);
         let warnings = entries::update_token(params, mount, &mut self.token)?;
-        set(&mut self.certificate, params.string("certificate")?);
-        set(&mut self.display_name, params.string("display_name")?);
-        set(&mut self.allowed_names, params.strings("allowed_names")?);
-        set(&mut self.allowed_common_names, params.strings("allowed_common_names")?);
-        set(&mut self.allowed_dns_sans, params.strings("allowed_dns_sans")?);
-        set(&mut self.allowed_email_sans, params.strings("allowed_email_sans")?);
-        set(&mut self.allowed_uri_sans, params.strings("allowed_uri_sans")?);
-        set(&mut self.allowed_organizational_units, params.strings("allowed_organizational_units")?);
-        set(&mut self.allowed_organizations, params.strings("allowed_organizations")?);
-        set(&mut self.required_extensions, params.strings("required_extensions")?);
-        set(&mut self.allowed_metadata_extensions, params.strings("allowed_metadata_extensions")?);
+        self.apply(params)?;
         if self.display_name.is_empty() {
             name.clone_into(&mut self.display_name);
         }

@@ -10,21 +10,22 @@ use keyward_wire::fields::Params;
 use serde::{Deserialize, Serialize};
 
 use crate::source_cluster;
-use crate::text::set;
 
-#[derive(Default, Serialize, Deserialize)]
-#[serde(default)]
-pub(super) struct Access {
-    policies: Vec<String>,
-    no_default_policy: bool,
-    source_cluster: Option<String>,
+keyward_wire::settings! {
+    #[derive(Serialize, Deserialize)]
+    #[serde(default)]
+    pub(super) struct Access {
+        policies: Vec<String>,
+        no_default_policy: bool,
+        source_cluster: Option<String> as manual,
+    }
 }
 
 impl Access {
     /// Applies the given parameters.
     pub(super) fn update(&mut self, params: &Params<'_>) -> Result<(), Refusal> {
-        set(&mut self.policies, params.strings("policies")?.map(|names| policies(&names)).transpose()?);
-        set(&mut self.no_default_policy, params.bool("no_default_policy")?);
+        self.apply(params)?;
+        self.policies = policies(&self.policies)?;
         if params.get("source_cluster").is_some() {
             self.source_cluster = source_cluster::from_params(params)?;
         }

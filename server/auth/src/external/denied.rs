@@ -10,6 +10,7 @@ use keyward_model::{Id, Timestamp};
 use keyward_policy::Operation;
 use keyward_state::Draft;
 use keyward_state::tenant::size::Allowance;
+use keyward_wire::fields::Field;
 use keyward_wire::response::ApiResponse;
 use serde_json::{Value, json};
 
@@ -37,6 +38,14 @@ pub static ENDPOINTS: &[Endpoint] = &[
         name: "sys.oauth.denied.add",
         effect: Effect::Neutral,
         verb: "add",
+        fields: &[
+            Field::text("issuer"),
+            Field::text("jti"),
+            Field::text("subject"),
+            Field::text("spiffe_id"),
+            Field::time("issued_before"),
+            Field::NO_OTHERS,
+        ],
         handler: Handler::Async(|context, _| Box::pin(add(context))),
         ..WRITE
     },
@@ -94,7 +103,6 @@ async fn add(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
 
 fn requested(context: &Context<'_>) -> Result<Entry, Refusal> {
     let (params, now) = (context.params, context.worker.app.barrier.now());
-    entries::check_fields(params, &["issuer", "jti", "subject", "spiffe_id", "issued_before"])?;
     let given = params.time("issued_before")?;
     // An issuer's clock may be ahead, so a credential that exists now can have a later time.
     let issued_before = given.unwrap_or(now.plus_seconds(LEEWAY_S + 1));

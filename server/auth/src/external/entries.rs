@@ -16,7 +16,7 @@ use keyward_policy::Operation;
 use keyward_state::draft::open;
 use keyward_state::error::storage;
 use keyward_state::{Columns, Draft, Opened};
-use keyward_wire::fields::Params;
+use keyward_wire::fields::Field;
 use keyward_wire::response::ApiResponse;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -36,7 +36,7 @@ pub(super) trait Entry: Default + Serialize + DeserializeOwned + 'static {
     /// The largest row.
     const BYTES_MAX: usize;
     /// The parameters. Any other is refused, since a misspelt one would leave out a restriction.
-    const FIELDS: &'static [&'static str];
+    const PARAMETERS: &'static [Field];
 
     /// Applies the given parameters, and checks the result.
     fn update(&mut self, context: &Context<'_>, name: &str) -> Result<(), Refusal>;
@@ -90,6 +90,7 @@ pub(super) const fn endpoints<T: Entry>(
         Endpoint { name: names[1], handler: Handler::Sync(read::<T>), ..reads },
         Endpoint {
             name: names[2],
+            fields: T::PARAMETERS,
             effect: Effect::Widens(Safeguard::Policy),
             handler: Handler::Async(|context, name| Box::pin(write::<T>(context, name))),
             ..writes
@@ -123,16 +124,6 @@ pub(super) fn require_sudo(context: &Context<'_>) -> Result<(), Refusal> {
     if context.permit.sudo() { Ok(()) } else { Err(Refusal::Denied) }
 }
 
-/// Checks that no other parameters than `fields` are given.
-pub(super) fn check_fields(params: &Params<'_>, fields: &[&str]) -> Result<(), Refusal> {
-    match params.names().iter().find(|name| !fields.contains(&name.as_ref())) {
-        Some(name) => {
-            Err(Refusal::malformed(format!("unknown parameter {}: there are {}", quoted(name), fields.join(", "))))
-        }
-        None => Ok(()),
-    }
-}
-
 fn list<T: Entry>(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let mut names: Vec<String> = all::<T>(context.worker)?.into_iter().map(|entry| entry.name).collect();
     names.sort_unstable();
@@ -146,7 +137,6 @@ fn read<T: Entry>(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refu
 async fn write<T: Entry>(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
     require_sudo(context)?;
     text::check_name(name)?;
-    check_fields(context.params, T::FIELDS)?;
     let (app, key) = (&context.worker.app, key::<T>(&*context.keys()?, name));
     let before = app.barrier.read(context.reader(), Table::Tenants, &key)?;
     let mut settings = before.as_ref().map(decode::<T>).transpose()?.map(|row| row.settings).unwrap_or_default();

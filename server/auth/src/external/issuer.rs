@@ -6,6 +6,7 @@ use keyward_core::error::Refusal;
 use keyward_core::formats;
 use keyward_core::identity::external::denied;
 use keyward_core::pipeline::context::Context;
+use keyward_wire::fields::Field;
 use serde::{Deserialize, Serialize};
 
 use super::access::{self, Access};
@@ -14,7 +15,6 @@ use super::keys::Location;
 use super::profile::{Preset, Profile};
 use super::spiffe_id::SCHEME;
 use crate::jwt::second_factor::TrustedClaims;
-use crate::text::set;
 
 /// The most issuers of a tenant.
 const ISSUERS_MAX: usize = 32;
@@ -28,32 +28,34 @@ const LIFETIME_DEFAULT_S: i64 = 3600;
 
 const ALGORITHMS: [&str; 5] = ["ES256", "ES384", "EdDSA", "PS256", "RS256"];
 
-/// An OAuth authorization server. An empty text is a setting that is not used.
-#[derive(Serialize, Deserialize)]
-#[serde(default)]
-pub(super) struct Issuer {
-    pub(super) issuer: String,
-    jwks_url: String,
-    ca_pem: String,
-    public_keys: Vec<String>,
-    pub(super) algorithms: Vec<String>,
-    pub(super) allow_untyped: bool,
-    pub(super) max_lifetime: i64,
-    pub(super) tenant_claim: String,
-    pub(super) subject_type: SubjectType,
-    /// `None` only before the first write.
-    pub(super) subject_prefix: Option<String>,
-    pub(super) groups_claim: String,
-    /// Names of policies, with commas between them.
-    pub(super) group_policies: BTreeMap<String, String>,
-    pub(super) entity_mount_accessor: String,
-    pub(super) entity_claim: String,
-    #[serde(flatten)]
-    pub(super) profile: Profile,
-    #[serde(flatten)]
-    pub(super) access: Access,
-    #[serde(flatten)]
-    pub(super) second_factor: TrustedClaims,
+keyward_wire::settings! {
+    /// An OAuth authorization server. An empty text is a setting that is not used.
+    #[derive(Serialize, Deserialize)]
+    #[serde(default)]
+    pub(super) struct Issuer {
+        pub(super) issuer: String,
+        jwks_url: String,
+        ca_pem: String,
+        public_keys: Vec<String>,
+        pub(super) algorithms: Vec<String> = ALGORITHMS.map(str::to_owned).into(),
+        pub(super) allow_untyped: bool,
+        pub(super) max_lifetime: i64 as duration = LIFETIME_DEFAULT_S,
+        pub(super) tenant_claim: String,
+        pub(super) subject_type: SubjectType as manual = SubjectType::Auto,
+        /// `None` only before the first write.
+        pub(super) subject_prefix: Option<String>,
+        pub(super) groups_claim: String,
+        /// Names of policies, with commas between them.
+        pub(super) group_policies: BTreeMap<String, String>,
+        pub(super) entity_mount_accessor: String,
+        pub(super) entity_claim: String = "sub".into(),
+        #[serde(flatten)]
+        pub(super) profile: Profile as manual,
+        #[serde(flatten)]
+        pub(super) access: Access as manual,
+        #[serde(flatten)]
+        pub(super) second_factor: TrustedClaims as manual,
+    }
 }
 
 /// Whether an issuer's subjects are people.
@@ -66,83 +68,27 @@ pub(super) enum SubjectType {
     Workload,
 }
 
-impl Default for Issuer {
-    fn default() -> Self {
-        Self {
-            issuer: String::new(),
-            jwks_url: String::new(),
-            ca_pem: String::new(),
-            public_keys: Vec::new(),
-            algorithms: ALGORITHMS.map(str::to_owned).into(),
-            allow_untyped: false,
-            max_lifetime: LIFETIME_DEFAULT_S,
-            tenant_claim: String::new(),
-            subject_type: SubjectType::Auto,
-            subject_prefix: None,
-            groups_claim: String::new(),
-            group_policies: BTreeMap::new(),
-            entity_mount_accessor: String::new(),
-            entity_claim: "sub".to_owned(),
-            profile: Profile::default(),
-            access: Access::default(),
-            second_factor: TrustedClaims::default(),
-        }
-    }
-}
-
 impl Entry for Issuer {
     const PREFIX: &'static [u8] = b"oauth-issuer/";
     const NOUN: &'static str = "issuer";
     const COUNT_MAX: usize = ISSUERS_MAX;
     const BYTES_MAX: usize = ISSUER_BYTES_MAX;
-    const FIELDS: &'static [&'static str] = &[
-        "issuer",
-        "preset",
-        "audience",
-        "subject_claim",
-        "client_id_claim",
-        "token_id_claim",
-        "scope_claim",
-        "jwks_url",
-        "ca_pem",
-        "public_keys",
-        "algorithms",
-        "allow_untyped",
-        "max_lifetime",
-        "tenant_claim",
-        "subject_type",
-        "subject_prefix",
-        "policies",
-        "no_default_policy",
-        "groups_claim",
-        "group_policies",
-        "entity_mount_accessor",
-        "entity_claim",
-        "source_cluster",
-        "mfa_amr",
-        "mfa_acr",
+    const PARAMETERS: &'static [Field] = &[
+        Field::group(Self::FIELDS),
+        Field::group(Profile::FIELDS),
+        Field::group(Access::FIELDS),
+        Field::group(TrustedClaims::FIELDS),
+        Field::text("subject_type"),
+        Field::text("source_cluster"),
+        Field::NO_OTHERS,
     ];
 
     fn update(&mut self, context: &Context<'_>, name: &str) -> Result<(), Refusal> {
         let params = context.params;
         self.update_profile(context)?;
-        for (field, value) in [
-            ("issuer", &mut self.issuer),
-            ("jwks_url", &mut self.jwks_url),
-            ("ca_pem", &mut self.ca_pem),
-            ("tenant_claim", &mut self.tenant_claim),
-            ("subject_prefix", self.subject_prefix.get_or_insert_with(|| format!("{name}:"))),
-            ("groups_claim", &mut self.groups_claim),
-            ("entity_mount_accessor", &mut self.entity_mount_accessor),
-            ("entity_claim", &mut self.entity_claim),
-        ] {
-            set(value, params.string(field)?);
-        }
-        set(&mut self.public_keys, params.strings("public_keys")?);
+        self.apply(params)?;
+        self.subject_prefix.get_or_insert_with(|| format!("{name}:"));
         self.public_keys.retain(|key| !key.is_empty());
-        set(&mut self.algorithms, params.strings("algorithms")?);
-        set(&mut self.allow_untyped, params.bool("allow_untyped")?);
-        set(&mut self.max_lifetime, params.duration("max_lifetime")?);
         self.subject_type = match params.string("subject_type")?.as_deref() {
             None => self.subject_type,
             Some("auto") => SubjectType::Auto,
@@ -150,7 +96,6 @@ impl Entry for Issuer {
             Some("workload") => SubjectType::Workload,
             Some(_) => return Err(Refusal::malformed("subject_type is auto, user or workload")),
         };
-        set(&mut self.group_policies, params.pairs("group_policies")?);
         for names in self.group_policies.values_mut() {
             *names = access::policies(&names.split(',').map(str::to_owned).collect::<Vec<_>>())?.join(",");
         }

@@ -7,7 +7,6 @@ use serde_json::Value;
 
 use super::issuer::is_claim;
 use crate::jose::Claims;
-use crate::text::set;
 
 /// The claims of ID tokens and logout tokens.
 const OTHER_KINDS: [&str; 5] = ["nonce", "at_hash", "c_hash", "s_hash", "events"];
@@ -16,16 +15,18 @@ const KIND_CLAIMS: [&str; 5] = ["typ", "token_use", "token_type", "tokenType", "
 /// The largest `backdating_s` of a preset.
 pub(super) const BACKDATING_S_MAX: i64 = 300;
 
-/// The audience and the claim names of one issuer. An empty setting selects the default.
-#[derive(Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub(super) struct Profile {
-    pub(super) preset: String,
-    pub(super) audience: Vec<String>,
-    pub(super) subject_claim: String,
-    pub(super) client_id_claim: String,
-    pub(super) token_id_claim: String,
-    pub(super) scope_claim: String,
+keyward_wire::settings! {
+    /// The audience and the claim names of one issuer. An empty setting selects the default.
+    #[derive(PartialEq, Eq, Serialize, Deserialize)]
+    #[serde(default)]
+    pub(super) struct Profile {
+        pub(super) preset: String,
+        pub(super) audience: Vec<String>,
+        pub(super) subject_claim: String,
+        pub(super) client_id_claim: String,
+        pub(super) token_id_claim: String,
+        pub(super) scope_claim: String,
+    }
 }
 
 /// The settings that fit a product's default tokens.
@@ -67,16 +68,7 @@ impl Preset {
 impl Profile {
     /// Applies the given parameters.
     pub(super) fn update(&mut self, params: &Params<'_>) -> Result<(), Refusal> {
-        for (field, value) in [
-            ("preset", &mut self.preset),
-            ("subject_claim", &mut self.subject_claim),
-            ("client_id_claim", &mut self.client_id_claim),
-            ("token_id_claim", &mut self.token_id_claim),
-            ("scope_claim", &mut self.scope_claim),
-        ] {
-            set(value, params.string(field)?);
-        }
-        set(&mut self.audience, params.strings("audience")?);
+        self.apply(params)?;
         self.audience.retain(|name| !name.is_empty());
         if !self.audience.iter().all(|name| is_claim(name)) {
             return Err(Refusal::malformed("audience must list values of `aud`, such as api://keyward"));

@@ -2,24 +2,26 @@
 
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
+use keyward_wire::fields::Field;
 use serde::{Deserialize, Serialize};
 
 use super::entries::Entry;
 use super::issuer::ISSUER_BYTES_MAX;
 use super::keys::Location;
 use super::spiffe_id::{SCHEME, is_domain};
-use crate::text::set;
 
 /// The most trust domains of a tenant.
 const TRUST_DOMAINS_MAX: usize = 32;
 
-/// The trust bundle of a domain.
-#[derive(Default, Serialize, Deserialize)]
-#[serde(default)]
-pub(super) struct TrustDomain {
-    bundle_pem: String,
-    bundle_url: String,
-    ca_pem: String,
+keyward_wire::settings! {
+    /// The trust bundle of a domain.
+    #[derive(Serialize, Deserialize)]
+    #[serde(default)]
+    pub(super) struct TrustDomain {
+        bundle_pem: String,
+        bundle_url: String,
+        ca_pem: String,
+    }
 }
 
 impl Entry for TrustDomain {
@@ -27,15 +29,13 @@ impl Entry for TrustDomain {
     const NOUN: &'static str = "trust domain";
     const COUNT_MAX: usize = TRUST_DOMAINS_MAX;
     const BYTES_MAX: usize = ISSUER_BYTES_MAX;
-    const FIELDS: &'static [&'static str] = &["bundle_pem", "bundle_url", "ca_pem"];
+    const PARAMETERS: &'static [Field] = &[Field::group(Self::FIELDS), Field::NO_OTHERS];
 
     fn update(&mut self, context: &Context<'_>, name: &str) -> Result<(), Refusal> {
         if !is_domain(name) {
             return Err(Refusal::malformed("the name must be that of the trust domain, such as example.org"));
         }
-        set(&mut self.bundle_pem, context.params.string("bundle_pem")?);
-        set(&mut self.bundle_url, context.params.string("bundle_url")?);
-        set(&mut self.ca_pem, context.params.string("ca_pem")?);
+        self.apply(context.params)?;
         if self.bundle_pem.is_empty() == self.bundle_url.is_empty() {
             return Err(Refusal::malformed("set exactly one of bundle_pem and bundle_url"));
         }

@@ -6,28 +6,30 @@ use keyward_core::identity::scopes::Scopes;
 use keyward_core::pipeline::context::Context;
 use keyward_crypto::Keyring;
 use keyward_model::Id;
+use keyward_wire::fields::Field;
 use serde::{Deserialize, Serialize};
 
 use super::access::Access;
 use super::entries::Entry;
 use super::issuer::is_claim;
 use super::spiffe_id::{SCHEME, SpiffeId};
-use crate::text::set;
 
 /// The most registrations of a tenant.
 const WORKLOADS_MAX: usize = 1_000;
 /// The largest settings of a registration.
 const WORKLOAD_BYTES_MAX: usize = 4 << 10;
 
-#[derive(Default, Serialize, Deserialize)]
-#[serde(default)]
-pub(super) struct Workload {
-    spiffe_id: String,
-    /// The name in rules, with the placeholders of `spiffe_id`; empty for the SPIFFE ID.
-    pub(super) principal: String,
-    pub(super) scopes: Option<Scopes>,
-    #[serde(flatten)]
-    pub(super) access: Access,
+keyward_wire::settings! {
+    #[derive(Serialize, Deserialize)]
+    #[serde(default)]
+    pub(super) struct Workload {
+        spiffe_id: String,
+        /// The name in rules, with the placeholders of `spiffe_id`; empty for the SPIFFE ID.
+        pub(super) principal: String,
+        pub(super) scopes: Option<Scopes> as manual,
+        #[serde(flatten)]
+        pub(super) access: Access as manual,
+    }
 }
 
 impl Workload {
@@ -42,13 +44,17 @@ impl Entry for Workload {
     const NOUN: &'static str = "workload";
     const COUNT_MAX: usize = WORKLOADS_MAX;
     const BYTES_MAX: usize = WORKLOAD_BYTES_MAX;
-    const FIELDS: &'static [&'static str] =
-        &["spiffe_id", "principal", "scopes", "policies", "no_default_policy", "source_cluster"];
+    const PARAMETERS: &'static [Field] = &[
+        Field::group(Self::FIELDS),
+        Field::group(Access::FIELDS),
+        Field::texts("scopes"),
+        Field::text("source_cluster"),
+        Field::NO_OTHERS,
+    ];
 
     fn update(&mut self, context: &Context<'_>, _: &str) -> Result<(), Refusal> {
         let params = context.params;
-        set(&mut self.spiffe_id, params.string("spiffe_id")?);
-        set(&mut self.principal, params.string("principal")?);
+        self.apply(params)?;
         if let Some(names) = params.strings("scopes")? {
             self.scopes = Some(Scopes::parse(&names)?).filter(|scopes| *scopes != Scopes::NONE);
         }

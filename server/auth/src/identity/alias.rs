@@ -7,6 +7,7 @@ use keyward_core::identity::subjects::records::{Alias, AliasName, Entity};
 use keyward_core::identity::subjects::{change, rows};
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::endpoint::{Effect, Endpoint, Handler, Safeguard};
+use keyward_core::pipeline::listing;
 use keyward_model::Id;
 use keyward_state::Draft;
 use keyward_wire::fields::Field;
@@ -15,12 +16,15 @@ use serde_json::json;
 
 use super::{DELETE, LIST, alias_location, audit, changes, list, reads, response, text};
 
-const FIELDS: [Field; 5] = [
+const FIELDS: &[Field] = &[
     Field::text("id"),
     Field::text("name"),
     Field::text("canonical_id"),
     Field::text("mount_accessor"),
     Field::pairs("custom_metadata"),
+    Field::text("entity_id").help("The old name of canonical_id."),
+    Field::text("external_id").harmless("Keyward finds nothing by it"),
+    Field::text("issuer").harmless("Keyward finds nothing by it"),
 ];
 const NOT_NAMED: Refusal =
     Refusal::Malformed(std::borrow::Cow::Borrowed("'id' or 'mount_accessor' and 'name' must be provided"));
@@ -31,6 +35,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         name: "identity.entity-alias.write",
         pattern: "entity-alias",
         effect: Effect::Widens(Safeguard::Policy),
+        fields: FIELDS,
         handler: Handler::Async(|context, _| Box::pin(async { write(context, text(context, "id")?).await })),
         ..WRITE
     },
@@ -38,14 +43,22 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         name: "identity.entity-alias.ids",
         pattern: "entity-alias/id/",
         verbs: LIST,
+        fields: &listing::FIELDS,
         handler: Handler::Sync(|context, _| list::by_id(context, rows::ALIASES, response::alias_by_id)),
         ..READ
     },
-    Endpoint { name: "identity.entity-alias.read", pattern: "entity-alias/id/*", handler: Handler::Sync(read), ..READ },
+    Endpoint {
+        name: "identity.entity-alias.read",
+        pattern: "entity-alias/id/*",
+        fields: FIELDS,
+        handler: Handler::Sync(read),
+        ..READ
+    },
     Endpoint {
         name: "identity.entity-alias.id.write",
         pattern: "entity-alias/id/*",
         effect: Effect::Widens(Safeguard::Policy),
+        fields: FIELDS,
         handler: Handler::Async(|context, id| Box::pin(write(context, Some(id.into())))),
         ..WRITE
     },
@@ -63,22 +76,20 @@ const READ: Endpoint = reads("entity-alias");
 const WRITE: Endpoint = changes("entity-alias");
 
 fn read(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
-    context.params.check(&FIELDS)?;
     let keys = context.keys()?;
     let rows = &mut rows::StateView { keyring: &keys, reader: context.reader() };
     let alias = Id::from_uuid(id).map_or(Ok(None), |id| rows::alias(rows, id))?.ok_or(Refusal::Absent)?;
     let data = response::alias(context.worker.app.tenant(), &context.worker.tables()?.mounts, &alias);
-    Ok(context.with_parameter_warnings(ApiResponse::data(&data), &FIELDS))
+    Ok(ApiResponse::data(&data))
 }
 
 /// Creates an alias, or updates the one with this ID or with this mount and name.
 async fn write(context: &Context<'_>, id: Option<String>) -> Result<ApiResponse, Refusal> {
-    context.params.check(&FIELDS)?;
     let location = alias_location(context)?;
     if id.is_none() && location.is_none() {
         return Err(NOT_NAMED);
     }
-    let entity = text(context, "canonical_id")?;
+    let entity = text(context, "canonical_id")?.or(text(context, "entity_id")?);
     let custom_metadata = context.params.pairs("custom_metadata")?;
     // In a policy, `{{…}}*` with an empty value would match every name.
     if let Some((name, _)) = custom_metadata.iter().flatten().find(|(_, value)| value.is_empty()) {
@@ -108,7 +119,7 @@ async fn write(context: &Context<'_>, id: Option<String>) -> Result<ApiResponse,
             },
             |alias| {
                 let data = json!({ "canonical_id": alias.entity.to_uuid(), "id": alias.id.to_uuid() });
-                Ok(context.with_parameter_warnings(ApiResponse::data(&data), &FIELDS))
+                Ok(ApiResponse::data(&data))
             },
         )
         .await

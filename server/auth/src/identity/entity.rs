@@ -9,6 +9,7 @@ use keyward_core::identity::subjects::records::Entity;
 use keyward_core::identity::subjects::{change, rows, validation};
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::endpoint::{Effect, Endpoint, Handler, Safeguard};
+use keyward_core::pipeline::listing;
 use keyward_model::Id;
 use keyward_wire::fields::Field;
 use keyward_wire::response::ApiResponse;
@@ -16,12 +17,14 @@ use serde_json::json;
 
 use super::{DELETE, LIST, audit, changes, ids, list, name, reads, response, text};
 
-const FIELDS: [Field; 5] = [
+const FIELDS: &[Field] = &[
     Field::text("id"),
     Field::text("name"),
     Field::pairs("metadata"),
     Field::texts("policies"),
-    Field::bool("disabled"),
+    Field::bool("disabled").restricts(),
+    Field::text("external_id").harmless("Keyward finds nothing by it"),
+    Field::text("scim_client_id").harmless("Keyward has no SCIM"),
 ];
 
 /// The entity endpoints.
@@ -30,6 +33,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         name: "identity.entity.write",
         pattern: "entity",
         effect: Effect::Widens(Safeguard::Policy),
+        fields: FIELDS,
         handler: Handler::Async(|context, _| {
             Box::pin(async { write(context, text(context, "id")?, text(context, "name")?).await })
         }),
@@ -40,6 +44,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         pattern: "entity/batch-delete",
         effect: Effect::Widens(Safeguard::Policy),
         verb: "delete",
+        fields: &[Field::texts("entity_ids")],
         handler: Handler::Async(|context, _| Box::pin(batch_delete(context))),
         ..WRITE
     },
@@ -47,12 +52,14 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         name: "identity.entity.ids",
         pattern: "entity/id/",
         verbs: LIST,
+        fields: &listing::FIELDS,
         handler: Handler::Sync(|context, _| list::by_id(context, rows::ENTITIES, response::entity_by_id)),
         ..READ
     },
     Endpoint {
         name: "identity.entity.id.read",
         pattern: "entity/id/*",
+        fields: FIELDS,
         handler: Handler::Sync(|context, id| read(context, Key::Id(id))),
         ..READ
     },
@@ -60,6 +67,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         name: "identity.entity.id.write",
         pattern: "entity/id/*",
         effect: Effect::Widens(Safeguard::Policy),
+        fields: FIELDS,
         handler: Handler::Async(|context, id| {
             Box::pin(async { write(context, Some(id.into()), text(context, "name")?).await })
         }),
@@ -77,12 +85,14 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         name: "identity.entity.names",
         pattern: "entity/name/",
         verbs: LIST,
+        fields: &listing::FIELDS,
         handler: Handler::Sync(|context, _| list::by_name(context, rows::ENTITY_NAMES, response::entity_by_name)),
         ..READ
     },
     Endpoint {
         name: "identity.entity.name.read",
         pattern: "entity/name/**",
+        fields: FIELDS,
         handler: Handler::Sync(|context, name| read(context, Key::Name(&resolve_name(context, name)?))),
         ..READ
     },
@@ -90,6 +100,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         name: "identity.entity.name.write",
         pattern: "entity/name/**",
         effect: Effect::Widens(Safeguard::Policy),
+        fields: FIELDS,
         handler: Handler::Async(|context, name| Box::pin(write(context, None, Some(name.into())))),
         ..WRITE
     },
@@ -136,18 +147,16 @@ fn resolve_name(context: &Context<'_>, given: &str) -> Result<String, Refusal> {
 }
 
 fn read(context: &Context<'_>, key: Key<'_>) -> Result<ApiResponse, Refusal> {
-    context.params.check(&FIELDS)?;
     let keys = context.keys()?;
     let rows = &mut rows::StateView { keyring: &keys, reader: context.reader() };
     let entity = key.find(rows)?.ok_or(Refusal::Absent)?;
     audit::entity(context, rows, &entity)?;
     let data = response::entity(rows, context.worker.app.tenant(), &context.worker.tables()?.mounts, &entity)?;
-    Ok(context.with_parameter_warnings(ApiResponse::data(&data), &FIELDS))
+    Ok(ApiResponse::data(&data))
 }
 
 /// Creates an entity, or updates the one with this ID or name.
 async fn write(context: &Context<'_>, id: Option<String>, name: Option<String>) -> Result<ApiResponse, Refusal> {
-    context.params.check(&FIELDS)?;
     // With an ID, the name is the new one.
     let name = match name {
         Some(given) if id.is_none() => Some(resolve_name(context, &given)?),
@@ -208,7 +217,7 @@ async fn write(context: &Context<'_>, id: Option<String>, name: Option<String>) 
             |created| {
                 let Some(created) = created else { return Ok(ApiResponse::no_content()) };
                 let data = json!({ "aliases": null, "id": created.id.to_uuid(), "name": created.name });
-                Ok(context.with_parameter_warnings(ApiResponse::data(&data), &FIELDS))
+                Ok(ApiResponse::data(&data))
             },
         )
         .await
@@ -227,7 +236,6 @@ async fn delete(context: &Context<'_>, key: Key<'_>) -> Result<ApiResponse, Refu
 }
 
 async fn batch_delete(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    context.params.check(&[Field::texts("entity_ids")])?;
     let mut ids = ids(context, "entity_ids", "entity")?.unwrap_or_default();
     ids.sort_unstable();
     ids.dedup();

@@ -5,6 +5,7 @@ use keyward_core::identity::subjects::records::{Group, GroupKind};
 use keyward_core::identity::subjects::{change, rows, validation};
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::endpoint::{Effect, Endpoint, Handler, Safeguard};
+use keyward_core::pipeline::listing;
 use keyward_model::Id;
 use keyward_state::Draft;
 use keyward_wire::fields::Field;
@@ -13,7 +14,7 @@ use serde_json::json;
 
 use super::{DELETE, LIST, audit, changes, ids, list, name, reads, response, text};
 
-const FIELDS: [Field; 7] = [
+const FIELDS: &[Field] = &[
     Field::text("id"),
     Field::text("name"),
     Field::text("type"),
@@ -21,6 +22,7 @@ const FIELDS: [Field; 7] = [
     Field::texts("policies"),
     Field::texts("member_entity_ids"),
     Field::texts("member_group_ids"),
+    Field::text("scim_client_id").harmless("Keyward has no SCIM"),
 ];
 
 /// The group endpoints.
@@ -29,6 +31,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         name: "identity.group.write",
         pattern: "group",
         effect: Effect::Widens(Safeguard::Policy),
+        fields: FIELDS,
         handler: Handler::Async(|context, _| {
             Box::pin(async { write(context, text(context, "id")?, text(context, "name")?).await })
         }),
@@ -38,12 +41,14 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         name: "identity.group.ids",
         pattern: "group/id/",
         verbs: LIST,
+        fields: &listing::FIELDS,
         handler: Handler::Sync(|context, _| list::by_id(context, rows::GROUPS, response::group_by_id)),
         ..READ
     },
     Endpoint {
         name: "identity.group.id.read",
         pattern: "group/id/*",
+        fields: FIELDS,
         handler: Handler::Sync(|context, id| read(context, Key::Id(id))),
         ..READ
     },
@@ -51,6 +56,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         name: "identity.group.id.write",
         pattern: "group/id/*",
         effect: Effect::Widens(Safeguard::Policy),
+        fields: FIELDS,
         handler: Handler::Async(|context, id| {
             Box::pin(async { write(context, Some(id.into()), text(context, "name")?).await })
         }),
@@ -68,12 +74,14 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         name: "identity.group.names",
         pattern: "group/name/",
         verbs: LIST,
+        fields: &listing::FIELDS,
         handler: Handler::Sync(|context, _| list::by_name(context, rows::GROUP_NAMES, response::group_by_name)),
         ..READ
     },
     Endpoint {
         name: "identity.group.name.read",
         pattern: "group/name/**",
+        fields: FIELDS,
         handler: Handler::Sync(|context, name| read(context, Key::Name(&resolve_name(context, name)?))),
         ..READ
     },
@@ -81,6 +89,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         name: "identity.group.name.write",
         pattern: "group/name/**",
         effect: Effect::Widens(Safeguard::Policy),
+        fields: FIELDS,
         handler: Handler::Async(|context, name| Box::pin(write(context, None, Some(name.into())))),
         ..WRITE
     },
@@ -120,18 +129,16 @@ fn resolve_name(context: &Context<'_>, given: &str) -> Result<String, Refusal> {
 }
 
 fn read(context: &Context<'_>, key: Key<'_>) -> Result<ApiResponse, Refusal> {
-    context.params.check(&FIELDS)?;
     let keys = context.keys()?;
     let rows = &mut rows::StateView { keyring: &keys, reader: context.reader() };
     let group = key.find(rows)?.ok_or(Refusal::Absent)?;
     audit::group(context, &group);
     let data = response::group(rows, context.worker.app.tenant(), &context.worker.tables()?.mounts, &group)?;
-    Ok(context.with_parameter_warnings(ApiResponse::data(&data), &FIELDS))
+    Ok(ApiResponse::data(&data))
 }
 
 /// Creates a group, or updates the one with this ID or name. Absent fields are left unchanged.
 async fn write(context: &Context<'_>, id: Option<String>, name: Option<String>) -> Result<ApiResponse, Refusal> {
-    context.params.check(&FIELDS)?;
     // With an ID, the name is the new one.
     let name = match name {
         Some(given) if id.is_none() => Some(resolve_name(context, &given)?),
@@ -172,7 +179,7 @@ async fn write(context: &Context<'_>, id: Option<String>, name: Option<String>) 
             |created| {
                 let Some(created) = created else { return Ok(ApiResponse::no_content()) };
                 let data = json!({ "id": created.id.to_uuid(), "name": created.name });
-                Ok(context.with_parameter_warnings(ApiResponse::data(&data), &FIELDS))
+                Ok(ApiResponse::data(&data))
             },
         )
         .await

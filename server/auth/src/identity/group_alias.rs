@@ -5,6 +5,7 @@ use keyward_core::identity::subjects::records::{AliasName, Group, GroupAlias, Gr
 use keyward_core::identity::subjects::{change, rows};
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::endpoint::{Effect, Endpoint, Handler, Safeguard};
+use keyward_core::pipeline::listing;
 use keyward_model::Id;
 use keyward_state::Draft;
 use keyward_wire::fields::Field;
@@ -14,8 +15,8 @@ use serde_json::json;
 use super::group::generate_name;
 use super::{DELETE, LIST, alias_location, audit, changes, list, reads, response, text};
 
-const FIELDS: [Field; 4] =
-    [Field::text("id"), Field::text("name"), Field::text("canonical_id"), Field::text("mount_accessor")];
+const FIELDS: &[Field] =
+    &[Field::text("id"), Field::text("name"), Field::text("canonical_id"), Field::text("mount_accessor")];
 
 /// The group alias endpoints.
 pub(super) const ENDPOINTS: &[Endpoint] = &[
@@ -23,6 +24,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         name: "identity.group-alias.write",
         pattern: "group-alias",
         effect: Effect::Widens(Safeguard::Policy),
+        fields: FIELDS,
         handler: Handler::Async(|context, _| Box::pin(async { write(context, text(context, "id")?).await })),
         ..WRITE
     },
@@ -30,14 +32,22 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         name: "identity.group-alias.ids",
         pattern: "group-alias/id/",
         verbs: LIST,
+        fields: &listing::FIELDS,
         handler: Handler::Sync(|context, _| list::by_id(context, rows::GROUP_ALIASES, response::group_alias_by_id)),
         ..READ
     },
-    Endpoint { name: "identity.group-alias.read", pattern: "group-alias/id/*", handler: Handler::Sync(read), ..READ },
+    Endpoint {
+        name: "identity.group-alias.read",
+        pattern: "group-alias/id/*",
+        fields: FIELDS,
+        handler: Handler::Sync(read),
+        ..READ
+    },
     Endpoint {
         name: "identity.group-alias.id.write",
         pattern: "group-alias/id/*",
         effect: Effect::Widens(Safeguard::Policy),
+        fields: FIELDS,
         handler: Handler::Async(|context, id| Box::pin(write(context, Some(id.into())))),
         ..WRITE
     },
@@ -61,17 +71,15 @@ fn find(rows: &mut impl rows::Rows, id: &str) -> Result<Option<(Group, GroupAlia
 }
 
 fn read(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
-    context.params.check(&FIELDS)?;
     let keys = context.keys()?;
     let rows = &mut rows::StateView { keyring: &keys, reader: context.reader() };
     let (group, alias) = find(rows, id)?.ok_or(Refusal::Absent)?;
     let data = response::group_alias(context.worker.app.tenant(), &context.worker.tables()?.mounts, group.id, &alias);
-    Ok(context.with_parameter_warnings(ApiResponse::data(&data), &FIELDS))
+    Ok(ApiResponse::data(&data))
 }
 
 /// Sets the alias of an external group, replacing any previous one. A new alias without a group gets a new group.
 async fn write(context: &Context<'_>, id: Option<String>) -> Result<ApiResponse, Refusal> {
-    context.params.check(&FIELDS)?;
     let location =
         alias_location(context)?.ok_or(Refusal::malformed("'mount_accessor' and 'name' must be provided"))?;
     let group = text(context, "canonical_id")?;
@@ -87,7 +95,7 @@ async fn write(context: &Context<'_>, id: Option<String>) -> Result<ApiResponse,
             },
             |(group, alias)| {
                 let data = json!({ "canonical_id": group.to_uuid(), "id": alias.to_uuid() });
-                Ok(context.with_parameter_warnings(ApiResponse::data(&data), &FIELDS))
+                Ok(ApiResponse::data(&data))
             },
         )
         .await

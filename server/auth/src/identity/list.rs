@@ -5,7 +5,6 @@ use keyward_core::error::Refusal;
 use keyward_core::identity::subjects::rows::{StateView, key};
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::listing;
-use keyward_core::pipeline::listing::FIELDS;
 use keyward_core::tables::mounts::MountTable;
 use keyward_model::{Id, Table};
 use keyward_state::draft::open;
@@ -25,7 +24,6 @@ type Describe = fn(&mut StateView<'_>, &MountTable, Id) -> Result<Option<(String
 /// # Errors
 /// The list is empty.
 pub(super) fn by_id(context: &Context<'_>, of: Id, describe: Describe) -> Result<ApiResponse, Refusal> {
-    context.params.check(&FIELDS)?;
     let mut after = match context.params.string("after")?.filter(|after| !after.is_empty()) {
         None => None,
         Some(after) => {
@@ -54,7 +52,6 @@ pub(super) fn by_id(context: &Context<'_>, of: Id, describe: Describe) -> Result
 /// # Errors
 /// The list is empty.
 pub(super) fn by_name(context: &Context<'_>, of: Id, describe: Describe) -> Result<ApiResponse, Refusal> {
-    context.params.check(&FIELDS)?;
     let after = context.params.string("after")?.unwrap_or_default().to_ascii_lowercase().into_bytes();
     let keys = context.keys()?;
     let mut named = Vec::new();
@@ -119,6 +116,6 @@ impl<'a> Page<'a> {
             return Err(Refusal::Absent);
         }
         let data = json!({ "key_info": self.info, "keys": self.names });
-        Ok(self.context.with_parameter_warnings(ApiResponse::data(&data), &FIELDS))
+        Ok(ApiResponse::data(&data))
     }
 }

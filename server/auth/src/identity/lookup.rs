@@ -12,7 +12,7 @@ use keyward_wire::response::ApiResponse;
 
 use super::{name, reads, response, text};
 
-const FIELDS: [Field; 5] = [
+const FIELDS: &[Field] = &[
     Field::text("name"),
     Field::text("id"),
     Field::text("alias_id"),
@@ -27,6 +27,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         pattern: "lookup/entity",
         verb: "read",
         verbs: &[Operation::Update],
+        fields: FIELDS,
         handler: Handler::Sync(|context, _| entity(context)),
         ..reads("entity")
     },
@@ -35,6 +36,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         pattern: "lookup/group",
         verb: "read",
         verbs: &[Operation::Update],
+        fields: FIELDS,
         handler: Handler::Sync(|context, _| group(context)),
         ..reads("group")
     },
@@ -49,7 +51,6 @@ enum LookupKey {
 }
 
 fn lookup_key(context: &Context<'_>) -> Result<LookupKey, Refusal> {
-    context.params.check(&FIELDS)?;
     if let Some(id) = text(context, "id")? {
         return Ok(LookupKey::Id(Id::from_uuid(&id)));
     }
@@ -96,7 +97,7 @@ fn entity(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     };
     let Some(entity) = entity else { return Ok(ApiResponse::no_content()) };
     let data = response::entity(rows, context.worker.app.tenant(), &context.worker.tables()?.mounts, &entity)?;
-    Ok(context.with_parameter_warnings(ApiResponse::data(&data), &FIELDS))
+    Ok(ApiResponse::data(&data))
 }
 
 fn group(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
@@ -110,5 +111,5 @@ fn group(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     };
     let Some(group) = group else { return Ok(ApiResponse::no_content()) };
     let data = response::group(rows, context.worker.app.tenant(), &context.worker.tables()?.mounts, &group)?;
-    Ok(context.with_parameter_warnings(ApiResponse::data(&data), &FIELDS))
+    Ok(ApiResponse::data(&data))
 }

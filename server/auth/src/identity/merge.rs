@@ -10,7 +10,7 @@ use keyward_wire::response::ApiResponse;
 
 use super::{audit, changes, ids, text};
 
-const FIELDS: [Field; 4] = [
+const FIELDS: &[Field] = &[
     Field::texts("from_entity_ids"),
     Field::text("to_entity_id"),
     Field::texts("conflicting_alias_ids_to_keep"),
@@ -23,12 +23,12 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[Endpoint {
     pattern: "entity/merge",
     effect: Effect::Widens(Safeguard::Policy),
     verb: "merge",
+    fields: FIELDS,
     handler: Handler::Async(|context, _| Box::pin(merge(context))),
     ..changes("entity")
 }];
 
 async fn merge(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    context.params.check(&FIELDS)?;
     let mut from = ids(context, "from_entity_ids", "entity")?.unwrap_or_default();
     from.sort_unstable();
     from.dedup();

@@ -22,9 +22,9 @@ use keyward_core::pipeline::login::parsed::{self, Parsed};
 use keyward_core::runtime::worker::Worker;
 use keyward_model::Id;
 use keyward_policy::Operation;
+use keyward_wire::fields::Field;
 use keyward_wire::response::ApiResponse;
 use serde::de::DeserializeOwned;
-use serde_json::json;
 
 pub use self::rotation::{JOB, rotate_due};
 #[doc(hidden)]
@@ -66,6 +66,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         pattern: "oidc/introspect",
         verbs: &[Operation::Update],
         verb: "introspect",
+        fields: &[Field::text("client_id").restricts(), Field::text("token")],
         handler: Handler::Sync(tokens::introspect),
         ..TOKEN
     },
@@ -97,6 +98,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         name: "identity.oidc.config.write",
         pattern: CONFIG,
         effect: Effect::Neutral,
+        fields: &[Field::text("issuer")],
         handler: Handler::Async(|context, _| Box::pin(issuer::write(context))),
         ..changes(ISSUER)
     },
@@ -104,6 +106,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         name: "identity.oidc.keys.list",
         pattern: "oidc/key/",
         verbs: LIST,
+        fields: &listing::FIELDS,
         handler: Handler::Sync(|context, _| list(context, KEYS, Some(keys::DEFAULT))),
         ..reads(KEY)
     },
@@ -120,6 +123,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         existence_check: Some(|worker, _, mount, name| {
             Ok(name == keys::DEFAULT || find::<keys::Key>(worker, mount.id, KEYS, name)?.is_some())
         }),
+        fields: &[Field::captured("name"), Field::group(keys::Settings::FIELDS)],
         handler: Handler::Async(|context, name| Box::pin(keys::write(context, name))),
         ..changes(KEY)
     },
@@ -136,6 +140,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         pattern: "oidc/key/*/rotate",
         verb: "rotate",
         effect: Effect::Neutral,
+        fields: &[Field::captured("name"), Field::duration("verification_ttl").restricts()],
         handler: Handler::Async(|context, name| Box::pin(rotation::rotate(context, name))),
         ..changes(KEY)
     },
@@ -143,6 +148,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         name: "identity.oidc.roles.list",
         pattern: "oidc/role/",
         verbs: LIST,
+        fields: &listing::FIELDS,
         handler: Handler::Sync(|context, _| list(context, ROLES, None)),
         ..reads(ROLE)
     },
@@ -159,6 +165,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         existence_check: Some(|worker, _, mount, name| {
             Ok(find::<roles::Role>(worker, mount.id, ROLES, name)?.is_some())
         }),
+        fields: roles::FIELDS,
         handler: Handler::Async(|context, name| Box::pin(roles::write(context, name))),
         ..changes(ROLE)
     },
@@ -212,11 +219,9 @@ fn names(worker: &Worker, mount: Id, folder: &str) -> Result<Vec<String>, Refusa
 }
 
 fn list(context: &Context<'_>, folder: &str, built_in: Option<&str>) -> Result<ApiResponse, Refusal> {
-    context.params.check(&listing::FIELDS)?;
     let mut names = names(context.worker, context.mount()?.id, folder)?;
     names.extend(built_in.map(str::to_owned));
     names.sort_unstable();
     names.dedup();
-    let names = listing::page(context, names)?;
-    if names.is_empty() { Err(Refusal::Absent) } else { Ok(ApiResponse::data(&json!({ "keys": names }))) }
+    listing::response(context, names)
 }

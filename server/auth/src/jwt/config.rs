@@ -21,26 +21,17 @@ use crate::entries;
 use crate::import::prepared;
 use crate::jose::{KeySet, is_algorithm};
 use crate::source_cluster;
-use crate::text::{credential, string_or_empty, unsupported};
+use crate::text::{credential, unsupported};
 
-const FIELDS: [Field; 17] = [
-    Field::text("bound_issuer"),
-    Field::text("default_role"),
-    Field::text("jwks_ca_pem"),
-    Field::text("jwks_url"),
-    Field::texts("jwt_supported_algs"),
-    Field::texts("jwt_validation_pubkeys"),
-    Field::bool("namespace_in_state"),
-    Field::text("oidc_client_id"),
+pub(super) const FIELDS: &[Field] = &[
+    Field::group(PublicConfig::FIELDS),
     Field::text("oidc_client_secret"),
-    Field::text("oidc_discovery_ca_pem"),
-    Field::text("oidc_discovery_url"),
-    Field::text("oidc_response_mode"),
-    Field::texts("oidc_response_types"),
-    Field::texts("override_allowed_server_names"),
-    Field::map("provider_config"),
     Field::bool("skip_jwks_validation"),
-    source_cluster::FIELD,
+    Field::objects("jwks_pairs").refused("give one jwks_url, and use a mount for each further one"),
+    Field::texts("override_allowed_server_names").refused("use a name from the issuer's certificate"),
+    Field::map("provider_config").restricts().refused("have the provider put the groups into the ID token"),
+    Field::texts("unsupported_critical_cert_extensions")
+        .harmless("a certificate with such an extension is still rejected"),
 ];
 
 /// The configuration of a mount.
@@ -53,24 +44,26 @@ pub(super) struct Config {
     keys: OnceLock<Result<Keys, String>>,
 }
 
-/// The settings that a read returns. Fields are named after the API parameters.
-#[derive(Serialize, Deserialize)]
-pub(super) struct PublicConfig {
-    pub(super) bound_issuer: String,
-    pub(super) default_role: String,
-    pub(super) jwks_ca_pem: String,
-    pub(super) jwks_url: String,
-    pub(super) jwt_supported_algs: Vec<String>,
-    pub(super) jwt_validation_pubkeys: Vec<String>,
-    pub(super) oidc_client_id: String,
-    pub(super) oidc_discovery_ca_pem: String,
-    pub(super) oidc_discovery_url: String,
-    oidc_response_mode: String,
-    oidc_response_types: Vec<String>,
-    /// Stored for clients that compare it. Keyward has no namespaces.
-    namespace_in_state: bool,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) source_cluster: Option<String>,
+keyward_wire::settings! {
+    /// The settings that a read returns. Fields are named after the API parameters.
+    #[derive(Serialize, Deserialize)]
+    pub(super) struct PublicConfig {
+        pub(super) bound_issuer: String,
+        pub(super) default_role: String,
+        pub(super) jwks_ca_pem: String,
+        pub(super) jwks_url: String,
+        pub(super) jwt_supported_algs: Vec<String>,
+        pub(super) jwt_validation_pubkeys: Vec<String>,
+        pub(super) oidc_client_id: String,
+        pub(super) oidc_discovery_ca_pem: String,
+        pub(super) oidc_discovery_url: String,
+        oidc_response_mode: String,
+        oidc_response_types: Vec<String>,
+        /// Stored for clients that compare it. Keyward has no namespaces.
+        namespace_in_state: bool = true,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub(super) source_cluster: Option<String>,
+    }
 }
 
 /// The state of an issuer's keys. The lists are warnings that name the ignored keys.
@@ -93,28 +86,10 @@ impl Config {
     }
 
     fn from_params(params: &Params<'_>) -> Result<Self, Refusal> {
-        let list = |name| params.strings(name).map(Option::unwrap_or_default);
-        let public = PublicConfig {
-            bound_issuer: string_or_empty(params, "bound_issuer")?,
-            default_role: string_or_empty(params, "default_role")?.to_ascii_lowercase(),
-            jwks_ca_pem: string_or_empty(params, "jwks_ca_pem")?,
-            jwks_url: string_or_empty(params, "jwks_url")?,
-            jwt_supported_algs: list("jwt_supported_algs")?,
-            jwt_validation_pubkeys: list("jwt_validation_pubkeys")?,
-            oidc_client_id: string_or_empty(params, "oidc_client_id")?,
-            oidc_discovery_ca_pem: string_or_empty(params, "oidc_discovery_ca_pem")?,
-            oidc_discovery_url: string_or_empty(params, "oidc_discovery_url")?,
-            oidc_response_mode: string_or_empty(params, "oidc_response_mode")?,
-            oidc_response_types: list("oidc_response_types")?,
-            namespace_in_state: true,
-            source_cluster: source_cluster::from_params(params)?,
-        };
-        if params.map("provider_config")?.is_some_and(|object| object.contains(':')) {
-            return Err(unsupported("provider_config", "have the provider put the groups into the ID token"));
-        }
-        if !list("override_allowed_server_names")?.is_empty() {
-            return Err(unsupported("override_allowed_server_names", "use a name from the issuer's certificate"));
-        }
+        let mut public = PublicConfig::default();
+        public.apply(params)?;
+        public.default_role.make_ascii_lowercase();
+        public.source_cluster = source_cluster::from_params(params)?;
         let client_secret = credential(params, "oidc_client_secret")?;
         public.check(!client_secret.expose().is_empty())?;
         Ok(Self { public, client_secret, keys: OnceLock::new() })
@@ -200,7 +175,6 @@ pub(super) async fn read(context: &Context<'_>) -> Result<ApiResponse, Refusal> 
 
 pub(super) async fn write(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let (params, mount) = (context.params, context.mount()?.id);
-    params.check(&FIELDS)?;
     let mut config = Config::from_params(params)?;
     let status = config.key_status(context).await?;
     // OpenBao responds with 200 if it skips a failed validation.
@@ -220,16 +194,11 @@ pub(super) async fn write(context: &Context<'_>) -> Result<ApiResponse, Refusal>
         config.public.namespace_in_state = params.bool("namespace_in_state")?.unwrap_or(before);
         entries::put_trust(context, &administrator, draft, entries::CONFIG, &config)
     };
-    context
-        .write_with_response(decide, |()| {
-            Ok(context.with_parameter_warnings(success().and_warn(warnings.clone()), &FIELDS))
-        })
-        .await
+    context.write_with_response(decide, |()| Ok(success().and_warn(warnings.clone()))).await
 }
 
 pub(super) fn import<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result<Prepared<'a>, Refusal> {
-    let (params, note) = given.params(&FIELDS)?;
-    let mut config = Config::from_params(&params)?;
-    config.public.namespace_in_state = params.bool("namespace_in_state")?.unwrap_or(true);
+    let (params, note) = given.params(FIELDS)?;
+    let config = Config::from_params(&params)?;
     prepared(at, config, note)
 }

@@ -8,7 +8,6 @@ use keyward_core::identity::subjects::asserted::IssuerClaims;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::login::parsed::Parsed;
 use keyward_core::pipeline::login::{Claim, LoginIdentity, Settings, causes};
-use keyward_wire::fields::Field;
 use serde_json::Value;
 
 use super::config::Config;
@@ -27,7 +26,6 @@ const INVALID_TOKEN: Refusal = Refusal::LoginFailed(
 const GROUPS_MAX: usize = 1000;
 
 pub(super) async fn login<'a>(context: &'a Context<'a>) -> Result<Claim<'a>, Refusal> {
-    context.params.check(&[Field::text("jwt"), Field::text("role")])?;
     let config = config(context)?;
     let (name, token) = (role_name(context, &config)?, context.params.string("jwt")?.unwrap_or_default());
     let token = trimmed(&token);

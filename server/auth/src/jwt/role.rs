@@ -18,57 +18,34 @@ use serde_json::{Value, json};
 use super::second_factor::TrustedClaims;
 use crate::entries;
 use crate::entries::{Entry, TokenRole};
-use crate::text::{set, string_or_empty, unsupported};
+use crate::text::{string_or_empty, unsupported};
 
-const FIELDS: [Field; 23] = [
-    Field::texts("allowed_redirect_uris"),
-    Field::texts("bound_audiences"),
-    Field::map("bound_claims"),
-    Field::text("bound_claims_type"),
-    Field::text("bound_subject"),
-    Field::text("callback_mode"),
-    Field::pairs("claim_mappings"),
-    Field::signed_duration("clock_skew_leeway"),
-    Field::signed_duration("expiration_leeway"),
-    Field::text("groups_claim"),
-    Field::duration("max_age"),
-    Field::texts("mfa_acr"),
-    Field::texts("mfa_amr"),
-    Field::signed_duration("not_before_leeway"),
-    Field::texts("oauth2_metadata"),
-    Field::bool("oidc_disable_confirmation"),
-    Field::texts("oidc_scopes"),
-    Field::int("poll_interval"),
-    Field::text("role_type"),
-    Field::bool("token_policies_template_claims"),
-    Field::text("user_claim"),
-    Field::bool("user_claim_json_pointer"),
-    Field::bool("verbose_oidc_logging"),
-];
-
-/// A role. Fields are named after the API parameters; lists that were never set are returned as null.
-#[derive(Default, Serialize, Deserialize)]
-pub(super) struct Role {
-    pub(super) role_type: Kind,
-    pub(super) bound_audiences: Option<Vec<String>>,
-    pub(super) bound_subject: String,
-    pub(super) bound_claims: Option<BTreeMap<String, Value>>,
-    pub(super) bound_claims_type: Matching,
-    pub(super) user_claim: String,
-    pub(super) user_claim_json_pointer: bool,
-    pub(super) groups_claim: String,
-    pub(super) claim_mappings: Option<BTreeMap<String, String>>,
-    pub(super) clock_skew_leeway: i64,
-    pub(super) expiration_leeway: i64,
-    pub(super) not_before_leeway: i64,
-    pub(super) allowed_redirect_uris: Option<Vec<String>>,
-    pub(super) oidc_scopes: Option<Vec<String>>,
-    pub(super) max_age: i64,
-    #[serde(flatten)]
-    pub(super) second_factor: TrustedClaims,
-    /// Stored for clients that compare it. Tokens are never logged.
-    verbose_oidc_logging: bool,
-    pub(super) token: Settings,
+keyward_wire::settings! {
+    /// A role. Fields are named after the API parameters; lists that were never set are returned as null.
+    #[derive(Serialize, Deserialize)]
+    pub(super) struct Role {
+        pub(super) role_type: Kind as manual,
+        pub(super) bound_audiences: Option<Vec<String>>,
+        pub(super) bound_subject: String,
+        pub(super) bound_claims: Option<BTreeMap<String, Value>> as manual,
+        pub(super) bound_claims_type: Matching as manual,
+        pub(super) user_claim: String,
+        pub(super) user_claim_json_pointer: bool,
+        pub(super) groups_claim: String,
+        pub(super) claim_mappings: Option<BTreeMap<String, String>>,
+        pub(super) clock_skew_leeway: i64 as signed_duration,
+        pub(super) expiration_leeway: i64 as signed_duration,
+        pub(super) not_before_leeway: i64 as signed_duration,
+        pub(super) allowed_redirect_uris: Option<Vec<String>>,
+        pub(super) oidc_scopes: Option<Vec<String>>,
+        #[param(restricts)]
+        pub(super) max_age: i64 as duration,
+        #[serde(flatten)]
+        pub(super) second_factor: TrustedClaims as manual,
+        /// Stored for clients that compare it. Tokens are never logged.
+        verbose_oidc_logging: bool,
+        pub(super) token: Settings as manual,
+    }
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
@@ -120,9 +97,19 @@ impl entries::Stored for Role {
 impl Entry for Role {
     const FOLDER: &'static str = "role";
 
-    fn fields() -> Vec<Field> {
-        entries::role_fields(&FIELDS)
-    }
+    const PARAMETERS: &'static [Field] = &[
+        Field::group(entries::ROLE_FIELDS),
+        Field::group(Self::FIELDS),
+        Field::group(TrustedClaims::FIELDS),
+        Field::text("role_type"),
+        Field::map("bound_claims"),
+        Field::text("bound_claims_type"),
+        Field::text("callback_mode").refused("use 'client'").checked_by_handler(),
+        Field::texts("oauth2_metadata").refused("the provider's tokens are not stored"),
+        Field::bool("token_policies_template_claims").restricts().refused("use claim_mappings and a templated policy"),
+        Field::bool("oidc_disable_confirmation").harmless("it applies only to other callback modes"),
+        Field::int("poll_interval").harmless("it applies only to other callback modes"),
+    ];
 
     /// `role_type` and `bound_claims_type` return to their defaults if they are not given, as in OpenBao.
     fn update(&mut self, params: &Params<'_>, mount: &Mount, _: &str) -> Result<Vec<String>, Refusal> {
@@ -141,21 +128,9 @@ impl Entry for Role {
             self.bound_claims =
                 serde_json::from_str(&object).map_err(|_| Refusal::malformed("invalid 'bound_claims'"))?;
         }
-        set(&mut self.bound_audiences, params.strings("bound_audiences")?);
-        set(&mut self.bound_subject, params.string("bound_subject")?);
-        set(&mut self.user_claim, params.string("user_claim")?);
-        set(&mut self.user_claim_json_pointer, params.bool("user_claim_json_pointer")?);
-        set(&mut self.groups_claim, params.string("groups_claim")?);
-        set(&mut self.claim_mappings, params.pairs("claim_mappings")?);
-        set(&mut self.clock_skew_leeway, params.signed_duration("clock_skew_leeway")?);
-        set(&mut self.expiration_leeway, params.signed_duration("expiration_leeway")?);
-        set(&mut self.not_before_leeway, params.signed_duration("not_before_leeway")?);
-        set(&mut self.allowed_redirect_uris, params.strings("allowed_redirect_uris")?);
-        set(&mut self.oidc_scopes, params.strings("oidc_scopes")?);
-        set(&mut self.max_age, params.duration("max_age")?);
-        set(&mut self.verbose_oidc_logging, params.bool("verbose_oidc_logging")?);
+        self.apply(params)?;
         self.second_factor.update(params)?;
-        refuse_unsupported(params)?;
+        check_callback_mode(params)?;
         self.check().map_err(Refusal::malformed)?;
         if self.verbose_oidc_logging {
             warnings.push("verbose_oidc_logging has no effect: the cause of each failed login is always logged".into());
@@ -221,13 +196,7 @@ pub(super) fn items(value: &Value) -> &[Value] {
     value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice)
 }
 
-fn refuse_unsupported(params: &Params<'_>) -> Result<(), Refusal> {
-    if params.strings("oauth2_metadata")?.is_some_and(|names| !names.is_empty()) {
-        return Err(unsupported("oauth2_metadata", "the provider's tokens are not stored"));
-    }
-    if params.bool("token_policies_template_claims")? == Some(true) {
-        return Err(unsupported("token_policies_template_claims", "use claim_mappings and a templated policy"));
-    }
+fn check_callback_mode(params: &Params<'_>) -> Result<(), Refusal> {
     match string_or_empty(params, "callback_mode")?.as_str() {
         "" | "client" => Ok(()),
         "direct" | "device" => Err(unsupported("this callback_mode", "use 'client'")),

@@ -6,25 +6,26 @@ use keyward_wire::fields::Params;
 use serde::{Deserialize, Serialize};
 
 use crate::jose::Claims;
-use crate::text::set;
 
 /// Allowed skew of the provider's clock for `auth_time`, in seconds.
 pub(super) const AUTH_TIME_SKEW_S: i64 = 60;
 
-/// The values that a role trusts. Fields are named after the API parameters.
-#[derive(Default, Serialize, Deserialize)]
-pub(crate) struct TrustedClaims {
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    mfa_amr: Vec<String>,
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    mfa_acr: Vec<String>,
+keyward_wire::settings! {
+    /// The values that a role trusts. Fields are named after the API parameters.
+    #[derive(Serialize, Deserialize)]
+    pub(crate) struct TrustedClaims {
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        mfa_amr: Vec<String>,
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        mfa_acr: Vec<String>,
+    }
 }
 
 impl TrustedClaims {
     /// Applies the given parameters.
     pub(crate) fn update(&mut self, params: &Params<'_>) -> Result<(), Refusal> {
+        self.apply(params)?;
         for (name, values) in [("mfa_amr", &mut self.mfa_amr), ("mfa_acr", &mut self.mfa_acr)] {
-            set(values, params.strings(name)?);
             values.retain(|value| !value.is_empty());
             if values.iter().any(|value| value.contains(|c: char| c.is_whitespace() || c == '"')) {
                 return Err(Refusal::malformed(format!("{name} is a list with commas, without spaces or quotes")));

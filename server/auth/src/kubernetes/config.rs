@@ -22,19 +22,12 @@ use crate::import::prepared;
 use crate::jose::KeySet;
 use crate::remote::Trust;
 use crate::source_cluster;
-use crate::text::{credential, string_or_empty, unsupported};
+use crate::text::credential;
 
-const FIELDS: [Field; 10] = [
-    Field::bool("disable_iss_validation"),
-    Field::bool("disable_local_ca_jwt"),
-    Field::text("issuer"),
-    Field::text("kubernetes_ca_cert"),
-    Field::text("kubernetes_host"),
-    Field::bool("local_validation"),
-    Field::texts("pem_keys"),
-    source_cluster::FIELD,
+pub(super) const FIELDS: &[Field] = &[
+    Field::group(PublicConfig::FIELDS),
     Field::text("token_reviewer_jwt"),
-    Field::bool("use_annotations_as_alias_metadata"),
+    Field::bool("use_annotations_as_alias_metadata").restricts().refused("use the custom metadata of the alias"),
 ];
 
 /// The configuration of a mount.
@@ -47,20 +40,24 @@ pub(super) struct Config {
     cluster: Mutex<Option<Arc<Cluster>>>,
 }
 
-/// The settings that a read returns. Fields are named after the API parameters.
-#[derive(Serialize, Deserialize)]
-pub(super) struct PublicConfig {
-    kubernetes_host: String,
-    kubernetes_ca_cert: String,
-    pub(super) pem_keys: Vec<String>,
-    pub(super) issuer: String,
-    pub(super) disable_iss_validation: bool,
-    pub(super) disable_local_ca_jwt: bool,
-    /// Tokens are verified with the cluster's keys instead of a TokenReview.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(super) local_validation: bool,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) source_cluster: Option<String>,
+keyward_wire::settings! {
+    /// The settings that a read returns. Fields are named after the API parameters.
+    #[derive(Serialize, Deserialize)]
+    pub(super) struct PublicConfig {
+        kubernetes_host: String,
+        kubernetes_ca_cert: String,
+        #[param(restricts)]
+        pub(super) pem_keys: Vec<String>,
+        pub(super) issuer: String,
+        #[param(restricts)]
+        pub(super) disable_iss_validation: bool = true,
+        pub(super) disable_local_ca_jwt: bool,
+        /// Tokens are verified with the cluster's keys instead of a TokenReview.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        pub(super) local_validation: bool,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub(super) source_cluster: Option<String>,
+    }
 }
 
 impl entries::Stored for Config {
@@ -85,20 +82,9 @@ impl Config {
     }
 
     fn from_params(params: &Params<'_>) -> Result<Self, Refusal> {
-        let flag = |name| params.bool(name).map(Option::unwrap_or_default);
-        if flag("use_annotations_as_alias_metadata")? {
-            return Err(unsupported("use_annotations_as_alias_metadata", "use the custom metadata of the alias"));
-        }
-        let public = PublicConfig {
-            kubernetes_host: string_or_empty(params, "kubernetes_host")?,
-            kubernetes_ca_cert: string_or_empty(params, "kubernetes_ca_cert")?,
-            pem_keys: params.strings("pem_keys")?.unwrap_or_default(),
-            issuer: string_or_empty(params, "issuer")?,
-            disable_iss_validation: params.bool("disable_iss_validation")?.unwrap_or(true),
-            disable_local_ca_jwt: flag("disable_local_ca_jwt")?,
-            local_validation: flag("local_validation")?,
-            source_cluster: source_cluster::from_params(params)?,
-        };
+        let mut public = PublicConfig::default();
+        public.apply(params)?;
+        public.source_cluster = source_cluster::from_params(params)?;
         Ok(Self { public, reviewer: credential(params, "token_reviewer_jwt")?, cluster: Mutex::default() })
     }
 
@@ -161,7 +147,6 @@ pub(super) fn read(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
 }
 
 pub(super) async fn write(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    context.params.check(&FIELDS)?;
     let (config, administrator) = (Config::from_params(context.params)?, Administrator::of(context)?);
     config.check(context).await.map_err(Refusal::malformed)?;
     context
@@ -173,7 +158,7 @@ pub(super) async fn write(context: &Context<'_>) -> Result<ApiResponse, Refusal>
 }
 
 pub(super) fn import<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result<Prepared<'a>, Refusal> {
-    let (params, note) = given.params(&FIELDS)?;
+    let (params, note) = given.params(FIELDS)?;
     let config = Config::from_params(&params)?;
     let missing_ca = config
         .public

@@ -6,7 +6,6 @@ use keyward_core::error::Refusal;
 use keyward_core::identity::subjects::asserted::IssuerClaims;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::login::{Claim, LoginIdentity, causes};
-use keyward_wire::fields::Field;
 
 use super::api::Cluster;
 use super::config::{Config, PublicConfig};
@@ -30,7 +29,6 @@ struct Account {
 
 pub(super) async fn login<'a>(context: &'a Context<'a>) -> Result<Claim<'a>, Refusal> {
     let (params, mount) = (context.params, context.mount()?);
-    params.check(&[Field::text("jwt"), Field::text("role")])?;
     let (name, token) = (string_or_empty(params, "role")?.to_ascii_lowercase(), credential(params, "jwt")?);
     if name.is_empty() || token.expose().is_empty() {
         return Err(Refusal::malformed(if name.is_empty() { "missing role" } else { "missing jwt" }));

@@ -13,7 +13,7 @@ use serde_json::Value;
 
 use crate::entries;
 use crate::entries::{Entry, TokenRole};
-use crate::text::{glob, set};
+use crate::text::glob;
 
 const NAMES: &str = "bound_service_account_names";
 const NAMESPACES: &str = "bound_service_account_namespaces";
@@ -21,19 +21,24 @@ const SELECTOR: &str = "bound_service_account_namespace_selector";
 /// Maximum size of a namespace selector in bytes.
 const SELECTOR_BYTES_MAX: usize = 4096;
 
-/// A role, stored under the names of its parameters.
-#[derive(Default, Serialize, Deserialize)]
-pub(super) struct Role {
-    #[serde(rename = "bound_service_account_names")]
-    pub(super) names: Vec<String>,
-    #[serde(rename = "bound_service_account_namespaces")]
-    pub(super) namespaces: Vec<String>,
-    #[serde(rename = "bound_service_account_namespace_selector")]
-    selector: String,
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub(super) audience: String,
-    pub(super) alias_name_source: AliasSource,
-    pub(super) token: Settings,
+keyward_wire::settings! {
+    /// A role, stored under the names of its parameters.
+    #[derive(Serialize, Deserialize)]
+    pub(super) struct Role {
+        #[serde(rename = "bound_service_account_names")]
+        #[param(rename(NAMES))]
+        pub(super) names: Vec<String>,
+        #[serde(rename = "bound_service_account_namespaces")]
+        #[param(rename(NAMESPACES))]
+        pub(super) namespaces: Vec<String>,
+        #[serde(rename = "bound_service_account_namespace_selector")]
+        #[param(rename(SELECTOR))]
+        selector: String,
+        #[serde(default, skip_serializing_if = "String::is_empty")]
+        pub(super) audience: String,
+        pub(super) alias_name_source: AliasSource as manual,
+        pub(super) token: Settings as manual,
+    }
 }
 
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
@@ -76,22 +81,12 @@ impl entries::Stored for Role {
 impl Entry for Role {
     const FOLDER: &'static str = "role";
 
-    fn fields() -> Vec<Field> {
-        entries::role_fields(&[
-            Field::text("alias_name_source"),
-            Field::text("audience"),
-            Field::texts(NAMES),
-            Field::texts(NAMESPACES),
-            Field::text(SELECTOR),
-        ])
-    }
+    const PARAMETERS: &'static [Field] =
+        &[Field::group(entries::ROLE_FIELDS), Field::group(Self::FIELDS), Field::text("alias_name_source")];
 
     fn update(&mut self, params: &Params<'_>, mount: &Mount, _: &str) -> Result<Vec<String>, Refusal> {
         let warnings = entries::update_token(params, mount, &mut self.token)?;
-        set(&mut self.names, params.strings(NAMES)?);
-        set(&mut self.namespaces, params.strings(NAMESPACES)?);
-        set(&mut self.selector, params.string(SELECTOR)?);
-        set(&mut self.audience, params.string("audience")?);
+        self.apply(params)?;
         self.check().map_err(Refusal::malformed)?;
         self.alias_name_source = match params.string("alias_name_source")?.as_deref() {
             None | Some("") => self.alias_name_source,

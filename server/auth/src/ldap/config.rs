@@ -23,24 +23,24 @@ use super::directory::{Client, Server};
 use super::syntax::{NAME_MARK, NameClause, escape_filter, parse_filter, render};
 use crate::entries::{self, CONFIG};
 use crate::import::prepared;
-use crate::text::{self, set, string_or_empty, unsupported};
+use crate::text;
 
 const USER_FILTER: &str = "({{.UserAttr}}={{.Username}})";
 const GROUP_FILTER: &str = "(|(memberUid={{.Username}})(member={{.UserDN}})(uniqueMember={{.UserDN}}))";
 const TLS_VERSIONS: [&str; 4] = ["tls10", "tls11", "tls12", "tls13"];
 
-const OTHER_FIELDS: [Field; 11] = [
-    Field::pairs("alias_metadata"),
+const NO_SCHEDULE: &str = "instead of a scheduled rotation of bindpass, call config/rotate-root";
+
+pub(super) const FIELDS: &[Field] = &[
+    Field::group(PublicConfig::FIELDS),
+    Field::group(settings::FIELDS),
     Field::text("bindpass"),
     Field::text("client_tls_cert"),
     Field::text("client_tls_key"),
-    Field::duration("connection_timeout"),
-    Field::int("max_page_size"),
-    Field::duration("request_timeout"),
-    Field::duration("rotation_period"),
-    Field::text("rotation_policy"),
-    Field::text("rotation_schedule"),
-    Field::duration("rotation_window"),
+    Field::duration("rotation_period").refused(NO_SCHEDULE),
+    Field::text("rotation_policy").refused(NO_SCHEDULE),
+    Field::text("rotation_schedule").refused(NO_SCHEDULE),
+    Field::duration("rotation_window").harmless("it applies only with rotation_schedule"),
 ];
 
 /// The configuration of a mount.
@@ -57,66 +57,53 @@ pub(super) struct Config {
     pub(super) client: Client,
 }
 
-/// The settings that a read returns. Fields are named after the API parameters.
-#[derive(Default, Serialize, Deserialize)]
-pub(super) struct PublicConfig {
-    pub(super) binddn: String,
-    pub(super) certificate: String,
-    pub(super) dereference_aliases: String,
-    pub(super) groupattr: String,
-    pub(super) groupdn: String,
-    pub(super) groupfilter: String,
-    pub(super) password_policy: String,
-    pub(super) rotation_url: String,
-    pub(super) schema: String,
-    pub(super) tls_max_version: String,
-    pub(super) tls_min_version: String,
-    pub(super) upndomain: String,
-    pub(super) url: String,
-    pub(super) userattr: String,
-    pub(super) userdn: String,
-    pub(super) userfilter: String,
-    pub(super) anonymous_group_search: bool,
-    pub(super) case_sensitive_names: bool,
-    pub(super) deny_null_bind: bool,
-    pub(super) disable_automated_rotation: bool,
-    pub(super) discoverdn: bool,
-    pub(super) enable_samaccountname_login: bool,
-    pub(super) insecure_tls: bool,
-    pub(super) starttls: bool,
-    pub(super) use_pre111_group_cn_behavior: bool,
-    pub(super) use_token_groups: bool,
-    pub(super) username_as_alias: bool,
-    /// Whether the group search is repeated for each group. Vault lacks this setting.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(super) nested_groups: bool,
-    pub(super) connection_timeout: i64,
-    pub(super) max_page_size: i64,
-    pub(super) request_timeout: i64,
+keyward_wire::settings! {
+    /// The settings that a read returns. Fields are named after the API parameters.
+    #[derive(Serialize, Deserialize)]
+    pub(super) struct PublicConfig {
+        pub(super) binddn: String,
+        #[param(restricts)]
+        pub(super) certificate: String,
+        pub(super) dereference_aliases: String = "never".into(),
+        pub(super) groupattr: String = "cn".into(),
+        pub(super) groupdn: String,
+        pub(super) groupfilter: String = GROUP_FILTER.into(),
+        pub(super) password_policy: String,
+        pub(super) rotation_url: String,
+        pub(super) schema: String = "openldap".into(),
+        pub(super) tls_max_version: String = "tls12".into(),
+        #[param(restricts)]
+        pub(super) tls_min_version: String = "tls12".into(),
+        pub(super) upndomain: String,
+        pub(super) url: String = "ldap://127.0.0.1".into(),
+        pub(super) userattr: String = "cn".into(),
+        pub(super) userdn: String,
+        #[param(restricts)]
+        pub(super) userfilter: String = USER_FILTER.into(),
+        pub(super) anonymous_group_search: bool,
+        pub(super) case_sensitive_names: bool,
+        pub(super) deny_null_bind: bool = true,
+        pub(super) disable_automated_rotation: bool,
+        pub(super) discoverdn: bool,
+        pub(super) enable_samaccountname_login: bool,
+        pub(super) insecure_tls: bool,
+        #[param(restricts)]
+        pub(super) starttls: bool,
+        pub(super) use_pre111_group_cn_behavior: bool,
+        pub(super) use_token_groups: bool,
+        pub(super) username_as_alias: bool,
+        /// Whether the group search is repeated for each group. Vault lacks this setting.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        pub(super) nested_groups: bool,
+        pub(super) connection_timeout: i64 as duration = 30,
+        pub(super) max_page_size: i64,
+        pub(super) request_timeout: i64 as duration = 90,
+    }
 }
 
 impl entries::Stored for Config {}
 
 impl Config {
-    fn initial() -> Self {
-        let public = PublicConfig {
-            dereference_aliases: "never".into(),
-            groupattr: "cn".into(),
-            groupfilter: GROUP_FILTER.into(),
-            schema: "openldap".into(),
-            tls_max_version: "tls12".into(),
-            tls_min_version: "tls12".into(),
-            url: "ldap://127.0.0.1".into(),
-            userattr: "cn".into(),
-            userfilter: USER_FILTER.into(),
-            deny_null_bind: true,
-            connection_timeout: 30,
-            request_timeout: 90,
-            ..PublicConfig::default()
-        };
-        Self { public, ..Self::default() }
-    }
-
     pub(super) fn find(worker: &Worker, mount: &Mount) -> Result<Option<Arc<Parsed<Self>>>, Refusal> {
         parsed::load(worker, mount.id, CONFIG)
     }
@@ -126,7 +113,7 @@ impl Config {
     }
 
     pub(super) fn get(draft: &mut Draft<'_>, mount: &Mount) -> Result<Self, Refusal> {
-        Ok(entries::get(draft, mount.id, CONFIG)?.unwrap_or_else(Self::initial))
+        Ok(entries::get(draft, mount.id, CONFIG)?.unwrap_or_default())
     }
 
     pub(super) fn has_service_account(&self) -> bool {
@@ -164,15 +151,7 @@ impl Config {
 
     fn update(&mut self, params: &Params<'_>) -> Result<Vec<String>, Refusal> {
         let public = &mut self.public;
-        for (name, setting) in public.texts() {
-            set(setting, params.string(name)?);
-        }
-        for (name, setting) in public.flags() {
-            set(setting, params.bool(name)?);
-        }
-        set(&mut public.connection_timeout, params.duration("connection_timeout")?);
-        set(&mut public.request_timeout, params.duration("request_timeout")?);
-        set(&mut public.max_page_size, params.int("max_page_size")?);
+        public.apply(params)?;
         public.url.make_ascii_lowercase();
         public.userattr.make_ascii_lowercase();
         let hidden = |text: &str| (!text.is_empty()).then(|| Hidden::new(text));
@@ -275,48 +254,10 @@ impl PublicConfig {
         let urls = self.url.split(',').chain(self.rotation_url.split(',')).map(str::trim);
         urls.filter(|url| !url.is_empty()).map(str::to_owned).collect()
     }
-
-    fn texts(&mut self) -> [(&'static str, &mut String); 16] {
-        [
-            ("binddn", &mut self.binddn),
-            ("certificate", &mut self.certificate),
-            ("dereference_aliases", &mut self.dereference_aliases),
-            ("groupattr", &mut self.groupattr),
-            ("groupdn", &mut self.groupdn),
-            ("groupfilter", &mut self.groupfilter),
-            ("password_policy", &mut self.password_policy),
-            ("rotation_url", &mut self.rotation_url),
-            ("schema", &mut self.schema),
-            ("tls_max_version", &mut self.tls_max_version),
-            ("tls_min_version", &mut self.tls_min_version),
-            ("upndomain", &mut self.upndomain),
-            ("url", &mut self.url),
-            ("userattr", &mut self.userattr),
-            ("userdn", &mut self.userdn),
-            ("userfilter", &mut self.userfilter),
-        ]
-    }
-
-    fn flags(&mut self) -> [(&'static str, &mut bool); 12] {
-        [
-            ("anonymous_group_search", &mut self.anonymous_group_search),
-            ("case_sensitive_names", &mut self.case_sensitive_names),
-            ("deny_null_bind", &mut self.deny_null_bind),
-            ("disable_automated_rotation", &mut self.disable_automated_rotation),
-            ("discoverdn", &mut self.discoverdn),
-            ("enable_samaccountname_login", &mut self.enable_samaccountname_login),
-            ("insecure_tls", &mut self.insecure_tls),
-            ("starttls", &mut self.starttls),
-            ("use_pre111_group_cn_behavior", &mut self.use_pre111_group_cn_behavior),
-            ("use_token_groups", &mut self.use_token_groups),
-            ("username_as_alias", &mut self.username_as_alias),
-            ("nested_groups", &mut self.nested_groups),
-        ]
-    }
 }
 
 pub(super) fn read(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    let (stored, initial) = (Config::find(context.worker, context.mount()?)?, Config::initial());
+    let (stored, initial) = (Config::find(context.worker, context.mount()?)?, Config::default());
     let config: &Config = match &stored {
         Some(stored) => stored,
         None => &initial,
@@ -332,12 +273,8 @@ pub(super) fn read(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
 }
 
 pub(super) async fn write(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    let (fields, mount, administrator) = (fields(), context.mount()?, Administrator::of(context)?);
-    context.params.check(&fields)?;
-    text::reject_misspelt(context.params, &fields)?;
-    if let Some((setting, hint)) = unsupported_setting(context.params)? {
-        return Err(unsupported(setting, hint));
-    }
+    let mount = context.mount()?;
+    let administrator = Administrator::of(context)?;
     let decide = |draft: &mut Draft<'_>| {
         let mut config = Config::get(draft, mount)?;
         let known = config.public.urls();
@@ -354,37 +291,17 @@ pub(super) async fn write(context: &Context<'_>) -> Result<ApiResponse, Refusal>
         entries::put_trust(context, &administrator, draft, CONFIG, &config)
             .map(|()| (config.vault_warnings(), warnings))
     };
-    let respond = |(vault_warnings, own)| {
-        Ok(context.with_parameter_warnings(ApiResponse::with_warnings(vault_warnings).and_warn(own), &fields))
-    };
+    let respond = |(vault_warnings, own)| Ok(ApiResponse::with_warnings(vault_warnings).and_warn(own));
     context.write_with_response(decide, respond).await
 }
 
 pub(super) fn import<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result<Prepared<'a>, Refusal> {
-    let ((params, note), mut config) = (given.params(&fields())?, Config::initial());
+    let ((params, note), mut config) = (given.params(FIELDS)?, Config::default());
     config.update(&params)?;
     let unusable = Server::all(&at.worker.app, &config.public, &config.public.url).err();
     let unusable = unusable.or_else(|| config.check_filters().err());
     let unusable = unusable.map(|why| format!("logins fail until the configuration is changed: {why}"));
-    let dropped = unsupported_setting(&params)?.map(|(setting, hint)| format!("Keyward has no {setting}; {hint}"));
-    prepared(at, config, unusable.or(dropped).or(note))
-}
-
-fn unsupported_setting(params: &Params<'_>) -> Result<Option<(&'static str, &'static str)>, Refusal> {
-    if params.pairs("alias_metadata")?.is_some_and(|pairs| !pairs.is_empty()) {
-        return Ok(Some(("alias_metadata", "set the custom metadata of each alias")));
-    }
-    let is_scheduled = params.duration("rotation_period")?.is_some_and(|period| period > 0)
-        || !string_or_empty(params, "rotation_schedule")?.is_empty()
-        || !string_or_empty(params, "rotation_policy")?.is_empty();
-    Ok(is_scheduled.then_some(("scheduled rotation of bindpass", "call config/rotate-root")))
-}
-
-fn fields() -> Vec<Field> {
-    let (mut public, mut fields) = (PublicConfig::default(), [&OTHER_FIELDS[..], &settings::FIELDS].concat());
-    fields.extend(public.texts().map(|(name, _)| Field::text(name)));
-    fields.extend(public.flags().map(|(name, _)| Field::bool(name)));
-    fields
+    prepared(at, config, unusable.or(note))
 }
 
 pub(super) fn or<'a>(setting: &'a str, default: &'a str) -> &'a str {

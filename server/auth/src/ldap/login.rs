@@ -18,7 +18,6 @@ use keyward_core::pipeline::login::{Claim, LoginIdentity, Settings, causes};
 use keyward_core::runtime::app::App;
 use keyward_core::tables::mounts::{self, Mount};
 use keyward_state::Draft;
-use keyward_wire::fields::Field;
 
 use super::KIND;
 use super::accounts::Record;
@@ -79,7 +78,6 @@ pub(super) async fn login<'a>(context: &'a Context<'a>, name: &str) -> Result<Cl
 
 /// The password of a login or a trial; empty if there is none.
 pub(super) fn password(context: &Context<'_>) -> Result<Hidden, Refusal> {
-    context.params.check(&[Field::captured("username"), Field::text("password")])?;
     let password = Hidden::new(string_or_empty(context.params, "password")?);
     // To a directory that ends a password at NUL, it could be empty.
     if password.expose().len() > DIRECTORY_PASSWORD_BYTES_MAX || password.expose().contains('\0') {

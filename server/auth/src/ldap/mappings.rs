@@ -25,8 +25,8 @@ use crate::entries;
 
 /// The longest name of a mapping.
 const MAPPING_BYTES_MAX: usize = 1024;
-const USER_FIELDS: &[Field] = &[Field::captured("name"), Field::texts("policies"), Field::texts("groups")];
-const GROUP_FIELDS: &[Field] = USER_FIELDS.split_at(2).0;
+pub(super) const USER_FIELDS: &[Field] = &[Field::captured("name"), Field::texts("policies"), Field::texts("groups")];
+pub(super) const GROUP_FIELDS: &[Field] = USER_FIELDS.split_at(2).0;
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct Mapping {
@@ -87,20 +87,31 @@ impl Mapping {
 }
 
 /// The endpoints to list, read, write and delete. `pattern` is `<folder>/**`.
-pub(super) const fn endpoints(object: &'static str, pattern: &'static str, names: [&'static str; 4]) -> [Endpoint; 4] {
+pub(super) const fn endpoints(
+    object: &'static str,
+    pattern: &'static str,
+    fields: &'static [Field],
+    names: [&'static str; 4],
+) -> [Endpoint; 4] {
     let reads = Endpoint { pattern, ..entries::reads(KIND, object) };
     // A deleted mapping may have had a policy that denies.
     let writes = Endpoint { pattern, effect: Effect::Widens(Safeguard::Policy), ..entries::writes(KIND, object) };
     [
         Endpoint {
             name: names[0],
+            fields: &listing::FIELDS,
             pattern: pattern.split_at(pattern.len() - 2).0,
             verbs: &[Operation::List],
             handler: Handler::Sync(list),
             ..reads
         },
         Endpoint { name: names[1], handler: Handler::Sync(read), ..reads },
-        Endpoint { name: names[2], handler: Handler::Async(|context, name| Box::pin(write(context, name))), ..writes },
+        Endpoint {
+            name: names[2],
+            fields,
+            handler: Handler::Async(|context, name| Box::pin(write(context, name))),
+            ..writes
+        },
         Endpoint {
             name: names[3],
             verbs: &[Operation::Delete],
@@ -122,10 +133,8 @@ pub(super) fn import<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result
 }
 
 fn list(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
-    context.params.check(&listing::FIELDS)?;
     let folder = context.relative_path().trim_end_matches('/');
-    let names = listing::page(context, names(context.worker, context.mount()?, folder)?)?;
-    if names.is_empty() { Err(Refusal::Absent) } else { Ok(ApiResponse::data(&json!({ "keys": names }))) }
+    listing::response(context, names(context.worker, context.mount()?, folder)?)
 }
 
 fn read(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
@@ -140,16 +149,12 @@ fn read(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
 
 async fn write(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
     let (mount, path) = (context.mount()?, path(context, name)?);
-    let fields = if is_user(&path) { USER_FIELDS } else { GROUP_FIELDS };
-    context.params.check(fields)?;
     let decide = |draft: &mut Draft<'_>| {
         let (config, mut mapping) = (Config::get(draft, mount)?, Mapping::from_params(context.params, &path)?);
         mapping.groups = mapping.groups.iter().map(|group| config.fold(group)).collect();
         entries::put(draft, mount.id, &path, &mapping)
     };
-    context
-        .write_with_response(decide, |()| Ok(context.with_parameter_warnings(ApiResponse::no_content(), fields)))
-        .await
+    context.write_with_response(decide, |()| Ok(ApiResponse::no_content())).await
 }
 
 async fn delete(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {

@@ -19,7 +19,7 @@ use super::config::{Config, Method};
 use super::factors::{Factor, Factors};
 use super::{notify, own, totp};
 
-const FIELDS: [Field; 2] = [Field::text("method_id"), Field::text("entity_id")];
+const FIELDS: &[Field] = &[Field::text("method_id"), Field::text("entity_id")];
 
 /// The endpoints below `identity/`.
 pub(crate) const ENDPOINTS: &[Endpoint] = &[
@@ -28,6 +28,7 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
         pattern: "mfa/method/totp/generate",
         effect: Effect::Neutral,
         verb: "enrol",
+        fields: FIELDS,
         handler: Handler::Async(|context, _| Box::pin(generate(context, Owner::Caller))),
         ..writes(EventKind::MfaEnrolled)
     },
@@ -36,6 +37,7 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
         pattern: "mfa/method/totp/admin-generate",
         effect: Effect::Widens(Safeguard::Policy),
         verb: "enrol",
+        fields: FIELDS,
         handler: Handler::Async(|context, _| Box::pin(generate(context, Owner::Named))),
         ..writes(EventKind::MfaEnrolled)
     },
@@ -44,6 +46,7 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
         pattern: "mfa/method/totp/admin-destroy",
         effect: Effect::Widens(Safeguard::Policy),
         verb: "remove",
+        fields: FIELDS,
         handler: Handler::Async(|context, _| Box::pin(destroy(context))),
         ..writes(EventKind::MfaRemoved)
     },
@@ -78,7 +81,6 @@ fn status(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
 }
 
 async fn generate(context: &Context<'_>, owner: Owner) -> Result<ApiResponse, Refusal> {
-    context.params.check(&FIELDS)?;
     let (token, administrator) = (&context.session()?.token, Administrator::of(context)?);
     let generated = context.write(|draft| {
         let config = Config::get(draft)?;
@@ -120,7 +122,6 @@ async fn generate(context: &Context<'_>, owner: Owner) -> Result<ApiResponse, Re
 }
 
 async fn destroy(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    context.params.check(&FIELDS)?;
     let administrator = Administrator::of(context)?;
     let decide = |draft: &mut Draft<'_>| {
         let config = Config::get(draft)?;

@@ -23,12 +23,12 @@ pub(super) const ENFORCEMENTS_MAX: usize = 128;
 /// Most items in one list of an enforcement.
 const LIST_ITEMS_MAX: usize = 1024;
 
-const FIELDS: [Field; 6] = [
-    Field::captured("name"),
-    Field::texts("auth_method_accessors"),
-    Field::texts("auth_method_types"),
-    Field::texts("identity_entity_ids"),
-    Field::texts("identity_group_ids"),
+const FIELDS: &[Field] = &[
+    Field::text("name").help("Tools repeat the name in the path, which decides."),
+    Field::texts("auth_method_accessors").restricts(),
+    Field::texts("auth_method_types").restricts(),
+    Field::texts("identity_entity_ids").restricts(),
+    Field::texts("identity_group_ids").restricts(),
     Field::texts("mfa_method_ids"),
 ];
 
@@ -45,6 +45,7 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "identity.mfa.enforcement.write",
         effect: Effect::Widens(Safeguard::Approval),
+        fields: FIELDS,
         handler: Handler::Async(|context, name| Box::pin(write(context, name))),
         ..WRITE
     },
@@ -98,7 +99,6 @@ fn describe(tenant: &Tenant, name: &str, enforcement: &Enforcement) -> Value {
 
 /// Creates an enforcement, or replaces the lists that are given.
 async fn write(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
-    context.params.check(&FIELDS)?;
     if !is_valid_name(name) {
         return Err(Refusal::malformed("the name of an enforcement has only letters, digits, `_`, `-` and `.`"));
     }
@@ -149,9 +149,7 @@ async fn write(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal
         config.enforcements.insert(name.to_owned(), after);
         config.put(draft)
     };
-    // A misspelt list would leave logins without a second factor.
-    let mut warnings = context.params.warnings(&FIELDS);
-    warnings.retain(|warning| warning.contains("unrecognized"));
+    let mut warnings = Vec::new();
     if kinds.iter().flatten().any(|kind| kind == "token") {
         warnings.push("the auth method `token` has no login, so an enforcement does not apply to it".to_owned());
     }

@@ -30,6 +30,7 @@ pub(super) const ENROL: Endpoint = Endpoint {
     effect: Effect::Neutral,
     verb: "enrol",
     accepts_enrolment_token: true,
+    fields: own::METHOD,
     handler: Handler::Async(|context, _| Box::pin(enrol(context))),
     ..own::writes(EventKind::SysConfig, "unconfirmed second factor")
 };
@@ -39,6 +40,7 @@ pub(super) const CONFIRM: Endpoint = Endpoint {
     effect: Effect::Neutral,
     verb: "confirm",
     accepts_enrolment_token: true,
+    fields: own::CODE,
     handler: Handler::Async(|context, _| Box::pin(confirm(context))),
     ..own::writes(EventKind::MfaEnrolled, "second factor")
 };

@@ -38,7 +38,7 @@ const CODE_WAIT_S: i64 = 300;
 pub(super) const ENROLMENT_WAIT_S: i64 = 900;
 /// The header of a login that has codes.
 static HEADER: http::HeaderName = http::HeaderName::from_static("x-vault-mfa");
-const FIELDS: [Field; 2] = [Field::text("mfa_request_id"), Field::map("mfa_payload")];
+const FIELDS: &[Field] = &[Field::text("mfa_request_id"), Field::map("mfa_payload")];
 
 const CODE_WARNING: &str = "this login needs a second factor: send a code to sys/mfa/validate";
 const UNUSED_CODE_WARNING: &str = "the code was not checked, so this token has no second factor: you have no key of that \
@@ -52,6 +52,7 @@ pub(super) const VALIDATE: Endpoint = Endpoint {
     effect: Effect::Neutral,
     guard: Guard::Login,
     audit: AuditSpec::new(EventKind::AuthSuccess, "login", "system"),
+    fields: FIELDS,
     handler: Handler::Async(|context, _| Box::pin(validate(context))),
     ..Endpoint::WRITE
 };
@@ -148,7 +149,6 @@ fn ask(
 }
 
 async fn validate(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    context.params.check(&FIELDS)?;
     let id = context.params.string("mfa_request_id")?.filter(|id| !id.is_empty());
     let id = id.ok_or(Refusal::malformed("missing request ID"))?;
     let payload = context.params.map("mfa_payload")?.ok_or(Refusal::malformed("missing mfa payload"))?;

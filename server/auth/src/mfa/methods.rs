@@ -35,17 +35,18 @@ const ATTEMPTS: RangeInclusive<i64> = 0..=100;
 /// Vault's other types of methods.
 const OTHER_TYPES: [&str; 3] = ["duo", "okta", "pingid"];
 
-const FIELDS: [Field; 10] = [
+const FIELDS: &[Field] = &[
     Field::text("algorithm"),
     Field::int("digits"),
     Field::text("issuer"),
     Field::int("key_size"),
-    Field::int("max_validation_attempts"),
+    Field::int("max_validation_attempts").restricts(),
     Field::text("method_id"),
     Field::text("method_name"),
     Field::duration("period"),
     Field::int("qr_size"),
     Field::int("skew"),
+    Field::bool("enable_self_enrollment").harmless("people can enrol unless a policy denies sys/mfa/enrol"),
 ];
 
 /// The endpoints below `identity/`.
@@ -81,6 +82,7 @@ const OBJECT: &str = "MFA method";
 const READ: Endpoint = Endpoint { audit: AuditSpec::system(OBJECT), handler: Handler::Sync(read), ..Endpoint::READ };
 const LIST: Endpoint = Endpoint { verbs: &[Operation::List], handler: Handler::Sync(list), ..READ };
 const WRITE: Endpoint = Endpoint {
+    fields: FIELDS,
     pattern: "mfa/method/totp/*",
     audit: AuditSpec::config(OBJECT),
     handler: Handler::Async(|context, id| Box::pin(write(context, id))),
@@ -146,7 +148,6 @@ fn describe(tenant: &Tenant, method: &Method) -> Value {
 /// Creates a method, or replaces the settings of the one with this id or name. As in Vault, a setting that is left out
 /// gets its default.
 async fn write(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
-    context.params.check(&FIELDS)?;
     let given = parse(context.params)?;
     let id = if id.is_empty() { context.params.string("method_id")?.unwrap_or_default() } else { id.into() };
     let decide = |draft: &mut Draft<'_>| {
@@ -182,7 +183,7 @@ async fn write(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> 
     };
     let render = |written: Id| {
         Ok(if id.is_empty() {
-            context.with_parameter_warnings(ApiResponse::data(&json!({ "method_id": written.to_uuid() })), &FIELDS)
+            ApiResponse::data(&json!({ "method_id": written.to_uuid() }))
         } else {
             ApiResponse::no_content()
         })

@@ -24,8 +24,8 @@ use super::{attempt, notify};
 
 /// Seconds for which a second factor allows changes to a person's factors.
 const RECENT_S: i64 = 300;
-pub(super) const CODE: [Field; 1] = [Field::text("code")];
-pub(super) const METHOD: [Field; 1] = [Field::text("method")];
+pub(super) const CODE: &[Field] = &[Field::text("code")];
+pub(super) const METHOD: &[Field] = &[Field::text("method")];
 
 pub(super) const STATUS: Endpoint = Endpoint {
     name: "sys.mfa.status",
@@ -45,6 +45,7 @@ pub(super) const VERIFY: Endpoint = Endpoint {
     scopes: ScopeRule::Open,
     // A person who must enrol in a further method first proves the one that she has.
     accepts_enrolment_token: true,
+    fields: CODE,
     handler: Handler::Async(|context, _| Box::pin(verify(context))),
     ..writes(EventKind::MfaVerified, "second factor")
 };
@@ -53,6 +54,7 @@ pub(super) const RECOVERY_CODES: Endpoint = Endpoint {
     pattern: "mfa/recovery-codes",
     effect: Effect::Neutral,
     verb: "replace",
+    fields: &[],
     handler: Handler::Async(|context, _| Box::pin(replace_recovery_codes(context))),
     ..writes(EventKind::MfaEnrolled, "recovery codes")
 };
@@ -61,6 +63,7 @@ pub(super) const REMOVE: Endpoint = Endpoint {
     pattern: "mfa/remove",
     effect: Effect::Neutral,
     verb: "remove",
+    fields: METHOD,
     handler: Handler::Async(|context, _| Box::pin(remove(context))),
     ..writes(EventKind::MfaRemoved, "second factor")
 };
@@ -126,14 +129,12 @@ pub(super) fn needs_external() -> Refusal {
 
 /// The normalised parameter `code`.
 pub(super) fn code(context: &Context<'_>) -> Result<Hidden, Refusal> {
-    context.params.check(&CODE)?;
     let code = context.params.string("code")?.map(|code| normalise(&code));
     code.filter(|code| !code.expose().is_empty()).ok_or(Refusal::malformed("missing code"))
 }
 
 /// The method that the parameter `method` names, if it is given.
 pub(super) fn named_method<'a>(context: &Context<'_>, config: &'a Config) -> Result<Option<&'a Method>, Refusal> {
-    context.params.check(&METHOD)?;
     context.params.string("method")?.filter(|text| !text.is_empty()).map(|text| config.require(&text)).transpose()
 }
 

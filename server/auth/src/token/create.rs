@@ -25,7 +25,7 @@ use keyward_wire::{duration, gotext};
 
 use super::roles::{self, Role, lesser};
 
-const FIELDS: [Field; 17] = [
+pub(super) const FIELDS: &[Field] = &[
     Field::text("bound_jkt"),
     Field::text("bound_x5t"),
     Field::text("display_name"),
@@ -38,10 +38,10 @@ const FIELDS: [Field; 17] = [
     Field::bool("no_parent"),
     Field::int("num_uses"),
     Field::text("period"),
-    Field::texts("policies"),
-    Field::bool("renewable"),
-    Field::texts("scopes"),
-    Field::text("ttl"),
+    Field::texts("policies").restricts().checked_by_handler(),
+    Field::bool("renewable").restricts(),
+    Field::texts("scopes").restricts(),
+    Field::text("ttl").restricts(),
     Field::text("type"),
 ];
 
@@ -200,7 +200,7 @@ pub(super) async fn create(context: &Context<'_>, parentage: Parentage<'_>) -> R
     for warning in warnings.into_iter().chain(warning).chain(weak).chain(missing).chain(inherits.map(str::to_owned)) {
         response.warn(warning);
     }
-    Ok(context.with_parameter_warnings(response, &FIELDS))
+    Ok(response)
 }
 
 impl CreateRequest {

@@ -11,11 +11,10 @@ use keyward_model::event::EventKind;
 use keyward_model::{Id, Table, Timestamp};
 use keyward_state::draft::open;
 use keyward_state::error::storage;
-use keyward_wire::fields::Field;
 use keyward_wire::response::ApiResponse;
 use serde_json::{Map, Value, json};
 
-use super::{ACCESSOR, TOKEN, by_accessor, token_parameter};
+use super::{by_accessor, token_parameter};
 use crate::namespace;
 
 /// Number of rows read per page when listing accessors.
@@ -29,7 +28,7 @@ pub(super) fn lookup(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     // A token can look itself up on its last use, when other requests no longer find it.
     let session = if own.key == key { Some(own.clone()) } else { context.worker.session(given.expose())? };
     let session = session.ok_or(Refusal::Forbidden("bad token".into()))?;
-    lookup_response(context, &session.token, given.expose(), &[TOKEN])
+    lookup_response(context, &session.token, given.expose())
 }
 
 /// Looks up the caller's own token, ignoring any `token` parameter.
@@ -45,7 +44,7 @@ pub(super) fn lookup_accessor(context: &Context<'_>) -> Result<ApiResponse, Refu
     let is_own = given.is_some_and(|given| given == own.token.accessor);
     let found = if is_own { Some(Arc::clone(own)) } else { by_accessor(context)? };
     let session = found.ok_or(Refusal::MalformedList("invalid accessor".into()))?;
-    lookup_response(context, &session.token, "", &[ACCESSOR])
+    lookup_response(context, &session.token, "")
 }
 
 /// The accessors of all tokens, in order.
@@ -70,21 +69,15 @@ pub(super) fn accessors(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     if accessors.is_empty() {
         return Err(Refusal::Absent);
     }
-    Ok(context.with_parameter_warnings(ApiResponse::data(&json!({ "keys": accessors })), &[]))
+    Ok(ApiResponse::data(&json!({ "keys": accessors })))
 }
 
 fn own(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    context.params.check(&[TOKEN])?;
     let session = context.session()?;
-    lookup_response(context, &session.token, context.request.token().unwrap_or_default(), &[TOKEN])
+    lookup_response(context, &session.token, context.request.token().unwrap_or_default())
 }
 
-fn lookup_response(
-    context: &Context<'_>,
-    token: &Token,
-    token_id: &str,
-    fields: &[Field],
-) -> Result<ApiResponse, Refusal> {
+fn lookup_response(context: &Context<'_>, token: &Token, token_id: &str) -> Result<ApiResponse, Refusal> {
     context.update_audit(|audit| audit.set(EventKind::TokenRead, "read", "token"));
     let mut data = describe(token, token_id, context.worker.app.barrier.effective_now());
     if !context.worker.app.tenant().is_default() {
@@ -96,7 +89,7 @@ fn lookup_response(
             data["identity_policies"] = policies.into();
         }
     }
-    Ok(context.with_parameter_warnings(ApiResponse::data(&data), fields))
+    Ok(ApiResponse::data(&data))
 }
 
 /// Builds the data of a lookup response.

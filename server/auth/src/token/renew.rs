@@ -14,10 +14,10 @@ use keyward_wire::fields::Field;
 use keyward_wire::gotext;
 use keyward_wire::response::ApiResponse;
 
-use super::{ACCESSOR, TOKEN, by_accessor, refuse_batch, roles, token_parameter};
+use super::{by_accessor, refuse_batch, roles, token_parameter};
 
 const BATCH: &str = "batch tokens cannot be renewed";
-const INCREMENT: Field = Field::duration("increment");
+pub(super) const INCREMENT: Field = Field::duration("increment");
 
 /// The errors for a token that does not exist or is not renewable.
 struct RenewErrors {
@@ -33,18 +33,17 @@ pub(super) async fn renew(context: &Context<'_>) -> Result<ApiResponse, Refusal>
     if context.worker.session_by_key(&key)?.is_none() {
         return Err(Refusal::malformed("token not found"));
     }
-    extend(context, &key, given.expose(), &[TOKEN, INCREMENT], &RenewErrors::by_token()).await
+    extend(context, &key, given.expose(), &RenewErrors::by_token()).await
 }
 
 /// Renews the caller's own token, ignoring any `token` parameter.
 pub(super) async fn renew_self(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    context.params.check(&[TOKEN, INCREMENT])?;
     if context.session()?.token.external.is_some() {
         return Err(Refusal::malformed("an access token or an SVID cannot be renewed: get a new one from its issuer"));
     }
     let own = context.request.token().unwrap_or_default();
     refuse_batch(context, own, BATCH)?;
-    extend(context, &context.session()?.key, own, &[TOKEN, INCREMENT], &RenewErrors::by_token()).await
+    extend(context, &context.session()?.key, own, &RenewErrors::by_token()).await
 }
 
 /// Renews a token by accessor. The response omits the token ID.
@@ -54,7 +53,7 @@ pub(super) async fn renew_accessor(context: &Context<'_>) -> Result<ApiResponse,
         not_renewable: Refusal::MalformedList("invalid request".into()),
     };
     let session = by_accessor(context)?.ok_or_else(|| errors.unknown.clone())?;
-    extend(context, &session.key, "", &[ACCESSOR, INCREMENT], &errors).await
+    extend(context, &session.key, "", &errors).await
 }
 
 impl RenewErrors {
@@ -70,7 +69,6 @@ async fn extend(
     context: &Context<'_>,
     key: &[u8; 32],
     token_id: &str,
-    fields: &[Field],
     errors: &RenewErrors,
 ) -> Result<ApiResponse, Refusal> {
     let increment = context.params.duration("increment")?.unwrap_or(0).saturating_mul(SECOND);
@@ -109,7 +107,7 @@ async fn extend(
     if let Some(warning) = warning {
         response.warn(warning);
     }
-    Ok(context.with_parameter_warnings(response, fields))
+    Ok(response)
 }
 
 /// Lets the auth method of a token ask another system, which it cannot do within a command.

@@ -9,7 +9,7 @@ use keyward_model::event::EventKind;
 use keyward_state::Draft;
 use keyward_wire::response::ApiResponse;
 
-use super::{ACCESSOR, accessor_parameter, last_root, refuse_batch, token_parameter};
+use super::{accessor_parameter, last_root, refuse_batch, token_parameter};
 
 const BATCH: &str = "batch tokens cannot be revoked";
 
@@ -55,8 +55,7 @@ pub(super) async fn revoke_accessor(context: &Context<'_>) -> Result<ApiResponse
         context.update_audit(|audit| audit.set(EventKind::TokenRevoked, "revoke", "token"));
         context.write_step(|draft| token::revoke_tree(draft, &key)).await?;
     }
-    let response = ApiResponse::with_warnings(vec!["No token found with this accessor".into()]);
-    Ok(context.with_parameter_warnings(response, &[ACCESSOR]))
+    Ok(ApiResponse::with_warnings(vec!["No token found with this accessor".into()]))
 }
 
 /// Removes expired tokens before responding. The response is Vault's, although Vault only starts the cleanup.
@@ -68,7 +67,7 @@ pub(crate) async fn tidy(context: &Context<'_>) -> Result<ApiResponse, Refusal> 
             .into(),
     ]);
     response.status = 202;
-    Ok(context.with_parameter_warnings(response, &[]))
+    Ok(response)
 }
 
 async fn revoke_tree(context: &Context<'_>, key: &[u8; 32]) -> Result<ApiResponse, Refusal> {

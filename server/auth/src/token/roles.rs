@@ -14,7 +14,6 @@ use keyward_policy::Operation;
 use keyward_state::error::storage;
 use keyward_state::tree::Tree;
 use keyward_state::{Columns, Draft};
-use keyward_wire::fields::Field;
 use keyward_wire::response::ApiResponse;
 pub(super) use role::{Role, lesser};
 use serde_json::json;
@@ -28,6 +27,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         pattern: "roles/",
         verbs: &[Operation::List],
         audit: AuditSpec::new(EventKind::Listed, "list", "token"),
+        fields: &[],
         handler: Handler::Sync(|context, _| list(context)),
         ..Endpoint::READ
     },
@@ -36,6 +36,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         name: "token.role.read",
         pattern: "roles/*",
         audit: AUDIT_READ,
+        fields: role::FIELDS,
         handler: Handler::Sync(read),
         ..Endpoint::READ
     },
@@ -48,6 +49,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
             let key = rows(mount.id).key(&*worker.app.barrier.keyring()?, name);
             Ok(worker.reader().row(Table::Entries, &key).map_err(storage)?.is_some())
         }),
+        fields: role::FIELDS,
         handler: Handler::Async(|context, name| Box::pin(write(context, name))),
         ..WRITES
     },
@@ -69,7 +71,6 @@ const AUDIT_WRITE: AuditSpec =
 /// The first data format that supports the token fields set by roles. Older nodes would drop them when updating a
 /// token.
 const FORMAT: u32 = 2;
-const NAME: Field = Field::captured("role_name");
 
 /// Imports token roles from Vault, as the parameters of a write.
 pub(super) const IMPORTER: Importer = Importer {
@@ -88,7 +89,7 @@ fn import<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result<Prepared<'
     if at.name.is_empty() || at.name.contains('/') {
         return Err(unknown_format());
     }
-    let ((params, note), mut role) = (given.params(&role::FIELDS)?, Role::default());
+    let ((params, note), mut role) = (given.params(role::FIELDS)?, Role::default());
     role.update(&params, at.mount.max_lease())?;
     let body = role.encode()?;
     let state = Some(SecretBytes::new(body.clone()));
@@ -137,17 +138,15 @@ fn list(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     if names.is_empty() {
         return Err(Refusal::Absent);
     }
-    Ok(context.with_parameter_warnings(ApiResponse::data(&json!({ "keys": names })), &[]))
+    Ok(ApiResponse::data(&json!({ "keys": names })))
 }
 
 fn read(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
-    context.params.check(&role::FIELDS)?;
     let role = load(context, name)?.ok_or(Refusal::Absent)?;
-    Ok(context.with_parameter_warnings(ApiResponse::data(&role.to_response(name)), &[NAME]))
+    Ok(ApiResponse::data(&role.to_response(name)))
 }
 
 async fn write(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
-    context.params.check(&role::FIELDS)?;
     let mount = context.mount()?;
     let warnings = context
         .write(|draft| {
@@ -159,7 +158,7 @@ async fn write(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal
             Ok(warnings)
         })
         .await?;
-    Ok(context.with_parameter_warnings(ApiResponse::with_warnings(warnings), &role::FIELDS))
+    Ok(ApiResponse::with_warnings(warnings))
 }
 
 async fn delete(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {

@@ -29,7 +29,7 @@ pub(super) const USER: Importer = Importer {
 
 fn prepare<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result<Prepared<'a>, Refusal> {
     check_name(at.name)?;
-    let (params, note) = given.params(&users::fields())?;
+    let (params, note) = given.params(users::FIELDS)?;
     let hash = PasswordHash::from_bcrypt(&params.string("password_hash")?.unwrap_or_default());
     let mut user = User::imported(&hash.map_err(|error| Refusal::malformed(error.to_string()))?);
     user.token.update(&params, &[])?;

@@ -18,7 +18,7 @@ use keyward_wire::fields::Field;
 
 use super::user::{self, PASSWORD_BYTES_MAX};
 
-const FIELDS: [Field; 2] = [Field::captured("username"), Field::text("password")];
+pub(super) const FIELDS: &[Field] = &[Field::captured("username"), Field::text("password")];
 /// The error for any invalid credentials, so that usernames cannot be enumerated.
 const INVALID_CREDENTIALS: Refusal = Refusal::LoginFailed("invalid username or password");
 
@@ -39,7 +39,6 @@ pub(super) async fn login<'a>(context: &'a Context<'a>, name: &str) -> Result<Cl
     if !is_valid_name(name) {
         return Err(Refusal::AbsentBecause("unsupported path".into()));
     }
-    context.params.check(&FIELDS)?;
     let password = user::password_param(context.params)?.ok_or(Refusal::malformed("missing password"))?;
     // Replace an overlong password with the empty one: no user can have either.
     let is_short = password.expose().len() <= PASSWORD_BYTES_MAX;

@@ -15,25 +15,26 @@ use keyward_model::Table;
 use keyward_state::Draft;
 use keyward_wire::fields::Field;
 use keyward_wire::response::ApiResponse;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::user::{self, User};
 use crate::mfa;
 
-const NAME: Field = Field::captured("username");
-const PASSWORD: [Field; 2] = [Field::text("password"), Field::text("password_hash")];
-/// Legacy aliases of the token settings that all auth methods now share.
-const LEGACY_FIELDS: [Field; 4] =
-    [Field::texts("policies"), Field::duration("ttl"), Field::duration("max_ttl"), Field::texts("bound_cidrs")];
+pub(super) const PASSWORD: &[Field] =
+    &[Field::captured("username"), Field::text("password"), Field::text("password_hash")];
+pub(super) const FIELDS: &[Field] = &[
+    Field::group(PASSWORD),
+    Field::group(settings::FIELDS),
+    Field::texts("policies"),
+    Field::duration("ttl"),
+    Field::duration("max_ttl"),
+    Field::texts("bound_cidrs"),
+];
 const LEGACY_NAMES: &[&str] = &["policies", "ttl", "max_ttl", "bound_cidrs"];
 
 const NO_PASSWORD: Refusal =
     Refusal::Malformed(std::borrow::Cow::Borrowed("must provide either password or password_hash"));
 const ABSENT: Refusal = Refusal::MalformedAs500(std::borrow::Cow::Borrowed("username does not exist"));
-
-pub(super) fn fields() -> Vec<Field> {
-    [&[NAME][..], &PASSWORD[..], &settings::FIELDS[..], &LEGACY_FIELDS[..]].concat()
-}
 
 pub(super) fn exists(worker: &Worker, _: &Session, mount: &Mount, name: &str) -> Result<bool, Refusal> {
     Ok(user::find(worker, mount.id, &name.to_ascii_lowercase())?.is_some())
@@ -57,27 +58,20 @@ pub(super) fn holder(worker: &Worker, mount: &Mount, name: &str) -> Result<Optio
 }
 
 pub(super) fn list(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    context.params.check(&listing::FIELDS)?;
     let names = user::names(context.mount()?.id).list(&*context.keys()?, context.reader(), "")?;
-    let names = listing::page(context, names)?;
-    if names.is_empty() {
-        return Err(Refusal::Absent);
-    }
-    Ok(context.with_parameter_warnings(ApiResponse::data(&json!({ "keys": names })), &listing::FIELDS))
+    listing::response(context, names)
 }
 
 pub(super) fn read(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
-    let fields = fields();
-    context.params.check(&fields)?;
     let user =
         user::find(context.worker, context.mount()?.id, &canonical_name(context, name)?)?.ok_or(Refusal::Absent)?;
-    Ok(context.with_parameter_warnings(ApiResponse::data(&Value::Object(user.token.to_json())), &fields))
+    Ok(ApiResponse::data(&Value::Object(user.token.to_json())))
 }
 
 /// Creates or updates a user. A new user needs a password; absent fields are left unchanged.
 pub(super) async fn write(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
-    let (fields, mount, name) = (fields(), context.mount()?.id, canonical_name(context, name)?);
-    context.params.check(&fields)?;
+    let mount = context.mount()?.id;
+    let name = canonical_name(context, name)?;
     let hash = user::hash_from_params(context).await?;
     let administrator = Administrator::of(context)?;
     context
@@ -100,13 +94,12 @@ pub(super) async fn write(context: &Context<'_>, name: &str) -> Result<ApiRespon
                 user::put(draft, mount, &name, &user)?;
                 Ok(warnings)
             },
-            |warnings| Ok(context.with_parameter_warnings(ApiResponse::no_content().and_warn(warnings), &fields)),
+            |warnings| Ok(ApiResponse::no_content().and_warn(warnings)),
         )
         .await
 }
 
 pub(super) async fn write_password(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
-    context.params.check(&PASSWORD)?;
     let hash = user::hash_from_params(context).await?.ok_or(NO_PASSWORD)?;
     let administrator = Administrator::of(context)?;
     change(context, name, |draft, name, user| {
@@ -118,7 +111,6 @@ pub(super) async fn write_password(context: &Context<'_>, name: &str) -> Result<
 
 /// Updates only the policies and ignores other parameters.
 pub(super) async fn write_policies(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
-    context.params.check(&[Field::texts("token_policies"), Field::texts("policies")])?;
     change(context, name, |_, _, user| user.token.update_policies(context.params)).await
 }
 

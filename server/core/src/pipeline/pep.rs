@@ -447,9 +447,7 @@ async fn execute(
         Err(Refusal::Repeated(done)) => context.replay_response(done)?,
         result => result?,
     };
-    for warning in params.warnings(route.endpoint.fields) {
-        response.warn(warning);
-    }
+    params.warn(route.endpoint.fields, &mut response);
     let response = match request.wrap_ttl {
         Some(_) => Box::pin(wrapping::wrap_if_requested(&context, response)).await?,
         None => response,

@@ -23,7 +23,7 @@ use keyward_model::Timestamp;
 use keyward_model::event::EventKind;
 use keyward_policy::{AclRequest, Operation};
 use keyward_state::Draft;
-use keyward_wire::fields::Params;
+use keyward_wire::fields::{Field, Params};
 use keyward_wire::response::ApiResponse;
 use serde_json::{Map, Value, json};
 
@@ -39,6 +39,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
         name: "sys.leases.lookup",
         pattern: "leases/lookup",
         verb: "read",
+        fields: &[Field::text("lease_id")],
         handler: Handler::Sync(lookup),
         ..QUERY
     },
@@ -110,6 +111,7 @@ const QUERY: Endpoint = Endpoint {
     ..SYS_QUERY
 };
 const RENEW: Endpoint = Endpoint {
+    fields: &[Field::text("lease_id"), Field::duration("increment")],
     scopes: ScopeRule::AnyOf(&[SecretsLease]),
     family: Some(RouteFamily::Leases),
     audit: AuditSpec::system("lease"),
@@ -118,6 +120,7 @@ const RENEW: Endpoint = Endpoint {
     ..Endpoint::WRITE
 };
 const REVOKE: Endpoint = Endpoint {
+    fields: &[Field::text("lease_id"), Field::bool("sync")],
     scopes: ScopeRule::AnyOf(&[SecretsLease]),
     family: Some(RouteFamily::Leases),
     audit: AuditSpec { object: Some("lease"), ..AuditSpec::new(EventKind::TokenRevoked, "revoke", "token") },
@@ -126,6 +129,7 @@ const REVOKE: Endpoint = Endpoint {
     ..Endpoint::WRITE
 };
 const REVOKE_PREFIX: Endpoint = Endpoint {
+    fields: &[Field::bool("sync")],
     lease: None,
     handler: Handler::Async(|context, prefix| {
         Box::pin(async move { revoke_prefix(context, prefix, mode(context)?).await })

@@ -51,7 +51,7 @@ pub fn read(context: &Context<'_>, mount: &Mount) -> Result<ApiResponse, Refusal
     // A switch may have been applied since the request was routed, so the mount is read again, after its migration.
     let row = context.worker.app.barrier.read(context.reader(), Table::Mounts, &mounts::key_of(mount.id))?;
     let mount = mounts::decode(row.ok_or_else(Refusal::mount_closed)?.body.expose())?;
-    Ok(context.with_parameter_warnings(ApiResponse::data(&status(&mount, &migration)), &[]))
+    Ok(ApiResponse::data(&status(&mount, &migration)))
 }
 
 fn status(mount: &Mount, migration: &Migration) -> Value {

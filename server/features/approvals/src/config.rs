@@ -10,11 +10,12 @@ use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Handler, Saf
 use keyward_model::Timestamp;
 use keyward_notifications::{Notification, enqueue};
 use keyward_state::Draft;
+use keyward_wire::fields::Field;
 use keyward_wire::response::ApiResponse;
 use sha2::{Digest, Sha256};
 
 use crate::changes::{self, Change};
-use crate::inbox::{check_parameters, respond};
+use crate::inbox::respond;
 use crate::person::Person;
 use crate::settings::{APPROVALS_MAX, Settings};
 use crate::team::shortage;
@@ -33,12 +34,18 @@ pub(crate) const WRITE: Endpoint = Endpoint {
     effect: Effect::Widens(Safeguard::Approval),
     pattern: READ.pattern,
     audit: AuditSpec::config(OBJECT),
+    fields: &[
+        Field::int("approvals"),
+        Field::bool("require_mfa"),
+        Field::text("break_glass_approvers"),
+        Field::bool("force"),
+        Field::NO_OTHERS,
+    ],
     handler: Handler::Async(|context, _| Box::pin(write(context))),
     ..Endpoint::WRITE
 };
 
 async fn write(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    check_parameters(context, &["approvals", "require_mfa", "break_glass_approvers", "force"])?;
     let params = context.params;
     let in_range = |count| u32::try_from(count).ok().filter(|count| *count <= APPROVALS_MAX);
     let out_of_range = || Refusal::malformed(format!("`approvals` must be from 0 to {APPROVALS_MAX}"));

@@ -12,6 +12,7 @@ use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Guard, Handl
 use keyward_core::runtime::worker::Worker;
 use keyward_model::Timestamp;
 use keyward_model::event::EventKind;
+use keyward_wire::fields::Field;
 use keyward_wire::response::ApiResponse;
 use serde::Serialize;
 
@@ -27,10 +28,17 @@ const PAGE_REQUESTS_MAX: usize = 200;
 pub static ENDPOINTS: &[Endpoint] = &[
     config::READ,
     config::WRITE,
-    Endpoint { name: "sys.approvals.list", pattern: "approvals", handler: Handler::Sync(list), ..READ },
+    Endpoint {
+        name: "sys.approvals.list",
+        pattern: "approvals",
+        fields: &[Field::bool("all"), Field::text("kind"), Field::text("after"), Field::int("limit"), Field::NO_OTHERS],
+        handler: Handler::Sync(list),
+        ..READ
+    },
     Endpoint {
         name: "sys.approvals.read",
         pattern: "approvals/*",
+        fields: &[Field::NO_OTHERS],
         handler: Handler::Async(|context, id| Box::pin(show(context, id))),
         ..READ
     },
@@ -40,6 +48,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
         effect: Effect::Neutral,
         verb: "approve",
         scopes: ScopeRule::Open,
+        fields: ANSWER,
         handler: Handler::Async(|context, id| Box::pin(approve(context, id))),
         ..answers(EventKind::ApprovalGiven)
     },
@@ -49,6 +58,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
         effect: Effect::Neutral,
         verb: "reject",
         scopes: ScopeRule::Open,
+        fields: ANSWER,
         handler: Handler::Async(|context, id| Box::pin(reject(context, id))),
         ..answers(EventKind::ApprovalRejected)
     },
@@ -58,11 +68,13 @@ pub static ENDPOINTS: &[Endpoint] = &[
         effect: Effect::Neutral,
         verb: "withdraw",
         scopes: ScopeRule::Open,
+        fields: ANSWER,
         handler: Handler::Async(|context, id| Box::pin(withdraw(context, id))),
         ..answers(EventKind::ApprovalWithdrawn)
     },
 ];
 
+const ANSWER: &[Field] = &[Field::text("sha256"), Field::text("reason"), Field::NO_OTHERS];
 const READ: Endpoint =
     Endpoint { scopes: ScopeRule::Open, guard: Guard::Custom, audit: AuditSpec::system("approval"), ..Endpoint::READ };
 
@@ -97,7 +109,7 @@ pub fn backlog(worker: &Worker) -> Result<Backlog, Refusal> {
 }
 
 fn list(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
-    admit(context, &["all", "kind", "after", "limit"])?;
+    admit(context)?;
     let (params, kinds) = (context.params, kind::installed(&context.worker.app));
     let (all, wanted) = (params.bool("all")?.unwrap_or(false), params.string("kind")?.filter(|name| !name.is_empty()));
     let is_wanted = |kind: &&&Kind| wanted.as_deref().is_none_or(|name| name.replace('-', "_") == kind.name);
@@ -129,7 +141,7 @@ fn position(request: &Request) -> String {
 }
 
 async fn show(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
-    admit(context, &[])?;
+    admit(context)?;
     respond(&(kind_of(context, id, Step::Show)?.show)(context, id).await?)
 }
 
@@ -155,7 +167,7 @@ async fn withdraw(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusa
 }
 
 fn answer(context: &Context<'_>) -> Result<Answer, Refusal> {
-    admit(context, &["sha256", "reason"])?;
+    admit(context)?;
     let text = |name| context.params.string(name).map(|text| text.unwrap_or_default().trim().to_owned());
     let answer = Answer { sha256: text("sha256")?.to_ascii_lowercase(), reason: text("reason")? };
     if !answer.sha256.is_empty() && hex::decode_to_slice(&answer.sha256, &mut [0; 32]).is_err() {
@@ -168,18 +180,11 @@ fn answer(context: &Context<'_>) -> Result<Answer, Refusal> {
 }
 
 /// Admits any valid token whose policies do not deny the path, since the text of `default` cannot change.
-fn admit(context: &Context<'_>, parameters: &[&str]) -> Result<(), Refusal> {
+fn admit(context: &Context<'_>) -> Result<(), Refusal> {
     if context.rights()?.is_denied(context.request.operation, &context.request.path) {
         return Err(Refusal::Denied);
     }
-    check_parameters(context, parameters)
-}
-
-pub(crate) fn check_parameters(context: &Context<'_>, known: &[&str]) -> Result<(), Refusal> {
-    if context.params.names().iter().all(|name| known.contains(&name.as_ref())) {
-        return Ok(());
-    }
-    Err(Refusal::malformed(format!("unknown parameter: this endpoint takes [{}]", known.join(", "))))
+    Ok(())
 }
 
 /// Finds the kind of an id, names the id in the audit record, and checks the caller's scopes.

@@ -11,6 +11,7 @@ use keyward_model::Timestamp;
 use keyward_notifications::{Notification, enqueue};
 use keyward_policy::{AclRequest, Operation};
 use keyward_state::Draft;
+use keyward_wire::fields::Field;
 use keyward_wire::response::ApiResponse;
 
 use crate::principal::DENY_PATH;
@@ -22,10 +23,11 @@ use crate::{input, open, rotate, secrets, view};
 const PAGE_INCIDENTS: usize = 100;
 
 macro_rules! step {
-    ($name:ident, $effect:expr) => {
+    ($name:ident, $effect:expr $(, $field:expr)*) => {
         Endpoint {
             name: concat!("sys.incidents.", stringify!($name)),
             pattern: concat!("incidents/*/", stringify!($name)),
+            fields: &[$($field,)* Field::NO_OTHERS],
             effect: $effect,
             verb: stringify!($name),
             handler: Handler::Async(|context, id| respond(Box::pin($name(context, id)))),
@@ -36,11 +38,17 @@ macro_rules! step {
 
 /// The endpoints below `sys/`.
 pub static ENDPOINTS: &[Endpoint] = &[
-    Endpoint { name: "sys.incidents.list", handler: Handler::Async(|context, _| Box::pin(list(context))), ..READ },
+    Endpoint {
+        name: "sys.incidents.list",
+        fields: &[Field::text("after"), Field::NO_OTHERS],
+        handler: Handler::Async(|context, _| Box::pin(list(context))),
+        ..READ
+    },
     Endpoint {
         name: "sys.incidents.open",
         effect: Effect::Destroys(Safeguard::Policy),
         verb: "open",
+        fields: open::FIELDS,
         handler: Handler::Async(|context, _| respond(Box::pin(open::open(context)))),
         ..WRITE
     },
@@ -49,20 +57,22 @@ pub static ENDPOINTS: &[Endpoint] = &[
         pattern: "incidents/plan",
         verbs: &[Operation::Update],
         verb: "plan",
+        fields: open::FIELDS,
         handler: Handler::Async(|context, _| respond(Box::pin(open::plan(context)))),
         ..READ
     },
     Endpoint {
         name: "sys.incidents.read",
         pattern: "incidents/*",
+        fields: &[Field::NO_OTHERS],
         handler: Handler::Async(|context, id| respond(Box::pin(show(context, id)))),
         ..READ
     },
     step!(retry, Effect::Neutral),
-    step!(rotate, Effect::Destroys(Safeguard::Policy)),
-    step!(confirm, Effect::Neutral),
-    step!(lift, Effect::Widens(Safeguard::Policy)),
-    step!(close, Effect::Neutral),
+    step!(rotate, Effect::Destroys(Safeguard::Policy), Field::texts("secrets"), Field::text("overlap")),
+    step!(confirm, Effect::Neutral, Field::texts("secrets"), Field::text("reason")),
+    step!(lift, Effect::Widens(Safeguard::Policy), Field::text("reason")),
+    step!(close, Effect::Neutral, Field::bool("force"), Field::text("reason")),
 ];
 
 const READ: Endpoint =
@@ -88,7 +98,6 @@ fn respond(incident: Reply<'_, Incident>) -> Reply<'_> {
 }
 
 async fn list(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    input::check(context.params, &["after"])?;
     let after = input::text(context.params, "after")?.map(|id| record::parse_id(&id)).transpose()?;
     let mut incidents: Vec<_> =
         Record::page(context.worker, after, PAGE_INCIDENTS)?.into_iter().map(|it| it.summary).collect();
@@ -98,14 +107,13 @@ async fn list(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
 }
 
 async fn show(context: &Context<'_>, id: &str) -> Result<Incident, Refusal> {
-    input::check(context.params, &[])?;
     let (run, mut record) = (Run::of(context)?, Record::load(context.worker, record::parse_id(id)?)?);
     view::refresh(&run, &mut record).await?;
     view::of(&run, &record).await
 }
 
 async fn retry(context: &Context<'_>, id: &str) -> Result<Incident, Refusal> {
-    let mut update = Update::of(context, id, &[]).await?.if_open()?;
+    let mut update = Update::of(context, id).await?.if_open()?;
     if update.record.progress.block_refusal.is_some() {
         open::check_lockouts(context, &update.record).await?;
     }
@@ -114,7 +122,7 @@ async fn retry(context: &Context<'_>, id: &str) -> Result<Incident, Refusal> {
 }
 
 async fn rotate(context: &Context<'_>, id: &str) -> Result<Incident, Refusal> {
-    let mut update = Update::of(context, id, &["secrets", "overlap"]).await?.if_open()?;
+    let mut update = Update::of(context, id).await?.if_open()?;
     if update.record.progress.block_refusal.is_some() {
         return Err(Refusal::malformed(
             "the principal is not blocked, and could read the new values: run `keyward incident retry` with the missing right",
@@ -145,8 +153,7 @@ async fn rotate(context: &Context<'_>, id: &str) -> Result<Incident, Refusal> {
 }
 
 async fn confirm(context: &Context<'_>, id: &str) -> Result<Incident, Refusal> {
-    let (mut update, paths) =
-        (Update::of(context, id, &["secrets", "reason"]).await?.if_open()?, input::secrets(context.params)?);
+    let (mut update, paths) = (Update::of(context, id).await?.if_open()?, input::secrets(context.params)?);
     if paths.is_empty() || update.reason.is_none() {
         return Err(Refusal::malformed("a confirmation needs `secrets` and a `reason`"));
     }
@@ -172,7 +179,7 @@ async fn confirm(context: &Context<'_>, id: &str) -> Result<Incident, Refusal> {
 }
 
 async fn lift(context: &Context<'_>, id: &str) -> Result<Incident, Refusal> {
-    let mut update = Update::of(context, id, &["reason"]).await?;
+    let mut update = Update::of(context, id).await?;
     let blocked = update.record.progress.blocked_at.filter(|_| update.record.summary.blocked);
     let blocked = blocked.ok_or(Refusal::malformed("this incident blocks nobody"))?;
     if let Some(missing) = update.record.principal.missing_right(context)? {
@@ -211,7 +218,7 @@ async fn lift(context: &Context<'_>, id: &str) -> Result<Incident, Refusal> {
 }
 
 async fn close(context: &Context<'_>, id: &str) -> Result<Incident, Refusal> {
-    let mut update = Update::of(context, id, &["force", "reason"]).await?;
+    let mut update = Update::of(context, id).await?;
     let is_forced = input::flag(context.params, "force")? && update.reason.is_some();
     view::refresh(&update.run, &mut update.record).await?;
     let shown = view::of(&update.run, &update.record).await?;
@@ -233,8 +240,7 @@ async fn close(context: &Context<'_>, id: &str) -> Result<Incident, Refusal> {
 }
 
 impl<'a> Update<'a> {
-    async fn of(context: &'a Context<'a>, id: &str, parameters: &[&str]) -> Result<Self, Refusal> {
-        input::check(context.params, parameters)?;
+    async fn of(context: &'a Context<'a>, id: &str) -> Result<Self, Refusal> {
         let (id, reason) = (record::parse_id(id)?, input::text(context.params, "reason")?);
         let lock = RowLock::acquire(context.worker, &record::key(id)).await;
         let record = Box::new(Record::load(context.worker, id)?);

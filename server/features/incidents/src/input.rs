@@ -13,13 +13,6 @@ const TEXT_BYTES_MAX: usize = 16 << 10;
 const SECRETS_MAX: usize = 1000;
 const OVERLAP_S_MAX: u32 = 30 * 86_400;
 
-pub(crate) fn check(params: &Params<'_>, known: &[&str]) -> Result<(), Refusal> {
-    if params.names().iter().all(|name| known.contains(&name.as_ref())) {
-        return Ok(());
-    }
-    Err(Refusal::malformed(format!("unknown parameter: this endpoint takes [{}]", known.join(", "))))
-}
-
 pub(crate) fn text(params: &Params<'_>, name: &str) -> Result<Option<String>, Refusal> {
     if matches!(params.get(name), Some(Input::Json(raw)) if raw.kind() == Kind::Null) {
         return Ok(None);

@@ -16,6 +16,7 @@ use keyward_policy::Operation;
 use keyward_reports::Inquiry;
 use keyward_rotation::Scope;
 use keyward_state::Draft;
+use keyward_wire::fields::Field;
 
 use crate::changes::Search;
 use crate::endpoints::name_in_audit;
@@ -25,17 +26,18 @@ use crate::run::Run;
 use crate::secrets::{self, ExposedVersion};
 use crate::{contain, input, inventory, lockout, rotate, view};
 
-const PARAMETERS: [&str; 10] = [
-    "principal",
-    "secret",
-    "since",
-    "reason",
-    "offboard",
-    "successor",
-    "disable",
-    "generate",
-    "overlap",
-    "allow_lockout",
+pub(crate) const FIELDS: &[Field] = &[
+    Field::text("principal"),
+    Field::text("secret"),
+    Field::text("since"),
+    Field::text("reason"),
+    Field::bool("offboard"),
+    Field::text("successor"),
+    Field::bool("disable"),
+    Field::bool("generate"),
+    Field::text("overlap"),
+    Field::bool("allow_lockout"),
+    Field::NO_OTHERS,
 ];
 /// The most incidents that are open at once.
 const OPEN_MAX: usize = 1000;
@@ -168,7 +170,6 @@ fn open_records(context: &Context<'_>) -> Result<Vec<Record>, Refusal> {
 /// The record that a request describes, without a name yet.
 async fn prepare(context: &Context<'_>, run: &Run<'_>) -> Result<Record, Refusal> {
     let (params, now) = (context.params, run.now());
-    input::check(params, &PARAMETERS)?;
     let (name, path) = (input::text(params, "principal")?.map(Secret::new), input::text(params, "secret")?);
     let (offboard, successor) = (input::flag(params, "offboard")?, input::text(params, "successor")?);
     let (disables, rotates) =

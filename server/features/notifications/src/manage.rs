@@ -75,7 +75,6 @@ pub fn read(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
 /// # Errors
 /// A setting is malformed or not allowed, the gate refuses, or the write fails.
 pub async fn write(context: &Context<'_>, name: &str, gate: Gate) -> Result<ApiResponse, Refusal> {
-    check_parameters(context, &["url", "format", "events", "ca_cert", "signing_key"])?;
     if !is_name(name) {
         return Err(Refusal::malformed(format!("the name of a channel is 1 to {NAME_BYTES_MAX} of a-z, 0-9, - and _")));
     }
@@ -149,7 +148,6 @@ pub async fn delete(context: &Context<'_>, name: &str, gate: Gate) -> Result<Api
 /// # Errors
 /// The channel does not exist, the gate refuses, or the write fails.
 pub async fn rotate_key(context: &Context<'_>, name: &str, gate: Gate) -> Result<ApiResponse, Refusal> {
-    check_parameters(context, &["signing_key", "overlap"])?;
     let overlap_s = context.params.duration("overlap")?.unwrap_or(OVERLAP_DEFAULT_S);
     let decide = |draft: &mut Draft<'_>| {
         let queue = queue::get(draft)?.into_iter().find(|queue| queue.name == name).ok_or_else(channel::absent)?;
@@ -173,7 +171,6 @@ pub async fn rotate_key(context: &Context<'_>, name: &str, gate: Gate) -> Result
 /// # Errors
 /// The channel does not exist, the server is paused after a restore, or the audit record cannot be written.
 pub async fn test(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
-    check_parameters(context, &[])?;
     let (worker, queue) = (context.worker, find(context, name)?.ok_or_else(channel::absent)?);
     pause::ensure_resumed(worker)?;
     let notification = Notification::new("channel.test", "This is a test of a notification channel");
@@ -282,11 +279,4 @@ fn text(context: &Context<'_>, name: &str, bytes_max: usize) -> Result<Option<Se
         return Err(Refusal::malformed(format!("`{name}` must be at most {bytes_max} bytes")));
     }
     Ok(Some(Secret::new(pasted(&text).trim_matches(['"', '\'']).to_owned())))
-}
-
-fn check_parameters(context: &Context<'_>, known: &[&str]) -> Result<(), Refusal> {
-    if context.params.names().iter().all(|name| known.contains(&name.as_ref())) {
-        return Ok(());
-    }
-    Err(Refusal::malformed(format!("unknown parameter: this endpoint takes [{}]", known.join(", "))))
 }

@@ -6,25 +6,26 @@ use keyward_core::error::Refusal;
 use keyward_model::Timestamp;
 use keyward_model::text::pasted;
 use keyward_wire::duration;
-use keyward_wire::fields::Params;
+use keyward_wire::fields::{Field, Params};
 
 use crate::cursor::Cursor;
 use crate::filter::Filter;
 
-const KNOWN: [&str; 13] = [
-    "refs",
-    "accessor",
-    "token_hash",
-    "subject",
-    "request_id",
-    "actions",
-    "event",
-    "denied",
-    "skip_status",
-    "since",
-    "until",
-    "limit",
-    "after",
+pub(crate) const FIELDS: &[Field] = &[
+    Field::texts("refs"),
+    Field::text("accessor"),
+    Field::text("token_hash"),
+    Field::text("subject"),
+    Field::text("request_id"),
+    Field::texts("actions"),
+    Field::text("event"),
+    Field::bool("denied"),
+    Field::bool("skip_status"),
+    Field::text("since"),
+    Field::text("until"),
+    Field::int("limit"),
+    Field::text("after"),
+    Field::NO_OTHERS,
 ];
 /// The records of a page without `limit`.
 const PAGE_RECORDS_DEFAULT: usize = 100;
@@ -43,9 +44,6 @@ pub(crate) struct Input {
 
 impl Input {
     pub(crate) fn read(params: &Params<'_>, now: Timestamp) -> Result<Self, Refusal> {
-        if params.names().iter().any(|name| !KNOWN.contains(&name.as_ref())) {
-            return Err(Refusal::malformed(format!("unknown parameter: a search takes {}", KNOWN.join(", "))));
-        }
         let one = |name: &str, bytes_max: usize| -> Result<Option<String>, Refusal> {
             params.string(name)?.map(|text| word(name, &text, bytes_max)).transpose()
         };

@@ -29,6 +29,7 @@ use keyward_core::identity::scopes::Scope::AuditRead;
 use keyward_core::metrics::RouteFamily;
 use keyward_core::pipeline::endpoint::{AuditSpec, Endpoint, Handler, SYS_QUERY, SYS_READ, ScopeRule};
 use keyward_model::event::EventKind;
+use keyward_wire::fields::Field;
 
 pub use self::chain::CHAIN;
 pub use self::cosign::{COSIGN, JOB};
@@ -49,6 +50,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
         scopes: ScopeRule::AnyOf(&[AuditRead]),
         family: Some(RouteFamily::Audit),
         audit: AuditSpec { object: Some("audit search"), ..AuditSpec::new(EventKind::SysRead, READ_ACTION, "system") },
+        fields: input::FIELDS,
         handler: Handler::Async(|context, _| Box::pin(search::respond(context))),
         ..SYS_QUERY
     },
@@ -67,6 +69,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
         scopes: ScopeRule::AnyOf(&[AuditRead]),
         family: Some(RouteFamily::Audit),
         audit: AuditSpec { object: Some("audit proof"), ..AuditSpec::new(EventKind::SysRead, READ_ACTION, "system") },
+        fields: &[Field::texts("records"), Field::text("stream"), Field::NO_OTHERS],
         handler: Handler::Async(|context, _| Box::pin(proofs::prove(context))),
         ..SYS_QUERY
     },
@@ -79,6 +82,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
             object: Some("audit checkpoint"),
             ..AuditSpec::new(EventKind::SysRead, READ_ACTION, "system")
         },
+        fields: &[Field::text("extends"), Field::text("stream"), Field::NO_OTHERS],
         handler: Handler::Async(|context, _| Box::pin(proofs::checkpoints(context))),
         ..SYS_QUERY
     },

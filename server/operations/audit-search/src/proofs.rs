@@ -49,7 +49,7 @@ struct Query {
 }
 
 pub(crate) async fn prove(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    let mut query = read_query(context, "records")?;
+    let mut query = read_query(context)?;
     query.records = context.params.strings("records")?.iter().flatten().map(|id| pasted(id).to_owned()).collect();
     if !(1..=PROOF_RECORDS_MAX).contains(&query.records.len()) || query.records.iter().any(|id| ulid(id).is_none()) {
         let message = format!("`records` must have 1 to {PROOF_RECORDS_MAX} ids of audit records (ae_…)");
@@ -59,7 +59,7 @@ pub(crate) async fn prove(context: &Context<'_>) -> Result<ApiResponse, Refusal>
 }
 
 pub(crate) async fn checkpoints(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    let mut query = read_query(context, "extends")?;
+    let mut query = read_query(context)?;
     if let Some(text) = context.params.string("extends")? {
         let document = Document::parse(&format!("{}\n", text.trim_end()));
         let earlier = document.map_err(|error| Refusal::malformed(format!("`extends`: {error}")))?.note.checkpoint;
@@ -71,10 +71,7 @@ pub(crate) async fn checkpoints(context: &Context<'_>) -> Result<ApiResponse, Re
     gather(context.worker, &query).await
 }
 
-fn read_query(context: &Context<'_>, parameter: &str) -> Result<Query, Refusal> {
-    if context.params.names().iter().any(|name| !["stream", parameter].contains(&name.as_ref())) {
-        return Err(Refusal::malformed(format!("unknown parameter: this takes `{parameter}` and `stream`")));
-    }
+fn read_query(context: &Context<'_>) -> Result<Query, Refusal> {
     let stream = context.params.string("stream")?.map(|text| word("stream", &text, 64)).transpose()?;
     let mut scope = Filter::default();
     scope.limit_to_tenant(context.worker)?;

@@ -20,10 +20,12 @@ use keyward_core::runtime::pause::Restored;
 use keyward_model::SecretBytes;
 use keyward_model::event::EventKind;
 use keyward_storage::StoreError;
+use keyward_wire::fields::Field;
 use keyward_wire::response::ApiResponse;
 use serde_json::json;
 
 use self::state::Target;
+use crate::destructions::restore::PARAMETER;
 use crate::format::BackupError;
 
 /// The restore endpoints.
@@ -34,6 +36,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
         effect: Effect::Widens(Safeguard::KeyShares),
         verb: "restore",
         guard: Guard::Public,
+        fields: STATE_FIELDS,
         handler: Handler::Async(|context, _| Box::pin(state::restore(context, Target::Uninitialised))),
         ..STATE
     },
@@ -52,6 +55,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
         pattern: "storage/raft/snapshot",
         effect: Effect::WidensAndDestroys(Safeguard::Approval),
         verb: "restore",
+        fields: STATE_FIELDS,
         handler: Handler::Async(|context, _| Box::pin(state::restore(context, Target::SameKeys))),
         ..STATE
     },
@@ -60,6 +64,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
         pattern: "storage/raft/snapshot-force",
         effect: Effect::WidensAndDestroys(Safeguard::Approval),
         verb: "restore",
+        fields: STATE_FIELDS,
         handler: Handler::Async(|context, _| Box::pin(state::restore(context, Target::AnyKeys))),
         ..STATE
     },
@@ -71,6 +76,13 @@ pub static ENDPOINTS: &[Endpoint] = &[
         scopes: ScopeRule::AnyOf(&[SecretsWrite]),
         family: Some(RouteFamily::Backup),
         audit: AuditSpec { object: Some("secrets"), ..STATE.audit },
+        fields: &[
+            Field::text("path"),
+            Field::bool("dry_run"),
+            Field::text("tenant"),
+            Field::bool(PARAMETER),
+            Field::NO_OTHERS,
+        ],
         handler: Handler::Async(|context, _| Box::pin(secrets::restore(context))),
         ..Endpoint::WRITE
     },
@@ -85,6 +97,8 @@ pub static ENDPOINTS: &[Endpoint] = &[
     },
 ];
 
+const STATE_FIELDS: &[Field] =
+    &[Field::bool("revoke_tokens"), Field::bool("unseal_later"), Field::bool(PARAMETER), Field::NO_OTHERS];
 /// Base definition for endpoints that restore this node's whole state.
 const STATE: Endpoint = Endpoint {
     family: Some(RouteFamily::Backup),
@@ -111,14 +125,9 @@ fn keys(context: &Context<'_>) -> Result<Vec<SecretBytes>, Refusal> {
         .map_err(|_| Refusal::malformed("Keyward-Backup-Key takes keys in hex or base64, separated by commas"))
 }
 
-/// Rejects a request without a backup or with unknown parameters, so that a misspelt `dry_run` or `revoke_tokens` is
-/// not ignored.
-fn check_request(context: &Context<'_>, known: &[&str]) -> Result<(), Refusal> {
+fn require_upload(context: &Context<'_>) -> Result<(), Refusal> {
     context.request.upload.as_ref().ok_or(BackupError::NotABackup("the request has no body"))?;
-    if context.params.names().iter().all(|name| known.contains(&&**name)) {
-        return Ok(());
-    }
-    Err(Refusal::malformed(format!("unknown parameter; this path takes {}", known.join(" and "))))
+    Ok(())
 }
 
 impl From<BackupError> for Refusal {

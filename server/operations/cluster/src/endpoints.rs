@@ -26,6 +26,7 @@ use keyward_peers::token::TTL_S_MAX;
 use keyward_policy::Operation;
 use keyward_raft::{Candidacy, ChangeError, Member, Role};
 use keyward_state::{Draft, seal};
+use keyward_wire::fields::Field;
 use keyward_wire::response::ApiResponse;
 use serde_json::{Value, json};
 
@@ -54,6 +55,13 @@ pub static ENDPOINTS: &[Endpoint] = &[
         effect: Effect::Widens(Safeguard::Approval),
         verb: "create",
         audit: AuditSpec::config("join token"),
+        fields: &[
+            Field::duration("ttl").restricts(),
+            Field::text("name").restricts(),
+            Field::text("region"),
+            Field::bool("replica").restricts(),
+            Field::text("replace"),
+        ],
         handler: Handler::Async(|context, _| Box::pin(join_token(context))),
         ..Endpoint::WRITE
     },
@@ -88,6 +96,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
         pattern: "cluster/members/*",
         effect: Effect::Neutral,
         verbs: &[Operation::Delete],
+        fields: &[Field::bool("force")],
         handler: Handler::Async(|context, node| Box::pin(async move { remove(context, number(context, node)?).await })),
         ..MEMBER
     },
@@ -96,6 +105,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
         pattern: "cluster/members/*/promote",
         effect: Effect::Neutral,
         verb: "promote",
+        fields: &[Field::bool("force")],
         handler: Handler::Async(|context, node| {
             Box::pin(async move { promote(context, number(context, node)?).await })
         }),

@@ -17,6 +17,7 @@ use keyward_model::event::EventKind;
 use keyward_policy::Operation;
 use keyward_state::seal::{SealName, Seals};
 use keyward_state::tenant::Tenant;
+use keyward_wire::fields::Field;
 use keyward_wire::response::ApiResponse;
 use serde_json::{Value, json};
 
@@ -41,12 +42,14 @@ pub static ENDPOINTS: &[Endpoint] = &[
         pattern: "generate-root/attempt",
         effect: Effect::Widens(Safeguard::KeyShares),
         verbs: BEGIN_OR_CANCEL,
+        fields: BEGIN_FIELDS,
         ..UNAUTHENTICATED
     },
     Endpoint {
         name: "sys.generate-root.update",
         pattern: "generate-root/update",
         effect: Effect::Widens(Safeguard::KeyShares),
+        fields: seal_keys::KEY_FIELDS,
         ..UNAUTHENTICATED
     },
     Endpoint {
@@ -61,18 +64,26 @@ pub static ENDPOINTS: &[Endpoint] = &[
         pattern: "generate-root-token/attempt",
         effect: Effect::Widens(Safeguard::KeyShares),
         verbs: BEGIN_OR_CANCEL,
+        fields: BEGIN_FIELDS,
         ..UNAUTHENTICATED
     },
     Endpoint {
         name: "sys.generate-root-token.update",
         pattern: "generate-root-token/update",
         effect: Effect::Widens(Safeguard::KeyShares),
+        fields: seal_keys::KEY_FIELDS,
         ..UNAUTHENTICATED
     },
 ];
 
 const READ: &[Operation] = &[Operation::Read];
 const BEGIN_OR_CANCEL: &[Operation] = &[Operation::Update, Operation::Delete];
+const BEGIN_FIELDS: &[Field] = &[
+    Field::text("otp"),
+    Field::text("tenant").restricts(),
+    Field::text("with"),
+    seal_keys::pgp(Field::text("pgp_key")),
+];
 /// The seal's keys are the proof, so no token is required.
 const UNAUTHENTICATED: Endpoint = Endpoint {
     guard: Guard::Public,

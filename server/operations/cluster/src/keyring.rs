@@ -13,7 +13,7 @@ use keyward_wire::response::ApiResponse;
 use serde_json::{Value, json};
 
 /// Parameters of the rotation configuration.
-const SETTINGS: [Field; 3] = [Field::bool("enabled"), Field::duration("interval"), Field::int64("max_operations")];
+const SETTINGS: &[Field] = &[Field::bool("enabled"), Field::duration("interval"), Field::int64("max_operations")];
 
 /// The keyring endpoints.
 pub static ENDPOINTS: &[Endpoint] = &[
@@ -21,6 +21,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
         name: "sys.key-status",
         pattern: "key-status",
         scopes: ScopeRule::AnyOf(&[SysOperate]),
+        fields: &[],
         handler: Handler::Sync(status),
         ..READ
     },
@@ -32,11 +33,18 @@ pub static ENDPOINTS: &[Endpoint] = &[
         verb: "rotate",
         ..ROTATE
     },
-    Endpoint { name: "sys.rotate.config.read", pattern: "rotate/config", handler: Handler::Sync(settings), ..READ },
+    Endpoint {
+        name: "sys.rotate.config.read",
+        pattern: "rotate/config",
+        fields: SETTINGS,
+        handler: Handler::Sync(settings),
+        ..READ
+    },
     Endpoint { name: "sys.rotate.config.write", pattern: "rotate/config", effect: Effect::Neutral, ..SET },
     Endpoint {
         name: "sys.rotate.keyring.config.read",
         pattern: "rotate/keyring/config",
+        fields: SETTINGS,
         handler: Handler::Sync(settings),
         ..READ
     },
@@ -51,7 +59,8 @@ pub static ENDPOINTS: &[Endpoint] = &[
 const READ: Endpoint = Endpoint { audit: AuditSpec::system("keyring"), ..Endpoint::READ };
 const WRITE: Endpoint = Endpoint { audit: AuditSpec::config("keyring"), ..Endpoint::WRITE };
 const ROTATE: Endpoint = Endpoint { handler: Handler::Async(|context, _| Box::pin(rotate(context))), ..WRITE };
-const SET: Endpoint = Endpoint { handler: Handler::Async(|context, _| Box::pin(set(context))), ..WRITE };
+const SET: Endpoint =
+    Endpoint { fields: SETTINGS, handler: Handler::Async(|context, _| Box::pin(set(context))), ..WRITE };
 
 fn status(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
     let keys = context.keys()?;
@@ -62,7 +71,7 @@ fn status(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
     if let Some(rotation) = RootRotation::load(context.reader())? {
         status["keyward_root_rotation_time"] = rotation.at.rfc3339().into();
     }
-    Ok(context.with_parameter_warnings(ApiResponse::injected(&status), &[]))
+    Ok(ApiResponse::injected(&status))
 }
 
 /// Starts a new epoch for all new data. Existing data is rewrapped in the background.
@@ -74,21 +83,17 @@ async fn rotate(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
 }
 
 fn settings(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
-    context.params.check(&SETTINGS)?;
     let Settings { enabled, interval_s, max_operations } = Settings::load(context.reader())?;
     let interval = match interval_s {
         0 => Value::from(0),
         seconds => duration::format_seconds(seconds).into(),
     };
-    let response =
-        ApiResponse::data(&json!({ "enabled": enabled, "interval": interval, "max_operations": max_operations }));
-    Ok(context.with_parameter_warnings(response, &SETTINGS))
+    Ok(ApiResponse::data(&json!({ "enabled": enabled, "interval": interval, "max_operations": max_operations })))
 }
 
 /// Updates the given settings and leaves the others unchanged.
 async fn set(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let params = context.params;
-    params.check(&SETTINGS)?;
     let (enabled, interval_s) = (params.bool("enabled")?, params.duration("interval")?);
     let max_operations = params.int64("max_operations")?;
     let decide = |draft: &mut Draft<'_>| {

@@ -18,6 +18,7 @@ use keyward_node::key_file;
 use keyward_peers::rows;
 use keyward_policy::Operation::{self, Delete, Read, Update};
 use keyward_state::seal::{self, SealName, Seals};
+use keyward_wire::fields::Field;
 use keyward_wire::response::ApiResponse;
 use serde_json::{Value, json};
 
@@ -36,23 +37,39 @@ pub static ENDPOINTS: &[Endpoint] = &[
         handler: Handler::Async(|context, _| Box::pin(list(context))),
         ..Endpoint::READ
     },
-    step("sys.rekey.init", "rekey/init", ALL),
+    first_step("sys.rekey.init", "rekey/init"),
     step("sys.rekey.update", "rekey/update", &[Update]),
     step("sys.rekey.verify", "rekey/verify", ALL),
     step("sys.rekey.backup", "rekey/backup", &[Read, Delete]),
-    step("sys.rekey-recovery.init", "rekey-recovery-key/init", ALL),
+    first_step("sys.rekey-recovery.init", "rekey-recovery-key/init"),
     step("sys.rekey-recovery.update", "rekey-recovery-key/update", &[Update]),
     step("sys.rekey-recovery.verify", "rekey-recovery-key/verify", ALL),
     step("sys.rekey-recovery.backup", "rekey/recovery-key-backup", &[Read, Delete]),
-    step("sys.rotate-root.init", "rotate/root/init", ALL),
+    first_step("sys.rotate-root.init", "rotate/root/init"),
     step("sys.rotate-root.update", "rotate/root/update", &[Update]),
     step("sys.rotate-root.verify", "rotate/root/verify", ALL),
-    step("sys.rotate-recovery.init", "rotate/recovery/init", ALL),
+    first_step("sys.rotate-recovery.init", "rotate/recovery/init"),
     step("sys.rotate-recovery.update", "rotate/recovery/update", &[Update]),
     step("sys.rotate-recovery.verify", "rotate/recovery/verify", ALL),
 ];
 
 const ALL: &[Operation] = &[Read, Update, Delete];
+
+const BEGIN_FIELDS: &[Field] = &[
+    Field::group(seal_keys::SHARE_FIELDS),
+    Field::text("seal"),
+    Field::text("remove"),
+    Field::text("with"),
+    Field::text("node"),
+    Field::bool("check").restricts(),
+    Field::bool("require_verification"),
+    seal_keys::pgp(Field::bool("backup")),
+    Field::text("nonce").harmless("a cancellation needs only the right to this path"),
+];
+
+const fn first_step(name: &'static str, at: &'static str) -> Endpoint {
+    Endpoint { fields: BEGIN_FIELDS, ..step(name, at, ALL) }
+}
 
 const fn step(name: &'static str, at: &'static str, verbs: &'static [Operation]) -> Endpoint {
     let handle = Handler::Async(|context, _| Box::pin(handle_request(context)));
@@ -60,6 +77,7 @@ const fn step(name: &'static str, at: &'static str, verbs: &'static [Operation])
         name,
         pattern: at,
         verbs,
+        fields: seal_keys::KEY_FIELDS,
         effect: Effect::Widens(Safeguard::KeyShares),
         audit: AuditSpec::config("rekey"),
         handler: handle,

@@ -17,11 +17,13 @@ use keyward_model::event::EventKind;
 use keyward_peers::rows;
 use keyward_policy::Operation::{Delete, Read, Update};
 use keyward_state::seal::root::RootRotation;
+use keyward_wire::fields::Field;
 use keyward_wire::response::ApiResponse;
 use serde_json::{Value, json};
 
 use self::ceremony::{Ceremony, RotationCeremony, Step};
 use crate::rotation::Phase;
+use crate::seal_keys::{KEY_FIELDS, RECOVERY_FIELDS, SHARE_FIELDS};
 
 /// The endpoints of the ceremony. OpenBao's `sys/rotate/root/…` are those of a rekey.
 pub static ENDPOINTS: &[Endpoint] = &[
@@ -30,6 +32,12 @@ pub static ENDPOINTS: &[Endpoint] = &[
         pattern: "root-rotation/init",
         effect: Effect::Widens(Safeguard::KeyShares),
         verbs: &[Read, Update, Delete],
+        fields: &[
+            Field::group(SHARE_FIELDS),
+            Field::group(RECOVERY_FIELDS),
+            Field::text("with"),
+            Field::bool("skip_unavailable"),
+        ],
         handler: Handler::Async(|context, _| Box::pin(init(context))),
         ..STEP
     },
@@ -38,6 +46,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
         pattern: "root-rotation/update",
         effect: Effect::Widens(Safeguard::KeyShares),
         verbs: &[Update],
+        fields: KEY_FIELDS,
         handler: Handler::Async(|context, _| Box::pin(update(context))),
         ..STEP
     },

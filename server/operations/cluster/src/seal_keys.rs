@@ -7,7 +7,27 @@ use keyward_core::pipeline::context::Context;
 use keyward_crypto::{CryptoError, RootKey};
 use keyward_model::SecretBytes;
 use keyward_state::seal::{OpenError, SealName, Seals};
+use keyward_wire::fields::Field;
 use serde_json::Value;
+
+/// The parameters that ask for new shares.
+pub const SHARE_FIELDS: &[Field] = &[
+    Field::int("secret_shares"),
+    Field::int("secret_threshold"),
+    Field::text("passphrase"),
+    Field::int("stored_shares").harmless("the seal determines it").unless("1"),
+    pgp(Field::texts("pgp_keys")),
+];
+/// The parameters that ask for recovery shares beside them.
+pub const RECOVERY_FIELDS: &[Field] =
+    &[Field::int("recovery_shares"), Field::int("recovery_threshold"), pgp(Field::texts("recovery_pgp_keys"))];
+/// The parameters with which a holder enters a key.
+pub(crate) const KEY_FIELDS: &[Field] = &[Field::text("key"), Field::text("nonce")];
+
+/// Declares a parameter that [`reject_pgp_keys`] refuses.
+pub const fn pgp(field: Field) -> Field {
+    field.refused("encrypt the response yourself").checked_by_handler()
+}
 
 /// Vault's error message for keys that do not open a seal.
 pub const INVALID_KEY: &str = "invalid key: failed to decrypt keys from storage: cipher: message authentication failed";

@@ -9,6 +9,7 @@ use keyward_node::config::{AuditDevice, Config};
 use keyward_policy::Operation;
 use keyward_sinks::devices::{self, Device, Devices, resolved};
 use keyward_state::Draft;
+use keyward_wire::fields::Field;
 use keyward_wire::response::ApiResponse;
 use serde_json::{Map, Value, json};
 
@@ -24,6 +25,13 @@ pub(super) const ENABLE: Endpoint = Endpoint {
     pattern: "audit/**",
     effect: Effect::Widens(Safeguard::Policy),
     audit: AuditSpec::config("audit device"),
+    fields: &[
+        Field::captured("path"),
+        Field::text("type"),
+        Field::text("description"),
+        Field::pairs("options"),
+        Field::bool("local"),
+    ],
     handler: Handler::Async(|context, name| Box::pin(enable(context, name))),
     ..SYS_WRITE
 };
@@ -36,7 +44,7 @@ pub(super) const DISABLE: Endpoint = Endpoint {
 
 /// Lists this node's audit devices.
 pub(super) fn list(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
-    Ok(context.with_parameter_warnings(ApiResponse::injected(&Value::Object(all(context)?)), &[]))
+    Ok(ApiResponse::injected(&Value::Object(all(context)?)))
 }
 
 /// Whether the caller's tenant can see a device of this name.

@@ -8,7 +8,8 @@ use keyward_core::error::Refusal;
 use keyward_core::tables::lockout::LockoutConfig;
 use keyward_core::tables::mounts::SystemLeases;
 use keyward_wire::duration;
-use keyward_wire::json::{Kind, Raw};
+use keyward_wire::fields::{Check, Field, Params};
+use keyward_wire::json::{Kind, Limits, Object, Raw};
 
 use super::LIST_SETTINGS;
 
@@ -58,6 +59,29 @@ impl Config {
         }
         Ok(config)
     }
+}
+
+/// Refuses a misspelt restriction in `config`, and returns warnings for the settings that have no effect.
+pub(super) fn check_names(params: &Params<'_>) -> Result<Vec<String>, Refusal> {
+    const FIELDS: &[Field] = &[
+        Field::bool("force_no_cache").harmless("caches cannot be switched off for a mount"),
+        Field::group(super::tune::FIELDS),
+    ];
+    // Vault reads these names in any case.
+    let text = params.map("config")?.unwrap_or_default().to_ascii_lowercase();
+    let config = Params::from_body(Object::parse(text.as_bytes(), &Limits::DEFAULT).ok().flatten(), Check::Handler);
+    let mut warnings = Vec::new();
+    for name in config.names() {
+        if let Some(field) = Field::named(FIELDS, &name) {
+            warnings.extend(config.lack_of_effect(field));
+        } else if let Some(message) = config.misspelling(&name, FIELDS) {
+            return Err(Refusal::malformed(message));
+        }
+    }
+    if config.is_set("user_lockout_config") {
+        warnings.push("`user_lockout_config` has no effect on a new mount: tune the mount to set it".to_owned());
+    }
+    Ok(warnings)
 }
 
 /// Parses a lease TTL into whole seconds.

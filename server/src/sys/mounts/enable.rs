@@ -20,7 +20,7 @@ use keyward_secrets::engines::{kv1, kv2};
 use keyward_wire::json::Raw;
 use keyward_wire::response::ApiResponse;
 
-use super::{api_mount_path, approval, check_mount_path, check_reachable, ineffective, plugin, regions};
+use super::{api_mount_path, approval, check_mount_path, check_reachable, config, plugin, regions};
 use crate::sys::mounts::config::Config;
 
 /// Mount options as strings; `None` if null.
@@ -55,7 +55,7 @@ pub(super) async fn enable(context: &Context<'_>, auth: bool, mount_path: &str) 
     };
     check_rules(context.worker, mount_path, mount.scheme())?;
     let mount_path = mount_path.to_owned();
-    let warnings = ineffective::of_enable(context.params)?;
+    let warnings = config::check_names(context.params)?;
     context
         .write_with_response(
             |draft| {

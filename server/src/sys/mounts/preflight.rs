@@ -8,11 +8,8 @@ use keyward_core::pipeline::context::Context;
 use keyward_core::request::access::AccessRequest;
 use keyward_core::tables::mounts::Mount;
 use keyward_policy::{Destination, Operation};
-use keyward_wire::fields::Field;
 use keyward_wire::response::ApiResponse;
 use serde_json::{Map, Value, json};
-
-const PATH: Field = Field::captured("path");
 
 /// Returns the mount that contains `path`. Never responds with 404, which clients would interpret as KV v1.
 ///
@@ -67,7 +64,7 @@ pub(super) fn read_mount(context: &Context<'_>, path: &str) -> Result<ApiRespons
         info["resources"] = json!(resources.describe());
     }
     info["path"] = json!([prefix, mount.path.strip_prefix("auth/").unwrap_or(&mount.path)].concat());
-    Ok(context.with_parameter_warnings(ApiResponse::data(&info), &[PATH]))
+    Ok(ApiResponse::data(&info))
 }
 
 /// Whether a rule permits the request with a ticket and a recent second factor. The client must get as far as the
@@ -110,7 +107,7 @@ pub(super) fn list_mounts(context: &Context<'_>) -> Result<ApiResponse, Refusal>
     }
     let mut data = json!({ "auth": auth, "secret": secret });
     if context.params.get("lookups").is_none() {
-        return Ok(context.with_parameter_warnings(ApiResponse::data(&data), &[]));
+        return Ok(ApiResponse::data(&data));
     }
     // Only this request consumes no use, so the command line asks here before it looks for a typing error.
     let is_unlimited = context.permit.session().is_some_and(|session| session.token.uses == 0);

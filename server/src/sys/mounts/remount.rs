@@ -5,7 +5,6 @@ use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::tables::mounts::{current, put};
 use keyward_model::Id;
-use keyward_wire::fields::Field;
 use keyward_wire::gotext::{is_printable, quote};
 use keyward_wire::path;
 use keyward_wire::response::ApiResponse;
@@ -14,10 +13,6 @@ use serde_json::json;
 use super::enable::check_rules;
 use super::{PROTECTED, approval, check_mount_path, check_reachable, denials};
 
-/// Parameters of `sys/remount`.
-const FIELDS: [Field; 2] = [Field::text("from"), Field::text("to")];
-/// Parameter of `sys/remount/status/<id>`.
-const ID: Field = Field::captured("migration_id");
 /// The token store cannot be moved, and no mount can be moved to a path with this prefix.
 const TOKENS: &str = "auth/token";
 
@@ -31,11 +26,10 @@ pub(super) fn status(context: &Context<'_>, id: &str) -> Result<ApiResponse, Ref
     }
     let tables = context.worker.tables()?;
     let moved = Id::from_uuid(id).and_then(|id| tables.mounts.find_remount(id)).ok_or(Refusal::Absent)?;
-    let response = ApiResponse::data(&json!({
+    Ok(ApiResponse::data(&json!({
         "migration_id": id,
         "migration_info": { "source_mount": moved.from, "target_mount": moved.to, "status": "success" },
-    }));
-    Ok(context.with_parameter_warnings(response, &[ID]))
+    })))
 }
 
 /// Moves a mount.
@@ -43,7 +37,6 @@ pub(super) fn status(context: &Context<'_>, id: &str) -> Result<ApiResponse, Ref
 /// # Errors
 /// Fails if the mount does not exist, a path is in use or protected, or a deny rule would stop applying.
 pub(super) async fn remount(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    context.params.check(&FIELDS)?;
     let (from, to) = paths(context)?;
     super::name_in_audit(context, &from, &format!("to {to}"));
     let (tables, mut warnings) = (context.worker.tables()?, Vec::new());
@@ -83,7 +76,7 @@ pub(super) async fn remount(context: &Context<'_>) -> Result<ApiResponse, Refusa
                 // As in Vault, since their ids have the old path.
                 keyward_leases::revoke_with_mount(draft, mount.id)
             },
-            |()| Ok(context.with_parameter_warnings(moved(id, warnings.clone()), &FIELDS)),
+            |()| Ok(moved(id, warnings.clone())),
         )
         .await
 }

@@ -39,7 +39,7 @@ pub(super) async fn read(context: &Context<'_>, path: &str) -> Result<ApiRespons
         return super::read(context, false, &format!("{path}/store"));
     };
     let rendered = (external.describe)(context, &mount).await?;
-    Ok(context.with_parameter_warnings(ApiResponse::data(&rendered), &[]))
+    Ok(ApiResponse::data(&rendered))
 }
 
 /// Verifies and stores new credentials or a new address.

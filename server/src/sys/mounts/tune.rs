@@ -19,25 +19,34 @@ use keyward_wire::json::Raw;
 use keyward_wire::response::ApiResponse;
 use serde_json::{Map, Value, json};
 
-use super::{LIST_SETTINGS, approval, config, enable, ineffective, plugin, regions};
+use super::{LIST_SETTINGS, approval, config, enable, plugin, regions};
 use crate::sys::mounts::closing::Closing;
 
 /// Parameters of the tune endpoint.
-const FIELDS: [Field; 13] = [
+const SETTINGS: &[Field] = &[
     Field::captured("path"),
     Field::text("default_lease_ttl"),
     Field::text("max_lease_ttl"),
     Field::text("description"),
-    Field::texts("audit_non_hmac_request_keys"),
-    Field::texts("audit_non_hmac_response_keys"),
+    Field::texts("audit_non_hmac_request_keys").harmless(NO_BODIES),
+    Field::texts("audit_non_hmac_response_keys").harmless(NO_BODIES),
     Field::pairs("options"),
     Field::text("listing_visibility"),
-    Field::texts("passthrough_request_headers"),
-    Field::texts("allowed_response_headers"),
+    Field::texts("passthrough_request_headers").harmless(FIXED_HEADERS),
+    Field::texts("allowed_response_headers").harmless(FIXED_HEADERS),
     Field::text("token_type"),
     Field::text("plugin_version"),
-    Field::map("user_lockout_config"),
+    Field::map("user_lockout_config").restricts(),
 ];
+pub(super) const FIELDS: &[Field] = &[
+    Field::group(SETTINGS),
+    Field::texts("allowed_managed_keys").harmless("Keyward lacks this feature"),
+    Field::texts("delegated_auth_accessors").harmless("Keyward lacks this feature"),
+    Field::text("identity_token_key").harmless("Keyward lacks this feature"),
+    Field::bool("trim_request_trailing_slashes").harmless("Keyward lacks this feature"),
+];
+const NO_BODIES: &str = "audit records contain no values from the bodies of requests and responses";
+const FIXED_HEADERS: &str = "each engine reads and sends a fixed set of headers";
 /// System mounts, which cannot be tuned.
 const FIXED: [&str; 4] = ["cubbyhole/", "sys/", "audit/", "identity/"];
 /// Parameters that are allowed even on system mounts.
@@ -48,7 +57,6 @@ const NOT_FIXED: [&str; 3] = ["path", "audit_non_hmac_request_keys", "audit_non_
 /// # Errors
 /// Fails if the mount does not exist.
 pub(super) fn read(context: &Context<'_>, mount_path: &str) -> Result<ApiResponse, Refusal> {
-    context.params.check(&FIELDS)?;
     let tables = context.worker.tables()?;
     let (mount, _) = tables
         .mounts
@@ -78,8 +86,7 @@ pub(super) fn read(context: &Context<'_>, mount_path: &str) -> Result<ApiRespons
         out.insert("token_type".into(), json!(kind));
     }
     out.extend(mount.lockout.iter().flat_map(LockoutConfig::to_json));
-    let response = regions::with_warning(ApiResponse::injected(&Value::Object(out)), mount);
-    Ok(context.with_parameter_warnings(response, &FIELDS))
+    Ok(regions::with_warning(ApiResponse::injected(&Value::Object(out)), mount))
 }
 
 /// Parameters of a tune request. Omitted settings are unchanged.
@@ -145,7 +152,7 @@ fn check_tunable(context: &Context<'_>, mount_path: &str) -> Result<(), Refusal>
     if !FIXED.iter().any(|fixed| mount_path.starts_with(fixed)) {
         return Ok(());
     }
-    let named = FIELDS.iter().map(|field| field.name()).filter(|name| context.params.get(name).is_some());
+    let named = SETTINGS.iter().map(|field| field.name()).filter(|name| context.params.get(name).is_some());
     match named.into_iter().find(|name| !NOT_FIXED.contains(name)) {
         Some(name) => Err(Refusal::malformed(format!("cannot tune parameter {name} of {mount_path}"))),
         None => Ok(()),
@@ -157,7 +164,6 @@ fn check_tunable(context: &Context<'_>, mount_path: &str) -> Result<(), Refusal>
 /// # Errors
 /// Fails if the mount does not exist or the values are inconsistent.
 pub(super) async fn write(context: &Context<'_>, mount_path: &str) -> Result<ApiResponse, Refusal> {
-    context.params.check(&FIELDS)?;
     super::name_in_audit(context, mount_path, "");
     check_tunable(context, mount_path)?;
     let absent = || Refusal::malformed(format!("tune of path {} failed: no mount entry found", quote(mount_path)));
@@ -204,12 +210,7 @@ pub(super) async fn write(context: &Context<'_>, mount_path: &str) -> Result<Api
                 closed = upgraded.then_some(mount);
                 Ok(upgrade)
             },
-            |upgrade| {
-                let response =
-                    ApiResponse::with_warnings(upgrade.map(|upgrade| upgrade.warning()).into_iter().collect())
-                        .and_warn(ineffective::of_tune(context.params));
-                Ok(context.with_parameter_warnings(response, &FIELDS))
-            },
+            |upgrade| Ok(ApiResponse::with_warnings(upgrade.map(|upgrade| upgrade.warning()).into_iter().collect())),
         )
         .await?;
     if let Some(mount) = closed {

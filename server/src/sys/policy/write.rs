@@ -66,8 +66,7 @@ pub(super) async fn write(
     let response = |()| {
         let has_body = params.patch || !warnings.is_empty();
         let response = if has_body { ApiResponse::ok_empty() } else { ApiResponse::no_content() };
-        let response = response.and_warn(warnings.clone()).and_warn(params.lints.clone());
-        Ok(context.with_parameter_warnings(response, api.fields()))
+        Ok(response.and_warn(warnings.clone()).and_warn(params.lints.clone()))
     };
     let decide = |draft: &mut Draft<'_>| {
         let before = policies::get(draft, name)?;

@@ -8,6 +8,7 @@ use keyward_core::pipeline::endpoint::{Effect, Endpoint, Handler, Safeguard};
 use keyward_policy::Operation;
 use keyward_state::Draft;
 use keyward_state::tenant::directory::{self, Record, Status};
+use keyward_wire::fields::Field;
 use keyward_wire::gotext::quote;
 use keyward_wire::response::{ApiResponse, Envelope, ResponseBody};
 use serde_json::{Value, json};
@@ -31,6 +32,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
         name: "sys.namespaces.write",
         effect: Effect::Neutral,
         pattern: PATTERN,
+        fields: &[Field::pairs("custom_metadata")],
         handler: Handler::Async(|context, name| Box::pin(write(context, name))),
         ..WRITE
     },
@@ -39,6 +41,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
         effect: Effect::Neutral,
         pattern: PATTERN,
         verbs: &[Operation::Patch],
+        fields: &[Field::map("custom_metadata")],
         handler: Handler::Async(|context, name| Box::pin(patch(context, name))),
         ..WRITE
     },

@@ -12,15 +12,15 @@ const TENANT_METADATA_BYTES_MAX: usize = 8192;
 const LIMIT_MAX: u64 = 1_000_000_000;
 
 /// The parameters of a creation. A tuning has all but the first.
-pub(super) const FIELDS: [Field; 8] = [
+pub(super) const FIELDS: &[Field] = &[
     Field::duration("wrap_ttl"),
     Field::pairs("custom_metadata"),
-    Field::int64("bytes_max"),
-    Field::int64("rate_max"),
-    Field::int64("secrets_max"),
-    Field::int64("policies_max"),
-    Field::int64("tokens_max"),
-    Field::int64("mounts_max"),
+    Field::int64("bytes_max").restricts(),
+    Field::int64("rate_max").restricts(),
+    Field::int64("secrets_max").restricts(),
+    Field::int64("policies_max").restricts(),
+    Field::int64("tokens_max").restricts(),
+    Field::int64("mounts_max").restricts(),
 ];
 
 /// The settings that a request names.

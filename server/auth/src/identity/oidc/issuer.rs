@@ -7,7 +7,6 @@ use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::login::parsed;
 use keyward_state::Draft;
 use keyward_state::tenant::Tenant;
-use keyward_wire::fields::Field;
 use keyward_wire::response::ApiResponse;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -82,7 +81,6 @@ pub(super) fn read(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusa
 }
 
 pub(super) async fn write(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    context.params.check(&[Field::text("issuer")])?;
     let Some(issuer) = context.params.string("issuer")? else { return Ok(ApiResponse::no_content()) };
     let (mount, config) = (context.mount()?.id, Config::new(&issuer)?);
     // Verifiers refuse an issuer without keys, and may be set up before the first role.

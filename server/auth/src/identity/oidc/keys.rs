@@ -9,7 +9,7 @@ use keyward_core::pipeline::login::parsed::Parsed;
 use keyward_core::runtime::app::App;
 use keyward_model::{Id, Table, Timestamp};
 use keyward_state::Draft;
-use keyward_wire::fields::{Field, Params};
+use keyward_wire::fields::Params;
 use keyward_wire::gotext::quote;
 use keyward_wire::response::ApiResponse;
 use serde::{Deserialize, Serialize};
@@ -18,7 +18,6 @@ use serde_json::{Value, json};
 use super::signer::{ALGORITHMS, Pair};
 use super::{DAY_S, KEYS, find, names, path, roles};
 use crate::entries;
-use crate::text::{reject_misspelt, set};
 
 /// The key that always exists. It gets its row and its pairs on first use.
 pub(super) const DEFAULT: &str = "default";
@@ -27,21 +26,16 @@ const NAMED_KEYS_MAX: usize = 256;
 /// The most former pairs of one key that still verify.
 const RETIRED_PAIRS_MAX: usize = 256;
 
-const FIELDS: [Field; 5] = [
-    Field::captured("name"),
-    Field::text("algorithm"),
-    Field::texts("allowed_client_ids"),
-    Field::duration("rotation_period"),
-    Field::duration("verification_ttl"),
-];
-
-/// The settings of a key, named after the API parameters.
-#[derive(Clone, Serialize, Deserialize)]
-pub(super) struct Settings {
-    pub(super) algorithm: String,
-    pub(super) allowed_client_ids: Vec<String>,
-    pub(super) rotation_period: i64,
-    pub(super) verification_ttl: i64,
+keyward_wire::settings! {
+    /// The settings of a key, named after the API parameters.
+    #[derive(Clone, Serialize, Deserialize)]
+    pub(super) struct Settings {
+        pub(super) algorithm: String,
+        pub(super) allowed_client_ids: Vec<String>,
+        pub(super) rotation_period: i64 as duration,
+        #[param(restricts)]
+        pub(super) verification_ttl: i64 as duration,
+    }
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -73,10 +67,7 @@ impl Settings {
     }
 
     fn updated(mut self, params: &Params<'_>) -> Result<Self, Refusal> {
-        set(&mut self.algorithm, params.string("algorithm")?);
-        set(&mut self.allowed_client_ids, params.strings("allowed_client_ids")?);
-        set(&mut self.rotation_period, params.duration("rotation_period")?);
-        set(&mut self.verification_ttl, params.duration("verification_ttl")?);
+        self.apply(params)?;
         self.check()?;
         if self.verification_ttl > self.rotation_period.saturating_mul(10) {
             return Err(Refusal::malformed("verification_ttl cannot be longer than 10x rotation_period"));
@@ -165,8 +156,6 @@ pub(super) fn read(context: &Context<'_>, name: &str) -> Result<ApiResponse, Ref
 }
 
 pub(super) async fn write(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
-    context.params.check(&FIELDS)?;
-    reject_misspelt(context.params, &FIELDS)?;
     let (mount, path) = (context.mount()?.id, path(KEYS, name)?);
     let before = find::<Key>(context.worker, mount, KEYS, name)?.map(|key| key.settings.clone());
     let settings = before.clone().unwrap_or_else(|| Settings::initial(name)).updated(context.params)?;

@@ -19,22 +19,18 @@ use super::{DAY_S, KEYS, ROLES, find, path, template};
 use crate::entries;
 use crate::text::{random_alphanumeric, set, string_or_empty};
 
-pub(super) const FIELDS: [Field; 5] = [
-    Field::captured("name"),
-    Field::text("client_id"),
-    Field::text("key"),
-    Field::text("template"),
-    Field::duration("ttl"),
-];
+pub(super) const FIELDS: &[Field] = &[Field::captured("name"), Field::group(Role::FIELDS)];
 const CLIENT_ID_CHARS: usize = 26;
 
-#[derive(Default, Serialize, Deserialize)]
-pub(super) struct Role {
-    pub(super) name: String,
-    pub(super) client_id: String,
-    pub(super) key: String,
-    pub(super) template: String,
-    pub(super) ttl: i64,
+keyward_wire::settings! {
+    #[derive(Serialize, Deserialize)]
+    pub(super) struct Role {
+        pub(super) name: String as manual,
+        pub(super) client_id: String,
+        pub(super) key: String,
+        pub(super) template: String,
+        pub(super) ttl: i64 as duration,
+    }
 }
 
 impl entries::Stored for Role {
@@ -49,10 +45,7 @@ impl Role {
     }
 
     pub(super) fn updated(mut self, params: &Params<'_>) -> Result<Self, Refusal> {
-        set(&mut self.client_id, params.string("client_id")?);
-        set(&mut self.key, params.string("key")?);
-        set(&mut self.template, params.string("template")?);
-        set(&mut self.ttl, params.duration("ttl")?);
+        self.apply(params)?;
         if self.key.is_empty() {
             return Err(Refusal::malformed("the key parameter is required"));
         }
@@ -92,7 +85,6 @@ pub(super) fn read(context: &Context<'_>, name: &str) -> Result<ApiResponse, Ref
 }
 
 pub(super) async fn write(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
-    context.params.check(&FIELDS)?;
     let (mount, path) = (context.mount()?.id, path(ROLES, name)?);
     let first = Key::on_first_use(context, &string_or_empty(context.params, "key")?).await?;
     let decide = |draft: &mut Draft<'_>| {

@@ -11,14 +11,12 @@ use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::{Mount, background_audit_context};
 use keyward_model::{Id, Table};
 use keyward_state::Draft;
-use keyward_wire::fields::Field;
 use keyward_wire::response::ApiResponse;
 
 use super::keys::{Key, changed};
 use super::signer::Pair;
 use super::{KEY, KEYS, find, names, path};
 use crate::entries;
-use crate::text::reject_misspelt;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -60,9 +58,6 @@ async fn rotate_if_due(worker: &Worker, mount: Id, name: &str) -> Result<(), Ref
 }
 
 pub(super) async fn rotate(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
-    let fields = [Field::captured("name"), Field::duration("verification_ttl")];
-    context.params.check(&fields)?;
-    reject_misspelt(context.params, &fields)?;
     let (mount, path, ttl_s) = (context.mount()?.id, path(KEYS, name)?, context.params.duration("verification_ttl")?);
     let first = Key::on_first_use(context, name).await?;
     let found = find::<Key>(context.worker, mount, KEYS, name)?;

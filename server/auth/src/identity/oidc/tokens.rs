@@ -4,7 +4,6 @@ use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_model::event::LeaseDetails;
 use keyward_model::{Id, Timestamp};
-use keyward_wire::fields::Field;
 use keyward_wire::gotext::quote;
 use keyward_wire::response::ApiResponse;
 use serde_json::{Value, json};
@@ -53,7 +52,6 @@ pub(super) fn issue(context: &Context<'_>, name: &str) -> Result<ApiResponse, Re
 }
 
 pub(super) fn introspect(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
-    context.params.check(&[Field::text("client_id"), Field::text("token")])?;
     let body = match defect(context)? {
         Some(error) => json!({ "active": false, "error": error }),
         None => json!({ "active": true }),

@@ -12,57 +12,50 @@ use keyward_wire::json::Kind as Json;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-/// All parameters of the role endpoint.
-pub(in crate::token) const FIELDS: [Field; 22] = [
-    Field::texts("allowed_entity_aliases"),
-    Field::texts("allowed_policies"),
-    Field::texts("allowed_policies_glob"),
-    Field::texts("bound_cidrs"),
-    Field::texts("disallowed_policies"),
-    Field::texts("disallowed_policies_glob"),
-    Field::duration("explicit_max_ttl"),
-    Field::bool("orphan"),
-    Field::text("path_suffix"),
-    Field::duration("period"),
-    Field::bool("renewable"),
+/// The parameters of a role.
+pub(in crate::token) const FIELDS: &[Field] = &[
     Field::captured("role_name"),
+    Field::group(Role::FIELDS),
+    Field::texts("bound_cidrs"),
+    Field::duration("explicit_max_ttl"),
+    Field::duration("period"),
     Field::texts("token_bound_cidrs"),
     Field::duration("token_explicit_max_ttl"),
-    // Includes the token parameters of auth methods, which clients also send. Those that token roles lack are ignored.
-    Field::duration("token_max_ttl"),
-    Field::bool("token_no_default_policy"),
-    Field::int("token_num_uses"),
     Field::duration("token_period"),
-    Field::texts("token_policies"),
-    Field::bool("token_strictly_bind_ip"),
-    Field::duration("token_ttl"),
     Field::text("token_type"),
+    Field::texts("token_scopes").restricts().refused("a token role has none: give 'scopes' when creating a token"),
+    Field::bool("token_strictly_bind_ip").refused("give a token role token_bound_cidrs"),
 ];
 
-/// A stored token role.
-#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
-#[serde(default)]
-pub(in crate::token) struct Role {
-    pub(super) allowed_policies: Vec<String>,
-    pub(super) allowed_policies_glob: Vec<String>,
-    pub(super) disallowed_policies: Vec<String>,
-    pub(super) disallowed_policies_glob: Vec<String>,
-    /// `None`: never set.
-    pub(in crate::token) allowed_entity_aliases: Option<Vec<String>>,
-    pub(in crate::token) orphan: bool,
-    pub(in crate::token) renewable: bool,
-    pub(in crate::token) path_suffix: String,
-    /// Seconds; 0 for none.
-    pub(in crate::token) period_s: i64,
-    /// Seconds; 0 for none.
-    pub(in crate::token) explicit_max_ttl_s: i64,
-    pub(in crate::token) bound_cidrs: Vec<String>,
-    pub(in crate::token) no_default_policy: bool,
-    /// 0 for unlimited.
-    pub(in crate::token) uses: i64,
-    pub(super) kind: Kind,
-    /// Settings last given under their legacy name (`period`, `bound_cidrs` …). Reads return them under that name too.
-    pub(super) by_old_name: Vec<Cow<'static, str>>,
+keyward_wire::settings! {
+    /// A stored token role.
+    #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+    #[serde(default)]
+    pub(in crate::token) struct Role {
+        pub(super) allowed_policies: Vec<String>,
+        pub(super) allowed_policies_glob: Vec<String>,
+        pub(super) disallowed_policies: Vec<String>,
+        pub(super) disallowed_policies_glob: Vec<String>,
+        /// `None`: never set.
+        pub(in crate::token) allowed_entity_aliases: Option<Vec<String>>,
+        pub(in crate::token) orphan: bool,
+        #[param(restricts)]
+        pub(in crate::token) renewable: bool = true,
+        pub(in crate::token) path_suffix: String,
+        /// Seconds; 0 for none.
+        pub(in crate::token) period_s: i64 as manual,
+        /// Seconds; 0 for none.
+        pub(in crate::token) explicit_max_ttl_s: i64 as manual,
+        pub(in crate::token) bound_cidrs: Vec<String> as manual,
+        #[param(rename("token_no_default_policy"))]
+        pub(in crate::token) no_default_policy: bool,
+        /// 0 for unlimited.
+        #[param(rename("token_num_uses"))]
+        pub(in crate::token) uses: i64,
+        pub(super) kind: Kind as manual = Kind::DefaultService,
+        /// Settings last given under their legacy name (`period`, `bound_cidrs` …). Reads return them under that name too.
+        pub(super) by_old_name: Vec<Cow<'static, str>> as manual,
+    }
 }
 
 /// The type of token that a role issues.
@@ -105,28 +98,6 @@ impl Kind {
     }
 }
 
-impl Default for Role {
-    fn default() -> Self {
-        Self {
-            allowed_policies: Vec::new(),
-            allowed_policies_glob: Vec::new(),
-            disallowed_policies: Vec::new(),
-            disallowed_policies_glob: Vec::new(),
-            allowed_entity_aliases: None,
-            orphan: false,
-            renewable: true,
-            path_suffix: String::new(),
-            period_s: 0,
-            explicit_max_ttl_s: 0,
-            bound_cidrs: Vec::new(),
-            no_default_policy: false,
-            uses: 0,
-            kind: Kind::DefaultService,
-            by_old_name: Vec::new(),
-        }
-    }
-}
-
 impl Role {
     pub(super) fn decode(body: &[u8]) -> Result<Self, Refusal> {
         serde_json::from_slice(body).map_err(|error| Refusal::damaged("token role", error))
@@ -142,25 +113,20 @@ impl Role {
     /// # Errors
     /// A parameter is invalid, or the parameters conflict.
     pub(super) fn update(&mut self, params: &Params<'_>, max_s: i64) -> Result<Vec<String>, Refusal> {
-        // Ignoring it would give tokens more rights than the role's author expects.
-        if params.strings("token_scopes")?.is_some_and(|names| names.iter().any(|name| !name.is_empty())) {
-            return Err(Refusal::malformed("a token role has no 'token_scopes': give 'scopes' when creating a token"));
+        self.apply(params)?;
+        let lists = [
+            &mut self.allowed_policies,
+            &mut self.allowed_policies_glob,
+            &mut self.disallowed_policies,
+            &mut self.disallowed_policies_glob,
+        ];
+        for names in lists.into_iter().chain(&mut self.allowed_entity_aliases) {
+            *names = sanitize_policies(names, false);
         }
-        let mut warnings = Vec::new();
-        let names = |field| Ok::<_, Refusal>(params.strings(field)?.map(|names| sanitize_policies(&names, false)));
-        set(&mut self.allowed_policies, names("allowed_policies")?);
-        set(&mut self.allowed_policies_glob, names("allowed_policies_glob")?);
-        set(&mut self.disallowed_policies, names("disallowed_policies")?);
-        set(&mut self.disallowed_policies_glob, names("disallowed_policies_glob")?);
-        if let Some(aliases) = names("allowed_entity_aliases")? {
-            self.allowed_entity_aliases = Some(aliases);
-        }
-        set(&mut self.orphan, params.bool("orphan")?);
-        set(&mut self.renewable, params.bool("renewable")?);
         if let Some(suffix) = params.string("path_suffix")? {
             check_suffix(&suffix)?;
-            self.path_suffix = suffix.into_owned();
         }
+        let mut warnings = Vec::new();
         let period = self.read_with_legacy_name("period", &mut warnings, |name| Ok(params.duration(name)?))?;
         set(&mut self.period_s, period);
         let explicit_max =
@@ -168,8 +134,6 @@ impl Role {
         set(&mut self.explicit_max_ttl_s, explicit_max);
         let bounds = self.read_with_legacy_name("bound_cidrs", &mut warnings, |name| networks(params, name))?;
         set(&mut self.bound_cidrs, bounds);
-        set(&mut self.no_default_policy, params.bool("token_no_default_policy")?);
-        set(&mut self.uses, params.int("token_num_uses")?);
         set(&mut self.kind, Kind::read(params)?);
         self.check()?;
         if self.explicit_max_ttl_s > max_s {

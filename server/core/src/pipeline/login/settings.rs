@@ -19,7 +19,7 @@ use crate::identity::token::ttl::{SECOND, TtlLimits};
 use crate::tables::mounts::Mount;
 
 /// The parameters that every method declares for its users or roles.
-pub const FIELDS: [Field; 11] = [
+pub const FIELDS: &[Field] = &[
     Field::texts("token_bound_cidrs"),
     Field::duration("token_explicit_max_ttl"),
     Field::duration("token_max_ttl"),
@@ -27,10 +27,11 @@ pub const FIELDS: [Field; 11] = [
     Field::int("token_num_uses"),
     Field::duration("token_period"),
     Field::texts("token_policies"),
-    Field::texts("token_scopes"),
+    Field::texts("token_scopes").restricts(),
     Field::bool("token_strictly_bind_ip"),
     Field::duration("token_ttl"),
     Field::text("token_type"),
+    Field::pairs("alias_metadata").refused("set the custom metadata of each alias"),
 ];
 
 /// The prefix of these parameters, which their legacy names lack.

@@ -40,6 +40,7 @@ const ENDPOINTS: &[Endpoint] = &[
         name: "cubbyhole.read",
         pattern: "**",
         audit: AuditSpec::new(EventKind::SecretPermit, "read", "cubbyhole"),
+        fields: kv1::FIELDS,
         handler: Handler::Sync(read),
         ..Endpoint::READ
     },
@@ -48,6 +49,7 @@ const ENDPOINTS: &[Endpoint] = &[
         pattern: "**",
         verbs: &[Operation::List],
         audit: AuditSpec::new(EventKind::Listed, "list", "cubbyhole"),
+        fields: kv1::FIELDS,
         handler: Handler::Async(|context, _| Box::pin(list(context))),
         ..Endpoint::READ
     },
@@ -84,7 +86,7 @@ fn read(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refusal> {
         return Err(Refusal::MalformedList("missing path".into()));
     }
     let value = SecretStore::read_entry(&context.authorization::<Read>()?)?;
-    Ok(context.with_parameter_warnings(ApiResponse::json(value.expose().clone()), &kv1::FIELDS))
+    Ok(ApiResponse::json(value.expose().clone()))
 }
 
 async fn response(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {

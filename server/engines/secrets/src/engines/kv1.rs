@@ -22,7 +22,7 @@ use crate::store::{SecretStore, canonical, lookup};
 pub(super) const EXISTS: ExistenceCheck = lookup::exists;
 
 /// The only declared field of an entry: its path.
-pub const FIELDS: [Field; 1] = [Field::captured("path")];
+pub const FIELDS: &[Field] = &[Field::captured("path")];
 
 /// The engine's name in mount rows.
 pub const KIND: &str = "kv1";
@@ -44,6 +44,7 @@ const ENDPOINTS: &[Endpoint] = &[
         pattern: "**",
         family: Some(RouteFamily::Kv1Read),
         audit: AuditSpec::secret(EventKind::SecretPermit, "read", "kv1"),
+        fields: FIELDS,
         handler: Handler::Sync(show),
         ..Endpoint::READ
     },
@@ -52,6 +53,7 @@ const ENDPOINTS: &[Endpoint] = &[
         pattern: "**",
         verbs: &[Operation::List, Operation::Scan],
         audit: AuditSpec::secret(EventKind::Listed, "list", "kv1"),
+        fields: FIELDS,
         handler: Handler::Async(|context, _| Box::pin(list(context))),
         ..Endpoint::READ
     },
@@ -87,7 +89,7 @@ pub(super) fn with_lease(context: &Context<'_>, value: &[u8]) -> Result<ApiRespo
     if let ResponseBody::Envelope(envelope) = &mut response.form {
         envelope.lease_duration = lease;
     }
-    Ok(context.with_parameter_warnings(response, &FIELDS))
+    Ok(response)
 }
 
 async fn put(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refusal> {
@@ -104,7 +106,7 @@ pub(super) async fn list(context: &Context<'_>) -> Result<ApiResponse, Refusal> 
         return Err(Refusal::Absent);
     }
     let data = if names.is_empty() { json!({}) } else { json!({ "keys": names }) };
-    Ok(context.with_parameter_warnings(ApiResponse::data(&data), &FIELDS))
+    Ok(ApiResponse::data(&data))
 }
 
 /// Removes the entry at `path`, if there is one.

@@ -67,6 +67,7 @@ const ENDPOINTS: &[Endpoint] = &[
         pattern: "data/**",
         family: Some(RouteFamily::Kv2Read),
         audit: audit_spec(EventKind::SecretPermit, "read"),
+        fields: DATA_READ,
         handler: Handler::Sync(read),
         ..READ
     },
@@ -77,6 +78,7 @@ const ENDPOINTS: &[Endpoint] = &[
         family: Some(RouteFamily::Kv2Write),
         audit: audit_spec(EventKind::VersionCreated, "write"),
         existence_check: Some(EXISTS),
+        fields: DATA,
         handler: Handler::Async(|context, path| Box::pin(write_data(context, path))),
         ..WRITE
     },
@@ -87,6 +89,7 @@ const ENDPOINTS: &[Endpoint] = &[
         family: Some(RouteFamily::Kv2Write),
         verbs: &[Operation::Patch],
         audit: audit_spec(EventKind::VersionCreated, "write"),
+        fields: DATA,
         handler: Handler::Async(|context, path| Box::pin(write_data(context, path))),
         ..WRITE
     },
@@ -96,13 +99,15 @@ const ENDPOINTS: &[Endpoint] = &[
         effect: Effect::Neutral,
         verbs: &[Operation::Delete],
         audit: audit_spec(EventKind::SecretDeleted, "delete"),
-        handler: Handler::Async(|context, path| Box::pin(remove(context, path, &DATA))),
+        fields: DATA,
+        handler: Handler::Async(|context, path| Box::pin(remove(context, path))),
         ..WRITE
     },
     Endpoint {
         name: "kv2.metadata.read",
         pattern: "metadata/**",
         audit: READ.audit.sampled(),
+        fields: &[Field::group(METADATA), DESTROYED_BY],
         handler: Handler::Sync(read_metadata),
         ..READ
     },
@@ -110,6 +115,7 @@ const ENDPOINTS: &[Endpoint] = &[
         name: "kv2.metadata.list",
         pattern: "metadata/**",
         audit: LIST.audit.sampled(),
+        fields: METADATA,
         handler: Handler::Async(|context, _| Box::pin(list::names(context))),
         ..LIST
     },
@@ -118,6 +124,7 @@ const ENDPOINTS: &[Endpoint] = &[
         pattern: "metadata/**",
         effect: Effect::Destroys(Safeguard::Approval),
         existence_check: Some(EXISTS),
+        fields: METADATA,
         handler: Handler::Async(|context, path| Box::pin(change_metadata(context, path))),
         ..WRITE
     },
@@ -126,6 +133,7 @@ const ENDPOINTS: &[Endpoint] = &[
         pattern: "metadata/**",
         effect: Effect::Destroys(Safeguard::Approval),
         verbs: &[Operation::Patch],
+        fields: METADATA,
         handler: Handler::Async(|context, path| Box::pin(change_metadata(context, path))),
         ..WRITE
     },
@@ -135,12 +143,14 @@ const ENDPOINTS: &[Endpoint] = &[
         effect: Effect::Destroys(Safeguard::Approval),
         verbs: &[Operation::Delete],
         audit: audit_spec(EventKind::VersionDestroyed, "destroy"),
-        handler: Handler::Async(|context, path| Box::pin(remove(context, path, &METADATA))),
+        fields: METADATA,
+        handler: Handler::Async(|context, path| Box::pin(remove(context, path))),
         ..WRITE
     },
     Endpoint {
         name: "kv2.detailed-metadata.list",
         pattern: "detailed-metadata/**",
+        fields: DETAILED_METADATA,
         handler: Handler::Async(|context, _| Box::pin(list::detailed(context))),
         ..LIST
     },
@@ -149,6 +159,7 @@ const ENDPOINTS: &[Endpoint] = &[
         pattern: "subkeys/**",
         scopes: ScopeRule::AnyOf(&[SecretsRead, SecretsReadMetadata]),
         audit: audit_spec(EventKind::SecretPermit, "read"),
+        fields: SUBKEYS,
         handler: Handler::Sync(read_subkeys),
         ..READ
     },
@@ -157,6 +168,7 @@ const ENDPOINTS: &[Endpoint] = &[
         pattern: "delete/**",
         effect: Effect::Neutral,
         audit: audit_spec(EventKind::SecretDeleted, "delete"),
+        fields: VERSIONS,
         handler: Handler::Async(|context, path| Box::pin(versions(context, path))),
         ..WRITE
     },
@@ -165,6 +177,7 @@ const ENDPOINTS: &[Endpoint] = &[
         pattern: "undelete/**",
         effect: Effect::Neutral,
         audit: audit_spec(EventKind::SecretUndeleted, "undelete"),
+        fields: VERSIONS,
         handler: Handler::Async(|context, path| Box::pin(versions(context, path))),
         ..WRITE
     },
@@ -173,6 +186,7 @@ const ENDPOINTS: &[Endpoint] = &[
         pattern: "destroy/**",
         effect: Effect::Destroys(Safeguard::Approval),
         audit: audit_spec(EventKind::VersionDestroyed, "destroy"),
+        fields: VERSIONS,
         handler: Handler::Async(|context, path| Box::pin(versions(context, path))),
         ..WRITE
     },
@@ -188,6 +202,12 @@ const ENDPOINTS: &[Endpoint] = &[
         pattern: "aliases/**",
         effect: Effect::Neutral,
         audit: audit_spec(EventKind::AliasMoved, "promote"),
+        fields: &[
+            PATH,
+            ALIAS,
+            Field::int("version"),
+            Field::int("expected_previous_version").restricts().checked_by_handler(),
+        ],
         handler: Handler::Async(|context, path| Box::pin(aliases::set(context, path))),
         ..WRITE
     },
@@ -195,6 +215,7 @@ const ENDPOINTS: &[Endpoint] = &[
         name: "kv2.config.read",
         pattern: "config",
         scopes: ScopeRule::AnyOf(&[SecretsAdmin]),
+        fields: CONFIG,
         handler: Handler::Sync(show_config),
         ..READ
     },
@@ -204,6 +225,7 @@ const ENDPOINTS: &[Endpoint] = &[
         effect: Effect::Destroys(Safeguard::Approval),
         scopes: ScopeRule::AnyOf(&[SecretsAdmin]),
         audit: AuditSpec { object: Some("kv config"), ..audit_spec(EventKind::SysConfig, "administer") },
+        fields: CONFIG,
         handler: Handler::Async(|context, _| Box::pin(change_config(context))),
         ..WRITE
     },
@@ -221,35 +243,30 @@ pub(in crate::engines) const OTHER: Endpoint = Endpoint {
 const PATH: Field = Field::captured("path");
 /// Selects the version to read by alias. A Keyward extension.
 const ALIAS: Field = Field::text("alias");
-pub(in crate::engines) const DATA: [Field; 4] =
-    [PATH, Field::int("version"), Field::map("options"), Field::map("data")];
-pub(in crate::engines) const DATA_READ: [Field; 5] =
-    [PATH, Field::int("version"), Field::map("options"), Field::map("data"), ALIAS];
-pub(in crate::engines) const SUBKEYS: [Field; 4] = [PATH, Field::int("version"), Field::int("depth"), ALIAS];
-pub(in crate::engines) const VERSIONS: [Field; 2] = [PATH, Field::ints("versions")];
-pub(in crate::engines) const METADATA: [Field; 9] = [
+pub(in crate::engines) const DATA: &[Field] = &[PATH, Field::int("version"), Field::map("options"), Field::map("data")];
+pub(in crate::engines) const DATA_READ: &[Field] = &[Field::group(DATA), ALIAS];
+pub(in crate::engines) const SUBKEYS: &[Field] = &[PATH, Field::int("version"), Field::int("depth"), ALIAS];
+pub(in crate::engines) const VERSIONS: &[Field] = &[PATH, Field::ints("versions")];
+pub(in crate::engines) const METADATA: &[Field] = &[
     PATH,
     Field::bool("cas_required"),
     Field::bool("metadata_cas_required"),
     Field::int("max_versions"),
-    Field::duration("delete_version_after"),
+    Field::duration("delete_version_after").restricts(),
     Field::map("custom_metadata"),
     Field::int("metadata_cas"),
     Field::text("after"),
     Field::limit("limit"),
+    Field::bool("exclude_deleted").harmless("a list also has the names of deleted secrets"),
 ];
 /// Whether the response includes who destroyed a version. A Keyward extension.
 const DESTROYED_BY: Field = Field::bool("destroyed_by");
-const METADATA_READ: [Field; 10] = {
-    let [a, b, c, d, e, f, g, h, i] = METADATA;
-    [a, b, c, d, e, f, g, h, i, DESTROYED_BY]
-};
-const DETAILED_METADATA: [Field; 3] = [PATH, Field::text("after"), Field::limit("limit")];
-pub(in crate::engines) const CONFIG: [Field; 4] = [
+const DETAILED_METADATA: &[Field] = &[PATH, Field::text("after"), Field::limit("limit")];
+pub(in crate::engines) const CONFIG: &[Field] = &[
     Field::int("max_versions"),
     Field::bool("cas_required"),
     Field::bool("metadata_cas_required"),
-    Field::signed_duration("delete_version_after"),
+    Field::signed_duration("delete_version_after").restricts(),
 ];
 
 /// Responds to any operation on an unknown path with 404 and a hint.
@@ -322,7 +339,6 @@ fn find(authorization: &Authorization<'_, Read>) -> Result<FoundVersion, Refusal
 }
 
 fn read(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refusal> {
-    context.params.check(&DATA_READ)?;
     let authorization = authorized_read(context)?;
     if let Some(response) = key_path(context, path)? {
         return Ok(response);
@@ -342,11 +358,10 @@ fn read(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refusal> {
         }
         ApiResponse::raw(404, out)
     };
-    Ok(context.with_parameter_warnings(response, &DATA_READ))
+    Ok(response)
 }
 
 fn read_subkeys(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refusal> {
-    context.params.check(&SUBKEYS)?;
     let authorization = authorized_read(context)?;
     let depth = context.params.int("depth")?.unwrap_or(0);
     if let Some(response) = key_path(context, path)? {
@@ -362,11 +377,10 @@ fn read_subkeys(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refusa
         render::subkeys(&mut out, None, &version, &record);
         ApiResponse::raw(404, out)
     };
-    Ok(context.with_parameter_warnings(response, &SUBKEYS))
+    Ok(response)
 }
 
 fn read_metadata(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refusal> {
-    context.params.check(&METADATA_READ)?;
     let destroyers = context.params.bool("destroyed_by")?.unwrap_or_default();
     if let Some(response) = key_path(context, path)? {
         return Ok(response);
@@ -374,18 +388,17 @@ fn read_metadata(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refus
     let record = SecretStore::record(&context.authorization::<ReadMetadata>()?)?.ok_or(Refusal::Absent)?;
     let mut out = Vec::with_capacity(512);
     render::metadata(&mut out, &record, if destroyers { Detail::WithDestroyedBy } else { Detail::Standard });
-    Ok(context.with_parameter_warnings(ApiResponse::json(out), &METADATA_READ))
+    Ok(ApiResponse::json(out))
 }
 
 /// Writes and patches.
 async fn write_data(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refusal> {
-    context.params.check(&DATA)?;
     let authorization = authorized_change(context)?;
     if let Some(response) = key_path(context, path)? {
         return Ok(response);
     }
     let render = |applied| match applied {
-        Ok(Some(version)) => Ok(context.with_parameter_warnings(ApiResponse::json(version), &DATA)),
+        Ok(Some(version)) => Ok(ApiResponse::json(version)),
         Ok(None) => Err(Refusal::AbsentSilent),
         Err(metadata) => Ok(ApiResponse::raw(404, str::into_boxed_bytes(metadata).into_vec())),
     };
@@ -420,8 +433,7 @@ pub(in crate::engines) async fn apply(
 }
 
 /// `DELETE` of `data/` and of `metadata/`.
-async fn remove(context: &Context<'_>, path: &str, fields: &[Field]) -> Result<ApiResponse, Refusal> {
-    context.params.check(fields)?;
+async fn remove(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refusal> {
     if path.is_empty() {
         return Ok(ApiResponse::no_content());
     }
@@ -433,7 +445,6 @@ async fn remove(context: &Context<'_>, path: &str, fields: &[Field]) -> Result<A
 
 /// `delete/`, `undelete/` and `destroy/`.
 async fn versions(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refusal> {
-    context.params.check(&VERSIONS)?;
     let authorization = authorized_change(context)?;
     if let Some(response) = key_path(context, path)? {
         return Ok(response);
@@ -442,7 +453,6 @@ async fn versions(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refu
 }
 
 async fn change_metadata(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refusal> {
-    context.params.check(&METADATA)?;
     let authorization = authorized_change(context)?;
     if let Some(response) = key_path(context, path)? {
         return Ok(response);
@@ -452,10 +462,7 @@ async fn change_metadata(context: &Context<'_>, path: &str) -> Result<ApiRespons
     };
     let warned = || {
         let warnings = change.warnings(&authorization.mount().kv.unwrap_or_default());
-        context.with_parameter_warnings(
-            ApiResponse::with_warnings(warnings.into_iter().map(str::to_owned).collect()),
-            &METADATA,
-        )
+        ApiResponse::with_warnings(warnings.into_iter().map(str::to_owned).collect())
     };
     if change.is_empty() {
         return Ok(warned());
@@ -469,14 +476,12 @@ async fn change_metadata(context: &Context<'_>, path: &str) -> Result<ApiRespons
 }
 
 fn show_config(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
-    context.params.check(&CONFIG)?;
     let mut out = Vec::new();
     render::config(&mut out, &context.mount()?.kv.unwrap_or_default());
-    Ok(context.with_parameter_warnings(ApiResponse::json(out), &CONFIG))
+    Ok(ApiResponse::json(out))
 }
 
 async fn change_config(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    context.params.check(&CONFIG)?;
     let change = ConfigChange::from_params(context.params)?;
     let id = context.mount()?.id;
     context

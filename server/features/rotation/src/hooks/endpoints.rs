@@ -11,6 +11,7 @@ use keyward_model::{Id, SecretBytes};
 use keyward_notifications::signature::{self, OVERLAP_DEFAULT_S, SigningKey};
 use keyward_policy::Operation;
 use keyward_state::Draft;
+use keyward_wire::fields::Field;
 use keyward_wire::response::ApiResponse;
 use serde_json::{Map, Value, json};
 
@@ -39,6 +40,13 @@ pub static ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "sys.hooks.write",
         effect: Effect::Widens(Safeguard::Approval),
+        fields: &[
+            Field::text("url"),
+            Field::text("ca_cert"),
+            Field::texts("secrets"),
+            Field::text("signing_key"),
+            Field::NO_OTHERS,
+        ],
         handler: Handler::Async(|context, name| Box::pin(write(context, name))),
         ..WRITE
     },
@@ -54,6 +62,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
         pattern: "hooks/*/rotate-key",
         effect: Effect::Widens(Safeguard::Approval),
         verb: "rotate_key",
+        fields: &[Field::text("signing_key"), Field::duration("overlap"), Field::NO_OTHERS],
         handler: Handler::Async(|context, name| Box::pin(rotate_key(context, name))),
         ..WRITE
     },
@@ -62,6 +71,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
         pattern: "hooks/*/test",
         effect: Effect::Neutral,
         verb: "test",
+        fields: &[Field::NO_OTHERS],
         handler: Handler::Async(|context, name| Box::pin(test(context, name))),
         ..WRITE
     },
@@ -83,7 +93,6 @@ fn read(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
 
 /// Creates a hook, or changes the given settings of one. Only the creation returns the signing key.
 async fn write(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
-    check_parameters(context, &["url", "ca_cert", "secrets", "signing_key"])?;
     let is_name = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"-_".contains(&byte);
     if name.len() > NAME_BYTES_MAX || !name.bytes().all(is_name) {
         return Err(Refusal::malformed(format!("the name of a hook is 1 to {NAME_BYTES_MAX} of a-z, 0-9, - and _")));
@@ -125,7 +134,6 @@ async fn delete(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusa
 
 /// Replaces the signing key. No earlier key signs for longer than `overlap`.
 async fn rotate_key(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
-    check_parameters(context, &["signing_key", "overlap"])?;
     let overlap_s = context.params.duration("overlap")?.unwrap_or(OVERLAP_DEFAULT_S);
     let decide = |draft: &mut Draft<'_>| {
         let mut hook = rows::get(draft, name)?.ok_or_else(no_such_hook)?;
@@ -143,7 +151,6 @@ async fn rotate_key(context: &Context<'_>, name: &str) -> Result<ApiResponse, Re
 
 /// Sends a signed event without a secret. A failure of the receiver is a result, not an error.
 async fn test(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
-    check_parameters(context, &[])?;
     let hook = rows::load(context.worker, name)?.ok_or_else(no_such_hook)?;
     let barrier = &context.worker.app.barrier;
     let id = format!("test_{}", Id::random(barrier.entropy()).to_uuid());
@@ -210,13 +217,6 @@ fn text(context: &Context<'_>, name: &str, bytes_max: usize) -> Result<Option<St
         return Err(Refusal::malformed(format!("`{name}` must be at most {bytes_max} bytes")));
     }
     Ok(Some(text.trim_start_matches('\u{feff}').trim().to_owned()))
-}
-
-fn check_parameters(context: &Context<'_>, known: &[&str]) -> Result<(), Refusal> {
-    if context.params.names().iter().all(|name| known.contains(&name.as_ref())) {
-        return Ok(());
-    }
-    Err(Refusal::malformed(format!("unknown parameter: this endpoint takes [{}]", known.join(", "))))
 }
 
 fn no_such_hook() -> Refusal {

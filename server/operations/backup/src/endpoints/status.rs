@@ -8,6 +8,7 @@ use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Handler, RunsOn, ScopeRule};
 use keyward_model::Timestamp;
 use keyward_state::Draft;
+use keyward_wire::fields::Field;
 use keyward_wire::response::ApiResponse;
 use serde_json::{Value, json};
 
@@ -31,6 +32,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
         scopes: ScopeRule::AnyOf(&[SysOperate]),
         runs_on: RunsOn::PreferLeader,
         audit: AuditSpec::system("backup status"),
+        fields: &[],
         handler: Handler::Sync(status),
         ..Endpoint::READ
     },
@@ -39,6 +41,13 @@ pub static ENDPOINTS: &[Endpoint] = &[
         pattern: "backups/rehearsal",
         effect: Effect::Neutral,
         audit: AuditSpec::config("backup rehearsal"),
+        fields: &[
+            Field::text("cluster_id"),
+            Field::text("location"),
+            Field::int64("entries"),
+            Field::int64("duration_ms"),
+            Field::text("error"),
+        ],
         handler: Handler::Async(|context, _| Box::pin(report(context))),
         ..Endpoint::WRITE
     },
@@ -52,7 +61,7 @@ fn status(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
         fields["age_s"] = json!((now.seconds() - time.seconds()).max(0));
         fields
     };
-    let response = ApiResponse::data(&json!({
+    Ok(ApiResponse::data(&json!({
         "now": now.rfc3339(),
         "schedule": status.next(settings, now).map(|next| json!({
             "destination": settings.destination,
@@ -82,8 +91,7 @@ fn status(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
             "seconds": last.seconds,
             "error": last.error,
         }))),
-    }));
-    Ok(context.with_parameter_warnings(response, &[]))
+    })))
 }
 
 async fn report(context: &Context<'_>) -> Result<ApiResponse, Refusal> {

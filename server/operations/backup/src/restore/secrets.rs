@@ -18,12 +18,11 @@ use serde_json::json;
 use super::own_keys;
 use super::staging::Staging;
 use super::tenant::TargetTenant;
-use crate::destructions::restore::PARAMETER;
 use crate::format::{BackupError, Manifest, Unpacked};
 
 /// `sys/restore/secrets`.
 pub(super) async fn restore(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    super::check_request(context, &["path", "dry_run", PARAMETER, "tenant"])?;
+    super::require_upload(context)?;
     let path =
         context.params.string("path")?.ok_or_else(|| Refusal::malformed("`path` must name a secret or a folder"))?;
     let dry_run = context.params.bool("dry_run")?.unwrap_or(false);

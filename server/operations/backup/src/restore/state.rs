@@ -28,7 +28,7 @@ use tokio::runtime::Handle;
 use super::own_keys;
 use super::staging::Staging;
 use crate::destructions::assessment::Report;
-use crate::destructions::restore::{PARAMETER, Plan, announced_bytes};
+use crate::destructions::restore::{Plan, announced_bytes};
 use crate::format::{Manifest, Summary, Unpacked};
 
 /// Number of log indexes to skip, so that the restored state is ahead of any write still in flight.
@@ -88,7 +88,7 @@ pub(super) async fn check(context: &Context<'_>) -> Result<ApiResponse, Refusal>
 pub(super) async fn restore(context: &Context<'_>, target: Target) -> Result<ApiResponse, Refusal> {
     let (worker, app) = (context.worker, &context.worker.app);
     check_target(worker, target)?;
-    super::check_request(context, &["revoke_tokens", "unseal_later", PARAMETER])?;
+    super::require_upload(context)?;
     let revoke_tokens = context.params.bool("revoke_tokens")?.unwrap_or(false);
     // Vault's clients send no keys with a forced restore, and unseal afterwards.
     let unseal_later = target == Target::AnyKeys || context.params.bool("unseal_later")?.unwrap_or(false);

@@ -11,6 +11,7 @@ use keyward_node::build;
 use keyward_peers::rows;
 use keyward_raft::{Member, Role};
 use keyward_wire::duration;
+use keyward_wire::fields::Field;
 use keyward_wire::response::ApiResponse;
 use serde_json::{Map, Value, json};
 
@@ -41,6 +42,16 @@ pub static ENDPOINTS: &[Endpoint] = &[
         name: "sys.raft.autopilot.configuration.write",
         pattern: "storage/raft/autopilot/configuration",
         effect: Effect::Neutral,
+        fields: &[
+            Field::bool("cleanup_dead_servers"),
+            Field::duration("dead_server_last_contact_threshold"),
+            Field::duration("last_contact_threshold"),
+            Field::duration("server_stabilization_time"),
+            Field::int("max_trailing_logs"),
+            Field::int("min_quorum").restricts(),
+            Field::bool("disable_upgrade_migration"),
+            Field::text("dr_operation_token").harmless("Keyward has no disaster recovery secondaries"),
+        ],
         handler: Handler::Async(|context, _| Box::pin(crate::autopilot::write(context))),
         ..MEMBER
     },
@@ -49,6 +60,11 @@ pub static ENDPOINTS: &[Endpoint] = &[
         pattern: "storage/raft/remove-peer",
         effect: Effect::Neutral,
         verb: "delete",
+        fields: &[
+            Field::text("server_id"),
+            Field::bool("force"),
+            Field::text("dr_operation_token").harmless("Keyward has no disaster recovery secondaries"),
+        ],
         handler: Handler::Async(|context, _| Box::pin(remove_peer(context))),
         ..MEMBER
     },

@@ -14,6 +14,7 @@ use keyward_node::config::{JoinTarget, Pem};
 use keyward_peers::discovery::Stage;
 use keyward_raft::Member;
 use keyward_state::seal::{self, SealName};
+use keyward_wire::fields::Field;
 use keyward_wire::response::ApiResponse;
 use serde_json::json;
 
@@ -33,6 +34,18 @@ pub static ENDPOINTS: &[Endpoint] = &[
         runs_on: RunsOn::ThisNode,
         effect: Effect::Neutral,
         audit: AuditSpec::config("cluster member"),
+        fields: &[
+            Field::text("leader_api_addr"),
+            Field::text("leader_tls_servername"),
+            Field::text("leader_ca_cert").restricts(),
+            Field::text("leader_client_cert"),
+            Field::text("leader_client_key"),
+            Field::bool("retry"),
+            Field::text("auto_join").refused("give leader_api_addr").checked_by_handler(),
+            Field::bool("non_voter").refused("join a read replica with a token").checked_by_handler(),
+            Field::text("auto_join_scheme").harmless("it applies only with auto_join"),
+            Field::int("auto_join_port").harmless("it applies only with auto_join"),
+        ],
         handler: Handler::Async(|context, _| Box::pin(join(context))),
         ..SYS_WRITE
     },

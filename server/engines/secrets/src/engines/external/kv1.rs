@@ -10,7 +10,7 @@ use keyward_policy::Operation;
 use keyward_wire::response::ApiResponse;
 
 use super::change_response;
-use crate::engines::kv1::{list, with_lease};
+use crate::engines::kv1::{FIELDS, list, with_lease};
 use crate::store::{SecretStore, canonical};
 
 /// The KV version 1 endpoints of an external mount.
@@ -20,6 +20,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
         pattern: "**",
         family: Some(RouteFamily::StoreRead),
         audit: AuditSpec::secret(EventKind::SecretPermit, "read", "kv1"),
+        fields: FIELDS,
         handler: Handler::Async(|context, path| Box::pin(read(context, path))),
         ..Endpoint::READ
     },
@@ -28,6 +29,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
         pattern: "**",
         verbs: &[Operation::List],
         audit: AuditSpec::secret(EventKind::Listed, "list", "kv1"),
+        fields: FIELDS,
         handler: Handler::Async(|context, _| Box::pin(list(context))),
         ..Endpoint::READ
     },

@@ -12,7 +12,6 @@ use keyward_model::event::EventKind;
 use keyward_policy::Operation;
 use keyward_providers::Fault;
 use keyward_providers::kv::Value;
-use keyward_wire::fields::Field;
 use keyward_wire::json::Raw;
 use keyward_wire::response::ApiResponse;
 use serde_json::json;
@@ -40,6 +39,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
         pattern: "data/**",
         family: Some(RouteFamily::StoreRead),
         audit: audit_spec(EventKind::SecretPermit, "read"),
+        fields: DATA_READ,
         handler: Handler::Async(|context, path| Box::pin(read(context, path))),
         ..READ
     },
@@ -49,7 +49,8 @@ pub static ENDPOINTS: &[Endpoint] = &[
         effect: Effect::Destroys(Safeguard::Policy),
         audit: audit_spec(EventKind::VersionCreated, "write"),
         handler_checks_existence: true,
-        handler: Handler::Async(|context, path| Box::pin(write(context, path, &DATA))),
+        fields: DATA,
+        handler: Handler::Async(|context, path| Box::pin(write(context, path))),
         ..WRITE
     },
     Endpoint {
@@ -58,7 +59,8 @@ pub static ENDPOINTS: &[Endpoint] = &[
         effect: Effect::Destroys(Safeguard::Policy),
         verbs: &[Operation::Patch],
         audit: audit_spec(EventKind::VersionCreated, "write"),
-        handler: Handler::Async(|context, path| Box::pin(write(context, path, &DATA))),
+        fields: DATA,
+        handler: Handler::Async(|context, path| Box::pin(write(context, path))),
         ..WRITE
     },
     Endpoint {
@@ -67,12 +69,14 @@ pub static ENDPOINTS: &[Endpoint] = &[
         effect: Effect::Neutral,
         verbs: &[Operation::Delete],
         audit: audit_spec(EventKind::SecretDeleted, "delete"),
-        handler: Handler::Async(|context, path| Box::pin(remove(context, path, &DATA))),
+        fields: DATA,
+        handler: Handler::Async(|context, path| Box::pin(remove(context, path))),
         ..WRITE
     },
     Endpoint {
         name: "store.kv2.metadata.read",
         pattern: "metadata/**",
+        fields: METADATA,
         handler: Handler::Async(|context, path| Box::pin(read_metadata(context, path))),
         ..READ
     },
@@ -81,6 +85,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
         pattern: "metadata/**",
         verbs: &[Operation::List],
         audit: audit_spec(EventKind::Listed, "list"),
+        fields: METADATA,
         handler: Handler::Async(|context, _| Box::pin(list(context))),
         ..READ
     },
@@ -89,7 +94,8 @@ pub static ENDPOINTS: &[Endpoint] = &[
         pattern: "metadata/**",
         effect: Effect::Destroys(Safeguard::Approval),
         handler_checks_existence: true,
-        handler: Handler::Async(|context, path| Box::pin(write(context, path, &METADATA))),
+        fields: METADATA,
+        handler: Handler::Async(|context, path| Box::pin(write(context, path))),
         ..WRITE
     },
     Endpoint {
@@ -97,7 +103,8 @@ pub static ENDPOINTS: &[Endpoint] = &[
         pattern: "metadata/**",
         effect: Effect::Destroys(Safeguard::Approval),
         verbs: &[Operation::Patch],
-        handler: Handler::Async(|context, path| Box::pin(write(context, path, &METADATA))),
+        fields: METADATA,
+        handler: Handler::Async(|context, path| Box::pin(write(context, path))),
         ..WRITE
     },
     Endpoint {
@@ -106,7 +113,8 @@ pub static ENDPOINTS: &[Endpoint] = &[
         effect: Effect::Destroys(Safeguard::Approval),
         verbs: &[Operation::Delete],
         audit: audit_spec(EventKind::VersionDestroyed, "destroy"),
-        handler: Handler::Async(|context, path| Box::pin(remove(context, path, &METADATA))),
+        fields: METADATA,
+        handler: Handler::Async(|context, path| Box::pin(remove(context, path))),
         ..WRITE
     },
     Endpoint {
@@ -114,6 +122,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
         pattern: "subkeys/**",
         scopes: ScopeRule::AnyOf(&[SecretsRead, SecretsReadMetadata]),
         audit: audit_spec(EventKind::SecretPermit, "read"),
+        fields: SUBKEYS,
         handler: Handler::Async(|context, path| Box::pin(read_subkeys(context, path))),
         ..READ
     },
@@ -122,6 +131,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
         pattern: "delete/**",
         effect: Effect::Neutral,
         audit: audit_spec(EventKind::SecretDeleted, "delete"),
+        fields: VERSIONS,
         handler: Handler::Async(|context, path| Box::pin(versions(context, path))),
         ..WRITE
     },
@@ -130,6 +140,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
         pattern: "undelete/**",
         effect: Effect::Neutral,
         audit: audit_spec(EventKind::SecretUndeleted, "undelete"),
+        fields: VERSIONS,
         handler: Handler::Async(|context, path| Box::pin(versions(context, path))),
         ..WRITE
     },
@@ -138,6 +149,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
         pattern: "destroy/**",
         effect: Effect::Destroys(Safeguard::Approval),
         audit: audit_spec(EventKind::VersionDestroyed, "destroy"),
+        fields: VERSIONS,
         handler: Handler::Async(|context, path| Box::pin(versions(context, path))),
         ..WRITE
     },
@@ -145,6 +157,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
         name: "store.kv2.config.read",
         pattern: "config",
         scopes: ScopeRule::AnyOf(&[SecretsAdmin]),
+        fields: CONFIG,
         handler: Handler::Async(|context, _| Box::pin(show_config(context))),
         ..READ
     },
@@ -154,6 +167,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
         effect: Effect::Destroys(Safeguard::Approval),
         scopes: ScopeRule::AnyOf(&[SecretsAdmin]),
         audit: AuditSpec { object: Some("kv config"), ..audit_spec(EventKind::SysConfig, "administer") },
+        fields: CONFIG,
         handler: Handler::Async(|context, _| Box::pin(change_config(context))),
         ..WRITE
     },
@@ -185,23 +199,20 @@ async fn fetch(
 }
 
 async fn read(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refusal> {
-    context.params.check(&DATA_READ)?;
     let authorization = authorized_read(context)?;
     if let Some(response) = key_path(context, path)? {
         return Ok(response);
     }
-    let response = match fetch(context, &authorization).await? {
+    Ok(match fetch(context, &authorization).await? {
         Ok(Value { data, metadata, .. }) => ApiResponse::json(object(&[
             ("data", data.expose()),
             ("metadata", metadata.as_deref().unwrap_or("null").as_bytes()),
         ])),
         Err(rendered) => ApiResponse::raw(404, object(&[("data", b"null"), ("metadata", &rendered)])),
-    };
-    Ok(context.with_parameter_warnings(response, &DATA_READ))
+    })
 }
 
 async fn read_subkeys(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refusal> {
-    context.params.check(&SUBKEYS)?;
     let (authorization, depth) = (authorized_read(context)?, context.params.int("depth")?.unwrap_or(0));
     if let Some(response) = key_path(context, path)? {
         return Ok(response);
@@ -215,7 +226,7 @@ async fn read_subkeys(context: &Context<'_>, path: &str) -> Result<ApiResponse, 
         }
         Err(rendered) => ApiResponse::raw(404, object(&[("metadata", &rendered), ("subkeys", b"null")])),
     };
-    Ok(context.with_parameter_warnings(response, &SUBKEYS))
+    Ok(response)
 }
 
 /// Builds a JSON object from members whose values are already serialised.
@@ -233,26 +244,23 @@ fn object(members: &[(&str, &[u8])]) -> Vec<u8> {
 }
 
 async fn read_metadata(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refusal> {
-    context.params.check(&METADATA)?;
     if let Some(response) = key_path(context, path)? {
         return Ok(response);
     }
     let found = SecretStore::metadata(&context.authorization::<ReadMetadata>()?).await?;
-    Ok(context.with_parameter_warnings(ApiResponse::json(found.raw_json.into_string().into_bytes()), &METADATA))
+    Ok(ApiResponse::json(found.raw_json.into_string().into_bytes()))
 }
 
 async fn list(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    context.params.check(&METADATA)?;
     let names = listing::paginate(context, SecretStore::list(&context.authorization::<List>()?).await?)?;
     if names.is_empty() {
         return Err(Refusal::Absent);
     }
-    Ok(context.with_parameter_warnings(ApiResponse::data(&json!({ "keys": names })), &METADATA))
+    Ok(ApiResponse::data(&json!({ "keys": names })))
 }
 
 /// Writes and patches of `data/` and of `metadata/`.
-async fn write(context: &Context<'_>, path: &str, fields: &[Field]) -> Result<ApiResponse, Refusal> {
-    context.params.check(fields)?;
+async fn write(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refusal> {
     let authorization = authorized_change(context)?;
     if let Some(response) = key_path(context, path)? {
         return Ok(response);
@@ -261,7 +269,7 @@ async fn write(context: &Context<'_>, path: &str, fields: &[Field]) -> Result<Ap
         Err(refusal) if context.request.operation == Operation::Patch => return failed_patch_response(refusal),
         changed => change_response(changed?),
     };
-    Ok(context.record_external_write(context.with_parameter_warnings(response, fields)).await)
+    Ok(context.record_external_write(response).await)
 }
 
 /// Builds the response to a failed patch, handling a missing, deleted or destroyed secret.
@@ -273,8 +281,7 @@ fn failed_patch_response(refusal: Refusal) -> Result<ApiResponse, Refusal> {
     }
 }
 
-async fn remove(context: &Context<'_>, path: &str, fields: &[Field]) -> Result<ApiResponse, Refusal> {
-    context.params.check(fields)?;
+async fn remove(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refusal> {
     if path.is_empty() {
         return Ok(ApiResponse::no_content());
     }
@@ -285,7 +292,6 @@ async fn remove(context: &Context<'_>, path: &str, fields: &[Field]) -> Result<A
 }
 
 async fn versions(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refusal> {
-    context.params.check(&VERSIONS)?;
     let authorization = authorized_change(context)?;
     if let Some(response) = key_path(context, path)? {
         return Ok(response);
@@ -297,12 +303,10 @@ async fn versions(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refu
 }
 
 async fn show_config(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    context.params.check(&CONFIG)?;
     let rendered = SecretStore::external_config(&context.authorization::<ReadMetadata>()?).await?;
-    Ok(context.with_parameter_warnings(ApiResponse::json(rendered.into_string().into_bytes()), &CONFIG))
+    Ok(ApiResponse::json(rendered.into_string().into_bytes()))
 }
 
 async fn change_config(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    context.params.check(&CONFIG)?;
     Ok(context.record_external_write(change_response(SecretStore::send(&authorized_change(context)?).await?)).await)
 }

@@ -8,7 +8,6 @@ use keyward_kv::render;
 use keyward_policy::Operation;
 use keyward_wire::response::ApiResponse;
 
-use super::{DETAILED_METADATA, METADATA};
 use crate::store::SecretStore;
 
 /// `LIST metadata/<folder>`, `SCAN metadata/<folder>`.
@@ -16,14 +15,13 @@ use crate::store::SecretStore;
 /// # Errors
 /// The folder is empty or does not exist.
 pub(super) async fn names(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    context.params.check(&METADATA)?;
     let names = listing::paginate(context, SecretStore::list(&context.authorization::<List>()?).await?)?;
     if let Some(empty) = empty_response(context, &names) {
-        return empty.map(|empty| context.with_parameter_warnings(empty, &METADATA));
+        return empty;
     }
     let mut out = Vec::new();
     render::keys(&mut out, names.iter().map(String::as_str));
-    Ok(context.with_parameter_warnings(ApiResponse::json(out), &METADATA))
+    Ok(ApiResponse::json(out))
 }
 
 /// Like [`names`], with the metadata that the caller may read.
@@ -31,11 +29,10 @@ pub(super) async fn names(context: &Context<'_>) -> Result<ApiResponse, Refusal>
 /// # Errors
 /// The folder is empty or does not exist.
 pub(super) async fn detailed(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    context.params.check(&DETAILED_METADATA)?;
     let authorization = context.authorization::<List>()?;
     let names = listing::paginate(context, SecretStore::list(&authorization).await?)?;
     if let Some(empty) = empty_response(context, &names) {
-        return empty.map(|empty| context.with_parameter_warnings(empty, &DETAILED_METADATA));
+        return empty;
     }
     let mut records = Vec::with_capacity(names.len());
     for name in &names {
@@ -43,7 +40,7 @@ pub(super) async fn detailed(context: &Context<'_>) -> Result<ApiResponse, Refus
     }
     let mut out = Vec::new();
     render::detailed_keys(&mut out, names.iter().map(String::as_str).zip(records.iter().map(Option::as_ref)));
-    Ok(context.with_parameter_warnings(ApiResponse::json(out), &DETAILED_METADATA))
+    Ok(ApiResponse::json(out))
 }
 
 /// Returns the response for an empty result: 404 for a list, an empty object for a scan.

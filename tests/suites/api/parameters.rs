@@ -1,0 +1,56 @@
+//! What the pipeline does with the declarations of parameters.
+
+use keyward_tests::server::{self, Server};
+use serde_json::json;
+
+#[test]
+fn a_misspelt_restriction_is_refused_and_nothing_is_stored() {
+    let server = Server::dev();
+    let mut root = server.client();
+    for kind in ["approle", "userpass"] {
+        root.post(&format!("sys/auth/{kind}"), &json!({ "type": kind })).expect(204);
+    }
+    for path in ["auth/approle/role/a", "auth/userpass/users/a", "auth/token/roles/a"] {
+        let refused = root.post(path, &json!({ "password": "p", "token_bound_cidr": "10.0.0.0/8" })).expect(400);
+        assert!(refused.text().contains("token_bound_cidrs"), "{}", refused.text());
+        root.get(path).expect(404);
+        root.post(path, &json!({ "password": "p", "token_bound_cidr": [], "colour": "red" })).expect(204);
+    }
+    root.post("auth/token/create", &json!({ "polices": ["default"] })).expect(400);
+    root.post("sys/mounts/a", &json!({ "type": "kv", "config": { "max_lease_tll": "1h" } })).expect(400);
+}
+
+#[test]
+fn a_harmless_parameter_gets_a_warning_unless_it_is_empty() {
+    let server = Server::dev();
+    for value in ["", "a"] {
+        let response = server.client().post("identity/entity", &json!({ "scim_client_id": value })).expect(200);
+        let is_warned = response.headers.iter().any(|(_, text)| text.contains("scim_client_id"));
+        assert_eq!(is_warned, !value.is_empty());
+    }
+}
+
+#[test]
+fn a_request_for_a_snapshot_does_not_reach_the_current_value() {
+    let server = Server::dev();
+    let mut root = server.client();
+    let value = json!({ "a": 1 });
+    root.post("cubbyhole/a", &value).expect(204);
+    root.get("cubbyhole/a?read_snapshot_id=").expect(200);
+    root.get("cubbyhole/a?read_snapshot_id=1").expect(400);
+    root.post("cubbyhole/a?recover_snapshot_id=1", &value).expect(400);
+    root.call_with("POST", "cubbyhole/a", &[("X-Vault-Recover-Snapshot-Id", "1")], Some(&value)).expect(400);
+}
+
+#[test]
+fn path_help_shows_the_parameters_of_visible_mounts() {
+    let server = Server::dev();
+    let mut command = std::process::Command::new(server::binary());
+    command
+        .env_clear()
+        .env("VAULT_ADDR", format!("http://{}", server.address))
+        .env("VAULT_TOKEN", server.client().token());
+    let output = command.args(["path-help", "auth/token/roles/a"]).output().unwrap();
+    assert_eq!(String::from_utf8_lossy(&output.stdout).matches("token_period (duration)").count(), 1, "{output:?}");
+    server.client().without_token().get("sys/internal/specs/openapi?help_for=secret/data/a").expect(404);
+}
