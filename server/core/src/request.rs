@@ -51,6 +51,8 @@ const METRICS: &str = "sys/metrics";
 /// The alias that Prometheus scrapes, and the query that selects its format.
 const PROMETHEUS_PATH: &str = "/metrics";
 const PROMETHEUS_QUERY: &str = "format=prometheus";
+/// Vault Enterprise reads and recovers from a snapshot. To ignore that would read or overwrite the current value.
+const NO_SNAPSHOTS: &str = "Keyward does not support loaded snapshots; use `keyward operator restore`";
 
 // Every request looks for these headers. A name that is given as text would be parsed each time.
 static TOKEN: HeaderName = HeaderName::from_static("x-vault-token");
@@ -58,6 +60,7 @@ static WRAP_TTL: HeaderName = HeaderName::from_static("x-vault-wrap-ttl");
 static MFA: HeaderName = HeaderName::from_static("x-vault-mfa");
 static IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 static GRANT: HeaderName = HeaderName::from_static(GRANT_HEADER);
+static RECOVER: HeaderName = HeaderName::from_static("x-vault-recover-snapshot-id");
 /// The header that names a namespace.
 pub static NAMESPACE: HeaderName = HeaderName::from_static("x-vault-namespace");
 
@@ -277,6 +280,9 @@ impl Head {
         }
         if matches!(operation, Operation::List | Operation::Scan) && !path.ends_with('/') {
             path.push('/');
+        }
+        if uri.query().is_some_and(names_snapshot) {
+            return Err(Refusal::malformed(NO_SNAPSHOTS).into());
         }
         let query = match (has_body, scraped) {
             (true, _) => String::new(),
@@ -500,6 +506,10 @@ impl Request {
         if self.api == Api::Vault && first_header(&self.headers, &MFA).is_some() {
             check_mfa(&self.headers)?;
         }
+        if self.operation == Operation::Update && first_header(&self.headers, &RECOVER).is_some_and(|id| !id.is_empty())
+        {
+            return Err(Refusal::malformed(NO_SNAPSHOTS));
+        }
         self.wrap_ttl = wrap_ttl(&self.headers)?;
         if first_header(&self.headers, &IDEMPOTENCY_KEY).is_some() {
             self.idempotency_key = idempotency_key(&self.headers)?;
@@ -645,6 +655,11 @@ fn canonical_path(raw: &str) -> Option<String> {
         out.push('/');
     }
     Some(out)
+}
+
+fn names_snapshot(query: &str) -> bool {
+    let mut pairs = query.split('&').filter_map(|pair| pair.split_once('='));
+    pairs.any(|(name, id)| matches!(name, "read_snapshot_id" | "recover_snapshot_id") && !id.is_empty())
 }
 
 /// The first value of a flag in a query, by the rule of Go's `ParseBool`; absent or empty is false.

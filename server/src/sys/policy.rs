@@ -130,7 +130,7 @@ fn read_or_list(context: &Context<'_>, api: PolicyApi, name: &str) -> Result<Api
         "" if listing || api == PolicyApi::Legacy => list(context, api, name),
         "" => Err(Refusal::UnsupportedOperation),
         _ if listing => list(context, api, name),
-        _ => read(context, api, &policy_name(context, api, name)?),
+        _ => read(context, api, &policy_name(context, name)?),
     }
 }
 
@@ -138,7 +138,7 @@ async fn change(context: &Context<'_>, api: PolicyApi, given: &str) -> Result<Ap
     if given.is_empty() {
         return Err(Refusal::UnsupportedOperation);
     }
-    let name = policy_name(context, api, given)?;
+    let name = policy_name(context, given)?;
     match context.request.operation {
         Operation::Delete => delete(context, &name).await,
         _ => write::write(context, api, given, &name).await,
@@ -146,7 +146,7 @@ async fn change(context: &Context<'_>, api: PolicyApi, given: &str) -> Result<Ap
 }
 
 /// Returns the normalised policy name, after checking that the caller may access it.
-fn policy_name(context: &Context<'_>, api: PolicyApi, given: &str) -> Result<String, Refusal> {
+fn policy_name(context: &Context<'_>, given: &str) -> Result<String, Refusal> {
     let given = given.strip_suffix('/').unwrap_or(given);
     let name = given.to_lowercase().trim().to_owned();
     if name != given {

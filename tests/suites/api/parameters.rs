@@ -46,10 +46,7 @@ fn a_request_for_a_snapshot_does_not_reach_the_current_value() {
 fn path_help_shows_the_parameters_of_visible_mounts() {
     let server = Server::dev();
     let mut command = std::process::Command::new(server::binary());
-    command
-        .env_clear()
-        .env("VAULT_ADDR", format!("http://{}", server.address))
-        .env("VAULT_TOKEN", server.client().token());
+    command.env_clear().env("VAULT_ADDR", &server.address).env("VAULT_TOKEN", server.client().token());
     let output = command.args(["path-help", "auth/token/roles/a"]).output().unwrap();
     assert_eq!(String::from_utf8_lossy(&output.stdout).matches("token_period (duration)").count(), 1, "{output:?}");
     server.client().without_token().get("sys/internal/specs/openapi?help_for=secret/data/a").expect(404);

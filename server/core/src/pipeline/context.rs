@@ -22,7 +22,7 @@ use crate::identity::scopes::Scope;
 use crate::identity::token;
 use crate::identity::token::Session;
 use crate::pipeline::pep::Permit;
-use crate::request::{Request, first_header};
+use crate::request::Request;
 use crate::runtime::events::mark_secret_path;
 use crate::runtime::idempotency::RequestFingerprint;
 use crate::runtime::worker::{Transaction, Worker, no_result};
@@ -130,18 +130,6 @@ impl<'a> Context<'a> {
 
     /// Checks the parameters against those that the endpoint declares.
     pub(super) fn admit_parameters(&self) -> Result<(), Refusal> {
-        // Vault Enterprise takes these on many paths. To ignore them would read or overwrite the current value instead.
-        static RECOVER: http::HeaderName = http::HeaderName::from_static("x-vault-recover-snapshot-id");
-        let names_snapshot =
-            |pair: &str| matches!(pair.split_once("_snapshot_id="), Some(("read" | "recover", id)) if !id.is_empty());
-        let Request { query, headers, .. } = self.request;
-        let is_in_query = !query.is_empty() && query.split('&').any(names_snapshot);
-        let is_in_header = self.permit.writes() && first_header(headers, &RECOVER).is_some_and(|id| !id.is_empty());
-        if is_in_query || is_in_header {
-            return Err(Refusal::malformed(
-                "Keyward does not support loaded snapshots; use `keyward operator restore`",
-            ));
-        }
         self.params.admit(self.permit.route().endpoint.fields).map_err(Refusal::malformed)
     }
 

@@ -85,7 +85,11 @@ pub(crate) fn read(context: &Context<'_>, reference: &str) -> Result<ApiResponse
 }
 
 pub(crate) async fn add(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
-    let issuer = new_issuer(context).await?;
+    // Only Vault's routes answer an invalid key type with 500.
+    let issuer = new_issuer(context).await.map_err(|refusal| match refusal {
+        Refusal::MalformedAs500(text) => Refusal::Malformed(text),
+        other => other,
+    })?;
     let add = |_: &mut Draft<'_>, authority: &mut Authority| {
         let existing = authority.with_key(&issuer.public_key).map(|existing| existing.id.clone());
         if existing.is_none() {
