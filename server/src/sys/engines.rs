@@ -22,7 +22,7 @@ use serde_json::json;
 pub static ENDPOINTS: &[Endpoint] = &[Endpoint {
     name: "sys.engines",
     pattern: "engines",
-    guard: Guard::Custom,
+    guard: Guard::Authenticated,
     handler: Handler::Async(|context, _| Box::pin(read(context))),
     ..SYS_READ
 }];

@@ -243,8 +243,12 @@ pub static ENDPOINTS: &[Endpoint] = &[
 const READ: Endpoint = Endpoint { audit: AuditSpec::system("mount"), ..Endpoint::READ };
 const WRITE: Endpoint = Endpoint { audit: AuditSpec::config("mount"), ..Endpoint::WRITE };
 /// Template for preflight endpoints, which accept any token and do not consume a token use.
-const PREFLIGHT: Endpoint =
-    Endpoint { audit: AuditSpec::lookup("mount"), guard: Guard::Custom, skips_token_use: Some(|_, _, _| true), ..READ };
+const PREFLIGHT: Endpoint = Endpoint {
+    audit: AuditSpec::lookup("mount"),
+    guard: Guard::Anonymous,
+    skips_token_use: Some(|_, _, _| true),
+    ..READ
+};
 
 async fn change(context: &Context<'_>, auth: bool, path: &str) -> Result<ApiResponse, Refusal> {
     if path.trim_matches('/').is_empty() {

@@ -17,7 +17,7 @@ pub static ENDPOINTS: &[Endpoint] = &[Endpoint {
     audit: AuditSpec::lookup("API description"),
     pattern: "internal/specs/openapi",
     verbs: &[Operation::Read, Operation::Update],
-    guard: Guard::Custom,
+    guard: Guard::Anonymous,
     fields: &[
         Field::text("help_for").help("Describes only this path, with a text in `help`."),
         Field::text("context").harmless("operations have no ids"),
@@ -129,7 +129,7 @@ fn describe(paths: &mut Value, mount: &Mount, endpoint: &Endpoint, verb: Operati
         item["parameters"] =
             json!([{ "name": "path", "in": "path", "required": true, "schema": { "type": "string" } }]);
     }
-    if matches!(endpoint.guard, Guard::Login | Guard::Public | Guard::Custom) {
+    if matches!(endpoint.guard, Guard::Login | Guard::Public | Guard::Anonymous) {
         operation["security"] = json!([{}, { "token": [] }]); // the handler decides whether it needs one
     }
     for (flag, holds) in [

@@ -82,7 +82,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
         name: "sys.policies.lint",
         pattern: "policies/lint/**",
         verbs: &[Operation::Update],
-        guard: Guard::Custom,
+        guard: Guard::Authenticated,
         fields: &[Field::text("policy")],
         handler: Handler::Sync(lint::preview),
         ..READ

@@ -29,7 +29,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
         pattern: "wrapping/lookup",
         scopes: ScopeRule::Open,
         verbs: &[Operation::Read, Operation::Update],
-        guard: Guard::Custom,
+        guard: Guard::Anonymous,
         // Its purpose is to tell whether somebody else has used the token.
         never_stale: true,
         audit: AuditSpec::new(EventKind::WrapRead, "", "wrapping"),

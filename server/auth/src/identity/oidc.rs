@@ -42,7 +42,7 @@ const ISSUER: &str = "identity token issuer";
 const KEY: &str = "identity token key";
 const ROLE: &str = "identity token role";
 const WIDENS: Effect = Effect::Widens(Safeguard::Policy);
-const PUBLISHED: Endpoint = Endpoint { guard: Guard::Custom, audit: AuditSpec::lookup(ISSUER), ..Endpoint::READ };
+const PUBLISHED: Endpoint = Endpoint { guard: Guard::Anonymous, audit: AuditSpec::lookup(ISSUER), ..Endpoint::READ };
 /// A replica must not sign with a retired key, or vouch for a disabled entity.
 const TOKEN: Endpoint = Endpoint { never_stale: true, ..reads(TOKEN_OBJECT) };
 const PROVIDER: Endpoint = Endpoint {

@@ -31,7 +31,7 @@ pub(super) const STATUS: Endpoint = Endpoint {
     name: "sys.mfa.status",
     pattern: "mfa/status",
     scopes: ScopeRule::Open,
-    guard: Guard::Custom,
+    guard: Guard::Authenticated,
     accepts_enrolment_token: true,
     audit: AuditSpec::system("second factor"),
     handler: Handler::Sync(|context, _| status(context)),
@@ -73,7 +73,7 @@ pub(super) type Successor = Option<(Token, Secret<String>)>;
 
 /// Template for a route of a person that writes.
 pub(super) const fn writes(kind: EventKind, object: &'static str) -> Endpoint {
-    Endpoint { guard: Guard::Custom, audit: AuditSpec { kind, ..AuditSpec::config(object) }, ..Endpoint::WRITE }
+    Endpoint { guard: Guard::Authenticated, audit: AuditSpec { kind, ..AuditSpec::config(object) }, ..Endpoint::WRITE }
 }
 
 /// The caller's session, unless a policy denies the route. For a token that can only enrol, the policies of its login count.

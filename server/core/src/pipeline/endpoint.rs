@@ -105,8 +105,10 @@ pub type ExistenceCheck = fn(&Worker, &Session, &Mount, &str) -> Result<bool, Re
 pub enum Guard {
     /// A token whose policies allow the request.
     Token,
-    /// None; the handler checks the token itself.
-    Custom,
+    /// A valid token. The handler never runs without one, and decides what it may do.
+    Authenticated,
+    /// None. A valid token is passed on, and the handler may show it more.
+    Anonymous,
     /// None; the handler authenticates the caller from login credentials.
     Login,
     /// None, and the endpoint is also available while the server is sealed.
@@ -287,7 +289,7 @@ impl Endpoint {
     /// Defaults for an endpoint that serves a mount's public data, such as a CRL, to everyone. A token is ignored, and
     /// a body is not parsed. Only changes have audit records, so that requests cannot fill the disk.
     pub const PUBLISHED: Self =
-        Self { guard: Guard::Custom, scopes: ScopeRule::Open, is_published: true, ..Self::READ };
+        Self { guard: Guard::Anonymous, scopes: ScopeRule::Open, is_published: true, ..Self::READ };
 
     /// The verb in the record of a request; `None` unless the endpoint administers an object.
     pub fn administrative_verb(&self, operation: Operation) -> Option<&'static str> {
@@ -338,7 +340,7 @@ impl Guard {
         match self {
             Self::Public => true,
             Self::PublicIf(condition) => condition(listen),
-            Self::Token | Self::Custom | Self::Login => false,
+            Self::Token | Self::Authenticated | Self::Anonymous | Self::Login => false,
         }
     }
 
@@ -346,7 +348,7 @@ impl Guard {
     pub fn wrong_verb_error(self) -> Refusal {
         match self {
             Self::Token => Refusal::UnsupportedOperation,
-            Self::Custom | Self::Login => Refusal::UnsupportedOperationPublic,
+            Self::Authenticated | Self::Anonymous | Self::Login => Refusal::UnsupportedOperationPublic,
             Self::Public | Self::PublicIf(_) => Refusal::UnknownVerb,
         }
     }
@@ -355,7 +357,8 @@ impl Guard {
     pub fn description(self) -> &'static str {
         match self {
             Self::Token => "token and policy",
-            Self::Custom => "checked by the endpoint",
+            Self::Authenticated => "token; the endpoint decides",
+            Self::Anonymous => "nothing, once unsealed",
             Self::Login => "login",
             Self::Public => "nothing",
             Self::PublicIf(_) => "token and policy, or nothing if configured",

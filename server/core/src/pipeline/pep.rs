@@ -249,10 +249,11 @@ fn authenticate(
         check(worker, request, params)?;
     }
     let Some(session) = session else {
-        return if matches!(endpoint.guard, Guard::Custom | Guard::Login) {
-            Ok(anonymous)
-        } else {
-            Err(Refusal::Unauthenticated)
+        return match endpoint.guard {
+            Guard::Anonymous | Guard::Login => Ok(anonymous),
+            // No handler runs for a wrong verb, and its error needs no token.
+            Guard::Authenticated if route.wrong_verb => Ok(anonymous),
+            _ => Err(Refusal::Unauthenticated),
         };
     };
     if session.token.enrols.is_some() && !endpoint.accepts_enrolment_token {

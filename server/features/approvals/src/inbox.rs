@@ -75,11 +75,19 @@ pub static ENDPOINTS: &[Endpoint] = &[
 ];
 
 const ANSWER: &[Field] = &[Field::text("sha256"), Field::text("reason"), Field::NO_OTHERS];
-const READ: Endpoint =
-    Endpoint { scopes: ScopeRule::Open, guard: Guard::Custom, audit: AuditSpec::system("approval"), ..Endpoint::READ };
+const READ: Endpoint = Endpoint {
+    scopes: ScopeRule::Open,
+    guard: Guard::Authenticated,
+    audit: AuditSpec::system("approval"),
+    ..Endpoint::READ
+};
 
 const fn answers(kind: EventKind) -> Endpoint {
-    Endpoint { guard: Guard::Custom, audit: AuditSpec { kind, ..AuditSpec::config("approval") }, ..Endpoint::WRITE }
+    Endpoint {
+        guard: Guard::Authenticated,
+        audit: AuditSpec { kind, ..AuditSpec::config("approval") },
+        ..Endpoint::WRITE
+    }
 }
 
 /// The requests that wait for an approval.

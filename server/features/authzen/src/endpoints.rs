@@ -74,7 +74,7 @@ const ENDPOINTS: &[Endpoint] = &[
 
 const fn call(action: &'static str) -> Endpoint {
     let audit = AuditSpec::new(EventKind::SysRead, action, "authzen");
-    Endpoint { verbs: &[Operation::Update], guard: Guard::Custom, audit, ..Endpoint::READ }
+    Endpoint { verbs: &[Operation::Update], guard: Guard::Authenticated, audit, ..Endpoint::READ }
 }
 
 /// The document is the same whether or not the tenant exists, since anybody may ask for it.

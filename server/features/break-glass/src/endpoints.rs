@@ -60,13 +60,17 @@ pub const fn with_read(read: Handler) -> [Endpoint; 8] {
 
 const READ: Endpoint = Endpoint {
     scopes: ScopeRule::AnyOf(&[SecretsBreakGlass]),
-    guard: Guard::Custom,
+    guard: Guard::Authenticated,
     audit: AuditSpec::new(EventKind::SysRead, "", "break-glass"),
     ..Endpoint::READ
 };
 
 const fn write(kind: EventKind) -> Endpoint {
-    Endpoint { guard: Guard::Custom, audit: AuditSpec::new(kind, "break_glass", "break-glass"), ..Endpoint::WRITE }
+    Endpoint {
+        guard: Guard::Authenticated,
+        audit: AuditSpec::new(kind, "break_glass", "break-glass"),
+        ..Endpoint::WRITE
+    }
 }
 
 fn list(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
@@ -82,7 +86,6 @@ fn show(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
 }
 
 async fn create(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    context.session()?;
     let emergency = request::create(context, &input::request(context)?).await?;
     Ok(respond(201, &view::of(context.worker, &emergency, true)?))
 }

@@ -27,7 +27,7 @@ const LATE_STEP: &str = "the 60 seconds of the batch were over: nothing was sent
 /// Defaults for an endpoint that makes an outgoing call.
 pub(crate) const CALLS_OUT: Endpoint = Endpoint {
     scopes: ScopeRule::AnyOf(&[SecretsUse]),
-    guard: Guard::Custom,
+    guard: Guard::Authenticated,
     runs_on: RunsOn::AnyNodeUnlessCommand,
     audit: AuditSpec::new(EventKind::SecretPermit, "use", ""),
     first_secret: Some(first_secret),
@@ -218,7 +218,6 @@ async fn dry_run(
 
 /// Parses the body, and returns whether the query asks for a dry run.
 pub(crate) fn read<T: DeserializeOwned>(context: &Context<'_>) -> Result<(T, bool), Refusal> {
-    context.session()?;
     if context.request.presents_grant {
         return Err(Refusal::explained(Problem::INVALID_FIELD, GRANT_HEADER));
     }

@@ -52,7 +52,7 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
         pattern: "destinations",
         scopes: ScopeRule::AnyOf(&[SecretsUse]),
         verbs: &[Operation::Update],
-        guard: Guard::Custom,
+        guard: Guard::Authenticated,
         audit: AuditSpec::new(EventKind::SysRead, "use", ""),
         first_secret: CALLS_OUT.first_secret,
         handler: Handler::Async(|context, _| Box::pin(destinations::list(context))),

@@ -29,7 +29,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
         pattern: "access-requests",
         effect: Effect::Neutral,
         scopes: ScopeRule::AnyOf(&[SecretsRead, SecretsUse, SecretsLease]),
-        guard: Guard::Custom,
+        guard: Guard::Authenticated,
         audit: AuditSpec::new(EventKind::ApprovalRequested, "read", "approvals"),
         handler: Handler::Async(|context, _| Box::pin(create(context))),
         ..Endpoint::WRITE
@@ -39,7 +39,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
         pattern: "access-requests/*/collect",
         effect: Effect::Widens(Safeguard::Review),
         scopes: ScopeRule::AnyOf(&[SecretsRead, SecretsUse, SecretsLease]),
-        guard: Guard::Custom,
+        guard: Guard::Authenticated,
         audit: AuditSpec::new(EventKind::GrantIssued, "read", "grants"),
         handler: Handler::Async(|context, id| Box::pin(collect(context, id))),
         ..Endpoint::WRITE
@@ -47,7 +47,6 @@ pub static ENDPOINTS: &[Endpoint] = &[
 ];
 
 async fn create(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    context.session()?;
     let body = Members::of(context.params.body(), &MEMBERS).map_err(with_cause)?;
     let params = input::grant_params(context, body, body).map_err(with_cause)?;
     // The approver would not know which version she approves.

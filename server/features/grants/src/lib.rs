@@ -92,18 +92,17 @@ const ENDPOINTS: &[Endpoint] = &[
 
 const READ: Endpoint = Endpoint {
     scopes: ScopeRule::AnyOf(&[SecretsRead, SecretsUse, SecretsLease, SecretsAdmin]),
-    guard: Guard::Custom,
+    guard: Guard::Authenticated,
     audit: AuditSpec::new(EventKind::SysRead, "read", "grants"),
     ..Endpoint::READ
 };
 const WRITE: Endpoint = Endpoint {
-    guard: Guard::Custom,
+    guard: Guard::Authenticated,
     audit: AuditSpec::new(EventKind::GrantRevoked, "revoke", "grants"),
     ..Endpoint::WRITE
 };
 
 async fn create(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    context.session()?;
     let body = Members::of(context.params.body(), &input::CREATE)?;
     input::check_binding(context, body)?;
     let (wanted, jti) = (input::grant_params(context, body, body)?, input::jti(body)?);
@@ -129,7 +128,6 @@ async fn issue_one(
 /// Issues a batch of grants, with one audit record per item. If the whole batch is rejected, the request's record names
 /// no secret.
 async fn batch(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    context.session()?;
     let body = Members::of(context.params.body(), &input::BATCH)?;
     input::check_binding(context, body)?;
     let (items, jti) = (input::items(context, body)?, input::jti(body)?);

@@ -52,7 +52,7 @@ const ENDPOINTS: &[Endpoint] = &[Endpoint {
         SecretsRotate,
         SecretsReadMetadata,
     ]),
-    guard: Guard::Custom,
+    guard: Guard::Authenticated,
     audit: AuditSpec::new(EventKind::Bulk, "", "kv2"),
     first_secret: Some(input::first_secret),
     handler: Handler::Async(|context, _| Box::pin(bulk(context))),

@@ -39,7 +39,7 @@ const ENDPOINTS: &[Endpoint] = &[Endpoint {
     name: "events.watch",
     pattern: "",
     scopes: ScopeRule::AnyOf(&[SecretsRead, SecretsReadMetadata]),
-    guard: Guard::Custom,
+    guard: Guard::Authenticated,
     never_stale: true,
     audit: AuditSpec::new(EventKind::SysRead, "read", "events"),
     handler: Handler::Sync(|context, _| watch(context)),
@@ -50,7 +50,6 @@ const ENDPOINTS: &[Endpoint] = &[Endpoint {
 const RETRY_MS: u32 = 1000;
 
 fn watch(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    context.session()?;
     let query = Query::read(&context.request.query, &["prefix", "types"])?;
     let uri = match query.get("prefix") {
         None => None,

@@ -53,7 +53,7 @@ const ENDPOINTS: &[Endpoint] = &[
         pattern: "*/renew",
         effect: Effect::Neutral,
         scopes: ScopeRule::AnyOf(&[SecretsLease]),
-        guard: Guard::Custom,
+        guard: Guard::Authenticated,
         audit: AuditSpec::new(EventKind::LeaseRenewed, "renew_lease", "database"),
         handler: Handler::Async(|context, id| Box::pin(renew(context, id))),
         ..Endpoint::WRITE
@@ -63,7 +63,7 @@ const ENDPOINTS: &[Endpoint] = &[
         pattern: "*/revoke",
         effect: Effect::Neutral,
         scopes: ScopeRule::AnyOf(&[SecretsLease]),
-        guard: Guard::Custom,
+        guard: Guard::Authenticated,
         audit: AuditSpec::new(EventKind::LeaseRevoked, "revoke_lease", "database"),
         handler: Handler::Async(|context, id| Box::pin(revoke(context, id))),
         ..Endpoint::WRITE
@@ -72,7 +72,7 @@ const ENDPOINTS: &[Endpoint] = &[
 
 const READ: Endpoint = Endpoint {
     scopes: ScopeRule::AnyOf(&[SecretsLease]),
-    guard: Guard::Custom,
+    guard: Guard::Authenticated,
     audit: AuditSpec::new(EventKind::SysRead, "read", "leases"),
     ..Endpoint::READ
 };
@@ -80,7 +80,6 @@ const READ: Endpoint = Endpoint {
 const NOT_FOUND: Refusal = Refusal::Problem(Problem::LEASE_NOT_FOUND);
 
 async fn list(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    context.session()?;
     let query = Query::read(&context.request.query, &["prefix", "after", "limit"])?;
     let limit = query.get("limit").map_or(Some(PAGE_MAX), |text| text.parse().ok());
     let limit = limit.filter(|limit| (1..=PAGE_MAX).contains(limit));
@@ -102,14 +101,12 @@ async fn list(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
 }
 
 fn show(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
-    context.session()?;
     Query::read(&context.request.query, &[])?;
     let (lease, true) = find(context, id)? else { return Err(NOT_FOUND) };
     render(context, &lease)
 }
 
 async fn renew(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
-    context.session()?;
     Query::read(&context.request.query, &[])?;
     let ttl_s = ttl_seconds(Members::of(context.params.body(), &["ttl_seconds"])?)?;
     let (lease, true) = find(context, id)? else { return Err(NOT_FOUND) };
@@ -126,7 +123,6 @@ async fn renew(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> 
 
 /// Responds with 202 if the lease has ended but its account still exists.
 async fn revoke(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
-    context.session()?;
     Query::read(&context.request.query, &[])?;
     Members::of(context.params.body(), &[])?;
     let (lease, is_own) = find(context, id)?;

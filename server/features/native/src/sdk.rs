@@ -37,7 +37,7 @@ const ENDPOINTS: &[Endpoint] = &[Endpoint {
     pattern: "report",
     scopes: ScopeRule::AnyOf(&[SecretsRead, SecretsUse, SecretsLease]),
     verbs: &[Operation::Update],
-    guard: Guard::Custom,
+    guard: Guard::Authenticated,
     audit: AuditSpec::new(EventKind::SysRead, "report", "sdk"),
     // Libraries report in the background, which must not use up the application's token.
     skips_token_use: Some(|_, _, _| true),

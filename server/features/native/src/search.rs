@@ -30,7 +30,7 @@ pub(crate) const ENDPOINT: Endpoint = Endpoint {
     pattern: "search",
     scopes: ScopeRule::AnyOf(&[SecretsReadMetadata]),
     verbs: &[Operation::Update],
-    guard: Guard::Custom,
+    guard: Guard::Authenticated,
     audit: AuditSpec::new(EventKind::Listed, "list", "kv2"),
     first_secret: Some(input::first_secret),
     handler: Handler::Async(|context, _| Box::pin(search(context))),

@@ -22,7 +22,7 @@ macro_rules! endpoint {
             pattern: concat!("reports/", $name),
             scopes: ScopeRule::AnyOf(&[SecretsReadMetadata]),
             family: Some(RouteFamily::Reports),
-            guard: Guard::Custom,
+            guard: Guard::Authenticated,
             // Not `LISTED`, which may be sampled.
             audit: AuditSpec {
                 object: Some(concat!("report ", $name)),

@@ -76,11 +76,11 @@ const ENDPOINTS: &[Endpoint] = &[
 
 const READ: Endpoint = Endpoint {
     scopes: ScopeRule::AnyOf(&[SecretsReadMetadata, SecretsRotate]),
-    guard: Guard::Custom,
+    guard: Guard::Authenticated,
     audit: AuditSpec::new(EventKind::MetadataRead, "read_metadata", "rotations"),
     ..Endpoint::READ
 };
-const WRITE: Endpoint = Endpoint { guard: Guard::Custom, ..Endpoint::WRITE };
+const WRITE: Endpoint = Endpoint { guard: Guard::Authenticated, ..Endpoint::WRITE };
 
 async fn start(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let caller = context.authorizer()?;

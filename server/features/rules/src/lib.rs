@@ -237,9 +237,9 @@ const ENDPOINTS: &[Endpoint] = &[
 ];
 
 const READ: Endpoint =
-    Endpoint { guard: Guard::Custom, audit: audit_spec(EventKind::SysRead, "policy_read"), ..Endpoint::READ };
+    Endpoint { guard: Guard::Authenticated, audit: audit_spec(EventKind::SysRead, "policy_read"), ..Endpoint::READ };
 const WRITE: Endpoint = Endpoint {
-    guard: Guard::Custom,
+    guard: Guard::Authenticated,
     audit: audit_spec(EventKind::PolicyActivated, "policy_activate"),
     ..Endpoint::WRITE
 };

@@ -53,7 +53,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "sys.egress.list",
         pattern: "egress-rules",
-        guard: Guard::Custom,
+        guard: Guard::Authenticated,
         handler: Handler::Async(|context, _| Box::pin(listing::list(context))),
         ..READ
     },

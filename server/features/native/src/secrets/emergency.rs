@@ -37,7 +37,6 @@ const ENDPOINTS: &[Endpoint] =
 /// The request is malformed, or see [`keyward_break_glass::read::read`].
 async fn read(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let (worker, request, params) = (context.worker, context.request, context.params);
-    context.session()?;
     let name = request.break_glass_header();
     let name = name.ok_or_else(|| invalid("the header `Keyward-Break-Glass` must name the emergency access"))?;
     let parsed = route::read(request, params)?;

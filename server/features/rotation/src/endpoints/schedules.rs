@@ -62,13 +62,13 @@ pub static ENDPOINTS: &[Endpoint] = &[
 
 const READ: Endpoint = Endpoint {
     scopes: ScopeRule::AnyOf(&[SecretsReadMetadata]),
-    guard: Guard::Custom,
+    guard: Guard::Authenticated,
     audit: AuditSpec::new(EventKind::Listed, "list", "kv2"),
     ..Endpoint::READ
 };
 const WRITE: Endpoint = Endpoint {
     verbs: &[Operation::Update, Operation::Delete],
-    guard: Guard::Custom,
+    guard: Guard::Authenticated,
     audit: AuditSpec::new(EventKind::MetadataChanged, "administer", "kv2"),
     first_secret: Some(first_secret),
     ..Endpoint::WRITE
@@ -81,7 +81,6 @@ fn show(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
 }
 
 async fn change(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    context.session()?;
     if context.request.operation == Operation::Delete {
         let (mount, path) = by_uri(context, Query::read(&context.request.query, &["uri"])?.get("uri"))?;
         return change_at(context, &mount, &path).await;

@@ -193,7 +193,7 @@ fn an_unguarded_endpoint_cannot_read() {
         Endpoint { pattern: "guarded/**", audit: READ, handler: Handler::Sync(leak), ..Endpoint::READ };
     const ENDPOINTS: &[Endpoint] = &[
         GUARDED,
-        Endpoint { pattern: "no-policy/**", guard: Guard::Custom, ..GUARDED },
+        Endpoint { pattern: "no-policy/**", guard: Guard::Authenticated, ..GUARDED },
         Endpoint { pattern: "other-action/**", audit: AuditSpec { action: "list", ..READ }, ..GUARDED },
         Endpoint { pattern: "undeclared/**", audit: AuditSpec { secret: false, ..READ }, ..GUARDED },
     ];
