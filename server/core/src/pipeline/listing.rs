@@ -26,9 +26,7 @@ pub fn response(context: &Context<'_>, names: Vec<String>) -> Result<ApiResponse
 /// # Errors
 /// As [`response`].
 pub fn of_folder(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
-    context.params.check(&FIELDS)?;
-    let response = response(context, folder::names(context.worker, context.mount()?.id, name)?)?;
-    Ok(context.with_parameter_warnings(response, &FIELDS))
+    response(context, folder::names(context.worker, context.mount()?.id, name)?)
 }
 
 /// Filters sorted names by policy, then returns the requested page.

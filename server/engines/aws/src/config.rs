@@ -48,15 +48,24 @@ const FIELDS: &[Field] = &[
     Field::text("username_template"),
 ];
 /// The settings of Vault Enterprise.
-const UNSUPPORTED: [Field; 7] = [
-    Field::text("role_arn"),
-    Field::text("identity_token_audience"),
-    Field::duration("rotation_period"),
-    Field::text("rotation_policy"),
-    Field::text("rotation_schedule"),
-    Field::duration("rotation_window"),
-    Field::bool("disable_automated_rotation"),
+const UNSUPPORTED: &[Field] = &[
+    Field::text("role_arn").refused(USE_OWN_KEY),
+    Field::text("identity_token_audience").refused(USE_OWN_KEY),
+    Field::duration("rotation_period").refused(USE_OWN_KEY),
+    Field::text("rotation_policy").refused(USE_OWN_KEY),
+    Field::text("rotation_schedule").refused(USE_OWN_KEY),
+    Field::duration("rotation_window").refused(USE_OWN_KEY),
+    Field::bool("disable_automated_rotation").refused(USE_OWN_KEY),
 ];
+const USE_OWN_KEY: &str = "give the server a role, or the mount a key that config/rotate-root replaces";
+pub(crate) const ROOT_FIELDS: &[Field] = &[
+    Field::group(FIELDS),
+    Field::group(UNSUPPORTED),
+    Field::duration("identity_token_ttl").harmless("identity_token_audience is refused").unless("3600"),
+];
+pub(crate) const LEASE_FIELDS: &[Field] =
+    &[Field::duration("lease").harmless(ONLY_USERS), Field::duration("lease_max").harmless(ONLY_USERS)];
+const ONLY_USERS: &str = "it applies only to the credential type iam_user, which is refused";
 
 pub(crate) const ROOT_IMPORTER: Importer = Importer {
     prefix: "config/root",
@@ -64,6 +73,7 @@ pub(crate) const ROOT_IMPORTER: Importer = Importer {
     read_state: |draft, at| ROOTS.get(draft, at.mount.id, ROOT)?.as_ref().map(state_of).transpose(),
     prepare: |at, given| {
         let (params, note) = given.params(FIELDS)?;
+        params.admit(UNSUPPORTED).map_err(Refusal::malformed)?;
         let mut row = Root::default();
         row.update(&params, &at.worker.app)?;
         let note = note.or_else(|| row.access.access_key.is_empty().then(|| NO_KEY.to_owned()));
@@ -82,7 +92,7 @@ pub(crate) const LEASE_IMPORTER: Importer = Importer {
     object: "imported settings of an AWS engine",
     read_state: |draft, at| USER_LEASES.get(draft, at.mount.id, LEASE)?.as_ref().map(state_of).transpose(),
     prepare: |at, given| {
-        let (params, note) = given.params(&[Field::duration("lease"), Field::duration("lease_max")])?;
+        let (params, note) = given.params(LEASE_FIELDS)?;
         let row = UserLease::parse(&params)?;
         let state = Some(state_of(&row)?);
         Ok(Prepared { state, note, ..Prepared::new(move |draft| USER_LEASES.put(draft, at.mount.id, LEASE, &row)) })
@@ -156,11 +166,7 @@ impl Root {
     }
 
     fn update(&mut self, params: &Params<'_>, app: &App) -> Result<(), Refusal> {
-        if let Some(name) = params.first_set(&UNSUPPORTED) {
-            let hint = "give the server a role, or the mount a key that config/rotate-root replaces";
-            return Err(Refusal::malformed(format!("Keyward does not support {name}; {hint}")));
-        }
-        params.update(FIELDS, &mut self.access)?;
+        self.access.update(params, FIELDS).map_err(Refusal::malformed)?;
         if let Some(key) = params.string("secret_key")? {
             self.secret_key = Some(Hidden::new(key));
         }
@@ -198,17 +204,13 @@ pub(crate) fn read_root(context: &Context<'_>, _: &str) -> Result<ApiResponse, R
 }
 
 pub(crate) async fn write_root(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    let (mount, fields) =
-        (context.mount()?.id, [FIELDS, &UNSUPPORTED, &[Field::duration("identity_token_ttl")]].concat());
-    context.params.check(&fields)?;
+    let mount = context.mount()?.id;
     let decide = |draft: &mut Draft<'_>| {
         let mut root: Root = ROOTS.get(draft, mount, ROOT)?.unwrap_or_default();
         root.update(context.params, &context.worker.app)?;
         ROOTS.put(draft, mount, ROOT, &root)
     };
-    context
-        .write_with_response(decide, |()| Ok(ApiResponse::no_content().and_warn(context.params.warnings(&fields))))
-        .await
+    context.write_with_response(decide, |()| Ok(ApiResponse::no_content())).await
 }
 
 pub(crate) async fn rotate(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
@@ -238,7 +240,8 @@ pub(crate) fn read_lease(context: &Context<'_>, _: &str) -> Result<ApiResponse, 
 }
 
 pub(crate) async fn write_lease(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    let (mount, lease) = (context.mount()?.id, UserLease::parse(context.params)?);
+    let mount = context.mount()?.id;
+    let lease = UserLease::parse(context.params)?;
     context
         .write_with_response(|draft| USER_LEASES.put(draft, mount, LEASE, &lease), |()| Ok(ApiResponse::no_content()))
         .await

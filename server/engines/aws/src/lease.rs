@@ -19,7 +19,7 @@ use crate::sts::{KeyRequest, Options, TTL_MIN_S, to_json};
 
 /// More than the calls for one key take, with all fallbacks.
 const CREATION_MAX: Duration = Duration::from_secs(120);
-const FIELDS: [Field; 5] = [
+pub(crate) const FIELDS: &[Field] = &[
     Field::captured("name"),
     Field::text("mfa_code"),
     Field::text("role_arn"),
@@ -64,7 +64,7 @@ pub(crate) async fn creds(context: &Context<'_>, name: &str) -> Result<ApiRespon
     let ttl_s = params.duration("ttl")?.unwrap_or(0);
     let (terms, mut data) =
         Box::pin(create(context, context.relative_path(), (name, &**role), options, ttl_s, None)).await?;
-    Ok(terms.add_to(context.with_parameter_warnings(ApiResponse::json(std::mem::take(data.expose_mut())), &FIELDS)))
+    Ok(terms.add_to(ApiResponse::json(std::mem::take(data.expose_mut()))))
 }
 
 async fn create(

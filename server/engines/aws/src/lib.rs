@@ -76,6 +76,7 @@ const CREDENTIALS: Endpoint = Endpoint {
     scopes: ScopeRule::AnyOf(&[SecretsLease]),
     verbs: &[Operation::Read, Operation::Update],
     audit: AuditSpec::secret(EventKind::LeaseIssued, "issue_lease", TYPE),
+    fields: lease::FIELDS,
     handler: Handler::Async(|context, role| Box::pin(lease::creds(context, role))),
     ..Endpoint::WRITE
 };
@@ -93,6 +94,7 @@ const ENDPOINTS: &[Endpoint] = &[
         name: "aws-sts.root.write",
         pattern: "config/root",
         effect: Effect::Widens(Safeguard::Policy),
+        fields: config::ROOT_FIELDS,
         handler: Handler::Async(|context, _| Box::pin(config::write_root(context))),
         ..writes(CONFIG)
     },
@@ -101,6 +103,7 @@ const ENDPOINTS: &[Endpoint] = &[
         pattern: "config/rotate-root",
         effect: Effect::Neutral,
         verb: "rotate_root",
+        fields: &[],
         handler: Handler::Async(|context, _| Box::pin(config::rotate(context))),
         ..writes(CONFIG)
     },
@@ -114,6 +117,7 @@ const ENDPOINTS: &[Endpoint] = &[
         name: "aws-sts.lease.write",
         pattern: "config/lease",
         effect: Effect::Neutral,
+        fields: config::LEASE_FIELDS,
         handler: Handler::Async(|context, _| Box::pin(config::write_lease(context))),
         ..writes(CONFIG)
     },
@@ -122,6 +126,7 @@ const ENDPOINTS: &[Endpoint] = &[
         name: "aws-sts.roles.list",
         pattern: "roles/",
         verbs: &[Operation::List],
+        fields: &listing::FIELDS,
         handler: Handler::Sync(|context, _| listing::of_folder(context, role::ROLES.name)),
         ..reads(ROLE)
     },
@@ -130,6 +135,7 @@ const ENDPOINTS: &[Endpoint] = &[
         name: "aws-sts.role.write",
         pattern: "roles/*",
         effect: Effect::Widens(Safeguard::Policy),
+        fields: role::FIELDS,
         handler: Handler::Async(|context, name| Box::pin(role::write(context, name))),
         ..writes(ROLE)
     },

@@ -32,26 +32,16 @@ const DEFAULT_TTL_S: i64 = 3600;
 const ROLE_BYTES_MAX: usize = 64 << 10;
 /// Most groups of a role, as of an IAM user. Each costs calls to IAM.
 const GROUPS_MAX: usize = 10;
-const FIELDS: &[Field] = &[
-    Field::text("name"),
-    Field::text("arn"),
-    Field::text("credential_type"),
-    Field::duration("default_sts_ttl"),
-    Field::text("external_id"),
-    Field::texts("iam_groups"),
-    Field::duration("max_sts_ttl"),
-    Field::text("mfa_serial_number"),
-    Field::texts("policy_arns"),
-    Field::text("policy_document"),
-    Field::texts("role_arns"),
-    Field::pairs("session_tags"),
+pub(crate) const FIELDS: &[Field] =
+    &[Field::text("name"), Field::text("arn"), Field::group(Role::FIELDS), Field::group(OF_USERS)];
+
+const OF_USERS: &[Field] = &[
+    Field::pairs("iam_tags").refused(ONLY_USERS).checked_by_handler(),
+    Field::text("permissions_boundary_arn").refused(ONLY_USERS).checked_by_handler(),
+    Field::text("policy").refused(ONLY_USERS).checked_by_handler(),
+    Field::text("user_path").refused(ONLY_USERS).checked_by_handler(),
 ];
-const OF_USERS: [Field; 4] = [
-    Field::pairs("iam_tags"),
-    Field::text("permissions_boundary_arn"),
-    Field::text("policy"),
-    Field::text("user_path"),
-];
+const ONLY_USERS: &str = "it is for the credential type iam_user";
 
 pub(crate) const IMPORTER: Importer = Importer {
     prefix: "roles/",
@@ -69,22 +59,31 @@ pub(crate) const IMPORTER: Importer = Importer {
     audit: None,
 };
 
-/// A role, stored under the names of its parameters.
-#[derive(Default, Serialize, Deserialize)]
-pub(crate) struct Role {
-    pub(crate) credential_type: String,
-    pub(crate) role_arns: Vec<String>,
-    pub(crate) policy_arns: Vec<String>,
-    pub(crate) policy_document: String,
-    pub(crate) iam_groups: Vec<String>,
-    pub(crate) session_tags: BTreeMap<String, String>,
-    pub(crate) external_id: String,
-    pub(crate) mfa_serial_number: String,
-    default_sts_ttl: i64,
-    max_sts_ttl: i64,
-    /// Dropped with the parsed row, so when the role changes or the node is sealed.
-    #[serde(skip)]
-    pub(crate) signing_keys: signing::Cache,
+keyward_wire::settings! {
+    /// A role, stored under the names of its parameters.
+    #[derive(Serialize, Deserialize)]
+    pub(crate) struct Role {
+        pub(crate) credential_type: String,
+        pub(crate) role_arns: Vec<String>,
+        #[param(restricts)]
+        pub(crate) policy_arns: Vec<String>,
+        #[param(restricts)]
+        pub(crate) policy_document: String,
+        #[param(restricts)]
+        pub(crate) iam_groups: Vec<String>,
+        #[param(restricts)]
+        pub(crate) session_tags: BTreeMap<String, String>,
+        #[param(restricts)]
+        pub(crate) external_id: String,
+        #[param(restricts)]
+        pub(crate) mfa_serial_number: String,
+        default_sts_ttl: i64 as duration,
+        #[param(restricts)]
+        max_sts_ttl: i64 as duration,
+        /// Dropped with the parsed row, so when the role changes or the node is sealed.
+        #[serde(skip)]
+        pub(crate) signing_keys: signing::Cache as manual,
+    }
 }
 
 /// Checks that a role exists and gives credentials without parameters.
@@ -113,7 +112,7 @@ impl Role {
     }
 
     fn update(&mut self, params: &Params<'_>) -> Result<(), Refusal> {
-        params.update(FIELDS, self)?;
+        self.apply(params)?;
         // Vault's older form.
         match params.string("arn")?.filter(|arn| !arn.is_empty()) {
             Some(arn) if arn.contains(":role/") => {
@@ -125,7 +124,7 @@ impl Role {
         if self.credential_type == "iam_user" {
             return Err(no_users("the credential type iam_user"));
         }
-        if let Some(name) = params.first_set(&OF_USERS) {
+        if let Some(name) = OF_USERS.iter().map(Field::name).find(|name| params.is_set(name)) {
             return Err(no_users(&format!("{name}, which is for the credential type iam_user")));
         }
         if !self.policy_document.is_empty() {
@@ -185,17 +184,13 @@ pub(crate) fn read(context: &Context<'_>, name: &str) -> Result<ApiResponse, Ref
 }
 
 pub(crate) async fn write(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
-    let (mount, fields) = (context.mount()?.id, [FIELDS, &OF_USERS].concat());
-    context.params.check(&fields)?;
+    let mount = context.mount()?.id;
     let decide = |draft: &mut Draft<'_>| {
         let mut role: Role = ROLES.get(draft, mount, name)?.unwrap_or_default();
         role.update(context.params)?;
         ROLES.put(draft, mount, name, &role)
     };
-    // A misspelt policy would leave a session with all rights of its role.
-    context
-        .write_with_response(decide, |()| Ok(ApiResponse::no_content().and_warn(context.params.warnings(&fields))))
-        .await
+    context.write_with_response(decide, |()| Ok(ApiResponse::no_content())).await
 }
 
 pub(crate) async fn delete(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {

@@ -22,7 +22,7 @@ use serde_json::{Map, Value, json};
 
 use crate::FORMAT;
 
-pub use self::update::FIELDS;
+pub(crate) use self::update::{FIELDS, WRITE_FIELDS};
 
 pub(crate) const CONNECTIONS: Folder<Connection> = Folder::new("config").since(FORMAT);
 
@@ -38,30 +38,32 @@ pub const PLUGINS: [&str; 5] = [
 const URL: &str = "connection_url";
 const PASSWORD: &str = "password";
 
-/// A connection to a database. Fields are named after Vault's parameters.
-#[derive(Default, Serialize, Deserialize)]
-pub struct Connection {
-    /// One of [`PLUGINS`].
-    pub plugin_name: String,
-    /// The password policy of roles that name none; empty for none.
-    pub password_policy: String,
-    /// The default of a static role's `skip_import_rotation`.
-    pub skip_static_role_import_rotation: bool,
-    /// It was deleted, and is kept only for the leases and static roles that it still has.
-    pub is_deleted: bool,
-    plugin_version: String,
-    allowed_roles: Vec<String>,
-    pub(crate) root_rotation_statements: Vec<String>,
-    pub(crate) verify_connection: bool,
-    disable_automated_rotation: bool,
-    /// The plugin's parameters as they were given, except for those in `secrets`.
-    details: Map<String, Value>,
-    secrets: BTreeMap<String, Stored>,
-    /// The password is from `rotate-root`, so nobody could give it again.
-    #[serde(default)]
-    pub(crate) is_rotated: bool,
-    /// Other passwords that the admin may have, oldest first.
-    pub(crate) candidates: Vec<Candidate>,
+keyward_wire::settings! {
+    /// A connection to a database. Fields are named after Vault's parameters.
+    #[derive(Serialize, Deserialize)]
+    pub struct Connection {
+        /// One of [`PLUGINS`].
+        pub plugin_name: String,
+        /// The password policy of roles that name none; empty for none.
+        pub password_policy: String,
+        /// The default of a static role's `skip_import_rotation`.
+        pub skip_static_role_import_rotation: bool,
+        /// It was deleted, and is kept only for the leases and static roles that it still has.
+        pub is_deleted: bool as manual,
+        plugin_version: String,
+        allowed_roles: Vec<String>,
+        pub(crate) root_rotation_statements: Vec<String>,
+        pub(crate) verify_connection: bool = true,
+        disable_automated_rotation: bool,
+        /// The plugin's parameters as they were given, except for those in `secrets`.
+        details: Map<String, Value> as manual,
+        secrets: BTreeMap<String, Stored> as manual,
+        /// The password is from `rotate-root`, so nobody could give it again.
+        #[serde(default)]
+        pub(crate) is_rotated: bool as manual,
+        /// Other passwords that the admin may have, oldest first.
+        pub(crate) candidates: Vec<Candidate> as manual,
+    }
 }
 
 /// A password from `rotate-root` that no login has confirmed yet, or that an unverified one has replaced.

@@ -6,11 +6,13 @@ use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Handler, Saf
 use keyward_core::pipeline::listing;
 use keyward_model::event::EventKind;
 use keyward_policy::Operation;
+use keyward_wire::fields::Field;
 
 use crate::connection::{self, Connection};
 use crate::role::{self, ROLES};
 use crate::{KIND, issue, rotate_root};
 
+const NAME: &[Field] = &[Field::captured("name")];
 const CONNECTION: &str = "database connection";
 const ROLE: &str = "database role";
 
@@ -33,6 +35,7 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
         family: Some(RouteFamily::Credentials),
         verbs: &[Operation::Read],
         audit: AuditSpec::secret(EventKind::LeaseIssued, "issue_lease", KIND),
+        fields: NAME,
         handler: Handler::Async(|context, role| Box::pin(issue::creds(context, role))),
         ..Endpoint::WRITE
     },
@@ -41,12 +44,14 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
         name: "database.config.list",
         pattern: "config/",
         verbs: &[Operation::List],
+        fields: &listing::FIELDS,
         handler: Handler::Sync(connection::manage::list),
         ..reads(CONNECTION)
     },
     Endpoint {
         name: "database.config.read",
         pattern: "config/*",
+        fields: connection::FIELDS,
         handler: Handler::Sync(connection::manage::read),
         ..reads(CONNECTION)
     },
@@ -55,6 +60,7 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
         pattern: "config/*",
         effect: Effect::Widens(Safeguard::Approval),
         existence_check: Some(|worker, _, mount, name| Ok(Connection::find(worker, mount.id, name)?.is_some())),
+        fields: connection::WRITE_FIELDS,
         handler: Handler::Async(|context, name| Box::pin(connection::manage::write(context, name))),
         ..writes(CONNECTION)
     },
@@ -71,6 +77,7 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
         pattern: "reset/*",
         effect: Effect::Neutral,
         verb: "reset",
+        fields: NAME,
         handler: Handler::Async(|context, name| Box::pin(connection::manage::reset(context, name))),
         ..writes(CONNECTION)
     },
@@ -79,6 +86,7 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
         pattern: "reload/*",
         effect: Effect::Neutral,
         verb: "reload",
+        fields: &[Field::captured("plugin_name")],
         handler: Handler::Sync(connection::manage::reload),
         ..writes(CONNECTION)
     },
@@ -87,6 +95,7 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
         pattern: "rotate-root/*",
         effect: Effect::Neutral,
         verb: "rotate_root",
+        fields: NAME,
         handler: Handler::Async(|context, name| Box::pin(rotate_root::rotate(context, name))),
         ..writes(rotate_root::OBJECT)
     },
@@ -95,15 +104,23 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
         name: "database.roles.list",
         pattern: "roles/",
         verbs: &[Operation::List],
+        fields: &listing::FIELDS,
         handler: Handler::Sync(|context, _| listing::of_folder(context, ROLES.name)),
         ..reads(ROLE)
     },
-    Endpoint { name: "database.role.read", pattern: "roles/*", handler: Handler::Sync(role::read), ..reads(ROLE) },
+    Endpoint {
+        name: "database.role.read",
+        pattern: "roles/*",
+        fields: role::FIELDS,
+        handler: Handler::Sync(role::read),
+        ..reads(ROLE)
+    },
     Endpoint {
         name: "database.role.write",
         pattern: "roles/*",
         effect: Effect::Widens(Safeguard::Policy),
         existence_check: Some(|worker, _, mount, name| Ok(ROLES.parsed(worker, mount.id, name)?.is_some())),
+        fields: role::FIELDS,
         handler: Handler::Async(|context, name| Box::pin(role::write(context, name))),
         ..writes(ROLE)
     },

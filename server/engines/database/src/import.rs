@@ -56,8 +56,8 @@ pub(crate) const LEASE: Importer = Importer {
 fn prepare_connection<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result<Prepared<'a>, Refusal> {
     check_name(at.name)?;
     // No note, since every other parameter belongs to the plugin.
-    let (params, _) = given.params(&connection::FIELDS)?;
-    let (app, mut connection) = (&at.worker.app, Connection::new());
+    let (params, _) = given.params(connection::FIELDS)?;
+    let (app, mut connection) = (&at.worker.app, Connection::default());
     connection.update(&params, app.config.enforcement.strict, app.barrier.entropy())?;
     let (state, row) = (Some(state_of(&connection)?), encode(&connection)?);
     let put = move |draft: &mut Draft<'_>| {
@@ -76,7 +76,7 @@ fn prepare_connection<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Resul
 
 fn prepare_role<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result<Prepared<'a>, Refusal> {
     check_name(at.name)?;
-    let ((params, note), mut role) = (given.params(&role::FIELDS)?, Role::default());
+    let ((params, note), mut role) = (given.params(role::FIELDS)?, Role::default());
     role.update(&params)?;
     let state = Some(state_of(&role)?);
     Ok(Prepared { state, note, ..Prepared::new(move |draft| role.put(draft, at.mount.id, at.name)) })

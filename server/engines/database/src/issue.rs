@@ -13,7 +13,6 @@ use keyward_leases::username::{self, Fields};
 use keyward_leases::{Created, NewLease, Pending, Scope, Terms};
 use keyward_model::Secret;
 use keyward_state::Draft;
-use keyward_wire::fields::Field;
 use keyward_wire::go_json;
 use keyward_wire::response::ApiResponse;
 use serde::Serialize;
@@ -106,9 +105,7 @@ pub fn unknown_role(name: &str) -> Refusal {
 /// The handler of `creds/<role>`.
 pub(crate) async fn creds(context: &Context<'_>, role: &str) -> Result<ApiResponse, Refusal> {
     let issued = issue(context, context.mount()?, role, LeaseTerms::default()).await?;
-    Ok(issued
-        .terms
-        .add_to(context.with_parameter_warnings(ApiResponse::json(issued.to_json()), &[Field::captured("name")])))
+    Ok(issued.terms.add_to(ApiResponse::json(issued.to_json())))
 }
 
 /// Creates and revokes an account of a role that is not stored yet. Returns warnings, such as for a failed login,

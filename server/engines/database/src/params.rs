@@ -53,3 +53,8 @@ pub(crate) fn set<T>(field: &mut T, value: Option<T>) {
         *field = value;
     }
 }
+
+/// Whether a setting needs no [`statements`], which keeps the commas of SQL.
+pub(crate) fn is_plain(name: &str) -> bool {
+    !name.ends_with("_statements")
+}

@@ -25,38 +25,33 @@ pub const ACCOUNTS_DEFAULT: u64 = 100_000;
 /// The most bytes of `revocation_statements`, which every lease has a copy of.
 const REVOCATION_BYTES_MAX: usize = 16 * 1024;
 
-/// The parameters of a write.
-pub const FIELDS: [Field; 13] = [
+pub(crate) const FIELDS: &[Field] = &[
     Field::captured("name"),
-    Field::texts("creation_statements"),
+    Field::group(Role::FIELDS),
     Field::pairs("credential_config"),
     Field::text("credential_type"),
-    Field::text("db_name"),
-    Field::duration("default_ttl"),
-    Field::int("max_accounts"),
-    Field::duration("max_ttl"),
-    Field::text("member_of"),
-    Field::texts("renew_statements"),
-    Field::texts("revocation_statements"),
-    Field::texts("rollback_statements"),
+    Field::int("max_accounts").restricts(),
     Field::bool("verify"),
 ];
 
-/// A role. Fields are named after its parameters; zero and empty mean unset.
-#[derive(Debug, Default, Serialize, Deserialize)]
-pub struct Role {
-    /// The name of its connection.
-    pub db_name: String,
-    default_ttl: i64,
-    max_ttl: i64,
-    creation_statements: Vec<String>,
-    pub(crate) revocation_statements: Vec<String>,
-    /// Only stored and reported, as with Vault's plugins for these databases.
-    rollback_statements: Vec<String>,
-    pub(crate) renew_statements: Vec<String>,
-    pub(crate) password_policy: String,
-    member_of: String,
-    max_accounts: u64,
+keyward_wire::settings! {
+    /// A role. Fields are named after its parameters; zero and empty mean unset.
+    #[derive(Debug, Serialize, Deserialize)]
+    pub struct Role {
+        /// The name of its connection.
+        pub db_name: String,
+        default_ttl: i64 as duration,
+        max_ttl: i64 as duration,
+        creation_statements: Vec<String>,
+        pub(crate) revocation_statements: Vec<String>,
+        /// Only stored and reported, as with Vault's plugins for these databases.
+        #[param(harmless("Vault does not run them either"))]
+        rollback_statements: Vec<String>,
+        pub(crate) renew_statements: Vec<String>,
+        pub(crate) password_policy: String as manual,
+        member_of: String,
+        max_accounts: u64 as manual,
+    }
 }
 
 impl Role {
@@ -65,15 +60,13 @@ impl Role {
     /// # Errors
     /// A parameter is invalid, or contradicts another.
     pub fn update(&mut self, params: &Params<'_>) -> Result<(), Refusal> {
-        let text = |name: &str| params.string(name).map(|text| text.map(|text| text.trim().to_owned()));
-        set(&mut self.db_name, text("db_name")?);
+        self.apply_only(params, &params::is_plain)?;
+        self.db_name = self.db_name.trim().to_owned();
+        self.member_of = self.member_of.trim().to_owned();
         if self.db_name.is_empty() {
             return Err(Refusal::malformed("database name is required"));
         }
         set(&mut self.password_policy, params::password_policy(params)?);
-        set(&mut self.default_ttl, params.duration("default_ttl")?);
-        set(&mut self.max_ttl, params.duration("max_ttl")?);
-        set(&mut self.member_of, text("member_of")?);
         let max_accounts = params.int("max_accounts")?.map(u64::try_from).transpose();
         set(&mut self.max_accounts, max_accounts.map_err(|_| Refusal::malformed("max_accounts cannot be negative"))?);
         for (name, statements, bytes_max) in [
@@ -146,11 +139,10 @@ impl Role {
 
 pub(crate) fn read(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
     let role = ROLES.parsed(context.worker, context.mount()?.id, name)?.ok_or(Refusal::Absent)?;
-    Ok(context.with_parameter_warnings(ApiResponse::data(&role.to_response()), &FIELDS))
+    Ok(ApiResponse::data(&role.to_response()))
 }
 
 pub(crate) async fn write(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
-    context.params.check(&FIELDS)?;
     let mount = context.mount()?;
     let merge = |draft: &mut Draft<'_>| {
         check_name_is_free(draft, mount.id, name)?;
@@ -161,8 +153,7 @@ pub(crate) async fn write(context: &Context<'_>, name: &str) -> Result<ApiRespon
     if context.params.bool("verify")? == Some(true) {
         warnings.extend(issue::try_role(context, mount, name, &context.write_step(merge).await?).await?);
     }
-    let render =
-        |()| Ok(context.with_parameter_warnings(ApiResponse::no_content().and_warn(warnings.clone()), &FIELDS));
+    let render = |()| Ok(ApiResponse::no_content().and_warn(warnings.clone()));
     context.write_with_response(|draft| merge(draft)?.put(draft, mount.id, name), render).await
 }
 

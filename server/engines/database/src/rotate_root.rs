@@ -195,7 +195,7 @@ mod tests {
 
     #[test]
     fn a_confirmation_keeps_the_passwords_that_may_still_arrive() {
-        let mut connection = Connection::new();
+        let mut connection = Connection::default();
         for (password, stored) in [("stale", 0), ("slow", 990), ("new", 1000), ("later", 1001)] {
             connection.add_candidate(&Secret::new(password.to_owned()), at(stored)).unwrap();
         }
@@ -207,7 +207,7 @@ mod tests {
 
     #[test]
     fn no_candidate_is_dropped_while_it_may_arrive() {
-        let (mut connection, password) = (Connection::new(), Secret::new("new".to_owned()));
+        let (mut connection, password) = (Connection::default(), Secret::new("new".to_owned()));
         (0..CANDIDATES_MAX).for_each(|_| connection.add_candidate(&password, at(0)).unwrap());
         assert!(connection.add_candidate(&password, at(IN_TRANSIT_S - 1)).is_err());
         connection.add_candidate(&password, at(IN_TRANSIT_S)).unwrap();

@@ -5,7 +5,6 @@ use keyward_core::pipeline::context::Context;
 use keyward_core::runtime::worker::Worker;
 use keyward_model::{Id, Secret, SecretBytes};
 use keyward_state::Draft;
-use keyward_wire::fields::Field;
 use keyward_wire::response::ApiResponse;
 use serde_json::{Map, Value, json};
 
@@ -34,7 +33,9 @@ pub(crate) async fn import(
     field: &'static str,
     takes_keys: bool,
 ) -> Result<ApiResponse, Refusal> {
-    let (mount, mut warnings) = (context.mount()?.id, request::check(context, &[&[Field::text(field)]])?);
+    request::check_size(context)?;
+    let mut warnings = Vec::new();
+    let mount = context.mount()?.id;
     let bundle = parse(context.worker, &text(context.params, field)?).await?;
     if !takes_keys && !bundle.keys.is_empty() {
         let text = "private keys found in the PEM bundle but not allowed by the path; use /issuers/import/bundle";

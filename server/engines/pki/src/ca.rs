@@ -38,8 +38,10 @@ const ROLE_FIELDS: &[Field] = &[
     Field::bool("use_pss"),
 ];
 const CERTIFICATE_FIELDS: &[Field] = &[
+    Field::group(request::FIELDS),
+    Field::group(ROLE_FIELDS),
     Field::text("issuer_name"),
-    Field::int("max_path_length"),
+    Field::int("max_path_length").restricts(),
     Field::texts("permitted_dns_domains"),
     Field::texts("excluded_dns_domains"),
     Field::texts("permitted_ip_ranges"),
@@ -49,14 +51,22 @@ const CERTIFICATE_FIELDS: &[Field] = &[
     Field::texts("permitted_uri_domains"),
     Field::texts("excluded_uri_domains"),
 ];
-const SIGN_FIELDS: &[Field] = &[
+pub(crate) const ROOT_FIELDS: &[Field] = &[Field::group(CERTIFICATE_FIELDS), Field::group(keys::FIELDS)];
+pub(crate) const CSR_FIELDS: &[Field] = &[
+    Field::group(request::FIELDS),
+    Field::group(ROLE_FIELDS),
+    Field::group(keys::FIELDS),
+    Field::bool("add_basic_constraints"),
+];
+pub(crate) const SIGN_FIELDS: &[Field] = &[
+    Field::group(CERTIFICATE_FIELDS),
     Field::text("issuer_ref"),
     Field::text("csr"),
     Field::bool("use_csr_values"),
     Field::text("skid"),
     Field::bool("enforce_leaf_not_after_behavior"),
 ];
-const SELF_ISSUED_FIELDS: &[Field] =
+pub(crate) const SELF_ISSUED_FIELDS: &[Field] =
     &[Field::text("issuer_ref"), Field::text("certificate"), Field::bool("require_matching_certificate_algorithms")];
 
 /// The name of a rotated root, if the caller gives none.
@@ -65,7 +75,8 @@ pub(crate) const NEXT: &str = "next";
 /// `source` is `internal`, `exported` or `existing`.
 pub(crate) async fn generate_root(context: &Context<'_>, source: &str) -> Result<ApiResponse, Refusal> {
     let (worker, params, mount) = (context.worker, context.params, context.mount()?.id);
-    let mut warnings = request::check(context, &[request::FIELDS, ROLE_FIELDS, CERTIFICATE_FIELDS, keys::FIELDS])?;
+    request::check_size(context)?;
+    let mut warnings = Vec::new();
     let (role, format, authority) = (role_of(params)?, Format::of(params)?, Authority::find(worker, mount)?);
     let (id, mut name) = (Id::random(worker.app.barrier.entropy()), text(params, "issuer_name")?.trim().to_owned());
     if name.is_empty() && context.relative_path().starts_with("root/rotate/") && authority.issuer(NEXT).is_err() {
@@ -115,8 +126,8 @@ pub(crate) async fn generate_root(context: &Context<'_>, source: &str) -> Result
 /// Makes the request for an intermediate's certificate.
 pub(crate) async fn generate_request(context: &Context<'_>, source: &str) -> Result<ApiResponse, Refusal> {
     let (worker, params, mount) = (context.worker, context.params, context.mount()?.id);
-    let own_fields = [Field::bool("add_basic_constraints")];
-    let mut warnings = request::check(context, &[request::FIELDS, ROLE_FIELDS, keys::FIELDS, &own_fields])?;
+    request::check_size(context)?;
+    let mut warnings = Vec::new();
     let (role, format, authority) = (role_of(params)?, Format::of(params)?, Authority::find(worker, mount)?);
     let (now, end) = request::period(context, &role, &mut Vec::new())?;
     let mut unsigned = Unsigned::new(&role, None, names_of(params, &role, None)?, now, end)?;
@@ -140,7 +151,8 @@ pub(crate) async fn generate_request(context: &Context<'_>, source: &str) -> Res
 pub(crate) async fn sign_intermediate(context: &Context<'_>, reference: &str) -> Result<ApiResponse, Refusal> {
     require_acl(context)?;
     let (worker, params) = (context.worker, context.params);
-    let mut warnings = request::check(context, &[request::FIELDS, ROLE_FIELDS, CERTIFICATE_FIELDS, SIGN_FIELDS])?;
+    request::check_size(context)?;
+    let mut warnings = Vec::new();
     let (role, format) = (role_of(params)?, Format::of(params)?);
     let authority = Authority::find(worker, context.mount()?.id)?;
     let signer = signer_of(params, &authority, reference)?;
@@ -181,7 +193,8 @@ pub(crate) async fn sign_self_issued(context: &Context<'_>, reference: &str) -> 
     if reference.is_empty() && !context.permit.sudo() {
         return Err(Refusal::Denied);
     }
-    let (params, warnings) = (context.params, request::check(context, &[SELF_ISSUED_FIELDS])?);
+    request::check_size(context)?;
+    let params = context.params;
     let given = Certificate::from_pem(&text(params, "certificate")?)
         .map_err(|why| Refusal::malformed(format!("error parsing certificate: {why}")))?;
     if !given.is_ca {
@@ -201,7 +214,7 @@ pub(crate) async fn sign_self_issued(context: &Context<'_>, reference: &str) -> 
     let new = signer.sign(context.worker, Unsigned::copy_of(&given), &given.public_key, None).await?;
     commit(context, &new, &given.public_key).await?;
     let data = json!({ "certificate": to_pem("CERTIFICATE", &new.der), "issuing_ca": signer.issuer.certificate.pem });
-    Ok(respond(&data, warnings))
+    Ok(ApiResponse::data(&data))
 }
 
 /// Stores the certificate of a new authority. With its key outside this server, it is as good as an exported key.
@@ -238,7 +251,7 @@ fn signer_of<'a>(params: &Params<'_>, authority: &'a Authority, in_path: &str) -
 fn role_of(params: &Params<'_>) -> Result<Role, Refusal> {
     let use_csr_common_name = text(params, "common_name")?.is_empty();
     let mut role = Role { use_csr_common_name, use_csr_sans: false, key_usage: Vec::new(), ..Role::unlimited() };
-    role.apply(params, &|name| ROLE_FIELDS.iter().any(|field| field.name() == name))?;
+    role.apply_only(params, &|name| Field::named(ROLE_FIELDS, name).is_some())?;
     Ok(role)
 }
 

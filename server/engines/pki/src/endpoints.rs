@@ -6,24 +6,28 @@ use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::endpoint::{
     AuditSpec, Effect, Endpoint, Handler, ResourceAccess, Safeguard, UNSUPPORTED_PATH,
 };
+use keyward_core::pipeline::listing;
 use keyward_model::event::EventKind;
 use keyward_policy::Operation;
+use keyward_wire::fields::Field;
 use keyward_wire::response::ApiResponse;
 
 use crate::leaves::Mode;
-use crate::{KIND, bundle, ca, issuers, keys, leaves, roles, urls};
+use crate::{KIND, bundle, ca, issuers, keys, leaves, role, roles, urls};
 
 /// For rules, a route without a role has its own name as the role.
 pub(crate) const SIGNATURES: &[Endpoint] = &[
     Endpoint {
         name: "pki.sign",
         pattern: "sign/*",
+        fields: leaves::SIGN_FIELDS,
         handler: Handler::Async(|context, role| Box::pin(leaves::create(context, Mode::Sign, role))),
         ..signs("sign_certificate", |role| role)
     },
     Endpoint {
         name: "pki.issue",
         pattern: "issue/*",
+        fields: leaves::FIELDS,
         handler: Handler::Async(|context, role| Box::pin(leaves::create(context, Mode::Issue, role))),
         ..signs("issue_certificate", |role| role)
     },
@@ -43,18 +47,21 @@ pub(crate) const SIGNATURES: &[Endpoint] = &[
     Endpoint {
         name: "pki.issuer.issue",
         pattern: "issuer/*/issue/*",
+        fields: leaves::FIELDS,
         handler: Handler::Async(|context, role| Box::pin(leaves::create(context, Mode::Issue, role))),
         ..signs("issue_certificate", |role| role)
     },
     Endpoint {
         name: "pki.issuer.sign",
         pattern: "issuer/*/sign/*",
+        fields: leaves::SIGN_FIELDS,
         handler: Handler::Async(|context, role| Box::pin(leaves::create(context, Mode::Sign, role))),
         ..signs("sign_certificate", |role| role)
     },
     Endpoint {
         name: "pki.issuer.sign-verbatim.role",
         pattern: "issuer/*/sign-verbatim/*",
+        fields: leaves::VERBATIM_FIELDS,
         handler: Handler::Async(|context, role| Box::pin(leaves::create(context, Mode::Verbatim, role))),
         ..signs("sign_verbatim", |role| role)
     },
@@ -80,6 +87,7 @@ pub(crate) const PUBLISHED: &[Endpoint] = &[
         name: "pki.issuers.list",
         pattern: "issuers/",
         verbs: &[Operation::List],
+        fields: &listing::FIELDS,
         handler: Handler::Sync(issuers::list),
         ..CERTIFICATE
     },
@@ -108,6 +116,7 @@ pub(crate) const ISSUERS: &[Endpoint] = &[
     Endpoint {
         name: "pki.intermediate.set-signed",
         pattern: "intermediate/set-signed",
+        fields: &[Field::text("certificate")],
         handler: Handler::Async(|context, _| Box::pin(bundle::import(context, "certificate", false))),
         ..IMPORT
     },
@@ -123,6 +132,7 @@ pub(crate) const ISSUERS: &[Endpoint] = &[
         pattern: "issuer/*",
         verbs: &[Operation::Update, Operation::Patch],
         effect: Effect::Widens(Safeguard::Policy),
+        fields: issuers::FIELDS,
         handler: Handler::Async(|context, issuer| Box::pin(issuers::write(context, issuer))),
         ..changes(issuers::OBJECT)
     },
@@ -150,6 +160,7 @@ pub(crate) const KEYS: &[Endpoint] = &[
         name: "pki.keys.list",
         pattern: "keys/",
         verbs: &[Operation::List],
+        fields: &listing::FIELDS,
         handler: Handler::Sync(keys::list),
         ..reads(keys::OBJECT)
     },
@@ -157,6 +168,7 @@ pub(crate) const KEYS: &[Endpoint] = &[
         name: "pki.keys.generate",
         pattern: "keys/generate/*",
         verb: "create",
+        fields: keys::FIELDS,
         handler: Handler::Async(|context, source| Box::pin(keys::generate(context, source))),
         ..changes(keys::OBJECT)
     },
@@ -164,6 +176,7 @@ pub(crate) const KEYS: &[Endpoint] = &[
         name: "pki.keys.import",
         pattern: "keys/import",
         verb: "import",
+        fields: &[Field::text("pem_bundle"), Field::text("key_name")],
         handler: Handler::Async(|context, _| Box::pin(keys::import(context))),
         ..changes(keys::OBJECT)
     },
@@ -171,6 +184,7 @@ pub(crate) const KEYS: &[Endpoint] = &[
     Endpoint {
         name: "pki.key.write",
         pattern: "key/*",
+        fields: &[Field::captured("key_ref"), Field::text("key_name")],
         handler: Handler::Async(|context, key| Box::pin(keys::rename(context, key))),
         ..changes(keys::OBJECT)
     },
@@ -190,7 +204,8 @@ pub(crate) const ROLES: &[Endpoint] = &[
         name: "pki.roles.list",
         pattern: "roles/",
         verbs: &[Operation::List],
-        handler: Handler::Sync(roles::list),
+        fields: &listing::FIELDS,
+        handler: Handler::Sync(|context, _| listing::of_folder(context, role::ROLES.name)),
         ..on_role(reads(ROLE), Action::List)
     },
     Endpoint {
@@ -204,6 +219,7 @@ pub(crate) const ROLES: &[Endpoint] = &[
         pattern: "roles/*",
         verbs: &[Operation::Update, Operation::Patch],
         effect: Effect::Widens(Safeguard::Policy),
+        fields: role::FIELDS,
         handler: Handler::Async(|context, name| Box::pin(roles::write(context, name))),
         ..on_role(changes(ROLE), Action::Administer)
     },
@@ -226,6 +242,7 @@ pub(crate) const CONFIG: &[Endpoint] = &[
     Endpoint {
         name: "pki.config.urls.write",
         pattern: "config/urls",
+        fields: urls::MOUNT_FIELDS,
         handler: Handler::Async(|context, _| Box::pin(urls::write(context))),
         ..changes(SETTINGS)
     },
@@ -238,6 +255,7 @@ pub(crate) const CONFIG: &[Endpoint] = &[
     Endpoint {
         name: "pki.config.cluster.write",
         pattern: "config/cluster",
+        fields: &[Field::text("path"), Field::text("aia_path")],
         handler: Handler::Async(|context, _| Box::pin(urls::write_cluster(context))),
         ..changes(SETTINGS)
     },
@@ -250,6 +268,7 @@ pub(crate) const CONFIG: &[Endpoint] = &[
     Endpoint {
         name: "pki.config.keys.write",
         pattern: "config/keys",
+        fields: &[Field::text("default")],
         handler: Handler::Async(|context, _| Box::pin(keys::set_default(context))),
         ..changes(SETTINGS)
     },
@@ -263,6 +282,7 @@ pub(crate) const CONFIG: &[Endpoint] = &[
         name: "pki.config.issuers.write",
         pattern: "config/issuers",
         effect: Effect::Widens(Safeguard::Policy),
+        fields: issuers::DEFAULT_FIELDS,
         handler: Handler::Async(|context, _| Box::pin(issuers::set_default(context, ""))),
         ..changes(SETTINGS)
     },
@@ -270,6 +290,7 @@ pub(crate) const CONFIG: &[Endpoint] = &[
         name: "pki.root.replace",
         pattern: "root/replace",
         effect: Effect::Widens(Safeguard::Policy),
+        fields: issuers::DEFAULT_FIELDS,
         handler: Handler::Async(|context, _| Box::pin(issuers::set_default(context, ca::NEXT))),
         ..changes(SETTINGS)
     },
@@ -281,16 +302,19 @@ pub(crate) const FALLBACK: Endpoint = Endpoint { handler: Handler::Sync(unsuppor
 const ROLE: &str = "pki role";
 const SETTINGS: &str = "pki settings";
 const VERBATIM: Endpoint = Endpoint {
+    fields: leaves::VERBATIM_FIELDS,
     handler: Handler::Async(|context, role| Box::pin(leaves::create(context, Mode::Verbatim, role))),
     ..signs("sign_verbatim", |_| "sign-verbatim")
 };
 const INTERMEDIATE: Endpoint = Endpoint {
     effect: Effect::Widens(Safeguard::Approval),
+    fields: ca::SIGN_FIELDS,
     handler: Handler::Async(|context, issuer| Box::pin(ca::sign_intermediate(context, issuer))),
     ..signs("sign_intermediate", |_| "sign-intermediate")
 };
 const SELF_ISSUED: Endpoint = Endpoint {
     effect: Effect::Widens(Safeguard::Approval),
+    fields: ca::SELF_ISSUED_FIELDS,
     handler: Handler::Async(|context, issuer| Box::pin(ca::sign_self_issued(context, issuer))),
     ..signs("sign_self_issued", |_| "sign-self-issued")
 };
@@ -303,17 +327,20 @@ const DEFAULT_CERTIFICATE: Endpoint = Endpoint { handler: Handler::Sync(issuers:
 const ROOT: Endpoint = Endpoint {
     effect: Effect::Widens(Safeguard::Policy),
     verb: "create",
+    fields: ca::ROOT_FIELDS,
     handler: Handler::Async(|context, source| Box::pin(ca::generate_root(context, source))),
     ..changes(issuers::OBJECT)
 };
 const REQUEST: Endpoint = Endpoint {
     verb: "create",
+    fields: ca::CSR_FIELDS,
     handler: Handler::Async(|context, source| Box::pin(ca::generate_request(context, source))),
     ..changes(keys::OBJECT)
 };
 const IMPORT: Endpoint = Endpoint {
     effect: Effect::Widens(Safeguard::Policy),
     verb: "import",
+    fields: &[Field::text("pem_bundle")],
     handler: Handler::Async(|context, _| Box::pin(bundle::import(context, "pem_bundle", true))),
     ..changes(issuers::OBJECT)
 };

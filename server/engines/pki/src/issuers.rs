@@ -27,14 +27,16 @@ const PEM_TYPE: &str = "application/pem-certificate-chain";
 const USAGES: [&str; 4] = ["crl-signing", "issuing-certificates", "ocsp-signing", "read-only"];
 const TEMPLATING: &str = "enable_aia_url_templating";
 const FOLLOWS: &str = "default_follows_latest_issuer";
-const FIELDS: &[Field] = &[
+pub(crate) const DEFAULT_FIELDS: &[Field] = &[Field::text(DEFAULT), Field::bool(FOLLOWS)];
+pub(crate) const FIELDS: &[Field] = &[
     Field::captured("issuer_ref"),
     Field::text("issuer_name"),
     Field::texts("manual_chain"),
     Field::text("leaf_not_after_behavior"),
-    Field::texts("usage"),
+    Field::texts("usage").restricts(),
     Field::text("revocation_signature_algorithm"),
     Field::bool(TEMPLATING),
+    Field::group(urls::FIELDS),
 ];
 
 /// Serves the default issuer's certificate or chain, in the form that the path names.
@@ -89,7 +91,9 @@ pub(crate) fn read(context: &Context<'_>, reference: &str) -> Result<ApiResponse
 
 /// A patch keeps the settings that it leaves out, and a write resets them.
 pub(crate) async fn write(context: &Context<'_>, reference: &str) -> Result<ApiResponse, Refusal> {
-    let (mount, mut warnings) = (context.mount()?.id, request::check(context, &[FIELDS, urls::FIELDS])?);
+    request::check_size(context)?;
+    let mut warnings = Vec::new();
+    let mount = context.mount()?.id;
     let (mut id, mut old_name) = (Id::ZERO, String::new());
     let mut change = |_: &mut Draft<'_>, authority: &mut Authority| -> Result<(), Refusal> {
         let mut issuer = authority.issuer(reference).map_err(failure)?.clone();
@@ -156,7 +160,8 @@ pub(crate) fn read_default(context: &Context<'_>, _: &str) -> Result<ApiResponse
 
 /// `fallback` is the issuer if the request names none.
 pub(crate) async fn set_default(context: &Context<'_>, fallback: &str) -> Result<ApiResponse, Refusal> {
-    let mut warnings = request::check(context, &[&[Field::text(DEFAULT), Field::bool(FOLLOWS)]])?;
+    request::check_size(context)?;
+    let mut warnings = Vec::new();
     let (mount, reference) = (context.mount()?.id, context.params.string(DEFAULT)?.unwrap_or(fallback.into()));
     if matches!(&*reference, "" | DEFAULT) {
         return Err(Refusal::malformed("Invalid issuer specification; must be non-empty and can't be 'default'."));

@@ -28,8 +28,8 @@ pub(crate) const FIELDS: &[Field] = &[
     Field::int("key_bits"),
     Field::text("key_name"),
     Field::text("key_ref"),
-    Field::text("managed_key_name"),
-    Field::text("managed_key_id"),
+    Field::text("managed_key_name").harmless("it applies only to `kms`, which is refused"),
+    Field::text("managed_key_id").harmless("it applies only to `kms`, which is refused"),
 ];
 
 /// A key that a request has generated or named.
@@ -109,18 +109,20 @@ pub(crate) async fn generate(context: &Context<'_>, source: &str) -> Result<ApiR
     if !matches!(source, "internal" | "exported" | "kms") {
         return Err(Refusal::UnsupportedPath);
     }
-    let (mount, warnings) = (context.mount()?.id, request::check(context, &[FIELDS])?);
+    request::check_size(context)?;
+    let mount = context.mount()?.id;
     let key = ChosenKey::new(context, &*Authority::find(context.worker, mount)?, source).await?;
     context.write(|draft| Authority::update(draft, mount, |_, authority| key.add_to(authority))).await?;
     let mut data = describe(key.id, &key.name, &key.private);
     if let Some(private) = key.exported() {
         data["private_key"] = Format::default().key(private)?.into();
     }
-    Ok(respond(&data, warnings))
+    Ok(ApiResponse::data(&data))
 }
 
 pub(crate) async fn import(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    let mut warnings = request::check(context, &[&[Field::text("pem_bundle"), Field::text("key_name")]])?;
+    request::check_size(context)?;
+    let mut warnings = Vec::new();
     let (mount, name) = (context.mount()?.id, text(context.params, "key_name")?);
     let parsed = bundle::parse(context.worker, &text(context.params, "pem_bundle")?).await?;
     let ([private], []) = (parsed.keys.as_slice(), parsed.certificates.as_slice()) else {
@@ -155,7 +157,7 @@ pub(crate) fn read(context: &Context<'_>, reference: &str) -> Result<ApiResponse
 }
 
 pub(crate) async fn rename(context: &Context<'_>, reference: &str) -> Result<ApiResponse, Refusal> {
-    let warnings = request::check(context, &[&[Field::captured("key_ref"), Field::text("key_name")]])?;
+    request::check_size(context)?;
     let (mount, name, mut id) = (context.mount()?.id, text(context.params, "key_name")?, Id::ZERO);
     let mut change = |_: &mut Draft<'_>, authority: &mut Authority| -> Result<(), Refusal> {
         id = authority.key(reference).map_err(failure)?.id;
@@ -165,7 +167,7 @@ pub(crate) async fn rename(context: &Context<'_>, reference: &str) -> Result<Api
     };
     let authority = context.write(|draft| Authority::update(draft, mount, &mut change)).await?;
     let key = authority.key(&id.to_uuid()).map_err(failure)?;
-    Ok(respond(&describe(id, &key.name, &*key.private()?), warnings))
+    Ok(ApiResponse::data(&describe(id, &key.name, &*key.private()?)))
 }
 
 pub(crate) async fn delete(context: &Context<'_>, reference: &str) -> Result<ApiResponse, Refusal> {
@@ -194,7 +196,8 @@ pub(crate) fn read_default(context: &Context<'_>, _: &str) -> Result<ApiResponse
 }
 
 pub(crate) async fn set_default(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    let (mount, warnings) = (context.mount()?.id, request::check(context, &[&[Field::text(DEFAULT)]])?);
+    request::check_size(context)?;
+    let mount = context.mount()?.id;
     let reference = text(context.params, DEFAULT)?;
     if matches!(&*reference, "" | DEFAULT) {
         return Err(Refusal::malformed("Invalid key specification; must be non-empty and can't be 'default'."));
@@ -205,7 +208,7 @@ pub(crate) async fn set_default(context: &Context<'_>) -> Result<ApiResponse, Re
         Ok(())
     };
     let authority = context.write(|draft| Authority::update(draft, mount, change)).await?;
-    Ok(respond(&json!({ "default": issuers::uuid(authority.config.default_key) }), warnings))
+    Ok(ApiResponse::data(&json!({ "default": issuers::uuid(authority.config.default_key) })))
 }
 
 fn check_name(authority: &Authority, id: Id, name: &str) -> Result<(), Refusal> {

@@ -18,17 +18,20 @@ use crate::role::Role;
 use crate::x509::{Csr, KeyKind, colon_hex, der, oid};
 use crate::{certificates, offload};
 
-const FIELDS: &[Field] = &[
+pub(crate) const FIELDS: &[Field] = &[
+    Field::group(request::FIELDS),
     Field::captured("role"),
     Field::text("issuer_ref"),
     Field::texts("user_ids"),
     Field::bool("remove_roots_from_chain"),
-    Field::text("cert_metadata"),
+    Field::text("cert_metadata").refused("leave it out"),
 ];
-const SIGN_FIELDS: &[Field] = &[Field::text("csr")];
+pub(crate) const SIGN_FIELDS: &[Field] = &[Field::group(FIELDS), Field::text("csr")];
+pub(crate) const VERBATIM_FIELDS: &[Field] = &[Field::group(SIGN_FIELDS), Field::group(ROLE_FIELDS)];
+
 /// Besides `csr`, these are settings of a role.
-const VERBATIM_FIELDS: &[Field] = &[
-    Field::text("csr"),
+/// The settings of a role that a verbatim request chooses.
+const ROLE_FIELDS: &[Field] = &[
     Field::texts("key_usage"),
     Field::texts("ext_key_usage"),
     Field::texts("ext_key_usage_oids"),
@@ -50,15 +53,8 @@ pub(crate) async fn create(context: &Context<'_>, mode: Mode, role_name: &str) -
     if mode == Mode::Verbatim || issuer.is_some() {
         require_acl(context)?;
     }
-    let own_fields = match mode {
-        Mode::Issue => &[][..],
-        Mode::Sign => SIGN_FIELDS,
-        Mode::Verbatim => VERBATIM_FIELDS,
-    };
-    let mut warnings = request::check(context, &[request::FIELDS, FIELDS, own_fields])?;
-    if !text(params, "cert_metadata")?.is_empty() {
-        return Err(Refusal::malformed("cert_metadata is not supported: leave it out"));
-    }
+    request::check_size(context)?;
+    let mut warnings = Vec::new();
     let (role, format) = (find_role(context, mode, role_name)?, Format::of(params)?);
     let authority = Authority::find(worker, context.mount()?.id)?;
     let in_body = text(params, "issuer_ref")?;
@@ -139,7 +135,7 @@ fn find_role(context: &Context<'_>, mode: Mode, name: &str) -> Result<Arc<Role>,
         issuer_ref: stored.issuer_ref.clone(),
         ..Role::unlimited()
     };
-    role.apply(context.params, &|name| VERBATIM_FIELDS.iter().any(|field| field.name() == name))?;
+    role.apply_only(context.params, &|name| Field::named(ROLE_FIELDS, name).is_some())?;
     Ok(Arc::new(role))
 }
 

@@ -6,105 +6,85 @@ use keyward_core::error::Refusal;
 use keyward_core::rows::folder::Folder;
 use keyward_core::runtime::worker::Worker;
 use keyward_model::Id;
-use keyward_wire::fields::{Field, Params};
+use keyward_wire::fields::Field;
 use serde::{Deserialize, Serialize};
 
 use crate::authority::DEFAULT;
 
 pub(crate) const ROLES: Folder<Role> = Folder::new("roles").limited();
 
-/// Declares each setting once. A group names the type, its `Field` and its getter in `Params`.
-macro_rules! settings {
-    ($($type:ty, $field:ident, $getter:ident { $($name:ident = $default:expr,)* })*) => {
-        /// The settings have the names and types of the API. Durations are seconds.
-        #[derive(Clone, PartialEq, Serialize, Deserialize)]
-        #[serde(default)]
-        pub(crate) struct Role {
-            $($(pub(crate) $name: $type,)*)*
-        }
+pub(crate) const FIELDS: &[Field] =
+    &[Field::captured("name"), Field::text("backend").harmless("Vault ignores it too"), Field::group(Role::FIELDS)];
 
-        impl Default for Role {
-            fn default() -> Self {
-                Self { $($($name: $default,)*)* }
-            }
-        }
-
-        impl Role {
-            pub(crate) const FIELDS: &[Field] =
-                &[Field::captured("name"), Field::text("backend"), $($(Field::$field(stringify!($name)),)*)*];
-
-            /// Takes the `wanted` settings that the parameters have.
-            pub(crate) fn apply(&mut self, params: &Params<'_>, wanted: &dyn Fn(&str) -> bool) -> Result<(), Refusal> {
-                $(for (name, setting) in [$((stringify!($name), &mut self.$name),)*] {
-                    if wanted(name) {
-                        set(setting, params.$getter(name)?);
-                    }
-                })*
-                Ok(())
-            }
-        }
-    };
-}
-
-settings! {
-    bool, bool, bool {
-        allow_any_name = false,
-        allow_bare_domains = false,
-        allow_glob_domains = false,
-        allow_ip_sans = true,
-        allow_localhost = true,
-        allow_subdomains = false,
-        allow_wildcard_certificates = true,
-        allowed_domains_template = false,
-        allowed_uri_sans_template = false,
-        basic_constraints_valid_for_non_ca = false,
-        client_flag = true,
-        code_signing_flag = false,
-        email_protection_flag = false,
-        enforce_hostnames = true,
-        generate_lease = false,
-        no_store = false,
-        require_cn = true,
-        server_flag = true,
-        use_csr_common_name = true,
-        use_csr_sans = true,
-        use_pss = false,
-    }
-    Vec<String>, texts, strings {
-        allowed_domains = Vec::new(),
-        allowed_ip_sans_cidr = Vec::new(),
-        allowed_other_sans = Vec::new(),
-        allowed_serial_numbers = Vec::new(),
-        allowed_uri_sans = Vec::new(),
-        allowed_user_ids = Vec::new(),
-        cn_validations = texts(&["email", "hostname"]),
-        country = Vec::new(),
-        ext_key_usage = Vec::new(),
-        ext_key_usage_oids = Vec::new(),
-        key_usage = texts(&["DigitalSignature", "KeyAgreement", "KeyEncipherment"]),
-        locality = Vec::new(),
-        organization = Vec::new(),
-        ou = Vec::new(),
-        policy_identifiers = Vec::new(),
-        postal_code = Vec::new(),
-        province = Vec::new(),
-        street_address = Vec::new(),
-    }
-    String, text, string {
-        issuer_ref = DEFAULT.to_owned(),
-        key_type = "rsa".to_owned(),
-        not_after = String::new(),
-        not_after_bound = String::new(),
-        serial_number_source = "json-csr".to_owned(),
-    }
-    i64, int, int {
-        key_bits = 0,
-        signature_bits = 0,
-    }
-    i64, duration, duration {
-        max_ttl = 0,
-        not_before_duration = 30,
-        ttl = 0,
+keyward_wire::settings! {
+    /// The settings have the names and types of the API. Durations are seconds.
+    #[derive(Clone, PartialEq, Serialize, Deserialize)]
+    #[serde(default)]
+    pub(crate) struct Role {
+        pub(crate) allow_any_name: bool,
+        pub(crate) allow_bare_domains: bool,
+        pub(crate) allow_glob_domains: bool,
+        #[param(restricts)]
+        pub(crate) allow_ip_sans: bool = true,
+        #[param(restricts)]
+        pub(crate) allow_localhost: bool = true,
+        pub(crate) allow_subdomains: bool,
+        #[param(restricts)]
+        pub(crate) allow_wildcard_certificates: bool = true,
+        pub(crate) allowed_domains_template: bool,
+        pub(crate) allowed_uri_sans_template: bool,
+        pub(crate) basic_constraints_valid_for_non_ca: bool,
+        #[param(restricts)]
+        pub(crate) client_flag: bool = true,
+        pub(crate) code_signing_flag: bool,
+        pub(crate) email_protection_flag: bool,
+        #[param(restricts)]
+        pub(crate) enforce_hostnames: bool = true,
+        pub(crate) generate_lease: bool,
+        pub(crate) no_store: bool,
+        #[param(restricts)]
+        pub(crate) require_cn: bool = true,
+        #[param(restricts)]
+        pub(crate) server_flag: bool = true,
+        #[param(restricts)]
+        pub(crate) use_csr_common_name: bool = true,
+        #[param(restricts)]
+        pub(crate) use_csr_sans: bool = true,
+        pub(crate) use_pss: bool,
+        pub(crate) allowed_domains: Vec<String>,
+        pub(crate) allowed_ip_sans_cidr: Vec<String>,
+        pub(crate) allowed_other_sans: Vec<String>,
+        pub(crate) allowed_serial_numbers: Vec<String>,
+        pub(crate) allowed_uri_sans: Vec<String>,
+        pub(crate) allowed_user_ids: Vec<String>,
+        #[param(restricts)]
+        pub(crate) cn_validations: Vec<String> = texts(&["email", "hostname"]),
+        pub(crate) country: Vec<String>,
+        pub(crate) ext_key_usage: Vec<String>,
+        pub(crate) ext_key_usage_oids: Vec<String>,
+        #[param(restricts)]
+        pub(crate) key_usage: Vec<String> = texts(&["DigitalSignature", "KeyAgreement", "KeyEncipherment"]),
+        pub(crate) locality: Vec<String>,
+        pub(crate) organization: Vec<String>,
+        pub(crate) ou: Vec<String>,
+        pub(crate) policy_identifiers: Vec<String>,
+        pub(crate) postal_code: Vec<String>,
+        pub(crate) province: Vec<String>,
+        pub(crate) street_address: Vec<String>,
+        #[param(restricts)]
+        pub(crate) issuer_ref: String = DEFAULT.to_owned(),
+        pub(crate) key_type: String = "rsa".to_owned(),
+        #[param(restricts)]
+        pub(crate) not_after: String,
+        #[param(restricts)]
+        pub(crate) not_after_bound: String,
+        #[param(restricts)]
+        pub(crate) serial_number_source: String = "json-csr".to_owned(),
+        pub(crate) key_bits: i64,
+        pub(crate) signature_bits: i64,
+        pub(crate) max_ttl: i64 as duration,
+        pub(crate) not_before_duration: i64 as duration = 30,
+        pub(crate) ttl: i64 as duration,
     }
 }
 
@@ -130,12 +110,6 @@ impl Role {
             key_type: "any".to_owned(),
             ..Self::default()
         }
-    }
-}
-
-fn set<T>(setting: &mut T, value: Option<impl Into<T>>) {
-    if let Some(value) = value {
-        *setting = value.into();
     }
 }
 

@@ -3,7 +3,6 @@
 use ipnet::IpNet;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::listing;
 use keyward_core::pipeline::login::is_valid_name;
 use keyward_core::runtime::events::change::Kind;
 use keyward_core::runtime::events::mark_resource;
@@ -21,10 +20,6 @@ use crate::issuance::{limits, request};
 use crate::role::{ROLES, Role};
 use crate::x509::{KeyKind, parse_time};
 
-pub(crate) fn list(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
-    listing::response(context, ROLES.names(context.worker, context.mount()?.id)?)
-}
-
 pub(crate) fn read(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
     let role = Role::find(context.worker, context.mount()?.id, name)?.ok_or(Refusal::Absent)?;
     Ok(ApiResponse::data(&describe(&role)))
@@ -36,7 +31,7 @@ pub(crate) async fn write(context: &Context<'_>, name: &str) -> Result<ApiRespon
         return Err(Refusal::UnsupportedPath);
     }
     let mount = context.mount()?.id;
-    let unknown = request::check(context, &[Role::FIELDS])?;
+    request::check_size(context)?;
     let authority = Authority::find(context.worker, mount)?;
     let decide = |draft: &mut Draft<'_>| -> Result<(Role, Vec<String>), Refusal> {
         let mut role = match context.request.operation {
@@ -45,7 +40,7 @@ pub(crate) async fn write(context: &Context<'_>, name: &str) -> Result<ApiRespon
             }
             _ => Role::default(),
         };
-        let mut warnings = unknown.clone();
+        let mut warnings = Vec::new();
         apply(context.params, &authority, &mut role, &mut warnings)?;
         ROLES.put(draft, mount, name, &role)?;
         mark_resource(draft, mount, name, Kind::VersionCreated)?;
@@ -72,7 +67,7 @@ fn apply(
     role: &mut Role,
     warnings: &mut Vec<String>,
 ) -> Result<(), Refusal> {
-    role.apply(params, &|_| true)?;
+    role.apply(params)?;
     // Policies with qualifiers come as one text with a JSON list, which must not be split at its commas.
     if let Ok(Some(text)) = params.string("policy_identifiers")
         && let Ok(policies) = serde_json::from_str::<Vec<Policy>>(&text)

@@ -21,8 +21,9 @@ pub(crate) const FIELDS: &[Field] = &[
     Field::texts("issuing_certificates"),
     Field::texts("crl_distribution_points"),
     Field::texts("ocsp_servers"),
-    Field::texts(DELTA),
+    Field::texts(DELTA).refused("there are no delta CRLs, so leave it out"),
 ];
+pub(crate) const MOUNT_FIELDS: &[Field] = &[Field::group(FIELDS), Field::bool(TEMPLATING)];
 
 pub(crate) fn read(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
     let mut data = json!({});
@@ -31,7 +32,9 @@ pub(crate) fn read(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusa
 }
 
 pub(crate) async fn write(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    let (mount, mut warnings) = (context.mount()?.id, request::check(context, &[FIELDS, &[Field::bool(TEMPLATING)]])?);
+    request::check_size(context)?;
+    let mut warnings = Vec::new();
+    let mount = context.mount()?.id;
     let change = |_: &mut Draft<'_>, it: &mut Authority| apply(context.params, TEMPLATING, &mut it.config.urls);
     let config = context.write(|draft| Authority::update(draft, mount, change)).await?.config;
     warnings.extend(template_warning(&config.urls, &config));
@@ -45,7 +48,7 @@ pub(crate) fn read_cluster(context: &Context<'_>, _: &str) -> Result<ApiResponse
 }
 
 pub(crate) async fn write_cluster(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    let warnings = request::check(context, &[&[Field::text("path"), Field::text("aia_path")]])?;
+    request::check_size(context)?;
     let mount = context.mount()?.id;
     let change = |_: &mut Draft<'_>, authority: &mut Authority| -> Result<(), Refusal> {
         let config = &mut authority.config;
@@ -59,14 +62,11 @@ pub(crate) async fn write_cluster(context: &Context<'_>) -> Result<ApiResponse, 
         Ok(())
     };
     let authority = context.write(|draft| Authority::update(draft, mount, change)).await?;
-    Ok(respond(&describe_cluster(&authority.config), warnings))
+    Ok(ApiResponse::data(&describe_cluster(&authority.config)))
 }
 
 /// Takes the addresses that the parameters have. `templating` is the name of the parameter that allows templates.
 pub(crate) fn apply(params: &Params<'_>, templating: &str, urls: &mut Urls) -> Result<(), Refusal> {
-    if params.strings(DELTA)?.is_some_and(|addresses| !addresses.is_empty()) {
-        return Err(Refusal::malformed(format!("delta CRLs are not supported: leave out {DELTA}")));
-    }
     let has_templates = params.bool(templating)?.unwrap_or(urls.enable_templating);
     urls.enable_templating = has_templates;
     for (name, addresses) in lists(urls) {

@@ -19,7 +19,7 @@ use crate::lifecycle::{NAME, change_of, flag, record_version, reload};
 use crate::rows::{self, KEYS, VERSIONS};
 use crate::{cache, export, offload, refusal, removal};
 
-const RESTORE: [Field; 3] = [NAME, Field::text("backup"), Field::bool("force")];
+pub(crate) const RESTORE: &[Field] = &[NAME, Field::text("backup"), Field::bool("force")];
 
 pub(crate) async fn back_up(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
     let mount = context.mount()?.id;
@@ -44,13 +44,12 @@ pub(crate) async fn back_up(context: &Context<'_>, name: &str) -> Result<ApiResp
         rows::put_key(draft, mount, &Key { backup_info, ..key })
     };
     context.write(decide).await?;
-    Ok(context.with_parameter_warnings(ApiResponse::data(&json!({ "backup": text.expose() })), &[NAME]))
+    Ok(ApiResponse::data(&json!({ "backup": text.expose() })))
 }
 
 /// Restores a key as `name`, or under its own name if that is empty.
 pub(crate) async fn restore(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
     let (params, mount) = (context.params, context.mount()?);
-    params.check(&RESTORE)?;
     let text = params.string("backup")?.filter(|text| !text.is_empty());
     let text = text.ok_or(Refusal::malformed("'backup' must be supplied"))?;
     if name.contains('/') {

@@ -17,8 +17,8 @@ use crate::lifecycle::flag;
 pub(crate) const CONFIG: Folder<Config> = Folder::TOP.since(formats::KEYS);
 
 pub(crate) const PATH: &str = "config";
-const KEYS_FIELDS: [Field; 1] = [Field::bool("disable_upsert")];
-const CACHE_FIELDS: [Field; 1] = [Field::int("size")];
+pub(crate) const KEYS_FIELDS: &[Field] = &[Field::bool("disable_upsert").restricts()];
+pub(crate) const CACHE_FIELDS: &[Field] = &[Field::int("size").harmless("the cache has a limit of its own")];
 
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Config {
@@ -39,18 +39,18 @@ impl Config {
 
 pub(crate) fn read_keys(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
     let config = Config::find(context.worker, context.mount()?.id)?;
-    Ok(respond(context, &json!({ "disable_upsert": config.disable_upsert }), &KEYS_FIELDS))
+    Ok(ApiResponse::data(&json!({ "disable_upsert": config.disable_upsert })))
 }
 
 pub(crate) async fn write_keys(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let disable_upsert = flag(context.params, "disable_upsert")?;
     let data = json!({ "disable_upsert": disable_upsert });
-    update(context, |config| config.disable_upsert = disable_upsert, &data, &KEYS_FIELDS).await
+    update(context, |config| config.disable_upsert = disable_upsert, &data).await
 }
 
 pub(crate) fn read_cache(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
     let config = Config::find(context.worker, context.mount()?.id)?;
-    Ok(respond(context, &json!({ "size": config.cache_size }), &CACHE_FIELDS))
+    Ok(ApiResponse::data(&json!({ "size": config.cache_size })))
 }
 
 pub(crate) async fn write_cache(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
@@ -58,24 +58,15 @@ pub(crate) async fn write_cache(context: &Context<'_>) -> Result<ApiResponse, Re
     if size != 0 && size < 10 {
         return Err(Refusal::malformed("size must be 0 or a value greater or equal to 10"));
     }
-    update(context, |config| config.cache_size = size, &json!({ "size": size }), &CACHE_FIELDS).await
+    update(context, |config| config.cache_size = size, &json!({ "size": size })).await
 }
 
-async fn update(
-    context: &Context<'_>,
-    change: impl Fn(&mut Config),
-    data: &Value,
-    fields: &[Field],
-) -> Result<ApiResponse, Refusal> {
+async fn update(context: &Context<'_>, change: impl Fn(&mut Config), data: &Value) -> Result<ApiResponse, Refusal> {
     let mount = context.mount()?.id;
     let decide = |draft: &mut Draft<'_>| {
         let mut config = Config::get(draft, mount)?;
         change(&mut config);
         CONFIG.put(draft, mount, PATH, &config)
     };
-    context.write_with_response(decide, |()| Ok(respond(context, data, fields))).await
-}
-
-fn respond(context: &Context<'_>, data: &Value, fields: &[Field]) -> ApiResponse {
-    context.with_parameter_warnings(ApiResponse::data(data), fields)
+    context.write_with_response(decide, |()| Ok(ApiResponse::data(data))).await
 }

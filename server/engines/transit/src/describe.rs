@@ -2,28 +2,20 @@
 
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::listing;
 use keyward_transit_keys::{BackupEvent, Kdf, KeyError, KeyType, KeyVersion, decode_base64};
 use keyward_wire::response::ApiResponse;
 use serde_json::{Map, Value, json};
 
 use crate::key::Key;
 use crate::offload::{self, INLINE_ITEMS_MAX};
-use crate::rows::{self, KEYS};
-use crate::{cache, lifecycle, refusal};
-
-pub(crate) fn list(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
-    context.params.check(&listing::FIELDS)?;
-    let response = listing::response(context, KEYS.names(context.worker, context.mount()?.id)?)?;
-    Ok(context.with_parameter_warnings(response, &listing::FIELDS))
-}
+use crate::rows;
+use crate::{cache, refusal};
 
 pub(crate) async fn read(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
-    context.params.check(&lifecycle::KEY_FIELDS)?;
     let key = cache::find(context.worker, context.mount()?.id, name)?.ok_or(Refusal::Absent)?;
     let derivation = decode_base64(&context.params.string("context")?.unwrap_or_default())
         .map_err(|_| Refusal::malformed("failed to base64-decode context"))?;
-    Ok(context.with_parameter_warnings(response(context, &key, derivation).await?, &lifecycle::KEY_FIELDS))
+    response(context, &key, derivation).await
 }
 
 /// Describes a key. `derivation` is the context for the public keys of a derived key, or empty.

@@ -2,11 +2,12 @@
 
 use keyward_cedar::Action;
 use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Handler, ResourceAccess, Safeguard};
+use keyward_core::pipeline::listing;
 use keyward_core::pipeline::login::is_valid_name;
 use keyward_model::event::EventKind;
 use keyward_policy::Operation;
 
-use crate::{KIND, backup, cache, config, describe, export, import, lifecycle, tools, uses};
+use crate::{KIND, backup, cache, config, describe, export, import, lifecycle, rows, tools, uses};
 
 /// The object in audit records and requests for approval.
 pub(crate) const OBJECT: &str = "transit key";
@@ -23,13 +24,15 @@ pub(crate) const KEYS: &[Endpoint] = &[
             resource: Some(ResourceAccess { action: Action::List, name: first_segment }),
             ..reads_mount(OBJECT).audit
         },
-        handler: Handler::Sync(describe::list),
+        fields: &listing::FIELDS,
+        handler: Handler::Sync(|context, _| listing::of_folder(context, rows::KEYS.name)),
         ..reads_mount(OBJECT)
     },
     Endpoint {
         name: "transit.key.read",
         pattern: "keys/*",
         audit: key_audit(EventKind::SysRead, Action::ReadMetadata, "read_key", first_segment),
+        fields: lifecycle::KEY_FIELDS,
         handler: Handler::Async(|context, name| Box::pin(describe::read(context, name))),
         ..Endpoint::READ
     },
@@ -38,6 +41,7 @@ pub(crate) const KEYS: &[Endpoint] = &[
         pattern: "keys/*",
         effect: Effect::Neutral,
         verb: "create",
+        fields: lifecycle::KEY_FIELDS,
         handler: Handler::Async(|context, name| Box::pin(lifecycle::create(context, name))),
         ..changes_key(Action::Write, CREATE_ACTION)
     },
@@ -54,6 +58,7 @@ pub(crate) const KEYS: &[Endpoint] = &[
         pattern: "keys/*/config",
         effect: Effect::Widens(Safeguard::Approval),
         verb: "configure",
+        fields: lifecycle::CONFIG_FIELDS,
         handler: Handler::Async(|context, name| Box::pin(lifecycle::configure(context, name))),
         ..changes_key(Action::Administer, "configure_key")
     },
@@ -62,6 +67,7 @@ pub(crate) const KEYS: &[Endpoint] = &[
         pattern: "keys/*/rotate",
         effect: Effect::Neutral,
         verb: "rotate",
+        fields: lifecycle::ROTATE_FIELDS,
         handler: Handler::Async(|context, name| Box::pin(lifecycle::rotate(context, name))),
         ..changes_key(Action::Rotate, ROTATE_ACTION)
     },
@@ -70,6 +76,7 @@ pub(crate) const KEYS: &[Endpoint] = &[
         pattern: "keys/*/trim",
         effect: Effect::Destroys(Safeguard::Approval),
         verb: "trim",
+        fields: lifecycle::TRIM_FIELDS,
         handler: Handler::Async(|context, name| Box::pin(lifecycle::trim(context, name))),
         ..changes_key(Action::Destroy, "trim_key")
     },
@@ -79,6 +86,7 @@ pub(crate) const KEYS: &[Endpoint] = &[
         effect: Effect::Neutral,
         verb: "soft_delete",
         verbs: &[Operation::Delete],
+        fields: &[lifecycle::NAME],
         handler: Handler::Async(|context, name| Box::pin(lifecycle::set_soft_deleted(context, name, true))),
         ..changes_key(Action::Delete, "soft_delete_key")
     },
@@ -87,6 +95,7 @@ pub(crate) const KEYS: &[Endpoint] = &[
         pattern: "keys/*/soft-delete-restore",
         effect: Effect::Widens(Safeguard::Policy),
         verb: "undelete",
+        fields: &[lifecycle::NAME],
         handler: Handler::Async(|context, name| Box::pin(lifecycle::set_soft_deleted(context, name, false))),
         ..changes_key(Action::Undelete, "undelete_key")
     },
@@ -97,48 +106,56 @@ pub(crate) const USES: &[Endpoint] = &[
         name: "transit.encrypt",
         pattern: "encrypt/*",
         existence_check: Some(|worker, _, mount, name| Ok(cache::find(worker, mount.id, name)?.is_some())),
+        fields: uses::ENCRYPT,
         handler: Handler::Async(|context, name| Box::pin(uses::encrypt(context, name))),
         ..uses_key("encrypt", first_segment)
     },
     Endpoint {
         name: "transit.decrypt",
         pattern: "decrypt/*",
+        fields: uses::DECRYPT,
         handler: Handler::Async(|context, name| Box::pin(uses::decrypt(context, name))),
         ..uses_key("decrypt", first_segment)
     },
     Endpoint {
         name: "transit.rewrap",
         pattern: "rewrap/*",
+        fields: uses::REWRAP,
         handler: Handler::Async(|context, name| Box::pin(uses::rewrap(context, name))),
         ..uses_key("rewrap", first_segment)
     },
     Endpoint {
         name: "transit.datakey.plaintext",
         pattern: "datakey/plaintext/*",
+        fields: uses::DATA_KEY,
         handler: Handler::Async(|context, name| Box::pin(uses::data_key(context, ("plaintext", name)))),
         ..uses_key("data_key", first_segment)
     },
     Endpoint {
         name: "transit.datakey.wrapped",
         pattern: "datakey/**",
+        fields: uses::DATA_KEY,
         handler: Handler::Async(|context, path| Box::pin(uses::data_key(context, split(path)))),
         ..uses_key("wrapped_data_key", second_segment)
     },
     Endpoint {
         name: "transit.hmac",
         pattern: "hmac/**",
+        fields: uses::HMAC,
         handler: Handler::Async(|context, path| Box::pin(uses::hmac(context, split(path)))),
         ..uses_key("hmac", first_segment)
     },
     Endpoint {
         name: "transit.sign",
         pattern: "sign/**",
+        fields: uses::SIGN,
         handler: Handler::Async(|context, path| Box::pin(uses::sign(context, split(path)))),
         ..uses_key("sign", first_segment)
     },
     Endpoint {
         name: "transit.verify",
         pattern: "verify/**",
+        fields: uses::VERIFY,
         handler: Handler::Async(|context, path| Box::pin(uses::verify(context, split(path)))),
         ..uses_key("verify", first_segment)
     },
@@ -150,6 +167,7 @@ pub(crate) const TRANSFERS: &[Endpoint] = &[
         name: "transit.export",
         pattern: "export/**",
         audit: key_audit(EventKind::KeyExported, Action::Read, "export_key", second_segment),
+        fields: export::EXPORT,
         handler: Handler::Async(|context, path| Box::pin(export::export(context, path))),
         ..Endpoint::READ
     },
@@ -157,6 +175,7 @@ pub(crate) const TRANSFERS: &[Endpoint] = &[
         name: "transit.byok-export",
         pattern: "byok-export/**",
         audit: key_audit(EventKind::KeyExported, Action::Read, "export_wrapped_key", second_segment),
+        fields: export::WRAPPED,
         handler: Handler::Async(|context, path| Box::pin(export::export_wrapped(context, path))),
         ..Endpoint::READ
     },
@@ -167,6 +186,7 @@ pub(crate) const TRANSFERS: &[Endpoint] = &[
         effect: Effect::Neutral,
         verbs: &[Operation::Read],
         audit: key_audit(EventKind::KeyExported, Action::Read, "back_up_key", first_segment),
+        fields: &[lifecycle::NAME],
         handler: Handler::Async(|context, name| Box::pin(backup::back_up(context, name))),
         ..Endpoint::WRITE
     },
@@ -191,6 +211,7 @@ pub(crate) const TRANSFERS: &[Endpoint] = &[
         effect: Effect::Neutral,
         verbs: &[Operation::Read],
         audit: reads_mount("transit wrapping key").audit,
+        fields: &[],
         handler: Handler::Async(|context, _| Box::pin(import::wrapping_key(context))),
         ..Endpoint::WRITE
     },
@@ -199,6 +220,7 @@ pub(crate) const TRANSFERS: &[Endpoint] = &[
         pattern: "keys/*/import",
         effect: Effect::Neutral,
         verb: "import",
+        fields: import::IMPORT,
         handler: Handler::Async(|context, name| Box::pin(import::import(context, name))),
         ..changes_key(Action::Write, "import_key")
     },
@@ -207,6 +229,7 @@ pub(crate) const TRANSFERS: &[Endpoint] = &[
         pattern: "keys/*/import_version",
         effect: Effect::Widens(Safeguard::Policy),
         verb: "import_version",
+        fields: import::IMPORT_VERSION,
         handler: Handler::Async(|context, name| Box::pin(import::import_version(context, name))),
         ..changes_key(Action::Write, "import_key")
     },
@@ -217,6 +240,7 @@ pub(crate) const MOUNT: &[Endpoint] = &[
     Endpoint {
         name: "transit.config.read",
         pattern: "config/keys",
+        fields: config::KEYS_FIELDS,
         handler: Handler::Sync(config::read_keys),
         ..reads_mount(SETTINGS)
     },
@@ -224,12 +248,14 @@ pub(crate) const MOUNT: &[Endpoint] = &[
         name: "transit.config.write",
         pattern: "config/keys",
         effect: Effect::Neutral,
+        fields: config::KEYS_FIELDS,
         handler: Handler::Async(|context, _| Box::pin(config::write_keys(context))),
         ..CHANGES_MOUNT
     },
     Endpoint {
         name: "transit.cache-config.read",
         pattern: "cache-config",
+        fields: config::CACHE_FIELDS,
         handler: Handler::Sync(config::read_cache),
         ..reads_mount(SETTINGS)
     },
@@ -237,6 +263,7 @@ pub(crate) const MOUNT: &[Endpoint] = &[
         name: "transit.cache-config.write",
         pattern: "cache-config",
         effect: Effect::Neutral,
+        fields: config::CACHE_FIELDS,
         handler: Handler::Async(|context, _| Box::pin(config::write_cache(context))),
         ..CHANGES_MOUNT
     },
@@ -251,16 +278,19 @@ const QUERY: Endpoint = Endpoint { verbs: &[Operation::Update], ..Endpoint::READ
 const CHANGES_MOUNT: Endpoint =
     Endpoint { audit: AuditSpec { engine: KIND, ..AuditSpec::config(SETTINGS) }, ..Endpoint::WRITE };
 const RESTORE: Endpoint = Endpoint {
+    fields: backup::RESTORE,
     handler: Handler::Async(|context, name| Box::pin(backup::restore(context, name))),
     ..changes_key(Action::Write, "restore_key")
 };
 const RANDOM: Endpoint = Endpoint {
     audit: AuditSpec::new(EventKind::SysRead, "random", KIND),
+    fields: tools::RANDOM,
     handler: Handler::Sync(tools::random),
     ..QUERY
 };
 const HASH: Endpoint = Endpoint {
     audit: AuditSpec::new(EventKind::SysRead, "hash", KIND),
+    fields: tools::HASH,
     handler: Handler::Async(|context, algorithm| Box::pin(tools::hash_required_input(context, algorithm))),
     ..QUERY
 };

@@ -17,12 +17,12 @@ use crate::lifecycle::{NAME, record_version};
 use crate::{cache, offload, refusal, rows};
 
 const VERSION: Field = Field::captured("version");
-const EXPORT: [Field; 4] = [Field::captured("type"), NAME, VERSION, Field::text("format")];
-const WRAPPED: [Field; 4] = [Field::captured("destination"), Field::captured("source"), VERSION, Field::text("hash")];
+pub(crate) const EXPORT: &[Field] = &[Field::captured("type"), NAME, VERSION, Field::text("format")];
+pub(crate) const WRAPPED: &[Field] =
+    &[Field::captured("destination"), Field::captured("source"), VERSION, Field::text("hash")];
 
 /// `path` is `<type>/<name>[/<version>]`.
 pub(crate) async fn export(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refusal> {
-    context.params.check(&EXPORT)?;
     let (part, path) = split(path);
     let (name, version) = split(path);
     let part = ExportType::parse(part).map_err(refusal)?;
@@ -35,12 +35,11 @@ pub(crate) async fn export(context: &Context<'_>, path: &str) -> Result<ApiRespo
         return Err(Refusal::malformed("private key material is not exportable"));
     }
     let encode = move |version: &KeyVersion, _: &dyn Entropy| Ok(version.export(part, format)?.expose().clone());
-    Ok(context.with_parameter_warnings(respond(context, &key, version, encode).await?, &EXPORT))
+    respond(context, &key, version, encode).await
 }
 
 /// `path` is `<destination>/<source>[/<version>]`. The destination is the RSA key that wraps the source.
 pub(crate) async fn export_wrapped(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refusal> {
-    context.params.check(&WRAPPED)?;
     let (destination, path) = split(path);
     let (source, version) = split(path);
     let mount = context.mount()?.id;
@@ -57,7 +56,7 @@ pub(crate) async fn export_wrapped(context: &Context<'_>, path: &str) -> Result<
     let hash = hash.map_err(|error| refusal(as_failure(error)))?;
     let wrapping = destination.version(context.worker, destination.latest_version)?;
     let encode = move |version: &KeyVersion, entropy: &dyn Entropy| wrapping.wrap_key(version, hash, entropy);
-    Ok(context.with_parameter_warnings(respond(context, &source, version, encode).await?, &WRAPPED))
+    respond(context, &source, version, encode).await
 }
 
 /// Reads versions of a key, all of which must still be stored.

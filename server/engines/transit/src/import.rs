@@ -19,7 +19,7 @@ use crate::{cache, offload, refusal};
 
 const TOP: Folder<KeyVersion> = Folder::TOP.since(formats::KEYS);
 const WRAPPING_KEY: &str = "wrapping-key";
-const IMPORT: [Field; 11] = [
+pub(crate) const IMPORT: &[Field] = &[
     NAME,
     Field::text("type"),
     Field::text("hash_function"),
@@ -32,8 +32,8 @@ const IMPORT: [Field; 11] = [
     Field::text("context"),
     Field::duration("auto_rotate_period"),
 ];
-const IMPORT_VERSION: [Field; 5] =
-    [NAME, Field::text("hash_function"), Field::text("ciphertext"), Field::text("public_key"), Field::int("version")];
+pub(crate) const IMPORT_VERSION: &[Field] =
+    &[NAME, Field::text("hash_function"), Field::text("ciphertext"), Field::text("public_key"), Field::int("version")];
 
 /// The key of a request.
 enum ImportedKey {
@@ -59,12 +59,11 @@ pub(crate) async fn wrapping_key(context: &Context<'_>) -> Result<ApiResponse, R
         }
     };
     let data = json!({ "public_key": key.public_key(&[]).map_err(refusal)? });
-    Ok(context.with_parameter_warnings(ApiResponse::data(&data), &[]))
+    Ok(ApiResponse::data(&data))
 }
 
 pub(crate) async fn import(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
     let (params, mount) = (context.params, context.mount()?.id);
-    params.check(&IMPORT)?;
     if params.get("convergent_encryption").is_some() {
         return Err(failed("import cannot be used on keys with convergent encryption enabled"));
     }
@@ -102,7 +101,6 @@ pub(crate) async fn import(context: &Context<'_>, name: &str) -> Result<ApiRespo
 /// Adds a version, or the private key of a version that has only a public one.
 pub(crate) async fn import_version(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
     let (worker, mount) = (context.worker, context.mount()?.id);
-    context.params.check(&IMPORT_VERSION)?;
     let found = cache::find(worker, mount, name)?.ok_or_else(|| {
         let text = format!("no key found with name {name}; to import a new key, use the import/ endpoint");
         Refusal::MalformedAs500(text.into())

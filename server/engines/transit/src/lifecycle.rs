@@ -20,32 +20,37 @@ use crate::{cache, describe, offload, refusal, removal};
 pub(crate) const NAME: Field = Field::captured("name");
 pub(crate) const DEFAULT_TYPE: &str = "aes256-gcm96";
 
-pub(crate) const KEY_FIELDS: [Field; 9] = [
-    NAME,
+pub(crate) const KEY_FIELDS: &[Field] = &[
     Field::text("type"),
     Field::bool("derived"),
     Field::bool("convergent_encryption"),
     Field::bool("exportable"),
     Field::bool("allow_plaintext_backup"),
     Field::text("context"),
-    Field::duration("auto_rotate_period"),
+    Field::duration("auto_rotate_period").restricts(),
     Field::int("key_size"),
+    Field::group(ROTATE_FIELDS),
+    Field::text("parameter_set").harmless(OTHER_TYPE),
+    Field::text("hybrid_key_type_ec").harmless(OTHER_TYPE),
+    Field::text("hybrid_key_type_pqc").harmless(OTHER_TYPE),
 ];
-const CONFIG_FIELDS: [Field; 7] = [
+pub(crate) const CONFIG_FIELDS: &[Field] = &[
     NAME,
-    Field::int("min_decryption_version"),
-    Field::int("min_encryption_version"),
+    Field::int("min_decryption_version").restricts(),
+    Field::int("min_encryption_version").restricts(),
     Field::bool("deletion_allowed"),
     Field::bool("exportable"),
     Field::bool("allow_plaintext_backup"),
-    Field::duration("auto_rotate_period"),
+    Field::duration("auto_rotate_period").restricts(),
 ];
-const TRIM_FIELDS: [Field; 2] = [NAME, Field::int("min_available_version")];
+pub(crate) const OTHER_TYPE: &str = "it applies only to a key type that is refused";
+pub(crate) const ROTATE_FIELDS: &[Field] =
+    &[NAME, Field::text("managed_key_id").harmless(OTHER_TYPE), Field::text("managed_key_name").harmless(OTHER_TYPE)];
+pub(crate) const TRIM_FIELDS: &[Field] = &[NAME, Field::int("min_available_version")];
 
 /// Creates a key. An existing one is returned unchanged.
 pub(crate) async fn create(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
     let (params, mount) = (context.params, context.mount()?.id);
-    params.check(&KEY_FIELDS)?;
     let auto_rotate_period_s = rotation_period(params)?.unwrap_or(0);
     let (exportable, allow_plaintext_backup) = (flag(params, "exportable")?, flag(params, "allow_plaintext_backup")?);
     let key_type = params.string("type")?.unwrap_or(DEFAULT_TYPE.into());
@@ -77,7 +82,7 @@ pub(crate) async fn create(context: &Context<'_>, name: &str) -> Result<ApiRespo
             context.write(decide).await?
         }
     };
-    respond(context, &key, None, &KEY_FIELDS).await
+    respond(context, &key, None).await
 }
 
 pub(crate) async fn rotate(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
@@ -92,7 +97,7 @@ pub(crate) async fn rotate(context: &Context<'_>, name: &str) -> Result<ApiRespo
         Ok(key)
     };
     let key = context.write(decide).await?;
-    respond(context, &key, None, &[NAME]).await
+    respond(context, &key, None).await
 }
 
 /// Adds a generated version. The key then no longer counts as imported.
@@ -109,7 +114,6 @@ pub(crate) fn add_generated(
 
 pub(crate) async fn configure(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
     let (params, mount) = (context.params, context.mount()?.id);
-    params.check(&CONFIG_FIELDS)?;
     let decide = |draft: &mut Draft<'_>| {
         let before = KEYS.get(draft, mount, name)?;
         let before =
@@ -132,7 +136,7 @@ pub(crate) async fn configure(context: &Context<'_>, name: &str) -> Result<ApiRe
     let warning = (params.int("min_decryption_version")? == Some(0)).then_some(
         "since Vault 0.3 (prior to the OpenBao fork), transit key numbering starts at 1; forcing minimum to 1",
     );
-    respond(context, &key, warning, &CONFIG_FIELDS).await
+    respond(context, &key, warning).await
 }
 
 fn configured(before: &Key, params: &Params<'_>) -> Result<Key, Refusal> {
@@ -169,7 +173,6 @@ fn configured(before: &Key, params: &Params<'_>) -> Result<Key, Refusal> {
 
 pub(crate) async fn trim(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
     let mount = context.mount()?.id;
-    context.params.check(&TRIM_FIELDS)?;
     let decide = |draft: &mut Draft<'_>| {
         let mut key = KEYS.get(draft, mount, name)?.ok_or(Refusal::malformed("invalid key name"))?;
         let oldest = *key.stored_versions().start();
@@ -187,7 +190,7 @@ pub(crate) async fn trim(context: &Context<'_>, name: &str) -> Result<ApiRespons
     };
     let key = context.write(decide).await?;
     removal::finish(context.worker, mount).await?;
-    respond(context, &key, None, &TRIM_FIELDS).await
+    respond(context, &key, None).await
 }
 
 fn oldest_to_keep(key: &Key, requested: Option<i64>) -> Result<u32, &'static str> {
@@ -220,7 +223,7 @@ pub(crate) async fn set_soft_deleted(context: &Context<'_>, name: &str, deleted:
         Ok((key, None))
     };
     let (key, warning) = context.write(decide).await?;
-    respond(context, &key, warning, &[NAME]).await
+    respond(context, &key, warning).await
 }
 
 pub(crate) async fn delete(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
@@ -263,17 +266,12 @@ fn protection(key: &Key) -> String {
     format!("exportable: {}\nallow_plaintext_backup: {}\n", key.exportable, key.allow_plaintext_backup)
 }
 
-async fn respond(
-    context: &Context<'_>,
-    key: &Key,
-    warning: Option<&str>,
-    fields: &[Field],
-) -> Result<ApiResponse, Refusal> {
+async fn respond(context: &Context<'_>, key: &Key, warning: Option<&str>) -> Result<ApiResponse, Refusal> {
     let mut response = match describe::response(context, key, Vec::new()).await {
         // The change was made, so the error must not suggest otherwise.
         Err(Refusal::Sealed | Refusal::Unavailable(_)) => return Err(Refusal::OutcomeUnknown),
         response => response?,
     };
     warning.into_iter().for_each(|warning| response.warn(warning.to_owned()));
-    Ok(context.with_parameter_warnings(response, fields))
+    Ok(response)
 }

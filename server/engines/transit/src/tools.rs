@@ -18,17 +18,23 @@ const SOURCES: [&str; 3] = ["platform", "seal", "all"];
 const RANDOM_BYTES: i64 = 32;
 /// Maximum number of random bytes per request.
 const RANDOM_BYTES_MAX: i64 = 131_072;
-const RANDOM: [Field; 4] =
-    [Field::captured("source"), Field::captured("urlbytes"), Field::int("bytes"), Field::text("format")];
-const HASH: [Field; 4] =
-    [Field::captured("urlalgorithm"), Field::text("algorithm"), Field::text("format"), Field::text("input")];
+/// The parameters of [`random`].
+pub const RANDOM: &[Field] = &[
+    Field::captured("source"),
+    Field::captured("urlbytes"),
+    Field::int("bytes"),
+    Field::text("format"),
+    Field::text("drbg").harmless("all bytes come from the generator of keys"),
+];
+/// The parameters of [`hash`].
+pub const HASH: &[Field] =
+    &[Field::captured("urlalgorithm"), Field::text("algorithm"), Field::text("format"), Field::text("input")];
 
 /// Returns random bytes. `below` is `[<source>][/<count>]`.
 ///
 /// # Errors
 /// A parameter is invalid.
 pub fn random(context: &Context<'_>, below: &str) -> Result<ApiResponse, Refusal> {
-    context.params.check(&RANDOM)?;
     let (source, count) = match below.split_once('/') {
         Some((source, count)) => (source, count),
         None if SOURCES.contains(&below) => (below, ""),
@@ -64,7 +70,7 @@ pub fn random(context: &Context<'_>, below: &str) -> Result<ApiResponse, Refusal
     if source == "seal" {
         response.warn("no seal/entropy augmentation available, using platform entropy source".into());
     }
-    Ok(context.with_parameter_warnings(response, &RANDOM))
+    Ok(response)
 }
 
 /// Hashes `input`. `below` is the algorithm, or empty.
@@ -72,7 +78,6 @@ pub fn random(context: &Context<'_>, below: &str) -> Result<ApiResponse, Refusal
 /// # Errors
 /// A parameter is invalid.
 pub async fn hash(context: &Context<'_>, below: &str) -> Result<ApiResponse, Refusal> {
-    context.params.check(&HASH)?;
     let given = context.params.string("algorithm")?;
     let name = match (below, given.as_deref()) {
         ("", given) => given.unwrap_or("sha2-256"),
@@ -84,7 +89,7 @@ pub async fn hash(context: &Context<'_>, below: &str) -> Result<ApiResponse, Ref
     let algorithm = HashAlgorithm::parse(name).filter(|algorithm| *algorithm != HashAlgorithm::Sha1);
     let algorithm = algorithm.ok_or_else(|| Refusal::malformed(format!("unsupported algorithm {name}")))?;
     let sum = offload::run(context.worker, input.len() > INLINE_BYTES_MAX, move |_| algorithm.digest(&input)).await?;
-    Ok(context.with_parameter_warnings(ApiResponse::data(&json!({ "sum": format.encode(&sum) })), &HASH))
+    Ok(ApiResponse::data(&json!({ "sum": format.encode(&sum) })))
 }
 
 /// Unlike `sys/tools/hash`, a transit mount does not take a missing `input` for an empty one.

@@ -15,7 +15,7 @@ use keyward_wire::response::ApiResponse;
 
 use crate::batch::{Item, Items, Shape};
 use crate::cache::{self, CachedKey};
-use crate::lifecycle::{NAME, flag};
+use crate::lifecycle::{NAME, OTHER_TYPE, flag};
 use crate::operation::Operation;
 use crate::unsupported::PURE_ED25519;
 use crate::{refusal, upsert};
@@ -23,18 +23,18 @@ use crate::{refusal, upsert};
 pub(crate) const NOT_FOUND: &str = "encryption key not found";
 const DEFAULT_HASH: &str = "sha2-256";
 
-/// First in each list of fields, since [`read_items`] leaves its check to the parser of batches.
-const BATCH: Field = Field::text("batch_input");
+const BATCH: Field = Field::objects("batch_input");
+const NONCE: Field = Field::text("nonce").refused("the server chooses it").checked_by_handler();
 const CONTEXT: Field = Field::text("context");
 const VERSION: Field = Field::int("key_version");
-const ASSOCIATED_DATA: Field = Field::text("associated_data");
+const ASSOCIATED_DATA: Field = Field::text("associated_data").restricts();
 const PARTIAL_FAILURE: Field = Field::int("partial_failure_response_code");
 const CIPHERTEXT: Field = Field::text("ciphertext");
 const PADDING: Field = Field::text("padding_scheme");
 const INPUT: Field = Field::text("input");
 const PATH_ALGORITHM: Field = Field::captured("urlalgorithm");
 
-const ENCRYPT: [Field; 10] = [
+pub(crate) const ENCRYPT: &[Field] = &[
     BATCH,
     PADDING,
     NAME,
@@ -45,9 +45,20 @@ const ENCRYPT: [Field; 10] = [
     PARTIAL_FAILURE,
     Field::text("type"),
     Field::bool("convergent_encryption"),
+    NONCE,
+    Field::text("iv").harmless(OTHER_TYPE),
 ];
-const DECRYPT: [Field; 7] = [BATCH, PADDING, NAME, CIPHERTEXT, CONTEXT, ASSOCIATED_DATA, PARTIAL_FAILURE];
-const REWRAP: [Field; 8] = [
+pub(crate) const DECRYPT: &[Field] = &[
+    BATCH,
+    PADDING,
+    NAME,
+    CIPHERTEXT,
+    CONTEXT,
+    ASSOCIATED_DATA,
+    PARTIAL_FAILURE,
+    NONCE.harmless("the ciphertext contains it"),
+];
+pub(crate) const REWRAP: &[Field] = &[
     BATCH,
     NAME,
     CIPHERTEXT,
@@ -56,11 +67,12 @@ const REWRAP: [Field; 8] = [
     VERSION,
     Field::text("decrypt_padding_scheme"),
     Field::text("encrypt_padding_scheme"),
+    NONCE.harmless("the server chooses it"),
 ];
-const DATA_KEY: [Field; 7] =
-    [NAME, Field::captured("plaintext"), Field::int("bits"), CONTEXT, VERSION, ASSOCIATED_DATA, PADDING];
-const HMAC: [Field; 6] = [BATCH, NAME, PATH_ALGORITHM, Field::text("algorithm"), INPUT, VERSION];
-const SIGN: [Field; 12] = [
+pub(crate) const DATA_KEY: &[Field] =
+    &[NAME, Field::captured("plaintext"), Field::int("bits"), CONTEXT, VERSION, ASSOCIATED_DATA, PADDING, NONCE];
+pub(crate) const HMAC: &[Field] = &[BATCH, NAME, PATH_ALGORITHM, Field::text("algorithm"), INPUT, VERSION];
+const SIGNATURE: &[Field] = &[
     BATCH,
     NAME,
     PATH_ALGORITHM,
@@ -72,27 +84,20 @@ const SIGN: [Field; 12] = [
     Field::text("signature_algorithm"),
     Field::text("marshaling_algorithm"),
     Field::text("salt_length"),
-    VERSION,
+    Field::text("signature_context").refused("use Pure Ed25519").checked_by_handler(),
 ];
-const VERIFY: [Field; 13] = [
-    BATCH,
-    NAME,
-    PATH_ALGORITHM,
-    INPUT,
-    CONTEXT,
-    Field::text("hash_algorithm"),
-    Field::text("algorithm"),
-    Field::bool("prehashed"),
-    Field::text("signature_algorithm"),
-    Field::text("marshaling_algorithm"),
-    Field::text("salt_length"),
+pub(crate) const SIGN: &[Field] = &[Field::group(SIGNATURE), VERSION];
+pub(crate) const VERIFY: &[Field] = &[
+    Field::group(SIGNATURE),
     Field::text("signature"),
     Field::text("hmac"),
+    Field::text("cmac").refused("verify an hmac or a signature").checked_by_handler(),
+    Field::int("mac_length").harmless(OTHER_TYPE),
 ];
 
 pub(crate) async fn encrypt(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
     let members = &["plaintext", "context", "key_version", "associated_data", "nonce", "padding_scheme"];
-    let items = read_items(context, &ENCRYPT, Shape { members, required: Some(("plaintext", "to encrypt")) })?;
+    let items = Items::read(context.params, Shape { members, required: Some(("plaintext", "to encrypt")) })?;
     if items.single().is_some_and(|item| item.input.is_none()) {
         return Err(Refusal::malformed("missing plaintext to encrypt"));
     }
@@ -104,13 +109,13 @@ pub(crate) async fn encrypt(context: &Context<'_>, name: &str) -> Result<ApiResp
             find(context, name, NOT_FOUND)?
         }
     };
-    Ok(context.with_parameter_warnings(Operation::Encrypt.respond(context, &key, items).await?, &ENCRYPT))
+    Operation::Encrypt.respond(context, &key, items).await
 }
 
 pub(crate) async fn decrypt(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
     let members = &["ciphertext", "context", "associated_data", "padding_scheme"];
     let shape = Shape { members, required: Some(("ciphertext", "to decrypt")) };
-    use_ciphertexts(context, name, Operation::Decrypt, &DECRYPT, shape).await
+    use_ciphertexts(context, name, Operation::Decrypt, shape).await
 }
 
 pub(crate) async fn rewrap(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
@@ -124,27 +129,26 @@ pub(crate) async fn rewrap(context: &Context<'_>, name: &str) -> Result<ApiRespo
         "encrypt_padding_scheme",
     ];
     let shape = Shape { members, required: None };
-    use_ciphertexts(context, name, Operation::Rewrap, &REWRAP, shape).await
+    use_ciphertexts(context, name, Operation::Rewrap, shape).await
 }
 
 async fn use_ciphertexts(
     context: &Context<'_>,
     name: &str,
     operation: Operation,
-    fields: &[Field],
+
     shape: Shape,
 ) -> Result<ApiResponse, Refusal> {
-    let items = read_items(context, fields, shape)?;
+    let items = Items::read(context.params, shape)?;
     if items.single().is_some_and(|item| item.ciphertext.is_empty()) {
         return Err(Refusal::malformed("missing ciphertext to decrypt"));
     }
     items.have_contexts()?;
     let key = find(context, name, NOT_FOUND)?;
-    Ok(context.with_parameter_warnings(operation.respond(context, &key, items).await?, fields))
+    operation.respond(context, &key, items).await
 }
 
 pub(crate) async fn data_key(context: &Context<'_>, (form, name): (&str, &str)) -> Result<ApiResponse, Refusal> {
-    context.params.check(&DATA_KEY)?;
     if !["plaintext", "wrapped"].contains(&form) {
         return Err(Refusal::malformed("Invalid path, must be 'plaintext' or 'wrapped'"));
     }
@@ -165,20 +169,20 @@ pub(crate) async fn data_key(context: &Context<'_>, (form, name): (&str, &str)) 
     if form == "plaintext" {
         data["plaintext"] = STANDARD.encode(bytes.expose()).into();
     }
-    Ok(context.with_parameter_warnings(ApiResponse::data(&data), &DATA_KEY))
+    Ok(ApiResponse::data(&data))
 }
 
 pub(crate) async fn hmac(context: &Context<'_>, (name, in_path): (&str, &str)) -> Result<ApiResponse, Refusal> {
-    let items = read_items(context, &HMAC, Shape { members: &["input"], required: None })?;
+    let items = Items::read(context.params, Shape { members: &["input"], required: None })?;
     let key = find(context, name, NOT_FOUND)?;
     key.check_not_deleted().map_err(refusal)?;
     let number = key.version_for_hmac(context.params.int("key_version")?.unwrap_or(0)).map_err(refusal)?;
     let algorithm = hmac_algorithm(&hash_name(context.params, in_path, &["algorithm"])?)?;
-    Ok(context.with_parameter_warnings(Operation::Hmac(algorithm, number).respond(context, &key, items).await?, &HMAC))
+    Operation::Hmac(algorithm, number).respond(context, &key, items).await
 }
 
 pub(crate) async fn sign(context: &Context<'_>, (name, in_path): (&str, &str)) -> Result<ApiResponse, Refusal> {
-    let items = signed_items(context, &SIGN, &["input", "context", "signature_context"])?;
+    let items = signed_items(context, &["input", "context", "signature_context"])?;
     let key = find(context, name, "signing key not found")?;
     let options = sign_options(context.params, in_path, key.parameters.key_type, "signing")?;
     if key.parameters.key_type == KeyType::Ed25519 {
@@ -188,12 +192,11 @@ pub(crate) async fn sign(context: &Context<'_>, (name, in_path): (&str, &str)) -
         }
     }
     let operation = Operation::Sign(options, context.params.int("key_version")?.unwrap_or(0));
-    Ok(context.with_parameter_warnings(operation.respond(context, &key, items).await?, &SIGN))
+    operation.respond(context, &key, items).await
 }
 
 pub(crate) async fn verify(context: &Context<'_>, (name, in_path): (&str, &str)) -> Result<ApiResponse, Refusal> {
-    let items =
-        signed_items(context, &VERIFY, &["input", "context", "signature_context", "signature", "hmac", "cmac"])?;
+    let items = signed_items(context, &["input", "context", "signature_context", "signature", "hmac", "cmac"])?;
     let (key, operation) = if have_hmacs(&items).map_err(Refusal::malformed)? {
         let key = find(context, name, NOT_FOUND)?;
         let algorithm = hmac_algorithm(&hash_name(context.params, in_path, &["hash_algorithm", "algorithm"])?)?;
@@ -203,7 +206,7 @@ pub(crate) async fn verify(context: &Context<'_>, (name, in_path): (&str, &str))
         let options = sign_options(context.params, in_path, key.parameters.key_type, "verification")?;
         (key, Operation::Verify(options))
     };
-    Ok(context.with_parameter_warnings(operation.respond(context, &key, items).await?, &VERIFY))
+    operation.respond(context, &key, items).await
 }
 
 /// Whether the items have HMACs, and not signatures. All must agree.
@@ -260,14 +263,9 @@ fn hmac_algorithm(name: &str) -> Result<HashAlgorithm, Refusal> {
     HashAlgorithm::parse(name).ok_or_else(|| Refusal::malformed(format!("unsupported algorithm {}", quote(name))))
 }
 
-fn read_items(context: &Context<'_>, fields: &[Field], shape: Shape) -> Result<Items, Refusal> {
-    context.params.check(fields.get(1..).unwrap_or_default())?;
-    Items::read(context.params, shape)
-}
-
 /// Without a batch, a missing `input` is an empty one.
-fn signed_items(context: &Context<'_>, fields: &[Field], members: &'static [&'static str]) -> Result<Items, Refusal> {
-    let mut items = read_items(context, fields, Shape { members, required: None })?;
+fn signed_items(context: &Context<'_>, members: &'static [&'static str]) -> Result<Items, Refusal> {
+    let mut items = Items::read(context.params, Shape { members, required: None })?;
     if let (false, Some(item)) = (items.is_batch, items.items.first_mut()) {
         item.input.get_or_insert_with(|| Secret::new(String::new()));
     }

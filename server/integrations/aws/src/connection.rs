@@ -7,6 +7,7 @@ use http::header::CONTENT_TYPE;
 use keyward_model::{Clock, Secret, Timestamp};
 use keyward_outbound::s3::{Element, amazon_domain};
 use keyward_outbound::{Address, Outage, Request, Response, Restriction, Service};
+use keyward_wire::fields::{Field, Params};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::sync::{OnceCell, Semaphore};
@@ -34,20 +35,22 @@ const REGIONS: &str = "\
     us-west-1 us-west-2 cn-north-1 cn-northwest-1 us-gov-east-1 us-gov-west-1";
 const NO_OWN_KEY: &str = "a tenant cannot use the server's AWS identity: give the mount an access_key and a secret_key";
 
-/// The settings with which a mount reaches AWS, named after their parameters. An empty one has its default.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Access {
-    /// The id of the mount's key; empty for the server's own identity.
-    pub access_key: String,
-    credential_source: SourceKind,
-    region: String,
-    iam_endpoint: String,
-    sts_endpoint: String,
-    sts_region: String,
-    sts_fallback_endpoints: Vec<String>,
-    sts_fallback_regions: Vec<String>,
-    use_sts_region_from_client: bool,
-    max_retries: i64,
+keyward_wire::settings! {
+    /// The settings with which a mount reaches AWS, named after their parameters. An empty one has its default.
+    #[derive(Clone, Debug, Serialize, Deserialize)]
+    pub struct Access {
+        /// The id of the mount's key; empty for the server's own identity.
+        pub access_key: String,
+        credential_source: SourceKind as manual,
+        region: String,
+        iam_endpoint: String,
+        sts_endpoint: String,
+        sts_region: String,
+        sts_fallback_endpoints: Vec<String>,
+        sts_fallback_regions: Vec<String>,
+        use_sts_region_from_client: bool,
+        max_retries: i64 = -1,
+    }
 }
 
 /// The server's terms for a mount.
@@ -86,24 +89,19 @@ pub struct TemporaryKey {
     pub arn: Option<String>,
 }
 
-impl Default for Access {
-    fn default() -> Self {
-        Self {
-            access_key: String::new(),
-            credential_source: SourceKind::Auto,
-            region: String::new(),
-            iam_endpoint: String::new(),
-            sts_endpoint: String::new(),
-            sts_region: String::new(),
-            sts_fallback_endpoints: Vec::new(),
-            sts_fallback_regions: Vec::new(),
-            use_sts_region_from_client: false,
-            max_retries: -1,
-        }
-    }
-}
-
 impl Access {
+    /// Applies the parameters that are among a mount's `fields`.
+    ///
+    /// # Errors
+    /// The message for an invalid parameter.
+    pub fn update(&mut self, params: &Params<'_>, fields: &[Field]) -> Result<(), String> {
+        if let Some(name) = params.string("credential_source").map_err(|error| error.to_string())? {
+            let source = serde_json::from_value(name.into());
+            self.credential_source = source.map_err(|error| format!("invalid credential_source: {error}"))?;
+        }
+        self.apply_only(params, &|name| Field::named(fields, name).is_some()).map_err(|error| error.to_string())
+    }
+
     /// The data of a read, with the empty settings of Vault Enterprise, and without the members named in `others`.
     pub fn describe(&self, others: &[&str]) -> Value {
         let mut data = json!({

@@ -11,7 +11,7 @@ use keyward_wire::response::ApiResponse;
 use serde_json::json;
 
 use super::update::invalid;
-use super::{CONNECTIONS, Connection, FIELDS, approval};
+use super::{CONNECTIONS, Connection, approval};
 use crate::{pool, static_roles};
 
 /// Vault's warning.
@@ -22,18 +22,15 @@ const ROTATED_PASSWORD_KEPT: &str =
     "the given password is not verified: if the database refuses it, the one from rotate-root stays in use";
 
 pub(crate) fn list(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
-    context.params.check(&listing::FIELDS)?;
-    let response = listing::response(context, names(context, |_| true)?)?;
-    Ok(context.with_parameter_warnings(response, &listing::FIELDS))
+    listing::response(context, names(context, |_| true)?)
 }
 
 pub(crate) fn read(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
     let connection = Connection::find(context.worker, context.mount()?.id, name)?.ok_or(Refusal::Absent)?;
-    Ok(context.with_parameter_warnings(ApiResponse::data(&connection.to_response()), &FIELDS))
+    Ok(ApiResponse::data(&connection.to_response()))
 }
 
 pub(crate) async fn write(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
-    context.params.check(&FIELDS)?;
     let (worker, mount) = (context.worker, context.mount()?.id);
     let (proposed, _) = context.write_step(|draft| merge(context, draft, name)).await?;
     let mut privileges = Vec::new();
@@ -80,7 +77,7 @@ fn merge(context: &Context<'_>, draft: &mut Draft<'_>, name: &str) -> Result<(Co
     let (mount, strict) = (context.mount()?.id, context.worker.app.config.enforcement.strict);
     let (mut connection, deleted) = match CONNECTIONS.get(draft, mount, name)? {
         Some(connection) if !connection.is_deleted => (connection, None),
-        deleted => (Connection::new(), deleted),
+        deleted => (Connection::default(), deleted),
     };
     let has_moved = connection.update(context.params, strict, draft.entropy())?;
     static_roles::check_admin(draft, mount, name, &connection)?;

@@ -17,7 +17,7 @@ fn url(rest: &str) -> String {
 }
 
 fn stored() -> Connection {
-    let mut connection = Connection::new();
+    let mut connection = Connection::default();
     let body = json!({
         "plugin_name": "postgresql-database-plugin", "connection_url": url("one.invalid,two.invalid/app"),
         "username": "admin", "password": ADMIN_PASSWORD,

@@ -10,32 +10,41 @@ use keyward_wire::fields::{Field, Params};
 use super::{Connection, PASSWORD, PLUGINS, Stored, URL};
 use crate::params::{self, set};
 
-/// The parameters of the engine. All others belong to the plugin.
-pub const FIELDS: [Field; 13] = [
+/// The engine's parameters. All others are stored for the plugin.
+pub(crate) const FIELDS: &[Field] = &[
     Field::captured("name"),
-    Field::texts("allowed_roles"),
-    Field::bool("disable_automated_rotation"),
-    Field::text("password_policy"),
-    Field::text("plugin_name"),
-    Field::text("plugin_version"),
-    Field::texts("root_rotation_statements"),
-    Field::duration("rotation_period"),
-    Field::text("rotation_policy"),
-    Field::text("rotation_schedule"),
-    Field::duration("rotation_window"),
-    Field::bool("skip_static_role_import_rotation"),
-    Field::bool("verify_connection"),
+    Field::group(Connection::FIELDS),
+    Field::duration("rotation_period").refused("call rotate-root").checked_by_handler(),
+    Field::text("rotation_policy").refused("call rotate-root").checked_by_handler(),
+    Field::text("rotation_schedule").refused("call rotate-root").checked_by_handler(),
+    Field::duration("rotation_window").harmless("rotation_schedule is refused"),
+];
+/// With those that the plugins read, whose errors have other texts.
+pub(crate) const WRITE_FIELDS: &[Field] = &[
+    Field::group(FIELDS),
+    Field::text("connection_url").checked_by_handler(),
+    Field::text("username").checked_by_handler(),
+    Field::text("password").checked_by_handler(),
+    Field::text("username_template").checked_by_handler(),
+    Field::text("auth_type").checked_by_handler(),
+    Field::text("password_authentication").checked_by_handler(),
+    Field::bool("disable_escaping").checked_by_handler(),
+    Field::int("max_open_connections").checked_by_handler(),
+    Field::int("max_idle_connections").checked_by_handler(),
+    Field::text("max_connection_lifetime").checked_by_handler(),
+    Field::text("private_key").checked_by_handler(),
+    Field::text("tls_ca").checked_by_handler(),
+    Field::text("tls_certificate").checked_by_handler(),
+    Field::text("tls_certificate_key").checked_by_handler(),
+    Field::text("tls_server_name").checked_by_handler(),
+    Field::bool("tls_skip_verify").checked_by_handler(),
+    Field::bool("self_managed").refused("give the connection an admin").checked_by_handler(),
 ];
 
 /// The parameters of a plugin that may hold a password or a key.
 const SECRETS: [&str; 5] = [URL, PASSWORD, "private_key", "service_account_json", "tls_certificate_key"];
 
 impl Connection {
-    /// Returns a connection with the defaults of a first write.
-    pub fn new() -> Self {
-        Self { verify_connection: true, ..Self::default() }
-    }
-
     /// Applies the parameters of a write, and checks the result without connecting. `strict` is the node's setting.
     /// Returns whether the connection had an address, and now has one that it did not have.
     ///
@@ -45,7 +54,7 @@ impl Connection {
         let (is_new, before) = (self.plugin_name.is_empty(), self.addresses());
         self.update_engine_fields(params)?;
         let mut has_password = false;
-        for name in params.names().iter().filter(|name| FIELDS.iter().all(|field| field.name() != *name)) {
+        for name in params.names().iter().filter(|name| Field::named(FIELDS, name).is_none()) {
             // Vault's plugins ignore the case of these names.
             match SECRETS.into_iter().find(|secret| secret.eq_ignore_ascii_case(name.trim())) {
                 Some(secret) => {
@@ -75,15 +84,11 @@ impl Connection {
     }
 
     fn update_engine_fields(&mut self, params: &Params<'_>) -> Result<(), Refusal> {
-        let text = |name: &str| params.string(name).map(|text| text.map(|text| text.trim().to_owned()));
-        set(&mut self.plugin_name, text("plugin_name")?);
-        set(&mut self.plugin_version, text("plugin_version")?);
-        set(&mut self.password_policy, text("password_policy")?);
-        set(&mut self.allowed_roles, params.strings("allowed_roles")?);
+        self.apply_only(params, &params::is_plain)?;
+        for text in [&mut self.plugin_name, &mut self.plugin_version, &mut self.password_policy] {
+            *text = text.trim().to_owned();
+        }
         set(&mut self.root_rotation_statements, params::statements(params, "root_rotation_statements")?);
-        set(&mut self.verify_connection, params.bool("verify_connection")?);
-        set(&mut self.disable_automated_rotation, params.bool("disable_automated_rotation")?);
-        set(&mut self.skip_static_role_import_rotation, params.bool("skip_static_role_import_rotation")?);
         let (name, version) = (&self.plugin_name, &self.plugin_version);
         if name.is_empty() {
             return Err(Refusal::malformed("empty plugin name"));
@@ -95,7 +100,7 @@ impl Connection {
         if !version.is_empty() && version != PLUGIN_VERSION && !version.contains("+builtin") {
             return Err(invalid(format!("plugin not found in the catalog: {name}, version={version}")));
         }
-        let is_set = |name: &str| Ok::<_, Refusal>(text(name)?.is_some_and(|text| !text.is_empty()));
+        let is_set = |name: &str| Ok::<_, Refusal>(params.string(name)?.is_some_and(|text| !text.trim().is_empty()));
         if params.duration("rotation_period")? > Some(0) || is_set("rotation_schedule")? || is_set("rotation_policy")? {
             return Err(Refusal::malformed(
                 "error registering rotation job: the admin's password is not rotated on a schedule; call rotate-root",

@@ -24,8 +24,8 @@ use super::{OBJECT, lifecycle};
 use crate::KIND;
 use crate::endpoints::{reads, writes};
 
-const CREDS_FIELDS: [Field; 3] = [Field::captured("name"), Field::int("version"), Field::text("alias")];
-const FORCE_FIELDS: [Field; 2] = [Field::captured("name"), Field::bool("force")];
+const CREDS_FIELDS: &[Field] = &[Field::captured("name"), Field::int("version"), Field::text("alias")];
+const FORCE_FIELDS: &[Field] = &[Field::captured("name"), Field::bool("force")];
 /// Vault's words before the cause.
 const ROTATION_FAILED: &str = "unable to finish rotating credentials; retries will continue in the background but it is also safe to retry manually";
 
@@ -37,6 +37,7 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
         scopes: ScopeRule::AnyOf(&[SecretsRead]),
         family: Some(RouteFamily::Credentials),
         audit: AuditSpec::secret(EventKind::SecretPermit, "read", KIND),
+        fields: CREDS_FIELDS,
         handler: Handler::Sync(read_credentials),
         ..Endpoint::READ
     },
@@ -46,6 +47,7 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
         effect: Effect::Neutral,
         scopes: ScopeRule::AnyOf(&[SecretsRotate]),
         audit: AuditSpec::secret(EventKind::RotationPromoted, "rotate", KIND),
+        fields: FORCE_FIELDS,
         handler: Handler::Async(|context, name| Box::pin(rotate(context, name))),
         ..Endpoint::WRITE
     },
@@ -55,6 +57,7 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
         pattern: "static-roles/",
         scopes: ScopeRule::AnyOf(&[SecretsReadMetadata]),
         verbs: &[Operation::List],
+        fields: &listing::FIELDS,
         handler: Handler::Sync(|context, _| listing::of_folder(context, STATIC_ROLES.name)),
         ..reads(OBJECT)
     },
@@ -63,6 +66,7 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
         pattern: "static-roles/*",
         scopes: ScopeRule::AnyOf(&[SecretsReadMetadata]),
         audit: AuditSpec::secret(EventKind::MetadataRead, "read_metadata", KIND),
+        fields: FIELDS,
         handler: Handler::Sync(read),
         ..Endpoint::READ
     },
@@ -73,6 +77,7 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
         existence_check: Some(|worker, _, mount, name| {
             Ok(STATIC_ROLES.parsed(worker, mount.id, name)?.is_some_and(|role| !role.is_abandoned()))
         }),
+        fields: FIELDS,
         handler: Handler::Async(|context, name| Box::pin(write(context, name))),
         ..writes(OBJECT)
     },
@@ -81,19 +86,19 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
         pattern: "static-roles/*",
         effect: Effect::Destroys(Safeguard::Approval),
         verbs: &[Operation::Delete],
+        fields: FORCE_FIELDS,
         handler: Handler::Async(|context, name| Box::pin(delete(context, name))),
         ..writes(OBJECT)
     },
 ];
 
 fn read_credentials(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
-    context.params.check(&CREDS_FIELDS)?;
     let mut found = credentials(&context.authorization::<Read>()?)?;
     let mut response = ApiResponse::json(mem::take(found.data.expose_mut()));
     if !found.has_password {
         response.warn("the password is not known until the first rotation; `rotate-role` rotates now".into());
     }
-    Ok(context.with_parameter_warnings(response, &CREDS_FIELDS))
+    Ok(response)
 }
 
 fn read(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
@@ -106,18 +111,16 @@ fn read(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
     if let Some(delay) = &role.delay {
         data[if delay.is_failure { "last_error" } else { "waiting" }] = json!(delay.cause);
     }
-    Ok(context.with_parameter_warnings(ApiResponse::data(&data), &FIELDS))
+    Ok(ApiResponse::data(&data))
 }
 
 async fn write(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
-    context.params.check(&FIELDS)?;
     let warnings = lifecycle::save(context, name).await?;
-    Ok(context.with_parameter_warnings(ApiResponse::no_content().and_warn(warnings), &FIELDS))
+    Ok(ApiResponse::no_content().and_warn(warnings))
 }
 
 /// With `force`, a role is removed although its users cannot be dropped.
 async fn delete(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
-    context.params.check(&FORCE_FIELDS)?;
     let mount = context.mount()?.id;
     let Some(mut locked) = Locked::open(context.worker, mount, name, context.audit()).await? else {
         return Ok(ApiResponse::no_content());
@@ -143,7 +146,6 @@ async fn delete(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusa
 
 /// With `force`, the idle one of two users gets a new password although it is still in use.
 async fn rotate(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
-    context.params.check(&FORCE_FIELDS)?;
     let locked = Locked::open(context.worker, context.mount()?.id, name, context.audit()).await?;
     let mut locked = locked
         .filter(|locked| !locked.role.is_abandoned())
@@ -152,7 +154,7 @@ async fn rotate(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusa
         return Err(Refusal::malformed(format!("{cause}: complete it, abort it or roll it back first")));
     }
     match locked.rotate(context.params.bool("force")? == Some(true)).await {
-        Ok(()) => Ok(context.with_parameter_warnings(ApiResponse::no_content(), &FORCE_FIELDS)),
+        Ok(()) => Ok(ApiResponse::no_content()),
         Err(Halt::Wait(cause)) if locked.role.next.is_none() => {
             Err(Refusal::malformed(format!("nothing was rotated: {cause}; force=true would lock those clients out")))
         }

@@ -34,7 +34,7 @@ fn prepare<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result<Prepared<
     crate::import::check_name(at.name)?;
     let content::StaticRole { settings, password, rotated } = given.parse()?;
     let settings = settings.to_string();
-    let (params, note) = ImportInput { content: &settings, ..given }.params(&FIELDS)?;
+    let (params, note) = ImportInput { content: &settings, ..given }.params(FIELDS)?;
     let settings = Settings::from_params(&params, None)?;
     if settings.member_of.is_some() {
         return Err(Refusal::malformed("a static role with member_of cannot be imported"));

@@ -10,7 +10,7 @@ use super::timing::Timing;
 use crate::params;
 
 /// The parameters of a write.
-pub(super) const FIELDS: [Field; 14] = [
+pub(super) const FIELDS: &[Field] = &[
     Field::captured("name"),
     Field::text("db_name"),
     Field::text("username"),
@@ -25,6 +25,7 @@ pub(super) const FIELDS: [Field; 14] = [
     Field::text("credential_type"),
     Field::pairs("credential_config"),
     Field::bool("verify"),
+    Field::text("self_managed_password").harmless("a connection with self_managed is refused"),
 ];
 
 /// The settings of a static role.

@@ -58,7 +58,7 @@ pub(super) async fn create(context: &Context<'_>) -> Result<ApiResponse, Refusal
     let mut data = new.describe();
     data["id"] = id.into();
     data["key"] = new.key.expose().into();
-    Ok(context.with_parameter_warnings(ApiResponse::data(&data), &[]))
+    Ok(ApiResponse::data(&data))
 }
 
 pub(super) fn list(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {

@@ -10,7 +10,7 @@ use keyward_core::rows::folder::Folder;
 use keyward_core::runtime::worker::Worker;
 use keyward_model::Id;
 use keyward_state::Draft;
-use keyward_wire::fields::{Field, Params, parse_bool};
+use keyward_wire::fields::{Params, parse_bool};
 use keyward_wire::response::ApiResponse;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -31,48 +31,23 @@ pub(super) const NO_ADDRESS: &str = "ACME feature requires local cluster 'path' 
 const DISABLE_PUBLIC: &str = "VAULT_DISABLE_PUBLIC_ACME";
 /// The longest list. Each request reads all of them.
 const ITEMS_MAX: usize = 1000;
-pub(crate) const FIELDS: [Field; 10] = [
-    Field::bool("enabled"),
-    Field::bool("allow_role_ext_key_usage"),
-    Field::texts("allowed_issuers"),
-    Field::texts("allowed_roles"),
-    Field::texts("challenge_excluded_ip_ranges"),
-    Field::texts("challenge_permitted_ip_ranges"),
-    Field::text("default_directory_policy"),
-    Field::text("dns_resolver"),
-    Field::text("eab_policy"),
-    Field::duration("max_ttl"),
-];
 
-/// The settings have the names and types of the API.
-#[derive(Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Config {
-    enabled: bool,
-    pub(super) allow_role_ext_key_usage: bool,
-    pub(super) allowed_issuers: Vec<String>,
-    pub(super) allowed_roles: Vec<String>,
-    pub(super) challenge_excluded_ip_ranges: Option<Vec<String>>,
-    pub(super) challenge_permitted_ip_ranges: Option<Vec<String>>,
-    pub(super) default_directory_policy: String,
-    pub(super) dns_resolver: String,
-    pub(super) eab_policy: String,
-    pub(super) max_ttl: i64,
-}
-
-impl Default for Config {
-    fn default() -> Self {
-        Self {
-            enabled: false,
-            allow_role_ext_key_usage: false,
-            allowed_issuers: vec!["*".into()],
-            allowed_roles: vec!["*".into()],
-            challenge_excluded_ip_ranges: None,
-            challenge_permitted_ip_ranges: None,
-            default_directory_policy: VERBATIM.into(),
-            dns_resolver: String::new(),
-            eab_policy: NOT_REQUIRED.into(),
-            max_ttl: 90 * DAY_S,
-        }
+keyward_wire::settings! {
+    /// The settings have the names and types of the API.
+    #[derive(Clone, PartialEq, Serialize, Deserialize)]
+    pub(crate) struct Config {
+        enabled: bool,
+        pub(super) allow_role_ext_key_usage: bool,
+        pub(super) allowed_issuers: Vec<String> = vec!["*".into()],
+        pub(super) allowed_roles: Vec<String> = vec!["*".into()],
+        pub(super) challenge_excluded_ip_ranges: Option<Vec<String>>,
+        pub(super) challenge_permitted_ip_ranges: Option<Vec<String>>,
+        #[param(restricts)]
+        pub(super) default_directory_policy: String = VERBATIM.into(),
+        pub(super) dns_resolver: String,
+        #[param(restricts)]
+        pub(super) eab_policy: String = NOT_REQUIRED.into(),
+        pub(super) max_ttl: i64 as duration = 90 * DAY_S,
     }
 }
 
@@ -99,27 +74,19 @@ impl Config {
     }
 
     /// Returns these settings with those that the parameters have. Roles and issuers need not exist.
-    pub(crate) fn with(self, params: &Params<'_>) -> Result<Self, Refusal> {
-        let text = |name: &str, old: String| params.string(name).map(|new| new.map_or(old, String::from));
-        let config = Self {
-            enabled: params.bool("enabled")?.unwrap_or(self.enabled),
-            allow_role_ext_key_usage: params.bool("allow_role_ext_key_usage")?.unwrap_or(self.allow_role_ext_key_usage),
-            allowed_issuers: params.strings("allowed_issuers")?.unwrap_or(self.allowed_issuers),
-            allowed_roles: params.strings("allowed_roles")?.unwrap_or(self.allowed_roles),
-            challenge_excluded_ip_ranges: ranges(params, "challenge_excluded_ip_ranges")?
-                .or(self.challenge_excluded_ip_ranges),
-            challenge_permitted_ip_ranges: ranges(params, "challenge_permitted_ip_ranges")?
-                .or(self.challenge_permitted_ip_ranges),
-            default_directory_policy: text("default_directory_policy", self.default_directory_policy)?,
-            dns_resolver: text("dns_resolver", self.dns_resolver)?,
-            eab_policy: text("eab_policy", self.eab_policy)?.trim().to_lowercase(),
-            max_ttl: params.duration("max_ttl")?.unwrap_or(self.max_ttl),
-        };
-        config.check().map_err(invalid)?;
-        Ok(config)
+    pub(crate) fn with(mut self, params: &Params<'_>) -> Result<Self, Refusal> {
+        self.apply(params)?;
+        self.eab_policy = self.eab_policy.trim().to_lowercase();
+        self.check().map_err(invalid)?;
+        Ok(self)
     }
 
     fn check(&self) -> Result<(), String> {
+        check_ranges("challenge_excluded_ip_ranges", self.challenge_excluded_ip_ranges.as_deref().unwrap_or_default())?;
+        check_ranges(
+            "challenge_permitted_ip_ranges",
+            self.challenge_permitted_ip_ranges.as_deref().unwrap_or_default(),
+        )?;
         for (name, list) in [("allowed_roles", &self.allowed_roles), ("allowed_issuers", &self.allowed_issuers)] {
             if !(1..=ITEMS_MAX).contains(&list.len()) {
                 return Err(format!("{name} must take a non-zero length value: '*', or up to {ITEMS_MAX} names"));
@@ -174,7 +141,6 @@ pub(super) fn read(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusa
 
 pub(super) async fn write(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let mount = context.mount()?;
-    context.params.check(&FIELDS)?;
     let decide = |draft: &mut Draft<'_>| {
         let before = Config::get(draft, mount.id)?;
         let config = before.clone().with(context.params)?;
@@ -194,25 +160,18 @@ pub(super) async fn write(context: &Context<'_>) -> Result<ApiResponse, Refusal>
         }
         CONFIG.put(draft, mount.id, PATH, &config).map(|()| after)
     };
-    context
-        .write_with_response(decide, |data| Ok(context.with_parameter_warnings(ApiResponse::data(&data), &FIELDS)))
-        .await
+    context.write_with_response(decide, |data| Ok(ApiResponse::data(&data))).await
 }
 
 pub(super) fn network(text: &str) -> Option<IpNet> {
     text.parse().ok().or_else(|| text.parse::<IpAddr>().ok().map(IpNet::from))
 }
 
-fn ranges(params: &Params<'_>, name: &str) -> Result<Option<Vec<String>>, Refusal> {
-    let Some(list) = params.strings(name)? else { return Ok(None) };
+fn check_ranges(name: &str, list: &[String]) -> Result<(), String> {
     if let Some(wrong) = list.iter().find(|text| network(text).is_none()) {
-        return Err(invalid(format!("invalid CIDR or IP address in {name}: {wrong}")));
+        return Err(format!("invalid CIDR or IP address in {name}: {wrong}"));
     }
-    if list.len() > ITEMS_MAX {
-        Err(invalid(format!("{name} has more than {ITEMS_MAX} items")))
-    } else {
-        Ok(Some(list))
-    }
+    if list.len() > ITEMS_MAX { Err(format!("{name} has more than {ITEMS_MAX} items")) } else { Ok(()) }
 }
 
 fn invalid(text: String) -> Refusal {

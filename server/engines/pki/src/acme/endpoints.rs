@@ -1,11 +1,19 @@
 //! The endpoints of ACME: those of operators, then those of clients.
 
 use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Handler, RunsOn, Safeguard};
+use keyward_core::pipeline::listing;
 use keyward_policy::Operation;
+use keyward_wire::fields::Field;
 
 use super::{binding, config, handle, management};
 use crate::KIND;
 
+/// Their errors are problem documents.
+const JWS_FIELDS: &[Field] = &[
+    Field::text("protected").checked_by_handler(),
+    Field::text("payload").checked_by_handler(),
+    Field::text("signature").checked_by_handler(),
+];
 const ACCOUNT: &str = "acme account";
 const BINDING: &str = "acme binding key";
 
@@ -13,11 +21,13 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
     Endpoint { handler: Handler::Sync(config::read), ..reads("pki.acme.config.read", config::PATH, config::OBJECT) },
     Endpoint {
         effect: Effect::Widens(Safeguard::Approval),
+        fields: config::Config::FIELDS,
         handler: Handler::Async(|context, _| Box::pin(config::write(context))),
         ..writes("pki.acme.config.write", config::PATH, config::OBJECT)
     },
     Endpoint {
         verbs: &[Operation::List],
+        fields: &listing::FIELDS,
         handler: Handler::Sync(binding::list),
         ..reads("pki.acme.eab.list", "eab/", BINDING)
     },
@@ -28,6 +38,7 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
     },
     Endpoint {
         verbs: &[Operation::List],
+        fields: &listing::FIELDS,
         handler: Handler::Sync(management::list),
         ..reads("pki.acme.accounts.list", management::ACCOUNTS_ROUTE, ACCOUNT)
     },
@@ -36,6 +47,7 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
         ..reads("pki.acme.account.read", "acme/mgmt/account/keyid/*", ACCOUNT)
     },
     Endpoint {
+        fields: &[Field::text("status")],
         handler: Handler::Async(|context, id| Box::pin(management::write(context, id))),
         ..writes("pki.acme.account.write", "acme/mgmt/account/keyid/*", ACCOUNT)
     },
@@ -61,6 +73,7 @@ const fn writes(name: &'static str, pattern: &'static str, object: &'static str)
 const fn new_binding(pattern: &'static str) -> Endpoint {
     Endpoint {
         verb: "create",
+        fields: &[],
         handler: Handler::Async(|context, _| Box::pin(binding::create(context))),
         ..writes("pki.acme.eab.create", pattern, BINDING)
     }
@@ -77,6 +90,7 @@ const fn protocol(pattern: &'static str) -> Endpoint {
         effect: Effect::Neutral,
         verb: "request",
         audit: AuditSpec { engine: KIND, action: "acme", ..AuditSpec::config(ACCOUNT) },
+        fields: JWS_FIELDS,
         handler: Handler::Async(|context, route| Box::pin(handle(context, route))),
         ..Endpoint::PUBLISHED
     }

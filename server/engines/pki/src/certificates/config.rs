@@ -2,202 +2,265 @@
 
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
-use keyward_core::rows::Applied;
-use keyward_core::rows::folder::{self, Folder};
+use keyward_core::rows::folder::Folder;
+use keyward_core::rows::{Applied, Rows};
 use keyward_core::runtime::worker::Worker;
-use keyward_model::{Id, SecretBytes};
+use keyward_model::Id;
 use keyward_state::Draft;
 use keyward_wire::duration;
-use keyward_wire::fields::{Field, Params};
+use keyward_wire::fields::{Field, Params, Type};
 use keyward_wire::response::ApiResponse;
-use serde_json::{Map, Value};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
 
-use self::Setting::{Duration, Flag, Limit, Seconds};
 use super::stored;
+use crate::issuance::response::respond;
 
 const HOUR: i64 = 3600;
 const ENTRIES_DEFAULT: i64 = 100_000;
 const ACCOUNT_BUFFER_DEFAULT_S: i64 = 30 * 24 * HOUR;
+const COMPLETE_CRL: &str = "use the complete CRL, which has every revocation at once";
+const ALWAYS_CURRENT: &str = "the complete CRL is always current";
+const NOTHING_STORED: &str = "nothing of this kind is stored";
+const ACME_EXPIRES: &str = "unused ACME accounts expire by themselves";
+const NO_BACKOFF: &str = "tidy works in small steps, so it needs no delay";
+const NOT_COUNTED: &str = "stored certificates are not counted; `keyward report certificates` lists them";
+/// The older name of `tidy_revoked_certs`.
+const TIDY_ALIAS: &str = "tidy_revocation_list";
+pub(super) const TIDY_FIELDS: &[Field] = &[Field::group(TidyOptions::FIELDS), Field::bool(TIDY_ALIAS)];
 
-pub(super) static CRL: Schema = Schema {
-    path: "config/crl",
-    settings: &[
-        ("expiry", Duration("72h")),
-        ("disable", Flag),
-        ("ocsp_disable", Flag),
-        ("ocsp_expiry", Duration("12h")),
-        ("auto_rebuild", Flag),
-        ("auto_rebuild_grace_period", Duration("12h")),
-        ("enable_delta", Flag),
-        ("delta_rebuild_interval", Duration("15m")),
-        ("cross_cluster_revocation", Flag),
-        ("unified_crl", Flag),
-        ("unified_crl_on_existing_paths", Flag),
-        ("max_crl_entries", Limit(ENTRIES_DEFAULT)),
-    ],
-    check: check_crl,
-};
-
-pub(super) static AUTO_TIDY: Schema =
-    Schema { path: "config/auto-tidy", settings: TIDY_SETTINGS, check: check_auto_tidy };
-/// The parameters of a `tidy` request, which are stored with its progress.
-pub(super) static TIDY: Schema =
-    Schema { path: "tidy-status", settings: TIDY_SETTINGS.split_at(6).1, check: check_tidy };
-
-/// The first six are only those of `config/auto-tidy`.
-const TIDY_SETTINGS: &[(&str, Setting)] = &[
-    ("enabled", Flag),
-    ("interval_duration", Seconds(12 * HOUR)),
-    ("min_startup_backoff_duration", Seconds(300)),
-    ("max_startup_backoff_duration", Seconds(900)),
-    ("maintain_stored_certificate_counts", Flag),
-    ("publish_stored_certificate_count_metrics", Flag),
-    ("tidy_cert_store", Flag),
-    ("tidy_revoked_certs", Flag),
-    ("tidy_revoked_cert_issuer_associations", Flag),
-    ("tidy_expired_issuers", Flag),
-    ("tidy_move_legacy_ca_bundle", Flag),
-    ("tidy_acme", Flag),
-    ("tidy_cross_cluster_revoked_certs", Flag),
-    ("tidy_revocation_queue", Flag),
-    ("tidy_cert_metadata", Flag),
-    ("tidy_cmpv2_nonce_store", Flag),
-    ("safety_buffer", Seconds(72 * HOUR)),
-    ("issuer_safety_buffer", Seconds(365 * 24 * HOUR)),
-    ("acme_account_safety_buffer", Seconds(ACCOUNT_BUFFER_DEFAULT_S)),
-    ("revocation_queue_safety_buffer", Seconds(48 * HOUR)),
-    ("pause_duration", Duration("0s")),
-];
-
-/// A group of settings, whose row is the `data` of a read.
-pub(super) struct Schema {
-    pub(super) path: &'static str,
-    settings: &'static [(&'static str, Setting)],
-    /// Returns a warning, if any.
-    check: fn(&mut Settings) -> Checked,
+keyward_wire::settings! {
+    /// Durations are reported as they were written.
+    #[derive(Serialize, Deserialize)]
+    #[serde(default)]
+    pub(super) struct CrlConfig {
+        pub(super) expiry: String = "72h".into(),
+        pub(super) disable: bool,
+        pub(super) ocsp_disable: bool,
+        pub(super) ocsp_expiry: String = "12h".into(),
+        auto_rebuild: bool,
+        #[param(harmless(ALWAYS_CURRENT), unless("12h"))]
+        auto_rebuild_grace_period: String = "12h".into(),
+        #[param(refused(COMPLETE_CRL), checked_by_handler)]
+        enable_delta: bool,
+        #[param(harmless(ALWAYS_CURRENT), unless("15m"))]
+        delta_rebuild_interval: String = "15m".into(),
+        #[param(refused(COMPLETE_CRL), checked_by_handler)]
+        cross_cluster_revocation: bool,
+        #[param(refused(COMPLETE_CRL), checked_by_handler)]
+        unified_crl: bool,
+        #[param(refused(COMPLETE_CRL), checked_by_handler)]
+        unified_crl_on_existing_paths: bool,
+        #[param(harmless("a revocation is never refused for the size of the CRL"), unless("100000"))]
+        max_crl_entries: i64 = ENTRIES_DEFAULT,
+    }
 }
 
+keyward_wire::settings! {
+    #[derive(Serialize, Deserialize)]
+    #[serde(default)]
+    pub(super) struct AutoTidy {
+        pub(super) enabled: bool,
+        pub(super) interval_duration: i64 as duration = 12 * HOUR,
+        #[param(harmless(NO_BACKOFF), unless("300"))]
+        min_startup_backoff_duration: i64 as duration = 300,
+        #[param(harmless(NO_BACKOFF), unless("900"))]
+        max_startup_backoff_duration: i64 as duration = 900,
+        #[param(harmless(NOT_COUNTED))]
+        maintain_stored_certificate_counts: bool,
+        #[param(harmless(NOT_COUNTED))]
+        publish_stored_certificate_count_metrics: bool,
+        #[serde(flatten)]
+        pub(super) options: TidyOptions as manual,
+    }
+}
+
+keyward_wire::settings! {
+    #[derive(Serialize, Deserialize)]
+    #[serde(default)]
+    pub(super) struct TidyOptions {
+        pub(super) tidy_cert_store: bool,
+        pub(super) tidy_revoked_certs: bool,
+        #[param(harmless(NOTHING_STORED))]
+        tidy_revoked_cert_issuer_associations: bool,
+        pub(super) tidy_expired_issuers: bool,
+        #[param(harmless(NOTHING_STORED))]
+        tidy_move_legacy_ca_bundle: bool,
+        #[param(harmless(ACME_EXPIRES))]
+        tidy_acme: bool,
+        #[param(harmless(NOTHING_STORED))]
+        tidy_cross_cluster_revoked_certs: bool,
+        #[param(harmless(NOTHING_STORED))]
+        tidy_revocation_queue: bool,
+        #[param(refused("leave it out"), checked_by_handler)]
+        tidy_cert_metadata: bool,
+        #[param(harmless(NOTHING_STORED))]
+        tidy_cmpv2_nonce_store: bool,
+        #[param(restricts)]
+        pub(super) safety_buffer: i64 as duration = 72 * HOUR,
+        #[param(restricts)]
+        pub(super) issuer_safety_buffer: i64 as duration = 365 * 24 * HOUR,
+        #[param(harmless(ACME_EXPIRES), unless("2592000"))]
+        acme_account_safety_buffer: i64 as duration = ACCOUNT_BUFFER_DEFAULT_S,
+        #[param(harmless(NOTHING_STORED), unless("172800"))]
+        revocation_queue_safety_buffer: i64 as duration = 48 * HOUR,
+        #[param(harmless(NO_BACKOFF), unless("0s"))]
+        pause_duration: String = "0s".into(),
+    }
+}
+
+/// A warning, if any.
 type Checked = Result<Option<&'static str>, Refusal>;
 
-/// The type of a setting, with its default.
-#[derive(Clone, Copy)]
-enum Setting {
-    Flag,
-    Seconds(i64),
-    /// Reported as it was written.
-    Duration(&'static str),
-    /// Positive, or -1 for none.
-    Limit(i64),
+/// Settings whose row is the `data` of a read.
+pub(super) trait Settings: Default + Serialize + DeserializeOwned + 'static {
+    const PATH: &'static str;
+    const PARAMETERS: &'static [Field];
+
+    fn update(&mut self, params: &Params<'_>) -> Checked;
+
+    fn get(rows: &mut dyn Rows, mount: Id) -> Result<Self, Refusal> {
+        Ok(Folder::TOP.get(rows, mount, Self::PATH)?.unwrap_or_default())
+    }
+
+    fn find(worker: &Worker, mount: Id) -> Result<Self, Refusal> {
+        Self::get(&mut Applied::of(worker)?, mount)
+    }
+
+    fn put(&self, draft: &mut Draft<'_>, mount: Id) -> Result<(), Refusal> {
+        Folder::TOP.put(draft, mount, Self::PATH, self)?;
+        if Self::PATH == CrlConfig::PATH { stored::renew_crls(draft, mount) } else { Ok(()) }
+    }
 }
 
-pub(super) struct Settings(pub(super) Map<String, Value>);
+impl Settings for CrlConfig {
+    const PATH: &'static str = "config/crl";
+    const PARAMETERS: &'static [Field] = Self::FIELDS;
 
-impl Schema {
-    pub(super) fn find(&self, worker: &Worker, mount: Id) -> Result<Settings, Refusal> {
-        self.decode(folder::get_body(&mut Applied::of(worker)?, mount, self.path)?)
-    }
-
-    pub(super) fn get(&self, draft: &mut Draft<'_>, mount: Id) -> Result<Settings, Refusal> {
-        self.decode(folder::get_body(draft, mount, self.path)?)
-    }
-
-    pub(super) fn put(&self, draft: &mut Draft<'_>, mount: Id, settings: &Settings) -> Result<(), Refusal> {
-        Folder::TOP.put(draft, mount, self.path, &settings.0)?;
-        if self.path == CRL.path { stored::renew_crls(draft, mount) } else { Ok(()) }
-    }
-
-    pub(super) fn decode(&self, body: Option<SecretBytes>) -> Result<Settings, Refusal> {
-        let Some(body) = body else { return Ok(self.defaults()) };
-        serde_json::from_slice(body.expose()).map(Settings).map_err(|error| Refusal::damaged(self.path, error))
-    }
-
-    pub(super) fn defaults(&self) -> Settings {
-        let default = |setting: Setting| match setting {
-            Flag => Value::from(false),
-            Seconds(number) | Limit(number) => number.into(),
-            Duration(text) => text.into(),
-        };
-        Settings(self.settings.iter().map(|&(name, setting)| (name.to_owned(), default(setting))).collect())
-    }
-
-    pub(super) fn fields(&self) -> Vec<Field> {
-        let fields = self.settings.iter().map(|&(name, setting)| match setting {
-            Flag => Field::bool(name),
-            Seconds(_) => Field::duration(name),
-            Duration(_) => Field::text(name),
-            Limit(_) => Field::int(name),
-        });
-        fields.collect()
-    }
-
-    /// Applies the parameters that are present. Returns a warning, if any.
-    pub(super) fn update(&self, settings: &mut Settings, params: &Params<'_>) -> Checked {
-        for &(name, setting) in self.settings {
-            let given: Option<Value> = match setting {
-                Flag => params.bool(name)?.map(Value::from),
-                Seconds(_) => params.duration(name)?.map(Value::from),
-                Limit(_) => params.int(name)?.filter(|limit| *limit > 0 || *limit == -1).map(Value::from),
-                Duration(_) => params.string(name)?.filter(|text| !text.is_empty()).map(Value::from),
-            };
-            let Some(given) = given else { continue };
-            if let Some(text) = given.as_str() {
-                check_duration(name, text).map_err(Refusal::malformed)?;
-            }
-            settings.set(name, given);
+    fn update(&mut self, params: &Params<'_>) -> Checked {
+        let entries_before = self.max_crl_entries;
+        let empty = check_durations(params, Self::FIELDS)?;
+        self.apply_only(params, &|name| !empty.contains(&name))?;
+        if !matches!(self.max_crl_entries, -1 | 1..) {
+            self.max_crl_entries = entries_before;
         }
-        (self.check)(settings)
-    }
-
-    pub(super) fn read(&self, context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-        Ok(ApiResponse::data(&Value::Object(self.find(context.worker, context.mount()?.id)?.0)))
-    }
-
-    pub(super) async fn write(&self, context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-        let mount = context.mount()?.id;
-        let decide = |draft: &mut Draft<'_>| {
-            let mut settings = self.get(draft, mount)?;
-            let warning = self.update(&mut settings, context.params)?;
-            self.put(draft, mount, &settings)?;
-            let mut response = ApiResponse::data(&Value::Object(settings.0));
-            warning.into_iter().for_each(|warning| response.warn(warning.to_owned()));
-            Ok(context.with_parameter_warnings(response, &self.fields()))
-        };
-        context.write_with_response(decide, Ok).await
+        for name in ["enable_delta", "cross_cluster_revocation", "unified_crl", "unified_crl_on_existing_paths"] {
+            if params.bool(name)? == Some(true) {
+                let kind = if name == "enable_delta" { "delta" } else { "unified" };
+                return Err(unsupported(&format!("{name}: {kind}")));
+            }
+        }
+        if seconds(&self.expiry) < 1 {
+            return Err(Refusal::malformed("expiry must be at least one second"));
+        }
+        if self.auto_rebuild && nanos(&self.auto_rebuild_grace_period) >= nanos(&self.expiry) {
+            return Err(Refusal::malformed(format!(
+                "CRL auto-rebuilding grace period ({}) must be strictly shorter than CRL expiry ({}) value when \
+             auto-rebuilding of CRLs is enabled",
+                self.auto_rebuild_grace_period, self.expiry
+            )));
+        }
+        let has_limit = ![-1, ENTRIES_DEFAULT].contains(&self.max_crl_entries);
+        Ok(has_limit.then_some("max_crl_entries has no effect: a revocation is never refused for the size of the CRL"))
     }
 }
 
-impl Settings {
-    pub(super) fn is_on(&self, name: &str) -> bool {
-        self.0.get(name) == Some(&Value::Bool(true))
+impl Settings for AutoTidy {
+    const PATH: &'static str = "config/auto-tidy";
+    const PARAMETERS: &'static [Field] = &[Field::group(Self::FIELDS), Field::group(TIDY_FIELDS)];
+
+    fn update(&mut self, params: &Params<'_>) -> Checked {
+        self.apply(params)?;
+        let warning = self.options.update(params)?;
+        if self.enabled && !self.options.has_operation() {
+            return Err(Refusal::malformed(
+                "Auto-tidy enabled but no tidy operations were requested. Enable one, such as tidy_cert_store.",
+            ));
+        }
+        if self.max_startup_backoff_duration < self.min_startup_backoff_duration {
+            return Err(Refusal::malformed(
+                "max_startup_backoff_duration must be greater or equal to min_startup_backoff_duration",
+            ));
+        }
+        let has_counts = self.maintain_stored_certificate_counts;
+        if self.publish_stored_certificate_count_metrics && !has_counts {
+            return Err(Refusal::malformed(
+                "publish_stored_certificate_count_metrics needs maintain_stored_certificate_counts",
+            ));
+        }
+        if !self.enabled {
+            return Ok(Some(
+                "expired certificates are removed even without auto-tidy; raise safety_buffer to keep them longer",
+            ));
+        }
+        Ok(has_counts.then_some(NOT_COUNTED).or(warning))
+    }
+}
+
+impl TidyOptions {
+    pub(super) fn update(&mut self, params: &Params<'_>) -> Checked {
+        let empty = check_durations(params, Self::FIELDS)?;
+        self.apply_only(params, &|name| !empty.contains(&name))?;
+        self.tidy_revoked_certs |= params.bool(TIDY_ALIAS)? == Some(true);
+        for name in Self::FIELDS.iter().map(Field::name).filter(|name| name.ends_with("safety_buffer")) {
+            if params.duration(name)? == Some(0) {
+                return Err(Refusal::malformed(format!("{name} must be greater than zero")));
+            }
+        }
+        if self.tidy_cert_metadata {
+            return Err(Refusal::malformed("tidy_cert_metadata: certificate metadata is not supported"));
+        }
+        self.pause_duration = duration::format(nanos(&self.pause_duration));
+        let is_changed = self.acme_account_safety_buffer != ACCOUNT_BUFFER_DEFAULT_S;
+        Ok(is_changed.then_some("acme_account_safety_buffer has no effect: unused ACME accounts expire by themselves"))
     }
 
-    pub(super) fn text(&self, name: &str) -> &str {
-        self.0.get(name).and_then(Value::as_str).unwrap_or_default()
+    /// Each of its flags is an operation.
+    pub(super) fn has_operation(&self) -> bool {
+        json!(self).as_object().is_some_and(|members| members.values().any(|value| value.as_bool() == Some(true)))
     }
+}
 
-    /// A number, or a duration in seconds.
-    pub(super) fn number(&self, name: &str) -> i64 {
-        self.0.get(name).and_then(Value::as_i64).unwrap_or_else(|| self.nanos(name) / 1_000_000_000)
-    }
+pub(super) fn read<T: Settings>(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
+    Ok(ApiResponse::data(&json!(T::find(context.worker, context.mount()?.id)?)))
+}
 
-    pub(super) fn set(&mut self, name: &str, value: Value) {
-        self.0.insert(name.to_owned(), value);
-    }
-
-    pub(super) fn has_tidy_operation(&self) -> bool {
-        self.0.keys().any(|name| name.starts_with("tidy_") && self.is_on(name))
-    }
-
-    fn nanos(&self, name: &str) -> i64 {
-        duration::parse(self.text(name)).unwrap_or(0)
-    }
+pub(super) async fn write<T: Settings>(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    let mount = context.mount()?.id;
+    let decide = |draft: &mut Draft<'_>| {
+        let mut settings = T::get(draft, mount)?;
+        let warning = settings.update(context.params)?;
+        settings.put(draft, mount)?;
+        Ok(respond(&json!(settings), Vec::from_iter(warning.map(str::to_owned))))
+    };
+    context.write_with_response(decide, Ok).await
 }
 
 /// Refuses `delta` or `unified` CRLs.
 pub(super) fn unsupported(kind: &str) -> Refusal {
-    Refusal::malformed(format!(
-        "{kind} CRLs are not supported: use the complete CRL, which has every revocation at once"
-    ))
+    Refusal::malformed(format!("{kind} CRLs are not supported: {COMPLETE_CRL}"))
+}
+
+/// The length of a stored duration.
+pub(super) fn seconds(text: &str) -> i64 {
+    nanos(text) / 1_000_000_000
+}
+
+fn nanos(text: &str) -> i64 {
+    duration::parse(text).unwrap_or(0)
+}
+
+/// Checks the texts, which are all durations. Returns the names of the empty ones, which keep their values.
+fn check_durations(params: &Params<'_>, fields: &[Field]) -> Result<Vec<&'static str>, Refusal> {
+    let mut empty = Vec::new();
+    for name in fields.iter().filter(|field| matches!(field.kind, Type::Text)).map(Field::name) {
+        match params.string(name)?.as_deref() {
+            None | Some("") => empty.push(name),
+            Some(text) => check_duration(name, text).map_err(Refusal::malformed)?,
+        }
+    }
+    Ok(empty)
 }
 
 fn check_duration(name: &str, text: &str) -> Result<(), String> {
@@ -209,65 +272,4 @@ fn check_duration(name: &str, text: &str) -> Result<(), String> {
         (Err(why), "pause_duration") => Err(format!("Error parsing pause_duration: {why}")),
         (Err(why), _) => Err(format!("given {name} could not be decoded: {why}")),
     }
-}
-
-fn check_crl(settings: &mut Settings) -> Checked {
-    for name in ["enable_delta", "cross_cluster_revocation", "unified_crl", "unified_crl_on_existing_paths"] {
-        if settings.is_on(name) {
-            return Err(unsupported(&format!("{name}: {}", if name == "enable_delta" { "delta" } else { "unified" })));
-        }
-    }
-    if settings.number("expiry") < 1 {
-        return Err(Refusal::malformed("expiry must be at least one second"));
-    }
-    if settings.is_on("auto_rebuild") && settings.nanos("auto_rebuild_grace_period") >= settings.nanos("expiry") {
-        return Err(Refusal::malformed(format!(
-            "CRL auto-rebuilding grace period ({}) must be strictly shorter than CRL expiry ({}) value when \
-             auto-rebuilding of CRLs is enabled",
-            settings.text("auto_rebuild_grace_period"),
-            settings.text("expiry")
-        )));
-    }
-    let has_limit = ![-1, ENTRIES_DEFAULT].contains(&settings.number("max_crl_entries"));
-    Ok(has_limit.then_some("max_crl_entries has no effect: a revocation is never refused for the size of the CRL"))
-}
-
-fn check_tidy(settings: &mut Settings) -> Checked {
-    if let Some(name) = settings.0.keys().find(|name| name.ends_with("safety_buffer") && settings.number(name) < 1) {
-        return Err(Refusal::malformed(format!("{name} must be greater than zero")));
-    }
-    if settings.is_on("tidy_cert_metadata") {
-        return Err(Refusal::malformed("tidy_cert_metadata: certificate metadata is not supported"));
-    }
-    settings.set("pause_duration", duration::format(settings.nanos("pause_duration")).into());
-    let is_changed = settings.number("acme_account_safety_buffer") != ACCOUNT_BUFFER_DEFAULT_S;
-    Ok(is_changed.then_some("acme_account_safety_buffer has no effect: unused ACME accounts expire by themselves"))
-}
-
-fn check_auto_tidy(settings: &mut Settings) -> Checked {
-    let warning = check_tidy(settings)?;
-    if settings.is_on("enabled") && !settings.has_tidy_operation() {
-        return Err(Refusal::malformed(
-            "Auto-tidy enabled but no tidy operations were requested. Enable one, such as tidy_cert_store.",
-        ));
-    }
-    if settings.number("max_startup_backoff_duration") < settings.number("min_startup_backoff_duration") {
-        return Err(Refusal::malformed(
-            "max_startup_backoff_duration must be greater or equal to min_startup_backoff_duration",
-        ));
-    }
-    let has_counts = settings.is_on("maintain_stored_certificate_counts");
-    if settings.is_on("publish_stored_certificate_count_metrics") && !has_counts {
-        return Err(Refusal::malformed(
-            "publish_stored_certificate_count_metrics needs maintain_stored_certificate_counts",
-        ));
-    }
-    if !settings.is_on("enabled") {
-        return Ok(Some(
-            "expired certificates are removed even without auto-tidy; raise safety_buffer to keep them longer",
-        ));
-    }
-    Ok(has_counts
-        .then_some("stored certificates are not counted; `keyward report certificates` lists them")
-        .or(warning))
 }

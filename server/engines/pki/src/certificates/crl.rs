@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use bytes::Bytes;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
+use keyward_core::rows::StateView;
 use keyward_core::runtime::app::App;
 use keyward_core::runtime::shared_limit::Permits;
 use keyward_core::runtime::state::NodeState;
@@ -20,7 +21,7 @@ use keyward_storage::Reader;
 use keyward_wire::response::{ApiResponse, Body, ResponseBody};
 use serde_json::json;
 
-use super::config::CRL;
+use super::config::{CrlConfig, Settings as _, seconds};
 use super::stored::{self, CHANGE, REVOKED, Revocation, Scope};
 use crate::authority::{Authority, DEFAULT, Issuer, changed_meanwhile};
 use crate::x509::{der, oid, to_pem};
@@ -191,14 +192,14 @@ async fn current(worker: &Worker, mount: Id, authority: Arc<Authority>, issuer: 
 fn edition(app: &App, reader: &Reader, mount: Id) -> Result<(Edition, bool), Refusal> {
     let keys = app.barrier.keyring()?;
     let changed = stored::decode_change(stored::read_with(&keys, reader, mount, CHANGE)?.as_ref());
-    let settings = CRL.decode(stored::read_with(&keys, reader, mount, CRL.path)?)?;
-    let (now, expiry_s) = (app.barrier.now().0 / 1000, settings.number("expiry"));
+    let settings = CrlConfig::get(&mut StateView { keyring: &keys, reader }, mount)?;
+    let (now, expiry_s) = (app.barrier.now().0 / 1000, seconds(&settings.expiry));
     let period = (expiry_s / 4).clamp(1, RENEWAL_MAX_S) * MICROS;
     // Renewed a little late, so that a node whose clock is ahead does not pass the number of the next change.
     let renewed = changed + (now - period / 4 - changed).div_euclid(period) * period;
     let number = renewed.max(changed);
     let this_update_s = (if changed > now + CLOCK_SKEW_MAX_S * MICROS { renewed } else { number }) / MICROS;
-    Ok((Edition { number, this_update_s, next_update_s: this_update_s + expiry_s }, settings.is_on("disable")))
+    Ok((Edition { number, this_update_s, next_update_s: this_update_s + expiry_s }, settings.disable))
 }
 
 fn build(app: &App, mount: Id, authority: &Authority, issuer: Id) -> Result<Crl, Refusal> {

@@ -2,9 +2,11 @@
 
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Handler, RunsOn, Safeguard};
+use keyward_core::pipeline::listing;
 use keyward_policy::Operation::{List, Read, Update};
+use keyward_wire::fields::Field;
 
-use super::config::{AUTO_TIDY, CRL, unsupported};
+use super::config::{self, AutoTidy, CrlConfig, Settings as _, unsupported};
 use super::crl::{self, Form};
 use super::stored::{CERTS, REVOKED};
 use super::{fetch, ocsp, resign, revocation, tidy};
@@ -99,6 +101,7 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
         name: "pki.certs.list",
         pattern: "certs/",
         verbs: &[List],
+        fields: &listing::FIELDS,
         handler: Handler::Async(|context, _| Box::pin(fetch::list(context, CERTS))),
         ..read(CERTIFICATE)
     },
@@ -106,24 +109,28 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
         name: "pki.certs.revoked",
         pattern: "certs/revoked/",
         verbs: &[List],
+        fields: &listing::FIELDS,
         handler: Handler::Async(|context, _| Box::pin(fetch::list(context, REVOKED))),
         ..read(CERTIFICATE)
     },
     Endpoint {
         name: "pki.revoke",
         pattern: "revoke",
+        fields: revocation::FIELDS,
         handler: Handler::Async(|context, _| Box::pin(revocation::revoke(context, false))),
         ..write(CERTIFICATE, "revoke")
     },
     Endpoint {
         name: "pki.revoke-with-key",
         pattern: "revoke-with-key",
+        fields: &[Field::group(revocation::FIELDS), Field::text("private_key")],
         handler: Handler::Async(|context, _| Box::pin(revocation::revoke(context, true))),
         ..write(CERTIFICATE, "revoke")
     },
     Endpoint {
         name: "pki.issuer.revoke",
         pattern: "issuer/*/revoke",
+        fields: &[Field::captured("issuer_ref")],
         handler: Handler::Async(|context, issuer| Box::pin(revocation::revoke_issuer(context, issuer))),
         ..write("issuer", "revoke")
     },
@@ -133,6 +140,7 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
         verbs: &[Update],
         verb: "sign",
         never_stale: true,
+        fields: &[Field::group(resign::FIELDS), Field::texts("crls")],
         handler: Handler::Async(|context, issuer| Box::pin(resign::combine(context, issuer))),
         ..read(LIST)
     },
@@ -142,6 +150,7 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
         verbs: &[Update],
         verb: "sign",
         never_stale: true,
+        fields: &[Field::group(resign::FIELDS), Field::objects("revoked_certs"), Field::objects("extensions")],
         handler: Handler::Async(|context, issuer| Box::pin(resign::sign_given(context, issuer))),
         ..read(LIST)
     },
@@ -155,37 +164,41 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "pki.config.crl.read",
         pattern: "config/crl",
-        handler: Handler::Sync(|context, _| CRL.read(context)),
+        handler: Handler::Sync(config::read::<CrlConfig>),
         ..read(LIST)
     },
     Endpoint {
         name: "pki.config.crl.write",
         pattern: "config/crl",
         effect: Effect::Widens(Safeguard::Policy),
-        handler: Handler::Async(|context, _| Box::pin(CRL.write(context))),
+        fields: CrlConfig::FIELDS,
+        handler: Handler::Async(|context, _| Box::pin(config::write::<CrlConfig>(context))),
         ..write(LIST, "")
     },
     Endpoint {
         name: "pki.config.auto-tidy.read",
         pattern: "config/auto-tidy",
-        handler: Handler::Sync(|context, _| AUTO_TIDY.read(context)),
+        handler: Handler::Sync(config::read::<AutoTidy>),
         ..read(TIDY)
     },
     Endpoint {
         name: "pki.config.auto-tidy.write",
         pattern: "config/auto-tidy",
-        handler: Handler::Async(|context, _| Box::pin(AUTO_TIDY.write(context))),
+        fields: AutoTidy::PARAMETERS,
+        handler: Handler::Async(|context, _| Box::pin(config::write::<AutoTidy>(context))),
         ..write(TIDY, "")
     },
     Endpoint {
         name: "pki.tidy",
         pattern: "tidy",
+        fields: config::TIDY_FIELDS,
         handler: Handler::Async(|context, _| Box::pin(tidy::start(context))),
         ..write(TIDY, "tidy")
     },
     Endpoint {
         name: "pki.tidy-cancel",
         pattern: "tidy-cancel",
+        fields: &[],
         handler: Handler::Async(|context, _| Box::pin(tidy::cancel(context))),
         ..write(TIDY, "cancel")
     },

@@ -11,12 +11,12 @@ use keyward_state::Draft;
 use keyward_wire::fields::{Check, Field, Params};
 use serde_json::json;
 
-use super::config::{AUTO_TIDY, CRL, Schema};
+use super::config::{AutoTidy, CrlConfig, Settings};
 use super::leases::{LEASES, SYSTEM};
 use super::stored::{self, CERTS, CHANGE, NOTICED, StoredCertificate};
 use crate::acme;
 use crate::authority::{self, Authority, Config, Issuer, Key, Urls};
-use crate::role::{ROLES, Role};
+use crate::role::{self, ROLES, Role};
 use crate::x509::{Certificate, PrivateKey};
 
 const ISSUER_FIELDS: [Field; 12] = [
@@ -86,8 +86,8 @@ pub(crate) const IMPORTERS: &[Importer] = &[
         keeps_removals: true,
         ..ROW
     },
-    Importer { prefix: "config/crl", prepare: |at, given| prepare_schema(&CRL, at, given), ..ROW },
-    Importer { prefix: "config/auto-tidy", prepare: |at, given| prepare_schema(&AUTO_TIDY, at, given), ..ROW },
+    Importer { prefix: "config/crl", prepare: prepare_settings::<CrlConfig>, ..ROW },
+    Importer { prefix: "config/auto-tidy", prepare: prepare_settings::<AutoTidy>, ..ROW },
     acme::import::ACCOUNTS,
     Importer { prefix: acme::config::PATH, prepare: prepare_acme, ..ROW },
     Importer {
@@ -174,14 +174,14 @@ fn prepare_issuer<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result<Pr
 }
 
 fn prepare_role<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result<Prepared<'a>, Refusal> {
-    let ((params, note), mut role) = (given.params(Role::FIELDS)?, Role::default());
-    role.apply(&params, &|_| true)?;
+    let ((params, note), mut role) = (given.params(role::FIELDS)?, Role::default());
+    role.apply(&params)?;
     let state = Some(state_of(&role)?);
     Ok(Prepared { state, note, ..Prepared::new(move |draft| ROLES.put(draft, at.mount.id, at.name, &role)) })
 }
 
 fn prepare_acme<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result<Prepared<'a>, Refusal> {
-    let (params, note) = given.params(&acme::config::FIELDS)?;
+    let (params, note) = given.params(acme::config::Config::FIELDS)?;
     let config = acme::config::Config::default().with(&params)?;
     Ok(Prepared {
         note,
@@ -233,14 +233,11 @@ fn prepare_lease<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result<Pre
     }))
 }
 
-fn prepare_schema<'a>(
-    schema: &'static Schema,
-    at: ImportTarget<'a>,
-    given: ImportInput<'a>,
-) -> Result<Prepared<'a>, Refusal> {
-    let ((params, note), mut settings) = (given.params(&schema.fields())?, schema.defaults());
-    let note = note.or(schema.update(&mut settings, &params)?.map(str::to_owned));
-    Ok(Prepared { note, ..Prepared::new(move |draft| schema.put(draft, at.mount.id, &settings)) })
+fn prepare_settings<'a, T: Settings>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result<Prepared<'a>, Refusal> {
+    let (params, note) = given.params(T::PARAMETERS)?;
+    let mut settings = T::default();
+    let note = note.or(settings.update(&params)?.map(str::to_owned));
+    Ok(Prepared { note, ..Prepared::new(move |draft| settings.put(draft, at.mount.id)) })
 }
 
 /// A part of the authority's settings exists only while it differs from the default.

@@ -16,7 +16,7 @@ use keyward_model::Id;
 use keyward_wire::response::{ApiResponse, ResponseBody};
 use tokio::sync::Semaphore;
 
-use super::config::CRL;
+use super::config::{CrlConfig, Settings as _, seconds};
 use super::crl::{ENUMERATED, INTEGER};
 use super::stored::{self, REVOKED, Revocation, Scope};
 use crate::authority::{Authority, DEFAULT, Issuer};
@@ -67,8 +67,8 @@ pub(super) async fn by_get(context: &Context<'_>, encoded: &str) -> Result<ApiRe
 
 pub(super) async fn respond(context: &Context<'_>, request: &[u8]) -> Result<ApiResponse, Refusal> {
     let (worker, mount) = (context.worker, context.mount()?.id);
-    let settings = CRL.find(worker, mount)?;
-    if settings.is_on("ocsp_disable") {
+    let settings = CrlConfig::find(worker, mount)?;
+    if settings.ocsp_disable {
         return Ok(failure(UNAUTHORIZED));
     }
     let Some(request) = Request::parse(request) else { return Ok(failure(MALFORMED)) };
@@ -79,7 +79,7 @@ pub(super) async fn respond(context: &Context<'_>, request: &[u8]) -> Result<Api
 
     let now_s = worker.app.barrier.now().seconds();
     let now = der::generalized_time(now_s);
-    let next_update = match settings.number("ocsp_expiry") {
+    let next_update = match seconds(&settings.ocsp_expiry) {
         0 => Vec::new(),
         expiry_s => der::tagged(0, &der::generalized_time(now_s + expiry_s)),
     };

@@ -7,7 +7,7 @@ use base64::engine::general_purpose::STANDARD;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_wire::duration;
-use keyward_wire::fields::{Input, parse_bool};
+use keyward_wire::fields::{Field, Input, parse_bool};
 use keyward_wire::response::ApiResponse;
 use serde_json::{Value, json};
 use x509_parser::num_bigint::BigUint;
@@ -18,6 +18,14 @@ use super::stored::parse_serial;
 use crate::authority::{Authority, Issuer};
 use crate::offload;
 use crate::x509::{self, der, oid, to_pem};
+
+pub(crate) const FIELDS: &[Field] = &[
+    Field::captured("issuer_ref"),
+    Field::int("crl_number"),
+    Field::int("delta_crl_base_number").refused("use a complete CRL").unless("-1").checked_by_handler(),
+    Field::text("format"),
+    Field::text("next_update"),
+];
 
 const DELTA_INDICATOR: &[u8] = &[85, 29, 27];
 

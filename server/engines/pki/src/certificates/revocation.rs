@@ -7,13 +7,13 @@ use keyward_wire::fields::Field;
 use keyward_wire::response::ApiResponse;
 use serde_json::json;
 
-use super::config::CRL;
+use super::config::{CrlConfig, Settings as _};
 use super::stored::{self, RevokeOutcome};
 use crate::authority::Authority;
 use crate::x509::{Certificate, DER_BYTES_MAX, PrivateKey, colon_hex};
 use crate::{issuers, offload};
 
-const FIELDS: [Field; 3] = [Field::text("serial_number"), Field::text("certificate"), Field::text("private_key")];
+pub(crate) const FIELDS: &[Field] = &[Field::text("serial_number"), Field::text("certificate")];
 
 pub(super) async fn revoke(context: &Context<'_>, needs_key: bool) -> Result<ApiResponse, Refusal> {
     let mount = context.mount()?;
@@ -28,7 +28,7 @@ pub(super) async fn revoke(context: &Context<'_>, needs_key: bool) -> Result<Api
         let id = issuer.id.to_uuid();
         return Err(Refusal::malformed(format!("adding issuer (id: {id}) to its own CRL is not allowed")));
     }
-    let is_listed = !CRL.find(context.worker, mount.id)?.is_on("disable")
+    let is_listed = !CrlConfig::find(context.worker, mount.id)?.disable
         && authority.issuers.iter().any(|issuer| {
             let own = &issuer.certificate;
             let has_key = certificate.authority_key_id.is_empty() || own.key_id == certificate.authority_key_id;
@@ -45,7 +45,7 @@ pub(super) async fn revoke(context: &Context<'_>, needs_key: bool) -> Result<Api
         if !is_listed {
             response.warn("no CRL lists this revocation: CRLs are disabled, or its issuer cannot sign one here".into());
         }
-        Ok(context.with_parameter_warnings(response, &FIELDS[..2 + usize::from(needs_key)]))
+        Ok(response)
     };
     context.write_with_response(|draft| stored::revoke(draft, mount.id, &certificate.der, 0), respond).await
 }

@@ -13,6 +13,7 @@ use keyward_core::audit::record::AuditContext;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::rows::folder::Folder;
+use keyward_core::rows::{Applied, Rows, StateView};
 use keyward_core::runtime::app::App;
 use keyward_core::runtime::due::{AT_ONCE, Due, TenantRows};
 use keyward_core::runtime::job::{JOB_INTERVAL, Job, RunsOn, repeat};
@@ -24,11 +25,11 @@ use keyward_state::Draft;
 use keyward_state::draft::open;
 use keyward_state::error::storage;
 use keyward_state::tenant::size::Allowance;
-use keyward_wire::fields::Field;
 use keyward_wire::response::ApiResponse;
-use serde_json::Value;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
 
-use super::config::{AUTO_TIDY, Settings, TIDY};
+use super::config::{AutoTidy, Settings as _, TidyOptions};
 use super::stored::{self, CERTS, NOTICED, StoredCertificate};
 use crate::KIND;
 use crate::authority::Authority;
@@ -82,6 +83,16 @@ struct Scan {
     finished: Option<Timestamp>,
 }
 
+/// The last `tidy` request.
+#[derive(Default, Serialize, Deserialize)]
+struct Status {
+    #[serde(flatten)]
+    options: TidyOptions,
+    /// The other members of `tidy-status`.
+    #[serde(flatten)]
+    progress: Map<String, Value>,
+}
+
 /// Continues the removal of expired certificates in each mount where it is due.
 ///
 /// # Errors
@@ -95,30 +106,26 @@ pub async fn tidy_due(worker: &Worker) -> Result<(), Refusal> {
 }
 
 pub(crate) fn next_due(rows: &TenantRows<'_>, mount: Id) -> Due {
-    let read = |path| stored::read_with(rows.keys, rows.reader, mount, path);
+    let view = &mut StateView { keyring: rows.keys, reader: rows.reader };
     let is_scanning = rows.app.is_some_and(|app| scans(app).get(&mount).is_some_and(|scan| scan.after.is_some()));
-    if is_scanning || TIDY.decode(read(TIDY.path)?)?.text("state") == RUNNING {
+    if is_scanning || Status::get(view, mount)?.text("state") == RUNNING {
         return Ok(Some(AT_ONCE));
     }
-    let interval_s = AUTO_TIDY.decode(read(AUTO_TIDY.path)?)?.number("interval_duration");
+    let interval_s = AutoTidy::get(view, mount)?.interval_duration;
     let any = rows.while_any(Table::Entries, &rows.keys.names().folder(mount, CERTS.as_bytes()).0)?;
     Ok(any.map(|_| rows.every(interval_s)))
 }
 
 pub(super) async fn start(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    const ALIAS: &str = "tidy_revocation_list";
-    let (mount, mut status) = (context.mount()?, TIDY.defaults());
-    let warning = TIDY.update(&mut status, context.params)?;
-    if context.params.bool(ALIAS)? == Some(true) {
-        status.set("tidy_revoked_certs", true.into());
-    }
-    let fields = [TIDY.fields(), vec![Field::bool(ALIAS)]].concat();
+    let mount = context.mount()?;
+    let mut status = Status::default();
+    let warning = status.options.update(context.params)?;
     let respond = |status: u16, text: &str| {
         let mut response = ApiResponse { status, ..ApiResponse::with_warnings(vec![text.to_owned()]) };
         warning.into_iter().for_each(|warning| response.warn(warning.to_owned()));
-        Ok(context.with_parameter_warnings(response, &fields))
+        Ok(response)
     };
-    if !status.has_tidy_operation() {
+    if !status.options.has_operation() {
         return respond(
             202,
             "Manual tidy requested but no tidy operations were set. Enable one, such as tidy_cert_store.",
@@ -127,11 +134,11 @@ pub(super) async fn start(context: &Context<'_>) -> Result<ApiResponse, Refusal>
     COUNTS.iter().for_each(|name| status.set(name, 0.into()));
     status.set("state", RUNNING.into());
     let decide = |draft: &mut Draft<'_>| {
-        if TIDY.get(draft, mount.id)?.text("state") == RUNNING {
+        if Status::get(draft, mount.id)?.text("state") == RUNNING {
             return Ok(false);
         }
         status.set("time_started", draft.now().rfc3339().into());
-        TIDY.put(draft, mount.id, &status).map(|()| true)
+        status.put(draft, mount.id).map(|()| true)
     };
     if !context.write(decide).await? {
         return respond(200, "Tidy operation already in progress.");
@@ -145,13 +152,13 @@ pub(super) async fn start(context: &Context<'_>) -> Result<ApiResponse, Refusal>
 pub(super) async fn cancel(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let mount = context.mount()?.id;
     let decide = |draft: &mut Draft<'_>| {
-        let mut status = TIDY.get(draft, mount)?;
+        let mut status = Status::get(draft, mount)?;
         if status.text("state") != RUNNING {
             return Ok(false);
         }
         status.set("state", "Cancelled".into());
         status.set("time_finished", draft.now().rfc3339().into());
-        TIDY.put(draft, mount, &status).map(|()| true)
+        status.put(draft, mount).map(|()| true)
     };
     if context.write(decide).await? {
         return status(context, "");
@@ -161,36 +168,40 @@ pub(super) async fn cancel(context: &Context<'_>) -> Result<ApiResponse, Refusal
 
 pub(super) fn status(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
     let mount = context.mount()?.id;
-    let mut status = TIDY.find(context.worker, mount)?;
-    if status.text("state").is_empty() {
-        status.0.values_mut().for_each(|value| *value = Value::Null);
-        status.set("state", "Inactive".into());
+    let mut data = json!(Status::get(&mut Applied::of(context.worker)?, mount)?);
+    if data["state"].is_null() {
+        data.as_object_mut().into_iter().flatten().for_each(|(_, value)| *value = Value::Null);
+        data["state"] = "Inactive".into();
     }
     let others =
         ["error", "message", "time_started", "time_finished", "current_cert_store_count", "current_revoked_cert_count"];
     for name in COUNTS.into_iter().chain(others) {
-        status.0.entry(name).or_insert(Value::Null);
+        if data.get(name).is_none() {
+            data[name] = Value::Null;
+        }
     }
     let finished = scans(&context.worker.app).get(&mount).and_then(|scan| scan.finished);
-    status.set("last_auto_tidy_finished", finished.map(Timestamp::rfc3339).into());
-    status.set("internal_backend_uuid", mount.to_uuid().into());
-    Ok(ApiResponse::data(&Value::Object(status.0)))
+    data["last_auto_tidy_finished"] = finished.map(Timestamp::rfc3339).into();
+    data["internal_backend_uuid"] = mount.to_uuid().into();
+    Ok(ApiResponse::data(&data))
 }
 
 async fn advance(worker: &Worker, mount: &Mount) -> Result<(), Refusal> {
     let mut scan = scans(&worker.app).get(&mount.id).cloned().unwrap_or_default();
-    let mut settings = TIDY.find(worker, mount.id)?;
-    if settings.text("state") != RUNNING {
-        settings = AUTO_TIDY.find(worker, mount.id)?;
-        let removes_issuers = settings.is_on("enabled") && settings.is_on("tidy_expired_issuers");
-        settings.set("tidy_expired_issuers", removes_issuers.into());
-        settings.set("tidy_cert_store", true.into());
-        settings.set("tidy_revoked_certs", true.into());
+    let status = Status::get(&mut Applied::of(worker)?, mount.id)?;
+    let (request, settings, interval_s) = if status.text("state") == RUNNING {
+        (status.text("time_started").to_owned(), status.options, 0)
+    } else {
+        let AutoTidy { enabled, interval_duration, mut options, .. } = AutoTidy::find(worker, mount.id)?;
+        options.tidy_expired_issuers &= enabled;
+        options.tidy_cert_store = true;
+        options.tidy_revoked_certs = true;
+        (String::new(), options, interval_duration.unsigned_abs())
+    };
+    if scan.request != request {
+        scan.request = request;
+        scan.after = None;
     }
-    if scan.request != settings.text("time_started") {
-        (scan.request, scan.after) = (settings.text("time_started").to_owned(), None);
-    }
-    let interval_s = settings.number("interval_duration").unsigned_abs();
     let now_s = worker.app.barrier.now().seconds();
     if scan.after.is_some() || scan.finished.is_none_or(|at| at.seconds().abs_diff(now_s) >= interval_s) {
         scan.keeps_expired &= scan.after.is_some();
@@ -213,7 +224,7 @@ async fn advance(worker: &Worker, mount: &Mount) -> Result<(), Refusal> {
 async fn remove_page(
     worker: &Worker,
     mount: &Mount,
-    settings: &Settings,
+    settings: &TidyOptions,
     scan: &mut Scan,
 ) -> Result<Option<Vec<u8>>, Refusal> {
     let (keys, now_s) = (worker.app.barrier.keyring()?, worker.app.barrier.now().seconds());
@@ -221,24 +232,24 @@ async fn remove_page(
     let page =
         worker.reader().children(Table::Entries, &folder.0, scan.after.as_deref(), PAGE_ROWS).map_err(storage)?;
     let noticed = NOTICE.find(worker, mount.id, NOTICED)?;
-    let wait_s = settings.number("safety_buffer").min(CORRECTION_S);
+    let wait_s = settings.safety_buffer.min(CORRECTION_S);
     let trusted_s = match Timestamp::parse_rfc3339(&scan.request) {
         Some(requested) => requested.seconds(),
         None => noticed.filter(|at| now_s - *at >= wait_s).unwrap_or(i64::MIN),
     };
-    let limit_s = |buffer: &str| now_s.saturating_sub(settings.number(buffer)).min(trusted_s);
-    let (ended_before_s, mut serials) = (limit_s("safety_buffer"), Vec::new());
+    let limit_s = |buffer_s: i64| now_s.saturating_sub(buffer_s).min(trusted_s);
+    let (ended_before_s, mut serials) = (limit_s(settings.safety_buffer), Vec::new());
     for row in &page {
         let found = StoredCertificate::decode(open(&keys, Table::Entries, row)?.body.expose())?;
-        let operation = if found.revoked.is_some() { "tidy_revoked_certs" } else { "tidy_cert_store" };
-        if found.not_after_s <= ended_before_s && settings.is_on(operation) {
+        let is_selected = if found.revoked.is_some() { settings.tidy_revoked_certs } else { settings.tidy_cert_store };
+        if found.not_after_s <= ended_before_s && is_selected {
             serials.push(stored::serial_in_key(&keys, folder, &row.key)?);
         } else if found.not_after_s <= now_s {
             scan.keeps_expired = true;
         }
     }
     let next = page.into_iter().nth(PAGE_ROWS - 1).map(|last| last.key);
-    let (is_requested, removes_issuers) = (!scan.request.is_empty(), settings.is_on("tidy_expired_issuers"));
+    let (is_requested, removes_issuers) = (!scan.request.is_empty(), settings.tidy_expired_issuers);
     let is_waiting = noticed.is_some_and(|at| (0..wait_s).contains(&(now_s - at)));
     let notice = if is_waiting || is_requested || next.is_some() {
         noticed
@@ -250,13 +261,13 @@ async fn remove_page(
     }
     let decide = |draft: &mut Draft<'_>| {
         mounts::ensure_unchanged(draft, mount)?;
-        let mut status = TIDY.get(draft, mount.id)?;
+        let mut status = Status::get(draft, mount.id)?;
         if is_requested && (status.text("state"), status.text("time_started")) != (RUNNING, scan.request.as_str()) {
             return Ok(None);
         }
         let (removed, revoked) = stored::remove_certificates(draft, mount.id, &serials)?;
         if next.is_none() && removes_issuers {
-            remove_issuers(draft, mount.id, limit_s("issuer_safety_buffer"))?;
+            remove_issuers(draft, mount.id, limit_s(settings.issuer_safety_buffer))?;
         }
         if notice != noticed {
             // Without this row, a full tenant or disk would never get its space back.
@@ -274,7 +285,7 @@ async fn remove_page(
                 status.set("state", "Finished".into());
                 status.set("time_finished", draft.now().rfc3339().into());
             }
-            TIDY.put(draft, mount.id, &status)?;
+            status.put(draft, mount.id)?;
         }
         Ok(next.clone())
     };
@@ -294,6 +305,30 @@ fn remove_issuers(draft: &mut Draft<'_>, mount: Id, ended_before_s: i64) -> Resu
 
 fn scans(app: &App) -> MutexGuard<'_, BTreeMap<Id, Scan>> {
     app.state::<Scans>().0.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Status {
+    const PATH: &str = "tidy-status";
+
+    fn get(rows: &mut dyn Rows, mount: Id) -> Result<Self, Refusal> {
+        Ok(Folder::TOP.get(rows, mount, Self::PATH)?.unwrap_or_default())
+    }
+
+    fn put(&self, draft: &mut Draft<'_>, mount: Id) -> Result<(), Refusal> {
+        Folder::TOP.put(draft, mount, Self::PATH, self)
+    }
+
+    fn text(&self, name: &str) -> &str {
+        self.progress.get(name).and_then(Value::as_str).unwrap_or_default()
+    }
+
+    fn number(&self, name: &str) -> i64 {
+        self.progress.get(name).and_then(Value::as_i64).unwrap_or(0)
+    }
+
+    fn set(&mut self, name: &str, value: Value) {
+        self.progress.insert(name.to_owned(), value);
+    }
 }
 
 impl NodeState for Scans {

@@ -28,14 +28,12 @@ pub(crate) const FIELDS: &[Field] = &[
     Field::text("private_key_format"),
 ];
 
-/// Checks the size of a request and the types of its parameters. Returns the warnings about unknown ones.
-pub(crate) fn check(context: &Context<'_>, fields: &[&[Field]]) -> Result<Vec<String>, Refusal> {
+/// Bounds the work of parsing names, keys and certificates.
+pub(crate) fn check_size(context: &Context<'_>) -> Result<(), Refusal> {
     if context.request.body.len() > PKI_BODY_BYTES_MAX {
         return Err(Refusal::malformed(format!("the request is larger than {PKI_BODY_BYTES_MAX} bytes")));
     }
-    let fields = fields.concat();
-    context.params.check(&fields)?;
-    Ok(context.params.warnings(&fields))
+    Ok(())
 }
 
 /// Reads a text that is empty by default.
