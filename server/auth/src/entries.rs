@@ -11,18 +11,16 @@ use keyward_core::pipeline::author;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Engine, Guard, Handler, Safeguard};
 use keyward_core::pipeline::listing;
-use keyward_core::pipeline::login::parsed::Parsed;
-use keyward_core::pipeline::login::{
-    Account, Accounts, Settings, canonical_name, causes, is_valid_name, parsed, settings,
-};
+use keyward_core::pipeline::login::{Account, Accounts, Settings, canonical_name, causes, is_valid_name, settings};
+use keyward_core::rows::folder::{self, Folder, tree};
+use keyward_core::rows::parsed::{self, Parsed};
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::engine::LoginForm;
 use keyward_core::tables::mounts::Mount;
 use keyward_model::event::EventKind;
-use keyward_model::{Id, SecretBytes, Table};
+use keyward_model::{Id, Table};
 use keyward_policy::Operation;
-use keyward_state::tree::Tree;
-use keyward_state::{Columns, Draft};
+use keyward_state::Draft;
 use keyward_wire::duration::format_seconds;
 use keyward_wire::fields::{Field, Params};
 use keyward_wire::gotext::quote;
@@ -200,29 +198,17 @@ pub(super) fn find<T: Entry>(worker: &Worker, mount: &Mount, name: &str) -> Resu
 
 /// The names in a folder, sorted.
 pub(super) fn names<T: Entry>(worker: &Worker, mount: &Mount) -> Result<Vec<String>, Refusal> {
-    Ok(tree(mount.id).list(&*worker.app.barrier.keyring()?, worker.reader(), T::FOLDER)?)
+    folder::names(worker, mount.id, T::FOLDER)
 }
 
 /// Reads the row at `path`, including the effects of all earlier commands.
 pub(super) fn get<T: DeserializeOwned>(draft: &mut Draft<'_>, mount: Id, path: &str) -> Result<Option<T>, Refusal> {
-    let key = tree(mount).key(draft.keyring(), path);
-    draft.get(Table::Entries, &key)?.map(|row| parsed::decode(&row.body)).transpose()
+    Folder::TOP.get(draft, mount, path)
 }
 
 /// Writes the row at `path`.
 pub(super) fn put(draft: &mut Draft<'_>, mount: Id, path: &str, value: &impl Stored) -> Result<(), Refusal> {
-    formats::require(draft, value.format())?;
-    let body = serde_json::to_vec(value).map(SecretBytes::new).map_err(|error| Refusal::internal(error.to_string()))?;
-    tree(mount).add_folders(draft, path)?;
-    let key = tree(mount).key(draft.keyring(), path);
-    Ok(draft.put(Table::Entries, &key, Columns::default(), body.expose())?)
-}
-
-/// Removes the row at `path`, if there is one.
-pub(super) fn remove(draft: &mut Draft<'_>, mount: Id, path: &str) -> Result<(), Refusal> {
-    let key = tree(mount).key(draft.keyring(), path);
-    draft.remove(Table::Entries, &key)?;
-    Ok(tree(mount).remove_empty_folders(draft, path)?)
+    Folder::TOP.since(value.format()).put(draft, mount, path, value)
 }
 
 /// Like [`put`], for a row that says whom the request's mount trusts. A change of that is noted for approvals.
@@ -363,11 +349,6 @@ async fn delete<T: Entry>(context: &Context<'_>, name: &str) -> Result<ApiRespon
         Ok(draft.remove(Table::Entries, &key)?)
     };
     context.write_with_response(decide, |()| Ok(ApiResponse::no_content())).await
-}
-
-/// Returns the path index of a mount's rows.
-pub(super) fn tree(mount: Id) -> Tree {
-    Tree { mount, leaves: Table::Entries }
 }
 
 fn path<T: Entry>(name: &str) -> String {

@@ -2,6 +2,7 @@
 
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::import::{ImportInput, ImportTarget, Importer, Prepared, state_of, unknown_format};
+use keyward_core::rows::folder;
 use keyward_model::Table;
 use keyward_state::Draft;
 
@@ -17,7 +18,7 @@ pub(super) const fn rows(
         prefix: below,
         object: "imported settings of a log-in method",
         read_state: |draft, at| {
-            let key = entries::tree(at.mount.id).key(draft.keyring(), at.path);
+            let key = folder::tree(at.mount.id).key(draft.keyring(), at.path);
             Ok(draft.get(Table::Entries, &key)?.map(|row| row.body))
         },
         prepare,
@@ -50,5 +51,5 @@ pub(super) fn prepared<'a>(
 }
 
 fn remove(draft: &mut Draft<'_>, at: ImportTarget<'_>) -> Result<(), Refusal> {
-    entries::remove(draft, at.mount.id, at.path)
+    folder::remove(draft, at.mount.id, at.path)
 }

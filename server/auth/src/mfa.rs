@@ -20,10 +20,9 @@ mod totp;
 use keyward_core::error::Refusal;
 use keyward_core::identity::subjects::records::Entity;
 use keyward_core::pipeline::endpoint::Endpoint;
-use keyward_model::SecretBytes;
+use keyward_core::rows;
 use keyward_notifications::Notification;
 use keyward_state::{Draft, Opened};
-use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 pub use self::attempt::counts;
@@ -49,14 +48,6 @@ fn notify(draft: &mut Draft<'_>, entity: &Entity, notification: Notification) ->
     keyward_notifications::enqueue(draft, &notification)
 }
 
-fn encode(value: &impl Serialize) -> Result<SecretBytes, Refusal> {
-    // Large enough for most rows, since growing would leave copies of keys behind.
-    let mut body = SecretBytes::new(Vec::with_capacity(4096));
-    serde_json::to_writer(body.expose_mut(), value).map_err(|error| Refusal::internal(error.to_string()))?;
-    Ok(body)
-}
-
 fn decode<T: DeserializeOwned>(row: Option<Opened>) -> Result<Option<T>, Refusal> {
-    let decoded = row.map(|row| serde_json::from_slice(row.body.expose()));
-    decoded.transpose().map_err(|error| Refusal::damaged("MFA row", error))
+    row.map(|row| rows::decode(row.body.expose())).transpose()
 }

@@ -2,11 +2,12 @@
 
 use keyward_core::error::Refusal;
 use keyward_core::identity::origins;
+use keyward_core::rows::Applied;
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::Mount;
 use keyward_model::{Id, Timestamp};
 
-use super::rows::{self, ReaderRows};
+use super::rows;
 
 /// An unexpired secret ID.
 #[derive(Debug)]
@@ -32,7 +33,7 @@ pub async fn each(worker: &Worker, mount: &Mount, visit: &mut dyn FnMut(SecretId
         return Ok(());
     }
     for name in rows::role_names(worker, mount.id)? {
-        let Some(role) = rows::role(&mut ReaderRows::new(worker)?, mount.id, &name)? else { continue };
+        let Some(role) = rows::role(&mut Applied::of(worker)?, mount.id, &name)? else { continue };
         let holder = [origins::of_role(mount.id, &name), origins::of_alias(mount.id, &role.role_id)];
         rows::each_secret_id(worker, role.id, &mut |secret| {
             let (accessor, created, lineage) = (secret.accessor, secret.created, secret.lineage);

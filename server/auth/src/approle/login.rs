@@ -13,6 +13,7 @@ use keyward_core::identity::token::Token;
 use keyward_core::metrics::Cache;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::login::{Claim, LoginIdentity, Logins, Settings, lockout};
+use keyward_core::rows::{Applied, Rows};
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::Mount;
 use keyward_model::{Id, Secret, SecretBytes, Table, Timestamp};
@@ -21,7 +22,7 @@ use keyward_wire::fields::Field;
 use keyward_wire::gotext;
 
 use super::role::Role;
-use super::rows::{self, Key, ReaderRows, Rows};
+use super::rows::{self, Key};
 use super::secret_id::{SecretId, UseOutcome, check_role_source};
 
 pub(super) const FIELDS: &[Field] = &[Field::text("role_id"), Field::text("secret_id")];
@@ -101,7 +102,7 @@ fn check_cached(
     generation: u64,
     now: Timestamp,
 ) -> Result<Arc<Authenticated>, Refusal> {
-    let (mut rows, cache) = (ReaderRows::new(worker)?, &worker.app.state::<Logins>().verified);
+    let (mut rows, cache) = (Applied::of(worker)?, &worker.app.state::<Logins>().verified);
     let (role_id, secret_id) = (request.role_id.as_bytes(), request.secret_id.expose().as_bytes());
     let text = [b"approle login ", &mount.0[..], &role_id.len().to_be_bytes(), role_id, secret_id].concat();
     let hash = rows.keyring().token_hash(SecretBytes::new(text).expose());

@@ -7,6 +7,7 @@ use keyward_core::pipeline::author;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::listing;
 use keyward_core::pipeline::login::{Account, canonical_name};
+use keyward_core::rows::Applied;
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::engine::LoginForm;
 use keyward_core::tables::mounts::Mount;
@@ -17,13 +18,13 @@ use keyward_wire::response::ApiResponse;
 use serde_json::{Value, json};
 
 use super::role::Role;
-use super::rows::{self, ReaderRows};
+use super::rows;
 
 const MAX_TTL_WARNING: &str = "token_max_ttl is greater than the backend mount's maximum TTL value; issued tokens' max TTL value \
                           will be truncated";
 
 pub(super) fn exists(worker: &Worker, _: &Session, mount: &Mount, name: &str) -> Result<bool, Refusal> {
-    Ok(rows::role(&mut ReaderRows::new(worker)?, mount.id, &name.to_ascii_lowercase())?.is_some())
+    Ok(rows::role(&mut Applied::of(worker)?, mount.id, &name.to_ascii_lowercase())?.is_some())
 }
 
 pub(super) fn list(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
@@ -32,12 +33,12 @@ pub(super) fn list(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
 
 /// Looks up the role named in the path with this thread's reader.
 pub(super) fn find(context: &Context<'_>, name: &str) -> Result<Option<Role>, Refusal> {
-    rows::role(&mut ReaderRows::new(context.worker)?, context.mount()?.id, &canonical_name(context, name)?)
+    rows::role(&mut Applied::of(context.worker)?, context.mount()?.id, &canonical_name(context, name)?)
 }
 
 /// Looks up a role for queries about what its tokens may do.
 pub(super) fn holder(worker: &Worker, mount: &Mount, name: &str) -> Result<Option<Account>, Refusal> {
-    let role = rows::role(&mut ReaderRows::new(worker)?, mount.id, &name.to_ascii_lowercase())?;
+    let role = rows::role(&mut Applied::of(worker)?, mount.id, &name.to_ascii_lowercase())?;
     Ok(role.map(|role| Account {
         source_cluster: None,
         form: LoginForm::Machine,

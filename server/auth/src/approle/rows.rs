@@ -3,21 +3,17 @@
 //! A role's row is owned by its mount and a secret ID's by its role, so each is deleted with its owner. Roles are
 //! indexed by name and role ID, secret IDs by digest and accessor.
 
-use std::sync::Arc;
-
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use keyward_core::error::Refusal;
 use keyward_core::identity::credentials;
+use keyward_core::rows::{Rows, decode, encode, folder};
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts;
 use keyward_crypto::Keyring;
 use keyward_model::{Id, Secret, SecretBytes, Table};
 use keyward_state::Draft;
-use keyward_state::draft::{Columns, Opened, open};
+use keyward_state::draft::{Columns, open};
 use keyward_state::error::storage;
-use keyward_state::keys::Keys;
-use keyward_state::tree::Tree;
-use serde::Serialize;
 use serde::de::DeserializeOwned;
 use sha2::Sha256;
 
@@ -29,54 +25,6 @@ const ROLES: &str = "role";
 /// Number of secret IDs read per page when listing.
 const PAGE_ROWS: usize = 1024;
 
-/// A source of rows: a thread's reader, or a `Draft`, which sees the latest writes.
-pub(super) trait Rows {
-    /// Returns the keyring from which row keys are derived.
-    fn keyring(&self) -> &Keyring;
-    /// Reads and decrypts a row.
-    ///
-    /// # Errors
-    /// The row cannot be read.
-    fn get(&mut self, table: Table, key: &[u8]) -> Result<Option<Opened>, Refusal>;
-}
-
-/// [`Rows`] backed by this thread's reader.
-pub(super) struct ReaderRows<'a> {
-    worker: &'a Worker,
-    keys: Arc<Keys>,
-}
-
-impl<'a> ReaderRows<'a> {
-    /// Creates a view on the worker's reader.
-    ///
-    /// # Errors
-    /// The barrier is sealed.
-    pub(super) fn new(worker: &'a Worker) -> Result<Self, Refusal> {
-        Ok(Self { worker, keys: worker.app.barrier.keyring()? })
-    }
-}
-
-impl Rows for ReaderRows<'_> {
-    fn keyring(&self) -> &Keyring {
-        &self.keys
-    }
-
-    fn get(&mut self, table: Table, key: &[u8]) -> Result<Option<Opened>, Refusal> {
-        let row = self.worker.reader().row(table, key).map_err(storage)?;
-        Ok(row.map(|row| open(&self.keys, table, &row)).transpose()?)
-    }
-}
-
-impl Rows for Draft<'_> {
-    fn keyring(&self) -> &Keyring {
-        Draft::keyring(self)
-    }
-
-    fn get(&mut self, table: Table, key: &[u8]) -> Result<Option<Opened>, Refusal> {
-        Ok(Draft::get(self, table, key)?)
-    }
-}
-
 /// The key of a row in [`Table::Credentials`].
 pub(super) type Key = [u8; 32];
 
@@ -85,9 +33,8 @@ pub(super) type Key = [u8; 32];
 /// # Errors
 /// A row cannot be read.
 pub(super) fn role(rows: &mut impl Rows, mount: Id, name: &str) -> Result<Option<Role>, Refusal> {
-    let key = names(mount).key(rows.keyring(), &role_path(name));
-    let Some(found) = rows.get(Table::Entries, &key)? else { return Ok(None) };
-    read(rows, found.body.expose())
+    let Some(id) = folder::get_body(rows, mount, &role_path(name))? else { return Ok(None) };
+    read(rows, id.expose())
 }
 
 /// The role with this role id.
@@ -96,7 +43,7 @@ pub(super) fn role(rows: &mut impl Rows, mount: Id, name: &str) -> Result<Option
 /// A row cannot be read.
 pub(super) fn role_by_id(rows: &mut impl Rows, mount: Id, role_id: &str) -> Result<Option<Role>, Refusal> {
     let key = role_id_key(rows.keyring(), mount, role_id);
-    let Some(found) = rows.get(Table::Credentials, &key)? else { return Ok(None) };
+    let Some(found) = rows.row(Table::Credentials, &key)? else { return Ok(None) };
     read(rows, found.body.expose())
 }
 
@@ -105,7 +52,7 @@ pub(super) fn role_by_id(rows: &mut impl Rows, mount: Id, role_id: &str) -> Resu
 /// # Errors
 /// The row cannot be read.
 pub(super) fn dummy_lookup(rows: &mut impl Rows, mount: Id) -> Result<(), Refusal> {
-    if let Some(row) = rows.get(Table::Mounts, &mounts::key_of(mount))? {
+    if let Some(row) = rows.row(Table::Mounts, &mounts::key_of(mount))? {
         std::hint::black_box(mounts::decode(row.body.expose())?);
     }
     Ok(())
@@ -129,12 +76,9 @@ pub(super) fn put_role(draft: &mut Draft<'_>, mount: Id, role: &Role, before: Op
         draft.put(Table::Credentials, &key, owned_by(&mount.0, None), &role.id.0)?;
     }
     if before.is_none() {
-        let (names, path) = (names(mount), role_path(&role.name));
-        names.add_folders(draft, &path)?;
-        let key = names.key(draft.keyring(), &path);
-        draft.put(Table::Entries, &key, Columns::default(), &role.id.0)?;
+        folder::put_body(draft, mount, &role_path(&role.name), &role.id.0)?;
     }
-    Ok(draft.put(Table::Credentials, &role.id.0, owned_by(&mount.0, None), &encode(role)?)?)
+    Ok(draft.put(Table::Credentials, &role.id.0, owned_by(&mount.0, None), encode(role)?.expose())?)
 }
 
 /// Removes a role. Its secret IDs become invalid immediately and are reaped later.
@@ -142,10 +86,7 @@ pub(super) fn put_role(draft: &mut Draft<'_>, mount: Id, role: &Role, before: Op
 /// # Errors
 /// A row cannot be read.
 pub(super) fn remove_role(draft: &mut Draft<'_>, mount: Id, role: &Role) -> Result<(), Refusal> {
-    let (names, path) = (names(mount), role_path(&role.name));
-    let name = names.key(draft.keyring(), &path);
-    draft.remove(Table::Entries, &name)?;
-    names.remove_empty_folders(draft, &path)?;
+    folder::remove(draft, mount, &role_path(&role.name))?;
     let role_id = role_id_key(draft.keyring(), mount, &role.role_id);
     draft.remove(Table::Credentials, &role_id)?;
     credentials::expire(draft, role.id)
@@ -156,7 +97,7 @@ pub(super) fn remove_role(draft: &mut Draft<'_>, mount: Id, role: &Role) -> Resu
 /// # Errors
 /// A row cannot be read.
 pub(super) fn role_names(worker: &Worker, mount: Id) -> Result<Vec<String>, Refusal> {
-    Ok(names(mount).list(&*worker.app.barrier.keyring()?, worker.reader(), ROLES)?)
+    folder::names(worker, mount, ROLES)
 }
 
 /// Returns the row key of a role's secret ID. Without a role, returns a key that matches no row.
@@ -188,7 +129,7 @@ pub(super) fn secret_id(rows: &mut impl Rows, key: &Key) -> Result<Option<Secret
 /// A row cannot be read.
 pub(super) fn by_accessor(rows: &mut impl Rows, mount: Id, accessor: &str) -> Result<Option<(Key, Id)>, Refusal> {
     let key = accessor_key(rows.keyring(), mount, accessor);
-    let Some(found) = rows.get(Table::Credentials, &key)? else { return Ok(None) };
+    let Some(found) = rows.row(Table::Credentials, &key)? else { return Ok(None) };
     let damaged = || Refusal::internal("an accessor's row does not name a secret id");
     let key = Key::try_from(found.group.as_slice()).map_err(|_| damaged())?;
     let role = <[u8; 16]>::try_from(found.body.expose().as_slice()).map_err(|_| damaged())?;
@@ -210,7 +151,12 @@ pub(super) fn put_secret_id(
     if !draft.exists(Table::Credentials, &accessor)? {
         draft.put(Table::Credentials, &accessor, owned_by(key, None), &role.0)?;
     }
-    Ok(draft.put(Table::Credentials, key, owned_by(&role.0, secret.expires.map(|end| end.0)), &encode(secret)?)?)
+    Ok(draft.put(
+        Table::Credentials,
+        key,
+        owned_by(&role.0, secret.expires.map(|end| end.0)),
+        encode(secret)?.expose(),
+    )?)
 }
 
 /// Removes a secret id.
@@ -253,10 +199,6 @@ pub(super) fn each_secret_id(worker: &Worker, role: Id, visit: &mut dyn FnMut(Se
     Ok(())
 }
 
-fn names(mount: Id) -> Tree {
-    Tree { mount, leaves: Table::Entries }
-}
-
 fn role_path(name: &str) -> String {
     format!("{ROLES}/{name}")
 }
@@ -275,14 +217,6 @@ fn owned_by(owner: &[u8], due: Option<i64>) -> Columns {
 
 /// Reads a row of [`Table::Credentials`]. An empty body marks a deleted item.
 fn read<T: DeserializeOwned>(rows: &mut impl Rows, key: &[u8]) -> Result<Option<T>, Refusal> {
-    let found = rows.get(Table::Credentials, key)?.filter(|found| !found.body.expose().is_empty());
+    let found = rows.row(Table::Credentials, key)?.filter(|found| !found.body.expose().is_empty());
     found.map(|found| decode(found.body.expose())).transpose()
-}
-
-fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, Refusal> {
-    serde_json::from_slice(body).map_err(|error| Refusal::damaged("credentials row", error))
-}
-
-fn encode(value: &impl Serialize) -> Result<Vec<u8>, Refusal> {
-    serde_json::to_vec(value).map_err(|error| Refusal::internal(format!("credentials: {error}")))
 }

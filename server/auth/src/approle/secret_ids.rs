@@ -6,6 +6,7 @@ use keyward_core::identity::{credentials, origins};
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::listing;
 use keyward_core::pipeline::login::canonical_name;
+use keyward_core::rows::{Applied, Rows as _};
 use keyward_model::{Id, Secret};
 use keyward_wire::response::{ApiResponse, ResponseBody};
 use keyward_wire::{go_json, gotext};
@@ -13,7 +14,7 @@ use serde_json::json;
 
 use super::role::Role;
 use super::roles::find;
-use super::rows::{self, Key, ReaderRows, Rows as _};
+use super::rows::{self, Key};
 use super::secret_id::SecretId;
 
 /// Creates a random secret ID.
@@ -75,7 +76,7 @@ pub(super) fn list(context: &Context<'_>, name: &str) -> Result<ApiResponse, Ref
 pub(super) fn look_up(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
     let text = required_param(context, "secret_id")?;
     let role = role(context, name)?;
-    let mut rows = ReaderRows::new(context.worker)?;
+    let mut rows = Applied::of(context.worker)?;
     let key = rows::secret_id_key(rows.keyring(), Some(&role), text.expose());
     Ok(lookup_response(context, rows::secret_id(&mut rows, &key)?))
 }
@@ -83,7 +84,7 @@ pub(super) fn look_up(context: &Context<'_>, name: &str) -> Result<ApiResponse, 
 pub(super) fn look_up_accessor(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
     let accessor = required_param(context, "secret_id_accessor")?;
     let role = role(context, name)?;
-    let mut rows = ReaderRows::new(context.worker)?;
+    let mut rows = Applied::of(context.worker)?;
     match rows::by_accessor(&mut rows, context.mount()?.id, accessor.expose())? {
         None => Ok(ApiResponse::raw(404, go_json::to_vec(&json!({ "error": no_accessor(accessor.expose()) })))),
         Some((_, owner)) if owner != role.id => Ok(ApiResponse::no_content()),
@@ -103,7 +104,7 @@ pub(super) async fn destroy(context: &Context<'_>, name: &str) -> Result<ApiResp
 pub(super) async fn destroy_by_accessor(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
     let accessor = required_param(context, "secret_id_accessor")?;
     let role = role(context, name)?;
-    let found = rows::by_accessor(&mut ReaderRows::new(context.worker)?, context.mount()?.id, accessor.expose())?;
+    let found = rows::by_accessor(&mut Applied::of(context.worker)?, context.mount()?.id, accessor.expose())?;
     match found.filter(|(_, owner)| *owner == role.id) {
         Some((key, _)) => remove(context, &key).await,
         None => Err(Refusal::AbsentBecause(no_accessor(accessor.expose()).into())),

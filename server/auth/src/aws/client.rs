@@ -10,7 +10,8 @@ use keyward_core::error::Refusal;
 use keyward_core::formats;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::import::{ImportInput, ImportTarget, Prepared};
-use keyward_core::pipeline::login::parsed::{self, Parsed};
+use keyward_core::rows::folder;
+use keyward_core::rows::parsed::{self, Parsed};
 use keyward_core::runtime::app::App;
 use keyward_core::runtime::state::NodeState;
 use keyward_core::runtime::worker::Worker;
@@ -101,7 +102,7 @@ impl Client {
     }
 
     fn update(&mut self, params: &Params<'_>, app: &App) -> Result<(), Refusal> {
-        params.update(FIELDS, &mut self.access)?;
+        self.access.update(params, FIELDS).map_err(Refusal::malformed)?;
         set(&mut self.secret_key, params.string("secret_key")?.map(Hidden::new));
         set(&mut self.server_id, params.string("iam_server_id_header_value")?);
         set(&mut self.allowed_headers, params.strings("allowed_sts_header_values")?);
@@ -136,7 +137,7 @@ pub(super) async fn write(context: &Context<'_>) -> Result<ApiResponse, Refusal>
 pub(super) async fn delete(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let (mount, administrator) = (context.mount()?, Administrator::of(context)?);
     let decide = |draft: &mut Draft<'_>| {
-        let key = entries::tree(mount.id).key(draft.keyring(), PATH);
+        let key = folder::tree(mount.id).key(draft.keyring(), PATH);
         draft.remove(Table::Entries, &key)?;
         administrator.note(draft, Target::Mount(mount.id), format_args!("deleted `{}{PATH}`", mount.path))
     };

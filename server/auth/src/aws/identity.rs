@@ -5,7 +5,7 @@ use keyward_core::error::Refusal;
 use keyward_core::formats;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::import::{ImportInput, ImportTarget, Prepared};
-use keyward_core::pipeline::login::parsed;
+use keyward_core::rows::parsed;
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::Mount;
 use keyward_state::Draft;

@@ -18,7 +18,8 @@ use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Guard, Handler, Safeguard};
 use keyward_core::pipeline::listing;
 use keyward_core::pipeline::login::is_valid_name;
-use keyward_core::pipeline::login::parsed::{self, Parsed};
+use keyward_core::rows::folder;
+use keyward_core::rows::parsed::{self, Parsed};
 use keyward_core::runtime::worker::Worker;
 use keyward_model::Id;
 use keyward_policy::Operation;
@@ -30,7 +31,6 @@ pub use self::rotation::{JOB, rotate_due};
 #[doc(hidden)]
 pub use self::template::fuzz;
 use super::{DELETE, LIST, changes, reads};
-use crate::entries;
 
 /// Rows have the paths of the API.
 const CONFIG: &str = "oidc/config";
@@ -215,7 +215,7 @@ fn find<T: DeserializeOwned + Send + Sync + 'static>(
 }
 
 fn names(worker: &Worker, mount: Id, folder: &str) -> Result<Vec<String>, Refusal> {
-    Ok(entries::tree(mount).list(&*worker.app.barrier.keyring()?, worker.reader(), folder)?)
+    folder::names(worker, mount, folder)
 }
 
 fn list(context: &Context<'_>, folder: &str, built_in: Option<&str>) -> Result<ApiResponse, Refusal> {

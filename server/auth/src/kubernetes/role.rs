@@ -3,7 +3,7 @@
 use keyward_core::error::Refusal;
 use keyward_core::identity::token::Token;
 use keyward_core::pipeline::login::Settings;
-use keyward_core::pipeline::login::parsed;
+use keyward_core::rows::parsed;
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::Mount;
 use keyward_wire::fields::{Field, Params};

@@ -6,7 +6,8 @@ use keyward_core::error::Refusal;
 use keyward_core::identity::subjects::asserted::IssuerClaims;
 use keyward_core::identity::subjects::records::{Alias, AliasName};
 use keyward_core::identity::subjects::rows::{self, AliasKind, Rows, StateView};
-use keyward_core::pipeline::login::{Account, parsed};
+use keyward_core::pipeline::login::Account;
+use keyward_core::rows::folder::Folder;
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::engine::LoginForm;
 use keyward_core::tables::mounts::Mount;
@@ -199,9 +200,7 @@ pub(super) fn holder(worker: &Worker, mount: &Mount, name: &str) -> Result<Optio
 
 /// Reads a row without the cache, which a large directory would overflow.
 pub(super) fn read<T: DeserializeOwned>(worker: &Worker, mount: &Mount, path: &str) -> Result<Option<T>, Refusal> {
-    let barrier = &worker.app.barrier;
-    let key = entries::tree(mount.id).key(&*barrier.keyring()?, path);
-    barrier.read(worker.reader(), Table::Entries, &key)?.map(|row| parsed::decode(&row.body)).transpose()
+    Folder::TOP.find(worker, mount.id, path)
 }
 
 fn entity_alias(worker: &Worker, mount: &Mount, name: &str) -> Result<Option<Alias>, Refusal> {

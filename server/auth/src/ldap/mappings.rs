@@ -9,6 +9,7 @@ use keyward_core::pipeline::endpoint::{Effect, Endpoint, Handler, Safeguard};
 use keyward_core::pipeline::import::{ImportInput, ImportTarget, Prepared, state_of};
 use keyward_core::pipeline::listing;
 use keyward_core::pipeline::login::{Settings, canonical_name};
+use keyward_core::rows::folder;
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::Mount;
 use keyward_policy::{Operation, sanitize_policies};
@@ -122,7 +123,7 @@ pub(super) const fn endpoints(
 }
 
 pub(super) fn names(worker: &Worker, mount: &Mount, folder: &str) -> Result<Vec<String>, Refusal> {
-    Ok(entries::tree(mount.id).scan(&*worker.app.barrier.keyring()?, worker.reader(), folder)?)
+    Ok(folder::tree(mount.id).scan(&*worker.app.barrier.keyring()?, worker.reader(), folder)?)
 }
 
 pub(super) fn import<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result<Prepared<'a>, Refusal> {
@@ -162,7 +163,7 @@ async fn delete(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusa
     let decide = |draft: &mut Draft<'_>| {
         // The exact spelling may remain from a time with `case_sensitive_names`.
         let is_exact = entries::get::<Mapping>(draft, mount, context.relative_path())?.is_some();
-        entries::remove(draft, mount, if is_exact { context.relative_path() } else { &path })
+        folder::remove(draft, mount, if is_exact { context.relative_path() } else { &path })
     };
     context.write_with_response(decide, |()| Ok(ApiResponse::no_content())).await
 }

@@ -9,6 +9,7 @@ use keyward_core::identity::subjects::identity::Identity;
 use keyward_core::identity::subjects::records::Entity;
 use keyward_core::identity::subjects::rows::{Rows, StateView, resolve_entity};
 use keyward_core::pipeline::context::Context;
+use keyward_core::rows::encode;
 use keyward_core::runtime::app::App;
 use keyward_core::runtime::state::NodeState;
 use keyward_core::runtime::worker::Worker;
@@ -17,8 +18,8 @@ use keyward_model::{Entropy, Id, Table};
 use keyward_state::{Columns, Draft};
 use serde::{Deserialize, Serialize};
 
+use super::decode;
 use super::totp::{Algorithm, Key, Parameters};
-use super::{decode, encode};
 
 /// The key of the row, in [`Table::Tenants`].
 const ROW: &[u8] = b"~mfa";

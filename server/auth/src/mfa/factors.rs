@@ -6,15 +6,16 @@ use keyward_core::formats;
 use keyward_core::identity::subjects::records::Entity;
 use keyward_core::identity::subjects::rows::factors_key;
 use keyward_core::pipeline::context::Context;
+use keyward_core::rows::encode;
 use keyward_model::{Id, Table, Timestamp};
 use keyward_state::barrier::AHEAD_MAX_S;
 use keyward_state::{Columns, Draft};
 use serde::{Deserialize, Serialize};
 
 use super::config::Config;
+use super::decode;
 use super::recovery::RecoveryCodes;
 use super::totp::Key;
-use super::{decode, encode};
 
 /// Most factors of one entity. A code without a method is compared with each.
 const FACTORS_MAX: usize = 4;

@@ -5,13 +5,14 @@ use keyward_core::formats;
 use keyward_core::identity::token::{self, LoginOrigin, Token, TokenKind};
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::login::{Admitted, Issued, renewal_settings};
+use keyward_core::rows::encode;
 use keyward_core::tables::engine::EngineTypes;
 use keyward_core::tables::mounts::Mount;
 use keyward_model::{Entropy, Id, Table, Timestamp};
 use keyward_policy::sanitize_policies;
 use keyward_state::{Columns, Draft};
 
-use super::{decode, encode};
+use super::decode;
 
 /// The prefix of keys and groups. A group holds the logins of one entity.
 const PREFIX: &[u8] = b"~mfa-login/";

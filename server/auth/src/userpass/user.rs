@@ -3,6 +3,8 @@
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::login::{Logins, Settings, hash_limiter};
+use keyward_core::rows::folder::Folder;
+use keyward_core::rows::{decode, encode};
 use keyward_core::runtime::worker::Worker;
 use keyward_crypto::PasswordHash;
 use keyward_crypto::password::BcryptError;
@@ -81,8 +83,7 @@ pub fn find(worker: &Worker, mount: Id, name: &str) -> Result<Option<User>, Refu
 /// # Errors
 /// The row cannot be read.
 pub(super) fn get(draft: &mut Draft<'_>, mount: Id, name: &str) -> Result<Option<User>, Refusal> {
-    let key = names(mount).key(draft.keyring(), name);
-    draft.get(Table::Entries, &key)?.map(|opened| decode(opened.body.expose())).transpose()
+    Folder::TOP.get(draft, mount, name)
 }
 
 /// Creates or replaces a user.
@@ -92,8 +93,7 @@ pub(super) fn get(draft: &mut Draft<'_>, mount: Id, name: &str) -> Result<Option
 pub(super) fn put(draft: &mut Draft<'_>, mount: Id, name: &str, user: &User) -> Result<(), Refusal> {
     user.token.require_format(draft)?;
     let key = names(mount).key(draft.keyring(), name);
-    let body = serde_json::to_vec(user).map_err(|error| Refusal::internal(format!("user: {error}")))?;
-    Ok(draft.put(Table::Entries, &key, Columns::default(), &body)?)
+    Ok(draft.put(Table::Entries, &key, Columns::default(), encode(user)?.expose())?)
 }
 
 /// Returns the `password` parameter, or `None` if it is absent or empty.
@@ -127,8 +127,4 @@ pub(super) async fn hash_from_params(context: &Context<'_>) -> Result<Option<Pas
             hash_limiter::run(&permit, move || PasswordHash::of(&password, app.barrier.entropy())).await.map(Some)
         }
     }
-}
-
-fn decode(body: &[u8]) -> Result<User, Refusal> {
-    serde_json::from_slice(body).map_err(|error| Refusal::damaged("user row", error))
 }

@@ -18,6 +18,7 @@ use serde::de::DeserializeOwned;
 use crate::audit::record::AuditContext;
 use crate::authorization::secret::OperatorAuthorization;
 use crate::error::Refusal;
+use crate::rows::encode;
 use crate::runtime::worker::Worker;
 use crate::tables::engine::EngineTypes;
 use crate::tables::mounts::Mount;
@@ -163,7 +164,7 @@ pub fn parse_id(text: &str) -> Result<Id, Refusal> {
 /// # Errors
 /// None in practice: plain data always serializes.
 pub fn state_of(value: &impl Serialize) -> Result<SecretBytes, Refusal> {
-    serde_json::to_vec(value).map(SecretBytes::new).map_err(|error| Refusal::internal(error.to_string()))
+    encode(value)
 }
 
 /// Returns the local mount imported from the source mount with this UUID, if it still exists.

@@ -43,7 +43,6 @@ use crate::metrics::LoginOutcome;
 use crate::pipeline::context::Context;
 use crate::pipeline::registry::Registry;
 use crate::request::Reply;
-pub use crate::rows::parsed;
 use crate::runtime::app::App;
 use crate::runtime::row_cache::RowCache;
 use crate::runtime::shared_limit::Share;

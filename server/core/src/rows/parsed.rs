@@ -75,7 +75,7 @@ pub fn load<T: DeserializeOwned + Send + Sync + 'static>(
         entry.verified_generation.fetch_max(generation, Ordering::Relaxed);
         return Ok(Some(entry));
     }
-    let value = decode(&row.body)?;
+    let value = super::decode(row.body.expose())?;
     let tables = worker.tables()?;
     let mut all = cache.write().unwrap_or_else(PoisonError::into_inner);
     if let Some(entry) = lookup(&all).filter(is_current) {
@@ -94,14 +94,6 @@ pub fn load<T: DeserializeOwned + Send + Sync + 'static>(
     let entry = Arc::new(Parsed { key, body: row.body, verified_generation: AtomicU64::new(generation), value });
     entries.insert(path.to_owned(), Arc::<Parsed<T>>::clone(&entry));
     Ok(Some(entry))
-}
-
-/// Parses the body of an entry.
-///
-/// # Errors
-/// The row is corrupt.
-pub fn decode<T: DeserializeOwned>(body: &SecretBytes) -> Result<T, Refusal> {
-    super::decode(body.expose())
 }
 
 impl<T> Parsed<T> {

@@ -3,13 +3,15 @@
 use keyward_api::Hidden;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
+use keyward_core::rows::folder::Folder;
 use keyward_model::Id;
 use keyward_state::Draft;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::keys::parse_public;
-use crate::rows;
+
+pub(crate) const AUTHORITY: Folder<Authority> = Folder::TOP;
 
 pub(crate) const PATH: &str = "config/ca";
 /// The reference to the default issuer.
@@ -37,17 +39,17 @@ pub(crate) struct Issuer {
 
 impl Authority {
     pub(crate) fn find(context: &Context<'_>) -> Result<Self, Refusal> {
-        Ok(rows::find(context.worker, context.mount()?.id, PATH)?.unwrap_or_default())
+        Ok(AUTHORITY.find(context.worker, context.mount()?.id, PATH)?.unwrap_or_default())
     }
 
     pub(crate) fn get(draft: &mut Draft<'_>, mount: Id) -> Result<Self, Refusal> {
-        Ok(rows::get(draft, mount, PATH)?.unwrap_or_default())
+        Ok(AUTHORITY.get(draft, mount, PATH)?.unwrap_or_default())
     }
 
     pub(crate) fn put(&self, draft: &mut Draft<'_>, mount: Id) -> Result<(), Refusal> {
         match self.issuers.len() {
-            0 => rows::remove(draft, mount, PATH),
-            1..=ISSUERS_MAX => rows::put(draft, mount, PATH, self),
+            0 => AUTHORITY.remove(draft, mount, PATH),
+            1..=ISSUERS_MAX => AUTHORITY.put(draft, mount, PATH, self),
             _ => Err(Refusal::malformed(format!("a mount has at most {ISSUERS_MAX} issuers: delete one first"))),
         }
     }

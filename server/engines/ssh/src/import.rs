@@ -7,18 +7,17 @@ use sha2::{Digest as _, Sha256};
 
 use crate::authority::{self, Authority};
 use crate::keys::KeyPair;
-use crate::role::{self, Role};
-use crate::rows;
+use crate::role::{self, ROLES, Role};
 
 /// All issuers. The content is an [`Authority`], in which Vault's single key has an empty id.
 pub(crate) const AUTHORITY: Importer = Importer {
     prefix: authority::PATH,
     object: "imported SSH authorities",
     read_state: |draft, at| {
-        rows::get::<Authority>(draft, at.mount.id, authority::PATH)?.as_ref().map(state_of).transpose()
+        authority::AUTHORITY.get(draft, at.mount.id, authority::PATH)?.as_ref().map(state_of).transpose()
     },
     prepare: prepare_authority,
-    remove: |draft, at| rows::remove(draft, at.mount.id, authority::PATH),
+    remove: |draft, at| authority::AUTHORITY.remove(draft, at.mount.id, authority::PATH),
     keeps_removals: false,
     audit: None,
 };
@@ -27,9 +26,9 @@ pub(crate) const AUTHORITY: Importer = Importer {
 pub(crate) const ROLE: Importer = Importer {
     prefix: "roles/",
     object: "imported SSH roles",
-    read_state: |draft, at| rows::get::<Role>(draft, at.mount.id, at.path)?.as_ref().map(state_of).transpose(),
+    read_state: |draft, at| ROLES.get(draft, at.mount.id, at.name)?.as_ref().map(state_of).transpose(),
     prepare: prepare_role,
-    remove: |draft, at| rows::remove(draft, at.mount.id, at.path),
+    remove: |draft, at| ROLES.remove(draft, at.mount.id, at.name),
     keeps_removals: false,
     audit: None,
 };
@@ -62,5 +61,5 @@ fn prepare_role<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result<Prep
     let (params, note) = given.params(role::FIELDS)?;
     let role = Role::parse(&params)?;
     let (state, note) = (Some(state_of(&role)?), note.or_else(|| role.sha1_warning()));
-    Ok(Prepared { state, note, ..Prepared::new(move |draft| rows::put(draft, at.mount.id, at.path, &role)) })
+    Ok(Prepared { state, note, ..Prepared::new(move |draft| ROLES.put(draft, at.mount.id, at.name, &role)) })
 }

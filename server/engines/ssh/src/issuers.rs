@@ -14,8 +14,8 @@ use serde_json::{Map, json};
 
 use crate::authority::{Authority, DEFAULT, Issuer};
 use crate::keys::{KeyPair, KeyType, parse_public};
+use crate::offload;
 use crate::role::{self, Role, text};
-use crate::{offload, rows};
 
 /// The object in audit records and requests for approval.
 pub(crate) const OBJECT: &str = "SSH authority";
@@ -207,7 +207,7 @@ fn configure(
 /// A warning if the issuer of a role does not exist.
 fn stranded_roles(context: &Context<'_>) -> Result<Vec<String>, Refusal> {
     let (authority, mut count) = (Authority::find(context)?, 0_usize);
-    for name in rows::list(context.worker, context.mount()?.id, role::FOLDER)? {
+    for name in role::ROLES.names(context.worker, context.mount()?.id)? {
         count +=
             usize::from(Role::find(context, &name)?.is_some_and(|role| authority.resolve(role.issuer()).is_none()));
     }

@@ -11,7 +11,6 @@ mod keys;
 mod offload;
 mod records;
 mod role;
-mod rows;
 mod sign;
 mod terms;
 
@@ -59,7 +58,7 @@ const ROLES: Resources = Resources {
     stored_folder: None,
     serves_values: false,
     predates_rules: false,
-    names: |worker, mount| rows::list(worker, mount, role::FOLDER),
+    names: |worker, mount| role::ROLES.names(worker, mount),
     standings: |_, _| Ok(Vec::new()),
     scheduled: |_, _| Ok(Vec::new()),
 };

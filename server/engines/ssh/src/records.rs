@@ -8,6 +8,8 @@ use keyward_core::error::Refusal;
 use keyward_core::pipeline::certificates::{Certificate, Certificates, Kind, Page, Requester};
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::listing;
+use keyward_core::rows::decode;
+use keyward_core::rows::folder::Folder;
 use keyward_core::runtime::app::App;
 use keyward_core::runtime::due::{Due, TenantRows};
 use keyward_core::runtime::job::{Job, RunsOn, repeat};
@@ -20,10 +22,11 @@ use keyward_wire::response::ApiResponse;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use crate::{KIND, rows};
+use crate::KIND;
 
 const NAME: &str = "expired SSH certificates";
-const FOLDER: &str = "certs";
+/// By serial number.
+pub(crate) const RECORDS: Folder<Record> = Folder::new("certs");
 /// Seconds for which a record outlives its certificate, so that reports can show a missed renewal.
 const KEPT_S: i64 = 3 * 86_400;
 /// Seconds between two searches for such records. A search reads all.
@@ -34,7 +37,7 @@ pub(crate) const CERTIFICATES: Certificates = Certificates {
     list_route: "certs/",
     issuers: |_, _| Ok(Vec::new()),
     page: |worker, mount, after| {
-        Page::of_folder(worker, mount, FOLDER, after, &mut |body| Ok(Some(rows::decode::<Record>(body)?.into())))
+        Page::of_folder(worker, mount, RECORDS.name, after, &mut |body| Ok(Some(decode::<Record>(body)?.into())))
     },
     unrecorded_roles: |_, _| Ok(Vec::new()),
     // No host asks this server about a certificate.
@@ -75,14 +78,15 @@ pub async fn remove_expired(worker: &Worker) -> Result<(), Refusal> {
         return Ok(());
     }
     for mount in mounts {
-        let mut paths = Vec::new();
+        let mut serials = Vec::new();
         let mut visit =
-            |it: Certificate| paths.extend((it.not_after.plus_seconds(KEPT_S) < now).then(|| path(&it.serial)));
+            |it: Certificate| serials.extend((it.not_after.plus_seconds(KEPT_S) < now).then_some(it.serial));
         CERTIFICATES.each(worker, mount.id, &mut visit).await?;
-        for paths in paths.chunks(RECORDS_PER_COMMAND) {
+        for serials in serials.chunks(RECORDS_PER_COMMAND) {
             let mut audit = background_audit_context(worker);
             (audit.engine, audit.object) = (Some(KIND), Some(NAME));
-            let remove = |draft: &mut Draft<'_>| paths.iter().try_for_each(|path| rows::remove(draft, mount.id, path));
+            let remove =
+                |draft: &mut Draft<'_>| serials.iter().try_for_each(|serial| RECORDS.remove(draft, mount.id, serial));
             worker.write(&RefCell::new(audit), remove).await?;
         }
     }
@@ -91,16 +95,16 @@ pub async fn remove_expired(worker: &Worker) -> Result<(), Refusal> {
 }
 
 pub(crate) fn next_due(rows: &TenantRows<'_>, mount: Id) -> Due {
-    let any = rows.while_any(Table::Entries, &rows.keys.names().folder(mount, FOLDER.as_bytes()).0)?;
+    let any = rows.while_any(Table::Entries, &RECORDS.prefix(rows.keys, mount).0)?;
     Ok(any.map(|_| rows.every(SEARCH_INTERVAL_S)))
 }
 
 pub(crate) fn list(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
-    listing::response(context, rows::list(context.worker, context.mount()?.id, FOLDER)?)
+    listing::response(context, RECORDS.names(context.worker, context.mount()?.id)?)
 }
 
 pub(crate) fn read(context: &Context<'_>, serial: &str) -> Result<ApiResponse, Refusal> {
-    let find = |serial: &str| rows::find::<Record>(context.worker, context.mount()?.id, &path(serial));
+    let find = |serial: &str| RECORDS.find(context.worker, context.mount()?.id, serial);
     // The log of sshd has the number in decimal.
     let found = match (find(serial)?, serial.parse::<u64>()) {
         (None, Ok(decimal)) => find(&format!("{decimal:x}"))?,
@@ -118,10 +122,6 @@ pub(crate) fn read(context: &Context<'_>, serial: &str) -> Result<ApiResponse, R
         "not_after": record.not_after.rfc3339(),
         "requested_by": record.requester.subject,
     })))
-}
-
-pub(crate) fn path(serial: &str) -> String {
-    format!("{FOLDER}/{serial}")
 }
 
 impl Record {

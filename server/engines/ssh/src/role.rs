@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::{listing, login};
+use keyward_core::rows::folder::Folder;
 use keyward_core::runtime::events::change::Kind;
 use keyward_core::runtime::events::mark_resource;
 use keyward_state::Draft;
@@ -16,9 +17,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use crate::authority::DEFAULT;
-use crate::rows;
 
-pub(crate) const FOLDER: &str = "roles";
+pub(crate) const ROLES: Folder<Role> = Folder::new("roles");
 pub(crate) const NO_OTP: &str =
     "Keyward has no one-time passwords for SSH (key_type otp): use key_type=ca, and `keyward ssh` to log in";
 /// Seconds by which a certificate is backdated, for hosts with a slow clock.
@@ -77,7 +77,7 @@ keyward_wire::settings! {
 
 impl Role {
     pub(crate) fn find(context: &Context<'_>, name: &str) -> Result<Option<Self>, Refusal> {
-        rows::find(context.worker, context.mount()?.id, &path(name))
+        ROLES.find(context.worker, context.mount()?.id, name)
     }
 
     pub(crate) fn parse(params: &Params<'_>) -> Result<Self, Refusal> {
@@ -124,7 +124,7 @@ impl Role {
 }
 
 pub(crate) fn list(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
-    let names = listing::page(context, rows::list(context.worker, context.mount()?.id, FOLDER)?)?;
+    let names = listing::page(context, ROLES.names(context.worker, context.mount()?.id)?)?;
     if names.is_empty() {
         return Err(Refusal::Absent);
     }
@@ -146,7 +146,7 @@ pub(crate) async fn write(context: &Context<'_>, name: &str) -> Result<ApiRespon
     let warnings = if has_networks { vec![warning.to_owned()] } else { Vec::new() };
     let put = |draft: &mut Draft<'_>| {
         mark_resource(draft, mount, name, Kind::VersionCreated)?;
-        rows::put(draft, mount, &path(name), &role)
+        ROLES.put(draft, mount, name, &role)
     };
     context.write_with_response(put, |()| Ok(ApiResponse::with_warnings(warnings.clone()))).await
 }
@@ -154,17 +154,13 @@ pub(crate) async fn write(context: &Context<'_>, name: &str) -> Result<ApiRespon
 pub(crate) async fn delete(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
     let mount = context.mount()?.id;
     let remove = |draft: &mut Draft<'_>| {
-        if rows::get::<Role>(draft, mount, &path(name))?.is_none() {
+        if ROLES.get(draft, mount, name)?.is_none() {
             return Ok(());
         }
         mark_resource(draft, mount, name, Kind::SecretDestroyed)?;
-        rows::remove(draft, mount, &path(name))
+        ROLES.remove(draft, mount, name)
     };
     context.write_with_response(remove, |()| Ok(ApiResponse::no_content())).await
-}
-
-pub(crate) fn path(name: &str) -> String {
-    format!("{FOLDER}/{name}")
 }
 
 /// Unlike other names, that of a role may have `@` inside.

@@ -15,10 +15,10 @@ use sha2::{Digest as _, Sha256};
 
 use crate::authority::{Authority, Issuer};
 use crate::keys::{self, KeyType, SigningKey};
+use crate::offload;
 use crate::records::{self, Record};
 use crate::role::{self, Role, text};
 use crate::terms::{KeyFault, Terms, check_key};
-use crate::{offload, rows};
 
 pub(crate) const SIGN_FIELDS: &[Field] = &[Field::group(FIELDS), Field::text("public_key")];
 pub(crate) const ISSUE_FIELDS: &[Field] = &[Field::group(FIELDS), Field::text("key_type"), Field::int("key_bits")];
@@ -116,7 +116,7 @@ impl<'a> Order<'a> {
         }
         let store = |draft: &mut Draft<'_>| {
             self.confirm(context, draft)?;
-            rows::put(draft, mount, &records::path(&record.serial_number()), &record)
+            records::RECORDS.put(draft, mount, &record.serial_number(), &record)
         };
         context.write(store).await?;
         let mut response = ApiResponse::data(&data);
@@ -132,7 +132,7 @@ impl<'a> Order<'a> {
         if has_row && token::get(draft, &session.key)?.is_none_or(|(token, _)| token.is_expired(now)) {
             return Err(Refusal::Unauthenticated);
         }
-        let role: Option<Role> = rows::get(draft, mount, &role::path(self.role_name))?;
+        let role = role::ROLES.get(draft, mount, self.role_name)?;
         if role.as_ref() != Some(&self.role) || Authority::get(draft, mount)?.resolve(&self.issuer.id).is_none() {
             return Err(Refusal::Unavailable("the role or its issuer has changed meanwhile; try again".into()));
         }

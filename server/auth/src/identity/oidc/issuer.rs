@@ -4,7 +4,7 @@ use http::{HeaderValue, header};
 use keyward_core::error::Refusal;
 use keyward_core::formats;
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::login::parsed;
+use keyward_core::rows::{folder, parsed};
 use keyward_state::Draft;
 use keyward_state::tenant::Tenant;
 use keyward_wire::response::ApiResponse;
@@ -94,7 +94,7 @@ pub(super) async fn write(context: &Context<'_>) -> Result<ApiResponse, Refusal>
             entries::put(draft, mount, &path, first)?;
         }
         if issuer.is_empty() {
-            entries::remove(draft, mount, CONFIG)
+            folder::remove(draft, mount, CONFIG)
         } else {
             entries::put(draft, mount, CONFIG, &config)
         }

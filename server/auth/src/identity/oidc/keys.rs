@@ -5,7 +5,8 @@ use std::sync::Arc;
 use keyward_core::error::Refusal;
 use keyward_core::formats;
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::login::parsed::Parsed;
+use keyward_core::rows::folder;
+use keyward_core::rows::parsed::Parsed;
 use keyward_core::runtime::app::App;
 use keyward_model::{Id, Table, Timestamp};
 use keyward_state::Draft;
@@ -203,7 +204,7 @@ pub(super) async fn delete(context: &Context<'_>, name: &str) -> Result<ApiRespo
 fn remove(draft: &mut Draft<'_>, mount: Id, name: &str) -> Result<(), Refusal> {
     let mut roles: Vec<String> = roles::of_key(draft, mount, name)?.into_iter().map(|role| role.name).collect();
     if roles.is_empty() {
-        return entries::remove(draft, mount, &path(KEYS, name)?);
+        return folder::remove(draft, mount, &path(KEYS, name)?);
     }
     roles.sort_unstable();
     Err(Refusal::malformed(format!(

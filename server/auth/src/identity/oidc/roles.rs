@@ -5,8 +5,8 @@ use base64::engine::general_purpose::STANDARD;
 use keyward_core::error::Refusal;
 use keyward_core::formats;
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::login::parsed;
-use keyward_model::{Id, Table};
+use keyward_core::rows::folder::{self, Folder};
+use keyward_model::Id;
 use keyward_state::Draft;
 use keyward_wire::fields::{Field, Params};
 use keyward_wire::gotext::quote;
@@ -70,11 +70,8 @@ impl Role {
 
 /// The roles that sign with a key.
 pub(super) fn of_key(draft: &mut Draft<'_>, mount: Id, key: &str) -> Result<Vec<Role>, Refusal> {
-    let (folder, mut roles) = (draft.keyring().names().folder(mount, ROLES.as_bytes()), Vec::new());
-    for row in draft.keys_below(Table::Entries, &folder.0, None, usize::MAX >> 1)? {
-        let role = draft.get(Table::Entries, &row)?.map(|row| parsed::decode::<Role>(&row.body)).transpose()?;
-        roles.extend(role.filter(|role| role.key == key));
-    }
+    let mut roles = Folder::<Role>::new(ROLES).all(draft, mount)?;
+    roles.retain(|role| role.key == key);
     Ok(roles)
 }
 
@@ -107,5 +104,5 @@ pub(super) async fn write(context: &Context<'_>, name: &str) -> Result<ApiRespon
 
 pub(super) async fn delete(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
     let (mount, path) = (context.mount()?.id, path(ROLES, name)?);
-    context.write_with_response(|draft| entries::remove(draft, mount, &path), |()| Ok(ApiResponse::no_content())).await
+    context.write_with_response(|draft| folder::remove(draft, mount, &path), |()| Ok(ApiResponse::no_content())).await
 }
