@@ -13,6 +13,7 @@ pub(crate) mod cluster;
 mod conditions;
 mod core;
 mod egress_rules;
+mod engine_parameters;
 mod events;
 mod grants;
 mod http;
