@@ -1,12 +1,6 @@
 //! The parameters that a path declares. All are type-checked before its handler runs, including those that the method
 //! does not use.
 
-use serde::Serialize;
-use serde::de::DeserializeOwned;
-use serde_json::{Value, json};
-
-use super::{FieldError, Params};
-
 /// A parameter with one of these in its name is a restriction, so that no author can forget to say so.
 const RESTRICTING_WORDS: &[&str] = &[
     "allowed_",
@@ -240,57 +234,6 @@ impl Field {
             Type::Group(members) => Self::find(members, is_wanted),
             Type::NoOthers => None,
             _ => is_wanted(field).then_some(field),
-        })
-    }
-}
-
-impl Params<'_> {
-    /// Replaces each member of `settings` that is named after a given parameter among `fields`. Not for secrets, since
-    /// the copies are not wiped, nor for maps and times.
-    ///
-    /// # Errors
-    /// [`FieldError`] for the first parameter that its member cannot hold.
-    pub fn update<T: Serialize + DeserializeOwned>(
-        &self,
-        fields: &[Field],
-        settings: &mut T,
-    ) -> Result<(), FieldError> {
-        let mut members = json!(settings);
-        for field in fields {
-            if let Some(member) = members.get_mut(field.name)
-                && let Some(value) = self.value(*field)?
-            {
-                *member = value;
-                *settings = serde_json::from_value(members.clone()).map_err(|error| FieldError {
-                    check: self.check.get(),
-                    field: field.name.to_owned(),
-                    why: error.to_string().into(),
-                })?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Returns the first of `fields` that is given, and is not zero, false or empty.
-    pub fn first_set(&self, fields: &[Field]) -> Option<&'static str> {
-        let unset = [json!(""), json!(0), json!(false), json!([]), json!([""]), json!({})];
-        let is_set = |field: &&Field| {
-            self.value(**field).map_or(true, |value| value.is_some_and(|value| !unset.contains(&value)))
-        };
-        fields.iter().find(is_set).map(Field::name)
-    }
-
-    fn value(&self, Field { name, kind, .. }: Field) -> Result<Option<Value>, FieldError> {
-        Ok(match kind {
-            Type::Text => self.string(name)?.map(Value::from),
-            Type::Int | Type::Int64 | Type::Limit => self.int(name)?.map(Value::from),
-            Type::Bool => self.bool(name)?.map(Value::from),
-            Type::Duration => self.duration(name)?.map(Value::from),
-            Type::SignedDuration => self.signed_duration(name)?.map(Value::from),
-            Type::Ints => self.ints(name)?.map(Value::from),
-            Type::Texts => self.strings(name)?.map(Value::from),
-            Type::Pairs => self.pairs(name)?.map(|pairs| json!(pairs)),
-            _ => None,
         })
     }
 }

@@ -11,7 +11,7 @@ use keyward_policy::grant::Grant;
 use keyward_state::Draft;
 use keyward_state::keys::Keys;
 use keyward_storage::Reader;
-use keyward_wire::fields::{Field, Params};
+use keyward_wire::fields::Params;
 use keyward_wire::response::ApiResponse;
 
 use crate::audit::record::AuditContext;
@@ -405,12 +405,6 @@ impl<'a> Context<'a> {
         self.receipt.set(Some(recorded.await?));
         self.update_audit(|audit| audit.progress.has_effect = true);
         Ok(())
-    }
-
-    /// Adds warnings about parameters that the endpoint does not declare or that the path overrides.
-    pub fn with_parameter_warnings(&self, mut response: ApiResponse, fields: &[Field]) -> ApiResponse {
-        self.params.warnings(fields).into_iter().for_each(|warning| response.warn(warning));
-        response
     }
 }
 
