@@ -142,6 +142,7 @@ fn valid_body(path: &str) -> Value {
         "identity/oidc/key/x" => json!({ "algorithm": "ES256" }),
         "identity/oidc/role/x" => json!({ "key": "x" }),
         "kv/data/x" => json!({ "data": { "a": "b" } }),
+        "transit/keys/rsa" => json!({ "type": "rsa-2048" }),
         "pki/roles/x" => json!({ "key_type": "ec", "allow_any_name": true, "ttl": "1h" }),
         "ssh/roles/x" => json!({ "key_type": "ca", "allow_user_certificates": true, "allowed_users": "*" }),
         _ if path.starts_with("ssh/") => json!({ "key_type": "ed25519", "valid_principals": "a" }),
@@ -181,6 +182,8 @@ fn example(pattern: &str) -> String {
     let path = segments.join("/");
     if path.starts_with("pki/") && (path.contains("generate/") || path.contains("rotate/")) {
         path.replace("/x", "/internal")
+    } else if path.starts_with("transit/sign/") || path.starts_with("transit/verify/") {
+        path.replacen("/x", "/rsa", 1)
     } else {
         path
     }
@@ -199,7 +202,7 @@ fn with_mounts(mut root: Client) -> Client {
 
 fn with_objects(mut root: Client) -> Client {
     let paths = "auth/approle/role/x auth/token/roles/x auth/userpass/users/x identity/oidc/key/x pki/root/generate/internal \
-        pki/roles/x ssh/config/ca ssh/roles/x transit/keys/x";
+        pki/roles/x ssh/config/ca ssh/roles/x transit/keys/x transit/keys/rsa";
     for path in paths.split(' ') {
         let response = root.post(path, &valid_body(path));
         assert!(response.status < 300, "{path}: {}", response.text());

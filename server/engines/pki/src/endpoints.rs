@@ -102,6 +102,10 @@ pub(crate) const ISSUERS: &[Endpoint] = &[
     Endpoint {
         name: "pki.intermediate.cross-sign",
         pattern: "intermediate/cross-sign",
+        fields: &[
+            Field::text("exported").harmless("as in Vault, the existing key is used"),
+            Field::group(REQUEST.fields),
+        ],
         handler: Handler::Async(|context, _| Box::pin(ca::generate_request(context, "existing"))),
         ..REQUEST
     },

@@ -155,6 +155,7 @@ pub(crate) async fn data_key(context: &Context<'_>, (form, name): (&str, &str)) 
     let mut item =
         Item::of_params(context.params, &["context", "key_version", "associated_data", "nonce", "padding_scheme"])?;
     decode_base64(&item.context).map_err(|_| Refusal::malformed("failed to base64-decode context"))?;
+    decode_base64(&item.associated_data).map_err(|_| Refusal::malformed("failed to base64-decode associated_data"))?;
     let key = find(context, name, NOT_FOUND)?;
     let length = match context.params.int("bits")? {
         Some(128) => 16,
@@ -196,7 +197,12 @@ pub(crate) async fn sign(context: &Context<'_>, (name, in_path): (&str, &str)) -
 }
 
 pub(crate) async fn verify(context: &Context<'_>, (name, in_path): (&str, &str)) -> Result<ApiResponse, Refusal> {
-    let items = signed_items(context, &["input", "context", "signature_context", "signature", "hmac", "cmac"])?;
+    let items = signed_items(context, &["input", "context", "signature_context", "signature", "hmac", "cmac"])
+        .map_err(|refusal| match refusal {
+            // Vault answers a malformed batch with 400 only here.
+            Refusal::MalformedAs500(text) => Refusal::Malformed(text),
+            other => other,
+        })?;
     let (key, operation) = if have_hmacs(&items).map_err(Refusal::malformed)? {
         let key = find(context, name, NOT_FOUND)?;
         let algorithm = hmac_algorithm(&hash_name(context.params, in_path, &["hash_algorithm", "algorithm"])?)?;

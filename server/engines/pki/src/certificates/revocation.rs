@@ -2,6 +2,7 @@
 
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
+use keyward_model::Secret;
 use keyward_state::Draft;
 use keyward_wire::fields::Field;
 use keyward_wire::response::ApiResponse;
@@ -18,11 +19,12 @@ pub(crate) const FIELDS: &[Field] = &[Field::text("serial_number"), Field::text(
 pub(super) async fn revoke(context: &Context<'_>, needs_key: bool) -> Result<ApiResponse, Refusal> {
     let mount = context.mount()?;
     let authority = Authority::find(context.worker, mount.id)?;
+    let key = needs_key.then(|| private_key(context)).transpose()?;
     let certificate = named_certificate(context, &authority)?;
     let serial = colon_hex(&certificate.serial);
     context.name_object(&format!("{}cert/{serial}", mount.path), "");
-    if needs_key {
-        check_key(context, &certificate).await?;
+    if let Some(key) = key {
+        check_key(context, &certificate, key).await?;
     }
     if let Some(issuer) = authority.issuers.iter().find(|issuer| issuer.certificate.serial == certificate.serial) {
         let id = issuer.id.to_uuid();
@@ -113,8 +115,8 @@ fn named_certificate(context: &Context<'_>, authority: &Authority) -> Result<Cer
     }
 }
 
-async fn check_key(context: &Context<'_>, certificate: &Certificate) -> Result<(), Refusal> {
-    let text = match context.params.string("private_key")? {
+fn private_key(context: &Context<'_>) -> Result<Secret<String>, Refusal> {
+    Ok(match context.params.string("private_key")? {
         None => return Err(Refusal::malformed("Must have private key to revoke via the /revoke-with-key path.")),
         Some(text) if text.len() < 64 => {
             return Err(Refusal::malformed(
@@ -125,8 +127,11 @@ async fn check_key(context: &Context<'_>, certificate: &Certificate) -> Result<(
         Some(text) if text.len() > DER_BYTES_MAX => {
             return Err(Refusal::malformed("private_key is larger than 64 KiB"));
         }
-        Some(text) => keyward_model::Secret::new(text.into_owned()),
-    };
+        Some(text) => Secret::new(text.into_owned()),
+    })
+}
+
+async fn check_key(context: &Context<'_>, certificate: &Certificate, text: Secret<String>) -> Result<(), Refusal> {
     let public = certificate.public_key.clone();
     // A key file also states its public key, so only a signature proves that it has the private one.
     let prove = move || -> Result<bool, String> {
