@@ -193,9 +193,10 @@ fn secret_ids_are_not_stored_or_audited() {
 #[test]
 fn per_setting_endpoints_change_only_their_setting() {
     on_a_node(async |worker, _| {
+        let ignored = json!({ "warnings": ["Endpoint ignored these unrecognized parameters: [token_max_ttl]"] });
         enable(worker, r#"{"token_ttl":"10m","token_max_ttl":"30m"}"#).await;
         for (path, body, expected) in [
-            ("role/web/token-ttl", r#"{"token_ttl":"5m","token_max_ttl":"1m"}"#, (204, Value::Null)),
+            ("role/web/token-ttl", r#"{"token_ttl":"5m","token_max_ttl":"1m"}"#, (204, ignored)),
             ("role/web/token-ttl", "{}", rejection("missing token_ttl")),
             ("role/web/policies", "{}", rejection("missing token_policies")),
             ("role/web/period", "{}", rejection("missing period")),
