@@ -346,6 +346,8 @@ fn parameters_that_would_change_the_result_are_not_ignored() {
             ("encrypt/r", &plain, "nonce", "", "AAAA"),
             ("datakey/wrapped/r", &json!({}), "nonce", "", "AAAA"),
             ("sign/e", &signed, "signature_context", "", "AAAA"),
+            ("verify/e", &signed, "signature_context", "", "AAAA"),
+            ("verify/e", &signed, "cmac", "", "AAAA"),
             ("sign/e", &signed, "prehashed", "false", "true"),
         ] {
             let (mut body, cause) = (body.clone(), name.rsplit("crypt_").next().unwrap());
@@ -357,8 +359,11 @@ fn parameters_that_would_change_the_result_are_not_ignored() {
                 let batch = json!({ "batch_input": [body] }).to_string();
                 let (_, response) = send_request(worker, "root", "POST", &format!("t/{path}"), &batch).await;
                 assert!(response["data"]["batch_results"][0]["error"].to_string().contains(cause), "{response}");
+                assert!(!response["warnings"].to_string().contains(" ignored: "), "{response}");
             }
         }
+        let batch = json!({ "batch_input": [signed], "signature_context": "AAAA" });
+        transit.refuses("POST", "verify/e", batch, "signature_context").await;
     });
 }
 
@@ -390,17 +395,15 @@ fn stored_ciphertexts_open_with_the_parameters_that_older_releases_ignored() {
 }
 
 #[test]
-fn stored_signatures_verify_with_the_parameters_that_older_releases_ignored() {
+fn stored_signatures_verify_with_prehashed_which_older_releases_ignored() {
     on_a_node(async |worker, _| {
         let transit = Transit::mount(worker).await;
         transit.post("keys/e", json!({ "type": "ed25519" })).await;
         let signed = transit.post("sign/e", json!({ "input": PLAINTEXT })).await;
-        for (name, value) in [("prehashed", "true"), ("signature_context", "AAAA"), ("cmac", "AAAA")] {
-            for input in [PLAINTEXT, "AAAA"] {
-                let body = json!({ "input": input, "signature": signed["signature"], name: value });
-                for result in transit.warns("verify/e", &body).await {
-                    assert_eq!(result["valid"], input == PLAINTEXT, "{name}");
-                }
+        for input in [PLAINTEXT, "AAAA"] {
+            let body = json!({ "input": input, "signature": signed["signature"], "prehashed": true });
+            for result in transit.warns("verify/e", &body).await {
+                assert_eq!(result["valid"], input == PLAINTEXT);
             }
         }
     });

@@ -2,6 +2,7 @@
 //!
 //! A new result is refused, because it would not be what the caller asked for. Releases before 0.17 ignored these
 //! parameters, so programs also send them to decrypt, rewrap and verify what they stored. That gives a warning.
+//! A signature's context and a CMAC are always refused, because `valid` would claim a check that was not made.
 
 use keyward_transit_keys::{KeyError, KeyType};
 
@@ -41,32 +42,29 @@ impl Unsupported {
             Operation::Encrypt if self.has(NONCE) => "provided nonce not allowed for this key",
             Operation::Encrypt if self.has_padding(key_type) => ONLY_OAEP,
             Operation::Rewrap if self.has_padding(key_type) && changes_padding => ONLY_OAEP,
-            Operation::Sign(..) if key_type == KeyType::Ed25519 && self.has(SIGNATURE_CONTEXT) => PURE_ED25519,
+            _ if key_type == KeyType::Ed25519 && self.has(SIGNATURE_CONTEXT) => PURE_ED25519,
+            _ if self.has(CMAC) => "cmac is not supported: verify an hmac or a signature",
             _ => return Ok(()),
         };
         Err(invalid(error))
     }
 
-    /// Says what an operation on a stored result ignores.
+    /// Says what an operation on a stored result ignores. A refused item ignores nothing.
     pub(crate) fn warning(&self, operation: Operation, key_type: KeyType) -> Option<&'static str> {
+        self.check(operation, key_type).ok()?;
         match operation {
             Operation::Decrypt | Operation::Rewrap if self.has_padding(key_type) => {
                 Some("padding_scheme was ignored: RSA keys encrypt and decrypt only with oaep")
             }
             Operation::Rewrap if self.has(NONCE) => Some("nonce was ignored: the server chooses it"),
-            Operation::Verify(options)
-                if key_type == KeyType::Ed25519 && (options.prehashed || self.has(SIGNATURE_CONTEXT)) =>
-            {
-                Some("prehashed and signature_context were ignored: the signature was checked as Pure Ed25519")
-            }
-            Operation::Verify(_) | Operation::VerifyHmac(_) if self.has(CMAC) => {
-                Some("cmac was ignored: only the signature or hmac was checked")
+            Operation::Verify(options) if key_type == KeyType::Ed25519 && options.prehashed => {
+                Some("prehashed was ignored: the signature was checked as Pure Ed25519")
             }
             _ => None,
         }
     }
 
-    /// Whether the item asks an RSA key for another padding than OAEP. Other keys have none, as in Vault.
+    /// Whether the item asks an RSA key for another padding than OAEP. Other keys have none.
     fn has_padding(&self, key_type: KeyType) -> bool {
         let is_rsa = key_type.supports_encryption() && key_type.supports_signing();
         is_rsa && PADDINGS.iter().any(|name| self.has(name))

@@ -186,11 +186,8 @@ pub(crate) async fn sign(context: &Context<'_>, (name, in_path): (&str, &str)) -
     let items = signed_items(context, &["input", "context", "signature_context"])?;
     let key = find(context, name, "signing key not found")?;
     let options = sign_options(context.params, in_path, key.parameters.key_type, "signing")?;
-    if key.parameters.key_type == KeyType::Ed25519 {
-        let has_context = context.params.string("signature_context")?.is_some_and(|text| !text.is_empty());
-        if options.prehashed || has_context {
-            return Err(Refusal::malformed(PURE_ED25519));
-        }
+    if key.parameters.key_type == KeyType::Ed25519 && options.prehashed {
+        return Err(Refusal::malformed(PURE_ED25519));
     }
     let operation = Operation::Sign(options, context.params.int("key_version")?.unwrap_or(0));
     operation.respond(context, &key, items).await
@@ -247,6 +244,9 @@ fn sign_options(params: &Params<'_>, in_path: &str, key_type: KeyType, purpose: 
     };
     if !key_type.supports_signing() {
         return Err(Refusal::malformed(format!("key type {key_type} does not support {purpose}")));
+    }
+    if key_type == KeyType::Ed25519 && !text("signature_context", "")?.is_empty() {
+        return Err(Refusal::malformed(PURE_ED25519));
     }
     options.check().map_err(refusal)?;
     Ok(options)
