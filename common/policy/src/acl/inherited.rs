@@ -42,6 +42,13 @@ impl Acl {
         granted.peek().is_some() && granted.all(|it| exempt.grants(*it, path))
     }
 
+    /// Whether a creator denies `operation` on `path`, and the token's own policies have no `deny` there.
+    pub fn is_denial_inherited(&self, operation: Operation, path: &str) -> bool {
+        let own = self.entry(path.trim_start_matches('/'), operation);
+        self.denying_creator(operation, path).is_some()
+            && own.is_none_or(|entry| !entry.capabilities.contains(Capabilities::DENY))
+    }
+
     /// The creators that deny `operation` on `path`, whether or not an exempt policy grants it.
     pub(super) fn denials(&self, operation: Operation, path: &str) -> impl Iterator<Item = &Inheritance> {
         let request = AclRequest { operation, path, parameters: None, wrap_ttl: None };

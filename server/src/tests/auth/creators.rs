@@ -220,6 +220,23 @@ fn shared_policy_adds_nothing_where_its_creator_is_denied() {
 }
 
 #[test]
+fn explanation_says_that_a_denial_is_inherited() {
+    on_a_node(async |worker, _| {
+        let ann = set_up(worker).await;
+        policy(worker, "extra", DENY).await;
+        for (name, is_inherited) in [("staff", true), ("extra", false)] {
+            let token = create(worker, &ann.token, "create", json!({ "policies": [name] })).await;
+            let found = as_root(worker, "POST", "auth/token/lookup", json!({ "token": token })).await;
+            let subject = format!("token:{}", found["data"]["accessor"].as_str().unwrap());
+            let question = json!({ "subject": subject, "uri": "keyward+kv2://secret/prod/db" });
+            let explained = as_root(worker, "POST", "policies/explain", question).await;
+            assert_eq!(explained["decision"], "deny");
+            assert_eq!(explained["other_route"].to_string().contains("creator"), is_inherited, "{explained}");
+        }
+    });
+}
+
+#[test]
 fn other_policies_keep_only_the_rules_that_singled_out_the_creator() {
     on_a_node(async |worker, _| {
         let ann = set_up(worker).await;

@@ -33,7 +33,7 @@ pub struct ExplainedDecision {
     pub rules: Option<Box<Explanation>>,
     /// Whether an ACL policy has `deny`.
     pub acl_denies: bool,
-    /// The cause of a denial, if it is on a path of the secret other than the requested one.
+    /// The cause of a denial, if it is on another path of the secret or in a policy of the token's creator.
     pub other_route: Option<String>,
 }
 
@@ -63,6 +63,10 @@ impl Worker {
         let other_route = (by_wildcard && !acl.allowed && question.action != Action::BreakGlass).then(|| match question.action {
             Action::Use => format!("a wildcard does not allow {path}: name the path in a policy"),
             _ => format!("a wildcard allows {path} only as far as the secret's `metadata/` and `data/` are allowed: name the path in a policy"),
+        });
+        let other_route = other_route.or_else(|| {
+            (acl.denied && rights.policies().is_denial_inherited(operation, path))
+                .then(|| format!("an ACL policy denies {path} to the token's creator, and the token inherits that"))
         });
         // If the only rules are guards, they matter only for requests that ACL policies allow.
         if matches!(depth, ExplainDepth::Brief) && !tables.guarded && !acl.allowed {
