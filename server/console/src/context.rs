@@ -31,12 +31,23 @@ pub(crate) struct Context {
     /// The API has rejected the token of the session.
     session_ended: AtomicBool,
     set_cookies: Mutex<Vec<HeaderValue>>,
+    /// What the API has warned of in headers.
+    warnings: Mutex<Vec<String>>,
 }
 
 impl Context {
     pub(crate) fn new(server: Arc<dyn Server>, method: Method, path: String, headers: HeaderMap) -> Self {
-        let (parameters, session_ended, set_cookies) = Default::default();
-        let mut context = Self { server, session: None, method, path, headers, parameters, session_ended, set_cookies };
+        let mut context = Self {
+            server,
+            session: None,
+            method,
+            path,
+            headers,
+            parameters: Vec::new(),
+            session_ended: AtomicBool::new(false),
+            set_cookies: Mutex::default(),
+            warnings: Mutex::default(),
+        };
         context.session = Session::read(&context);
         context
     }
@@ -126,6 +137,12 @@ impl Context {
         }
         let response = self.server.send(call.into_request(token)?).await;
         if response.status().is_success() {
+            let warnings = keyward_api::warnings::from_headers(response.headers());
+            self.warnings.lock().unwrap_or_else(PoisonError::into_inner).extend_from_slice(&warnings);
+            // Pages find the warnings in one place, however they came.
+            if response.body().is_empty() && !warnings.is_empty() {
+                return Ok(json!({ "warnings": warnings }).to_string().into());
+            }
             return Ok(response.into_body());
         }
         Err(Failure::from_response(response.status(), serde_json::from_slice(response.body()).unwrap_or_default()))
@@ -160,6 +177,16 @@ impl Context {
 
     pub(crate) fn has_session_ended(&self) -> bool {
         self.session_ended.load(Ordering::Relaxed)
+    }
+
+    /// Appends the API's warnings to a notice, unless it has them.
+    pub(crate) fn with_warnings(&self, mut notice: String) -> String {
+        for warning in self.warnings.lock().unwrap_or_else(PoisonError::into_inner).iter() {
+            if !notice.contains(warning) {
+                notice.push_str(&format!(" Warning: {warning}"));
+            }
+        }
+        notice
     }
 
     pub(crate) fn push_set_cookie(&self, value: HeaderValue) {

@@ -50,6 +50,7 @@ impl Reply {
             Self::Fragment(html) => ([(header::CONTENT_TYPE, HTML)], html).into_response(),
             Self::Json(value) => ([(header::CONTENT_TYPE, "application/json")], value.to_string()).into_response(),
             Self::Redirect(to, notice) => {
+                let notice = context.with_warnings(notice);
                 if !notice.is_empty() {
                     // The action is done, so a notice that cannot be set is no failure.
                     drop(NOTICE.set(context, &notice.chars().take(NOTICE_CHARS).collect::<String>(), NOTICE_S));
