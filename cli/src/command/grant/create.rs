@@ -181,8 +181,8 @@ impl Handles {
     pub(super) fn of(session: &Session, show: bool) -> Result<Self, CliError> {
         let output = &session.output;
         let is_parsed = output.format() != Format::Table || output.field().is_some();
-        let rendered = show || (is_parsed && output.out_sink() == Sink::Pipe);
-        if !rendered && output.field() == Some("handle") {
+        let shows_handle = show || (is_parsed && output.out_sink() == Sink::Pipe);
+        if !shows_handle && output.field() == Some("handle") {
             let hint = "a handle is shown on a terminal only with -show-handle";
             return Err(CliError::Usage(format!("{hint}; `keyward grant read` finds it automatically")));
         }
@@ -192,8 +192,8 @@ impl Handles {
             GrantStore::of(&session.env).and_then(|folder| folder.prepare().map(|()| folder))
         };
         match folder {
-            Err(error) if !rendered => Err(error),
-            folder => Ok(Self { folder, printed: rendered }),
+            Err(error) if !shows_handle => Err(error),
+            folder => Ok(Self { folder, printed: shows_handle }),
         }
     }
 

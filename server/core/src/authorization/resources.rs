@@ -88,7 +88,8 @@ impl AccessRequest<'_> {
     pub fn on_other_routes(&self, tables: &Tables) -> Vec<Self> {
         let folder = format!("{}/", self.mount);
         let Some(resources) = tables.mounts.get(&folder).and_then(|mount| mount.resources()) else { return Vec::new() };
-        let (routes, name) = (resources.routes(self.action), &*self.path);
+        let routes = resources.routes(self.action);
+        let name = &*self.path;
         let mut paths: BTreeSet<_> = routes.iter().map(|route| route.path(&self.mount, name)).collect();
         paths.extend(resources.fixed_routes.iter().map(|path| format!("{folder}{path}")));
         for rule in tables.policies.values().flat_map(|policy| &policy.rules).filter(|it| it.path.starts_with(&folder))
