@@ -106,7 +106,9 @@ impl Source {
         self.is_closed = true;
         let leased = std::mem::take(&mut self.leased).into_iter().map(|(name, (_, lease))| (name, lease));
         let live = leased.chain(self.replaced.drain(..)).filter(|(_, lease)| !lease.remaining().is_zero());
-        live.filter_map(|(name, lease)| Some((name, lease.revoke(&self.client).transpose()?))).collect()
+        // The caller reports each warning with the name of its secret.
+        let client = self.client.plain().on_warning(None);
+        live.filter_map(|(name, lease)| Some((name, lease.revoke(&client).transpose()?))).collect()
     }
 }
 
