@@ -24,6 +24,7 @@ pub const USES_DEFAULT: u32 = 3;
 /// The state of an emergency access.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = EmergencyState))]
 pub enum State {
     /// It waits for approvals.
     Pending,
@@ -44,6 +45,7 @@ pub enum State {
 /// The result of a review.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = EmergencyOutcome))]
 pub enum Outcome {
     /// The emergency needed the access.
     Justified,
@@ -54,6 +56,7 @@ pub enum Outcome {
 /// The rotation that follows an emergency read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = EmergencyRotation))]
 pub enum Rotation {
     /// A version that was read is still the current one.
     Due,
@@ -65,40 +68,48 @@ pub enum Rotation {
     Unknown,
 }
 
-/// The body of `POST /v1/break-glass`.
+/// A request for the secrets in `uris`, or for the one in `uri`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = EmergencyAccessRequest))]
 pub struct Request {
     /// The secrets, as URIs, or without `scheme://` for that of the mount. One with a key limits the access to that key.
+    #[cfg_attr(test, schema(min_items = 1, max_items = 10))]
     pub uris: Vec<String>,
     /// One secret, instead of `uris`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub uri: Option<String>,
     /// The emergency, in 10 to 500 characters.
+    #[cfg_attr(test, schema(required = true))]
     pub reason: String,
     /// An id or a URL. By default the header `Keyward-Ticket`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ticket: Option<TicketReference>,
-    /// The length of the window.
+    /// The length of the window. By default 30.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schema(minimum = 1, maximum = 60))]
     pub duration_minutes: Option<u32>,
-    /// The reads of each secret.
+    /// The reads of each secret. By default 3.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schema(minimum = 1, maximum = 10))]
     pub max_uses_per_secret: Option<u32>,
     /// Another name for `ticket`.
     #[serde(rename = "ticketUrl", skip_serializing_if = "Option::is_none")]
     pub ticket_alias: Option<String>,
     /// Another name for `duration_minutes`.
     #[serde(rename = "durationMinutes", skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schema(minimum = 1, maximum = 60))]
     pub duration_alias: Option<u32>,
     /// Another name for `max_uses_per_secret`.
     #[serde(rename = "maxUsesPerSecret", skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schema(minimum = 1, maximum = 10))]
     pub max_uses_alias: Option<u32>,
 }
 
 /// The ticket in a request.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(untagged)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub enum TicketReference {
     /// An id or a URL.
     Text(String),
@@ -114,6 +125,7 @@ pub enum TicketReference {
 /// A comment on a rejection or a close.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = EmergencyComment))]
 pub struct Comment {
     /// The person's comment.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -126,6 +138,7 @@ pub struct Comment {
 /// An approval.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = EmergencyApproval))]
 pub struct Approval {
     /// Approves only if the access has this hash.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -141,6 +154,7 @@ pub struct Approval {
 /// A review.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = EmergencyReviewRequest))]
 pub struct ReviewRequest {
     /// The result.
     pub outcome: Outcome,
@@ -149,19 +163,22 @@ pub struct ReviewRequest {
     pub notes: Option<String>,
 }
 
-/// The emergency access after a read.
+/// The emergency access after this read.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = BreakGlassUse))]
 pub struct AccessUse {
     /// `bg_…`
     pub id: String,
     /// The reads that are left of this secret.
     pub uses_remaining: u32,
     /// The end of the window.
+    #[cfg_attr(test, schema(format = DateTime))]
     pub window_end: Option<String>,
 }
 
 /// An emergency access.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = EmergencyAccess))]
 pub struct Access {
     /// `bg_…`
     pub id: String,
@@ -186,12 +203,16 @@ pub struct Access {
     /// The approvals needed.
     pub approvals_required: u32,
     /// The time of the request.
+    #[cfg_attr(test, schema(format = DateTime))]
     pub created_at: String,
     /// The time by which the next step is needed: the approval, the first read, the last read, or the review.
+    #[cfg_attr(test, schema(format = DateTime))]
     pub deadline: Option<String>,
     /// The time of the first read.
+    #[cfg_attr(test, schema(format = DateTime))]
     pub window_start: Option<String>,
     /// The end of the window, once it has started.
+    #[cfg_attr(test, schema(format = DateTime))]
     pub window_end: Option<String>,
     /// The rejection, the lapse or the close.
     pub ended: Option<Action>,
@@ -205,6 +226,7 @@ pub struct Access {
 
 /// The ticket of an emergency.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = EmergencyTicket))]
 pub struct Ticket {
     /// Such as `INC-1842`.
     pub id: String,
@@ -214,10 +236,12 @@ pub struct Ticket {
 
 /// A step of an emergency access.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = EmergencyStep))]
 pub struct Action {
-    /// The person's name; `None` if a deadline passed.
+    /// The person's name; null if a deadline passed.
     pub by: Option<String>,
     /// The time.
+    #[cfg_attr(test, schema(format = DateTime))]
     pub at: String,
     /// The person's comment.
     pub comment: Option<String>,
@@ -225,10 +249,12 @@ pub struct Action {
 
 /// The review of an emergency access.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = EmergencyReview))]
 pub struct Review {
     /// The reviewer's name.
     pub by: String,
     /// The time.
+    #[cfg_attr(test, schema(format = DateTime))]
     pub at: String,
     /// The result.
     pub outcome: Outcome,
@@ -238,6 +264,7 @@ pub struct Review {
 
 /// The reads of one secret of an emergency access.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = EmergencySecret))]
 pub struct SecretUse {
     /// Its URI, as requested.
     pub uri: String,
@@ -248,15 +275,17 @@ pub struct SecretUse {
     /// For a secret that was read, once the access has ended.
     pub rotation: Option<Rotation>,
     /// The deadline of that rotation.
+    #[cfg_attr(test, schema(format = DateTime))]
     pub rotate_by: Option<String>,
 }
 
 /// A page of `GET /v1/break-glass`, the newest first.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = EmergencyAccessPage))]
 pub struct Page {
     /// The accesses that the caller may see.
     pub accesses: Vec<Access>,
-    /// The `after` of the next page.
+    /// The `after` of the next page; null on the last. A page before the last can be empty.
     pub next: Option<String>,
 }
 

@@ -5,21 +5,23 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-/// The body of `POST secrets/search`.
+/// The conditions of a search. All must match.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct SearchRequest {
-    /// The URI of a folder or mount; by default all mounts.
+    /// The URI of a mount or folder, with a trailing slash; by default all mounts.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub prefix: Option<String>,
-    /// A part of the name, in any case.
+    /// A part of the path, in upper or lower case.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
-    /// The labels that a secret must have.
+    /// Labels with exactly these values.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub label: BTreeMap<String, String>,
     /// The most secrets on a page.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schema(minimum = 1, maximum = 1000))]
     pub limit: Option<usize>,
     /// The `next` of the previous page.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -28,18 +30,20 @@ pub struct SearchRequest {
 
 /// The response to `POST secrets/search`.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = Found))]
 pub struct SearchPage {
     /// The matching secrets.
     pub secrets: Vec<SearchMatch>,
-    /// The mounts whose external store did not respond.
+    /// The mounts that could not be searched.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unavailable: Vec<String>,
-    /// The cursor of the next page.
+    /// The cursor for the next page, if any.
     pub next: Option<String>,
 }
 
 /// A secret found by a search.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = Place))]
 pub struct SearchMatch {
     /// The path, including the mount.
     pub path: String,

@@ -24,8 +24,9 @@ pub use crate::execute::{Connector, ResponseMode, Sign};
 /// One destination of a secret, and how the secret may be sent there.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = EgressRule))]
 pub struct Rule {
-    /// Its name in audit records and in `dsn_ref`. Default: derived from the host.
+    /// Its name in audit records and in `dsn_ref`. Default: derived from the host. By default the host or the database.
     pub id: String,
     /// The protocol.
     pub connector: Connector,
@@ -33,11 +34,13 @@ pub struct Rule {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub scheme: Option<Scheme>,
     /// A DNS name, `*.` and a DNS name, or with `host_ip` an IP address without brackets.
+    #[cfg_attr(test, schema(required = true))]
     pub host: String,
     /// Whether `host` is an IP address.
     #[serde(skip_serializing_if = "Not::not")]
     pub host_ip: bool,
     /// The port. Required.
+    #[cfg_attr(test, schema(minimum = 1, maximum = 65535, required = true))]
     pub port: u16,
     /// The addresses that the host may have.
     pub network: Network,
@@ -119,6 +122,7 @@ pub struct Rule {
 /// The scheme of an HTTP or LDAP destination.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = EgressScheme))]
 pub enum Scheme {
     /// HTTP over TLS.
     Https,
@@ -145,6 +149,7 @@ impl Scheme {
 /// The kind of addresses that a rule's host may have.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = EgressNetwork))]
 pub enum Network {
     /// Public addresses; on a development server also loopback.
     #[default]
@@ -156,6 +161,7 @@ pub enum Network {
 /// The verification of a destination's certificate. It cannot be turned off.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = EgressTls))]
 pub struct Tls {
     /// The lowest version.
     pub min: TlsVersion,
@@ -175,6 +181,7 @@ impl Tls {
 
 /// A version of TLS.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub enum TlsVersion {
     /// TLS 1.2.
     #[default]
@@ -188,6 +195,7 @@ pub enum TlsVersion {
 /// Replaces the rules of a secret or folder.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = EgressChange))]
 pub struct RuleChange {
     /// The new rules. An empty list allows nothing, and hides the rules of enclosing folders.
     pub rules: Vec<Rule>,
@@ -198,6 +206,7 @@ pub struct RuleChange {
 
 /// The rules that are set on one secret or folder.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = EgressRuleList))]
 pub struct RuleList {
     /// The path with its mount. That of a folder ends with a slash.
     pub path: String,
@@ -208,11 +217,13 @@ pub struct RuleList {
     /// The display name of the caller who set them.
     pub set_by: String,
     /// When they were set, in RFC 3339.
+    #[cfg_attr(test, schema(format = DateTime))]
     pub set_at: String,
 }
 
 /// The rules of a secret or folder.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = EgressStatus))]
 pub struct RuleStatus {
     /// The path with its mount.
     pub path: String,

@@ -87,10 +87,11 @@ pub struct Batch {
 /// A secret that a call uses.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct Slot {
     /// The URI of the secret, with the key after `#` unless the secret has only one.
     pub uri: String,
-    /// If false, a denial leaves the slot unset: see [`Answer::slots_unset`]. A reference to it fails even so.
+    /// If false, a denied or missing secret leaves the slot unset.
     #[serde(default = "yes")]
     pub required: bool,
     /// The secret signs the request and is not inserted into it.
@@ -108,6 +109,7 @@ impl Slot {
 /// The parts of a response that the caller wants. Rules and obligations can restrict them further.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct ResponseOptions {
     /// The length at which the body is truncated.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -123,9 +125,10 @@ pub struct ResponseOptions {
     pub json_allow: Vec<String>,
 }
 
-/// How much of a response is returned. A stricter mode compares greater.
+/// How much of a response is returned, from the least strict to the strictest.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub enum ResponseMode {
     /// The body, without the secrets.
     #[default]
@@ -150,6 +153,7 @@ impl ResponseMode {
 /// A value of a JSON response that is stored as a new version of a secret.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct Capture {
     /// The JSON Pointer to the value.
     pub pointer: String,

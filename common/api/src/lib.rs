@@ -48,6 +48,9 @@ pub mod warnings;
 pub mod wrapping;
 
 mod parse;
+#[cfg(test)]
+#[expect(unused_qualifications, reason = "the utoipa macro emits fully qualified names")]
+mod schemas;
 mod secret;
 
 pub use self::envelope::Envelope;

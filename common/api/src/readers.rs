@@ -37,6 +37,7 @@ pub struct VersionReader {
 
 /// The clients of one subject that have reported a cached copy of one version.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = VersionHolder))]
 pub struct Holder {
     /// The version's number.
     pub version: u64,
@@ -47,6 +48,7 @@ pub struct Holder {
     /// Up to eight of their libraries, such as `python/0.14.0`.
     pub clients: Vec<String>,
     /// The time of their latest report, in RFC 3339.
+    #[cfg_attr(test, schema(format = DateTime))]
     pub last_report: String,
     /// Seconds since then, by the server's clock.
     pub seconds_ago: u64,

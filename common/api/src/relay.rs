@@ -53,6 +53,7 @@ pub struct RequestHead {
 /// A secret, and the text that stands for it in the program's request.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = RelaySlot))]
 pub struct Slot {
     /// The URI of the secret, with its key.
     pub uri: String,
@@ -60,6 +61,7 @@ pub struct Slot {
     pub placeholder: String,
     /// The handle of a grant for `use`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schema(value_type = Option<String>, format = Password))]
     pub grant: Option<Hidden>,
 }
 
@@ -78,42 +80,51 @@ pub struct ResponseHead {
 /// The reason why a permitted call failed or broke off.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = RelayFailure))]
 pub struct Failure {
     /// The HTTP status that belongs to the code.
+    #[cfg_attr(test, schema(required = true))]
     pub status: u16,
     /// The problem code, such as `EGRESS_TIMEOUT`.
+    #[cfg_attr(test, schema(required = true))]
     pub code: String,
     /// A sentence for people. It has no text of the target.
+    #[cfg_attr(test, schema(required = true))]
     pub detail: String,
 }
 
 /// Asks where the caller may send a secret.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct DestinationsRequest {
     /// The URI of the secret, with or without a key.
     pub uri: String,
     /// The purpose of the later calls.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schema(value_type = Option<crate::schemas::Purpose>))]
     pub purpose: Option<String>,
     /// Asks for each destination's `fault`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub check: Option<Check>,
 }
 
-/// The facts about later calls that a check of their secret needs.
+/// Asks for each destination's `fault`: the reason why every relayed call there would fail now.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = DestinationCheck))]
 pub struct Check {
     /// The handle of the grant that they present. It loses no use.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schema(value_type = Option<String>, format = Password))]
     pub grant: Option<Hidden>,
-    /// Whether they have further secrets, so that this one may be a short user name.
+    /// Whether the calls have further secrets, so that this one may be a short user name.
     pub has_other_secrets: bool,
 }
 
-/// The answer to a [`DestinationsRequest`].
+/// The permitted destinations of a secret.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = DestinationList))]
 pub struct Destinations {
     /// One for each HTTP rule of the secret under which the caller may use it. Empty if the secret has no HTTP rule.
     pub destinations: Vec<Destination>,
@@ -121,15 +132,17 @@ pub struct Destinations {
 
 /// The part of an egress rule that a proxy needs to select requests. The server decides each request again.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = HttpDestination))]
 pub struct Destination {
     /// The id of the rule.
     pub rule: String,
     /// `https` or `http`.
+    #[cfg_attr(test, schema(value_type = crate::schemas::HttpScheme))]
     pub scheme: String,
     /// A name in lower case, `*.` and a name, or an IP address without brackets.
     pub host: String,
     /// The port.
+    #[cfg_attr(test, schema(minimum = 1, maximum = 65535))]
     pub port: u16,
     /// The methods; empty means any.
     pub methods: Vec<String>,
@@ -139,6 +152,7 @@ pub struct Destination {
     pub placements: Vec<String>,
     /// The reason why every relayed call there would fail now.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schema(nullable = false))]
     pub fault: Option<Failure>,
 }
 

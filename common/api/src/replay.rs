@@ -4,10 +4,12 @@ use serde::{Deserialize, Serialize};
 
 /// The response to `POST policies/drafts/<id>/simulate`. Numbers count requests.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct Replay {
     /// The version of the rules that the draft was compared with.
     pub base_version: String,
     /// The start of the period, in RFC 3339.
+    #[cfg_attr(test, schema(format = DateTime))]
     pub since: String,
     /// Decided in the same way.
     pub unchanged: u64,
@@ -31,16 +33,18 @@ pub struct Replay {
 
 /// The requests of one subject for one action on one secret that a draft decides differently.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct ChangedDecision {
     /// The caller, such as `approle role web`.
     pub subject: String,
     /// The action.
     pub action: String,
-    /// The mount and path; `None` unless the caller may read the secret's metadata.
+    /// The mount and path; null unless the caller may read the secret's metadata.
     pub secret: Option<String>,
     /// The reference that audit records have for the secret.
     pub resource_ref: String,
     /// The decision of the draft: `allow` or `deny`.
+    #[cfg_attr(test, schema(value_type = crate::schemas::Decision))]
     pub decision: String,
     /// False if that depends on inputs that were not kept.
     pub certain: bool,
@@ -49,6 +53,7 @@ pub struct ChangedDecision {
     /// The number of requests.
     pub requests: u64,
     /// The time of the last one, in RFC 3339.
+    #[cfg_attr(test, schema(format = DateTime))]
     pub last: String,
 }
 

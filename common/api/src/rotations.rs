@@ -125,6 +125,7 @@ pub enum Alphabet {
 /// How the credential changes in the system that accepts it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = RotationStrategy))]
 pub enum Strategy {
     /// An operator changes it.
     ManualOverlap,
@@ -142,14 +143,17 @@ pub enum Strategy {
 /// The conditions of a canary.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct Canary {
     /// False is the same as no canary.
     pub enabled: bool,
-    /// How long it lasts, at least.
+    /// How long it lasts, at least. By default 600.
+    #[cfg_attr(test, schema(maximum = 4294967295.0))]
     pub min_seconds: u32,
-    /// A higher share of errors in the reports rolls the rotation back.
+    /// A higher share of errors rolls the rotation back; by default 0.01.
     pub max_error_rate: f64,
     /// The number of subjects that must report before a promotion.
+    #[cfg_attr(test, schema(maximum = 4294967295.0))]
     pub reports_required: u32,
 }
 
@@ -162,6 +166,7 @@ impl Default for Canary {
 /// The hooks of a rotation, by name.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct Hooks {
     /// Makes the new credential valid.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -174,6 +179,7 @@ pub struct Hooks {
 /// A ticket in a change management system.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = RotationTicket))]
 pub struct Ticket {
     /// Its id.
     pub id: String,
@@ -244,6 +250,7 @@ pub struct StepRequest {
 /// The state of a rotation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = RotationState))]
 pub enum State {
     /// The new version is pending, and its credential is being applied.
     #[default]
@@ -311,6 +318,7 @@ impl State {
 
 /// A rotation. It never contains a value. Times are RFC 3339.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct Rotation {
     /// `rot_…`
     pub id: String,
@@ -335,8 +343,10 @@ pub struct Rotation {
     /// See [`StartRequest::rollback_seconds`].
     pub rollback_seconds: u32,
     /// The end of the overlap, once it is promoted.
+    #[cfg_attr(test, schema(format = DateTime))]
     pub overlap_until: Option<String>,
     /// The last time for a rollback, once it is promoted.
+    #[cfg_attr(test, schema(format = DateTime))]
     pub rollback_until: Option<String>,
     /// Its hooks.
     pub hooks: Hooks,
@@ -345,6 +355,7 @@ pub struct Rotation {
     /// See [`StartRequest::auto_complete`].
     pub auto_complete: bool,
     /// Its deadline.
+    #[cfg_attr(test, schema(format = DateTime))]
     pub deadline: Option<String>,
     /// Whether it is unfinished after its deadline.
     pub overdue: bool,
@@ -357,6 +368,7 @@ pub struct Rotation {
     /// The users of the old version. Only in a status between promotion and completion, and only for a caller who may read
     /// the secret's metadata.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schema(nullable = false))]
     pub usage: Option<Usage>,
     /// All warnings so far, oldest first. In the response to a step, only the new ones.
     pub warnings: Vec<String>,
@@ -371,12 +383,14 @@ impl Rotation {
 
 /// The entry into a state.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = RotationTransition))]
 pub struct Transition {
     /// The state.
     pub state: State,
     /// When.
+    #[cfg_attr(test, schema(format = DateTime))]
     pub time: String,
-    /// The display name of the caller; `None` for the server.
+    /// The display name of the caller; null for the server.
     pub actor: Option<String>,
     /// The reason that was given.
     pub reason: Option<String>,
@@ -384,6 +398,7 @@ pub struct Transition {
 
 /// The conditions and the reports of a canary.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct CanaryStatus {
     /// See [`Canary::min_seconds`].
     pub min_seconds: u32,
@@ -392,6 +407,7 @@ pub struct CanaryStatus {
     /// See [`Canary::reports_required`].
     pub reports_required: u32,
     /// Its earliest end, once it has begun.
+    #[cfg_attr(test, schema(format = DateTime))]
     pub until: Option<String>,
     /// The number of subjects that have reported.
     pub reports: u32,
@@ -403,24 +419,28 @@ pub struct CanaryStatus {
 
 /// A call to a hook, a database or an external store that is not done yet.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = PendingCall))]
 pub struct Pending {
     /// `apply`, `promote`, `restore`, `revoke_new` or `revoke_old`.
     pub call: String,
     /// The number of failed attempts.
     pub failures: u32,
     /// The time of the next attempt.
+    #[cfg_attr(test, schema(format = DateTime))]
     pub next_attempt: String,
     /// Why the last attempt did not succeed.
     pub cause: Option<String>,
 }
 
-/// The remaining users of the old version, for which `complete` waits.
+/// The remaining users of the old version, between promotion and completion.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = RotationUsage))]
 pub struct Usage {
     /// The subjects that read it in the last ten minutes, the latest first.
     pub readers: Vec<Reader>,
     /// The subjects whose clients have reported a cached copy of it, the latest first.
     #[serde(default)]
+    #[cfg_attr(test, schema(required = true))]
     pub holders: Vec<Holder>,
     /// Open connections of the old database account.
     pub connections: u64,
@@ -437,12 +457,14 @@ impl Usage {
 
 /// A subject that read a version.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = VersionReader))]
 pub struct Reader {
     /// Such as `approle role web`.
     pub subject: String,
     /// The number of its reads.
     pub reads: u64,
     /// The time of the last one.
+    #[cfg_attr(test, schema(format = DateTime))]
     pub last_read: String,
     /// Its age by the server's clock.
     pub seconds_ago: u64,
@@ -453,9 +475,10 @@ pub struct Reader {
 
 /// The response to `GET rotations`. A page may be short or empty although another follows.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct RotationPage {
     /// The rotations, newest first.
     pub rotations: Vec<Rotation>,
-    /// The `after` of the next page.
+    /// The `after` of the next page; null on the last. A page before the last can be empty.
     pub next: Option<String>,
 }

@@ -68,6 +68,7 @@ pub struct Settings {
 /// A period that recurs (`cron` and `duration`), or one that does not (`from` and `until`, RFC 3339).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct Period {
     /// When it begins, each time.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -77,15 +78,17 @@ pub struct Period {
     pub duration: Option<String>,
     /// Its beginning.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schema(format = DateTime))]
     pub from: Option<String>,
     /// Its end.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schema(format = DateTime))]
     pub until: Option<String>,
 }
 
 /// The schedule of a secret or folder.
 #[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct Schedule {
     /// The path with its mount. That of a folder ends with a slash.
     pub path: String,
@@ -94,15 +97,17 @@ pub struct Schedule {
     /// The display name of the caller who set it.
     pub set_by: String,
     /// When it was set.
+    #[cfg_attr(test, schema(format = DateTime))]
     pub set_at: String,
     /// The reason why it has stopped; in the response to a change, likely mistakes.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
 }
 
-/// The state of a secret's rotation.
+/// Whether a secret needs a rotation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub enum RotationStatus {
     /// Nothing is to be done yet.
     #[default]
@@ -132,27 +137,33 @@ impl RotationStatus {
 
 /// The age and the deadline of a secret or static role. Times are RFC 3339.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = RotationDeadline))]
 pub struct Deadline {
     /// The path with its mount.
     pub path: String,
     /// The owning team.
     pub owner: Option<String>,
     /// From 0 to 4.
+    #[cfg_attr(test, schema(value_type = crate::schemas::Classification))]
     pub classification: u8,
     /// Its state.
     pub rotation_status: RotationStatus,
     /// When its current value was written.
+    #[cfg_attr(test, schema(format = DateTime))]
     pub last_rotated: String,
     /// The time after which it is overdue.
+    #[cfg_attr(test, schema(format = DateTime))]
     pub deadline: String,
     /// When its schedule starts the next rotation.
+    #[cfg_attr(test, schema(format = DateTime))]
     pub next_rotation: Option<String>,
     /// The cause of a failure or delay.
     pub error: Option<String>,
 }
 
-/// The schedule that applies to a secret or folder.
+/// The schedule that applies, and for a secret its deadline.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct ScheduleStatus {
     /// Its own schedule, or else the inherited one that rotates it.
     pub schedule: Option<Schedule>,
@@ -162,20 +173,22 @@ pub struct ScheduleStatus {
 
 /// A page of schedules.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct SchedulePage {
     /// The schedules, in no particular order.
     pub schedules: Vec<Schedule>,
-    /// The `after` of the next page. A page may be empty before the last.
+    /// The `after` of the next page; null on the last. A page before the last can be empty.
     pub next: Option<String>,
 }
 
 /// A page of the overdue report. Its members are required, so that no other response reads as "nothing is late".
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct OverduePage {
     /// The late secrets and static roles, in no particular order.
     pub overdue: Vec<Deadline>,
     /// The number of those that were examined and that the caller may see.
     pub checked: u64,
-    /// The `after` of the next page. A page may be empty before the last.
+    /// The `after` of the next page; null on the last. A page before the last can be empty.
     pub next: Option<String>,
 }

@@ -28,6 +28,7 @@ pub struct CacheGuidance {
 /// The state of one client. It replaces the earlier reports of the same `instance`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = ClientReport))]
 pub struct Report {
     /// A random id of the client: 32 hexadecimal digits.
     pub instance: String,
@@ -37,6 +38,7 @@ pub struct Report {
     pub client: String,
     /// All versions that the client holds.
     #[serde(default)]
+    #[cfg_attr(test, schema(max_items = 2000))]
     pub holds: Vec<Held>,
     /// Expired values served since the last accepted report.
     #[serde(default)]
@@ -49,10 +51,12 @@ pub struct Report {
 /// A version of a secret in a client's memory or files.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = HeldVersion))]
 pub struct Held {
     /// The secret's URI, without key and version.
     pub uri: String,
     /// The version's number.
+    #[cfg_attr(test, schema(maximum = 4294967295.0))]
     pub version: u64,
 }
 

@@ -1,5 +1,6 @@
 //! `/api`: typed axum APIs, and the OpenAPI document.
 
+#[cfg(test)]
 mod openapi;
 #[expect(unused_qualifications, reason = "the utoipa macro emits fully qualified names")]
 mod secrets;
@@ -28,8 +29,8 @@ static DEVELOPMENT_ROUTES: LazyLock<axum::Router> = LazyLock::new(|| routes(true
 #[derive(Clone, Copy)]
 struct Development;
 
-/// The OpenAPI document, made when it is first requested.
-static DOCUMENT: LazyLock<String> = LazyLock::new(|| openapi::document(&described(true).split_for_parts().1));
+/// The OpenAPI document. Tests generate it.
+const DOCUMENT: &str = include_str!("../../../docs/reference/openapi.json");
 
 fn described(development: bool) -> OpenApiRouter {
     OpenApiRouter::new().nest("/api/secrets", secrets::routes(development))
@@ -38,7 +39,7 @@ fn described(development: bool) -> OpenApiRouter {
 fn routes(development: bool) -> axum::Router {
     let (routes, _) = described(development).split_for_parts();
     routes
-        .route("/api/openapi.json", get(async || ([("content-type", "application/json")], DOCUMENT.as_str())))
+        .route("/api/openapi.json", get(async || ([("content-type", "application/json")], DOCUMENT)))
         .fallback(async || EarlyExit::from(Refusal::Absent))
         .method_not_allowed_fallback(async || EarlyExit::from(Refusal::Problem(Problem::METHOD_NOT_ALLOWED)))
 }

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 /// The kind of a database server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = SqlDriver))]
 pub enum Driver {
     /// PostgreSQL.
     #[serde(alias = "postgresql")]
@@ -29,10 +30,13 @@ impl Driver {
 /// A registered SQL statement.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = SqlStatement))]
 pub struct Statement {
     /// The `statement_id` of a request.
+    #[cfg_attr(test, schema(required = true))]
     pub id: String,
     /// One statement, with the driver's own parameter marks: `$1` or `?`.
+    #[cfg_attr(test, schema(required = true))]
     pub text: String,
     /// The type of each parameter.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -48,21 +52,26 @@ pub struct Statement {
 /// A registered SSH command.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = SshCommand))]
 pub struct Command {
     /// The `command_id` of a request.
+    #[cfg_attr(test, schema(required = true))]
     pub id: String,
     /// The command line, in which `{{arg:NAME}}` stands for a quoted argument.
+    #[cfg_attr(test, schema(required = true))]
     pub template: String,
     /// Its arguments.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub args: Vec<Argument>,
 }
 
-/// An argument of a [`Command`].
+/// An argument of a command.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = SshArgument))]
 pub struct Argument {
     /// Its name in the template and in a request's `args`.
+    #[cfg_attr(test, schema(required = true))]
     pub name: String,
     /// Its type.
     #[serde(rename = "type")]
@@ -75,6 +84,7 @@ pub struct Argument {
 /// The type of a statement's parameter or a command's argument.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = ParameterType))]
 pub enum ValueType {
     /// Any text.
     #[default]

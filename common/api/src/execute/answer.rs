@@ -55,6 +55,7 @@ pub enum BodyEncoding {
 
 /// The secret version that holds a captured value.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct Captured {
     /// The version number, if the secret's mount has versions.
     pub version: Option<u64>,
@@ -62,6 +63,7 @@ pub struct Captured {
 
 /// The response to a request with `dry_run`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct DryRun {
     /// Whether the call would be made.
     pub would_permit: bool,
@@ -69,21 +71,24 @@ pub struct DryRun {
     pub errors: Vec<Refusal>,
 }
 
-/// A reason why a call was, or would be, refused or broken off.
+/// The reason why a call was, or would be, refused or broken off.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = CallError))]
 pub struct Refusal {
     /// The problem code, such as `EGRESS_NOT_ALLOWED`.
     pub code: String,
     /// The HTTP status of that code.
+    #[cfg_attr(test, schema(minimum = 100, maximum = 599))]
     pub status: u16,
     /// The explanation.
     pub detail: String,
     /// The slot that it concerns.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schema(nullable = false))]
     pub slot: Option<String>,
     /// The index of the step in a batch, from 0.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schema(nullable = false))]
     pub step: Option<usize>,
 }
 

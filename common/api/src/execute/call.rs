@@ -8,6 +8,7 @@ use serde_json::Value;
 /// The protocol of an outgoing call.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub enum Connector {
     /// HTTP and HTTPS.
     #[default]
@@ -58,9 +59,10 @@ impl Call {
     }
 }
 
-/// An HTTP request with references to slots.
+/// An HTTP request. Templates refer to slots as `{{slot:NAME}}`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct HttpCall {
     /// The method, such as `POST`.
     pub method: String,
@@ -77,6 +79,7 @@ pub struct HttpCall {
 /// A request header. It has either `value` or `template`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = HttpHeader))]
 pub struct Header {
     /// The name.
     pub name: String,
@@ -103,6 +106,7 @@ pub enum Body {
 /// A statement that is registered in an egress rule. The call has one slot: the account.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct SqlCall {
     /// The ID of the rule that names the database; optional if only one rule has the statement.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -117,10 +121,12 @@ pub struct SqlCall {
 /// A simple bind, and optionally a search.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct LdapCall {
     /// The host of the directory.
     pub host: String,
     /// Its port.
+    #[cfg_attr(test, schema(minimum = 1, maximum = 65535))]
     pub port: u16,
     /// The name to bind as.
     pub bind_dn: String,
@@ -137,6 +143,7 @@ pub struct LdapCall {
 /// The operation of an [`LdapCall`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub enum LdapOperation {
     /// Only binds.
     #[default]
@@ -148,6 +155,7 @@ pub enum LdapOperation {
 /// An LDAP search (RFC 4511, 4.5.1).
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct LdapSearch {
     /// The name of the entry at which the search starts.
     pub base: String,
@@ -161,12 +169,14 @@ pub struct LdapSearch {
     pub attributes: Vec<String>,
     /// The most entries to return.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schema(maximum = 4294967295.0))]
     pub size_limit: Option<u32>,
 }
 
 /// The scope of an [`LdapSearch`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub enum LdapScope {
     /// The base entry.
     Base,
@@ -181,10 +191,12 @@ pub enum LdapScope {
 /// A command that is registered in an egress rule. The call has one slot: the private key or the password.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct SshCall {
     /// The host.
     pub host: String,
     /// Its port.
+    #[cfg_attr(test, schema(minimum = 1, maximum = 65535))]
     pub port: u16,
     /// The user to log in as.
     pub user: String,

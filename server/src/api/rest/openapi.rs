@@ -1,7 +1,7 @@
 //! Assembles the OpenAPI document: the generated description of `/api`, and the files in `openapi/`.
 //!
-//! The endpoints below `/v1` parse their requests by hand, so they are described by hand, in one file for each subject.
-//! `tests/suites/api/openapi` compares these files with the routes and with real responses.
+//! The files have the operations below `/v1`, and the schemas that `common/api/src/schemas.rs` does not derive.
+//! `tests/suites/api/openapi` compares the document with the routes and with real responses.
 
 use serde_json::{Value, json};
 use utoipa::openapi::OpenApi;
@@ -23,11 +23,14 @@ const PARTS: &[&str] = &[
 ];
 
 /// The text of the document. Its members are sorted, so that it is the same in every build.
-pub(super) fn document(generated: &OpenApi) -> String {
+pub(super) fn document(generated: &OpenApi, checked_in: &Value) -> String {
     let mut document = json!({ "paths": generated.paths, "components": generated.components });
     for part in PARTS {
-        // A part that is not JSON is left out, and the tests then miss its operations.
-        merge(&mut document, serde_json::from_str(part).unwrap_or_else(|_| json!({})));
+        merge(&mut document, serde_json::from_str(part).unwrap());
+    }
+    // The derived schemas are kept: their own test writes them.
+    for (name, schema) in checked_in["components"]["schemas"].as_object().unwrap() {
+        document["components"]["schemas"].as_object_mut().unwrap().entry(name).or_insert_with(|| schema.clone());
     }
     let paths = document["paths"].as_object_mut().into_iter().flat_map(|paths| paths.values_mut());
     for operation in paths.filter_map(Value::as_object_mut).flat_map(|path| path.values_mut()) {
