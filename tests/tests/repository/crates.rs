@@ -1,6 +1,7 @@
 //! The crates of the workspace: their dependencies, docs, lints and file sizes.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 
 use keyward_tests::suite;
 
@@ -35,46 +36,40 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("server/console", &["common/doctor", "common/dotenv", "common/policy"]),
     ("server/features/redact", &["common/model"]),
     ("server/features/egress", &["common/api", "server/integrations/outbound"]),
-    ("server/integrations/connectors", &["server/features/egress"]),
+    ("server/integrations/connectors", &["common/api"]),
     (
         "server/integrations/providers",
         &["common/platform", "common/api", "common/dotenv", "server/integrations/outbound"],
     ),
     ("cli/snapshot", &["crypto"]),
     ("cli/vault-config", &["common/wire"]),
-    ("server/engines/kv", &["common/api", "common/wire"]),
+    ("server/kv", &["common/api", "common/wire"]),
     ("server/state", &["crypto", "raft"]),
     ("server/node", &["server/audit", "server/integrations/kms", "server/integrations/outbound"]),
     ("server/peers", &["server/node", "server/state", "common/wire"]),
     (
         "server/core",
-        &[
-            "crypto/dpop",
-            "crypto/x509",
-            "common/cedar",
-            "server/integrations/providers",
-            "server/engines/kv",
-            "server/peers",
-        ],
+        &["crypto/dpop", "crypto/x509", "common/cedar", "server/integrations/providers", "server/kv", "server/peers"],
     ),
     ("server/engines/leases", &["server/core"]),
-    ("server/features/usage", &["server/core"]),
-    ("server/features/notifications", &["server/core"]),
-    ("server/features/approvals", &["server/features/notifications"]),
-    ("server/engines/secrets", &["server/features/approvals", "server/engines/leases", "server/features/usage"]),
+    ("server/services/usage", &["server/core"]),
+    ("server/services/notifications", &["server/core"]),
+    ("server/services/approvals", &["server/services/notifications"]),
+    ("server/engines/secrets", &["server/services/approvals", "server/engines/leases", "server/services/usage"]),
     (
         "server/engines/database",
-        &["server/integrations/sql", "server/features/approvals", "server/engines/leases", "server/features/usage"],
+        &["server/integrations/sql", "server/services/approvals", "server/engines/leases", "server/services/usage"],
     ),
-    ("server/engines/aws", &["server/engines/leases", "server/features/usage"]),
-    ("server/engines/pki", &["server/features/approvals", "server/engines/leases"]),
-    ("server/engines/transit", &["crypto/transit", "server/features/approvals"]),
-    ("server/engines/ssh", &["server/features/approvals"]),
+    ("server/engines/aws", &["server/engines/leases", "server/services/usage"]),
+    ("server/engines/pki", &["server/services/approvals", "server/engines/leases"]),
+    ("server/engines/transit", &["crypto/transit", "server/services/approvals"]),
+    ("server/engines/ssh", &["server/services/approvals"]),
     ("server/features/rotation", &["server/engines/database", "server/engines/secrets"]),
     (
         "server/features/execute",
         &[
             "server/integrations/connectors",
+            "server/features/egress",
             "server/features/redact",
             "server/engines/aws",
             "server/engines/database",
@@ -82,7 +77,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
         ],
     ),
     ("server/features/break-glass", &["server/features/rotation"]),
-    ("server/features/grants", &["server/features/approvals", "server/engines/leases"]),
+    ("server/features/grants", &["server/services/approvals", "server/engines/leases"]),
     ("server/features/rules", &["server/engines/secrets"]),
     ("server/features/native", &["server/features/break-glass", "server/features/execute", "server/features/grants"]),
     ("server/features/reports", &["server/features/break-glass"]),
@@ -91,8 +86,8 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("server/operations/audit-search", &["server/core"]),
     ("server/operations/sinks", &["server/core"]),
     ("server/operations/telemetry", &["server/core"]),
-    ("server/auth", &["server/engines/leases", "server/features/approvals", "server/integrations/connectors"]),
-    ("server/operations/cluster", &["server/features/approvals"]),
+    ("server/auth", &["server/engines/leases", "server/services/approvals", "server/integrations/connectors"]),
+    ("server/operations/cluster", &["server/services/approvals"]),
     ("server/operations/backup", &["server/operations/cluster", "server/engines/secrets"]),
     ("server/http", &["server/console", "server/operations/telemetry", "server/operations/cluster"]),
     (
@@ -120,6 +115,32 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("tests/chaos", &["common/planted", "tests"]),
     ("tests/fuzz", &["cli/agent", "server", "cli/vault-config", "tests"]),
     ("tests/runner", &[]),
+];
+/// The folders, from the bottom up. A crate belongs to the first that contains it.
+const FOLDERS: &[&str] = &[
+    "common",
+    "crypto",
+    "storage",
+    "raft",
+    "server/audit",
+    "server/trace",
+    "server/integrations",
+    "server/kv",
+    "server/state",
+    "server/node",
+    "server/peers",
+    "server/core",
+    "server/services",
+    "server/engines",
+    "server/auth",
+    "server/operations",
+    "server/console",
+    "server/http",
+    "server/features",
+    "server",
+    "sdk",
+    "cli",
+    "tests",
 ];
 /// A longer file has more than one job.
 const LINES_MAX: usize = 900;
@@ -154,6 +175,17 @@ fn crates_use_only_what_they_may() {
         let by_target = format!("{:?}", manifest.get("target"));
         assert!(!by_target.contains("keyward-"), "{member}: this test does not read dependencies by target");
     }
+}
+
+#[test]
+fn no_folder_uses_one_above_it() {
+    let level = |member: &str| FOLDERS.iter().position(|folder| Path::new(member).starts_with(folder)).unwrap();
+    let mut upward = Vec::new();
+    for (member, used) in MAY_USE {
+        let above = used.iter().filter(|used| level(used) > level(member));
+        upward.extend(above.map(|used| format!("{member} uses {used}")));
+    }
+    assert_eq!(upward, [""; 0]);
 }
 
 #[test]

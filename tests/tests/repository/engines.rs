@@ -5,13 +5,13 @@ use crate::sources::product_sources;
 /// The code that decides, counts, reports or explains.
 const CONTROLS: [&str; 10] = [
     "server/core/src",
-    "server/features/approvals/src",
+    "server/services/approvals/src",
     "server/features/authzen/src",
     "server/features/break-glass/src",
     "server/features/incidents/src",
     "server/features/reports/src",
     "server/features/rotation/src/schedules",
-    "server/features/usage/src",
+    "server/services/usage/src",
     "server/features/native/src/events",
     "server/features/rules/src",
 ];

@@ -21,7 +21,7 @@ const SEARCHED: [&str; 20] = [
     "auth/src",
     "operations/cluster/src",
     "operations/backup/src",
-    "features/usage/src",
+    "services/usage/src",
     "features/reports/src",
     "operations/sinks/src",
     "operations/telemetry/src",
@@ -55,7 +55,7 @@ const RULES: [(&[&str], &[&str]); 6] = [
         &[
             "core/src/authorization/secret/",
             "core/src/pipeline/uses.rs",
-            "features/usage/src/events.rs", // matches the reason of a read that has happened
+            "services/usage/src/events.rs", // matches the reason of a read that has happened
         ],
     ),
     (
