@@ -13,10 +13,10 @@ use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Engine, Guar
 use keyward_core::pipeline::listing;
 use keyward_core::pipeline::login::{Account, Accounts, Settings, canonical_name, causes, is_valid_name, settings};
 use keyward_core::rows::folder::{self, Folder, tree};
-use keyward_core::rows::parsed::{self, Parsed};
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::engine::LoginForm;
 use keyward_core::tables::mounts::Mount;
+use keyward_core::tables::parsed::{self, Parsed};
 use keyward_model::event::EventKind;
 use keyward_model::{Id, Table};
 use keyward_policy::Operation;

@@ -18,7 +18,6 @@ use keyward_storage::{Reader, Scope};
 use serde::{Deserialize, Serialize};
 
 use crate::error::Refusal;
-use crate::request::Request;
 
 /// The format in use when there is no tenant row.
 pub const FIRST: u32 = 1;
@@ -118,8 +117,8 @@ pub fn load(keyring: &Keyring, reader: &Reader) -> Result<u32, Refusal> {
 }
 
 /// Returns the newest format that the caller knows, if it is a command line of 0.17 or before.
-pub fn of_command_line(request: &Request) -> Option<u32> {
-    let agent = request.headers.get("user-agent")?.to_str().ok()?;
+pub fn of_command_line(headers: &http::HeaderMap) -> Option<u32> {
+    let agent = headers.get("user-agent")?.to_str().ok()?;
     let minor: usize = agent.strip_prefix("keyward/0.")?.split_once('.')?.0.parse().ok()?;
     // Releases up to 0.5 all call themselves 0.1.
     [5, 5, 5, 5, 5, 5, 5, 6, 7, 8, 8, 9, 9, 10, 10, 11, 12, 13].get(minor).copied()

@@ -6,7 +6,6 @@
 mod cache;
 pub mod folder;
 mod json;
-pub mod parsed;
 mod source;
 pub mod works;
 

@@ -5,6 +5,7 @@ pub mod engine;
 pub mod ledger;
 pub mod lockout;
 pub mod mounts;
+pub mod parsed;
 pub mod password_policies;
 pub mod policies;
 pub mod quotas;

@@ -70,7 +70,7 @@ const RULES: [(&[&str], &[&str]); 6] = [
         ],
     ),
     (
-        &["Table::Entries", "Table::Folders", "tree::", "rows::folder", "rows::parsed::"],
+        &["Table::Entries", "Table::Folders", "tree::", "rows::folder", "tables::parsed::"],
         &[
             "auth/src/",                              // roles and users are entries of their own mounts
             "core/src/pipeline/login/",               // reads those

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::import::{ImportInput, ImportTarget, Prepared};
-use keyward_core::rows::parsed::Parsed;
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::Mount;
+use keyward_core::tables::parsed::Parsed;
 use keyward_wire::fields::{Field, Params};
 use rustls_pki_types::CertificateRevocationListDer;
 use rustls_pki_types::pem::PemObject as _;

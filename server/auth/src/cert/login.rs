@@ -9,8 +9,8 @@ use keyward_core::identity::subjects::rows::entity_at;
 use keyward_core::identity::token::Token;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::login::{Claim, LoginIdentity, Settings, causes};
-use keyward_core::rows::parsed::Parsed;
 use keyward_core::tables::mounts::Mount;
+use keyward_core::tables::parsed::Parsed;
 use keyward_model::OrderBy as _;
 use keyward_state::Draft;
 

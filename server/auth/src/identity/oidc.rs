@@ -19,8 +19,8 @@ use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Guard, Handl
 use keyward_core::pipeline::listing;
 use keyward_core::pipeline::login::is_valid_name;
 use keyward_core::rows::folder;
-use keyward_core::rows::parsed::{self, Parsed};
 use keyward_core::runtime::worker::Worker;
+use keyward_core::tables::parsed::{self, Parsed};
 use keyward_model::Id;
 use keyward_policy::Operation;
 use keyward_wire::fields::Field;

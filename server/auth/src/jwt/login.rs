@@ -7,7 +7,7 @@ use keyward_core::error::Refusal;
 use keyward_core::identity::subjects::asserted::IssuerClaims;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::login::{Claim, LoginIdentity, Settings, causes};
-use keyward_core::rows::parsed::Parsed;
+use keyward_core::tables::parsed::Parsed;
 use serde_json::Value;
 
 use super::config::Config;

@@ -3,9 +3,9 @@
 use keyward_core::error::Refusal;
 use keyward_core::identity::token::Token;
 use keyward_core::pipeline::login::Settings;
-use keyward_core::rows::parsed;
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::Mount;
+use keyward_core::tables::parsed;
 use keyward_wire::fields::{Field, Params};
 use saphyr_parser::{Event, Parser};
 use serde::{Deserialize, Serialize};

@@ -25,9 +25,9 @@ use crate::identity::token::{LoginOrigin, Session, Token};
 use crate::pipeline::context::Context;
 use crate::request::consultation::Mode;
 use crate::request::{Head, Request};
-use crate::rows::parsed;
 use crate::runtime::worker::Worker;
 use crate::tables::mounts::MountTable;
+use crate::tables::parsed;
 
 /// The tables of which one changes when an author goes.
 const ACCOUNT_TABLES: [Table; 5] = [Table::Credentials, Table::Mounts, parsed::TABLE, Table::Subjects, Table::Tenants];

@@ -13,7 +13,6 @@ use keyward_state::{Columns, Draft};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::parsed::{self, Parsed};
 use super::{Applied, Records, Rows, cache};
 use crate::error::Refusal;
 use crate::runtime::worker::Worker;
@@ -105,13 +104,9 @@ impl<T: DeserializeOwned> Folder<T> {
         self.get(&mut Applied::of(worker)?, mount, name)
     }
 
-    /// Like [`Folder::find`], for a value that is shared while the row has the same content, and that a later command
-    /// can [confirm](Parsed::confirm).
-    pub fn parsed(&self, worker: &Worker, mount: Id, name: &str) -> Result<Option<Arc<Parsed<T>>>, Refusal>
-    where
-        T: Send + Sync + 'static,
-    {
-        parsed::load(worker, mount, &join(self.name, name))
+    /// The path of a row in its mount.
+    pub(crate) fn path(&self, name: &str) -> String {
+        join(self.name, name)
     }
 
     /// Reads all rows, in no particular order.

@@ -10,9 +10,9 @@ use keyward_core::pipeline::import::{Importer, Prepared, state_of, unknown_forma
 use keyward_core::pipeline::login::is_valid_name;
 use keyward_core::request::is_strict_object;
 use keyward_core::rows::folder::Folder;
-use keyward_core::rows::parsed::Parsed;
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::Mount;
+use keyward_core::tables::parsed::Parsed;
 use keyward_leases::Limits;
 use keyward_state::Draft;
 use keyward_wire::fields::{Field, Params};

@@ -9,7 +9,7 @@ use keyward_core::authorization::resources::RoleOperation;
 use keyward_core::authorization::secret::Authorization;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
-use keyward_core::rows::parsed::Parsed;
+use keyward_core::tables::parsed::Parsed;
 use keyward_model::{SecretBytes, Timestamp};
 
 use crate::config::Root;

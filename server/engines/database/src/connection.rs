@@ -11,8 +11,8 @@ use std::sync::Arc;
 
 use keyward_core::error::Refusal;
 use keyward_core::rows::folder::Folder;
-use keyward_core::rows::parsed::Parsed;
 use keyward_core::runtime::worker::Worker;
+use keyward_core::tables::parsed::Parsed;
 use keyward_database::{Kind, mask_password};
 use keyward_model::{Id, Secret, Timestamp};
 use keyward_peers::secret_text;

@@ -4,12 +4,12 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use keyward_core::error::Refusal;
-use keyward_core::rows::parsed::Parsed;
 use keyward_core::runtime::app::App;
 use keyward_core::runtime::destinations;
 use keyward_core::runtime::pause;
 use keyward_core::runtime::state::NodeState;
 use keyward_core::runtime::worker::Worker;
+use keyward_core::tables::parsed::Parsed;
 use keyward_database::{Database, Error, ErrorKind, ServerInfo};
 use keyward_model::{Id, Table, Timestamp};
 

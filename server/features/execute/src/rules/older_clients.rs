@@ -48,5 +48,5 @@ pub(super) fn check_change(context: &Context<'_>, mount: &Mount, path: &str) -> 
 }
 
 fn is_older(context: &Context<'_>) -> bool {
-    formats::of_command_line(context.request).is_some_and(|known| known < FIELDS_FORMAT)
+    formats::of_command_line(&context.request.headers).is_some_and(|known| known < FIELDS_FORMAT)
 }

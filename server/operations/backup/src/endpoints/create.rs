@@ -51,7 +51,7 @@ fn download(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
 
 /// The newest format that the caller saves, if it is a command line that refuses newer ones.
 pub(super) fn format_max(context: &Context<'_>) -> Option<u32> {
-    formats::of_command_line(context.request).filter(|known| *known < SAVES_NEWER_FORMATS)
+    formats::of_command_line(&context.request.headers).filter(|known| *known < SAVES_NEWER_FORMATS)
 }
 
 /// Records a manual backup once its size is sent on the returned channel. The response does not wait for this.

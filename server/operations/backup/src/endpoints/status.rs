@@ -134,7 +134,7 @@ async fn report(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
 fn is_caused_by_old_release(context: &Context<'_>, rehearsal: &Rehearsal) -> Result<bool, Refusal> {
     let Some(error) = &rehearsal.error else { return Ok(false) };
     let in_use = formats::current(&context.worker.app.barrier, context.reader())?;
-    if formats::of_command_line(context.request).is_none_or(|known| known >= in_use) {
+    if formats::of_command_line(&context.request.headers).is_none_or(|known| known >= in_use) {
         return Ok(false);
     }
     // Only a backup that an older command line saved has a signature that such a one must reject: see

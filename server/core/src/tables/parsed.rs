@@ -12,8 +12,9 @@ use keyward_model::{Id, SecretBytes, Table};
 use keyward_state::Draft;
 use serde::de::DeserializeOwned;
 
-use super::folder::tree;
 use crate::error::Refusal;
+use crate::rows;
+use crate::rows::folder::{Folder, tree};
 use crate::runtime::app::App;
 use crate::runtime::state::NodeState;
 use crate::runtime::worker::Worker;
@@ -75,7 +76,7 @@ pub fn load<T: DeserializeOwned + Send + Sync + 'static>(
         entry.verified_generation.fetch_max(generation, Ordering::Relaxed);
         return Ok(Some(entry));
     }
-    let value = super::decode(row.body.expose())?;
+    let value = rows::decode(row.body.expose())?;
     let tables = worker.tables()?;
     let mut all = cache.write().unwrap_or_else(PoisonError::into_inner);
     if let Some(entry) = lookup(&all).filter(is_current) {
@@ -94,6 +95,17 @@ pub fn load<T: DeserializeOwned + Send + Sync + 'static>(
     let entry = Arc::new(Parsed { key, body: row.body, verified_generation: AtomicU64::new(generation), value });
     entries.insert(path.to_owned(), Arc::<Parsed<T>>::clone(&entry));
     Ok(Some(entry))
+}
+
+impl<T: DeserializeOwned> Folder<T> {
+    /// Like [`Folder::find`], for a value that is shared while the row has the same content, and that a later command
+    /// can [confirm](Parsed::confirm).
+    pub fn parsed(&self, worker: &Worker, mount: Id, name: &str) -> Result<Option<Arc<Parsed<T>>>, Refusal>
+    where
+        T: Send + Sync + 'static,
+    {
+        load(worker, mount, &self.path(name))
+    }
 }
 
 impl<T> Parsed<T> {
