@@ -26,7 +26,7 @@ pub static REGISTRY: Registry = Registry {
         &external::HASHICORP_DATABASE,
         &folder::YAML,
         &folder::FILE,
-        &keyward_dynamic::ENGINE,
+        &keyward_database::ENGINE,
         &keyward_aws_sts::ENGINE,
         &keyward_transit::ENGINE,
         &keyward_pki::ENGINE,
@@ -115,7 +115,7 @@ pub static REGISTRY: Registry = Registry {
 
 /// The backends that renew and revoke leased credentials.
 pub static LEASE_BACKENDS: &[&keyward_leases::Backend] =
-    &[&keyward_dynamic::lease::BACKEND, &keyward_aws_sts::BACKEND, &external::database::BACKEND, &keyward_pki::LEASES];
+    &[&keyward_database::lease::BACKEND, &keyward_aws_sts::BACKEND, &external::database::BACKEND, &keyward_pki::LEASES];
 
 /// The kinds of requests in the inbox of approvals.
 pub static APPROVAL_KINDS: &[&keyward_approvals::Kind] = &[

@@ -40,7 +40,7 @@ pub static ENGINE: Engine = Engine {
         init::ENDPOINTS,
         keyward_backup::endpoints::create::ENDPOINTS,
         keyward_backup::restore::ENDPOINTS,
-        keyward_dynamic::restored::ENDPOINTS,
+        keyward_database::restored::ENDPOINTS,
         import::ENDPOINTS,
         keyward_cluster::generate_root::ENDPOINTS,
         keyward_cluster::rekey::ENDPOINTS,

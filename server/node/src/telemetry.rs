@@ -104,7 +104,7 @@ mod tests {
         tracing::subscriber::with_default(tracing_subscriber::registry().with(filter), || {
             assert!(tracing::enabled!(target: "keyward_state::barrier", tracing::Level::DEBUG));
             assert!(tracing::enabled!(target: "keyward_cluster::members", tracing::Level::DEBUG));
-            assert!(tracing::enabled!(target: "keyward_dynamic::pool", tracing::Level::DEBUG));
+            assert!(tracing::enabled!(target: "keyward_database::pool", tracing::Level::DEBUG));
             assert!(!tracing::enabled!(target: "keyward_auth::jwt", tracing::Level::WARN));
             assert!(!tracing::enabled!(target: "keyward_raft::log", tracing::Level::INFO));
         });

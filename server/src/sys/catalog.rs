@@ -40,7 +40,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
 /// Returns the names of the mountable plugins of this type.
 fn names(context: &Context<'_>, plugin_type: &str) -> BTreeSet<&'static str> {
     if plugin_type == "database" {
-        return keyward_dynamic::connection::PLUGINS.into();
+        return keyward_database::connection::PLUGINS.into();
     }
     let engines = Registry::of(&context.worker.app).engines.iter();
     engines

@@ -358,7 +358,7 @@ async fn disable(context: &Context<'_>, auth: bool, mount_path: &str) -> Result<
     if let Some(mount) = &open {
         warnings = keyward_leases::irrevocable::of_mount(context.worker, mount).await?;
         revoke_leases(context, mount.id).await?;
-        keyward_dynamic::static_roles::delete_with_created_users(context.worker, mount.id, context.audit()).await?;
+        keyward_database::static_roles::delete_with_created_users(context.worker, mount.id, context.audit()).await?;
         Box::pin(keyward_incidents::remember_mount(context.worker, mount)).await?;
     }
     // Close the mount first to block writes, then delete its data in bounded commands.

@@ -11,7 +11,7 @@ pub(crate) fn postgres_login(bytes: &[u8]) {
     thread_local! {
         static RUNTIME: Runtime = Builder::new_current_thread().build().unwrap();
     }
-    if RUNTIME.with(|runtime| runtime.block_on(keyward_database::fuzz_login(bytes))) {
+    if RUNTIME.with(|runtime| runtime.block_on(keyward_sql::fuzz_login(bytes))) {
         assert!(bytes.starts_with(b"R") && bytes.contains(&b'Z'));
     }
 }

@@ -309,7 +309,7 @@ fn tickets() -> Vec<Vec<u8>> {
 
 /// Fuzzes the parsers for the connection URLs and statements of databases.
 pub fn database(bytes: &[u8]) {
-    keyward_database::fuzz_parsers(bytes);
+    keyward_sql::fuzz_parsers(bytes);
 }
 
 /// Fuzzes `traceparent`, and the file of headers for a trace collector.

@@ -12,7 +12,7 @@ use serde_json::Value;
 
 /// A backup of each key type, written by Vault.
 static BACKUPS: LazyLock<Vec<String>> = LazyLock::new(|| {
-    let keys: Vec<Value> = serde_json::from_str(include_str!("../../../crypto/transit/tests/vault.json")).unwrap();
+    let keys: Vec<Value> = serde_json::from_str(include_str!("../../../crypto/transit-keys/tests/vault.json")).unwrap();
     keys.iter().map(|key| key["backup"].as_str().unwrap().to_owned()).collect()
 });
 

@@ -2,9 +2,9 @@
 
 use keyward_core::error::Refusal;
 use keyward_core::runtime::worker::Worker;
-use keyward_database::{Error, ErrorKind};
 use keyward_leases::{Backend, Lease, Limits, RevokeError};
 use keyward_model::Timestamp;
+use keyward_sql::{Error, ErrorKind};
 use serde::{Deserialize, Serialize};
 
 use crate::connection::Connection;

@@ -10,8 +10,8 @@ use keyward_core::runtime::pause;
 use keyward_core::runtime::state::NodeState;
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::parsed::Parsed;
-use keyward_database::{Database, Error, ErrorKind, ServerInfo};
 use keyward_model::{Id, Table, Timestamp};
+use keyward_sql::{Database, Error, ErrorKind, ServerInfo};
 
 use crate::connection::{CONNECTIONS, Connection};
 use crate::rotate_root;

@@ -12,8 +12,8 @@ use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::background_audit_context;
-use keyward_database::OUTCOME_MAX;
 use keyward_model::{Id, Secret, Timestamp};
+use keyward_sql::OUTCOME_MAX;
 use keyward_state::Draft;
 use keyward_wire::response::ApiResponse;
 

@@ -40,7 +40,7 @@ use crate::scope::Scope;
 pub fn of(mount: &Mount) -> &'static dyn Target {
     match &*mount.kind {
         KV2 => &local::Local,
-        keyward_dynamic::KIND => &static_role::StaticRole,
+        keyward_database::KIND => &static_role::StaticRole,
         _ => &external::External,
     }
 }

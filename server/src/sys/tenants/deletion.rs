@@ -12,7 +12,7 @@ use keyward_core::runtime::job::{COMMANDS_PER_RUN, Job, RunsOn};
 use keyward_core::runtime::worker::Worker;
 use keyward_core::runtime::workflow::{Runner, StepResult, Steps, Workflow};
 use keyward_core::tables::mounts::{self, background_audit_context};
-use keyward_dynamic::static_roles;
+use keyward_database::static_roles;
 use keyward_leases::Selector;
 use keyward_leases::status::totals;
 use keyward_model::{Id, Table};
@@ -141,7 +141,7 @@ impl Resumed {
         }
         // Each role is tried, so that one database that is down does not keep the users in the others.
         let mut has_failed = false;
-        for mount in tenant.tables()?.mounts.iter().filter(|mount| mount.kind == keyward_dynamic::KIND) {
+        for mount in tenant.tables()?.mounts.iter().filter(|mount| mount.kind == keyward_database::KIND) {
             if let Err(refusal) = static_roles::try_all_with_created_users(tenant, mount.id, &audit).await {
                 tracing::warn!(tenant = tenant.app.tenant().name(), error = %refusal, "cannot drop the users of a static role");
                 has_failed = true;

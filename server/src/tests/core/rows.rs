@@ -6,7 +6,7 @@ use std::rc::Rc;
 use keyward_core::rows::folder::Folder;
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::background_audit_context;
-use keyward_dynamic::role::Role;
+use keyward_database::role::Role;
 use serde_json::{Value, json};
 
 use crate::testing::{on_a_node, send_request};

@@ -3,7 +3,7 @@
 use keyward_approvals::changes::Change;
 use keyward_core::error::Refusal;
 use keyward_core::tables::mounts::Mount;
-use keyward_database::mask_password;
+use keyward_sql::mask_password;
 use keyward_state::Draft;
 use serde_json::json;
 

@@ -36,7 +36,7 @@ pub(crate) async fn write(context: &Context<'_>, name: &str) -> Result<ApiRespon
     let mut privileges = Vec::new();
     if proposed.verify_connection {
         pause::ensure_resumed(worker)?;
-        let unverified = |error: keyward_database::Error| invalid(format!("error verifying connection: {error}"));
+        let unverified = |error: keyward_sql::Error| invalid(format!("error verifying connection: {error}"));
         privileges = pool::log_in(worker, &proposed).await.map_err(unverified)?.server.warnings;
     }
     // Merged again, since a rotation may have changed the password during the login.

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use keyward_database::{Database, Kind, PasswordAuthentication, Settings, Tls};
 use keyward_model::{OsEntropy, Secret};
 use keyward_outbound::Restriction;
+use keyward_sql::{Database, Kind, PasswordAuthentication, Settings, Tls};
 use keyward_wire::duration;
 use keyward_wire::fields::parse_bool;
 use percent_encoding::percent_decode_str;

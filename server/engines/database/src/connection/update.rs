@@ -1,10 +1,10 @@
 //! Merges the parameters of a write into a connection.
 
 use keyward_core::error::Refusal;
-use keyward_database::Kind;
 use keyward_leases::username::{self, Fields};
 use keyward_model::{Entropy, Secret, Timestamp};
 use keyward_node::build::PLUGIN_VERSION;
+use keyward_sql::Kind;
 use keyward_wire::fields::{Field, Params};
 
 use super::{Connection, PASSWORD, PLUGINS, Stored, URL};
@@ -128,7 +128,7 @@ impl Connection {
 
     /// The protocol, host and port of each server that gets the password; none if the settings are invalid.
     pub(crate) fn addresses(&self) -> Vec<(Kind, String)> {
-        let addresses = keyward_database::addresses(self.kind(), self.secret(URL)).unwrap_or_default();
+        let addresses = keyward_sql::addresses(self.kind(), self.secret(URL)).unwrap_or_default();
         addresses.into_iter().map(|address| (self.kind(), address)).collect()
     }
 }

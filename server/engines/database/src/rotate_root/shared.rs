@@ -6,8 +6,8 @@ use futures_util::future::join_all;
 use keyward_core::error::Refusal;
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts;
-use keyward_database::{Database, ErrorKind};
 use keyward_model::Id;
+use keyward_sql::{Database, ErrorKind};
 use keyward_state::Draft;
 
 use crate::connection::{CONNECTIONS, Connection};

@@ -8,9 +8,9 @@ use keyward_core::audit::record::AuditContext;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::runtime::worker::Worker;
-use keyward_database::{Creation, Database, NewAccount};
 use keyward_model::Id;
 use keyward_model::event::EventKind;
+use keyward_sql::{Creation, Database, NewAccount};
 use keyward_state::Draft;
 use keyward_wire::fields::Params;
 

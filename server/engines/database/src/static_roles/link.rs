@@ -3,8 +3,8 @@
 use keyward_api::Hidden;
 use keyward_core::error::Refusal;
 use keyward_core::runtime::worker::Worker;
-use keyward_database::Database;
 use keyward_model::Id;
+use keyward_sql::Database;
 
 use super::settings::Settings;
 use super::state::STATIC_ROLES;
@@ -48,7 +48,7 @@ pub(crate) async fn test_current(
     worker: &Worker,
     mount: Id,
     name: &str,
-) -> Result<Result<(), keyward_database::Error>, Refusal> {
+) -> Result<Result<(), keyward_sql::Error>, Refusal> {
     let Some(role) = STATIC_ROLES.parsed(worker, mount, name)? else { return Ok(Ok(())) };
     let Some(current) = role.current.as_ref().filter(|current| !current.password.expose().is_empty()) else {
         return Ok(Ok(()));

@@ -11,9 +11,9 @@ use keyward_core::runtime::app::App;
 use keyward_core::runtime::events::mark_secret_path;
 use keyward_core::runtime::state::NodeState;
 use keyward_core::runtime::worker::Worker;
-use keyward_database::{Database, ErrorKind};
 use keyward_model::event::EventKind;
 use keyward_model::{Id, Timestamp};
+use keyward_sql::{Database, ErrorKind};
 use keyward_state::Draft;
 use tokio::sync::OwnedMutexGuard;
 
@@ -27,7 +27,7 @@ pub enum Halt {
     /// It is too early, for this reason.
     Wait(String),
     /// The call to the database failed.
-    Database(keyward_database::Error),
+    Database(keyward_sql::Error),
     /// The server failed, or the role or its connection does not allow the step.
     Refused(Refusal),
 }
@@ -202,7 +202,7 @@ impl Halt {
         match self {
             Self::Wait(cause) => Refusal::Unavailable(format!("{context}: {cause}").into()),
             Self::Database(error) => {
-                pool::refusal(keyward_database::Error { message: format!("{context}: {error}"), ..error })
+                pool::refusal(keyward_sql::Error { message: format!("{context}: {error}"), ..error })
             }
             Self::Refused(refusal) => refusal,
         }
@@ -215,8 +215,8 @@ impl From<Refusal> for Halt {
     }
 }
 
-impl From<keyward_database::Error> for Halt {
-    fn from(error: keyward_database::Error) -> Self {
+impl From<keyward_sql::Error> for Halt {
+    fn from(error: keyward_sql::Error) -> Self {
         Self::Database(error)
     }
 }

@@ -3,9 +3,9 @@
 use std::collections::HashMap;
 
 use keyward_core::error::Refusal;
-use keyward_database::{Database, Error};
 use keyward_model::Timestamp;
 use keyward_model::event::EventKind;
+use keyward_sql::{Database, Error};
 use keyward_usage::{Readers, SecretKey};
 
 use super::link;

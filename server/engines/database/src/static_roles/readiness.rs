@@ -1,7 +1,7 @@
 //! The checks that an application can work as the idle user before that user becomes current.
 
-use keyward_database::{Database, Error, ErrorKind, MemberUpdate};
 use keyward_model::event::EventKind;
+use keyward_sql::{Database, Error, ErrorKind, MemberUpdate};
 
 use super::locked::{Halt, Locked};
 use super::passwords::test_login;

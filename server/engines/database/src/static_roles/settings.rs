@@ -1,7 +1,7 @@
 //! The settings of a static role, as Vault's API writes and shows them.
 
 use keyward_core::error::Refusal;
-use keyward_database::STATEMENTS_BYTES_MAX;
+use keyward_sql::STATEMENTS_BYTES_MAX;
 use keyward_wire::fields::{Field, Params};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};

@@ -10,9 +10,9 @@ mod tests;
 use keyward_api::Hidden;
 use keyward_core::error::Refusal;
 use keyward_core::rows::folder::Folder;
-use keyward_database::{OUTCOME_MAX, RoleProperty};
 use keyward_model::event::Ulid;
 use keyward_model::{Id, Timestamp};
+use keyward_sql::{OUTCOME_MAX, RoleProperty};
 use keyward_state::Draft;
 use serde::{Deserialize, Serialize};
 

@@ -7,9 +7,9 @@ use keyward_api::egress::{Driver, Rule, Statement};
 use keyward_api::execute::{Slot, SqlCall};
 use keyward_connectors::Typed;
 use keyward_core::error::{Problem, Refusal};
-use keyward_database::registered::{self, Cell, Login, Parameter, Query, Rows, mysql, postgres};
 use keyward_egress::rule::Target;
 use keyward_outbound::egress::{Failure, FailureKind};
+use keyward_sql::registered::{self, Cell, Login, Parameter, Query, Rows, mysql, postgres};
 use keyward_trust::Authorities;
 use serde_json::{Value, json};
 

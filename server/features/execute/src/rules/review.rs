@@ -12,11 +12,11 @@ use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::Mount;
-use keyward_database::Kind;
-use keyward_database::registered::count_parameters;
 use keyward_egress::rule::{self, Networks, WILDCARD_CLASSIFICATION_MAX};
 use keyward_outbound::egress::{Blocked, Filter};
 use keyward_secrets::store::{KV2, SecretStore, lookup};
+use keyward_sql::Kind;
+use keyward_sql::registered::count_parameters;
 
 use super::is_folder;
 use crate::network;
