@@ -44,6 +44,11 @@ fn a_template_without_a_value_is_warned_of() {
     root.post("sys/mounts/pki", &json!({"type": "pki"})).expect(204);
     let role = json!({"allowed_domains": "{{identity.entity.nmae}}", "allowed_domains_template": true});
     assert!(root.post("pki/roles/web", &role).expect(200).text().contains("not a known directive"));
+    root.post("sys/mounts/ssh", &json!({"type": "ssh"})).expect(204);
+    let role = json!({
+        "key_type": "ca", "allow_user_certificates": true, "default_user": "{{name}}", "default_user_template": true,
+    });
+    root.post("ssh/roles/web", &role).expect_warning("not a known directive");
 }
 
 #[test]

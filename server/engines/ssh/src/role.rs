@@ -121,6 +121,17 @@ impl Role {
         let text = "the role signs with SHA-1, which OpenSSH 8.2 and later reject: remove its algorithm_signer";
         (self.algorithm_signer == "ssh-rsa").then(|| text.to_owned())
     }
+
+    /// Warnings about identity templates that have a value for no caller.
+    fn template_warnings(&self) -> Vec<String> {
+        let mut templates: Vec<&String> = Vec::new();
+        templates.extend(self.allowed_domains_template.then_some(&self.allowed_domains));
+        templates.extend(self.allowed_users_template.then_some(&self.allowed_users));
+        templates.extend(self.default_user_template.then_some(&self.default_user));
+        templates.extend(self.default_extensions.values().filter(|_| self.default_extensions_template));
+        templates.retain(|text| text.contains("{{"));
+        templates.into_iter().filter_map(|text| keyward_policy::template::warning(text)).collect()
+    }
 }
 
 pub(crate) fn list(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
@@ -143,12 +154,15 @@ pub(crate) async fn write(context: &Context<'_>, name: &str) -> Result<ApiRespon
     let (role, mount) = (Role::parse(context.params)?, context.mount()?.id);
     let warning = "cidr_list does not limit certificates: set source-address in default_critical_options";
     let has_networks = context.params.is_set("cidr_list") || context.params.is_set("exclude_cidr_list");
-    let warnings = if has_networks { vec![warning.to_owned()] } else { Vec::new() };
+    let mut warnings = role.template_warnings();
+    if has_networks {
+        warnings.push(warning.to_owned());
+    }
     let put = |draft: &mut Draft<'_>| {
         mark_resource(draft, mount, name, Kind::VersionCreated)?;
         ROLES.put(draft, mount, name, &role)
     };
-    context.write_with_response(put, |()| Ok(ApiResponse::with_warnings(warnings.clone()))).await
+    context.write_with_response(put, |()| Ok(ApiResponse::no_content().and_warn(warnings.clone()))).await
 }
 
 pub(crate) async fn delete(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
