@@ -35,6 +35,7 @@ pub use settings::Settings;
 
 use crate::audit::record;
 use crate::audit::record::Principal;
+use crate::authorization::rights::Rights;
 use crate::error::Refusal;
 use crate::formats;
 use crate::identity::subjects::asserted::IssuerClaims;
@@ -174,7 +175,8 @@ pub fn canonical_name(context: &Context<'_>, given: &str) -> Result<String, Refu
     if name == given {
         return Ok(name);
     }
-    let (session, rest) = (context.session()?, context.relative_path());
+    let session = context.session()?;
+    let rest = context.relative_path();
     let mount = context.request.path.strip_suffix(rest).unwrap_or_default();
     let path = format!("{mount}{}", rest.replacen(given, &name, 1));
     let exists = context.permit.route().endpoint.existence_check;
@@ -187,15 +189,27 @@ pub fn canonical_name(context: &Context<'_>, given: &str) -> Result<String, Refu
     let wrap_ttl = context.request.wrap_ttl;
     let acl_request = AclRequest { operation, path: &path, parameters: Some(context.params), wrap_ttl };
     let rights = context.worker.rights(session)?;
-    let is_granted_as_sent = || {
-        let (sent, limited) = (&context.request.path, rights.deciding_rule(operation, &path));
-        !rights.grants_or_denies(operation, &path)
-            && limited.is_none_or(|rule| !rule.path.split('/').any(|segment| segment.trim_end_matches('*') == name))
-            && rights.literal_grant(session, operation, sent).is_some_and(|rule| {
-                rule.split('/').skip(mount.matches('/').count()).any(|segment| segment.contains(char::is_uppercase))
-            })
-    };
-    if rights.decide(&acl_request).allowed || is_granted_as_sent() { Ok(name) } else { Err(Refusal::Denied) }
+    if rights.decide(&acl_request).allowed {
+        return Ok(name);
+    }
+    // A rule for the stored name decides, so that another spelling cannot avoid it.
+    if has_rule_for(&rights, operation, &path, &name) {
+        return Err(Refusal::Denied);
+    }
+    // Only a rule that has capitals below the mount means this spelling. A wildcard also matches it, by accident.
+    let pattern = rights.literal_grant(session, operation, &context.request.path).ok_or(Refusal::Denied)?;
+    let mut below_mount = pattern.split('/').skip(mount.matches('/').count());
+    let names_spelling = below_mount.any(|segment| segment.contains(char::is_uppercase));
+    if names_spelling { Ok(name) } else { Err(Refusal::Denied) }
+}
+
+/// Whether the ACL rule that decides `path` denies the operation, grants it with limits, or spells out `name`.
+fn has_rule_for(rights: &Rights<'_>, operation: Operation, path: &str, name: &str) -> bool {
+    if rights.grants_or_denies(operation, path) {
+        return true;
+    }
+    let Some(rule) = rights.deciding_rule(operation, path) else { return false };
+    rule.path.split('/').any(|segment| segment.trim_end_matches('*') == name)
 }
 
 impl<'a> Claim<'a> {
@@ -267,7 +281,8 @@ fn audit_caller(context: &Context<'_>, principal: Principal) {
 
 /// Issues the token of a login, in the command that confirms the claim.
 async fn issue<'a>(context: &'a Context<'a>, mut claim: Claim<'a>) -> Result<ApiResponse, Refusal> {
-    let (mount, format) = (context.mount()?, context.worker.tables()?.format);
+    let mount = context.mount()?;
+    let format = context.worker.tables()?.format;
     if format >= formats::APPROVALS
         && let Some(finish) = Registry::of(&context.worker.app).login_mfa
     {

@@ -155,11 +155,13 @@ async fn run_steps(
     if caller.consumes_use && cancellation == lifecycle::Cancellation::OnDisconnect {
         return Ok(None); // consuming a token use is a write
     }
+    // Checking a ticket may call the hook, which an anonymous caller must not cause.
     if let Some(ticket) = request.ticket_header().filter(|_| caller.session.is_some()) {
         Box::pin(worker.present_ticket(request, ticket, audit)).await;
     }
+    // The use is taken before the decision, so a denied request costs one too, as in Vault.
     let caller = if caller.consumes_use { Box::pin(uses::consume(worker, caller, audit)).await? } else { caller };
-    let spent = caller.last_use.then(|| caller.session.clone()).flatten();
+    let spent = if caller.last_use { caller.session.clone() } else { None };
     let began = Instant::now();
     if worker.app.config.enforcement.pdp_url.is_some() {
         remote::introduce(worker, request, &caller);
@@ -202,6 +204,7 @@ async fn finish(
     } else {
         execute(worker, request, params, permit, audit).await?
     };
+    // The response may rest on a state that has been superseded, for example by a revocation.
     request.staleness.check()?;
     confirm_leadership(worker, audit).await?;
     let (receipt, response) = record(worker, request, effect, audit, permit).await?;
@@ -220,7 +223,8 @@ fn authenticate(
     keys: Keys,
 ) -> Result<Caller, Refusal> {
     let _span = Span::start("authenticate");
-    let (endpoint, anonymous) = (route.endpoint, Caller::default());
+    let endpoint = route.endpoint;
+    let anonymous = Caller::default();
     if endpoint.guard.is_public(worker.app.config.listener(request.listener)) {
         route.fill_audit(&mut audit.borrow_mut());
         route.name_object(worker, request, &mut audit.borrow_mut());
@@ -234,13 +238,12 @@ fn authenticate(
             "this node is finishing a recovery or a restore; try again in a moment".into(),
         ));
     }
+    // Clients send their old token with a login. It must neither fail the request nor lose a use.
     let ignores_token = matches!(endpoint.guard, Guard::Login) || endpoint.is_published;
     let session = if ignores_token { None } else { identify(worker, request, audit, keys)? };
     tenancy::check(worker, request)?;
-    if matches!(request.operation, Operation::Update | Operation::Patch)
-        && request.path.ends_with('/')
-        && !endpoint.accepts_folder
-    {
+    let is_write = matches!(request.operation, Operation::Update | Operation::Patch);
+    if is_write && request.path.ends_with('/') && !endpoint.accepts_folder {
         return Err(Refusal::malformed("cannot write to a path ending in '/'"));
     }
     route.fill_audit(&mut audit.borrow_mut());
@@ -322,7 +325,10 @@ fn canonicalise(
         }
         return Ok(Target { route, call: Some(call) });
     }
-    if let (true, Some(mount), Ok(keys)) = (route.endpoint.audit.secret, &route.mount, worker.app.barrier.keyring()) {
+    if route.endpoint.audit.secret
+        && let Some(mount) = &route.mount
+        && let Ok(keys) = worker.app.barrier.keyring()
+    {
         let path = route.captured(request);
         if !path.is_empty() || request.operation.is_listing() {
             let selects = request.operation == Operation::Read && mount.has_uris();
@@ -353,6 +359,7 @@ fn decide(
     }
     let _span = Span::start("decision");
     let Some(session) = &caller.session else { return Err(Refusal::Unauthenticated) };
+    // A presented grant decides: if it fails, the request does not fall back to the token's policies.
     if request.presents_grant {
         let wanted = target.call.as_ref().and_then(|call| call.read_target());
         let wanted = wanted.ok_or(Refusal::Malformed(GRANT_NOT_ACCEPTED.into()))?;
@@ -364,8 +371,12 @@ fn decide(
     let verdict::AclResult { verdict, replay_only, only_operation } =
         verdict::check_acl(worker, request, params, &target, session, &rights)?;
     let sender = caller.sender.proof();
-    let lease = route.endpoint.lease.filter(|_| !route.wrong_verb);
-    let by_rule = match lease.map(|find| find(worker, params, route.captured(request))).transpose()?.flatten() {
+    let lease = match route.endpoint.lease {
+        Some(find) if !route.wrong_verb => find(worker, params, route.captured(request))?,
+        _ => None,
+    };
+    // Each arm returns the denial as an error, so the request is allowed after this.
+    let by_rule = match lease {
         Some(access) => {
             let authorizer = Authorizer::new(worker, session, request, sender, audit);
             authorizer.authorize_lease_route(&access, (&request.path, &verdict), &caller.sender)?;
@@ -381,8 +392,10 @@ fn decide(
             &mut audit.borrow_mut(),
         )?,
     };
+    // A rule permits the action `write`, which is both `create` and `update`.
     let only_operation = only_operation.filter(|_| !by_rule);
-    let (sudo, pagination_limit) = (verdict.sudo, verdict.pagination_limit);
+    let sudo = verdict.sudo;
+    let pagination_limit = verdict.pagination_limit;
     let keys_filter = verdict.keys_filter.cloned().map(Box::new);
     let permit = Permit {
         replay_only,
@@ -510,10 +523,9 @@ async fn record(
     // The documented exception to auditing: status endpoints that are polled constantly and reveal nothing about
     // secrets.
     let endpoint = permit.target.route.endpoint;
-    if endpoint.is_published
-        || (endpoint.guard.is_public(worker.app.config.listener(request.listener))
-            && request.operation == Operation::Read)
-    {
+    let is_public_read =
+        request.operation == Operation::Read && endpoint.guard.is_public(worker.app.config.listener(request.listener));
+    if endpoint.is_published || is_public_read {
         return Ok((Receipt::for_public_status(), response));
     }
     if let Some(receipt) = sampling::leave_out(worker, request, permit, &response, audit) {
