@@ -43,7 +43,7 @@ fn issuer<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result<Prepared<'
 }
 
 fn role<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result<Prepared<'a>, Refusal> {
-    let (params, note) = given.params(&roles::FIELDS)?;
+    let (params, note) = given.params(roles::FIELDS)?;
     let role = Role::new(at.name).updated(&params)?;
     let state = Some(state_of(&role)?);
     let prepared = Prepared::new(move |draft| {
