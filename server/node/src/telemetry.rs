@@ -60,14 +60,18 @@ fn may_be_logged(event: &tracing::Metadata<'_>) -> bool {
 }
 
 /// The crates that the server is made of, apart from `keyward_server` itself.
-const SERVER_PARTS: [&str; 13] = [
-    "state", "node", "peers", "core", "http", "secrets", "auth", "cluster", "backup", "dynamic", "leases", "rotation",
-    "usage",
+const SERVER_PARTS: [&str; 16] = [
+    "state", "node", "peers", "core", "http", "secrets", "auth", "cluster", "backup", "database", "leases", "rotation",
+    "usage", "native", "rules", "grants",
 ];
 
 /// Extends a filter that names the server to the crates it is made of, since users need not know how the code is divided.
-/// `keyward_server::peers` means `keyward_peers`, and `keyward_providers` includes the HTTP client.
+/// `keyward_server::peers` means `keyward_peers`, `keyward_providers` includes the HTTP client, and `keyward_database`
+/// the SQL clients.
 fn with_parts(filter: &str) -> String {
+    // Earlier releases called the database engine `dynamic`.
+    let filter = filter.replace("keyward_server::dynamic", "keyward_database");
+    let filter = filter.replace("keyward_dynamic", "keyward_database");
     let mut directives = Vec::new();
     for directive in filter.split(',').map(str::trim) {
         if let Some(rest) = directive.strip_prefix("keyward_server::") {
@@ -77,10 +81,12 @@ fn with_parts(filter: &str) -> String {
             directives.extend(SERVER_PARTS.map(|part| format!("keyward_{part}{rest}")));
         } else if let Some(rest) = directive.strip_prefix("keyward_providers") {
             directives.push(format!("keyward_outbound{}", rest.trim_start_matches("::outbound")));
+        } else if let Some(rest) = directive.strip_prefix("keyward_database") {
+            directives.push(format!("keyward_sql{rest}"));
         }
     }
     // The last directive for a target wins.
-    directives.push(filter.to_owned());
+    directives.push(filter);
     directives.join(",")
 }
 
@@ -105,9 +111,17 @@ mod tests {
             assert!(tracing::enabled!(target: "keyward_state::barrier", tracing::Level::DEBUG));
             assert!(tracing::enabled!(target: "keyward_cluster::members", tracing::Level::DEBUG));
             assert!(tracing::enabled!(target: "keyward_database::pool", tracing::Level::DEBUG));
+            assert!(tracing::enabled!(target: "keyward_native::events", tracing::Level::DEBUG));
             assert!(!tracing::enabled!(target: "keyward_auth::jwt", tracing::Level::WARN));
             assert!(!tracing::enabled!(target: "keyward_raft::log", tracing::Level::INFO));
         });
+    }
+
+    #[test]
+    fn the_names_of_earlier_releases_select_the_database_engine() {
+        for filter in ["keyward_dynamic=debug", "keyward_server::dynamic=debug", "keyward_database=debug"] {
+            assert_eq!(with_parts(filter), "keyward_sql=debug,keyward_database=debug");
+        }
     }
 
     #[test]
