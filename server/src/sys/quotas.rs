@@ -51,7 +51,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
             Field::duration("interval").restricts(),
             Field::duration("block_interval").restricts(),
             Field::text("role").refused(BY_ADDRESS),
-            Field::text("secondary_rate").refused(BY_ADDRESS),
+            Field::text("secondary_rate").refused(BY_ADDRESS).unless("0"),
             Field::text("group_by").refused(BY_ADDRESS).unless("ip"),
             Field::text("type").harmless("the path determines it").unless("rate-limit"),
             Field::bool("inheritable").harmless("namespaces are not nested"),

@@ -1,7 +1,7 @@
 //! Compares the parameters of a request with those that its endpoint declares.
 
 use super::schema::{Field, Support, Type};
-use super::{FieldError, Input, Params, Source};
+use super::{FieldError, Input, Params, Source, coerce};
 use crate::gotext::quote;
 use crate::json::Kind;
 use crate::response::ApiResponse;
@@ -15,9 +15,9 @@ impl Params<'_> {
         if Field::are_open(fields) {
             return Ok(());
         }
-        let fault = self.find_by_name(&|name| match Field::named(fields, name) {
+        let fault = self.find_by_name(&|name, input| match Field::named(fields, name) {
             Some(field) => self.type_error(field).map(|error| error.to_string()).or_else(|| self.refusal(field)),
-            None => self.misspelling(name, fields).or_else(|| no_others(fields)),
+            None => misspelling(name, input, fields).or_else(|| no_others(fields)),
         });
         let Some(fault) = fault else { return Ok(()) };
         // As in Vault, a wrong type comes before any other error.
@@ -36,7 +36,7 @@ impl Params<'_> {
     /// Adds the warnings for all parameters that had no effect.
     pub fn warn(&self, fields: &[Field], response: &mut ApiResponse) {
         let is_used = |field: &&Field| !field.is_captured() && !matches!(field.support, Support::Harmless(_));
-        let unused = |name: &str| Field::named(fields, name).filter(is_used).is_none().then(String::new);
+        let unused = |name: &str, _: Input<'_>| Field::named(fields, name).filter(is_used).is_none().then(String::new);
         if Field::are_open(fields) || self.find_by_name(&unused).is_none() {
             return;
         }
@@ -67,7 +67,7 @@ impl Params<'_> {
 
     /// Whether a parameter is given, and is not zero, false or empty.
     pub fn is_set(&self, name: &str) -> bool {
-        !self.is_blank(name) && self.bool(name) != Ok(Some(false)) && self.signed_duration(name) != Ok(Some(0))
+        self.get(name).is_some_and(is_set)
     }
 
     /// The message for a parameter that is refused and has another value than its default.
@@ -86,36 +86,22 @@ impl Params<'_> {
     fn is_default(&self, field: &Field) -> bool {
         let name = field.name;
         match (field.default, field.kind) {
+            _ if self.get(name).is_none_or(is_blank) => true,
+            // A name such as `f` or `000` is a value, although it also reads as false or zero.
+            ("", Type::Text | Type::Texts) => false,
             ("", _) => !self.is_set(name),
-            _ if self.is_blank(name) => true,
             (default, Type::Bool) => self.bool(name) == Ok(default.parse().ok()),
             (default, Type::Duration) => !self.is_set(name) || self.duration(name) == Ok(default.parse().ok()),
             (default, _) => !self.is_set(name) || self.string(name) == Ok(Some(default.into())),
         }
     }
 
-    fn is_blank(&self, name: &str) -> bool {
-        match self.get(name) {
-            None => true,
-            Some(Input::Query(values)) => values.iter().all(String::is_empty),
-            Some(Input::Json(raw)) => match raw.kind() {
-                Kind::Array => raw.elements().all(|item| item.text() == "\"\""),
-                Kind::Object => raw.members().next().is_none(),
-                _ => matches!(raw.text(), "null" | "\"\""),
-            },
-        }
-    }
-
-    /// The message for a name that is close to that of a restriction. To ignore it would allow more than was intended.
-    pub fn misspelling(&self, unknown: &str, fields: &[Field]) -> Option<String> {
-        let is_meant = |field: &Field| {
-            is_near(field.name, unknown)
-                && field.is_restriction()
-                && !matches!(field.support, Support::Harmless(_))
-                && if field.restricts { !self.is_blank(unknown) } else { self.is_set(unknown) }
-        };
-        let meant = Field::find(fields, &is_meant)?;
-        Some(format!("unknown parameter {}: did you mean \"{}\"?", quote(unknown), meant.name))
+    /// The message for the first misspelt restriction.
+    pub fn first_misspelling(&self, fields: &[Field]) -> Option<String> {
+        self.find_by_name(&|name, input| match Field::named(fields, name) {
+            Some(_) => None,
+            None => misspelling(name, input, fields),
+        })
     }
 
     fn type_error(&self, field: &Field) -> Option<FieldError> {
@@ -138,14 +124,46 @@ impl Params<'_> {
         }
     }
 
-    /// Unlike [`Params::names`], this does not allocate.
-    fn find_by_name(&self, find: &dyn Fn(&str) -> Option<String>) -> Option<String> {
+    /// Unlike [`Params::names`], this does not allocate. It passes each value too, since a lookup by name reads all
+    /// names again.
+    fn find_by_name(&self, find: &dyn Fn(&str, Input<'_>) -> Option<String>) -> Option<String> {
         match &self.source {
             Source::Nothing => None,
-            Source::Body(object) => object.members().find_map(|(name, _)| find(&name)),
-            Source::Query(pairs) => pairs.keys().find_map(|name| find(name)),
+            Source::Body(object) => object.members().find_map(|(name, value)| find(&name, Input::Json(value))),
+            Source::Query(pairs) => pairs.iter().find_map(|(name, values)| find(name, Input::Query(values))),
         }
     }
+}
+
+fn is_blank(input: Input<'_>) -> bool {
+    match input {
+        Input::Query(values) => values.iter().all(String::is_empty),
+        Input::Json(raw) => match raw.kind() {
+            Kind::Array => raw.elements().all(|item| item.text() == "\"\""),
+            Kind::Object => raw.members().next().is_none(),
+            _ => matches!(raw.text(), "null" | "\"\""),
+        },
+    }
+}
+
+fn is_set(input: Input<'_>) -> bool {
+    let is_zero = coerce::duration(input) == Ok(Some(0)) || matches!(input, Input::Json(raw) if raw.text() == "0.0");
+    !is_blank(input) && !is_zero && coerce::bool(input) != Ok(false)
+}
+
+/// The message for a name that is close to that of a restriction. To ignore it would allow more than was intended.
+fn misspelling(unknown: &str, input: Input<'_>, fields: &[Field]) -> Option<String> {
+    if is_blank(input) {
+        return None;
+    }
+    let is_meant = |field: &Field| {
+        is_near(field.name, unknown)
+            && field.is_restriction()
+            && !matches!(field.support, Support::Harmless(_))
+            && (field.restricts || is_set(input))
+    };
+    let meant = Field::find(fields, &is_meant)?;
+    Some(format!("unknown parameter {}: did you mean \"{}\"?", quote(unknown), meant.name))
 }
 
 /// The message does not repeat the unknown name, which may be a secret in the wrong place.

@@ -328,6 +328,8 @@ fn admit(body: &str) -> Result<(), String> {
     let fields = [
         Field::group(Role::FIELDS),
         Field::texts("bound_claims"),
+        Field::texts("account").refused("omit it"),
+        Field::text("rate").refused("omit it").unless("0"),
         Field::map("plugin").refused("omit it"),
         Field::duration("window").refused("omit it").unless("3600"),
     ];
@@ -361,6 +363,24 @@ fn a_refused_parameter_may_have_its_default() {
     assert_eq!(admit(r#"{"plugin": { }, "window": "1h"}"#), Ok(()));
     assert_eq!(admit(r#"{"window": "2h"}"#).unwrap_err(), "Keyward does not support window; omit it");
     assert!(admit(r#"{"plugin": {"a": 1}}"#).is_err());
+}
+
+#[test]
+fn a_refused_text_may_look_like_zero_or_false() {
+    assert!(admit(r#"{"account": "000000000000"}"#).is_err());
+    assert!(admit(r#"{"account": "f"}"#).is_err());
+    assert_eq!(admit(r#"{"account": "", "rate": 0.0}"#), Ok(()));
+}
+
+#[test]
+fn many_empty_misspellings_take_linear_time() {
+    let members: Vec<_> = ('\u{100}'..'\u{7ff}')
+        .flat_map(|letter| (0..17).map(move |at| (letter, "token_bound_cidrs".split_at(at))))
+        .map(|(letter, (start, end))| format!(r#""{start}{letter}{end}": null"#))
+        .collect();
+    let started = std::time::Instant::now();
+    assert_eq!(admit(&format!("{{{}}}", members.join(","))), Ok(()));
+    assert!(started.elapsed().as_secs() < 10);
 }
 
 #[test]

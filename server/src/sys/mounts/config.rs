@@ -70,12 +70,13 @@ pub(super) fn check_names(params: &Params<'_>) -> Result<Vec<String>, Refusal> {
     // Vault reads these names in any case.
     let text = params.map("config")?.unwrap_or_default().to_ascii_lowercase();
     let config = Params::from_body(Object::parse(text.as_bytes(), &Limits::DEFAULT).ok().flatten(), Check::Handler);
+    if let Some(message) = config.first_misspelling(FIELDS) {
+        return Err(Refusal::malformed(message));
+    }
     let mut warnings = Vec::new();
     for name in config.names() {
         if let Some(field) = Field::named(FIELDS, &name) {
             warnings.extend(config.lack_of_effect(field));
-        } else if let Some(message) = config.misspelling(&name, FIELDS) {
-            return Err(Refusal::malformed(message));
         }
     }
     if config.is_set("user_lockout_config") {
