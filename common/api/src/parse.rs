@@ -87,6 +87,13 @@ mod tests {
     }
 
     #[test]
+    fn empty_list_is_an_empty_object_in_a_rotation() {
+        let request: StartRequest = parse_text(r#"{"generator": [], "hooks": []}"#, Null::OnlyInOption).unwrap();
+        assert!(request.generator.is_some());
+        assert!(parse::<TokenInfo>(&json!([])).is_err());
+    }
+
+    #[test]
     fn errors_quote_no_input() {
         for text in [
             r#"{"hunter2": 1}"#,

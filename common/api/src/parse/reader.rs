@@ -109,6 +109,10 @@ impl<'de> Deserializer<'de> for Reader<'de> {
         fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, ParseError> {
+        // PHP and Lua write an empty object as `[]`, and earlier releases accept that in rotations and schedules.
+        if self.null == Null::OnlyInOption && self.text == "[]" {
+            return visitor.visit_map(Members(VecDeque::new()));
+        }
         visitor.visit_map(self.members(fields)?)
     }
 
