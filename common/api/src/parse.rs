@@ -94,6 +94,12 @@ mod tests {
     }
 
     #[test]
+    fn denial_without_an_action_is_read() {
+        let body = json!({ "decision": "deny", "subject": "self", "action": null });
+        assert!(parse::<crate::policies::Explanation>(&body).unwrap().action.is_empty());
+    }
+
+    #[test]
     fn errors_quote_no_input() {
         for text in [
             r#"{"hunter2": 1}"#,

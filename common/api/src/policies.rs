@@ -190,7 +190,8 @@ pub struct Explanation {
     pub decision: String,
     /// The subject of the request.
     pub subject: String,
-    /// The requested action.
+    /// The requested action; empty if a denial was recorded without one.
+    #[serde(default)]
     pub action: String,
     /// The auth mount, if the action is `login`.
     #[serde(default)]
