@@ -277,6 +277,7 @@ fn requests_are_checked_and_refusals_do_not_reveal_secrets() {
             (json!({ "uri": "keyward+db://database/app" }), "UNSUPPORTED_ENGINE"),
             (json!({ "uri": uri("misspelt") }), "SECRET_NOT_FOUND"),
             (json!({ "uri": null, "uris": [DB, "secret/prod/web/db"] }), "ACCESS_DENIED"),
+            (json!({ "ticketUrl": null, "ticket": 18.42 }), "INVALID_FIELD"),
             (json!({ "ticketUrl": null }), "TICKET_UNVERIFIED"),
             (json!({ "ticketUrl": "javascript:alert(1)" }), "TICKET_UNVERIFIED"),
             (json!({ "ticketUrl": null, "ticket": { "id": "INC-1842", "url": TICKET } }), "pending"),

@@ -30,11 +30,14 @@ pub(super) fn request(context: &Context<'_>) -> Result<EmergencyInput, Refusal> 
         _ => return Err(invalid("give `uri`, or `uris` with 1 to 10 secrets")),
     };
     let uris = names.iter().map(|name| uri(context, name)).collect::<Result<_, _>>()?;
-    // An untagged enum cannot report an unknown member.
-    if let Some(ticket) = context.params.body().and_then(|body| body.raw().get("ticket"))
-        && ticket.kind() == Kind::Object
-    {
-        Members::within(ticket, &["id", "url"])?;
+    // An untagged enum cannot report an unknown member, and reads a fraction as an object without members.
+    if let Some(ticket) = context.params.body().and_then(|body| body.raw().get("ticket")) {
+        if ticket.kind() == Kind::Number {
+            return Err(invalid("`ticket` must be a string, or an object with `id` and `url`"));
+        }
+        if ticket.kind() == Kind::Object {
+            Members::within(ticket, &["id", "url"])?;
+        }
     }
     let ticket_alias = request.ticket_alias.map(TicketReference::Text);
     let tickets = match either(request.ticket, ticket_alias, "give `ticket` or `ticketUrl`, not both")? {
