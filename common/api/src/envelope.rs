@@ -15,6 +15,7 @@ pub struct Envelope<T> {
     /// The ID of the lease; empty for a static secret.
     pub lease_id: Option<String>,
     /// The TTL of the lease in seconds.
+    #[serde(deserialize_with = "unless_negative")]
     pub lease_duration: Option<u64>,
     /// Whether the lease can be renewed.
     pub renewable: Option<bool>,
@@ -58,4 +59,9 @@ pub struct IssuedCertificate {
     pub serial_number: Option<String>,
     /// The end of validity in Unix seconds.
     pub expiration: Option<i64>,
+}
+
+/// KV version 1 sends the `ttl` key of a secret as the duration, even a negative one.
+fn unless_negative<'de, D: serde::Deserializer<'de>>(field: D) -> Result<Option<u64>, D::Error> {
+    Ok(Option::<serde_json::Number>::deserialize(field)?.and_then(|seconds| seconds.as_u64()))
 }

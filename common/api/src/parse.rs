@@ -100,6 +100,14 @@ mod tests {
     }
 
     #[test]
+    fn negative_lease_duration_is_none() {
+        let read = |seconds: Value| parse::<Envelope<SecretData>>(&json!({ "lease_duration": seconds }));
+        assert_eq!(read(json!(-1)).unwrap().lease_duration, None);
+        assert_eq!(read(json!(5)).unwrap().lease_duration, Some(5));
+        assert!(read(json!("5")).is_err());
+    }
+
+    #[test]
     fn errors_quote_no_input() {
         for text in [
             r#"{"hunter2": 1}"#,
