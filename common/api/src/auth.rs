@@ -22,6 +22,7 @@ pub struct Auth {
     /// Metadata set by the auth method.
     pub metadata: Option<BTreeMap<String, String>>,
     /// The TTL in seconds; 0 if the token does not expire.
+    #[serde(default, deserialize_with = "crate::envelope::unless_negative")]
     pub lease_duration: Option<u64>,
     /// Whether the token can be renewed.
     pub renewable: Option<bool>,

@@ -61,7 +61,7 @@ pub struct IssuedCertificate {
     pub expiration: Option<i64>,
 }
 
-/// KV version 1 sends the `ttl` key of a secret as the duration, even a negative one.
-fn unless_negative<'de, D: serde::Deserializer<'de>>(field: D) -> Result<Option<u64>, D::Error> {
+/// Durations can be negative: a mount accepts such a TTL, and KV version 1 sends any `ttl` key of a secret.
+pub(crate) fn unless_negative<'de, D: serde::Deserializer<'de>>(field: D) -> Result<Option<u64>, D::Error> {
     Ok(Option::<serde_json::Number>::deserialize(field)?.and_then(|seconds| seconds.as_u64()))
 }

@@ -95,8 +95,10 @@ impl MountEntry {
 #[serde(default)]
 pub struct MountConfig {
     /// The default TTL in seconds; 0 is the system default.
+    #[serde(deserialize_with = "zero_if_negative")]
     pub default_lease_ttl: u64,
     /// The maximum TTL in seconds; 0 is the system default.
+    #[serde(deserialize_with = "zero_if_negative")]
     pub max_lease_ttl: u64,
     /// The type of token that an auth method issues.
     pub token_type: Option<String>,
@@ -169,4 +171,8 @@ pub struct StoreState {
     pub since: Option<String>,
     /// When the server's token for the store expires, in RFC 3339.
     pub session_ends: Option<String>,
+}
+
+fn zero_if_negative<'de, D: serde::Deserializer<'de>>(field: D) -> Result<u64, D::Error> {
+    Ok(crate::envelope::unless_negative(field)?.unwrap_or_default())
 }

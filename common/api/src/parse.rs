@@ -108,6 +108,15 @@ mod tests {
     }
 
     #[test]
+    fn negative_ttl_of_a_mount_or_token_is_read() {
+        let body = json!({ "kv/": { "config": { "default_lease_ttl": -1, "max_lease_ttl": 60 } } });
+        let table: crate::mounts::MountTable = parse(&body).unwrap();
+        let config = &table.get("kv/").unwrap().config;
+        assert_eq!((config.default_lease_ttl, config.max_lease_ttl), (0, 60));
+        assert_eq!(parse::<TokenInfo>(&json!({ "ttl": -1 })).unwrap().ttl, None);
+    }
+
+    #[test]
     fn errors_quote_no_input() {
         for text in [
             r#"{"hunter2": 1}"#,

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Default, Deserialize)]
 pub struct TokenInfo {
     /// The remaining TTL in seconds. Prefer [`TokenInfo::limits`].
+    #[serde(default, deserialize_with = "crate::envelope::unless_negative")]
     pub ttl: Option<u64>,
     /// When the token expires, in RFC 3339.
     pub expire_time: Option<String>,
