@@ -4,7 +4,7 @@ use super::schema::{Field, Support, Type};
 use super::{FieldError, Input, Params, Source, coerce};
 use crate::gotext::quote;
 use crate::json::Kind;
-use crate::response::ApiResponse;
+use crate::response::{ApiResponse, ResponseBody};
 
 impl Params<'_> {
     /// Decides whether a handler may run with these parameters.
@@ -40,7 +40,13 @@ impl Params<'_> {
         if Field::are_open(fields) || self.find_by_name(&unused).is_none() {
             return;
         }
-        self.warnings(fields).into_iter().for_each(|warning| response.warn(warning));
+        let mut warnings = self.warnings(fields);
+        let has_envelope = matches!(&response.form, ResponseBody::Envelope(envelope) if !envelope.raw);
+        // An unescaped `&` turns the end of a password into a name, and proxies may log headers.
+        if !warnings.is_empty() && !has_envelope && matches!(self.source, Source::Query(_)) {
+            warnings = vec!["Endpoint ignored parameters of the form or query; check names and escapes".to_owned()];
+        }
+        warnings.into_iter().for_each(|warning| response.warn(warning));
         // Vault lacks these warnings, so they stay out of the body.
         for warning in Field::flatten(fields).into_iter().filter_map(|field| self.lack_of_effect(field)) {
             response.warn_in_header(&warning);

@@ -387,3 +387,12 @@ fn many_empty_misspellings_take_linear_time() {
 fn a_wrong_type_is_reported_first() {
     assert!(admit(r#"{"bound_claim": "a", "renewable": "x"}"#).unwrap_err().starts_with("Field validation failed"));
 }
+
+#[test]
+fn a_header_does_not_repeat_the_unknown_names_of_a_form() {
+    let params = Params::from_form(b"password=ab&cdSECRET", Check::Handler).unwrap();
+    let mut response = crate::response::ApiResponse::no_content();
+    params.warn(&[Field::text("password")], &mut response);
+    let warnings = response.header_warnings().concat();
+    assert!(warnings.contains("ignored") && !warnings.contains("SECRET"), "{warnings}");
+}
