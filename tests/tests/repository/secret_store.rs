@@ -75,6 +75,7 @@ const RULES: [(&[&str], &[&str]); 6] = [
             "auth/src/",                              // roles and users are entries of their own mounts
             "core/src/pipeline/login/",               // reads those
             "core/src/rows",                          // the rows of engines and auth methods
+            "core/src/tables/parsed.rs",              // caches those
             "core/src/pipeline/listing.rs",           // an engine lists its own roles
             "core/src/pipeline/certificates.rs",      // an engine pages through its own records
             "core/src/pipeline/provider/external.rs", // the settings of an external store
