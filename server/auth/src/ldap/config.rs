@@ -224,7 +224,9 @@ impl Config {
 
     fn own_warnings(&self) -> Vec<String> {
         let mut warnings = Vec::from_iter(self.check_group_filter().err());
-        if or(&self.public.userfilter, USER_FILTER) != USER_FILTER && !self.searches_first() {
+        let is_unused = or(&self.public.userfilter, USER_FILTER) != USER_FILTER && !self.searches_first();
+        // One warning about the user filter is enough, and Vault's comes first.
+        if is_unused && self.vault_warnings().is_empty() {
             warnings.push("userfilter has no effect on a direct bind: set binddn and bindpass, or discoverdn".into());
         }
         warnings

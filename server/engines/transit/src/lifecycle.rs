@@ -38,6 +38,8 @@ pub(crate) const CONFIG_FIELDS: &[Field] = &[
     NAME,
     Field::int("min_decryption_version").restricts(),
     Field::int("min_encryption_version").restricts(),
+    // Terraform's provider sends this spelling for a new key, which has no older version to exclude.
+    Field::int("min_encryption_versoin").harmless("the name is min_encryption_version"),
     Field::bool("deletion_allowed"),
     Field::bool("exportable"),
     Field::bool("allow_plaintext_backup"),
