@@ -46,6 +46,12 @@ impl Params<'_> {
         if !warnings.is_empty() && !has_envelope && matches!(self.source, Source::Query(_)) {
             warnings = vec!["Endpoint ignored parameters of the form or query; check names and escapes".to_owned()];
         }
+        // Vault caps a lease after it has looked at the parameters, so those warnings come last.
+        if let ResponseBody::Envelope(envelope) = &mut response.form
+            && envelope.lease.is_some()
+        {
+            warnings.append(&mut envelope.warnings);
+        }
         warnings.into_iter().for_each(|warning| response.warn(warning));
         // Vault lacks these warnings, so they stay out of the body.
         for warning in Field::flatten(fields).into_iter().filter_map(|field| self.lack_of_effect(field)) {
