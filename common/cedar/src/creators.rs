@@ -20,7 +20,7 @@ pub struct Creator {
     pub mfa_age_s: Option<i64>,
     /// If set, only these of [`RuleSet::forbids_of`] count, and only where they spare a principal without any name.
     pub rules: Option<Vec<String>>,
-    /// What the caller puts into `rules` for an access that is granted by ACL policies which the creator lacked.
+    /// The replacement of `rules` for an access that is granted by ACL policies which the creator lacked.
     pub rules_if_exempt: Option<Vec<String>>,
 }
 

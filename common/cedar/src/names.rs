@@ -57,7 +57,7 @@ pub(crate) struct Names {
     favoured: Vec<EntityUid>,
 }
 
-/// What it means for the principal if an expression is true.
+/// The effect of a true expression on the principal's access.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Polarity {
     Restricts,

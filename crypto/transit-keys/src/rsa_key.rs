@@ -1,5 +1,5 @@
 //! RSA keys. AWS-LC generates and decrypts; the `rsa` crate signs, because it has every hash and salt length.
-//! That crate also unwraps imports with OAEP and SHA-224, which AWS-LC lacks.
+//! The `rsa` crate also unwraps imports with OAEP and SHA-224, which AWS-LC lacks.
 
 use std::convert::Infallible;
 

@@ -31,7 +31,7 @@ pub(crate) struct Context {
     /// The API has rejected the token of the session.
     session_ended: AtomicBool,
     set_cookies: Mutex<Vec<HeaderValue>>,
-    /// What the API has warned of in headers.
+    /// The warnings from the headers of the API's responses.
     warnings: Mutex<Vec<String>>,
 }
 

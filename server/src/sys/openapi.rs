@@ -190,7 +190,7 @@ fn type_name(field: &Field) -> &'static str {
     }
 }
 
-/// What Keyward does with a parameter, and its description.
+/// A parameter's level of support, and its description.
 fn support(field: &Field) -> (&'static str, String) {
     match field.support {
         Support::Served => ("served", field.help.trim().to_owned()),

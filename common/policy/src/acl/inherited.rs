@@ -3,7 +3,7 @@
 use super::{Acl, AclRequest};
 use crate::capability::{Capabilities, Operation};
 
-/// What a token inherits from one creator.
+/// The denials that a token inherits from one creator.
 #[derive(Debug)]
 pub(super) struct Inheritance {
     /// The creator's position among those of the token.

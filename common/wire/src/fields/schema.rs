@@ -26,7 +26,7 @@ pub struct Field {
     pub(super) name: &'static str,
     /// Its type.
     pub kind: Type,
-    /// What Keyward does with it.
+    /// Its level of support.
     pub support: Support,
     /// Its description; may be empty.
     pub help: &'static str,
@@ -35,7 +35,7 @@ pub struct Field {
     pub(super) is_checked: bool,
 }
 
-/// What Keyward does with a parameter.
+/// A parameter's level of support.
 #[derive(Clone, Copy, Debug)]
 pub enum Support {
     /// It has its effect.

@@ -38,7 +38,7 @@ prefixes! { LITERAL:
     OPEN_INCIDENTS = b"~incident-open/";
     /// The lists of incidents.
     INCIDENT_PARTS = b"~incident-part/";
-    /// What incidents must know of removed mounts.
+    /// Records of removed mounts, for incidents.
     REMOVED_MOUNTS = b"~incident-removed/";
     /// Incidents without their lists.
     INCIDENTS = b"~incident/";
