@@ -30,7 +30,8 @@ pub(super) const fn rows(
 
 /// Prepares an entry from the parameters of a write.
 pub(super) fn entry<'a, T: Entry>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result<Prepared<'a>, Refusal> {
-    let ((params, note), mut entry) = (given.params(T::PARAMETERS)?, T::default());
+    let (params, note) = given.params(T::PARAMETERS)?;
+    let mut entry = T::default();
     entry.update(&params, at.mount, at.name)?;
     prepared(at, entry, note)
 }

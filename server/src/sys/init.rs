@@ -288,7 +288,8 @@ async fn root_key(context: &Context<'_>, seals: &Seals, unseal_key: &str) -> Res
             }
         }
     };
-    let (threshold, key) = (seals.require(name)?.threshold, seal_keys::parse(unseal_key, name)?);
+    let threshold = seals.require(name)?.threshold;
+    let key = seal_keys::parse(unseal_key, name)?;
     // The command line tries a share in hex as the passphrase first, which must not discard the shares entered so far.
     if name == SealName::Passphrase {
         return seal_keys::unlock(seals, name, vec![key]).await?.map(Some).ok_or_else(wrong);

@@ -36,7 +36,8 @@ pub(super) fn run(session: &mut Session, arguments: &Test) -> Result<(), CliErro
         }
         response => response?,
     };
-    let (test, mut lines) = (parse::<LoginTest>(&response.body["data"])?, Vec::new());
+    let test = parse::<LoginTest>(&response.body["data"])?;
+    let mut lines = Vec::new();
     for step in &test.steps {
         let request = format!("{} {}", step.target, step.filter);
         lines.push((step.operation.as_str(), format!("{}: {}", request.trim(), step.result)));

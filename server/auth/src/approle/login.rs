@@ -102,7 +102,8 @@ fn check_cached(
     generation: u64,
     now: Timestamp,
 ) -> Result<Arc<Authenticated>, Refusal> {
-    let (mut rows, cache) = (Applied::of(worker)?, &worker.app.state::<Logins>().verified);
+    let mut rows = Applied::of(worker)?;
+    let cache = &worker.app.state::<Logins>().verified;
     let (role_id, secret_id) = (request.role_id.as_bytes(), request.secret_id.expose().as_bytes());
     let text = [b"approle login ", &mount.0[..], &role_id.len().to_be_bytes(), role_id, secret_id].concat();
     let hash = rows.keyring().token_hash(SecretBytes::new(text).expose());

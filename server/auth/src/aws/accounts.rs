@@ -102,7 +102,8 @@ pub(super) async fn full_arn(
 
 pub(super) fn import<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result<Prepared<'a>, Refusal> {
     check_name(at.name)?;
-    let ((params, note), mut account) = (given.params(Account::PARAMETERS)?, Account::default());
+    let (params, note) = given.params(Account::PARAMETERS)?;
+    let mut account = Account::default();
     account.update(&params, at.mount, at.name)?;
     super::prepared(at, account, note)
 }

@@ -92,7 +92,8 @@ pub(super) async fn write(context: &Context<'_>) -> Result<ApiResponse, Refusal>
 }
 
 pub(super) fn import<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result<Prepared<'a>, Refusal> {
-    let ((params, note), mut identity) = (given.params(Identity::FIELDS)?, Identity::default());
+    let (params, note) = given.params(Identity::FIELDS)?;
+    let mut identity = Identity::default();
     identity.update(&params)?;
     super::prepared(at, identity, note)
 }

@@ -259,7 +259,8 @@ impl PublicConfig {
 }
 
 pub(super) fn read(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    let (stored, initial) = (Config::find(context.worker, context.mount()?)?, Config::default());
+    let stored = Config::find(context.worker, context.mount()?)?;
+    let initial = Config::default();
     let config: &Config = match &stored {
         Some(stored) => stored,
         None => &initial,
@@ -298,7 +299,8 @@ pub(super) async fn write(context: &Context<'_>) -> Result<ApiResponse, Refusal>
 }
 
 pub(super) fn import<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result<Prepared<'a>, Refusal> {
-    let ((params, note), mut config) = (given.params(FIELDS)?, Config::default());
+    let (params, note) = given.params(FIELDS)?;
+    let mut config = Config::default();
     config.update(&params)?;
     let unusable = Server::all(&at.worker.app, &config.public, &config.public.url).err();
     let unusable = unusable.or_else(|| config.check_filters().err());

@@ -57,9 +57,11 @@ fn prepare_connection<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Resul
     check_name(at.name)?;
     // No note, since every other parameter belongs to the plugin.
     let (params, _) = given.params(connection::FIELDS)?;
-    let (app, mut connection) = (&at.worker.app, Connection::default());
+    let app = &at.worker.app;
+    let mut connection = Connection::default();
     connection.update(&params, app.config.enforcement.strict, app.barrier.entropy())?;
-    let (state, row) = (Some(state_of(&connection)?), encode(&connection)?);
+    let state = Some(state_of(&connection)?);
+    let row = encode(&connection)?;
     let put = move |draft: &mut Draft<'_>| {
         let mut connection: Connection = decode(row.expose())?;
         // The snapshot does not know of a `rotate-root` here.
@@ -76,7 +78,8 @@ fn prepare_connection<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Resul
 
 fn prepare_role<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result<Prepared<'a>, Refusal> {
     check_name(at.name)?;
-    let ((params, note), mut role) = (given.params(role::FIELDS)?, Role::default());
+    let (params, note) = given.params(role::FIELDS)?;
+    let mut role = Role::default();
     role.update(&params)?;
     let state = Some(state_of(&role)?);
     Ok(Prepared { state, note, ..Prepared::new(move |draft| role.put(draft, at.mount.id, at.name)) })

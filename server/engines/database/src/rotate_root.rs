@@ -207,7 +207,8 @@ mod tests {
 
     #[test]
     fn no_candidate_is_dropped_while_it_may_arrive() {
-        let (mut connection, password) = (Connection::default(), Secret::new("new".to_owned()));
+        let mut connection = Connection::default();
+        let password = Secret::new("new".to_owned());
         (0..CANDIDATES_MAX).for_each(|_| connection.add_candidate(&password, at(0)).unwrap());
         assert!(connection.add_candidate(&password, at(IN_TRANSIT_S - 1)).is_err());
         connection.add_candidate(&password, at(IN_TRANSIT_S)).unwrap();

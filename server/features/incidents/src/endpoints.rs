@@ -153,7 +153,8 @@ async fn rotate(context: &Context<'_>, id: &str) -> Result<Incident, Refusal> {
 }
 
 async fn confirm(context: &Context<'_>, id: &str) -> Result<Incident, Refusal> {
-    let (mut update, paths) = (Update::of(context, id).await?.if_open()?, input::secrets(context.params)?);
+    let mut update = Update::of(context, id).await?.if_open()?;
+    let paths = input::secrets(context.params)?;
     if paths.is_empty() || update.reason.is_none() {
         return Err(Refusal::malformed("a confirmation needs `secrets` and a `reason`"));
     }

@@ -134,7 +134,9 @@ impl Record {
 
     /// Writes it without its lists, if it has changed.
     pub(crate) fn put_head(&self, draft: &mut Draft<'_>) -> Result<(), Refusal> {
-        let (head, index, body) = (key(self.id), [works::OPEN_INCIDENTS, &self.id.0].concat(), encode(self)?);
+        let head = key(self.id);
+        let index = [works::OPEN_INCIDENTS, &self.id.0].concat();
+        let body = encode(self)?;
         if draft.get(Table::Works, &head)?.is_some_and(|row| *row.body.expose() == body) {
             return Ok(());
         }

@@ -100,7 +100,8 @@ pub fn is_held(draft: &mut Draft<'_>, mount: Id, name: &str, holder: Ulid) -> Re
 /// # Errors
 /// The role does not exist, or the database does not have the password that is to be served.
 pub fn change(draft: &mut Draft<'_>, mount: Id, name: &str, change: Change) -> Result<(), Refusal> {
-    let (mut role, now) = (STATIC_ROLES.get(draft, mount, name)?.ok_or(NO_ROLE)?, draft.now());
+    let mut role = STATIC_ROLES.get(draft, mount, name)?.ok_or(NO_ROLE)?;
+    let now = draft.now();
     let is_set = role.next.as_ref().is_some_and(|next| next.stage >= Stage::Set);
     match change {
         Change::Publish(_) | Change::Promote if !is_set => return Err(changed_meanwhile()),

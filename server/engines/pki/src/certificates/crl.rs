@@ -193,7 +193,8 @@ fn edition(app: &App, reader: &Reader, mount: Id) -> Result<(Edition, bool), Ref
     let keys = app.barrier.keyring()?;
     let changed = stored::decode_change(stored::read_with(&keys, reader, mount, CHANGE)?.as_ref());
     let settings = CrlConfig::get(&mut StateView { keyring: &keys, reader }, mount)?;
-    let (now, expiry_s) = (app.barrier.now().0 / 1000, seconds(&settings.expiry));
+    let now = app.barrier.now().0 / 1000;
+    let expiry_s = seconds(&settings.expiry);
     let period = (expiry_s / 4).clamp(1, RENEWAL_MAX_S) * MICROS;
     // Renewed a little late, so that a node whose clock is ahead does not pass the number of the next change.
     let renewed = changed + (now - period / 4 - changed).div_euclid(period) * period;

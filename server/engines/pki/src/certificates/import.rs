@@ -174,7 +174,8 @@ fn prepare_issuer<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result<Pr
 }
 
 fn prepare_role<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result<Prepared<'a>, Refusal> {
-    let ((params, note), mut role) = (given.params(role::FIELDS)?, Role::default());
+    let (params, note) = given.params(role::FIELDS)?;
+    let mut role = Role::default();
     role.apply(&params)?;
     let state = Some(state_of(&role)?);
     Ok(Prepared { state, note, ..Prepared::new(move |draft| ROLES.put(draft, at.mount.id, at.name, &role)) })

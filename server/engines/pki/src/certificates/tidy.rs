@@ -238,7 +238,8 @@ async fn remove_page(
         None => noticed.filter(|at| now_s - *at >= wait_s).unwrap_or(i64::MIN),
     };
     let limit_s = |buffer_s: i64| now_s.saturating_sub(buffer_s).min(trusted_s);
-    let (ended_before_s, mut serials) = (limit_s(settings.safety_buffer), Vec::new());
+    let ended_before_s = limit_s(settings.safety_buffer);
+    let mut serials = Vec::new();
     for row in &page {
         let found = StoredCertificate::decode(open(&keys, Table::Entries, row)?.body.expose())?;
         let is_selected = if found.revoked.is_some() { settings.tidy_revoked_certs } else { settings.tidy_cert_store };
@@ -249,7 +250,8 @@ async fn remove_page(
         }
     }
     let next = page.into_iter().nth(PAGE_ROWS - 1).map(|last| last.key);
-    let (is_requested, removes_issuers) = (!scan.request.is_empty(), settings.tidy_expired_issuers);
+    let is_requested = !scan.request.is_empty();
+    let removes_issuers = settings.tidy_expired_issuers;
     let is_waiting = noticed.is_some_and(|at| (0..wait_s).contains(&(now_s - at)));
     let notice = if is_waiting || is_requested || next.is_some() {
         noticed

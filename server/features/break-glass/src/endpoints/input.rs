@@ -80,7 +80,8 @@ fn uri(context: &Context<'_>, name: &str) -> Result<SecretUri, Refusal> {
     let uri = if name.contains("://") {
         SecretUri::parse(name, Form::Secret)?
     } else {
-        let (tables, mount) = (context.worker.tables()?, name.split('/').next().unwrap_or_default());
+        let tables = context.worker.tables()?;
+        let mount = name.split('/').next().unwrap_or_default();
         SecretUri::parse(&format!("{}://{name}", tables.mounts.scheme_of(mount)), Form::Secret)?
     };
     if uri.is_resource() {
