@@ -47,6 +47,10 @@ pub const LDAP: u32 = 13;
 pub const IDENTITY_TOKENS: u32 = 13;
 /// The format of rules about declared resources, and of mounts that have opted in to all rules.
 pub const RESOURCES: u32 = 13;
+/// The format of origins in audit records, of declared credentials, and of an incident's decisions about shared items.
+pub const EVIDENCE: u32 = 14;
+/// The format of invitations, access entries and rules that name people.
+pub const PEOPLE: u32 = 14;
 
 /// The key of the row with the format: the id of the tenant `default`.
 pub(crate) const ROW: &[u8] = &[0; 16];
