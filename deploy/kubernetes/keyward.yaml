@@ -165,7 +165,7 @@ spec:
                   matchLabels: {app.kubernetes.io/name: keyward}
       containers:
         - name: keyward
-          image: registry.example/keyward:0.17.0
+          image: registry.example/keyward:0.18.0
           imagePullPolicy: IfNotPresent
           securityContext:
             allowPrivilegeEscalation: false
