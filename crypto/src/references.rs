@@ -5,7 +5,8 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use keyward_model::Secret;
+use keyward_model::event::OriginRef;
+use keyward_model::{Id, Secret};
 
 use crate::aead::{OnceKey, SALT};
 use crate::kdf::{Prf, hkdf};
@@ -46,6 +47,12 @@ impl References {
     /// `pr1.<epoch>.<22 characters>`: names one key or version of a secret, by its whole canonical URI.
     pub fn pointer_ref(&self, canonical_uri: &str) -> String {
         self.reference("pr1.", b"keyward:pointer_ref:v1\0", canonical_uri)
+    }
+
+    /// Names one origin of a caller.
+    pub fn origin_ref(&self, origin: Id) -> OriginRef {
+        let tag = self.key.tag(&[b"keyward:origin_ref:v1\0", self.tenant.as_bytes(), &[0], &origin.0]);
+        OriginRef(u64::from_be_bytes(std::array::from_fn(|index| tag[index])))
     }
 
     /// The [`resource_ref`](Self::resource_ref) of `uri`, a dot, and `name` encrypted in hex.

@@ -8,6 +8,8 @@ mod details;
 
 mod kind;
 
+mod origin;
+
 use std::borrow::Cow;
 use std::net::IpAddr;
 
@@ -15,6 +17,7 @@ pub use details::{
     BreakGlass, Details, Egress, GrantUse, LeaseDetails, Obligation, Retention, Rollup, RotationStep, Slot,
 };
 pub use kind::EventKind;
+pub use origin::OriginRef;
 
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -145,6 +148,8 @@ pub struct Auth<'a> {
     pub x5t_s256: Option<Cow<'a, str>>,
     /// The credential's scopes.
     pub scopes: Vec<Cow<'a, str>>,
+    /// The origins of the credential, which end with its own.
+    pub origins: &'a [OriginRef],
 }
 
 impl<'a> Auth<'a> {
@@ -158,6 +163,7 @@ impl<'a> Auth<'a> {
             cnf_jkt: None,
             x5t_s256: None,
             scopes: Vec::new(),
+            origins: &[],
         }
     }
 }

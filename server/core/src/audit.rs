@@ -2,6 +2,7 @@
 
 pub mod caller_name;
 pub mod denial;
+pub mod origins;
 pub mod record;
 pub mod recorder;
 pub mod references;

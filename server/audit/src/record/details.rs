@@ -9,7 +9,7 @@ use keyward_model::event::{
     RotationStep, Slot, Subject,
 };
 
-use super::{hex, number, plain, text};
+use super::{HEX, hex, number, plain, text};
 
 /// The details of an event that has none.
 static NONE: Details<'static> = Details::NONE;
@@ -72,6 +72,11 @@ pub(super) fn auth(out: &mut Vec<u8>, auth: &Auth<'_>) {
         text(out, ",\"method\":", &auth.method);
         out.extend_from_slice(if auth.mfa { b",\"mfa\":true" } else { b",\"mfa\":false" });
         maybe_number(out, ",\"mfa_age_s\":", auth.mfa_age_s);
+        list(out, ",\"origins\":", auth.origins, |out, _, origin| {
+            out.push(b'"');
+            out.extend_from_slice(origin.0.to_be_bytes().map(|byte| HEX[usize::from(byte)]).as_flattened());
+            out.push(b'"');
+        });
         texts(out, ",\"scopes\":", &auth.scopes);
         if let Some(hash) = &auth.token_jti_hash {
             hex(out, ",\"token_jti_hash\":\"", hash);

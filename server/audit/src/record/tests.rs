@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use keyward_model::event::{
     Auth, BreakGlass, Details, Egress, EventKind, EventOutcome, GrantUse, LeaseDetails, ObjectChange, Obligation,
-    RotationStep, Slot, Subject, Ulid,
+    OriginRef, RotationStep, Slot, Subject, Ulid,
 };
 use proptest::option;
 use proptest::prelude::*;
@@ -193,6 +193,7 @@ fn full(word: &str, n: u64, whole: bool) -> Event<'static> {
             method: text(),
             mfa: whole,
             token_jti_hash: whole.then_some([1; 16]),
+            origins: if whole { &[OriginRef(1), OriginRef(u64::MAX)] } else { &[] },
             mfa_age_s: number,
             cnf_jkt: maybe(),
             x5t_s256: maybe(),
@@ -228,7 +229,7 @@ fn renders_all_schema_members() {
          version_status workflow_run_id"
     );
     for (object, members) in [
-        ("auth", "cnf_jkt method mfa mfa_age_s scopes token_jti_hash x5t_s256"),
+        ("auth", "cnf_jkt method mfa mfa_age_s origins scopes token_jti_hash x5t_s256"),
         ("break_glass", "approvals id reason_sha256 ticket_id"),
         ("change", "after_sha256 approvers before_sha256 object ref verb"),
         ("grant", "batch_id id max_uses ttl_s uses"),

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use keyward_api::Hidden;
 use keyward_api::mfa::{ENROLMENT_METADATA, NOT_ENROLLED};
 use keyward_core::audit::record::{self, AuditContext};
-use keyward_core::audit::token_name::TokenAuditId;
 use keyward_core::error::Refusal;
 use keyward_core::formats;
 use keyward_core::identity::subjects::records::Entity;
@@ -338,7 +337,8 @@ fn wait_for_enrolment(
     let key = token::key_of(draft.keyring(), text.expose());
     token::put_new(draft, &key, &token, &mount.id.0)?;
     store(draft, &Pending::for_enrolment(&key), login, ENROLMENT_WAIT_S)?;
-    context.update_audit(|audit| audit.token = Some(Arc::new(TokenAuditId::of(&token.accessor))));
+    let audit_id = context.worker.issued_audit_id(&token, &token.accessor)?;
+    context.update_audit(|audit| audit.token = Some(Arc::new(audit_id)));
     let mut response = token.auth_response(text.expose(), ENROLMENT_WAIT_S, &[]);
     response.warn(ENROLMENT_WARNING.to_owned());
     Ok(response)

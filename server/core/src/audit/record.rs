@@ -15,6 +15,7 @@ use keyward_state::{Barrier, Draft};
 use keyward_trace::Context as TraceContext;
 
 use crate::audit::denial::Denial;
+use crate::audit::origins::OriginRef;
 use crate::audit::references::{self, References};
 use crate::audit::remote;
 use crate::audit::token_name::TokenAuditId;
@@ -252,6 +253,11 @@ impl AuditContext {
         });
     }
 
+    /// The references of the caller's origins; none without a caller.
+    pub fn origins(&self) -> &[OriginRef] {
+        self.token.as_ref().and_then(|token| token.origins.get()).map_or(&[], |origins| origins)
+    }
+
     /// Builds the audit event.
     pub fn event<'a>(
         &'a self,
@@ -331,6 +337,7 @@ impl AuditContext {
             event.auth = Some(Auth::new(Cow::Borrowed("mtls")));
         }
         if let Some((token, auth)) = self.token.as_ref().zip(event.auth.as_mut()) {
+            auth.origins = self.origins();
             auth.mfa = token.mfa_at.is_some();
             auth.mfa_age_s =
                 token.mfa_at.map(|at| u64::try_from(now.0.saturating_sub(at.0) / 1_000_000_000).unwrap_or(0));

@@ -6,6 +6,7 @@ use keyward_model::Timestamp;
 use sha2::{Digest as _, Sha256};
 
 use crate::audit::caller_name::Subject;
+use crate::audit::origins::OriginRef;
 
 /// A token's identifier in audit records: the first half of the SHA-256 of its accessor or, for a batch token, of its
 /// text. Both are random, so neither can be recovered.
@@ -31,6 +32,8 @@ pub struct TokenAuditId {
     pub external: Option<Arc<ExternalName>>,
     /// The name in counts. Set when the token is first presented.
     pub name: OnceLock<Subject>,
+    /// The references of its origins, which end with its own. Set before a record names the token.
+    pub origins: OnceLock<Arc<[OriginRef]>>,
 }
 
 /// A caller as its issuer names it.
@@ -67,6 +70,7 @@ impl TokenAuditId {
             scopes: Vec::new(),
             external: None,
             name: OnceLock::new(),
+            origins: OnceLock::new(),
         }
     }
 

@@ -3,11 +3,13 @@
 //! Whatever a caller makes stores the caller's origins, so a [block](crate::tables::blocks) also finds an orphan whose
 //! creator is gone. The ids are not keyed, and belong only in encrypted bodies.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use keyward_model::{Id, Table, Timestamp};
 use sha2::{Digest as _, Sha256};
 
+use crate::audit::origins::{OriginRef, keyed};
 use crate::audit::token_name::TokenAuditId;
 use crate::error::Refusal;
 use crate::identity::token::{Session, Token};
@@ -48,7 +50,7 @@ pub fn of_token(mounts: &MountTable, token: &Token) -> Vec<Id> {
         ids.extend(key.and_then(|key| token.meta.as_ref()?.get(key)).map(|name| of_role(login.mount, name)));
     }
     if let Some(external) = &token.external {
-        ids.extend([external.ids.subject, external.ids.credential].into_iter().chain(external.ids.machine));
+        ids.extend(external.ids.machine.into_iter().chain([external.ids.subject, external.ids.credential]));
     }
     ids.extend((!token.accessor.is_empty()).then(|| of_accessor(&token.accessor)));
     ids
@@ -78,6 +80,29 @@ impl Worker {
             parent = parent_of(&ancestor);
         }
         Ok(ids)
+    }
+
+    /// The references of [`Worker::origins`], which are computed once.
+    ///
+    /// # Errors
+    /// As [`Worker::origins`].
+    pub fn origin_refs<'a>(&self, session: &'a Session) -> Result<&'a Arc<[OriginRef]>, Refusal> {
+        if let Some(known) = session.audit_id.origins.get() {
+            return Ok(known);
+        }
+        let references = keyed(&*self.app.barrier.keyring()?, &self.origins(session)?);
+        Ok(session.audit_id.origins.get_or_init(|| references))
+    }
+
+    /// The audit id of a token that a login has just issued. `name` is its accessor, or the text of a batch token.
+    ///
+    /// # Errors
+    /// Sealed, or a row cannot be read.
+    pub fn issued_audit_id(&self, token: &Token, name: &str) -> Result<TokenAuditId, Refusal> {
+        let audit_id = token.audit_id(name);
+        let mut ids = of_token(&self.tables()?.mounts, token);
+        ids.push(Id(audit_id.hash));
+        Ok(TokenAuditId { origins: keyed(&*self.app.barrier.keyring()?, &ids).into(), ..audit_id })
     }
 
     /// The origins to store with something that this session makes.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use crate::audit::caller_name::Subject;
 use crate::audit::token_name::TokenAuditId;
+use crate::error::Refusal;
 use crate::identity::token::{Session, Token};
 use crate::runtime::worker::Worker;
 
@@ -26,10 +27,11 @@ impl Subject {
 }
 
 impl Worker {
-    /// The audit id of a session, with the name by which a denial is counted.
-    pub(crate) fn named_audit_id(&self, session: &Session) -> Arc<TokenAuditId> {
+    /// The audit id of a session, with its origins and the name by which a denial is counted.
+    pub(crate) fn named_audit_id(&self, session: &Session) -> Result<Arc<TokenAuditId>, Refusal> {
         Subject::of(self, session);
-        Arc::clone(&session.audit_id)
+        self.origin_refs(session)?;
+        Ok(Arc::clone(&session.audit_id))
     }
 }
 

@@ -17,6 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use self::presence::Presence;
 pub use self::presence::{Reissue, TOKEN_ROLES, note_account_removal, note_removal};
+use crate::audit::origins::keyed;
 use crate::audit::record::AuditContext;
 use crate::authorization::secret::Authorizer;
 use crate::error::Refusal;
@@ -160,6 +161,12 @@ impl Author {
         let (id, now) = (Id::random(barrier.entropy()), barrier.now());
         let request = head.with_body(id, now, HeaderMap::new(), Default::default(), self.source)?;
         let session = self.session.get_or_init(|| Arc::new(Session::new([0; 32], self.token.clone(), Vec::new())));
+        if session.audit_id.origins.get().is_none() {
+            // The session has no parent, so only the author knows the ancestor.
+            let ids = self.origins(&worker.tables()?.mounts);
+            let references = keyed(&*barrier.keyring()?, &ids);
+            session.audit_id.origins.get_or_init(|| references);
+        }
         // Read first: a concurrent change then makes the result stale, never wrongly current.
         let generations = ACCOUNT_TABLES.map(|table| barrier.generations().of(table));
         let presence = match self.presence.load_full().filter(|known| known.0 == generations) {

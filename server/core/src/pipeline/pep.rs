@@ -288,7 +288,7 @@ fn identify(
         _ => external::session(worker, request, audit, keys)?,
     };
     // The audit record names the caller regardless of the outcome.
-    audit.borrow_mut().token = session.as_ref().map(|session| worker.named_audit_id(session));
+    audit.borrow_mut().token = session.as_ref().map(|session| worker.named_audit_id(session)).transpose()?;
     let session = session.filter(|session| session.token.allows_source(request.source));
     if let Some(session) = &session
         && worker.identity(session)?.is_some_and(|identity| !identity.enabled)
@@ -567,7 +567,8 @@ fn selector(params: &Params<'_>) -> Option<String> {
 pub fn require_operator(context: &Context<'_>) -> Result<(), Refusal> {
     let worker = context.worker;
     let session = worker.request_session(context.request)?.ok_or(Refusal::Unauthenticated)?;
-    context.update_audit(|audit| audit.token = Some(worker.named_audit_id(&session)));
+    let audit_id = worker.named_audit_id(&session)?;
+    context.update_audit(|audit| audit.token = Some(audit_id));
     if !session.token.allows_source(context.request.source) {
         return Err(Refusal::Unauthenticated);
     }

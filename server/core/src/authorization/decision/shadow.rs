@@ -170,7 +170,7 @@ impl Worker {
         question: Option<&AccessRequest<'_>>,
     ) -> Result<AuditContext, Refusal> {
         let mut record = AuditContext::new(request.id, request.received, Some(request.source), request.api.channel());
-        record.token = Some(self.named_audit_id(session));
+        record.token = Some(self.named_audit_id(session)?);
         let Some(question) = question else {
             record.object = request.endpoint.get().map(|(name, _)| name);
             return Ok(record);

@@ -144,7 +144,8 @@ impl Admitted {
         };
         let name = if token.accessor.is_empty() { text.expose() } else { &token.accessor };
         let x5t = context.request.certificate.as_ref().map(|certificate| certificate.thumbprint().to_owned());
-        context.update_audit(|audit| audit.token = Some(Arc::new(TokenAuditId { x5t, ..token.audit_id(name) })));
+        let audit_id = TokenAuditId { x5t, ..context.worker.issued_audit_id(&token, name)? };
+        context.update_audit(|audit| audit.token = Some(Arc::new(audit_id)));
         Ok(Issued { token, text, resolved, warning })
     }
 }

@@ -10,6 +10,7 @@ use keyward_wire::response::ApiResponse;
 use serde_json::Value;
 
 use super::{Caller, audit_stop, lifecycle, remote, scopes};
+use crate::audit::caller_name::Subject;
 use crate::audit::record::AuditContext;
 use crate::authorization::secret::Authorizer;
 use crate::error::{Problem, Refusal};
@@ -38,6 +39,7 @@ impl Delegate {
     /// The request has no token.
     pub fn of(context: &Context<'_>) -> Result<Self, Refusal> {
         let session = Arc::clone(context.session()?);
+        context.worker.origin_refs(&session)?;
         let sender = context.permit.sender().clone();
         Ok(Self { session, sender, request: context.request.without_body() })
     }
@@ -71,7 +73,9 @@ impl Delegate {
     /// The audit context of a request of the caller.
     pub fn audit(&self, worker: &Worker, request: &Request) -> RefCell<AuditContext> {
         let mut audit = AuditContext::new(request.id, request.received, Some(request.source), request.api.channel());
-        audit.token = Some(worker.named_audit_id(&self.session));
+        // A denial is counted under this name.
+        Subject::of(worker, &self.session);
+        audit.token = Some(Arc::clone(&self.session.audit_id));
         RefCell::new(audit)
     }
 

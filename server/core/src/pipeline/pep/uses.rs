@@ -44,7 +44,7 @@ pub(super) async fn consume(worker: &Worker, caller: Caller, audit: &RefCell<Aud
 pub(super) async fn revoke_spent(worker: &Worker, request: &Request, session: &Arc<Session>) -> Result<(), Refusal> {
     let mut intent = AuditContext::new(request.id, worker.app.barrier.now(), Some(request.source), "system");
     intent.set(EventKind::TokenRevoked, "", "token");
-    intent.token = Some(Arc::clone(&session.audit_id));
+    intent.token = Some(worker.named_audit_id(session)?);
     let key = session.key;
     worker.write(&RefCell::new(intent), |draft| token::revoke_tree(draft, &key)).await.map(|_| ())
 }
