@@ -70,7 +70,7 @@ pub struct Incident {
     pub timeline: Vec<Event>,
     /// The things that the principal holds or made.
     pub items: Vec<Item>,
-    /// The versions that it read, exposed ones first.
+    /// The versions that it read or wrote, exposed ones first.
     pub secrets: Vec<Secret>,
     /// The numbers of secrets, including any that the list has no room for.
     pub totals: Totals,
@@ -78,8 +78,11 @@ pub struct Incident {
     pub changes: Vec<Change>,
     /// For an incident about a secret: its readers and holders, as sentences.
     pub users: Vec<String>,
-    /// The searches that find the principal's audit records.
+    /// The searches that find the principal's audit records from before 0.18.
     pub audit_filters: Vec<AuditFilter>,
+    /// The origins by which newer records name it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub origins: Option<Origins>,
     /// In a plan: the reasons why it needs [`Open::allow_lockout`].
     pub lockouts: Vec<String>,
     /// The reasons why the lists may be incomplete, as sentences.
@@ -260,6 +263,17 @@ pub struct Change {
     pub name: String,
     /// The id of the audit record.
     pub record_id: String,
+}
+
+/// The entries of `auth.origins` that make an audit record the principal's.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Origins {
+    /// A record has one of these.
+    pub any: Vec<String>,
+    /// It has none of these, which were kept or handed over.
+    pub except: Vec<String>,
+    /// Whether all records of the period are known to have origins.
+    pub complete: bool,
 }
 
 /// A parameter of `sys/audit-search`.

@@ -30,6 +30,8 @@ pub struct Filter {
     pub resources: Vec<String>,
     /// Calling tokens, as the accessor hashes used in records.
     pub tokens: Vec<String>,
+    /// References in `auth.origins`.
+    pub origins: Vec<String>,
     /// Start time, inclusive.
     pub since: Option<Timestamp>,
     /// End time, exclusive.
@@ -286,6 +288,7 @@ impl Filter {
             let token = format!("\"{token}\"");
             memmem::find(auth, token.as_bytes()).or(memmem::find(subject, token.as_bytes())).is_some()
         };
+        let has_origin = |origin: &String| memmem::find(auth, format!("\"{origin}\"").as_bytes()).is_some();
         let is_object = |wanted: &String| {
             memmem::find(change, wanted.as_bytes()).is_some_and(|at| change.get(at + wanted.len()) == Some(&b'.'))
         };
@@ -295,6 +298,7 @@ impl Filter {
             && (!self.events.is_empty() || event != EventKind::AuditCheckpoint.name())
             && (!self.actions.is_empty() || action != Some(RESOLVE_ACTION) || outcome == Some("deny"))
             && (!self.denied || outcome == Some("deny"))
+            && (self.origins.is_empty() || self.origins.iter().any(has_origin))
             && (self.tokens.is_empty() || self.tokens.iter().any(called));
         if !is_match {
             return Ok(None);

@@ -125,6 +125,7 @@ fn first_mounts(entropy: &dyn Entropy, dev: bool) -> Vec<Mount> {
         lockout: None,
         kv: None,
         closed: None,
+        enabled: None,
         moves: Vec::new(),
         scheme: None,
         store_revision: 0,

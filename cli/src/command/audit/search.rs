@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use keyward_audit::search::{Filter, Note, StreamStart};
+use keyward_core::audit::origins::OriginRef;
 use keyward_core::audit::references::OBJECTS;
 use keyward_core::audit::token_name::TokenAuditId;
 use keyward_model::{Clock as _, SystemClock, Timestamp};
@@ -40,6 +41,9 @@ pub(crate) struct Search {
     /// Only requests by the token with this accessor, even if it has expired or was revoked
     #[arg(long, value_name = "ACCESSOR")]
     token_accessor: Vec<String>,
+    /// Only requests that stem from this entry of a record's `auth.origins` or an incident's `origins`
+    #[arg(long, value_name = "REFERENCE", value_parser = origin)]
+    origin: Vec<String>,
     /// Not before this time
     #[arg(long, value_name = "TIME", value_parser = time)]
     since: Option<Timestamp>,
@@ -58,6 +62,10 @@ pub(crate) struct Search {
     /// Directories and files of one or more nodes [default: the server's audit directory]
     #[arg(long, value_name = "PATH", num_args = 1..)]
     from: Vec<PathBuf>,
+}
+
+fn origin(text: &str) -> Result<String, &'static str> {
+    OriginRef::parse(text).map(|origin| origin.to_string()).ok_or("an origin has 16 hexadecimal digits")
 }
 
 /// Parses an absolute time, or a duration before now.
@@ -91,6 +99,7 @@ pub(super) fn run(session: &mut Session, arguments: &Search) -> Result<(), CliEr
     let filter = Filter {
         resources,
         tokens: arguments.token_accessor.iter().map(|accessor| TokenAuditId::of(accessor).hex).collect(),
+        origins: arguments.origin.clone(),
         since: arguments.since,
         until: arguments.until,
         actions: arguments.action.clone(),

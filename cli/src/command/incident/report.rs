@@ -2,6 +2,7 @@
 
 mod evidence;
 mod page;
+mod selection;
 
 use std::fs;
 use std::path::PathBuf;

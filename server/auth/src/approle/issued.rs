@@ -43,3 +43,34 @@ pub async fn each(worker: &Worker, mount: &Mount, visit: &mut dyn FnMut(SecretId
     }
     Ok(())
 }
+
+/// Visits the stored secret IDs of a mount that have this text, also expired ones.
+///
+/// # Errors
+/// The server is sealed, or a row cannot be read.
+pub fn with_text(
+    worker: &Worker,
+    mount: &Mount,
+    text: &str,
+    visit: &mut dyn FnMut(SecretIdInfo<'_>),
+) -> Result<(), Refusal> {
+    if mount.kind != super::ENGINE.kind {
+        return Ok(());
+    }
+    let keys = worker.app.barrier.keyring()?;
+    let mut state = Applied::of(worker)?;
+    for name in rows::role_names(worker, mount.id)? {
+        let Some(role) = rows::role(&mut state, mount.id, &name)? else { continue };
+        if let Some(secret) = rows::secret_id(&mut state, &rows::secret_id_key(&keys, Some(&role), text))? {
+            let holder = [origins::of_role(mount.id, &name), origins::of_alias(mount.id, &role.role_id)];
+            visit(SecretIdInfo {
+                role: &name,
+                accessor: secret.accessor,
+                created: secret.created,
+                holder,
+                lineage: secret.lineage,
+            });
+        }
+    }
+    Ok(())
+}

@@ -2,6 +2,7 @@
 
 use keyward_approvals::administration::{Administrator, Target};
 use keyward_core::error::Refusal;
+use keyward_core::identity::token::accessor;
 use keyward_core::identity::{credentials, origins};
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::listing;
@@ -20,17 +21,23 @@ use super::secret_id::SecretId;
 /// Creates a random secret ID.
 pub(super) async fn create(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
     let generated = Secret::new(Id::random(context.worker.app.barrier.entropy()).to_uuid());
-    issue(context, name, &generated).await
+    let accessor = accessor::of_secret_id(&*context.keys()?, generated.expose());
+    issue(context, name, &generated, accessor).await
 }
 
 /// Creates a secret ID chosen by the caller.
 pub(super) async fn create_custom(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
-    issue(context, name, &required_param(context, "secret_id")?).await
+    let accessor = Id::random(context.worker.app.barrier.entropy()).to_uuid();
+    issue(context, name, &required_param(context, "secret_id")?, accessor).await
 }
 
-async fn issue(context: &Context<'_>, name: &str, text: &Secret<String>) -> Result<ApiResponse, Refusal> {
+async fn issue(
+    context: &Context<'_>,
+    name: &str,
+    text: &Secret<String>,
+    accessor: String,
+) -> Result<ApiResponse, Refusal> {
     let (mount, name) = (context.mount()?, canonical_name(context, name)?);
-    let accessor = Id::random(context.worker.app.barrier.entropy()).to_uuid();
     let administrator = Administrator::of(context)?;
     let mut lineage = context.worker.lineage(context.session()?)?;
     lineage.push(origins::of_accessor(&accessor));

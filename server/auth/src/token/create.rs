@@ -185,7 +185,7 @@ pub(super) async fn create(context: &Context<'_>, parentage: Parentage<'_>) -> R
             let parent_key: &[u8] = if orphan { b"" } else { &session.key };
             let text = match kind {
                 TokenKind::Batch => batch::issue(draft, &mut fresh, parent_key)?,
-                TokenKind::Service | TokenKind::Wrapping => request.store(draft, &fresh, parent_key)?,
+                TokenKind::Service | TokenKind::Wrapping => request.store(draft, &mut fresh, parent_key)?,
             };
             Ok((fresh, text, warning, inherits))
         })
@@ -229,7 +229,7 @@ impl CreateRequest {
     }
 
     /// Stores a service token under the caller's custom ID, or a random one.
-    fn store(&self, draft: &mut Draft<'_>, token: &Token, parent: &[u8]) -> Result<Secret<String>, Refusal> {
+    fn store(&self, draft: &mut Draft<'_>, token: &mut Token, parent: &[u8]) -> Result<Secret<String>, Refusal> {
         let text = match &self.custom_id {
             // It could not name its tenant.
             Some(_) if !draft.tenant().is_default() => {
@@ -244,6 +244,10 @@ impl CreateRequest {
         let key = token::key_of(draft.keyring(), text.expose());
         if token::get(draft, &key)?.is_some() {
             return Err(Refusal::malformed("cannot create a token with a duplicate ID"));
+        }
+        // A chosen id can be used again, and that token must not inherit this one's records or block.
+        if self.custom_id.is_none() {
+            token.accessor = token::accessor::of_token(draft.keyring(), &key);
         }
         token::put(draft, &key, token, parent)?;
         Ok(text)

@@ -4,6 +4,7 @@ pub mod ttl;
 
 pub mod issue;
 
+pub mod accessor;
 pub mod batch;
 pub mod cache;
 
@@ -43,6 +44,7 @@ use crate::runtime::worker::Worker;
 
 /// Length of the random part of a token, an accessor and a lease id.
 pub const RANDOM_CHARS: usize = 24;
+const ALPHABET: &[u8; 62] = b"0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
 
 /// The type of a token.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -508,7 +510,6 @@ pub fn generate_accessor(entropy: &dyn Entropy) -> String {
 
 /// Appends this many characters of base 62, each equally likely.
 fn push_random(text: &mut String, chars: usize, entropy: &dyn Entropy) {
-    const ALPHABET: &[u8; 62] = b"0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
     let mut left = chars;
     while left > 0 {
         let mut bytes = [0u8; 32];
@@ -531,12 +532,15 @@ fn push_random(text: &mut String, chars: usize, entropy: &dyn Entropy) {
 pub fn put_root_token(draft: &mut Draft<'_>, text: &Secret<String>, has_lease: bool) -> Result<(), Refusal> {
     let now = draft.now();
     let (path, name) = if has_lease { ("auth/token/create", "token") } else { ("auth/token/root", "root") };
-    let root = Token {
+    let mut root = Token {
         display_name: name.into(),
         issued: has_lease.then_some(now),
         ..Token::new(TokenKind::Service, path, vec!["root".into()], now, draft.entropy())
     };
     let key = key_of(draft.keyring(), text.expose());
+    if !has_lease {
+        root.accessor = accessor::of_token(draft.keyring(), &key);
+    }
     put(draft, &key, &root, b"")
 }
 

@@ -6,7 +6,7 @@ use std::sync::OnceLock;
 
 use keyward_crypto::Keyring;
 use keyward_model::event::EventKind;
-use keyward_model::{Entropy, Id, Table};
+use keyward_model::{Entropy, Id, Table, Timestamp};
 use keyward_state::draft::open;
 use keyward_state::error::storage;
 use keyward_state::keys::Keys;
@@ -109,6 +109,9 @@ pub struct Mount {
     /// The reason it is temporarily unavailable.
     #[serde(default)]
     pub closed: Option<Closed>,
+    /// The time before which an auth method had no logins, if that is known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub enabled: Option<Timestamp>,
     /// Its most recent remounts, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub moves: Vec<Remount>,
@@ -194,6 +197,7 @@ impl Mount {
             lockout: None,
             kv: None,
             closed: None,
+            enabled: None,
             moves: Vec::new(),
             scheme: None,
             store_revision: 0,
@@ -547,6 +551,7 @@ mod tests {
             lockout: None,
             kv: None,
             closed: None,
+            enabled: None,
             moves: Vec::new(),
             scheme: None,
             store_revision: 0,

@@ -8,7 +8,7 @@
 //! | `record`, `run` | the stored form; the caller of the steps, and the workflow that continues them |
 //! | `principal`, `lockout` | the meaning of a name; blocks that need a confirmation |
 //! | `inventory`, `removed`, `replicas`, `contain` | the things that a principal holds or made, and their end |
-//! | `changes` | its changes, from the audit log |
+//! | `changes`, `issued` | its changes, writes and unstored credentials, from the audit log |
 //! | `secrets`, `rotate` | the exposed values, and their replacement |
 
 mod changes;
@@ -16,6 +16,7 @@ mod contain;
 mod endpoints;
 mod input;
 mod inventory;
+mod issued;
 mod lockout;
 mod open;
 mod principal;

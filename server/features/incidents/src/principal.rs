@@ -1,4 +1,6 @@
-//! Finds the principal that a name means, from this server's rows alone.
+//! Finds the principal that a name means.
+
+mod credential;
 
 use std::sync::Arc;
 
@@ -6,7 +8,6 @@ use keyward_api::incidents::AuditFilter;
 use keyward_approvals::Applied;
 use keyward_auth::external::{self, SpiffeId};
 use keyward_core::audit::caller_name::Subject;
-use keyward_core::audit::token_name::TokenAuditId;
 use keyward_core::error::Refusal;
 use keyward_core::identity::external::Ids;
 use keyward_core::identity::origins;
@@ -19,7 +20,7 @@ use keyward_core::pipeline::login::is_valid_name;
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::blocks::Block;
 use keyward_core::tables::mounts::Mount;
-use keyward_model::Id;
+use keyward_model::{Id, Timestamp};
 use keyward_policy::Operation;
 use serde::{Deserialize, Serialize};
 
@@ -41,7 +42,13 @@ pub(crate) struct Principal {
     pub(crate) entity: Option<Id>,
     /// The path on which `update` lets a caller stop its logins; `None` for a token.
     pub(crate) login_path: Option<String>,
-    /// The names under which its reads are counted.
+    /// The time before which it did not exist, if that is known.
+    #[serde(default)]
+    pub(crate) created: Option<Timestamp>,
+    /// Whether neither a row nor an audit record showed that it has existed.
+    #[serde(default)]
+    pub(crate) is_unconfirmed: bool,
+    /// Its names in counts from before 0.18. `filters` and `gaps` also concern only the evidence of that time.
     pub(crate) names: Vec<String>,
     pub(crate) filters: Vec<AuditFilter>,
     pub(crate) gaps: Vec<String>,
@@ -57,7 +64,13 @@ pub(crate) async fn find(context: &Context<'_>, text: &str) -> Result<Option<Pri
     if text.len() <= NAME_BYTES_MAX {
         add_named(context, text, &mut found)?;
     }
-    if found.is_empty() && context.rights()?.allows(Operation::List, "auth/token/accessors/") {
+    if found.is_empty() {
+        found = credential::secret_ids(worker, text)?;
+    }
+    if found.is_empty()
+        && !text.starts_with("accessor:")
+        && context.rights()?.allows(Operation::List, "auth/token/accessors/")
+    {
         // Tokens outlast the deletion of their user or role.
         let mut deleted = deleted_accounts(worker, text)?;
         each_token(worker, &mut |session| {
@@ -87,7 +100,10 @@ pub(crate) async fn find(context: &Context<'_>, text: &str) -> Result<Option<Pri
             names.join(", ")
         )));
     }
-    Ok(distinct.pop())
+    match distinct.pop() {
+        Some(found) => Ok(Some(found)),
+        None => Box::pin(credential::ended(context, text)).await,
+    }
 }
 
 /// The text is not repeated, since it may be a token.
@@ -99,7 +115,7 @@ pub(crate) fn unknown(worker: &Worker) -> Result<Refusal, Refusal> {
         .map(|it| format!("; a caller of `{0}` is `oauth:{0}:SUBJECT`", it.name))
         .collect();
     Ok(Refusal::malformed(format!(
-        "no person, role or token has this name, so nothing was changed: see `keyward report reads -by=principal`; a token that has ended is `accessor:ACCESSOR`{}",
+        "no person, role or token has this name, so nothing was changed: see `keyward report reads -by=principal`; a token from before 0.18 that has ended is `accessor:ACCESSOR`{}",
         forms.concat()
     )))
 }
@@ -115,12 +131,7 @@ pub(crate) fn counted_name(mount: &Mount, noun: &str, name: &str) -> String {
 
 fn add_named(context: &Context<'_>, text: &str, found: &mut Vec<Principal>) -> Result<(), Refusal> {
     let (worker, tables, mut state) = (context.worker, context.worker.tables()?, Applied::of(context.worker)?);
-    if let Some(accessor) = text.strip_prefix("accessor:").filter(|it| !it.is_empty()) {
-        found.push(Principal {
-            filters: vec![filter("token_hash", &TokenAuditId::of(accessor).hex)],
-            gaps: vec!["no token has this accessor, so its own reads are unknown: see `keyward audit search`".into()],
-            ..Principal::new(text.to_owned(), vec![origins::of_accessor(accessor)])
-        });
+    if text.starts_with("accessor:") {
         return Ok(());
     }
     let name = text.strip_prefix("entity:").unwrap_or(text);
@@ -173,6 +184,7 @@ fn deleted_accounts(worker: &Worker, text: &str) -> Result<Vec<Principal>, Refus
             let id = if noun == "role" { origins::of_role(place, name) } else { origins::of_alias(place, name) };
             let shown = counted_name(mount, noun, name);
             all.push(Principal {
+                created: mount.enabled,
                 login_path: Some(account_path(mount, noun, name)),
                 names: vec![shown.clone()],
                 gaps: vec![format!("the {noun} was deleted, so only the changes of its live tokens are known")],
@@ -226,6 +238,7 @@ fn of_session(worker: &Worker, session: &Session) -> Principal {
     let name = if token.accessor.is_empty() { format!("token {hash}") } else { format!("accessor:{}", token.accessor) };
     Principal {
         login_path: token.external.as_ref().map(|_| DENY_PATH.into()),
+        created: (token.external.is_none() && token.imported.is_none()).then_some(token.created),
         names: vec![Subject::of(worker, session).name().to_owned()],
         filters: vec![filter("token_hash", hash)],
         ..Principal::new(name, vec![id, origins::of_key(&session.key)])
@@ -240,6 +253,7 @@ fn of_entity(worker: &Worker, entity: &Entity) -> Result<Principal, Refusal> {
     handed.dedup();
     let mut found = Principal {
         entity: Some(entity.id),
+        created: (entity.merged.is_empty() && handed.is_empty()).then_some(entity.created),
         login_path: Some(format!("identity/entity/id/{}", entity.id.to_uuid())),
         filters: ids.iter().map(|id| filter("subject", &id.to_uuid())).collect(),
         ..Principal::new(format!("entity:{}", entity.name), [ids, handed].concat())
@@ -248,6 +262,8 @@ fn of_entity(worker: &Worker, entity: &Entity) -> Result<Principal, Refusal> {
         let (place, name) = (&alias.place, alias.place.name.as_str());
         found.block.ids.push(origins::of_alias(place.mount, name));
         for issuer in issuers.iter().filter(|issuer| issuer.entity_mount == place.accessor) {
+            // Access tokens work before their subject has an entity.
+            found.created = None;
             if issuer.alias_is_subject {
                 found.block.ids.push(Ids::of_subject(&keys, &issuer.issuer, name));
                 found.names.push(format!("{}{name}", issuer.prefix));
@@ -289,6 +305,7 @@ fn of_user(worker: &Worker, mount: &Mount, name: &str) -> Result<Option<Principa
     let account =
         users.filter(|_| !name.contains('/')).map(|it| (it.find)(worker, mount, &name.to_lowercase())).transpose()?;
     Ok(account.flatten().map(|account| Principal {
+        created: mount.enabled,
         login_path: Some(account_path(mount, "user", name)),
         names: vec![shown.clone()],
         ..Principal::new(shown, vec![origins::of_alias(mount.id, &account.alias)])
@@ -300,6 +317,7 @@ fn of_role(context: &Context<'_>, mount: &Arc<Mount>, name: &str) -> Result<Opti
     let is_token_role = mount.kind == keyward_auth::token::ENGINE.kind;
     let id = origins::of_role(if is_token_role { Id::ZERO } else { mount.id }, name);
     let mut found = Principal {
+        created: mount.enabled,
         login_path: Some(account_path(mount, "role", name)),
         names: vec![shown.clone()],
         ..Principal::new(shown, vec![id])
@@ -335,6 +353,11 @@ fn account_path(mount: &Mount, noun: &str, name: &str) -> String {
 impl Principal {
     fn new(name: String, ids: Vec<Id>) -> Self {
         Self { name, block: Block { ids, ..Block::default() }, ..Self::default() }
+    }
+
+    /// Forgets the time of its creation if it acted earlier, as an account does whose entity was deleted and made again.
+    pub(crate) fn note_activity(&mut self, at: Option<Timestamp>) {
+        self.created = self.created.filter(|created| at.is_none_or(|at| at.seconds() + 1 >= created.seconds()));
     }
 
     fn check_moves(&mut self, mount: Option<&Arc<Mount>>) {

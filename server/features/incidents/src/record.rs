@@ -27,7 +27,7 @@ const PART_ENTRIES: usize = 64;
 /// The most entries of a timeline. The oldest and the newest half are kept.
 const EVENTS_MAX: usize = 200;
 /// Seconds after a block within which the reads that were under way are counted.
-const SETTLE_S: i64 = 5;
+pub(crate) const SETTLE_S: i64 = 5;
 
 /// The keys and bodies of rows.
 pub(crate) type Rows = Vec<(Vec<u8>, Vec<u8>)>;
@@ -151,6 +151,11 @@ impl Record {
 
     pub(crate) fn has_principal(&self) -> bool {
         self.summary.kind != Kind::Secret
+    }
+
+    /// The time before which lost evidence does not matter.
+    pub(crate) fn evidence_since(&self) -> Option<Timestamp> {
+        self.since.max(self.principal.created)
     }
 
     /// The time at which the reads must be counted once more.

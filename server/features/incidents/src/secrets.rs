@@ -13,6 +13,7 @@ use keyward_rotation::schedules::unattended::Unattended;
 use serde::{Deserialize, Serialize};
 use tokio::task::yield_now;
 
+use crate::changes;
 use crate::record::{Record, time};
 use crate::rotate::{self, Order, Replacement};
 use crate::run::{Run, cause};
@@ -25,6 +26,9 @@ pub(crate) const READS_UNKNOWN: &str = "its reads are not known";
 pub(crate) struct ExposedVersion {
     pub(crate) shown: Secret,
     is_copied: bool,
+    /// Whether the principal stored it.
+    #[serde(default)]
+    pub(crate) is_written: bool,
     /// Whether a rotation of the incident has replaced all of its keys.
     pub(crate) is_rotated: bool,
     /// The rotation that was asked for, until it ends.
@@ -53,7 +57,15 @@ impl ExposedVersion {
             replaced_at: None,
             request_id: None,
         };
-        Self { shown, is_copied: false, is_rotated: false, order: None, current: None, is_visible: false }
+        Self {
+            shown,
+            is_copied: false,
+            is_written: false,
+            is_rotated: false,
+            order: None,
+            current: None,
+            is_visible: false,
+        }
     }
 
     /// Whether the server is certain that it still serves the value.
@@ -129,34 +141,41 @@ pub(crate) async fn discover(run: &Run<'_>, record: &mut Record) -> Result<(), R
     names.sort_unstable();
     names.dedup();
     let until = record.progress.blocked_at.unwrap_or(Timestamp::MAX);
-    let (mut reads, gaps) = match inquire(run, record.since, async |inquiry| inquiry.reads(&names, until).await).await {
-        Ok(found) => found,
-        Err(refusal) => (Vec::new(), vec![format!("{READS_UNKNOWN}: {}", cause(&refusal)?)]),
-    };
+    let origins = changes::origin_filter(run, record)?;
+    let reads_since =
+        async |since| match inquire(run, since, async |inquiry| inquiry.reads(&origins, &names, until).await).await {
+            Ok(found) => Ok(found),
+            Err(refusal) => cause(&refusal).map(|cause| (Vec::new(), vec![format!("{READS_UNKNOWN}: {cause}")])),
+        };
+    let (mut reads, mut gaps) = reads_since(record.since).await?;
+    reads.iter().for_each(|read| record.principal.note_activity(Timestamp::parse_rfc3339(&read.row.last_read)));
+    if !gaps.is_empty() && record.evidence_since() > record.since {
+        // Only the gaps of its own lifetime count. A node may answer only this time, so the reads are taken, too.
+        let (later, later_gaps) = reads_since(record.evidence_since()).await?;
+        reads.extend(later);
+        gaps = later_gaps;
+    }
     if was_complete || (gaps.is_empty() && record.progress.is_distributed) {
         record.progress.counted_at = Some(now);
     }
     if !was_complete {
         record.progress.count_gaps = gaps;
     }
-    // The search for changes has matched the principal's writes only with the secrets that were known then.
-    let has_unmatched_writes = !record.progress.search.is_running
-        && record.lists.changes.iter().any(|it| it.object == "secret" && it.verb == "write");
     let secrets = &mut record.lists.secrets;
-    let known: HashMap<_, _> =
+    let mut known: HashMap<_, _> =
         secrets.iter().enumerate().map(|(at, it)| ((it.shown.path.clone(), it.shown.version), at)).collect();
     reads
         .sort_unstable_by(|one, other| (&one.row.secret, one.row.version).cmp(&(&other.row.secret, other.row.version)));
     for VersionRead { row, is_copied } in reads {
         let key = (row.secret, row.version);
         if let Some(index) = known.get(&key) {
-            secrets[*index].is_copied |= is_copied;
+            let secret = &mut secrets[*index];
+            secret.is_copied |= is_copied;
+            secret.shown.reads = secret.shown.reads.max(row.reads);
+            secret.shown.last_read.get_or_insert(row.last_read);
             continue;
         }
-        if has_unmatched_writes && row.status != Status::Current {
-            record.progress.search.gap =
-                Some("it may have written the newer values itself: run `keyward incident retry`".into());
-        }
+        known.insert(key.clone(), secrets.len());
         let mut secret =
             ExposedVersion { is_copied, is_visible: true, ..ExposedVersion::new(key.0, key.1, row.owner, row.status) };
         (secret.shown.reads, secret.shown.last_read) = (row.reads, Some(row.last_read));
@@ -211,7 +230,20 @@ pub(crate) async fn assess(run: &Run<'_>, record: &mut Record) -> Result<(), Ref
             yield_now().await;
         }
     }
+    reject_own_replacements(&mut record.lists.secrets);
     Ok(())
+}
+
+/// A version is not replaced while the principal's own value is the current one.
+fn reject_own_replacements(secrets: &mut [ExposedVersion]) {
+    let own = secrets.iter().filter(|it| it.is_written && it.is_visible && it.shown.exposure == Status::Current);
+    let states: HashMap<_, _> = own.map(|it| (it.shown.path.clone(), it.shown.state)).collect();
+    for shown in secrets.iter_mut().map(|it| &mut it.shown).filter(|it| it.state == SecretState::Replaced) {
+        let Some(state) = states.get(&shown.path) else { continue };
+        shown.state = if *state == SecretState::NeedsOwner { *state } else { SecretState::Automatic };
+        shown.detail = Some("the principal wrote the current version itself".into());
+        shown.replaced_at = None;
+    }
 }
 
 const fn advice(status: Status) -> &'static str {

@@ -34,6 +34,9 @@ pub(crate) async fn refresh(run: &Run<'_>, record: &mut Record) -> Result<(), Re
     if record.is_open() {
         contain::survey(run, record).await?;
         secrets::discover(run, record).await?;
+        if record.summary.id.is_empty() {
+            Box::pin(changes::advance(run, record)).await?;
+        }
         return secrets::assess(run, record).await;
     }
     let paths: Vec<_> = record.lists.secrets.iter().map(|secret| secret.shown.path.as_str()).collect();
@@ -126,6 +129,7 @@ pub(crate) async fn of(run: &Run<'_>, record: &Record) -> Result<Incident, Refus
         changes: if sees_changes { lists.changes.clone() } else { Vec::new() },
         users,
         audit_filters: record.principal.filters.iter().chain(&lists.filters).take(FILTERS_MAX).cloned().collect(),
+        origins: changes::shown_origins(run, record)?,
         lockouts: Vec::new(),
         gaps,
         notes: notes(record),
@@ -133,19 +137,9 @@ pub(crate) async fn of(run: &Run<'_>, record: &Record) -> Result<Incident, Refus
 }
 
 fn gaps(record: &Record, now: Timestamp) -> Vec<String> {
-    let (progress, search) = (&record.progress, &record.progress.search);
-    let stored =
-        [&record.principal.gaps, &progress.count_gaps, &progress.item_gaps].into_iter().flatten().chain(&search.gap);
-    let mut gaps: Vec<String> = stored.cloned().chain(changes::gaps(record, now)).collect();
-    if search.is_running {
-        let next =
-            if progress.responder.is_some() { "is still running" } else { "has stopped: run `keyward incident retry`" };
-        gaps.push(format!("the search for its changes {next}"));
-    }
-    if search.tokens_made > progress.tokens_found {
-        let count = search.tokens_made - progress.tokens_found;
-        gaps.push(format!("tokens that it created have ended earlier or are batch tokens ({count}), so their reads may be missing, and orphans from before 0.17 may still work: see `keyward audit search`"));
-    }
+    let mut gaps = record.progress.count_gaps.clone();
+    gaps.extend_from_slice(&record.progress.item_gaps);
+    gaps.extend(changes::gaps(record, now));
     if record.lists.secrets.iter().any(|secret| !secret.is_visible) {
         gaps.push("secrets are left out: this token may not see them, or the remote decision point is down".into());
     }
@@ -155,16 +149,17 @@ fn gaps(record: &Record, now: Timestamp) -> Vec<String> {
 fn notes(record: &Record) -> Vec<String> {
     let principal = &record.principal;
     let (is_token, is_plan) = (record.has_principal() && principal.login_path.is_none(), record.summary.id.is_empty());
+    let has_older = record.has_principal() && changes::has_older_records(record);
     let notes = [
         (
-            record.has_principal() && principal.filters.is_empty(),
-            "changes are listed only for tokens that were still valid",
+            has_older && principal.filters.is_empty(),
+            "before 0.18, changes are listed only for tokens that were still valid",
         ),
         (is_plan && principal.login_path.is_some(), "its logins, batch tokens and access tokens stop, too"),
         (is_token, "only this token is blocked: if its password or secret id has leaked too, contain the user or role"),
         (
-            is_token && !record.lists.secrets.is_empty(),
-            "reads are counted by user, role or display name, so those of other tokens are included",
+            has_older && is_token && !record.lists.secrets.is_empty(),
+            "before 0.18, reads are counted by user, role or display name, so those of other tokens are included",
         ),
         (
             !principal.block.spared.is_empty(),
@@ -178,9 +173,9 @@ fn notes(record: &Record) -> Vec<String> {
 fn totals<'a>(exposed: impl Iterator<Item = &'a ExposedVersion>) -> Totals {
     let (mut totals, mut seen, mut owners) = (Totals::default(), HashSet::new(), BTreeSet::new());
     // A secret counts by its newest version.
-    for secret in
-        exposed.map(|it| &it.shown).collect::<Vec<_>>().into_iter().rev().filter(|it| seen.insert(it.path.as_str()))
-    {
+    let mut versions: Vec<_> = exposed.map(|it| &it.shown).collect();
+    versions.sort_unstable_by_key(|it| it.version);
+    for secret in versions.into_iter().rev().filter(|it| seen.insert(it.path.as_str())) {
         totals.exposed += 1;
         totals.automatic += u64::from(secret.state == SecretState::Automatic);
         totals.rotating += u64::from(secret.state == SecretState::Rotating);

@@ -1,8 +1,10 @@
 //! The records that a search matches. Text searches rule out most lines before any is parsed.
 
 use std::ops::Range;
+use std::sync::LazyLock;
 
 use keyward_audit::search::RESOLVE_ACTION;
+use keyward_core::audit::origins::{self, OriginRef};
 use keyward_core::audit::references::without_name;
 use keyward_core::error::Refusal;
 use keyward_core::runtime::worker::Worker;
@@ -26,6 +28,17 @@ pub(crate) struct Filter {
     pub(crate) subject: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) request_id: Option<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) origins: Vec<OriginRef>,
+    /// Whether records that predate origins count as having one of `origins`.
+    #[serde(default)]
+    pub(crate) with_older: bool,
+    /// Whether a record needs either `origins`, or `refs` and `actions`, instead of all three.
+    #[serde(default)]
+    pub(crate) either: bool,
+    /// Events and actions that are left out.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) except: Vec<String>,
     pub(crate) actions: Vec<String>,
     pub(crate) event: Option<String>,
     pub(crate) denied: bool,
@@ -62,45 +75,86 @@ impl Filter {
             && [EventKind::SysRead, EventKind::TokenRead].iter().any(|kind| record["event"] == kind.name());
         // Searches would otherwise mostly find each other.
         let of_search = record["action"] == RESOLVE_ACTION || record["action"] == READ_ACTION;
+        let has_reference = among(&self.refs, &record["resource_ref"])
+            || object.is_some_and(|object| self.refs.iter().any(|one| one == object))
+            || slots.any(|slot| among(&self.refs, &slot["resource_ref"]));
+        let has_action = among(&self.actions, &record["action"]);
+        let has_origin = self.origins.is_empty()
+            || origins::of_record(record).iter().any(|origin| self.origins.contains(origin))
+            || (self.with_older && origins::predates_origins(record));
+        let has_target = has_reference && has_action;
+        let is_selected = if self.either { has_origin || has_target } else { has_origin && has_target };
         record["tenant_id"].as_str() == self.tenant.as_deref()
-            && (among(&self.refs, &record["resource_ref"])
-                || object.is_some_and(|object| self.refs.iter().any(|one| one == object))
-                || slots.any(|slot| among(&self.refs, &slot["resource_ref"])))
+            && is_selected
             && (is(self.token_hash.as_deref(), &record["auth"]["token_jti_hash"])
                 || is(self.token_hash.as_deref(), &record["subject"]["id"]))
             && is(self.subject.as_deref(), &record["subject"]["id"])
             && is(self.request_id.as_deref(), &record["request_id"])
-            && among(&self.actions, &record["action"])
+            && !self.except.iter().any(|name| record["event"] == *name || record["action"] == *name)
             && is(self.event.as_deref(), &record["event"])
             && (denied || !self.denied)
             && !(is_status && self.skip_status)
-            && (denied || !of_search || !self.actions.is_empty())
+            && (denied || !of_search || (has_action && !self.actions.is_empty()))
             && (self.event.is_some() || record["event"] != EventKind::AuditCheckpoint.name())
     }
 }
 
 /// The texts that a matching line must have: one of each group. The rarest group comes first.
-pub(crate) struct Prefilter(Vec<Vec<Finder<'static>>>);
+pub(crate) struct Prefilter {
+    groups: Vec<Vec<Finder<'static>>>,
+    /// The texts of which it must have none.
+    except: Vec<Finder<'static>>,
+    /// The texts of which it must have one unless it predates origins.
+    origins: Vec<Finder<'static>>,
+}
 
 impl Prefilter {
     pub(crate) fn new(filter: &Filter) -> Self {
-        let groups: [Vec<String>; 8] = [
+        let mut origins: Vec<String> = filter.origins.iter().map(OriginRef::to_string).collect();
+        let mut refs = filter.refs.clone();
+        let mut actions: Vec<String> = filter.actions.iter().map(|action| format!(r#""action":"{action}""#)).collect();
+        if filter.either {
+            origins.append(&mut actions);
+            refs.clear();
+        }
+        // No text search finds the lines that lack a member.
+        let unless_older = if filter.with_older { std::mem::take(&mut origins) } else { Vec::new() };
+        let except = filter.except.iter().map(|name| {
+            let member = if name.starts_with(char::is_uppercase) { "event" } else { "action" };
+            format!(r#""{member}":"{name}""#)
+        });
+        let groups: [Vec<String>; 9] = [
             filter.request_id.iter().cloned().collect(),
-            filter.refs.clone(),
+            refs,
+            origins,
             filter.token_hash.iter().cloned().collect(),
             filter.subject.iter().cloned().collect(),
             filter.tenant.iter().map(|name| format!(r#""tenant_id":"{name}""#)).collect(),
             filter.denied.then(|| r#""outcome":"deny""#.to_owned()).into_iter().collect(),
             filter.event.iter().map(|event| format!(r#""event":"{event}""#)).collect(),
-            filter.actions.iter().map(|action| format!(r#""action":"{action}""#)).collect(),
+            actions,
         ];
-        let finders = |texts: &Vec<String>| texts.iter().map(|text| Finder::new(text).into_owned()).collect();
-        Self(groups.iter().filter(|texts| !texts.is_empty()).map(finders).collect())
+        let finders = |texts: &Vec<String>| texts.iter().map(|text| Finder::new(text).into_owned()).collect::<Vec<_>>();
+        Self {
+            groups: groups.iter().filter(|texts| !texts.is_empty()).map(finders).collect(),
+            except: finders(&except.collect()),
+            origins: finders(&unless_older),
+        }
     }
 
     /// The lines that may match, in order and without their newlines. `lines` ends with a newline.
     pub(crate) fn candidates(&self, lines: &[u8]) -> Vec<Range<usize>> {
-        let Some((rarest, others)) = self.0.split_first() else {
+        let mut found = self.with_all_groups(lines);
+        found.retain(|range| {
+            let line = &lines[range.clone()];
+            let has_any = |texts: &[Finder<'_>]| texts.iter().any(|text| text.find(line).is_some());
+            !has_any(&self.except) && (self.origins.is_empty() || has_any(&self.origins) || predates_origins(line))
+        });
+        found
+    }
+
+    fn with_all_groups(&self, lines: &[u8]) -> Vec<Range<usize>> {
+        let Some((rarest, others)) = self.groups.split_first() else {
             let mut start = 0;
             return memchr_iter(b'\n', lines).map(|end| std::mem::replace(&mut start, end + 1)..end).collect();
         };
@@ -116,6 +170,23 @@ impl Prefilter {
         });
         found
     }
+}
+
+/// The time of the last of these records that predates origins.
+pub(crate) fn last_older(lines: &[u8]) -> Option<Timestamp> {
+    let starts = memchr_iter(b'\n', lines).rev().map(|newline| newline + 1).chain([0]);
+    let mut end = lines.len();
+    starts
+        .map(|start| &lines[start..std::mem::replace(&mut end, start)])
+        .filter(|line| predates_origins(line))
+        .find_map(time_of)
+}
+
+/// [`origins::predates_origins`] for a line. Quotes inside strings are escaped, so a caller cannot forge these texts.
+fn predates_origins(line: &[u8]) -> bool {
+    static ORIGINS: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(r#","origins":["#));
+    static TOKEN: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(r#","token_jti_hash":"#));
+    ORIGINS.find(line).is_none() && TOKEN.find(line).is_some()
 }
 
 /// The time of a record. Fields are sorted, so the last `ts` is the record's own.

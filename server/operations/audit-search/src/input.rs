@@ -1,5 +1,6 @@
 //! The parameters of a search. An unknown or blank one is an error, since it would silently widen the search.
 
+use keyward_core::audit::origins::OriginRef;
 use keyward_core::audit::references::without_name;
 use keyward_core::audit::token_name::TokenAuditId;
 use keyward_core::error::Refusal;
@@ -17,6 +18,10 @@ pub(crate) const FIELDS: &[Field] = &[
     Field::text("token_hash"),
     Field::text("subject"),
     Field::text("request_id"),
+    Field::texts("origins"),
+    Field::bool("with_older"),
+    Field::bool("either"),
+    Field::texts("except"),
     Field::texts("actions"),
     Field::text("event"),
     Field::bool("denied"),
@@ -62,6 +67,16 @@ impl Input {
         if refs.iter().any(|reference| !reference.starts_with("rr1.")) {
             return Err(Refusal::malformed("`refs` takes references (rr1.…): `audit/resolve` returns those of a path"));
         }
+        let origins: Option<Vec<_>> =
+            list("origins", SEARCH_REFS_MAX)?.iter().map(|text| OriginRef::parse(text)).collect();
+        let origins =
+            origins.ok_or_else(|| Refusal::malformed("`origins` takes entries of a record's `auth.origins`"))?;
+        let except = list("except", SEARCH_REFS_MAX)?;
+        if refs.len() + origins.len() + except.len() > SEARCH_REFS_MAX {
+            return Err(Refusal::malformed(format!(
+                "`refs`, `origins` and `except` may have {SEARCH_REFS_MAX} items together"
+            )));
+        }
         let token_hash = match (one("accessor", SUBJECT_BYTES_MAX)?, one("token_hash", WORD_BYTES_MAX)?) {
             (Some(_), Some(_)) => return Err(Refusal::malformed("specify only one of `accessor` and `token_hash`")),
             (Some(accessor), None) => Some(TokenAuditId::of(&accessor).hex),
@@ -83,6 +98,10 @@ impl Input {
             tenant: None,
             refs,
             token_hash,
+            origins,
+            with_older: params.bool("with_older")?.unwrap_or_default(),
+            either: params.bool("either")?.unwrap_or_default(),
+            except,
             subject: one("subject", SUBJECT_BYTES_MAX)?,
             request_id: one("request_id", WORD_BYTES_MAX)?,
             actions: list("actions", SEARCH_ACTIONS_MAX)?.iter().map(|action| action.to_ascii_lowercase()).collect(),
@@ -92,6 +111,9 @@ impl Input {
             since,
             until,
         };
+        if filter.either && (filter.origins.is_empty() || filter.actions.is_empty()) {
+            return Err(Refusal::malformed("`either` needs `origins` and `actions`"));
+        }
         Ok(Self { filter, limit, after })
     }
 }

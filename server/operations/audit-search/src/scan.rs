@@ -11,7 +11,7 @@ use memchr::{memchr, memrchr};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::filter::{Filter, Prefilter, time_of};
+use crate::filter::{Filter, Prefilter, last_older, time_of};
 
 /// Bytes that are read at once. No record is longer than 64 KiB.
 const CHUNK_BYTES: u64 = if cfg!(test) { 2 << 10 } else { 256 << 10 };
@@ -52,6 +52,12 @@ pub(crate) struct Answer {
     pub(crate) damaged: u64,
     /// The time of the oldest record, if the period begins earlier and older files were removed.
     pub(crate) begins: Option<Timestamp>,
+    /// For `with_older`: the time of the newest record that predates origins, whether it matches or not.
+    #[serde(default)]
+    pub(crate) older: Option<Timestamp>,
+    /// False from a release that ignores the filters about origins.
+    #[serde(default)]
+    pub(crate) knows_origins: bool,
 }
 
 /// The files of a member at one moment.
@@ -90,7 +96,7 @@ pub(crate) fn scan(files: &Files, query: &Query, is_late: impl Fn() -> bool) -> 
         checkpoints: Prefilter::new(&checkpoints),
         buffer: Vec::new(),
         found_bytes: 0,
-        answer: Answer::default(),
+        answer: Answer { knows_origins: true, ..Answer::default() },
     };
     let rank = |stream: &str, first: u64| (stream == files.stream, stream.to_owned(), first);
     let mut streams = follow::streams(&files.dir)?;
@@ -145,6 +151,9 @@ impl Scan<'_> {
     fn chunk(&mut self, file: &mut Content, end: u64, at: &impl Fn(u64) -> Position) -> io::Result<Step> {
         let Query { filter, limit, .. } = self.query;
         let (start, lines) = lines_before(file, end, CHUNK_BYTES, &mut self.buffer)?;
+        if filter.with_older {
+            self.answer.older = self.answer.older.max(last_older(lines));
+        }
         for range in self.prefilter.candidates(lines).into_iter().rev() {
             let line = &lines[range.clone()];
             let time = time_of(line);

@@ -51,9 +51,14 @@ pub(crate) async fn respond(context: &Context<'_>) -> Result<ApiResponse, Refusa
         let unavailable = Refusal::Unavailable("no member could search its audit files".into());
         return Err(if is_busy { Refusal::TooMany(1) } else { unavailable });
     }
+    let mut older = None;
     for (member, result) in results {
         match result {
+            Ok(answer) if filter.either && !answer.knows_origins => {
+                cursor.missing.insert(member, Cause::OlderRelease);
+            }
             Ok(answer) => {
+                older = older.max(if answer.knows_origins { answer.older } else { Some(worker.app.barrier.now()) });
                 if answer.damaged > 0 {
                     damaged.push(json!({ "name": name(member), "lines": answer.damaged }));
                 }
@@ -71,7 +76,7 @@ pub(crate) async fn respond(context: &Context<'_>) -> Result<ApiResponse, Refusa
     let period = (filter.since, filter.until);
     let next = Cursor { period, positions: page.positions, missing: cursor.missing, writes: page.writes };
     let next = (!next.positions.is_empty()).then(|| next.encode()).transpose();
-    // An older release ignores `request_id`.
+    // An older release ignores `request_id`, `origins` and `except`.
     let records = page.records.into_iter().filter(|(_, record)| filter.matches(record));
     let records = records.map(|(member, record)| json!({ "member": name(member), "record": record }));
     // A removed member took its files with it.
@@ -83,6 +88,7 @@ pub(crate) async fn respond(context: &Context<'_>) -> Result<ApiResponse, Refusa
         "missing": missing,
         "damaged": damaged,
         "beginnings": beginnings,
+        "older": older.filter(|_| filter.with_older).map(Timestamp::rfc3339),
         "member_removed": removed.map(Timestamp::rfc3339),
     })))
 }

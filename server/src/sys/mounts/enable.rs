@@ -152,6 +152,7 @@ fn mount_from_request(context: &Context<'_>, auth: bool, mount_path: &str) -> Re
         lockout: None,
         kv: (!auth).then(KvConfig::default),
         closed: None,
+        enabled: auth.then_some(context.request.received),
         moves: Vec::new(),
         scheme: None,
         store_revision: 0,

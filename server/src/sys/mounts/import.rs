@@ -104,6 +104,7 @@ pub fn planned(worker: &Worker, given: &content::Mount) -> Result<Mount, Refusal
         lockout,
         kv: (!auth).then_some(given.kv.into()),
         closed: None,
+        enabled: None,
         moves: Vec::new(),
         scheme: None,
         store_revision: 0,

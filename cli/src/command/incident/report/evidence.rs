@@ -10,22 +10,17 @@ use keyward_core::audit::references::{OBJECTS, SECRETS, without_name};
 use keyward_model::{Timestamp, secret_uri};
 use serde_json::{Value, json};
 
+use super::selection::{Group, REFS_MAX, Selection};
 use crate::command::Session;
 use crate::command::audit::prove::{self, PROOFS};
 use crate::error::CliError;
 
-/// References in one request.
-const REFS_MAX: usize = 64;
-/// Names and tokens of a principal that are searched. Each search reads the whole period.
-const FILTERS_MAX: usize = 256;
 /// Attempts of a request that the server's rate limit refuses, one each second.
 const ATTEMPTS_MAX: usize = 65;
 /// The records of a step are searched this many seconds around its time.
 const STEP_WINDOW_S: i64 = 120;
 /// Records that are cited for one step, which may have thousands.
 const STEP_RECORDS_MAX: usize = 3;
-/// The actions that replace or end a value.
-const CHANGES: [&str; 6] = ["write", "rotate", "promote", "delete", "destroy", "administer"];
 
 /// The audit records that the page cites.
 #[derive(Default)]
@@ -42,13 +37,6 @@ pub(super) struct Evidence {
     pub(super) proofs: BTreeMap<String, RecordProof>,
     pub(super) keys: BTreeSet<String>,
     pub(super) gaps: BTreeSet<String>,
-}
-
-/// Records of one caller and address that did the same to the same version.
-pub(super) struct Group {
-    pub(super) first: Value,
-    pub(super) last: Value,
-    pub(super) count: u64,
 }
 
 pub(super) struct RecordProof {
@@ -118,7 +106,10 @@ impl Evidence {
             let near = |seconds: i64| Timestamp::parse_rfc3339(at).map(|at| at.plus_seconds(seconds).rfc3339());
             let query = json!({ "request_id": request, "since": near(-STEP_WINDOW_S), "until": near(STEP_WINDOW_S) });
             let mut records = Vec::new();
-            self.search(session, query, STEP_RECORDS_MAX, &mut |record| records.push(record))?;
+            self.search(session, query, STEP_RECORDS_MAX, &mut |record| {
+                records.push(record);
+                true
+            })?;
             if records.is_empty() {
                 self.gaps.insert(format!("no audit record of the step at {at} was found"));
             }
@@ -126,23 +117,20 @@ impl Evidence {
             self.steps.insert(request.clone(), records);
         }
 
-        let (since, refs) = (&incident.summary.since, self.names.keys().cloned().collect::<Vec<_>>());
-        let mut queries = Vec::new();
-        if incident.audit_filters.len() > FILTERS_MAX {
-            self.gaps.insert(format!("only the requests of {FILTERS_MAX} of its names and tokens are listed"));
+        let mut selection = Selection::new(incident, self.names.keys().cloned().collect());
+        for query in selection.queries(&mut self.gaps) {
+            let is_for_newer_nodes = !query["origins"].is_null() && query["either"].is_null();
+            match self.search(session, query, limit, &mut |record| selection.add(&record)) {
+                Ok(true) => {}
+                Ok(false) => {
+                    self.gaps.insert(format!("a search ended after the newest {limit} records: raise -limit"));
+                }
+                // During an upgrade, this node may not know the filter.
+                Err(error) if is_for_newer_nodes => self.note("the search by origin failed", Err(error)),
+                Err(error) => return Err(error),
+            }
         }
-        for filter in incident.audit_filters.iter().take(FILTERS_MAX) {
-            let mut query = json!({ "since": since, "skip_status": true });
-            query[&filter.parameter] = json!(filter.value);
-            queries.push(query);
-        }
-        if incident.summary.kind == Kind::Secret {
-            queries.extend(refs.chunks(REFS_MAX).map(|refs| json!({ "since": since, "refs": refs })));
-        }
-        self.activity = self.groups(session, queries, limit)?;
-        let changes = refs.chunks(REFS_MAX).map(|refs| json!({ "since": since, "refs": refs, "actions": CHANGES }));
-        self.replacements = self.groups(session, changes.collect(), limit)?;
-        self.replacements.retain(|group| group.first["outcome"] == "success");
+        (self.activity, self.replacements) = selection.into_groups();
 
         let found: BTreeSet<_> = self.activity.iter().map(|group| self.name(&group.first)).collect();
         let missing = incident.secrets.iter().filter(|it| it.reads > 0 && !found.contains(it.path.as_str())).count();
@@ -152,42 +140,13 @@ impl Evidence {
         Ok(())
     }
 
-    /// Returns the records of all `queries` in groups, oldest first.
-    fn groups(&mut self, session: &Session, queries: Vec<Value>, limit: usize) -> Result<Vec<Group>, CliError> {
-        let (mut seen, mut groups) = (BTreeSet::<String>::new(), BTreeMap::<String, Group>::new());
-        let mut add = |record: Value| {
-            if !seen.insert(text(&record["id"]).to_owned()) {
-                return;
-            }
-            let fields = ["event", "action", "outcome", "kv_version", "subject", "source"].map(|name| &record[name]);
-            let (change, target) = (&record["change"], reference(&record).map(without_name));
-            let key = json!([fields, change["object"], change["verb"], target]).to_string();
-            let new = || Group { first: record.clone(), last: record.clone(), count: 0 };
-            let group = groups.entry(key).or_insert_with(new);
-            group.count += record["rollup"]["count"].as_u64().unwrap_or(1);
-            if text(&record["ts"]) <= text(&group.first["ts"]) {
-                group.first = record;
-            } else if text(&record["ts"]) > text(&group.last["ts"]) {
-                group.last = record;
-            }
-        };
-        for query in queries {
-            if !self.search(session, query, limit, &mut add)? {
-                self.gaps.insert(format!("a search ended after the newest {limit} records: raise -limit"));
-            }
-        }
-        let mut groups: Vec<_> = groups.into_values().collect();
-        groups.sort_unstable_by(|one, other| text(&one.first["id"]).cmp(text(&other.first["id"])));
-        Ok(groups)
-    }
-
-    /// Reads pages until it has `limit` records. Returns whether it reached the end.
+    /// Reads pages until `found` has accepted `limit` records. Returns whether it reached the end.
     fn search(
         &mut self,
         session: &Session,
         mut query: Value,
         limit: usize,
-        found: &mut dyn FnMut(Value),
+        found: &mut dyn FnMut(Value) -> bool,
     ) -> Result<bool, CliError> {
         query.as_object_mut().into_iter().for_each(|fields| fields.retain(|_, value| !value.is_null()));
         query["limit"] = json!(limit.clamp(1, 500));
@@ -196,8 +155,7 @@ impl Evidence {
             let response = retry(|| Ok(client.post("sys/audit-search", &query)?))?;
             let page = &response.body["data"];
             let records = page["records"].as_array().ok_or_else(|| CliError::Unexpected("it has no records".into()))?;
-            records.iter().for_each(|hit| found(hit["record"].clone()));
-            count += records.len();
+            count += records.iter().filter(|hit| found(hit["record"].clone())).count();
             for (list, problem) in [
                 ("missing", "could not be searched"),
                 ("damaged", "has damaged records"),
@@ -261,7 +219,7 @@ pub(super) fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
 
-fn reference(record: &Value) -> Option<&str> {
+pub(super) fn reference(record: &Value) -> Option<&str> {
     record["resource_ref"].as_str().or(record["change"]["ref"].as_str())
 }
 

@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use keyward_api::incidents::{Incident, Kind, Verdict};
 use keyward_model::Timestamp;
 
-use super::evidence::{Evidence, Group, text};
+use super::evidence::{Evidence, text};
+use super::selection::Group;
 
 /// Markup. Text from the server becomes markup only through [`escape`].
 struct Html(String);
@@ -96,7 +97,10 @@ impl Page<'_> {
                 let is_read =
                     ["SECRET_PERMIT", "GRANT_USED", "BREAK_GLASS_READ", "LEASE_ISSUED", "KEY_EXPORTED", "WRAP_ISSUED"]
                         .contains(&text(&group.first["event"]));
-                is_read && group.first["outcome"] == "success" && versions(group).is_none_or(|(one, read)| one == read)
+                let is_write = group.first["event"] == "VERSION_CREATED";
+                (is_read || is_write)
+                    && group.first["outcome"] == "success"
+                    && versions(group).is_none_or(|(one, read)| one == read)
             });
             let last_read = secret.last_read.as_deref().and_then(Timestamp::parse_rfc3339);
             let later = changes.get(secret.path.as_str()).into_iter().flatten().filter(|group| {

@@ -138,6 +138,7 @@ impl Admitted {
             settings::Kind::Default | settings::Kind::Service => {
                 let text = token::generate_in(draft);
                 let key = token::key_of(draft.keyring(), text.expose());
+                token.accessor = token::accessor::of_token(draft.keyring(), &key);
                 token::put_new(draft, &key, &token, &mount.id.0)?; // revoked when the method is disabled
                 text
             }

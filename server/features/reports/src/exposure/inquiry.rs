@@ -85,6 +85,7 @@ impl<'a> Inquiry<'a> {
     /// The node is sealed, or a row cannot be read.
     pub async fn reads(
         &self,
+        _origins: &keyward_core::audit::origins::OriginFilter,
         subjects: &[String],
         until: Timestamp,
     ) -> Result<(Vec<VersionRead>, Vec<String>), Refusal> {

@@ -1,0 +1,56 @@
+//! Whether the nodes still have all audit records of the period.
+//!
+//! Every member records each command from the time at which it joined. Other records are only on the node that served
+//! the request.
+
+use keyward_auth::identity::oidc;
+use keyward_core::error::Refusal;
+use keyward_model::Timestamp;
+use keyward_peers::rows;
+use serde_json::{Value, json};
+
+use super::{SEARCH_PATH, exists, time_in};
+use crate::record::{Record, time};
+use crate::run::Run;
+
+/// Notes the losses that a page of the search states.
+pub(super) async fn check(run: &Run<'_>, record: &mut Record, page: &Value) -> Result<(), Refusal> {
+    let start = record.evidence_since();
+    let search = &mut record.progress.search;
+    search.lacks_node |= !page["missing"][0].is_null();
+    let members = |list: &str| page[list].as_array().into_iter().flatten();
+    let mut flawed = members("beginnings").filter(|it| time_in(&it["time"]) > start).chain(members("damaged"));
+    if let Some(name) = flawed.next().map(|member| member["name"].as_str().unwrap_or_default()) {
+        search.gap = Some(format!("changes may be missing: node `{name}` could not search the whole period"));
+    }
+    let removed = time_in(&page["member_removed"]).filter(|removed| Some(*removed) > record.principal.created);
+    let Some(removed) = removed.filter(|_| page["next"].is_null()) else { return Ok(()) };
+    search.lost_until = oidc::longest_ttl_s(run.worker)?.map(|life_s| removed.plus_seconds(life_s));
+    if Some(removed) <= start {
+        return Ok(());
+    }
+    if run.worker.tables()?.mounts.iter().any(|mount| mount.has_secrets() && !mount.is_local()) {
+        search.gap = Some("its writes to other stores may be missing, because a node was removed".into());
+    }
+    if let Some(joined) = commands_begin(run, start).await? {
+        search.gap =
+            Some(format!("changes before {} may be missing: all nodes of that time were removed", time(joined)));
+    }
+    Ok(())
+}
+
+pub(super) async fn all_nodes_answer(run: &Run<'_>, record: &Record) -> bool {
+    let query = json!({ "since": time(run.now()), "limit": 1 });
+    let answer = run.post(&record.summary.id, SEARCH_PATH, &query).await;
+    answer.is_ok_and(|(_, response)| response["data"]["missing"][0].is_null())
+}
+
+/// The time before which no present member has recorded commands, if that is after `start`.
+async fn commands_begin(run: &Run<'_>, start: Option<Timestamp>) -> Result<Option<Timestamp>, Refusal> {
+    let start = start.max(run.worker.tenant_settings()?.map(|tenant| tenant.created));
+    let joined = rows::nodes(run.worker.reader())?.iter().map(|(_, node)| node.joined).min();
+    let Some(joined) = joined.filter(|joined| Some(*joined) > start) else { return Ok(None) };
+    let query = json!({ "event": "SYS_CONFIG", "until": time(joined.plus_seconds(1)) });
+    let has_founder = exists(run, query, |found| found["change"]["object"] == "installation").await?;
+    Ok((has_founder != Some(true)).then_some(joined))
+}

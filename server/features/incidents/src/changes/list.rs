@@ -1,0 +1,190 @@
+//! Turns a principal's audit records into changes to review and exposed versions. A second pass adds no duplicate.
+
+use std::collections::{BTreeSet, HashMap};
+
+use keyward_api::incidents::Change;
+use keyward_api::reports::ExposureStatus;
+use keyward_core::audit::references::{self, OBJECTS};
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::registry::Registry;
+use keyward_model::event::EventKind;
+use keyward_model::secret_uri;
+use serde_json::{Value, json};
+
+use super::{RESOLVE_PATH, time_in};
+use crate::record::{Record, time};
+use crate::run::{Run, cause, is_temporary};
+use crate::secrets::ExposedVersion;
+
+pub(super) const REFERENCE: &str = "rr1.";
+/// The actions of changes whose event does not say that they are one.
+const ACTIONS: [&str; 13] = [
+    "administer",
+    "create",
+    "policy_write",
+    "policy_activate",
+    "policy_approve",
+    "owner_update",
+    "write",
+    "write_metadata",
+    "delete",
+    "undelete",
+    "destroy",
+    "rotate",
+    "promote",
+];
+/// The most changes that are listed. Writes of values, which are also listed as versions, may take half of that.
+const CHANGES_MAX: usize = 2000;
+/// With this many exposed versions, written ones are no longer added.
+const VERSIONS_MAX: usize = 100_000;
+const RESOLVED_MAX: usize = 256;
+/// The object of a write whose secret has no known path, so that only a person can judge its value.
+const UNNAMED_SECRET: &str = "deleted, moved or external secret";
+
+/// The URIs behind references; `None` for those that the server cannot name.
+pub(super) struct Names(HashMap<String, Option<String>>);
+
+impl Names {
+    /// Begins with the listed secrets, which keep their names when they are deleted.
+    pub(super) fn of(run: &Run<'_>, record: &Record) -> Result<Self, Refusal> {
+        let keys = run.worker.app.barrier.keyring()?;
+        let tables = run.worker.tables()?;
+        let mut names = HashMap::new();
+        for secret in &record.lists.secrets {
+            let Some((mount, path)) = tables.mounts.resolve(&secret.shown.path) else { continue };
+            let scheme = format!("{}://", mount.scheme());
+            for place in mount.moves.iter().map(|moved| &moved.from).chain([&mount.path]) {
+                let is_reused = tables.mounts.get(place).is_some_and(|other| other.id != mount.id);
+                if !is_reused {
+                    let uri = references::uri(&scheme, &mount.path, path);
+                    names.insert(references::reference(&keys, &scheme, place, path), Some(uri));
+                }
+            }
+        }
+        Ok(Self(names))
+    }
+
+    async fn resolve(&mut self, run: &Run<'_>, incident: &str, found: &[&Value]) -> Result<(), Refusal> {
+        let all = found.iter().map(|found| reference(found));
+        let unknown: BTreeSet<_> = all.filter(|it| it.starts_with(REFERENCE) && !self.0.contains_key(*it)).collect();
+        for refs in Vec::from_iter(unknown).chunks(RESOLVED_MAX) {
+            let (_, response) = run.post(incident, RESOLVE_PATH, &json!({ "refs": refs })).await?;
+            let uris = &response["data"]["uris"];
+            self.0.extend(refs.iter().map(|it| ((*it).to_owned(), uris[*it].as_str().map(str::to_owned))));
+        }
+        Ok(())
+    }
+}
+
+pub(super) async fn add(run: &Run<'_>, record: &mut Record, own: &[&Value], names: &mut Names) -> Result<(), Refusal> {
+    let changes: Vec<&Value> = own.iter().copied().filter(|found| is_change(found)).collect();
+    match names.resolve(run, &record.summary.id, &changes).await {
+        Ok(()) => {}
+        Err(refusal) if is_temporary(&refusal) => return Err(refusal),
+        Err(refusal) => {
+            let gap = format!("its changes have no names: POST {RESOLVE_PATH}: {}", cause(&refusal)?);
+            record.progress.search.gap = Some(gap);
+        }
+    }
+    let tables = run.worker.tables()?;
+    let mut written = BTreeSet::new();
+    for found in changes {
+        let engine = Registry::of(&run.worker.app).engine(found["engine"].as_str().unwrap_or_default());
+        record.progress.search.has_authority_key |=
+            is_any(found, &[EventKind::KeyExported]) && engine.is_some_and(|engine| engine.certificates.is_some());
+        let uri = names.0.get(reference(found)).and_then(Option::as_deref);
+        let mut change = describe(found, uri);
+        // A schedule generates its values, and its author does not see them.
+        if is_any(found, &[EventKind::VersionCreated]) && found["channel"] != "system" {
+            match uri.and_then(|uri| secret_uri::unescape(uri.split_once("://")?.1)) {
+                Some(path) if tables.mounts.resolve(&path).is_some_and(|(mount, _)| mount.has_secrets()) => {
+                    written.insert((path, found["kv_version"].as_u64().filter(|number| *number > 0)));
+                    if record.lists.changes.len() >= CHANGES_MAX / 2 {
+                        continue;
+                    }
+                }
+                Some(_) => {}
+                None => change.object = UNNAMED_SECRET.into(),
+            }
+        }
+        add_change(record, change);
+    }
+    add_versions(record, written);
+    Ok(())
+}
+
+pub(super) fn is_change(found: &Value) -> bool {
+    use EventKind::{KeyChanged, SysConfig, SysRead, TokenIssued, VersionCreated};
+    // Tokens end with the block, and their cubbyholes with them.
+    if is_any(found, &[SysRead, TokenIssued]) || found["engine"] == "cubbyhole" {
+        return false;
+    }
+    is_any(found, &[SysConfig, KeyChanged, VersionCreated]) || ACTIONS.iter().any(|action| found["action"] == *action)
+}
+
+fn is_any(found: &Value, kinds: &[EventKind]) -> bool {
+    kinds.iter().any(|kind| found["event"] == kind.name())
+}
+
+fn reference(found: &Value) -> &str {
+    found["change"]["ref"].as_str().or(found["resource_ref"].as_str()).unwrap_or_default()
+}
+
+fn describe(found: &Value, uri: Option<&str>) -> Change {
+    let described = &found["change"];
+    let object = if is_any(found, &[EventKind::WrapIssued]) {
+        "wrapped response"
+    } else if is_any(found, &[EventKind::KeyChanged]) {
+        "key"
+    } else {
+        "secret"
+    };
+    let stage = if is_any(found, &[EventKind::ApprovalRequested]) { "request to " } else { "" };
+    Change {
+        at: time_in(&found["ts"]).map(time).unwrap_or_default(),
+        verb: format!("{stage}{}", described["verb"].as_str().or(found["action"].as_str()).unwrap_or_default()),
+        object: described["object"].as_str().unwrap_or(object).to_owned(),
+        name: uri.map_or(reference(found), |uri| uri.strip_prefix(OBJECTS).unwrap_or(uri)).to_owned(),
+        record_id: found["id"].as_str().unwrap_or_default().to_owned(),
+    }
+}
+
+fn add_change(record: &mut Record, change: Change) {
+    let changes = &mut record.lists.changes;
+    let is_same = |other: &Change| {
+        other.record_id == change.record_id
+            || (other.name == change.name && other.verb == change.verb && other.object == change.object)
+    };
+    match changes.iter().position(is_same) {
+        // An earlier caller may have lacked the right to see its name.
+        Some(index) if changes[index].name.starts_with(REFERENCE) && changes[index].record_id == change.record_id => {
+            changes[index] = change;
+        }
+        Some(_) => {}
+        None if changes.len() < CHANGES_MAX => changes.push(change),
+        None => {
+            let gap = format!("only {CHANGES_MAX} changes are listed: see `keyward audit search`");
+            record.progress.search.gap = Some(gap);
+        }
+    }
+}
+
+fn add_versions(record: &mut Record, mut written: BTreeSet<(String, Option<u64>)>) {
+    if written.is_empty() {
+        return;
+    }
+    let secrets = &mut record.lists.secrets;
+    for secret in secrets.iter_mut() {
+        secret.is_written |= written.remove(&(secret.shown.path.clone(), secret.shown.version));
+    }
+    if !written.is_empty() && secrets.len() >= VERSIONS_MAX {
+        record.progress.search.gap =
+            Some(format!("only {VERSIONS_MAX} versions are listed: see `keyward audit search`"));
+        return;
+    }
+    for (path, version) in written {
+        let mut secret = ExposedVersion::new(path, version, None, ExposureStatus::Unknown);
+        secret.is_written = true;
+        secrets.push(secret);
+    }
+}

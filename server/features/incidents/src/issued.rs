@@ -1,0 +1,66 @@
+//! The credentials that work without a row and cannot be revoked, from their audit records.
+
+use keyward_api::incidents::{Item, ItemState};
+use keyward_auth::identity::oidc;
+use keyward_core::error::Refusal;
+use keyward_model::Timestamp;
+use keyward_model::event::EventKind;
+use serde_json::Value;
+
+use crate::contain;
+use crate::record::{Record, time};
+use crate::run::Run;
+
+/// The longest life of a leased credential that cannot be revoked, in seconds.
+const CREDENTIAL_LIFE_S: i64 = 36 * 3600;
+/// The shortest life of such a credential, even if its lease is shorter.
+const CREDENTIAL_LIFE_MIN_S: i64 = 900;
+
+/// The time from which a credential may still work, even if that is before the period.
+pub(crate) fn since(run: &Run<'_>, record: &Record) -> Result<Timestamp, Refusal> {
+    let life_s = oidc::longest_ttl_s(run.worker)?.unwrap_or_default().max(CREDENTIAL_LIFE_S);
+    Ok(record.opened.plus_seconds(-life_s).max(Timestamp(0)))
+}
+
+/// Whether the record is that of an identity token, or of a certificate that is not stored.
+pub(crate) fn is_unstored(found: &Value) -> bool {
+    found["lease"]["id"].as_str().is_some_and(str::is_empty)
+}
+
+fn is_irrevocable_lease(run: &Run<'_>, found: &Value) -> bool {
+    found["event"] == EventKind::LeaseIssued.name()
+        && keyward_leases::is_irrevocable(&run.worker.app, found["engine"].as_str().unwrap_or_default())
+}
+
+/// Whether the credential cannot be revoked, and the lease that named its holder is gone.
+pub(crate) fn has_lost_lease(run: &Run<'_>, found: &Value) -> Result<bool, Refusal> {
+    let lease = found["lease"]["id"].as_str().unwrap_or_default();
+    Ok(is_irrevocable_lease(run, found) && keyward_leases::find_native(run.worker, lease)?.is_none())
+}
+
+/// The issue and the expiry of a record's credential.
+pub(crate) fn validity(found: &Value) -> Option<(Timestamp, Timestamp)> {
+    let issued = Timestamp::parse_rfc3339(found["ts"].as_str()?)?;
+    let least_s = if is_unstored(found) { 0 } else { CREDENTIAL_LIFE_MIN_S };
+    Some((issued, issued.plus_seconds(found["lease"]["ttl_s"].as_i64()?.max(least_s))))
+}
+
+/// Lists a credential that never had a row, or whose lease has ended without it, unless an item covers its kind and time.
+pub(crate) fn add(run: &Run<'_>, record: &mut Record, found: &Value) {
+    let engine = found["engine"].as_str().unwrap_or_default();
+    let kind = if is_unstored(found) {
+        String::from(if found["action"] == "administer" { oidc::TOKEN_OBJECT } else { "unstored certificate" })
+    } else if is_irrevocable_lease(run, found) {
+        format!("{engine} credential")
+    } else {
+        return;
+    };
+    let Some((issued, end)) = validity(found) else { return };
+    let items = &mut record.lists.items;
+    // The record and the lease round the time differently.
+    let covered = Some(time(end.plus_seconds(-2)));
+    if end > run.now() && !items.iter().any(|item| item.kind == kind && item.expires >= covered) {
+        let name = format!("last issued at {}", time(issued));
+        items.push(Item { state: ItemState::Irrevocable, expires: Some(time(end)), ..contain::item(kind, name) });
+    }
+}
