@@ -1,5 +1,7 @@
 //! Incidents and offboarding.
 
+mod evidence;
+
 use std::cell::RefCell;
 use std::rc::Rc;
 
@@ -179,7 +181,7 @@ fn all_that_a_person_holds_or_made_ends_and_stays_ended_after_a_lift() {
         );
         assert_eq!(pairs(&incident["secrets"], "path", "state"), "secret/prod/a needs_owner");
         assert!(pairs(&incident["changes"], "verb", "name").contains("write sys/policies/acl/backdoor"), "{incident}");
-        assert!(incident["gaps"].to_string().contains("are batch tokens (2)"), "{incident}");
+        assert_eq!(incident["gaps"], json!([]));
         assert!(
             records(root.worker).iter().any(|record| record["request_id"] == incident["timeline"][0]["request_id"])
         );
@@ -195,13 +197,12 @@ fn all_that_a_person_holds_or_made_ends_and_stays_ended_after_a_lift() {
         assert_eq!(root.post("identity/oidc/introspect", json!({ "token": identity })).await["active"], false);
         let again = Client { token: log_in(root.worker, "userpass", "alice").await.token, ..root };
         clock.advance(600);
-        root.write("a", "second").await;
         root.post(&format!("{path}/retry"), json!({})).await;
-        assert_eq!(root.status(&path).await["verdict"], "incomplete");
+        assert_eq!(root.status(&path).await["verdict"], "exposed");
         assert!(again.works().await && bystander.works().await);
-        root.fails(&format!("{path}/close"), json!({ "force": true }), "is incomplete").await;
+        root.fails(&format!("{path}/close"), json!({ "force": true }), "is exposed").await;
         let closed = root.post(&format!("{path}/close"), json!({ "force": true, "reason": "searched by hand" })).await;
-        assert_eq!(closed["data"]["verdict"], "incomplete");
+        assert_eq!(closed["data"]["verdict"], "exposed");
     });
 }
 
@@ -268,7 +269,7 @@ fn a_hook_that_the_principal_changed_gets_no_new_value() {
 }
 
 #[test]
-fn an_ended_token_between_a_person_and_an_orphan_is_searched_and_is_a_gap() {
+fn an_ended_token_between_a_person_and_an_orphan_is_searched() {
     with_alice(async |root, alice, _| {
         let link = alice.token("auth/token/create-orphan", json!({})).await;
         link.token("auth/token/create-orphan", json!({})).await;
@@ -276,7 +277,7 @@ fn an_ended_token_between_a_person_and_an_orphan_is_searched_and_is_a_gap() {
         link.post("sys/policies/acl/backdoor", json!({ "policy": ALL })).await;
         link.post("auth/token/revoke-self", json!({})).await;
         let incident = root.status(&root.open(json!({ "principal": "alice" })).await).await;
-        assert!(incident["gaps"].to_string().contains("are batch tokens (1)"), "{incident}");
+        assert_eq!(incident["gaps"], json!([]));
         assert!(incident["changes"].to_string().contains("acl/backdoor"), "{incident}");
     });
 }
@@ -404,7 +405,7 @@ fn a_deleted_role_is_found_by_its_tokens() {
         Box::pin(send_request(root.worker, "root", "DELETE", "auth/approle/role/web", "")).await;
         assert!(machine.works().await);
         let incident = root.status(&root.open(json!({ "principal": "web" })).await).await;
-        assert!(incident["gaps"].to_string().contains("role was deleted") && !machine.works().await, "{incident}");
+        assert!(incident["verdict"] == "clean" && !machine.works().await, "{incident}");
     });
 }
 
@@ -424,7 +425,7 @@ fn its_own_write_replaces_nothing_and_a_spent_secret_id_hides_no_read() {
         let path = root.open(json!({ "principal": "alice" })).await;
         assert_eq!(
             pairs(&root.status(&path).await["secrets"], "path", "state").replace("secret/prod/", ""),
-            "a needs_owner, a replaced, b needs_owner"
+            "a needs_owner, b needs_owner"
         );
         root.write("a", "second").await;
         root.write("b", "second").await;
@@ -482,7 +483,7 @@ fn credentials_without_a_row_count_until_their_expiry_although_their_role_or_tok
             "identity token irrevocable, token ended, unstored certificate irrevocable"
         );
         let of_role = root.open(json!({ "principal": "token role ci" })).await;
-        for (seconds, verdicts) in [(900, ["exposed", "incomplete"]), (400, ["clean", "clean"])] {
+        for (seconds, verdicts) in [(900, ["exposed", "exposed"]), (400, ["clean", "clean"])] {
             clock.advance(seconds);
             for (path, verdict) in [&hers, &of_role].into_iter().zip(verdicts) {
                 let incident = root.status(path).await;

@@ -172,9 +172,7 @@ pub(crate) fn gaps(record: &Record, now: Timestamp) -> Vec<String> {
     if search.has_authority_key {
         gaps.push("it exported the key of a certificate authority, and can sign with it: replace that issuer".into());
     }
-    let lists = &record.lists;
-    if record.principal.is_unconfirmed && lists.items.is_empty() && lists.secrets.is_empty() && lists.changes.is_empty()
-    {
+    if record.principal.is_unconfirmed && record.lists.items.is_empty() {
         gaps.push(
             "no token has this accessor, and no audit record of it was found: check it for a typing error".into(),
         );
@@ -213,7 +211,8 @@ async fn read_page(
         let at = time_in(&found["ts"]);
         let is_after_lift = record.principal.block.issued_before.is_some_and(|lifted| at > Some(lifted));
         // People may contain themselves.
-        let is_step = found["correlation_id"] == record.summary.id;
+        let is_step = found["correlation_id"] == record.summary.id
+            && record.progress.blocked_at.is_some_and(|blocked| at >= Some(blocked.plus_seconds(-1)));
         if is_after_lift || is_step {
             continue;
         }

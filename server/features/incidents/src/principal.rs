@@ -357,6 +357,7 @@ impl Principal {
 
     /// Forgets the time of its creation if it acted earlier, as an account does whose entity was deleted and made again.
     pub(crate) fn note_activity(&mut self, at: Option<Timestamp>) {
+        self.is_unconfirmed = false;
         self.created = self.created.filter(|created| at.is_none_or(|at| at.seconds() + 1 >= created.seconds()));
     }
 

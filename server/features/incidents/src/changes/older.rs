@@ -53,7 +53,8 @@ impl Findings {
 /// Whether the principal may have such records in the period.
 pub(crate) fn has_older_records(record: &Record) -> bool {
     let search = &record.progress.search;
-    search.began.is_none() || search.older.last_older > record.evidence_since()
+    let last = search.older.last_older.map(|last| last.plus_seconds(1));
+    search.began.is_none() || last > record.evidence_since()
 }
 
 pub(super) fn has_new_filters(record: &Record) -> bool {

@@ -23,7 +23,8 @@ pub(super) fn secret_ids(worker: &Worker, text: &str) -> Result<Vec<Principal>, 
             if secret.lineage.is_empty() {
                 untraceable = Some(counted_name(mount, "role", secret.role));
             }
-            found.push(Principal { created: Some(secret.created), ..of_accessor(&secret.accessor) });
+            let names = vec![counted_name(mount, "role", secret.role)];
+            found.push(Principal { names, created: Some(secret.created), ..of_accessor(&secret.accessor) });
         })?;
     }
     match untraceable {

@@ -1,0 +1,141 @@
+//! The attribution of reads, writes and changes by origin.
+
+use std::sync::Arc;
+
+use keyward_core::audit::record::AuditContext;
+use keyward_core::audit::token_name::TokenAuditId;
+use keyward_model::event::{EventKind, EventOutcome};
+use serde_json::{Value, json};
+
+use super::{ALL, Client, PATH, pairs, with_alice};
+use crate::testing::{records, send_request};
+
+async fn contain(root: &Client<'_>, principal: &str) -> Value {
+    root.status(&root.open(json!({ "principal": principal })).await).await
+}
+
+fn states(incident: &Value) -> String {
+    pairs(&incident["secrets"], "path", "state").replace("secret/prod/", "")
+}
+
+#[test]
+fn ended_and_batch_tokens_of_a_role_leave_their_writes_and_no_gap() {
+    with_alice(async |root, _, _| {
+        let job = root.token("auth/approle/login", root.secret_id().await).await;
+        let batch = job.token("auth/token/create-orphan", json!({ "type": "batch" })).await;
+        batch.write("b", "known").await;
+        job.post("auth/userpass/users/backdoor", json!({ "password": "for-a-test" })).await;
+        job.post("auth/token/revoke-self", json!({})).await;
+        let plan = root.post("sys/incidents/plan", json!({ "principal": "web" })).await["data"].take();
+        for incident in [plan, contain(&root, "web").await] {
+            assert_eq!(states(&incident), "b needs_owner");
+            assert!(incident["changes"].to_string().contains("users/backdoor"), "{incident}");
+            assert_eq!(incident["gaps"], json!([]));
+        }
+    });
+}
+
+#[test]
+fn each_way_of_storing_a_value_exposes_it() {
+    with_alice(async |root, alice, _| {
+        root.post("sys/mounts/plain", json!({ "type": "kv" })).await;
+        alice.post("plain/a", json!({ "value": "known" })).await;
+        alice.post("cubbyhole/a", json!({ "value": "known" })).await;
+        alice.post("rotations", json!({ "path": "secret/prod/a", "value": "known" })).await;
+        alice.write("my%20key", "known").await;
+        alice.write("gone", "known").await;
+        Box::pin(send_request(root.worker, "root", "DELETE", "secret/metadata/prod/gone", "")).await;
+        let incident = contain(&root, "alice").await;
+        assert_eq!(states(&incident), "plain/a needs_owner, a needs_owner, my key needs_owner");
+        assert!(incident["changes"].to_string().contains("deleted, moved or external secret"), "{incident}");
+    });
+}
+
+#[test]
+fn a_retry_keeps_the_list_of_changes() {
+    with_alice(async |root, alice, clock| {
+        for value in ["one", "two"] {
+            alice.write("b", value).await;
+            alice.post("sys/policies/acl/backdoor", json!({ "policy": format!("{ALL} # {value}") })).await;
+            clock.advance(1);
+        }
+        let path = root.open(json!({ "principal": "alice" })).await;
+        let before = root.status(&path).await["changes"].take();
+        Box::pin(send_request(root.worker, "root", "DELETE", "secret/metadata/prod/b", "")).await;
+        root.post(&format!("{path}/retry"), json!({})).await;
+        clock.advance(10);
+        assert_eq!(root.status(&path).await["changes"], before);
+        assert_eq!(before.as_array().unwrap().len(), 2, "{before}");
+    });
+}
+
+#[test]
+fn an_ended_token_names_its_principal_and_a_mistyped_one_does_not() {
+    with_alice(async |root, alice, clock| {
+        let batch = root.token("auth/token/create", json!({ "type": "batch", "policies": ["all"], "ttl": 5 })).await;
+        let orphan = alice.token("auth/token/create-orphan", json!({})).await;
+        batch.write("b", "known").await;
+        orphan.write("c", "known").await;
+        alice.post("auth/token/revoke-self", json!({})).await;
+        clock.advance(10);
+        root.fails(PATH, json!({ "principal": format!("{}x", alice.token) }), "no person, role or token").await;
+        assert_eq!(contain(&root, "accessor:mistyped").await["verdict"], "incomplete");
+        assert_eq!(states(&contain(&root, &batch.token).await), "b needs_owner");
+        assert_eq!(states(&contain(&root, &alice.token).await), "c needs_owner");
+        assert!(!orphan.works().await);
+    });
+}
+
+#[test]
+fn a_secret_id_names_its_own_logins_even_when_it_is_spent() {
+    for uses in [0, 1] {
+        with_alice(async |root, _, _| {
+            root.post("auth/approle/role/web", json!({ "secret_id_num_uses": uses })).await;
+            let login = root.secret_id().await;
+            let thief = root.token("auth/approle/login", login.clone()).await;
+            let bystander = root.token("auth/approle/login", root.secret_id().await).await;
+            thief.write("b", "known").await;
+            bystander.write("c", "unknown").await;
+            let text = login["secret_id"].as_str().unwrap();
+            let incident = contain(&root, text).await;
+            assert_eq!(states(&incident), "b needs_owner");
+            assert!(!incident.to_string().contains(text));
+            assert!(!thief.works().await && bystander.works().await);
+        });
+    }
+}
+
+#[test]
+fn a_token_that_an_earlier_release_recorded_is_still_a_gap() {
+    with_alice(async |root, alice, _| {
+        let own = alice.post("auth/token/lookup-self", Value::Null).await;
+        let entity = own["data"]["entity_id"].as_str().map(str::to_owned);
+        let mut audit = AuditContext::for_server(&root.worker.app.barrier);
+        audit.set(EventKind::TokenIssued, "create", "token");
+        audit.token = Some(Arc::new(TokenAuditId { entity, ..TokenAuditId::of("ended") }));
+        root.worker.record(&audit, EventOutcome::Success, None).await.unwrap();
+        let incident = contain(&root, "alice").await;
+        assert!(incident["gaps"].to_string().contains("are batch tokens (1)"), "{incident}");
+        assert_eq!(incident["origins"]["complete"], false);
+    });
+}
+
+#[test]
+fn one_search_finds_the_requests_of_an_origin_and_the_writes_of_others() {
+    with_alice(async |root, alice, _| {
+        alice.token("auth/token/create-orphan", json!({})).await.read("a").await;
+        let origin = records(root.worker).pop().unwrap()["auth"]["origins"][0].take();
+        let events = async |query: Value| {
+            let page = root.post("sys/audit-search", query).await;
+            let hits = page["data"]["records"].as_array().unwrap();
+            pairs(&hits.iter().map(|hit| hit["record"].clone()).collect::<Value>(), "action", "outcome")
+        };
+        let mut query = json!({ "origins": [origin], "except": ["AUTH_SUCCESS", "create"], "skip_status": true });
+        assert_eq!(events(query.clone()).await, "read success");
+        query["actions"] = json!(["write"]);
+        assert_eq!(events(query.clone()).await, "");
+        query["either"] = json!(true);
+        assert_eq!(events(query).await, "read success, write success");
+        root.fails("sys/audit-search", json!({ "origins": ["alice"] }), "auth.origins").await;
+    });
+}
