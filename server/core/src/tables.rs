@@ -32,6 +32,9 @@ use crate::runtime::app::App;
 use crate::runtime::state::NodeState;
 use crate::runtime::worker::Worker;
 
+/// The key of a row in [`Table::Tenants`] that exists once an incident has marked a value as leaked.
+pub const HAS_LEAKS: &[u8] = b"leaks";
+
 /// The decrypted control tables: small, read by every request, and replaced as a whole when a row changes.
 #[derive(Debug)]
 pub struct Tables {
@@ -47,6 +50,8 @@ pub struct Tables {
     pub quotas: Arc<Quotas>,
     /// The blocked principals, if there are any.
     pub blocks: Option<Arc<Blocks>>,
+    /// Whether [`HAS_LEAKS`] exists. Writes look for marks only then.
+    pub has_leaks: bool,
     /// Whether anything besides ACL policies controls access to secrets.
     pub guarded: bool,
     /// The generation at which the mounts were loaded.
@@ -135,6 +140,7 @@ impl Worker {
         let blocks = Blocks::load(&keyring, reader, before.as_ref().and_then(|before| before.blocks.as_ref()))?;
         let tables = Arc::new(Tables {
             blocks,
+            has_leaks: reader.row(Table::Tenants, HAS_LEAKS).map_err(keyward_state::error::storage)?.is_some(),
             quotas,
             format,
             mounts,

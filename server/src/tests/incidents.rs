@@ -1,5 +1,6 @@
 //! Incidents and offboarding.
 
+mod copies;
 mod evidence;
 
 use std::cell::RefCell;

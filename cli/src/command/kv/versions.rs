@@ -112,7 +112,7 @@ pub(super) fn rollback(session: &mut Session, arguments: &Rollback) -> Result<()
     };
     let Some(old) = old else {
         return Err(gone(
-            "is not there",
+            "is not there, or is disabled",
             Some(format!("list the versions: `keyward kv metadata get {}`", location.name())),
         ));
     };

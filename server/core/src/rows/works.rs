@@ -42,6 +42,8 @@ prefixes! { LITERAL:
     REMOVED_MOUNTS = b"~incident-removed/";
     /// Incidents without their lists.
     INCIDENTS = b"~incident/";
+    /// The marks of secrets whose values have leaked.
+    LEAKED = b"~leaked/";
     /// The second factors of entities.
     SECOND_FACTORS = b"~mfa/";
     /// Notification channels.

@@ -8,6 +8,7 @@
 //! | `read`, `emergency`, `compare`, `readable`, `readers`, `list`, `search`, `visibility`, `watch` | values, metadata, read counts and names |
 //! | `write`, `lifecycle`, `copy`, `restore`, `rotation` | changes |
 //! | [`destroyed`] | the record of destructions, which restores repeat |
+//! | [`leaked`] | the values that incidents follow |
 //! | `approval` | which changes need a second person |
 //! | `external` | the same for mounts of external stores and files |
 //! | `maintenance`, `migrated` | an operator's work on a whole mount |
@@ -24,6 +25,7 @@ mod copy;
 pub mod destroyed;
 mod emergency;
 mod external;
+pub mod leaked;
 mod lifecycle;
 mod list;
 pub mod lookup;

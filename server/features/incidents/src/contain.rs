@@ -19,7 +19,7 @@ use crate::inventory::{self, End, Holding, Inventory};
 use crate::principal::filter;
 use crate::record::{Record, time};
 use crate::run::{Run, cause, escaped, is_temporary};
-use crate::{changes, replicas, secrets};
+use crate::{changes, replicas, retire, secrets};
 
 /// The most tokens and cubbyhole rows that one command removes.
 const REMOVED_ROWS_MAX: usize = 256;
@@ -51,6 +51,7 @@ pub(crate) async fn advance(run: &Run<'_>, record: &mut Record) -> Result<(), Re
         secrets::discover(run, record).await?;
     }
     secrets::assess(run, record).await?;
+    retire::advance(run, record).await?;
     let is_waiting =
         |item: &Item| item.state == ItemState::Pending || (item.kind == REPLICA && item.state.is_exposed());
     record.progress.is_containing = record.lists.items.iter().any(is_waiting) || record.progress.search.lacks_node;

@@ -17,7 +17,7 @@ use keyward_wire::response::ApiResponse;
 use crate::principal::DENY_PATH;
 use crate::record::{self, Record, time};
 use crate::run::Run;
-use crate::{input, open, rotate, secrets, view};
+use crate::{input, open, retire, rotate, secrets, view};
 
 /// The incidents on one page.
 const PAGE_INCIDENTS: usize = 100;
@@ -148,6 +148,7 @@ async fn rotate(context: &Context<'_>, id: &str) -> Result<Incident, Refusal> {
     update.run.save_lists(&update.record).await?;
     rotate::advance(&update.run, &mut update.record).await?;
     secrets::assess(&update.run, &mut update.record).await?;
+    retire::advance(&update.run, &mut update.record).await?;
     update.run.save(&update.record).await?;
     view::of(&update.run, &update.record).await
 }
@@ -166,7 +167,7 @@ async fn confirm(context: &Context<'_>, id: &str) -> Result<Incident, Refusal> {
             return Err(Refusal::malformed(format!("`{path}` is not among the secrets of the incident")));
         }
         for secret in versions.filter(|secret| secret.shown.state.is_exposed()) {
-            if secret.is_served() || secret.order.is_some() {
+            if secret.must_be_replaced() || secret.order.is_some() {
                 return Err(Refusal::malformed(format!("`{path}` still has the exposed value: replace it")));
             }
             let shown = &mut secret.shown;
@@ -174,6 +175,7 @@ async fn confirm(context: &Context<'_>, id: &str) -> Result<Incident, Refusal> {
             (shown.replaced_at, shown.request_id) = (Some(time(update.run.now())), Some(context.request.id.to_uuid()));
         }
     }
+    retire::advance(&update.run, &mut update.record).await?;
     update.commit("confirmed secrets as safe", &[], false).await?;
     update.run.save_lists(&update.record).await?;
     view::of(&update.run, &update.record).await
@@ -222,6 +224,9 @@ async fn close(context: &Context<'_>, id: &str) -> Result<Incident, Refusal> {
     let mut update = Update::of(context, id).await?;
     let is_forced = input::flag(context.params, "force")? && update.reason.is_some();
     view::refresh(&update.run, &mut update.record).await?;
+    if !is_forced {
+        retire::advance(&update.run, &mut update.record).await?;
+    }
     let shown = view::of(&update.run, &update.record).await?;
     if !update.record.is_open() {
         return Ok(shown);

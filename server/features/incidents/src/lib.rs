@@ -10,9 +10,11 @@
 //! | `inventory`, `removed`, `replicas`, `contain` | the things that a principal holds or made, and their end |
 //! | `changes`, `issued` | its changes, writes and unstored credentials, from the audit log |
 //! | `secrets`, `rotate` | the exposed values, and their replacement |
+//! | `copies`, `retire` | the other places of these values, and their end |
 
 mod changes;
 mod contain;
+mod copies;
 mod endpoints;
 mod input;
 mod inventory;
@@ -23,6 +25,7 @@ mod principal;
 mod record;
 mod removed;
 mod replicas;
+mod retire;
 mod rotate;
 mod run;
 mod secrets;

@@ -24,7 +24,7 @@ use crate::principal::{self, Principal};
 use crate::record::{self, Lists, Progress, Record, time};
 use crate::run::Run;
 use crate::secrets::{self, ExposedVersion};
-use crate::{contain, input, inventory, lockout, rotate, view};
+use crate::{contain, input, inventory, lockout, retire, rotate, view};
 
 pub(crate) const FIELDS: &[Field] = &[
     Field::text("principal"),
@@ -103,6 +103,7 @@ pub(crate) async fn open(context: &Context<'_>) -> Result<Incident, Refusal> {
     if rotates {
         rotate::advance(&run, &mut record).await?;
         secrets::assess(&run, &mut record).await?;
+        retire::advance(&run, &mut record).await?;
         run.save(&record).await?;
     }
     view::of(&run, &record).await

@@ -17,6 +17,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::changes::Search;
+use crate::copies::Findings;
 use crate::principal::Principal;
 use crate::secrets::ExposedVersion;
 
@@ -80,6 +81,8 @@ pub(crate) struct Progress {
 
 #[derive(Default)]
 pub(crate) struct Lists {
+    /// The places at which this run has found exposed values. They are not stored.
+    pub(crate) findings: Findings,
     pub(crate) items: Vec<Item>,
     pub(crate) secrets: Vec<ExposedVersion>,
     pub(crate) changes: Vec<Change>,
@@ -96,6 +99,7 @@ impl Record {
 
     pub(crate) fn load(worker: &Worker, id: Id) -> Result<Self, Refusal> {
         let lists = Lists {
+            findings: Findings::default(),
             items: read_parts(worker, id, b'i')?,
             secrets: read_parts(worker, id, b's')?,
             changes: read_parts(worker, id, b'c')?,
@@ -112,7 +116,7 @@ impl Record {
 
     /// The parts of its lists that differ from the stored ones.
     pub(crate) fn changed_parts(&self, worker: &Worker) -> Result<Rows, Refusal> {
-        let (Lists { items, secrets, changes, filters, names }, mut changed) = (&self.lists, Vec::new());
+        let (Lists { items, secrets, changes, filters, names, .. }, mut changed) = (&self.lists, Vec::new());
         let all = [
             (b'f', parts(filters)),
             (b'n', parts(names)),

@@ -24,7 +24,7 @@ use keyward_state::Draft;
 use serde_json::Value;
 
 use crate::record::{self, Record, time};
-use crate::{contain, rotate, secrets};
+use crate::{contain, retire, rotate, secrets};
 
 /// The time after which a request or a turn of the workflow starts no further step.
 const TURN: Duration = Duration::from_secs(10);
@@ -146,6 +146,7 @@ async fn resume(worker: &Worker, id: Id) -> Result<bool, Refusal> {
         if let Some(run) = run_as(record.progress.rotator.as_ref())? {
             if rotate::advance(&run, &mut record).await? {
                 secrets::assess(&run, &mut record).await?;
+                retire::advance(&run, &mut record).await?;
             }
         } else {
             record.progress.rotation_due = None;

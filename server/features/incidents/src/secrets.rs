@@ -14,12 +14,13 @@ use serde::{Deserialize, Serialize};
 use tokio::task::yield_now;
 
 use crate::changes;
+use crate::copies::{self, Trace};
 use crate::record::{Record, time};
 use crate::rotate::{self, Order, Replacement};
 use crate::run::{Run, cause};
 
 /// The secrets that are examined before other requests of the thread get a turn.
-const BATCH: usize = 128;
+pub(crate) const BATCH: usize = 128;
 pub(crate) const READS_UNKNOWN: &str = "its reads are not known";
 
 #[derive(Serialize, Deserialize)]
@@ -33,6 +34,8 @@ pub(crate) struct ExposedVersion {
     pub(crate) is_rotated: bool,
     /// The rotation that was asked for, until it ends.
     pub(crate) order: Option<Box<Order>>,
+    #[serde(default)]
+    pub(crate) trace: Trace,
     /// The current version, once this run has assessed it.
     #[serde(skip)]
     pub(crate) current: Option<u64>,
@@ -63,6 +66,7 @@ impl ExposedVersion {
             is_written: false,
             is_rotated: false,
             order: None,
+            trace: Trace::default(),
             current: None,
             is_visible: false,
         }
@@ -71,6 +75,12 @@ impl ExposedVersion {
     /// Whether the server is certain that it still serves the value.
     pub(crate) fn is_served(&self) -> bool {
         matches!(self.shown.exposure, Status::Current | Status::Unchanged | Status::InUse)
+    }
+
+    /// Whether only a new value can end the exposure. The part that a copy shares may be as harmless as a host name.
+    pub(crate) fn must_be_replaced(&self) -> bool {
+        let is_ordinary = self.trace.value.as_ref().is_some_and(|value| value.all.is_empty());
+        self.is_served() && self.trace.copy_of.is_none() && !is_ordinary
     }
 
     pub(crate) fn refuse(&mut self, cause: String) {
@@ -93,7 +103,7 @@ impl ExposedVersion {
                 self.shown.replaced_at.get_or_insert_with(|| time(value.changed.unwrap_or(now)));
                 false
             }
-            SecretState::Confirmed => self.is_served(),
+            SecretState::Confirmed => self.must_be_replaced(),
             SecretState::Refused => !self.is_served() && value.status != Status::Unknown,
             _ => true,
         }
@@ -186,6 +196,7 @@ pub(crate) async fn discover(run: &Run<'_>, record: &mut Record) -> Result<(), R
 
 /// Brings the states of the versions up to date, in memory. Those that the caller may not see keep theirs.
 pub(crate) async fn assess(run: &Run<'_>, record: &mut Record) -> Result<(), Refusal> {
+    copies::search(run, record).await?;
     let asked = inquire(run, None, async |mut inquiry| {
         let mut states = Vec::new();
         for batch in record.lists.secrets.chunks(BATCH) {
@@ -211,7 +222,12 @@ pub(crate) async fn assess(run: &Run<'_>, record: &mut Record) -> Result<(), Ref
     let mut states = asked.await.or_else(|refusal| cause(&refusal).map(|_| Vec::new()))?.into_iter();
     let (mut unattended, now) = (Unattended::new(run.worker)?, run.now());
     for index in 0..record.lists.secrets.len() {
-        let (secret, state) = (&mut record.lists.secrets[index], states.next().flatten());
+        let secret = &mut record.lists.secrets[index];
+        let source = secret.trace.copy_of.clone();
+        let mut state = states.next().flatten().filter(|_| record.lists.findings.shows(secret));
+        if let Some(state) = state.as_mut().filter(|_| source.is_some()) {
+            state.status = record.lists.findings.status_of(secret);
+        }
         secret.is_visible = state.is_some();
         if state.is_some_and(|state| secret.update(state, now)) {
             let replacement = rotate::replacement(run.worker, &mut unattended, record, &record.lists.secrets[index])?;
@@ -224,7 +240,10 @@ pub(crate) async fn assess(run: &Run<'_>, record: &mut Record) -> Result<(), Ref
                 Replacement::Manual => Some(advice(shown.exposure)),
             };
             shown.state = if advice.is_some() { SecretState::NeedsOwner } else { SecretState::Automatic };
-            (shown.detail, shown.replaced_at) = (advice.map(str::to_owned), None);
+            let copy = source
+                .map(|path| format!("it shares a value with {path}: replace that, or confirm that it is no secret"));
+            shown.detail = copy.or(advice.map(str::to_owned));
+            shown.replaced_at = None;
         }
         if (index + 1).is_multiple_of(BATCH) {
             yield_now().await;
@@ -257,8 +276,8 @@ const fn advice(status: Status) -> &'static str {
             "it is deleted or disabled, but may work elsewhere: store a new value, or revoke it there and confirm"
         }
         Status::Replaced | Status::Patched => {
-            "the values were not compared: ask with a token that may read both, or confirm"
+            "the values were not compared: ask with a token that may read both, or look for copies and confirm"
         }
-        _ => "this store does not show whether it has changed: replace it, then confirm",
+        _ => "this store does not show whether it has changed: replace it and its copies, then confirm",
     }
 }

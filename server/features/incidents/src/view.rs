@@ -16,7 +16,7 @@ use crate::principal::REVOKE_PATH;
 use crate::record::{Record, time};
 use crate::run::{Run, cause, escaped};
 use crate::secrets::ExposedVersion;
-use crate::{changes, contain, secrets};
+use crate::{changes, contain, copies, retire, secrets};
 
 /// The most versions in a response.
 const SECRETS_MAX: usize = 10_000;
@@ -41,7 +41,10 @@ pub(crate) async fn refresh(run: &Run<'_>, record: &mut Record) -> Result<(), Re
     }
     let paths: Vec<_> = record.lists.secrets.iter().map(|secret| secret.shown.path.as_str()).collect();
     let visible = secrets::visible(run, &paths).await?;
-    record.lists.secrets.iter_mut().for_each(|secret| secret.is_visible = visible.contains(&secret.shown.path));
+    copies::search(run, record).await?;
+    for secret in &mut record.lists.secrets {
+        secret.is_visible = visible.contains(&secret.shown.path) && record.lists.findings.shows(secret);
+    }
     Ok(())
 }
 
@@ -102,6 +105,8 @@ pub(crate) async fn of(run: &Run<'_>, record: &Record) -> Result<Incident, Refus
         (record.summary.clone(), block.chain(lists.items.iter().cloned()).collect::<Vec<_>>());
     items.retain(|item| item.kind != contain::REPLICA || item.state.is_exposed());
     conceal(run, std::slice::from_mut(&mut summary), &mut items).await?;
+    items.extend(retire::items(record));
+    gaps.extend(lists.findings.gap.clone());
     let has_users = !record.has_principal() && record.is_open() && summary.target != HIDDEN;
     let users = if has_users { users(run, record, &mut gaps).await? } else { Vec::new() };
     let rights = run.worker.rights(run.caller.session())?;
@@ -132,7 +137,7 @@ pub(crate) async fn of(run: &Run<'_>, record: &Record) -> Result<Incident, Refus
         origins: changes::shown_origins(run, record)?,
         lockouts: Vec::new(),
         gaps,
-        notes: notes(record),
+        notes: notes(record).into_iter().chain(lists.findings.notes.iter().cloned()).collect(),
     })
 }
 

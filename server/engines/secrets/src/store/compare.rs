@@ -14,13 +14,13 @@ use super::read::selector;
 use super::{SecretStore, VersionValue, rows};
 
 /// An array or object at this depth is compared as a whole.
-const DEPTH_MAX: usize = 16;
+pub(super) const DEPTH_MAX: usize = 16;
 /// A shorter text is not searched for inside other texts.
-const EMBEDDED_BYTES_MIN: usize = 6;
+pub(super) const EMBEDDED_BYTES_MIN: usize = 6;
 /// The most bytes that this search reads. Larger values count as not compared.
 const SEARCHED_BYTES_MAX: usize = 64 << 20;
 /// The same for the values of the settings inside texts, which are hashed.
-const SETTINGS_BYTES_MAX: usize = SEARCHED_BYTES_MAX / 64;
+pub(super) const SETTINGS_BYTES_MAX: usize = SEARCHED_BYTES_MAX / 64;
 
 /// The part that two values have in common.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -139,7 +139,7 @@ fn settings(texts: &HashSet<Cow<'_, str>>) -> Option<HashSet<[u8; 32]>> {
 }
 
 /// The value at the start of `text`; `None` if it is short, or is the rest of a URL after its scheme or host.
-fn leading_value(text: &str) -> Option<&[u8]> {
+pub(super) fn leading_value(text: &str) -> Option<&[u8]> {
     let text = text.trim_start_matches([' ', '\t', '"', '\'']);
     let digits = text.bytes().take_while(u8::is_ascii_digit).count();
     let is_port = (2..=5).contains(&digits) && matches!(text.as_bytes().get(digits), Some(b'/' | b')'));
@@ -153,7 +153,7 @@ fn leading_value(text: &str) -> Option<&[u8]> {
 }
 
 /// Hashes a text without its percent-encoding.
-fn decoded_digest(text: &[u8]) -> [u8; 32] {
+pub(super) fn decoded_digest(text: &[u8]) -> [u8; 32] {
     let (mut hash, mut parts) = (Sha256::new(), text.split(|byte| *byte == b'%'));
     hash.update(parts.next().unwrap_or_default());
     for part in parts {

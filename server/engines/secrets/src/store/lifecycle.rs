@@ -2,6 +2,8 @@
 
 pub(super) mod expiry;
 
+use std::cell::RefCell;
+
 use keyward_core::audit::record::AuditContext;
 use keyward_core::authorization::secret::{Change, Lifecycle};
 use keyward_core::error::{Problem, Refusal};
@@ -39,7 +41,7 @@ impl Writer<'_> {
                 let was_current = status(record) == Some(Status::Current);
                 record.promote(version, expected, demote, now)?;
                 if was_current && status(record) == Some(Status::Disabled) {
-                    self.audit_disabled(draft, current)?;
+                    audit_disabled(draft, self.authorization.audit(), current)?;
                 }
             }
             Lifecycle::SetAlias { ref name, version, expected, demote: None } => {
@@ -87,14 +89,14 @@ impl Writer<'_> {
         }
         Ok(())
     }
+}
 
-    /// Gives a version that a promotion disables its own record, from which watchers learn of it.
-    fn audit_disabled(&self, draft: &mut Draft<'_>, number: u64) -> Result<(), Refusal> {
-        let mut audit = self.authorization.audit().borrow_mut();
-        let (kind, version_status) = (EventKind::VersionStatusChanged, Some(Status::Disabled.name()));
-        let record = AuditContext { kind, version: Some(number), alias: None, version_status, ..audit.clone() };
-        audit.add_record(draft, record)
-    }
+/// Gives a version that another change disables its own record, from which watchers learn of it.
+pub(super) fn audit_disabled(draft: &mut Draft<'_>, audit: &RefCell<AuditContext>, number: u64) -> Result<(), Refusal> {
+    let mut audit = audit.borrow_mut();
+    let (kind, version_status) = (EventKind::VersionStatusChanged, Some(Status::Disabled.name()));
+    let record = AuditContext { kind, version: Some(number), alias: None, version_status, ..audit.clone() };
+    audit.add_record(draft, record)
 }
 
 fn set_attributes(draft: &mut Draft<'_>, record: &mut SecretRecord, attributes: Attributes) -> Result<(), Refusal> {

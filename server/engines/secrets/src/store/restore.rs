@@ -338,7 +338,9 @@ impl Restore<'_> {
         };
         let caller = Caller::of(write.worker(), write.session())?;
         let writer = Writer { authorization: write, config: self.mount.kv.unwrap_or_default(), caller, mount, path };
+        let guard = super::leaked::Guard::before(draft, write)?;
         let version = writer.append_all(draft, &key, record, Operation::Update, versions)?.versions.pop();
+        guard.map_or(Ok(()), |guard| guard.enforce(draft, write))?;
         write.audit().borrow_mut().version = version;
         Ok(Outcome::Restored(version))
     }

@@ -23,7 +23,7 @@ use serde_json::Value;
 pub use self::external::{ExternalValues, Written};
 use super::attribution::Caller;
 use super::write::{append_version, current_cas, live};
-use super::{SecretStore, rows, watch};
+use super::{SecretStore, leaked, rows, watch};
 
 /// The operation of rotating a secret. For ACL policies it equals a write.
 pub struct Rotate {
@@ -82,11 +82,13 @@ impl SecretStore {
         let caller = Caller::of(authorization.worker(), authorization.session())?;
         let (config, cas) = (authorization.mount().kv.unwrap_or_default(), current_cas(&record));
         let new = (Status::Pending, caller.attribution(Operation::Update));
+        let guard = leaked::Guard::before(draft, authorization)?;
         let to = append_version(draft, &mut record, &config, cas, new, value.expose())?;
         let from = record.current_number();
         watch::announce_loss(draft, authorization.mount().id, authorization.path(), &record)?;
         record.rotation = Some(RotationLock { id, from, to });
         rows::put_record(draft, &key, &record)?;
+        guard.map_or(Ok(()), |guard| guard.enforce(draft, authorization))?;
         lock::put(draft, authorization, id, from, None)?;
         Ok(StagedVersion { secret: record.id, from, to, keys })
     }

@@ -22,7 +22,7 @@ use keyward_state::{Draft, StateError};
 use super::attribution::Caller;
 use super::read::{is_named, version_metadata};
 use super::rotation::lock;
-use super::{SecretStore, approval, canonical, destroyed, migrated, rows, watch};
+use super::{SecretStore, approval, canonical, destroyed, leaked, migrated, rows, watch};
 
 /// The result of a change.
 #[derive(Debug, Default)]
@@ -86,7 +86,12 @@ impl SecretStore {
             None
         };
         let caching = watch::Caching::before(draft, authorization)?;
-        let applied = writer.apply(draft)?;
+        let guard = leaked::Guard::before(draft, authorization)?;
+        let mut applied = writer.apply(draft)?;
+        if let Some(guard) = guard.filter(|_| applied.record.is_some()) {
+            guard.enforce(draft, authorization)?;
+            applied.record = rows::current(draft, mount.id, path)?.map(|(_, record)| record);
+        }
         if let Some((caching, record)) = caching.zip(applied.record.as_ref()) {
             caching.announce_change(draft, mount.id, path, record)?;
         }

@@ -8,10 +8,10 @@ use keyward_core::error::Refusal;
 use keyward_core::tables::mounts::Mount;
 use keyward_kv::{SecretRecord, Status};
 use keyward_model::Id;
+use keyward_secrets::store::leaked::is_in_use;
 use keyward_secrets::store::{Overlap, SecretStore};
 use tokio::task::yield_now;
 
-use super::status::is_in_use;
 use crate::selection::Selection;
 use crate::walk::Stored;
 

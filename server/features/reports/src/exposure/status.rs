@@ -5,8 +5,9 @@ use std::collections::HashMap;
 use keyward_api::reports::ExposureStatus;
 use keyward_core::error::Refusal;
 use keyward_core::tables::resources::Standing;
-use keyward_kv::{Operation, Resolution, SecretRecord, Selector, Status, Version};
+use keyward_kv::{Operation, Resolution, SecretRecord, Selector, Version};
 use keyward_model::{Id, Timestamp};
+use keyward_secrets::store::leaked::is_in_use;
 use keyward_usage::{Kind, SubjectReads};
 
 use crate::counted::{ByKey, Read};
@@ -84,13 +85,6 @@ pub(super) fn of_role(role: &Standing, version: u64) -> ExposureStatus {
     }
 }
 
-/// Whether a version is pending, has an alias, or is held by a rotation.
-pub(super) fn is_in_use(record: &SecretRecord, number: u64) -> bool {
-    let is_pending = record.version(number).is_some_and(|version| version.status == Status::Pending);
-    let is_held = record.rotation.is_some_and(|rotation| [rotation.from, rotation.to].contains(&number));
-    is_pending || is_held || record.aliases.references(number)
-}
-
 pub(super) fn of_version(record: &SecretRecord, (number, seen): (u64, Timestamp), now: Timestamp) -> ExposureStatus {
     let current = record.current_number();
     if number == current {
@@ -114,7 +108,7 @@ pub(super) fn of_version(record: &SecretRecord, (number, seen): (u64, Timestamp)
 
 #[cfg(test)]
 mod tests {
-    use keyward_kv::{Deletion, Pointer};
+    use keyward_kv::{Deletion, Pointer, Status};
 
     use super::*;
 

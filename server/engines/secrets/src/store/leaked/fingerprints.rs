@@ -1,0 +1,137 @@
+//! Recognises a value under another key or inside another text, also after it was destroyed.
+
+use std::collections::{BTreeSet, HashSet};
+
+use keyward_wire::json::{Kind, Raw};
+use serde::{Deserialize, Serialize};
+
+use crate::store::compare::{DEPTH_MAX, EMBEDDED_BYTES_MIN, SETTINGS_BYTES_MAX, decoded_digest, leading_value};
+
+/// The most digests of each kind for one value. A row of an incident holds those of many versions.
+const DIGESTS_MAX: usize = 128;
+/// A shorter text of only lower-case letters, or without letters, may be equal in unrelated secrets.
+const WORD_BYTES_MAX: usize = 16;
+const SWITCHES: [&str; 7] = ["", "true", "false", "yes", "no", "on", "off"];
+/// The last words of the names of keys.
+const PUBLIC_KEYS: [&str; 7] = ["user", "username", "host", "hostname", "port", "region", "environment"];
+const SECRET_KEYS: [&str; 7] = ["password", "passphrase", "pass", "secret", "token", "key", "pin"];
+
+/// Digests of the parts of a value that may be secret. They allow guesses, so they are only stored in encrypted rows.
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct Fingerprints {
+    /// Its strings and numbers. Together they identify the value among the versions of its secret.
+    pub all: BTreeSet<u64>,
+    /// The parts that identify it anywhere.
+    pub distinctive: BTreeSet<u64>,
+    /// Whether parts were left out at the limit.
+    pub is_partial: bool,
+}
+
+impl Fingerprints {
+    pub(super) fn of(json: &[u8]) -> Self {
+        let mut found = Self::default();
+        each_text(parse(json), "", DEPTH_MAX, &mut |key, text| {
+            let noun = key.rsplit(['_', '-', '.']).next().unwrap_or_default();
+            let inner: Vec<_> = settings(text).filter(|value| is_distinctive(value)).map(digest).collect();
+            if is_among(text, &SWITCHES) || (is_among(noun, &PUBLIC_KEYS) && inner.is_empty()) {
+                return;
+            }
+            found.all.insert(digest(text.as_bytes()));
+            found.distinctive.extend(inner);
+            if is_among(noun, &SECRET_KEYS) || is_distinctive(text.as_bytes()) {
+                found.distinctive.insert(digest(text.as_bytes()));
+            }
+        });
+        Self {
+            is_partial: found.distinctive.len() > DIGESTS_MAX,
+            all: found.all.into_iter().take(DIGESTS_MAX).collect(),
+            distinctive: found.distinctive.into_iter().take(DIGESTS_MAX).collect(),
+        }
+    }
+
+    /// Whether a value with these [`digests`] contains all of it.
+    pub fn is_within(&self, digests: &HashSet<u64>) -> bool {
+        !self.all.is_empty() && self.all.iter().all(|digest| digests.contains(digest))
+    }
+}
+
+impl std::fmt::Debug for Fingerprints {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Fingerprints").finish_non_exhaustive()
+    }
+}
+
+/// Digests of every part of valid JSON that may be a copy: its texts, and the settings and words in them.
+pub fn digests(json: &[u8]) -> HashSet<u64> {
+    let mut found = HashSet::new();
+    each_text(parse(json), "", DEPTH_MAX, &mut |_, text| {
+        let words = text.as_bytes().split(|byte| b":@/=;&?,\"' \t\r\n".contains(byte));
+        let parts = words.chain(text.split_whitespace().map(str::as_bytes)).chain(settings(text));
+        found.extend(parts.filter(|part| (EMBEDDED_BYTES_MIN..text.len()).contains(&part.len())).map(digest));
+        found.insert(digest(text.as_bytes()));
+    });
+    found
+}
+
+fn parse(json: &[u8]) -> Raw<'_> {
+    Raw::trusted(std::str::from_utf8(json).unwrap_or("null"))
+}
+
+fn each_text(value: Raw<'_>, key: &str, depth: usize, visit: &mut dyn FnMut(&str, &str)) {
+    match value.kind() {
+        Kind::Null | Kind::Bool => {}
+        Kind::String => visit(key, value.string().unwrap_or_default().trim()),
+        Kind::Array if depth > 0 => value.elements().for_each(|item| each_text(item, key, depth - 1, visit)),
+        Kind::Object if depth > 0 => value.members().for_each(|(key, item)| each_text(item, &key, depth - 1, visit)),
+        Kind::Number | Kind::Array | Kind::Object => visit(key, value.text()),
+    }
+}
+
+/// The values after `=` or `:`. They can overlap, so their total size is limited.
+fn settings(text: &str) -> impl Iterator<Item = &[u8]> {
+    let rests = text.lines().flat_map(|line| line.match_indices(['=', ':']).filter_map(|(at, _)| line.get(at + 1..)));
+    rests.filter_map(leading_value).scan(SETTINGS_BYTES_MAX, |budget, value| {
+        *budget = budget.checked_sub(value.len())?;
+        Some(value)
+    })
+}
+
+fn is_distinctive(text: &[u8]) -> bool {
+    let is_word = text.iter().all(u8::is_ascii_lowercase) || !text.iter().any(u8::is_ascii_alphabetic);
+    text.len() >= if is_word { WORD_BYTES_MAX } else { EMBEDDED_BYTES_MIN }
+}
+
+fn is_among(text: &str, words: &[&str]) -> bool {
+    words.iter().any(|word| word.eq_ignore_ascii_case(text))
+}
+
+fn digest(text: &[u8]) -> u64 {
+    u64::from_be_bytes(decoded_digest(text).first_chunk().copied().unwrap_or_default())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn is_copy(leaked: &str, other: &str) -> bool {
+        let digests = digests(other.as_bytes());
+        Fingerprints::of(leaked.as_bytes()).distinctive.iter().any(|digest| digests.contains(digest))
+    }
+
+    #[test]
+    fn a_value_is_found_under_another_key_and_inside_a_text() {
+        let alone = r#"{"value":"hunter2"}"#;
+        let inside = r#"{"url":"postgres://app:hunter2@db/app"}"#;
+        for copy in [r#"{"a":{"b":["hunter2\n"]}}"#, r#"{"header":"Bearer hunter2"}"#, inside] {
+            assert!(is_copy(alone, copy) && is_copy(inside, copy), "{copy}");
+            assert!(!is_copy(alone, &copy.replace("hunter2", "hunter22")), "{copy}");
+        }
+        assert!(is_copy(r#"{"DB_PASSWORD":"word"}"#, r#"{"other":"word"}"#));
+    }
+
+    #[test]
+    fn ordinary_values_identify_no_copy() {
+        let value = r#"{"tls":true,"key":"TRUE","pool":5432,"stage":"production","db_host":"db-1.example.com"}"#;
+        assert!(!is_copy(value, value));
+    }
+}

@@ -1,0 +1,128 @@
+//! Ends the older versions and share links that have an exposed value, and marks its secrets against a rollback.
+
+use std::collections::{BTreeMap, HashSet};
+
+use keyward_api::incidents::{Item, ItemState, Kind, SecretState};
+use keyward_api::reports::ExposureStatus as Status;
+use keyward_core::authorization::secret::{Change, Lifecycle};
+use keyward_core::error::Refusal;
+use keyward_kv::Disable;
+use keyward_secrets::store::SecretStore;
+use keyward_secrets::store::leaked::Mark;
+use keyward_state::Draft;
+use keyward_state::tenant::size::Allowance;
+use serde_json::{Value, json};
+
+use crate::contain;
+use crate::copies::{self, Occurrence};
+use crate::principal::REVOKE_PATH;
+use crate::record::Record;
+use crate::run::{Run, cause};
+
+/// The most marks that one command writes.
+const MARKS_MAX: usize = 32;
+
+/// An older version or share link, with the request that ends it.
+struct Leftover {
+    item: Item,
+    route: String,
+    body: Value,
+}
+
+/// The leftovers that this run has found. They are not stored, because their names depend on the caller's rights.
+pub(crate) fn items(record: &Record) -> impl Iterator<Item = Item> {
+    leftovers(record).into_iter().map(|leftover| leftover.item)
+}
+
+/// Acts on the findings of this run. A step that fails leaves its item.
+pub(crate) async fn advance(run: &Run<'_>, record: &mut Record) -> Result<(), Refusal> {
+    let mut failure = Box::pin(mark(run, record)).await.err();
+    let mut has_ended_any = false;
+    for Leftover { route, body, .. } in leftovers(record).iter().take_while(|_| !run.is_over()) {
+        match run.post(&record.summary.id, route, body).await {
+            Ok(_) => has_ended_any = true,
+            Err(refusal) => failure = Some(refusal),
+        }
+    }
+    if has_ended_any {
+        copies::search(run, record).await?;
+    }
+    if let Some(refusal) = failure {
+        let note = format!("an exposed value may stay readable, or come back by a rollback: {}", cause(&refusal)?);
+        record.lists.findings.notes.insert(note);
+    }
+    Ok(())
+}
+
+/// The occurrences by path, without copies whose shared parts were confirmed not to be secret.
+fn occurrences(record: &Record) -> BTreeMap<&str, Vec<&Occurrence>> {
+    let found = record.lists.findings.secrets.iter().filter(|(_, all)| !all.is_empty());
+    let mut by_path: BTreeMap<_, Vec<_>> = found.map(|(path, all)| (path.as_str(), all.iter().collect())).collect();
+    for secret in record.lists.secrets.iter().filter(|it| it.shown.state == SecretState::Confirmed) {
+        if let Some(harmless) = secret.trace.copy_of.as_ref().and(secret.trace.value.as_ref())
+            && let Some(all) = by_path.get_mut(secret.shown.path.as_str())
+        {
+            all.retain(|it| !it.value.all.is_subset(&harmless.all));
+        }
+    }
+    by_path
+}
+
+fn leftovers(record: &Record) -> Vec<Leftover> {
+    let item = |kind: &str, name: String, right: &str| {
+        let item = Item { shared: true, ..contain::item(kind.into(), name) };
+        let detail = Some(format!("it has an exposed value: run `keyward incident retry` with the right to {right}"));
+        if record.summary.id.is_empty() { item } else { Item { state: ItemState::Refused, detail, ..item } }
+    };
+    let served = record.lists.secrets.iter().filter(|it| it.is_served() && it.shown.state.is_exposed());
+    let unreplaced: HashSet<_> = served.map(|it| it.shown.path.as_str()).collect();
+    let mut left = Vec::new();
+    // Readers of an older version keep it until there is a safe one.
+    for (path, all) in occurrences(record).into_iter().filter(|(path, _)| !unreplaced.contains(path)) {
+        for (id, number) in all.iter().filter(|it| it.status == Status::Replaced).filter_map(|it| it.version) {
+            left.push(Leftover {
+                item: item("older version", format!("{number} of {path}"), "disable it"),
+                route: format!("secrets/{}/versions/{number}/disable", id.to_uuid()),
+                body: json!({}),
+            });
+        }
+    }
+    for (accessor, path) in &record.lists.findings.links {
+        if record.summary.kind != Kind::Offboarding || !unreplaced.contains(path.as_str()) {
+            left.push(Leftover {
+                item: item("share link", format!("to the value of {path}"), "revoke tokens"),
+                route: REVOKE_PATH.into(),
+                body: json!({ "accessor": accessor }),
+            });
+        }
+    }
+    left
+}
+
+async fn mark(run: &Run<'_>, record: &Record) -> Result<(), Refusal> {
+    let tables = run.worker.tables()?;
+    let request = run.caller.local_request();
+    let audit = run.audit(record, "update");
+    let caller = run.caller.authorizer(run.worker, &request, &audit);
+    let mut marks = Vec::new();
+    for (path, all) in occurrences(record) {
+        let Some((mount, below)) = tables.mounts.resolve(path).filter(|(mount, _)| mount.has_uris()) else { continue };
+        let mut mark = Mark {
+            incident: record.summary.id.clone(),
+            versions: all.iter().filter_map(|it| it.version).collect(),
+            values: all.iter().map(|it| it.value.clone()).collect(),
+        };
+        mark.values.dedup();
+        let number = mark.versions.last().map_or(1, |(_, number)| *number);
+        let disable = Change::Lifecycle(Lifecycle::Disable(number, Disable::Ordinary));
+        marks.extend(caller.try_authorize(mount, below, disable)?.map(|allowed| (allowed, mark)));
+    }
+    for batch in marks.chunks(MARKS_MAX) {
+        let decide = |draft: &mut Draft<'_>| {
+            draft.allow(Allowance::Unlimited);
+            batch.iter().try_for_each(|(allowed, mark)| SecretStore::mark_leaked(draft, allowed, mark))
+        };
+        run.worker.write(&audit, decide).await?;
+    }
+    Ok(())
+}

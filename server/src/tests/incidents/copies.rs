@@ -1,0 +1,127 @@
+//! A leaked value in other secrets, older versions and share links.
+
+use serde_json::{Value, json};
+
+use super::{Client, pairs, with_alice};
+use crate::testing::people::policy;
+use crate::testing::{execute_request, request_with, send_request};
+use crate::tests::notifications::{Receiver, deliver};
+
+const LEAKED: &str = "sk-7Hq2xP9w";
+const SOURCE: &str = "secret/data/prod/source";
+const REFUSAL: &str = "leaked in incident";
+
+/// Lets Alice read a new secret, and returns the path of her incident.
+async fn leak(root: &Client<'_>, alice: &Client<'_>) -> String {
+    root.write("source", LEAKED).await;
+    alice.read("source").await;
+    let path = root.open(json!({ "principal": "alice" })).await;
+    root.status(&path).await;
+    path
+}
+
+async fn with_rights<'a>(root: &Client<'a>, rights: &str) -> Client<'a> {
+    policy(root.worker, "limited", rights).await;
+    root.token("auth/token/create", json!({ "policies": ["limited"] })).await
+}
+
+/// Returns the body that unwraps the link.
+async fn share(root: &Client<'_>, value: &str) -> Value {
+    let headers = [("x-vault-token", "root"), ("x-vault-wrap-ttl", "1h")];
+    let body = json!({ "field": value }).to_string();
+    let request = request_with(root.worker, &headers, "POST", "sys/wrapping/wrap", &body);
+    json!({ "token": Box::pin(execute_request(root.worker, request)).await.1["wrap_info"]["token"] })
+}
+
+#[test]
+fn a_copy_is_found_after_its_source_was_destroyed() {
+    with_alice(async |root, alice, _| {
+        let path = leak(&root, &alice).await;
+        root.post("secret/destroy/prod/source", json!({ "versions": [1] })).await;
+        root.post(&format!("{path}/confirm"), json!({ "secrets": ["secret/prod/source"], "reason": "gone" })).await;
+        root.write("copy", &format!("postgres://app:{LEAKED}@db/app")).await;
+        let states = pairs(&root.status(&path).await["secrets"], "path", "state");
+        assert_eq!(states, "secret/prod/copy needs_owner, secret/prod/source confirmed");
+        root.write("copy", "postgres://app:another-1@db/app").await;
+        assert_eq!(root.post(&format!("{path}/close"), json!({})).await["data"]["verdict"], "clean");
+        assert!(root.read("copy?version=1").await.is_null());
+    });
+}
+
+#[test]
+fn a_leaked_value_comes_back_only_with_the_label() {
+    with_alice(async |root, alice, _| {
+        let path = leak(&root, &alice).await;
+        Box::pin(send_request(root.worker, "root", "DELETE", SOURCE, "")).await;
+        root.fails("secret/undelete/prod/source", json!({ "versions": [1] }), REFUSAL).await;
+        root.write("source", "second").await;
+        let id = root.post(&format!("{path}/close"), json!({})).await["data"]["summary"]["id"].take();
+        root.fails(SOURCE, json!({ "data": { "other": LEAKED } }), REFUSAL).await;
+        assert_eq!(root.read("source").await, "second");
+        root.post("secret/metadata/prod/source", json!({ "custom_metadata": { "accept_leak": id } })).await;
+        root.write("source", LEAKED).await;
+    });
+}
+
+#[test]
+fn the_replacing_write_disables_the_leaked_version() {
+    with_alice(async |root, alice, _| {
+        let path = leak(&root, &alice).await;
+        root.write("source", "second").await;
+        assert!(root.read("source?version=1").await.is_null());
+        assert_eq!(root.status(&path).await["verdict"], "clean");
+    });
+}
+
+#[test]
+fn a_caller_who_may_not_read_the_value_cannot_test_a_guess() {
+    with_alice(async |root, alice, _| {
+        let path = leak(&root, &alice).await;
+        root.write("source", "second").await;
+        let rights = r#"path "sys/incidents*" { capabilities = ["read"] }
+                        path "secret/*" { capabilities = ["read", "list", "create", "update"] }
+                        path "secret/data/prod/source" { capabilities = ["update"] }"#;
+        let caller = with_rights(&root, rights).await;
+        caller.write("guess", "sk-wrong").await;
+        let after_wrong_guess = caller.status(&path).await;
+        caller.write("guess", LEAKED).await;
+        assert_eq!(caller.status(&path).await, after_wrong_guess);
+        root.post(&format!("{path}/retry"), json!({})).await;
+        assert!(!caller.status(&path).await.to_string().contains("prod/guess"));
+
+        let (channel, _) = Receiver::add(root.worker, "ops", "incident.value_returned").await;
+        caller.write("source", LEAKED).await;
+        deliver(root.worker).await;
+        assert!(json!(channel.take()).to_string().contains("secret/prod/source"));
+    });
+}
+
+#[test]
+fn only_a_link_that_was_made_from_the_stored_value_is_revoked() {
+    with_alice(async |root, alice, clock| {
+        let earlier = share(&root, LEAKED).await;
+        clock.advance(1);
+        root.write("original", LEAKED).await;
+        let link = share(&root, LEAKED).await;
+        clock.advance(1);
+        leak(&root, &alice).await;
+        root.fails("sys/wrapping/unwrap", link, "not valid").await;
+        root.post("sys/wrapping/unwrap", earlier).await;
+    });
+}
+
+#[test]
+fn ordinary_values_can_be_confirmed() {
+    with_alice(async |root, alice, _| {
+        root.write("switch", "true").await;
+        root.write("other-switch", "true").await;
+        root.write("bucket", LEAKED).await;
+        alice.read("switch").await;
+        let path = leak(&root, &alice).await;
+        root.write("source", "second").await;
+        let harmless = json!({ "secrets": ["secret/prod/switch", "secret/prod/bucket"], "reason": "public" });
+        assert_eq!(root.post(&format!("{path}/confirm"), harmless).await["data"]["verdict"], "clean");
+        root.write("bucket", "second").await;
+        assert_eq!(root.read("bucket?version=1").await, LEAKED);
+    });
+}
