@@ -1,5 +1,6 @@
 //! An in-process test node with no listeners and no background jobs.
 
+mod credentials;
 pub(crate) mod people;
 
 use std::io::BufRead as _;
@@ -12,6 +13,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, header};
 use keyward_core::audit::write_recorder::WriteRecorder;
 use keyward_core::pipeline::pep;
 use keyward_core::pipeline::registry::Registry;
+use keyward_core::pipeline::route::Route;
 use keyward_core::request::{Head, Request};
 use keyward_core::runtime::app::App;
 use keyward_core::runtime::observer::{ApplyObserver, Observed};
@@ -136,13 +138,17 @@ pub(crate) async fn send_request(
 
 /// Executes `request` and returns the response status and body. Without a body, the header's warnings take its place.
 pub(crate) async fn execute_request(worker: &Rc<Worker>, request: Request) -> (u16, Value) {
-    let api_response = pep::enforce(worker, &Rc::new(request)).await.unwrap();
+    let request = Rc::new(request);
+    let api_response = pep::enforce(worker, &request).await.unwrap();
     let body = api_response.body(Id::ZERO);
     let warnings = api_response.header_warnings();
     if body.is_empty() && !warnings.is_empty() {
         return (api_response.status, serde_json::json!({ "warnings": warnings }));
     }
-    (api_response.status, serde_json::from_slice(&body).unwrap_or_default())
+    let response: Value = serde_json::from_slice(&body).unwrap_or_default();
+    let endpoint = Route::find(worker, &request).endpoint;
+    assert_eq!(credentials::undeclared(endpoint, &response), None, "{} must declare its credential", endpoint.name);
+    (api_response.status, response)
 }
 
 /// Creates a tenant, and returns its worker and its administrator's token.

@@ -12,6 +12,7 @@ mod changes;
 pub(crate) mod cluster;
 mod conditions;
 mod core;
+mod credentials;
 mod egress_rules;
 mod engine_parameters;
 mod events;

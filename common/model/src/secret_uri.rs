@@ -156,7 +156,11 @@ impl fmt::Display for SecretUri {
         if let Some(engine) = self.engine {
             write!(f, "+{engine}")?;
         }
-        write!(f, "://{}/{}", self.mount, self.path)?;
+        if self.engine == Some("approle") {
+            write!(f, "://{}/{}", self.mount.replace('/', "%2F"), self.path)?;
+        } else {
+            write!(f, "://{}/{}", self.mount, self.path)?;
+        }
         f.write_str(match self.ending {
             Ending::Folder if !self.path.is_empty() => "/",
             Ending::Wildcard if !self.path.is_empty() => "/*",
@@ -249,14 +253,18 @@ fn read(text: &str, form: Form, legacy: bool) -> Result<SecretUri, UriError> {
 
     let (body, key, query) = split(rest)?;
     let (mount, path) = body.split_once('/').map_or((body, None), |(mount, path)| (mount, Some(path)));
-    check_mount(mount)?;
+    let mount = read_mount(mount, engine)?;
     let path = path.filter(|path| !path.is_empty() || form == Form::Prefix).ok_or(UriError::AmbiguousMount)?;
     let (path, ending) = strip_ending(path, form)?;
     let path = path.map(canonical_path).transpose()?.unwrap_or_default();
+    // The server knows these roles in lower case, so a denial of another spelling would match nothing.
+    if engine == Some("approle") && path.bytes().any(|byte| byte.is_ascii_uppercase()) {
+        return Err(UriError::IllegalSegment);
+    }
     let key = key.map(|key| canonical_key(key, form)).transpose()?;
     let selector = query.map(|query| selector(query, form, provider, engine)).transpose()?.flatten();
 
-    let uri = SecretUri { provider: provider.name, engine, mount: mount.to_owned(), path, ending, key, selector };
+    let uri = SecretUri { provider: provider.name, engine, mount, path, ending, key, selector };
     // The default engine added to a legacy URI counts towards the length limit.
     if legacy && uri.to_string().len() > URI_BYTES_MAX { Err(UriError::TooLong) } else { Ok(uri) }
 }
@@ -274,6 +282,15 @@ fn split(rest: &str) -> Result<(&str, Option<&str>, Option<&str>), UriError> {
         return Err(UriError::IllegalFragment);
     }
     if query.is_some_and(|query| query.contains('?')) { Err(UriError::AmbiguousQuery) } else { Ok((body, key, query)) }
+}
+
+/// The roles of identity tokens and of secret ids are in mounts that no other URI may name.
+fn read_mount(text: &str, engine: Option<&str>) -> Result<String, UriError> {
+    match (engine, text.strip_prefix("auth%2F")) {
+        (Some("identity"), _) if text == "identity" => Ok(text.to_owned()),
+        (Some("approle"), Some(name)) => name.split("%2F").try_for_each(check_mount).map(|()| text.replace("%2F", "/")),
+        _ => check_mount(text).map(|()| text.to_owned()),
+    }
 }
 
 /// Strips the suffix that `form` expects from the path. The path is `None` if the URI refers to the whole mount.

@@ -22,10 +22,12 @@ mod import;
 pub mod issued;
 
 use keyward_core::metrics::RouteFamily;
+use keyward_core::pipeline::credential::{Credential, Ending};
 use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Engine, Guard, Handler, Safeguard};
 use keyward_core::pipeline::listing;
 use keyward_core::pipeline::login::{Accounts, is_valid_name};
 use keyward_core::tables::engine::Login;
+use keyward_core::tables::resources::{AclRoute, Action, Resources};
 use keyward_model::event::EventKind;
 use keyward_policy::Operation;
 use keyward_wire::fields::Field;
@@ -36,6 +38,21 @@ pub static ENGINE: Engine = Engine {
     login: &[Login::MACHINE],
     endpoints: &[ENDPOINTS, settings::ENDPOINTS],
     excludes_path: Some(|path, _| role_in(path).is_some_and(|name| !is_valid_name(name))),
+    resources: Some(&Resources {
+        type_name: "approle",
+        scheme: "keyward+approle",
+        noun: "role of AppRole",
+        actions: &[(
+            Action::IssueLease,
+            &[
+                AclRoute::new(Operation::Update, "role/*/secret-id"),
+                AclRoute::new(Operation::Update, "role/*/custom-secret-id"),
+            ],
+        )],
+        leased_folder: Some("role/"),
+        names: rows::role_names,
+        ..Resources::ROLES
+    }),
     importers: import::IMPORTERS,
     renew: Some(login::renew),
     accounts: Some(Accounts {
@@ -47,6 +64,12 @@ pub static ENGINE: Engine = Engine {
     }),
     ..Engine::AUTH
 };
+
+/// The credential with which a machine logs in.
+pub const SECRET_ID: Credential =
+    Credential { role: Some(|role| role), ..Credential::new("secret id", Ending::Revocation) };
+const ROLE_ID: Credential =
+    Credential::new("role id", Ending::Never("replace that of a role which needs no secret id"));
 
 const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
@@ -96,6 +119,7 @@ const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "approle.role.role-id.read",
         pattern: "role/*/role-id",
+        credential: Some(&ROLE_ID),
         verb: "read_role_id",
         handler: Handler::Sync(roles::read_role_id),
         ..READS
@@ -113,6 +137,7 @@ const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "approle.secret-id.create",
         pattern: "role/*/secret-id",
+        credential: Some(&SECRET_ID),
         effect: Effect::Widens(Safeguard::Policy),
         verb: "create_secret_id",
         fields: secret_id::FIELDS,
@@ -130,6 +155,7 @@ const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "approle.secret-id.create-custom",
         pattern: "role/*/custom-secret-id",
+        credential: Some(&SECRET_ID),
         effect: Effect::Widens(Safeguard::Policy),
         verb: "create_custom_secret_id",
         fields: &[Field::group(secret_id::FIELDS), Field::text("secret_id")],

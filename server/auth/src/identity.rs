@@ -42,6 +42,7 @@ pub static ENGINE: Engine = Engine {
     kind: IDENTITY,
     family: RouteFamily::Identity,
     mount_point: MountPoint::Fixed("identity/"),
+    resources: Some(&oidc::RESOURCES),
     endpoints: &[
         entity::ENDPOINTS,
         merge::ENDPOINTS,

@@ -25,6 +25,7 @@ use keyward_core::error::Refusal;
 use keyward_core::identity::token::{Session, TokenKind, batch};
 use keyward_core::metrics::RouteFamily;
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::credential;
 use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Engine, Handler, Safeguard, ScopeRule};
 use keyward_core::request::Request;
 use keyward_core::runtime::worker::Worker;
@@ -92,6 +93,7 @@ const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "token.create",
         pattern: "create",
+        credential: Some(&credential::TOKEN),
         effect: Effect::Widens(Safeguard::Policy),
         scopes: ScopeRule::Open,
         fields: create::FIELDS,
@@ -101,6 +103,7 @@ const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "token.create-orphan",
         pattern: "create-orphan",
+        credential: Some(&credential::TOKEN),
         effect: Effect::Widens(Safeguard::Policy),
         scopes: ScopeRule::Open,
         fields: create::FIELDS,
@@ -110,6 +113,7 @@ const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "token.create.role",
         pattern: "create/*",
+        credential: Some(&credential::TOKEN),
         effect: Effect::Widens(Safeguard::Policy),
         scopes: ScopeRule::Open,
         fields: create::FIELDS,

@@ -3,6 +3,7 @@
 pub mod author;
 pub mod certificates;
 pub mod context;
+pub mod credential;
 pub mod endpoint;
 pub mod grants;
 pub mod import;

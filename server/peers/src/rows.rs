@@ -162,6 +162,9 @@ pub struct TokenRow {
     /// Set if it admits a read replica: see [`NodeRow::region`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub region: Option<String>,
+    /// The origins of the operator who made it, wrapped by the root key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub creator: Option<Vec<u8>>,
 }
 
 /// Reads the row of the node authority.
@@ -224,19 +227,21 @@ pub fn token(reader: &Reader, id: Id) -> Result<Option<TokenRow>, StateError> {
     read(reader, &token_key(id))
 }
 
+/// Reads the rows of all join tokens, with their keys.
+///
+/// # Errors
+/// A row cannot be read.
+pub fn tokens(reader: &Reader) -> Result<Vec<(Vec<u8>, TokenRow)>, StateError> {
+    let rows = reader.children(Table::Config, JOIN.as_bytes(), None, TOKENS_MAX).map_err(storage)?;
+    rows.into_iter().map(|row| Ok((row.key, decode(&row.body)?))).collect()
+}
+
 /// Returns the row keys of expired join tokens.
 ///
 /// # Errors
 /// A row cannot be read.
 pub fn expired_tokens(reader: &Reader, now: Timestamp) -> Result<Vec<Vec<u8>>, StateError> {
-    let rows = reader.children(Table::Config, JOIN.as_bytes(), None, TOKENS_MAX).map_err(storage)?;
-    let mut expired = Vec::new();
-    for row in rows {
-        if decode::<TokenRow>(&row.body)?.expires <= now {
-            expired.push(row.key);
-        }
-    }
-    Ok(expired)
+    Ok(tokens(reader)?.into_iter().filter(|(_, row)| row.expires <= now).map(|(key, _)| key).collect())
 }
 
 /// The key of a member's row.

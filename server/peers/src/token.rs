@@ -168,6 +168,7 @@ impl JoinToken {
             replaces: None,
             used: None,
             region: None,
+            creator: None,
         }
     }
 }

@@ -6,12 +6,12 @@ use keyward_api::engines::{Engines, Login, UncoveredMount, UnmatchedPermit};
 use keyward_cedar::ResolvedResource;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Endpoint, Guard, Handler, SYS_READ};
+use keyward_core::pipeline::endpoint::{Endpoint, Engine, Guard, Handler, SYS_READ};
 use keyward_core::pipeline::registry::Registry;
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::Tables;
 use keyward_core::tables::engine::MountPoint;
-use keyward_core::tables::mounts::MountTable;
+use keyward_core::tables::mounts::{Mount, MountTable};
 use keyward_core::tables::resources::Resources;
 use keyward_policy::Operation;
 use keyward_state::tenant::directory;
@@ -33,7 +33,8 @@ async fn read(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let may_read = |path: &str| rights.allows(Operation::Read, path);
     // The token of `keyward doctor` reads the metrics, and so learns that there are such mounts.
     if may_read("sys/mounts") || may_read("sys/metrics") {
-        engines.uncovered_mounts = uncovered(&tables.mounts, None, may_read("sys/mounts"));
+        let has_controls = has_controls(worker) || !tables.rules.documents.is_empty();
+        engines.uncovered_mounts = uncovered(&tables.mounts, has_controls, None, may_read("sys/mounts"));
     }
     if worker.app.tenant().is_default() && may_read("sys/metrics") {
         engines.uncovered_mounts.extend(of_tenants(worker, rights.allows(Operation::List, "sys/tenants/")).await?);
@@ -62,8 +63,18 @@ fn declarations(registry: &Registry) -> Engines {
     engines
 }
 
-fn uncovered(mounts: &MountTable, tenant: Option<&str>, with_paths: bool) -> Vec<UncoveredMount> {
-    let paths = mounts.iter().filter(|it| it.is_uncovered()).map(|it| if with_paths { it.path.as_str() } else { "" });
+fn has_controls(worker: &Worker) -> bool {
+    worker.app.config.enforcement.strict || worker.app.config.enforcement.pdp_url.is_some()
+}
+
+/// Every tenant has an identity mount, so mounts of credentials are listed only if there is a control that they escape.
+fn uncovered(mounts: &MountTable, has_controls: bool, tenant: Option<&str>, with_paths: bool) -> Vec<UncoveredMount> {
+    let escapes =
+        |mount: &Mount| has_controls && !mount.has_all_rules() && Engine::of(mount).is_some_and(Engine::predates_rules);
+    let paths = mounts
+        .iter()
+        .filter(|it| it.is_uncovered() || escapes(it))
+        .map(|it| if with_paths { it.path.as_str() } else { "" });
     paths.map(|path| UncoveredMount { tenant: tenant.map(str::to_owned), path: path.to_owned() }).collect()
 }
 
@@ -76,7 +87,12 @@ async fn of_tenants(worker: &Worker, with_names: bool) -> Result<Vec<UncoveredMo
         let Some(record) = directory::by_id(&cluster, worker.reader(), id)? else { continue };
         let reader = worker.reader().with_scope(record.tenant.scope());
         let mounts = MountTable::load(&record.keys(&cluster), &reader, &worker.app)?;
-        found.extend(uncovered(&mounts, Some(if with_names { record.tenant.name() } else { "" }), false));
+        found.extend(uncovered(
+            &mounts,
+            has_controls(worker),
+            Some(if with_names { record.tenant.name() } else { "" }),
+            false,
+        ));
     }
     Ok(found)
 }

@@ -11,6 +11,7 @@ use keyward_cluster::{founding, seal_join, seal_keys};
 use keyward_core::error::Refusal;
 use keyward_core::identity::scopes::Scope::SysOperate;
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::credential;
 use keyward_core::pipeline::endpoint::{
     AuditSpec, Effect, Endpoint, Guard, Handler, RunsOn, SYS_READ, SYS_WRITE, Safeguard, ScopeRule,
 };
@@ -58,6 +59,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
     },
     Endpoint {
         name: "sys.init",
+        credential: Some(&credential::KEY_SHARE),
         verb: "init",
         audit: AuditSpec::config("installation"),
         pattern: "init",

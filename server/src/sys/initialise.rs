@@ -130,7 +130,7 @@ fn first_mounts(entropy: &dyn Entropy, dev: bool) -> Vec<Mount> {
         scheme: None,
         store_revision: 0,
         regions: Vec::new(),
-        all_rules: false,
+        all_rules: kind == "system",
     };
     let mut out = vec![
         mount("sys/", super::ENGINE.kind, "system endpoints used for control, policy and debugging", "system", None),

@@ -3,6 +3,7 @@
 use keyward_approvals::changes::{self, Change};
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::credential;
 use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Handler, RunsOn, Safeguard};
 use keyward_notifications::manage::{self, Weakening};
 use keyward_policy::Operation;
@@ -27,6 +28,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
     Endpoint { name: "sys.notifications.read", handler: Handler::Sync(manage::read), ..READ },
     Endpoint {
         name: "sys.notifications.write",
+        credential: Some(&credential::SIGNING_KEY),
         effect: Effect::Widens(Safeguard::Approval),
         fields: &[
             Field::text("url"),
@@ -49,6 +51,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "sys.notifications.rotate-key",
         pattern: "notifications/channels/*/rotate-key",
+        credential: Some(&credential::SIGNING_KEY),
         effect: Effect::Widens(Safeguard::Approval),
         verb: "rotate_key",
         fields: &[Field::text("signing_key"), Field::duration("overlap"), Field::NO_OTHERS],

@@ -53,6 +53,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
     Endpoint { name: "sys.tenants.read", handler: Handler::Sync(read), ..READ },
     Endpoint {
         name: "sys.tenants.create",
+        credential: Some(&invitation::CREDENTIAL),
         effect: Effect::Neutral,
         verb: "create",
         fields: settings::FIELDS,
@@ -103,6 +104,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "sys.tenants.invite",
         pattern: "tenants/*/invite",
+        credential: Some(&invitation::CREDENTIAL),
         effect: Effect::Widens(Safeguard::Policy),
         verb: "invite",
         fields: &[Field::duration("wrap_ttl")],
@@ -158,7 +160,7 @@ async fn create(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusa
             return Err(Refusal::malformed(format!("the tenant {} exists already", quote(name))));
         }
         let record = add(draft, name, &changes)?;
-        let admin = draft.in_tenant(&record, |draft| invitation::issue(draft, context.request, ttl_s))?;
+        let admin = draft.in_tenant(&record, |draft| invitation::issue(draft, context, ttl_s))?;
         Ok((record, admin))
     };
     let (record, admin) = context.write(create).await?;
@@ -171,7 +173,7 @@ async fn invite(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusa
     let invite = |draft: &mut Draft<'_>| {
         let earlier = existing(draft, name)?;
         let record = invitation::renew(draft, &earlier)?;
-        let admin = draft.in_tenant(&record, |draft| invitation::issue(draft, context.request, ttl_s))?;
+        let admin = draft.in_tenant(&record, |draft| invitation::issue(draft, context, ttl_s))?;
         Ok((record, admin))
     };
     let (record, admin) = context.write(invite).await?;

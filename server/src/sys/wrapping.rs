@@ -6,6 +6,7 @@ use keyward_core::error::Refusal;
 use keyward_core::identity::token;
 use keyward_core::identity::token::TokenKind;
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::credential;
 use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Guard, Handler, SYS_QUERY, SYS_WRITE, ScopeRule};
 use keyward_core::pipeline::wrapping::{WrapParams, Wrapped, decode, invalid_token_error, issue, requested_ttl};
 use keyward_core::request::Request;
@@ -23,7 +24,13 @@ const FIELDS: &[Field] = &[Field::text("token")];
 
 /// Response wrapping endpoints.
 pub static ENDPOINTS: &[Endpoint] = &[
-    Endpoint { name: "sys.wrapping.wrap", pattern: "wrapping/wrap", handler: Handler::Sync(wrap), ..SYS_QUERY },
+    Endpoint {
+        name: "sys.wrapping.wrap",
+        pattern: "wrapping/wrap",
+        credential: Some(&credential::WRAPPED_RESPONSE),
+        handler: Handler::Sync(wrap),
+        ..SYS_QUERY
+    },
     Endpoint {
         name: "sys.wrapping.lookup",
         pattern: "wrapping/lookup",
@@ -42,6 +49,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "sys.wrapping.unwrap",
         pattern: "wrapping/unwrap",
+        credential: Some(&credential::WRAPPED_RESPONSE),
         effect: Effect::Neutral,
         scopes: ScopeRule::Open,
         audit: AuditSpec::new(EventKind::WrapConsumed, "", "wrapping"),
@@ -58,6 +66,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "sys.wrapping.rewrap",
         pattern: "wrapping/rewrap",
+        credential: Some(&credential::WRAPPED_RESPONSE),
         effect: Effect::Neutral,
         audit: AuditSpec::new(EventKind::WrapIssued, "", "wrapping"),
         pre_auth_check: Some(check),

@@ -506,7 +506,7 @@ fn a_wrapped_response_without_a_creator_is_a_gap_until_it_expires() {
             origin: None,
         };
         let audit = RefCell::new(background_audit_context(root.worker));
-        root.worker.write(&audit, |draft: &mut Draft<'_>| wrapping::store(draft, &params)).await.unwrap();
+        root.worker.write(&audit, |draft: &mut Draft<'_>| wrapping::store(draft, &params, Vec::new())).await.unwrap();
         let path = root.open(json!({ "principal": "alice" })).await;
         assert!(root.status(&path).await["gaps"].to_string().contains("wrapped responses before 0.17"));
         clock.advance(601);

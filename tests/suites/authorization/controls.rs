@@ -1,5 +1,6 @@
 //! Every control, crossed with every declared engine and login, with both kinds of tenant and every kind of node.
 
+mod credentials;
 mod engines;
 mod logins;
 mod world;
@@ -23,10 +24,6 @@ const REFUSALS: [&str; 2] = ["not allowed in this environment", "only available 
 
 /// These vary a control that is crossed in full. A short run gives each pair of login and engine one node, in turn.
 const VARIANTS: [&str; 5] = ["block", "explain", "deny *", "allow", "ACL deny"];
-
-/// The gap in the incident of a role while a credential works whose holder is not known, without its time.
-const UNKNOWN_HOLDER: &str =
-    "ended tokens of the role may have got AWS sessions, identity tokens or unstored certificates, which work";
 
 /// The result of one cell.
 enum Cell {
@@ -103,6 +100,7 @@ fn every_control_holds_for_every_engine_login_tenant_and_node() {
         tenant.check_access(&mut table);
         tenant.check_evidence(&mut table);
         tenant.check_denials(&mut table);
+        tenant.check_credentials(&mut table);
         tenant.check_containment(&mut table);
     }
     table.print();
@@ -236,9 +234,6 @@ impl<'a> Tenant<'a> {
             assert_eq!(self.targets[0].request(&caller.api).0, 200, "{} was blocked with another", caller.name);
             let mut latest = Some(self.admin.post("sys/incidents", &json!({ "principal": caller.principal() })));
             let path = format!("sys/incidents/{}", latest.as_ref().unwrap()["data"]["summary"]["id"].as_str().unwrap());
-            // Audit records name an entity but no role, and only an AppRole is one entity.
-            let is_unrecorded = caller.name.split(' ').nth(1) == Some("machine") && caller.name != "approle machine";
-            let expected_gaps = if is_unrecorded { vec![UNKNOWN_HOLDER] } else { Vec::new() };
             let mut last = Value::Null;
             let settled = suite::try_wait(SETTLE_MAX, || {
                 let incident = latest.take().unwrap_or_else(|| self.admin.get(&path))["data"].take();
@@ -249,9 +244,7 @@ impl<'a> Tenant<'a> {
                 if incident["gaps"].to_string().contains("may be missing") {
                     latest = Some(self.admin.post(&format!("{path}/retry"), &json!({})));
                 }
-                let gaps = incident["gaps"].as_array().unwrap().iter();
-                let gaps: Vec<_> = gaps.map(|gap| gap.as_str().unwrap().split(" until ").next().unwrap()).collect();
-                let is_contained = is_done && gaps == expected_gaps;
+                let is_contained = is_done && incident["gaps"] == json!([]);
                 last = incident.clone();
                 is_contained.then_some(incident)
             });
@@ -295,11 +288,21 @@ impl<'a> Tenant<'a> {
     }
 
     fn cross(&self, table: &mut Table, control: &'static str, check: impl Fn(&Caller, &Api, &Target) -> Cell) {
+        self.cross_with(&self.targets, table, control, check);
+    }
+
+    fn cross_with(
+        &self,
+        targets: &[Target],
+        table: &mut Table,
+        control: &'static str,
+        check: impl Fn(&Caller, &Api, &Target) -> Cell,
+    ) {
         self.world.settle();
         let step = if VARIANTS.contains(&control) && !suite::long() { NODES.len() } else { 1 };
         for (turn, (node, place)) in self.world.nodes.iter().zip(NODES).enumerate() {
             for (number, caller) in self.callers.iter().enumerate() {
-                for target in self.targets.iter().skip((turn + number) % step).step_by(step) {
+                for target in targets.iter().skip((turn + number) % step).step_by(step) {
                     let cell = check(caller, node, target);
                     table.add(control, (target, Some(caller.name.as_str()), self.admin.tenant, place), &cell);
                 }

@@ -3,6 +3,7 @@
 mod application;
 mod followers;
 mod guide;
+mod incidents;
 mod one_user;
 mod reports;
 mod two_users;

@@ -14,7 +14,11 @@ pub(super) struct Provider {
 }
 
 const PROVIDERS: [Provider; 5] = [
-    Provider { name: "keyward", engines: &["kv2", "db", "transit", "pki", "ssh", "aws"], has_aliases: true },
+    Provider {
+        name: "keyward",
+        engines: &["kv2", "db", "transit", "pki", "ssh", "aws", "identity", "approle"],
+        has_aliases: true,
+    },
     Provider { name: "openbao", engines: &["kv2", "db"], has_aliases: false },
     Provider { name: "hashicorp", engines: &["kv2", "db"], has_aliases: false },
     Provider { name: "yaml", engines: &[], has_aliases: false },

@@ -15,12 +15,15 @@ use std::sync::Arc;
 
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::credential::{Credential, Ending};
 use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Guard, Handler, Safeguard};
 use keyward_core::pipeline::listing;
 use keyward_core::pipeline::login::is_valid_name;
 use keyward_core::rows::folder;
 use keyward_core::runtime::worker::Worker;
+use keyward_core::tables::mounts::IDENTITY;
 use keyward_core::tables::parsed::{self, Parsed};
+use keyward_core::tables::resources::{AclRoute, Action, Resources};
 use keyward_model::Id;
 use keyward_policy::Operation;
 use keyward_wire::fields::Field;
@@ -53,10 +56,24 @@ const PROVIDER: Endpoint = Endpoint {
 const NO_PROVIDER: &str = "Keyward is not an OpenID provider for browsers, so it has no providers, clients, scopes or \
                            assignments; workloads get identity tokens from identity/oidc/token/ROLE";
 
+pub(super) const RESOURCES: Resources = Resources {
+    type_name: IDENTITY,
+    scheme: "keyward+identity",
+    noun: "role of identity tokens",
+    actions: &[(Action::IssueLease, &[AclRoute::new(Operation::Read, "oidc/token")])],
+    leased_folder: Some("oidc/role/"),
+    names: |worker, mount| folder::names(worker, mount, ROLES),
+    ..Resources::ROLES
+};
+
 pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "identity.oidc.token",
         pattern: "oidc/token/*",
+        credential: Some(&Credential {
+            role: Some(|role| role),
+            ..Credential::new(TOKEN_OBJECT, Ending::Expiry(longest_ttl_s))
+        }),
         verb: "issue",
         handler: Handler::Sync(tokens::issue),
         ..TOKEN

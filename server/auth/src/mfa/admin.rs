@@ -6,6 +6,7 @@ use keyward_core::error::Refusal;
 use keyward_core::identity::subjects::records::Entity;
 use keyward_core::identity::subjects::rows::{self, StateView};
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::credential;
 use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Handler, Safeguard};
 use keyward_model::Id;
 use keyward_model::event::EventKind;
@@ -26,6 +27,7 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "identity.mfa.totp.generate",
         pattern: "mfa/method/totp/generate",
+        credential: Some(&credential::SECOND_FACTOR),
         effect: Effect::Neutral,
         verb: "enrol",
         fields: FIELDS,
@@ -35,6 +37,7 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "identity.mfa.totp.admin-generate",
         pattern: "mfa/method/totp/admin-generate",
+        credential: Some(&credential::SECOND_FACTOR),
         effect: Effect::Widens(Safeguard::Policy),
         verb: "enrol",
         fields: FIELDS,

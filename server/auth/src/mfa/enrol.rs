@@ -5,6 +5,7 @@ use keyward_core::error::Refusal;
 use keyward_core::identity::subjects::records::Entity;
 use keyward_core::identity::token::{self, Session};
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::credential;
 use keyward_core::pipeline::endpoint::{Effect, Endpoint, Handler};
 use keyward_core::pipeline::login::Issued;
 use keyward_core::tables::mounts::Mount;
@@ -27,6 +28,7 @@ const ACCOUNT_CHARS_MAX: usize = 64;
 pub(super) const ENROL: Endpoint = Endpoint {
     name: "sys.mfa.enrol",
     pattern: "mfa/enrol",
+    credential: Some(&credential::SECOND_FACTOR),
     effect: Effect::Neutral,
     verb: "enrol",
     accepts_enrolment_token: true,
@@ -37,6 +39,7 @@ pub(super) const ENROL: Endpoint = Endpoint {
 pub(super) const CONFIRM: Endpoint = Endpoint {
     name: "sys.mfa.confirm",
     pattern: "mfa/confirm",
+    credential: Some(&credential::SECOND_FACTOR),
     effect: Effect::Neutral,
     verb: "confirm",
     accepts_enrolment_token: true,

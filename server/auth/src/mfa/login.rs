@@ -12,6 +12,7 @@ use keyward_core::identity::subjects::records::Entity;
 use keyward_core::identity::subjects::rows;
 use keyward_core::identity::token::{self, LoginOrigin, Token, TokenKind};
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::credential;
 use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Guard, Handler};
 use keyward_core::pipeline::login::{Admitted, Claim, Issued};
 use keyward_core::request::Reply;
@@ -48,6 +49,7 @@ const ENROLMENT_WARNING: &str = "you are not logged in yet: this login needs a s
 pub(super) const VALIDATE: Endpoint = Endpoint {
     name: "sys.mfa.validate",
     pattern: "mfa/validate",
+    credential: Some(&credential::TOKEN),
     effect: Effect::Neutral,
     guard: Guard::Login,
     audit: AuditSpec::new(EventKind::AuthSuccess, "login", "system"),

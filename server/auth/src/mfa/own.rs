@@ -7,6 +7,7 @@ use keyward_core::identity::subjects::records::Entity;
 use keyward_core::identity::subjects::rows::{self, Rows, StateView};
 use keyward_core::identity::token::{self, Session, Token, TokenKind, batch};
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::credential;
 use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Guard, Handler, ScopeRule};
 use keyward_model::event::EventKind;
 use keyward_model::{Secret, Timestamp};
@@ -40,6 +41,7 @@ pub(super) const STATUS: Endpoint = Endpoint {
 pub(super) const VERIFY: Endpoint = Endpoint {
     name: "sys.mfa.verify",
     pattern: "mfa/verify",
+    credential: Some(&credential::TOKEN),
     effect: Effect::Neutral,
     verb: "verify",
     scopes: ScopeRule::Open,
@@ -52,6 +54,7 @@ pub(super) const VERIFY: Endpoint = Endpoint {
 pub(super) const RECOVERY_CODES: Endpoint = Endpoint {
     name: "sys.mfa.recovery-codes",
     pattern: "mfa/recovery-codes",
+    credential: Some(&credential::SECOND_FACTOR),
     effect: Effect::Neutral,
     verb: "replace",
     fields: &[],

@@ -115,7 +115,7 @@ impl AccessRequest<'static> {
         let name = mount.path.trim_end_matches('/');
         let declared = mount.resources().and_then(|it| resources::acl_route(it, action, name, path));
         let (operation, route) = declared.unwrap_or_else(|| equivalent_kv_route(action, name, path));
-        let has_families = mount.has_resources() || mount.has_uris() || action == Action::Use;
+        let has_families = mount.resources().is_some() || mount.has_uris() || action == Action::Use;
         Self {
             action,
             scheme: None,
@@ -143,13 +143,16 @@ impl<'a> AccessRequest<'a> {
             (Action::Administer, relative_path)
         } else {
             let served = mount.engine?.secret_action(relative_path, verb);
+            let served =
+                served.or_else(|| Some((Action::IssueLease, mount.engine?.credential_role(relative_path, verb)?)));
             served.or_else(|| resources::unserved_action(mount, relative_path, verb))?
         };
         Some(Self {
             action,
             scheme: None,
             mount: mount.path.trim_end_matches('/').to_owned().into(),
-            path: captured.into(),
+            // The roles of auth methods ignore case, so another spelling must not avoid a rule.
+            path: if mount.is_auth() { captured.to_lowercase().into() } else { captured.into() },
             key: None,
             selector: None,
             purpose: None,
@@ -446,7 +449,8 @@ impl RuleEvaluator<'_> {
         let by_acl = acl.allowed && question.action != Action::BreakGlass;
         // A rule permits the action on every route, so it must not lead around a `deny` on the usual one.
         let by_rule = || decision.effect == Effect::Permit && self.denied_route(question).is_none();
-        if !by_acl && !by_rule() {
+        // A secret id carries ACL policies, which the author of a rule must not be able to give out.
+        if !by_acl && (question.is_for_credential(self.mounts) || !by_rule()) {
             return Outcome::NotPermitted;
         }
         if obligations::can_be_met(&decision.obligations, question) { Outcome::Allowed } else { Outcome::Unfulfillable }
@@ -461,7 +465,7 @@ impl RuleEvaluator<'_> {
         query: impl FnOnce(&RuleSet, &keyward_cedar::RuleRequest<'_>) -> T,
     ) -> Result<RuleVerdict<T>, Refusal> {
         let found = self.mounts.get(&format!("{}/", question.mount));
-        let is_uncovered = found.is_some_and(|mount| mount.is_uncovered());
+        let is_uncovered = found.is_some_and(|mount| question.is_uncovered_in(mount, self.mounts));
         let mut rules = self.rules.set.as_ref();
         if let Some(all) = rules.filter(|_| is_uncovered) {
             let Some(explicit) = all.explicit() else { return Ok(RuleVerdict::NotApplicable) };
@@ -470,6 +474,7 @@ impl RuleEvaluator<'_> {
         let app = &self.worker.app;
         if let Some(allowed) = &app.config.enforcement.tenant_allowed_mounts
             && !is_uncovered
+            && found.is_none_or(|mount| mount.has_resources() || !question.is_for_credential(self.mounts))
             && !allowed.iter().any(|name| name.trim_end_matches('/') == question.mount)
         {
             return Ok(RuleVerdict::Denied(Outcome::OtherMount));

@@ -15,7 +15,7 @@ use crate::error::{Problem, Refusal};
 use crate::request::access::AccessRequest;
 use crate::runtime::app::App;
 use crate::tables::Tables;
-use crate::tables::mounts::Mount;
+use crate::tables::mounts::{Mount, MountTable};
 use crate::tables::resources::Resources;
 
 /// The ACL path for revoking a lease.
@@ -83,6 +83,22 @@ pub(super) fn unserved_action<'a>(mount: &Mount, path: &'a str, verb: Operation)
 }
 
 impl AccessRequest<'_> {
+    /// Whether it asks for a credential with a [role](crate::pipeline::credential::Credential::role).
+    pub(super) fn is_for_credential(&self, mounts: &MountTable) -> bool {
+        let verb = if self.acl.0 == Operation::Create { Operation::Update } else { self.acl.0 };
+        self.action == Action::IssueLease
+            && mounts.resolve(&self.acl.1).and_then(|(mount, path)| mount.engine?.credential_role(path, verb)).is_some()
+    }
+
+    /// Whether only the rules that name its engine apply, because an earlier release made the mount.
+    pub(super) fn is_uncovered(&self, mounts: &MountTable) -> bool {
+        mounts.get(&format!("{}/", self.mount)).is_some_and(|mount| self.is_uncovered_in(mount, mounts))
+    }
+
+    pub(super) fn is_uncovered_in(&self, mount: &Mount, mounts: &MountTable) -> bool {
+        mount.is_uncovered() || (self.is_for_credential(mounts) && !mount.has_all_rules())
+    }
+
     /// The same question on each further route that performs it: the declared ones, and those that a policy spells
     /// out, such as one with a version.
     pub fn on_other_routes(&self, tables: &Tables) -> Vec<Self> {

@@ -82,7 +82,7 @@ impl Worker {
         let Some(limit) = self.unbound_class_limit(&session.token).filter(|_| gets_value) else { return Ok(()) };
         let tables = self.tables()?;
         let class = attributes(self, &tables.mounts, question)?.classification;
-        if class < limit || tables.mounts.is_uncovered(&question.mount) {
+        if class < limit || question.is_uncovered(&tables.mounts) {
             return Ok(());
         }
         Err(binding_required())

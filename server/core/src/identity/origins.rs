@@ -12,7 +12,7 @@ use sha2::{Digest as _, Sha256};
 use crate::audit::origins::{OriginRef, keyed};
 use crate::audit::token_name::TokenAuditId;
 use crate::error::Refusal;
-use crate::identity::token::{Session, Token};
+use crate::identity::token::{Session, Token, TokenKind};
 use crate::runtime::worker::Worker;
 use crate::tables::mounts::MountTable;
 
@@ -54,6 +54,11 @@ pub fn of_token(mounts: &MountTable, token: &Token) -> Vec<Id> {
     }
     ids.extend((!token.accessor.is_empty()).then(|| of_accessor(&token.accessor)));
     ids
+}
+
+/// Whether a token of a tenant other than `default` is the operator's invitation, whose lineage is from `default`.
+pub fn is_tenant_invitation(token: &Token) -> bool {
+    token.kind == TokenKind::Wrapping && token.path.starts_with("sys/tenants/")
 }
 
 fn hash(kind: u8, mount: Id, name: &str) -> Id {
@@ -149,6 +154,10 @@ impl Worker {
 
     #[cold]
     fn find_block(&self, session: &Session, generation: u64) -> Result<bool, Refusal> {
+        if is_tenant_invitation(&session.token) && !self.app.tenant().is_default() {
+            // The result is not kept, since this tenant's generation does not follow the operator's blocks.
+            return self.for_default().blocks(&session.token.lineage, session.token.created);
+        }
         let is_blocked =
             self.tables()?.blocks.is_some() && self.blocks(&self.origins(session)?, session.token.created)?;
         if !is_blocked {

@@ -24,6 +24,7 @@ use crate::identity::token::{Session, Token};
 use crate::metrics::RouteFamily;
 use crate::pipeline::certificates::Certificates;
 use crate::pipeline::context::Context;
+use crate::pipeline::credential::Credential;
 use crate::pipeline::import::Importer;
 use crate::pipeline::login::{Accounts, Claim, Refresh, Renew};
 use crate::pipeline::provider::{ExternalStore, ProviderOf};
@@ -59,6 +60,8 @@ pub struct Endpoint {
     pub writes: bool,
     /// The worst that a request can do. An endpoint that `writes` must declare it.
     pub effect: Effect,
+    /// The credential in its response, unless [`Endpoint::returned_credential`] derives it.
+    pub credential: Option<&'static Credential>,
     /// The scopes that a token with scopes needs.
     pub scopes: ScopeRule,
     /// The label of its requests in metrics, if it is not [`Engine::family`].
@@ -268,6 +271,7 @@ impl Endpoint {
         never_stale: false,
         writes: false,
         effect: Effect::Undeclared,
+        credential: None,
         scopes: ScopeRule::OfAction,
         family: None,
         verb: "",
@@ -438,7 +442,7 @@ pub struct Engine {
     pub fallback: &'static Endpoint,
     /// Returns true for mount-relative paths that wildcard patterns must not match.
     pub excludes_path: Option<fn(&str, Operation) -> bool>,
-    /// The resources and actions of a secrets engine that has no KV secrets.
+    /// The resources and actions of an engine that has no KV secrets.
     pub resources: Option<&'static Resources>,
     /// The certificates that it issues.
     pub certificates: Option<&'static Certificates>,
@@ -596,6 +600,12 @@ impl EngineType for Engine {
 
     fn version_of(&self) -> Option<VersionOf> {
         self.version_of
+    }
+
+    fn credential_role<'a>(&self, path: &'a str, operation: Operation) -> Option<&'a str> {
+        self.resources?;
+        let (endpoint, wrong_verb, captured) = self.find_endpoint(path, operation);
+        endpoint.credential?.role.filter(|_| !wrong_verb).map(|role| role(captured))
     }
 
     fn secret_action<'a>(&self, path: &'a str, operation: Operation) -> Option<(Action, &'a str)> {

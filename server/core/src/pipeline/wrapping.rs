@@ -140,7 +140,7 @@ pub async fn issue(context: &Context<'_>, params: WrapParams, spent: Option<[u8;
                 }
                 token::revoke_one(draft, spent)?;
             }
-            store_with(draft, &params, lineage.clone().unwrap_or_default())
+            store(draft, &params, lineage.clone().unwrap_or_default())
         })
         .await?;
     Ok(ApiResponse::new(
@@ -153,11 +153,7 @@ pub async fn issue(context: &Context<'_>, params: WrapParams, spent: Option<[u8;
 ///
 /// # Errors
 /// A row cannot be read.
-pub fn store(draft: &mut Draft<'_>, params: &WrapParams) -> Result<serde_json::Value, Refusal> {
-    store_with(draft, params, Vec::new())
-}
-
-fn store_with(draft: &mut Draft<'_>, params: &WrapParams, lineage: Vec<Id>) -> Result<serde_json::Value, Refusal> {
+pub fn store(draft: &mut Draft<'_>, params: &WrapParams, lineage: Vec<Id>) -> Result<serde_json::Value, Refusal> {
     let (text, ttl_s) = (token::generate_in(draft), params.ttl_nanos / 1_000_000_000);
     let now = draft.now();
     let expires = Timestamp(now.0.saturating_add(params.ttl_nanos));

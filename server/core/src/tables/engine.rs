@@ -109,6 +109,8 @@ pub trait EngineType: Any + Sync + fmt::Debug {
     fn attributes(&self) -> Option<AttributesOf>;
     /// Looks up a version, whose change ends the permit of a remote decision point.
     fn version_of(&self) -> Option<VersionOf>;
+    /// The [role](crate::pipeline::credential::Credential::role) of the credential that such a request returns.
+    fn credential_role<'a>(&self, path: &'a str, operation: Operation) -> Option<&'a str>;
     /// The action that `operation` on `path` below the mount performs, with the path of the secret.
     fn secret_action<'a>(&self, path: &'a str, operation: Operation) -> Option<(Action, &'a str)>;
 }

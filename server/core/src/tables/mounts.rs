@@ -395,8 +395,12 @@ impl MountTable {
             out.insert(mount.path.clone(), std::sync::Arc::new(mount));
         }
         let identity = Mount::identity(keyring);
-        out.entry(identity.path.clone())
+        // The identity mount is never created, so `sys/` tells whether the tenant began with all rules.
+        let began_with_all_rules = out.get("sys/").is_some_and(|system| system.all_rules);
+        let identity = out
+            .entry(identity.path.clone())
             .or_insert_with(|| std::sync::Arc::new(Mount { engine: engines.get(&identity.kind), ..identity }));
+        std::sync::Arc::make_mut(identity).all_rules |= began_with_all_rules;
         Ok(Self(out))
     }
 
@@ -428,11 +432,6 @@ impl MountTable {
     pub fn accepts_scheme(&self, scheme: &str, name: &str) -> bool {
         let is_own = || scheme.split_once('+').is_some_and(|(provider, _)| provider == LOCAL_PROVIDER);
         self.0.get(&format!("{name}/")).map_or_else(is_own, |mount| mount.accepts_scheme(scheme))
-    }
-
-    /// Whether the mount with this name [is uncovered](Mount::is_uncovered).
-    pub fn is_uncovered(&self, name: &str) -> bool {
-        self.0.get(&format!("{name}/")).is_some_and(|mount| mount.is_uncovered())
     }
 
     /// Returns a mount at, below or above `path` (with trailing slash), which prevents mounting there.

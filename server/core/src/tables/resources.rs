@@ -4,7 +4,7 @@
 //! routes. Every control learns of an engine from this declaration and from the actions of its endpoints.
 
 use keyward_api::engines as api;
-use keyward_cedar::Action;
+pub use keyward_cedar::Action;
 use keyward_model::{Id, SecretUri, Timestamp};
 use keyward_policy::Operation;
 
@@ -95,6 +95,22 @@ impl AclRoute {
 }
 
 impl Resources {
+    /// Defaults for roles that have no stored value.
+    pub const ROLES: Self = Self {
+        type_name: "",
+        scheme: "",
+        noun: "",
+        actions: &[],
+        fixed_routes: &[],
+        leased_folder: Some("roles/"),
+        stored_folder: None,
+        serves_values: false,
+        predates_rules: false,
+        names: |_, _| Ok(Vec::new()),
+        standings: |_, _| Ok(Vec::new()),
+        scheduled: |_, _| Ok(Vec::new()),
+    };
+
     /// The declaration for a URI's engine, whether or not its mount exists; `None` for a KV secret.
     pub fn of_uri(app: &App, uri: &SecretUri) -> Option<&'static Self> {
         let engine = uri.engine().filter(|_| uri.is_resource())?;
@@ -152,9 +168,9 @@ impl Mount {
         self.engine?.resources()
     }
 
-    /// Whether its engine declares resources.
+    /// Whether it is a secrets engine that declares resources. Other mounts declare only the roles of credentials.
     pub fn has_resources(&self) -> bool {
-        self.resources().is_some()
+        self.resources().is_some() && !self.is_auth() && !self.is_fixed()
     }
 
     /// Whether the native API, grants and outgoing calls serve its values.
@@ -164,15 +180,18 @@ impl Mount {
 
     /// Whether a question about rights can name its secrets or resources with this scheme.
     pub fn is_named_by(&self, scheme: &str) -> bool {
-        (self.has_uris() || self.has_resources()) && scheme == self.scheme()
+        (self.has_uris() || self.resources().is_some()) && scheme == self.scheme()
     }
 
     /// Whether only the rules that name its engine apply: no wildcard, guard, scope or remote decision.
     pub fn is_uncovered(&self) -> bool {
+        self.resources().is_some_and(|resources| resources.predates_rules) && !self.has_all_rules()
+    }
+
+    /// Whether it was made with all rules, or has opted in to them.
+    pub fn has_all_rules(&self) -> bool {
         // During a rolling upgrade, an older leader stores only the option.
         let option = || self.options.as_ref().and_then(|options| options.get(RULES_OPTION));
-        !self.all_rules
-            && self.resources().is_some_and(|resources| resources.predates_rules)
-            && option().is_none_or(|value| value != "all")
+        self.all_rules || option().is_some_and(|value| value == "all")
     }
 }

@@ -18,12 +18,7 @@ pub const DATABASE_ROLES: Resources = Resources {
         (Action::Promote, &[AclRoute::new(Update, "rotate-role")]),
         (Action::Administer, &[AclRoute::new(Update, "static-roles")]),
     ],
-    fixed_routes: &[],
-    leased_folder: Some("roles/"),
     stored_folder: Some("static-roles/"),
     serves_values: true,
-    predates_rules: false,
-    names: |_, _| Ok(Vec::new()),
-    standings: |_, _| Ok(Vec::new()),
-    scheduled: |_, _| Ok(Vec::new()),
+    ..Resources::ROLES
 };

@@ -3,6 +3,7 @@
 use keyward_cedar::Action;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::credential::{Credential, Ending};
 use keyward_core::pipeline::endpoint::{
     AuditSpec, Effect, Endpoint, Handler, ResourceAccess, Safeguard, UNSUPPORTED_PATH,
 };
@@ -171,6 +172,7 @@ pub(crate) const KEYS: &[Endpoint] = &[
     Endpoint {
         name: "pki.keys.generate",
         pattern: "keys/generate/*",
+        credential: Some(&AUTHORITY_KEY),
         verb: "create",
         fields: keys::FIELDS,
         handler: Handler::Async(|context, source| Box::pin(keys::generate(context, source))),
@@ -305,6 +307,7 @@ pub(crate) const FALLBACK: Endpoint = Endpoint { handler: Handler::Sync(unsuppor
 
 const ROLE: &str = "pki role";
 const SETTINGS: &str = "pki settings";
+const AUTHORITY_KEY: Credential = Credential::new("key of an issuer", Ending::Review);
 const VERBATIM: Endpoint = Endpoint {
     fields: leaves::VERBATIM_FIELDS,
     handler: Handler::Async(|context, role| Box::pin(leaves::create(context, Mode::Verbatim, role))),
@@ -329,6 +332,7 @@ const CERTIFICATE: Endpoint = Endpoint {
 };
 const DEFAULT_CERTIFICATE: Endpoint = Endpoint { handler: Handler::Sync(issuers::publish_default), ..CERTIFICATE };
 const ROOT: Endpoint = Endpoint {
+    credential: Some(&AUTHORITY_KEY),
     effect: Effect::Widens(Safeguard::Policy),
     verb: "create",
     fields: ca::ROOT_FIELDS,
@@ -336,6 +340,7 @@ const ROOT: Endpoint = Endpoint {
     ..changes(issuers::OBJECT)
 };
 const REQUEST: Endpoint = Endpoint {
+    credential: Some(&AUTHORITY_KEY),
     verb: "create",
     fields: ca::CSR_FIELDS,
     handler: Handler::Async(|context, source| Box::pin(ca::generate_request(context, source))),

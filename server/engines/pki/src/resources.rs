@@ -37,13 +37,8 @@ pub(crate) const ROLES: Resources = Resources {
         "issuer/default/sign-intermediate",
         "issuer/default/sign-self-issued",
     ],
-    leased_folder: Some("roles/"),
-    stored_folder: None,
-    serves_values: false,
-    predates_rules: false,
     names: |worker, mount| role::ROLES.names(worker, mount),
-    standings: |_, _| Ok(Vec::new()),
-    scheduled: |_, _| Ok(Vec::new()),
+    ..Resources::ROLES
 };
 
 /// For a route that escapes a role's limits: a rule can deny it, but only an ACL policy can allow it.

@@ -53,12 +53,6 @@ const ROLES: Resources = Resources {
         (Action::List, &[AclRoute::new(List, "roles")]),
         (Action::Administer, &[AclRoute::new(Update, "roles"), AclRoute::new(Delete, "roles")]),
     ],
-    fixed_routes: &[],
-    leased_folder: Some("roles/"),
-    stored_folder: None,
-    serves_values: false,
-    predates_rules: false,
     names: |worker, mount| role::ROLES.names(worker, mount),
-    standings: |_, _| Ok(Vec::new()),
-    scheduled: |_, _| Ok(Vec::new()),
+    ..Resources::ROLES
 };

@@ -1,6 +1,7 @@
 //! The endpoints of a transit mount.
 
 use keyward_cedar::Action;
+use keyward_core::pipeline::credential::{Credential, Ending};
 use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Handler, ResourceAccess, Safeguard};
 use keyward_core::pipeline::listing;
 use keyward_core::pipeline::login::is_valid_name;
@@ -13,6 +14,11 @@ use crate::{KIND, backup, cache, config, describe, export, import, lifecycle, ro
 pub(crate) const OBJECT: &str = "transit key";
 pub(crate) const CREATE_ACTION: &str = "create_key";
 pub(crate) const ROTATE_ACTION: &str = "rotate_key";
+
+const PLAINTEXT: Credential = Credential::new("transit decryption", Ending::Never("treat the data as disclosed"));
+const DATA_KEY: Credential = Credential::new("transit data key", Ending::Never("encrypt the data with new keys"));
+const SIGNATURE: Credential =
+    Credential::new("transit signature", Ending::Never("retire the key's version to make them invalid"));
 
 pub(crate) const KEYS: &[Endpoint] = &[
     Endpoint { name: "transit.keys", pattern: "keys", verbs: &[], ..reads_mount(OBJECT) },
@@ -113,6 +119,7 @@ pub(crate) const USES: &[Endpoint] = &[
     Endpoint {
         name: "transit.decrypt",
         pattern: "decrypt/*",
+        credential: Some(&PLAINTEXT),
         fields: uses::DECRYPT,
         handler: Handler::Async(|context, name| Box::pin(uses::decrypt(context, name))),
         ..uses_key("decrypt", first_segment)
@@ -127,6 +134,7 @@ pub(crate) const USES: &[Endpoint] = &[
     Endpoint {
         name: "transit.datakey.plaintext",
         pattern: "datakey/plaintext/*",
+        credential: Some(&DATA_KEY),
         fields: uses::DATA_KEY,
         handler: Handler::Async(|context, name| Box::pin(uses::data_key(context, ("plaintext", name)))),
         ..uses_key("data_key", first_segment)
@@ -141,6 +149,7 @@ pub(crate) const USES: &[Endpoint] = &[
     Endpoint {
         name: "transit.hmac",
         pattern: "hmac/**",
+        credential: Some(&SIGNATURE),
         fields: uses::HMAC,
         handler: Handler::Async(|context, path| Box::pin(uses::hmac(context, split(path)))),
         ..uses_key("hmac", first_segment)
@@ -148,6 +157,7 @@ pub(crate) const USES: &[Endpoint] = &[
     Endpoint {
         name: "transit.sign",
         pattern: "sign/**",
+        credential: Some(&SIGNATURE),
         fields: uses::SIGN,
         handler: Handler::Async(|context, path| Box::pin(uses::sign(context, split(path)))),
         ..uses_key("sign", first_segment)

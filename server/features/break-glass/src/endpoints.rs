@@ -6,6 +6,7 @@ use keyward_api::break_glass::{Access, Approval, Comment, Page, ReviewRequest};
 use keyward_core::error::Refusal;
 use keyward_core::identity::scopes::Scope::SecretsBreakGlass;
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::credential;
 use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Guard, Handler, Safeguard, ScopeRule};
 use keyward_core::request::input::Query;
 use keyward_model::event::EventKind;
@@ -44,6 +45,7 @@ pub const fn with_read(read: Handler) -> [Endpoint; 8] {
         Endpoint {
             name: "break-glass.read",
             pattern: "read",
+            credential: Some(&credential::VALUE),
             effect: Effect::Widens(Safeguard::Review),
             scopes: ScopeRule::AnyOf(&[SecretsBreakGlass]),
             first_secret: Some(input::first_secret),

@@ -13,6 +13,7 @@ use keyward_core::error::{NoDecision, Problem, Refusal};
 use keyward_core::identity::scopes::Scope::{SecretsAdmin, SecretsLease, SecretsRead, SecretsUse};
 use keyward_core::metrics::RouteFamily;
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::credential;
 use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Engine, Guard, Handler, ScopeRule};
 use keyward_core::pipeline::grants::issue::{GrantParams, Uses};
 use keyward_core::pipeline::grants::{OpenedGrant, audit, issue, revoke, rows};
@@ -44,6 +45,7 @@ const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "grants.create",
         pattern: "",
+        credential: Some(&credential::GRANT),
         effect: Effect::Neutral,
         scopes: ScopeRule::AnyOf(&[SecretsRead, SecretsUse, SecretsLease]),
         audit: AuditSpec::new(EventKind::GrantIssued, "read", "grants"),
@@ -54,6 +56,7 @@ const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "grants.batch",
         pattern: "batch",
+        credential: Some(&credential::GRANT),
         effect: Effect::Neutral,
         scopes: ScopeRule::AnyOf(&[SecretsRead, SecretsUse, SecretsLease]),
         audit: AuditSpec::new(EventKind::GrantIssued, "read", "grants"),
@@ -82,6 +85,7 @@ const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "grants.renew",
         pattern: "*/renew",
+        credential: Some(&credential::GRANT),
         effect: Effect::Neutral,
         scopes: ScopeRule::AnyOf(&[SecretsRead, SecretsUse, SecretsLease]),
         audit: AuditSpec::new(EventKind::GrantIssued, "read", "grants"),

@@ -15,6 +15,7 @@ use serde_json::{Value, json};
 
 use self::list::{Names, REFERENCE};
 pub(crate) use self::older::{add_roles, has_older_records};
+use crate::declared;
 use crate::issued;
 use crate::record::{Record, SETTLE_S, time};
 use crate::run::{Run, cause, is_temporary};
@@ -224,6 +225,7 @@ async fn read_page(
         if is_own {
             record.principal.note_activity(at);
             issued::add(run, record, found);
+            declared::mention(run.worker, record, found);
             own.extend(is_in_period(record, found).then_some(found));
         }
     }

@@ -22,6 +22,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::task::yield_now;
 
+use crate::declared;
 use crate::principal::{REVOKE_PATH, counted_name};
 use crate::record::{self, Record};
 use crate::removed::RemovedMounts;
@@ -132,6 +133,7 @@ pub(crate) async fn take(worker: &Worker, record: &Record) -> Result<Inventory, 
     }
     scan.found.gaps.extend(RemovedMounts::all(worker)?.iter().filter_map(|removed| removed.gap(block, now)));
     scan.requests()?;
+    scan.found.holdings.extend(declared::holdings(worker, block).await?);
     scan.settings(SCHEDULE, works::SCHEDULES).await?;
     scan.settings(EGRESS_LIST, works::EGRESS_RULES).await?;
     Ok(scan.found)

@@ -8,6 +8,7 @@
 //! | `record`, `run` | the stored form; the caller of the steps, and the workflow that continues them |
 //! | `principal`, `lockout` | the meaning of a name; blocks that need a confirmation |
 //! | `inventory`, `removed`, `replicas`, `contain` | the things that a principal holds or made, and their end |
+//! | `declared`, `sessions` | further credentials that endpoints declare; the sessions of replaced passwords |
 //! | `changes`, `issued` | its changes, writes and unstored credentials, from the audit log |
 //! | `secrets`, `rotate` | the exposed values, and their replacement |
 //! | `copies`, `retire` | the other places of these values, and their end |
@@ -15,6 +16,7 @@
 mod changes;
 mod contain;
 mod copies;
+mod declared;
 mod endpoints;
 mod input;
 mod inventory;
@@ -29,6 +31,7 @@ mod retire;
 mod rotate;
 mod run;
 mod secrets;
+mod sessions;
 mod view;
 
 pub use self::endpoints::ENDPOINTS;

@@ -1,5 +1,7 @@
 //! The rows of incidents, in `Table::Works`. Their lists can exceed a command, so these are stored in parts and only grow.
 
+use std::collections::BTreeMap;
+
 use keyward_api::incidents::{AuditFilter, Change, Event, ID_PREFIX, Item, Kind, Summary, Verdict};
 use keyward_core::error::Refusal;
 use keyward_core::formats;
@@ -66,6 +68,8 @@ pub(crate) struct Progress {
     /// The number of tokens that the principal made in the period, and that were found.
     pub(crate) tokens_found: u64,
     pub(crate) search: Search,
+    /// The last time at which the principal got each kind of thing that cannot be taken back.
+    pub(crate) mentions: BTreeMap<String, Timestamp>,
     /// The time of the next step of a rotation.
     pub(crate) rotation_due: Option<Timestamp>,
     /// The callers in whose names the containment and the rotations continue.

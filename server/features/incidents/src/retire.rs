@@ -18,6 +18,7 @@ use crate::copies::{self, Occurrence};
 use crate::principal::REVOKE_PATH;
 use crate::record::Record;
 use crate::run::{Run, cause};
+use crate::sessions;
 
 /// The most marks that one command writes.
 const MARKS_MAX: usize = 32;
@@ -36,6 +37,7 @@ pub(crate) fn items(record: &Record) -> impl Iterator<Item = Item> {
 
 /// Acts on the findings of this run. A step that fails leaves its item.
 pub(crate) async fn advance(run: &Run<'_>, record: &mut Record) -> Result<(), Refusal> {
+    sessions::end(run, record).await?;
     let mut failure = Box::pin(mark(run, record)).await.err();
     let mut has_ended_any = false;
     for Leftover { route, body, .. } in leftovers(record).iter().take_while(|_| !run.is_over()) {

@@ -2,7 +2,7 @@
 
 use std::collections::{HashMap, HashSet};
 
-use keyward_api::incidents::{Secret, SecretState};
+use keyward_api::incidents::{Item, Secret, SecretState};
 use keyward_api::reports::ExposureStatus as Status;
 use keyward_core::audit::caller_name::Subject;
 use keyward_core::error::Refusal;
@@ -18,6 +18,7 @@ use crate::copies::{self, Trace};
 use crate::record::{Record, time};
 use crate::rotate::{self, Order, Replacement};
 use crate::run::{Run, cause};
+use crate::sessions;
 
 /// The secrets that are examined before other requests of the thread get a turn.
 pub(crate) const BATCH: usize = 128;
@@ -36,6 +37,9 @@ pub(crate) struct ExposedVersion {
     pub(crate) order: Option<Box<Order>>,
     #[serde(default)]
     pub(crate) trace: Trace,
+    /// The sessions that it and the earlier versions may have opened.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) sessions: Option<Box<Item>>,
     /// The current version, once this run has assessed it.
     #[serde(skip)]
     pub(crate) current: Option<u64>,
@@ -67,6 +71,7 @@ impl ExposedVersion {
             is_rotated: false,
             order: None,
             trace: Trace::default(),
+            sessions: None,
             current: None,
             is_visible: false,
         }
@@ -250,7 +255,7 @@ pub(crate) async fn assess(run: &Run<'_>, record: &mut Record) -> Result<(), Ref
         }
     }
     reject_own_replacements(&mut record.lists.secrets);
-    Ok(())
+    Box::pin(sessions::survey(run, record)).await
 }
 
 /// A version is not replaced while the principal's own value is the current one.

@@ -16,7 +16,7 @@ use crate::principal::REVOKE_PATH;
 use crate::record::{Record, time};
 use crate::run::{Run, cause, escaped};
 use crate::secrets::ExposedVersion;
-use crate::{changes, contain, copies, retire, secrets};
+use crate::{changes, contain, copies, declared, retire, secrets, sessions};
 
 /// The most versions in a response.
 const SECRETS_MAX: usize = 10_000;
@@ -54,7 +54,7 @@ fn list_path(item: &Item) -> Option<String> {
     let folder = name.rsplit_once('/').map_or("", |(folder, _)| folder);
     match item.kind.as_str() {
         "certificate" => Some(format!("{}/certs/", folder.rsplit_once(" (").map_or("", |(_, mount)| mount))),
-        "acme account" | "acme binding key" => Some(format!("{folder}/")),
+        "acme account" | "acme binding key" | "tenant invitation" => Some(format!("{folder}/")),
         "token" if is_spared => Some(ACCESSORS_PATH.to_owned()),
         "secret id" if is_spared => {
             let role = name.split_once(" of ").map_or("", |(_, role)| role);
@@ -106,6 +106,7 @@ pub(crate) async fn of(run: &Run<'_>, record: &Record) -> Result<Incident, Refus
     items.retain(|item| item.kind != contain::REPLICA || item.state.is_exposed());
     conceal(run, std::slice::from_mut(&mut summary), &mut items).await?;
     items.extend(retire::items(record));
+    items.extend(sessions::items(record));
     gaps.extend(lists.findings.gap.clone());
     let has_users = !record.has_principal() && record.is_open() && summary.target != HIDDEN;
     let users = if has_users { users(run, record, &mut gaps).await? } else { Vec::new() };
@@ -137,7 +138,11 @@ pub(crate) async fn of(run: &Run<'_>, record: &Record) -> Result<Incident, Refus
         origins: changes::shown_origins(run, record)?,
         lockouts: Vec::new(),
         gaps,
-        notes: notes(record).into_iter().chain(lists.findings.notes.iter().cloned()).collect(),
+        notes: notes(record)
+            .into_iter()
+            .chain(lists.findings.notes.iter().cloned())
+            .chain(declared::notes(run.worker, record))
+            .collect(),
     })
 }
 

@@ -11,6 +11,7 @@ use keyward_core::error::{Problem, Refusal};
 use keyward_core::identity::scopes::Scope::SecretsLease;
 use keyward_core::metrics::RouteFamily;
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::credential;
 use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Engine, Guard, Handler, ScopeRule};
 use keyward_core::request::input::{Members, Query, invalid};
 use keyward_core::tables::engine::MountPoint;
@@ -41,6 +42,7 @@ const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "leases.issue",
         pattern: "",
+        credential: Some(&credential::LEASE),
         effect: Effect::Neutral,
         scopes: ScopeRule::AnyOf(&[SecretsLease]),
         family: Some(RouteFamily::Credentials),

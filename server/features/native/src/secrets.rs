@@ -22,6 +22,7 @@ use keyward_core::identity::scopes::Scope::{
 };
 use keyward_core::metrics::RouteFamily;
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::credential;
 use keyward_core::pipeline::endpoint::{Effect, Endpoint, Engine, Handler, Safeguard, ScopeRule};
 use keyward_core::request::input;
 use keyward_core::tables::engine::MountPoint;
@@ -55,6 +56,7 @@ const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "native.read",
         pattern: "read",
+        credential: Some(&credential::VALUE),
         scopes: ScopeRule::AnyOf(&[SecretsRead]),
         family: Some(RouteFamily::NativeRead),
         verbs: &[Operation::Update],
@@ -64,6 +66,7 @@ const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "native.read.path",
         pattern: "**",
+        credential: Some(&credential::VALUE),
         scopes: ScopeRule::AnyOf(&[SecretsRead, SecretsReadMetadata]),
         family: Some(RouteFamily::NativeRead),
         ..READ

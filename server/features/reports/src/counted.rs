@@ -117,7 +117,9 @@ fn not_walked(
         Some(mount) => mount.resources(),
         // The engine of a removed mount is unknown.
         None if matches!(counts.kind, Some(Kind::StaticRole | Kind::DynamicRole)) => {
-            Resources::find(&selection.worker.app, |resources| resources.leased_folder.is_some())
+            Resources::find(&selection.worker.app, |resources| {
+                resources.serves_values && resources.stored_folder.is_some()
+            })
         }
         None => None,
     };

@@ -69,7 +69,7 @@ impl<'s, 'a> Head<'s, 'a> {
         if unscheduled > 0 {
             self.note(format!("keys without a rotation period have no deadline, and are left out ({unscheduled})"));
         }
-        let skipped = self.selection.mounts.iter().filter(|mount| mount.kind != KV2 && !mount.has_resources());
+        let skipped = self.selection.mounts.iter().filter(|mount| mount.kind != KV2 && mount.resources().is_none());
         if let Some(paths) = self.names(skipped)? {
             self.note(format!("not examined, because they have no KV version 2 metadata here: {paths}"));
         }

@@ -63,11 +63,12 @@ impl<'a> Selection<'a> {
         }
         // A token that may only read values sees nothing, and so must cause no scan.
         let has_access = |mount: &Mount| {
-            let family = if mount.has_uris() { "metadata/" } else { "" };
+            let roles = mount.resources().filter(|_| !mount.has_resources()).map_or("", |it| it.folder(true));
+            let family = if mount.has_uris() { "metadata/" } else { roles };
             rights.has_access_under(&[mount.path.as_str(), family].concat())
         };
         let is_selected = |mount: &&Arc<Mount>| {
-            (mount.has_resources() || (mount.has_secrets() && !mount.is_fixed()))
+            (mount.resources().is_some() || (mount.has_secrets() && !mount.is_fixed()))
                 && (input.prefix.is_none() || named.is_some_and(|(named, _)| named.id == mount.id))
                 && (rights.rule_evaluator().is_some() || has_access(mount))
         };
@@ -106,7 +107,8 @@ impl<'a> Selection<'a> {
     pub(crate) fn query(&self, subjects: Subjects) -> Query {
         let within = self.mounts.first().zip(self.below.as_deref());
         // The counts name a role without its folder.
-        let within = within.map(|(mount, below)| (mount.id, if mount.has_resources() { "" } else { below }.to_owned()));
+        let within =
+            within.map(|(mount, below)| (mount.id, if mount.resources().is_some() { "" } else { below }.to_owned()));
         Query { since: self.start(), within, subjects }
     }
 
@@ -125,7 +127,7 @@ impl<'a> Selection<'a> {
             let is_shown = self.has_orphans && !self.worker.tables()?.mounts.iter().any(|mount| mount.id == name.mount);
             return Ok(is_shown.then(|| [name.mount_path(), family, name.path()].concat()));
         };
-        let family = if mount.has_resources() { family } else { "" };
+        let family = if mount.resources().is_some() { family } else { "" };
         let is_shown = self.covers(family, name.path()) && self.may_see(mount, family, name.path())?;
         Ok(is_shown.then(|| [&mount.path, family, name.path()].concat()))
     }
@@ -153,7 +155,7 @@ impl<'a> Selection<'a> {
     }
 
     pub(crate) fn may_see(&self, mount: &Arc<Mount>, family: &str, path: &str) -> Result<bool, Refusal> {
-        if !mount.has_resources() {
+        if mount.resources().is_none() {
             return Ok(self.visibility.of(mount, path)?.is_some());
         }
         let (rights, folder) = (self.caller.rights()?, [&mount.path, family].concat());

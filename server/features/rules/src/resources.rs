@@ -88,6 +88,9 @@ fn fault(mounts: &MountTable, named: &NamedResource) -> Option<String> {
         let noun = mount.resources().map_or("secret", |resources| resources.noun);
         return Some(format!("`{name}/{path}` is an API path, but rules name the {noun}: write `{name}/{meant}`"));
     }
+    if !named.forbids && !mount.has_secrets() && !mount.has_resources() {
+        return Some(format!("no rule can allow `{plain_name}/{path}`: use an ACL policy"));
+    }
     let mut absent = named.actions.clone();
     absent.retain(|action| !has_action(mount, *action));
     // One policy may list the actions of several engines. A missing emergency access would be noticed too late.
@@ -100,14 +103,14 @@ fn fault(mounts: &MountTable, named: &NamedResource) -> Option<String> {
 }
 
 fn has_rules(mount: &Mount) -> bool {
-    mount.has_secrets() || mount.has_resources()
+    mount.has_secrets() || mount.resources().is_some()
 }
 
 /// The secret or resource that was meant, if `path` is a route of the mount's engine. Resources have no folders.
 fn name_in_api_path<'a>(mount: &Mount, path: &'a str) -> Option<&'a str> {
     let (engine, (_, last)) = (mount.engine?, path.rsplit_once('/')?);
     let routed = VERBS.iter().find_map(|verb| engine.secret_action(path, *verb)).map(|(_, name)| name);
-    routed.filter(|name| *name != path && !name.is_empty()).or(mount.has_resources().then_some(last))
+    routed.filter(|name| *name != path && !name.is_empty()).or(mount.resources().map(|_| last))
 }
 
 fn has_action(mount: &Mount, action: Action) -> bool {

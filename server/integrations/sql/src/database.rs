@@ -284,6 +284,16 @@ impl Database {
         call.run(&[], || sessions::count(&call, name)).await
     }
 
+    /// Counts the open sessions of an account on all hosts, and ends them if `ends`. The account can still log in.
+    ///
+    /// # Errors
+    /// As [`Database::sessions`], or a host does not answer. The call can be repeated.
+    pub async fn all_sessions(&self, name: &str, ends: bool) -> Result<u64, Error> {
+        self.check_other_account(name)?;
+        let call = self.call();
+        call.run(&[], || sessions::count_all(&call, name, ends)).await
+    }
+
     /// Gives accounts of [`Creation::MemberOf`] the present [properties](RoleProperty) of their role, and removes those
     /// of `copied` that the role has lost.
     ///

@@ -44,6 +44,20 @@ pub(crate) async fn count(call: &Call<'_>, name: &str) -> Result<u64, Failure> {
     Ok(count)
 }
 
+/// Counts the sessions on all hosts, and ends them if `ends`. A host that does not answer is a failure.
+pub(crate) async fn count_all(call: &Call<'_>, name: &str, ends: bool) -> Result<u64, Failure> {
+    let on_host = async |host: &Call<'_>| {
+        let count = count_on(host, name).await?;
+        if ends { end_once(host, name).await.map(|()| count) } else { Ok(count) }
+    };
+    let mut count = on_host(call).await?;
+    for standby in call.standbys().await {
+        let standby = standby?;
+        count += on_host(&standby).await.map_err(|failure| standby.locate(failure))?;
+    }
+    Ok(count)
+}
+
 /// Ends the sessions on each of `standbys`, also after one has failed. The failure is a rejection, since an outage
 /// would delay the revocation of other accounts on the writable host.
 pub(crate) async fn end_on_standbys(
@@ -85,16 +99,20 @@ async fn end_on(standby: &Call<'_>, name: &str, is_locked: bool) -> Result<(), F
     let mut backoff = Backoff::new(LAG_MAX);
     loop {
         let is_behind = is_locked && may_log_in(standby, name).await?;
-        let mut result = match standby.kind() {
-            Kind::Postgres => postgres::end_sessions(standby, name).await,
-            Kind::MySql => mysql::end_sessions(standby, name).await,
-        };
+        let mut result = end_once(standby, name).await;
         if is_behind {
             result = Err(Failure::rejected("it has not replicated the revocation yet"));
         }
         if result.is_ok() || !backoff.wait().await {
             return result;
         }
+    }
+}
+
+async fn end_once(call: &Call<'_>, name: &str) -> Result<(), Failure> {
+    match call.kind() {
+        Kind::Postgres => postgres::end_sessions(call, name).await,
+        Kind::MySql => mysql::end_sessions(call, name).await,
     }
 }
 

@@ -15,6 +15,7 @@ use keyward_core::error::Refusal;
 use keyward_core::identity::scopes::Scope::SecretsWrite;
 use keyward_core::metrics::RouteFamily;
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::credential;
 use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Guard, Handler, RunsOn, Safeguard, ScopeRule};
 use keyward_core::runtime::pause::Restored;
 use keyward_model::SecretBytes;
@@ -33,6 +34,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "sys.restore",
         pattern: "restore",
+        credential: Some(&credential::KEY_SHARE),
         effect: Effect::Widens(Safeguard::KeyShares),
         verb: "restore",
         guard: Guard::Public,

@@ -52,6 +52,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "sys.cluster.join-token",
         pattern: "cluster/join-token",
+        credential: Some(&invitation::creator::JOIN_TOKEN),
         effect: Effect::Widens(Safeguard::Approval),
         verb: "create",
         audit: AuditSpec::config("join token"),
@@ -188,7 +189,8 @@ async fn join_token(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     }
     let replaces = replaced.map(|(number, _)| number);
     let change = describe_join(ttl_s, name.as_deref(), replaces, region.as_deref());
-    let (token, row) = invitation::generate(worker, ttl_s, name, replaces, region)?;
+    let (token, mut row) = invitation::generate(worker, ttl_s, name, replaces, region)?;
+    invitation::creator::set(context, &mut row)?;
     let decide = |draft: &mut Draft<'_>| {
         // An older leader would give the node a vote.
         if row.region.is_some() {

@@ -11,6 +11,7 @@ use base64::engine::general_purpose::STANDARD_NO_PAD;
 use keyward_core::error::Refusal;
 use keyward_core::identity::token;
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::credential;
 use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Guard, Handler, Safeguard};
 use keyward_model::Secret;
 use keyward_model::event::EventKind;
@@ -48,6 +49,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "sys.generate-root.update",
         pattern: "generate-root/update",
+        credential: Some(&credential::KEY_SHARE),
         effect: Effect::Widens(Safeguard::KeyShares),
         fields: seal_keys::KEY_FIELDS,
         ..UNAUTHENTICATED
@@ -70,6 +72,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "sys.generate-root-token.update",
         pattern: "generate-root-token/update",
+        credential: Some(&credential::KEY_SHARE),
         effect: Effect::Widens(Safeguard::KeyShares),
         fields: seal_keys::KEY_FIELDS,
         ..UNAUTHENTICATED

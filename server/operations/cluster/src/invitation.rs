@@ -4,6 +4,8 @@
 //! must be reachable under a listed name. An empty node at a member's address has lost that member's data, and replaces
 //! it.
 
+pub(crate) mod creator;
+
 use std::rc::Rc;
 use std::time::Duration;
 

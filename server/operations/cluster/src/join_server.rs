@@ -35,6 +35,7 @@ use keyward_state::seal::{self, NewSeal, Seals};
 use sha2::{Digest as _, Sha256};
 
 use super::rotation;
+use crate::invitation::creator;
 use crate::renewal;
 use crate::renewal::IssueOutcome;
 
@@ -159,7 +160,9 @@ async fn admit(
     let Some(row) = rows::token(worker.reader(), token)? else { return Ok(unknown_token()) };
     let key = ProofKey::of_row(&row, token, keys.domain(), &keys.root)
         .ok_or_else(|| Refusal::internal("the row of a join token cannot be decrypted"))?;
-    if !key.accepts(&presented.exporter, presented.body.expose(), &presented.proof) {
+    if !key.accepts(&presented.exporter, presented.body.expose(), &presented.proof)
+        || creator::is_blocked(worker, &row)?
+    {
         return Ok(unknown_token());
     }
     // From here on the client has proved that it holds an operator's token.

@@ -12,6 +12,7 @@ mod steps;
 use keyward_core::error::Refusal;
 use keyward_core::identity::scopes::Scope::SysOperate;
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::credential;
 use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Handler, Safeguard, ScopeRule};
 use keyward_model::{Id, SecretBytes};
 use keyward_node::key_file;
@@ -79,6 +80,7 @@ const fn step(name: &'static str, at: &'static str, verbs: &'static [Operation])
         verbs,
         fields: seal_keys::KEY_FIELDS,
         effect: Effect::Widens(Safeguard::KeyShares),
+        credential: Some(&credential::KEY_SHARE),
         audit: AuditSpec::config("rekey"),
         handler: handle,
         ..Endpoint::WRITE

@@ -12,6 +12,7 @@ pub(crate) mod staged_key;
 
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::credential;
 use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Handler, Safeguard};
 use keyward_model::event::EventKind;
 use keyward_peers::rows;
@@ -44,6 +45,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "sys.root-rotation.update",
         pattern: "root-rotation/update",
+        credential: Some(&credential::KEY_SHARE),
         effect: Effect::Widens(Safeguard::KeyShares),
         verbs: &[Update],
         fields: KEY_FIELDS,

@@ -157,7 +157,7 @@ fn mount_from_request(context: &Context<'_>, auth: bool, mount_path: &str) -> Re
         scheme: None,
         store_revision: 0,
         regions: Vec::new(),
-        all_rules: declared.and_then(|engine| engine.resources).is_some_and(|resources| resources.predates_rules),
+        all_rules: declared.is_some_and(Engine::predates_rules),
     })
 }
 
@@ -225,7 +225,8 @@ fn engine(registry: &Registry, auth: bool, name: &str, version: &str) -> Result<
                 Some(external) => external.name == other,
                 None => engine.resources.is_some_and(|resources| resources.type_name == other),
             };
-            let found = registry.engines.iter().find(is_other);
+            let found =
+                registry.engines.iter().filter(|engine| engine.mount_point == MountPoint::Secrets).find(is_other);
             found.map(|engine| engine.kind).ok_or_else(|| plugin::not_found(auth, other))
         }
     }

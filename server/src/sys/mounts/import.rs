@@ -109,7 +109,7 @@ pub fn planned(worker: &Worker, given: &content::Mount) -> Result<Mount, Refusal
         scheme: None,
         store_revision: 0,
         regions: Vec::new(),
-        all_rules: engine.resources.is_some_and(|resources| resources.predates_rules),
+        all_rules: engine.predates_rules(),
     })
 }
 

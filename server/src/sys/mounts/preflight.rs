@@ -60,7 +60,7 @@ pub(super) fn read_mount(context: &Context<'_>, path: &str) -> Result<ApiRespons
     } else {
         return Err(refused());
     };
-    if let Some(resources) = mount.resources() {
+    if let Some(resources) = mount.resources().filter(|_| mount.has_resources()) {
         info["resources"] = json!(resources.describe());
     }
     info["path"] = json!([prefix, mount.path.strip_prefix("auth/").unwrap_or(&mount.path)].concat());

@@ -153,7 +153,10 @@ fn check_tunable(context: &Context<'_>, mount_path: &str) -> Result<(), Refusal>
         return Ok(());
     }
     let named = SETTINGS.iter().map(|field| field.name()).filter(|name| context.params.get(name).is_some());
-    match named.into_iter().find(|name| !NOT_FIXED.contains(name)) {
+    let options = context.params.pairs("options")?.unwrap_or_default();
+    let opts_in = mount_path == "identity/" && options.len() == 1 && options.contains_key(RULES_OPTION);
+    let is_allowed = |name: &str| NOT_FIXED.contains(&name) || (opts_in && name == "options");
+    match named.into_iter().find(|name| !is_allowed(name)) {
         Some(name) => Err(Refusal::malformed(format!("cannot tune parameter {name} of {mount_path}"))),
         None => Ok(()),
     }
@@ -186,13 +189,17 @@ pub(super) async fn write(context: &Context<'_>, mount_path: &str) -> Result<Api
                     regions::apply(draft, &mut mount, value)?;
                 }
                 if let Some(value) = params.options.get(RULES_OPTION)
-                    && engine.and_then(|engine| engine.resources).is_some_and(|resources| resources.predates_rules)
+                    && let Some(resources) =
+                        engine.filter(|engine| engine.predates_rules()).and_then(|engine| engine.resources)
                 {
                     // There is no way back, by which a tenant could leave the operator's `strict` or remote engine.
                     if value != "all" {
                         return Err(Refusal::malformed("the option `rules` can only be set to `all`"));
                     }
-                    formats::require(draft, formats::RESOURCES)?;
+                    formats::require(
+                        draft,
+                        if resources.predates_rules { formats::RESOURCES } else { formats::EVIDENCE },
+                    )?;
                     mount.all_rules = true;
                 }
                 if let Some(change) = approval::tuning(&before, &mount) {

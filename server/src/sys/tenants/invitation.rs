@@ -1,12 +1,16 @@
 //! The first administrator's token of a tenant. It is wrapped, so that its receiver notices if another has taken it.
 
 use keyward_core::error::Refusal;
-use keyward_core::identity::token;
+use keyward_core::identity::{origins, token};
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::credential::{Credential, Ending, UnusedCredential};
 use keyward_core::pipeline::wrapping::{self, WrapParams};
-use keyward_core::request::Request;
+use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts;
 use keyward_model::Table;
 use keyward_state::Draft;
+use keyward_state::draft::open;
+use keyward_state::error::storage;
 use keyward_state::tenant::directory::{self, Record};
 use keyward_wire::fields::Params;
 use keyward_wire::response::ResponseBody;
@@ -20,6 +24,11 @@ const INVITATION_TTL_MAX_S: i64 = 30 * 86_400;
 
 /// A tenant with more rows than this in one table is in use.
 const CLEARED_ROWS: usize = 256;
+/// The wrapped responses of a tenant among which its invitation is looked for. One that nobody has entered has no other.
+const SEARCHED_ROWS: usize = 16;
+
+pub(super) const CREDENTIAL: Credential =
+    Credential::new("tenant invitation", Ending::Block(|worker| Box::pin(unused(worker))));
 
 /// The requested lifetime of the wrapping token.
 pub(super) fn ttl_s(params: &Params<'_>) -> Result<i64, Refusal> {
@@ -30,7 +39,9 @@ pub(super) fn ttl_s(params: &Params<'_>) -> Result<i64, Refusal> {
 }
 
 /// Creates a root token of the draft's tenant, and returns the `wrap_info` of the token that wraps it.
-pub(super) fn issue(draft: &mut Draft<'_>, request: &Request, ttl_s: i64) -> Result<Value, Refusal> {
+pub(super) fn issue(draft: &mut Draft<'_>, context: &Context<'_>, ttl_s: i64) -> Result<Value, Refusal> {
+    let request = context.request;
+    let lineage = context.worker.lineage(context.session()?)?;
     let text = token::generate_in(draft);
     #[expect(clippy::disallowed_methods, reason = "the tenant has no mount, and so no secret")]
     token::put_root_token(draft, &text, false)?;
@@ -45,7 +56,31 @@ pub(super) fn issue(draft: &mut Draft<'_>, request: &Request, ttl_s: i64) -> Res
     body.truncate(body.trim_end().len());
     let (path, wrapped_accessor) = (request.path.clone(), Some(root.accessor.clone()));
     let ttl_nanos = ttl_s * 1_000_000_000;
-    wrapping::store(draft, &WrapParams { status: 200, body, path, ttl_nanos, wrapped_accessor, origin: None })
+    wrapping::store(draft, &WrapParams { status: 200, body, path, ttl_nanos, wrapped_accessor, origin: None }, lineage)
+}
+
+/// Loads no tenant.
+async fn unused(worker: &Worker) -> Result<Vec<UnusedCredential>, Refusal> {
+    let mut found = Vec::new();
+    if !worker.app.tenant().is_default() {
+        return Ok(found);
+    }
+    let ids = directory::ids(worker.reader())?;
+    for id in ids {
+        tokio::task::yield_now().await;
+        let cluster = worker.app.barrier.keyring()?;
+        let Some(record) = directory::by_id(&cluster, worker.reader(), id)? else { continue };
+        let reader = worker.reader().with_scope(record.tenant.scope());
+        for wrapped in reader.scan(Table::Wrapped, None, SEARCHED_ROWS).map_err(storage)? {
+            let Some(row) = reader.row(Table::Tokens, &wrapped.key).map_err(storage)? else { continue };
+            let token = token::decode(&open(&record.keys(&cluster), Table::Tokens, &row)?)?;
+            if let Some(expires) = token.expires.filter(|_| origins::is_tenant_invitation(&token)) {
+                let name = format!("sys/tenants/{}", record.tenant.name());
+                found.push(UnusedCredential { name, origins: token.lineage.clone(), created: token.created, expires });
+            }
+        }
+    }
+    Ok(found)
 }
 
 /// Replaces a tenant that is still empty by one with the same settings and a new id and key. Nothing that an earlier

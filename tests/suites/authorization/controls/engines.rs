@@ -16,9 +16,9 @@ pub(super) struct Target {
     pub(super) uri: String,
     /// Its name in reports.
     pub(super) name: String,
-    path: String,
+    pub(super) path: String,
     /// Null for a `GET`.
-    body: Value,
+    pub(super) body: Value,
 }
 
 impl Target {

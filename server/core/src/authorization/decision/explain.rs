@@ -124,6 +124,9 @@ impl Worker {
     /// The server is sealed, or a row cannot be read.
     pub fn permitting_rules(&self, question: &AccessRequest<'_>) -> Result<Vec<(Arc<str>, String)>, Refusal> {
         let tables = self.tables()?;
+        if question.is_for_credential(&tables.mounts) {
+            return Ok(Vec::new());
+        }
         let principal = &Principal::default();
         let evaluator =
             RuleEvaluator { worker: self, mounts: &tables.mounts, rules: &tables.rules, principal, acl: &Acl::root() };

@@ -184,7 +184,7 @@ impl Worker {
         access: Access<'_>,
         determining: &mut Vec<Arc<str>>,
     ) -> Result<(Outcome, Option<Arc<RemotePermit>>), Refusal> {
-        if self.tables()?.mounts.is_uncovered(&access.question.mount) {
+        if access.question.is_uncovered(&self.tables()?.mounts) {
             return Ok((Outcome::Allowed, None));
         }
         let named = self.one_remote_outcome(request, access, determining)?;

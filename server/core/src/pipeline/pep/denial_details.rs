@@ -130,7 +130,8 @@ fn reconstruct(worker: &Worker, request: &Request, audit: &AuditContext) -> Opti
     let route = Route::find(worker, request);
     let params = request.parameters().ok()?;
     let is_call = matches!(route.endpoint.handler, Handler::Call(_));
-    let is_secret = route.endpoint.audit.secret || route.endpoint.audit.resource.is_some();
+    let has_role = route.endpoint.credential.is_some_and(|credential| credential.role.is_some());
+    let is_secret = route.endpoint.audit.secret || route.endpoint.audit.resource.is_some() || has_role;
     if !is_call && !is_secret && audit.denied_access.is_none() {
         return None;
     }

@@ -8,6 +8,8 @@ use keyward_model::event::EventKind;
 use super::Permit;
 use crate::audit::record::AuditContext;
 use crate::identity::token::Session;
+use crate::pipeline::credential::Ending;
+use crate::pipeline::endpoint::ResourceAccess;
 use crate::request::Request;
 use crate::runtime::app::App;
 use crate::runtime::state::NodeState;
@@ -40,11 +42,13 @@ impl NodeState for UseObserver {
 
 pub(super) fn count(worker: &Worker, request: &Request, permit: &Permit, audit: &RefCell<AuditContext>) {
     let route = permit.route();
-    let Some(access) = route.endpoint.audit.resource else { return };
+    let role = route.endpoint.credential.filter(|it| matches!(it.ending, Ending::Expiry(_))).and_then(|it| it.role);
+    let issue = role.map(|name| ResourceAccess { action: Action::IssueLease, name });
+    let Some(access) = route.endpoint.audit.resource.or(issue) else { return };
     let audit = audit.borrow();
     // A handler that returns only public parts records a plain read.
     if matches!(access.action, Action::Read | Action::Use | Action::IssueLease)
-        && audit.kind != EventKind::SysRead
+        && (audit.kind != EventKind::SysRead || issue.is_some())
         && let Some((session, mount)) = permit.session().zip(route.mount.as_deref())
     {
         let name = (access.name)(route.captured(request));

@@ -73,6 +73,9 @@ pub fn apply(
                     if !text.engines.is_empty() {
                         formats::require(draft, formats::RESOURCES)?;
                     }
+                    if text.engines.iter().any(|engine| matches!(engine.as_str(), "identity" | "approle")) {
+                        formats::require(draft, formats::EVIDENCE)?;
+                    }
                     rows::records().put(draft, &rows::key_of_text(location), text)?;
                 }
                 rows::records().put(draft, &key, &DocumentEntry { name: name.clone(), place: location.clone() })?;

@@ -8,6 +8,7 @@ use keyward_core::error::Refusal;
 use keyward_core::identity::scopes::Scope::{SecretsRead, SecretsReadMetadata, SecretsRotate};
 use keyward_core::metrics::RouteFamily;
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::credential::{Credential, Ending};
 use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Handler, Safeguard, ScopeRule};
 use keyward_core::pipeline::listing;
 use keyward_model::event::EventKind;
@@ -20,10 +21,14 @@ use super::credentials::{credentials, last_rotation};
 use super::locked::{Halt, Locked};
 use super::settings::FIELDS;
 use super::state::{STATIC_ROLES, Selector};
-use super::{OBJECT, lifecycle};
+use super::{OBJECT, lifecycle, link};
 use crate::KIND;
 use crate::endpoints::{reads, writes};
 
+const PASSWORD: Credential = Credential::new(
+    "static password",
+    Ending::Replacement(Some(|worker, query| Box::pin(link::sessions(worker, query)))),
+);
 const CREDS_FIELDS: &[Field] = &[Field::captured("name"), Field::int("version"), Field::text("alias")];
 const FORCE_FIELDS: &[Field] = &[Field::captured("name"), Field::bool("force")];
 /// Vault's words before the cause.
@@ -34,6 +39,7 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "database.static-creds",
         pattern: "static-creds/*",
+        credential: Some(&PASSWORD),
         scopes: ScopeRule::AnyOf(&[SecretsRead]),
         family: Some(RouteFamily::Credentials),
         audit: AuditSpec::secret(EventKind::SecretPermit, "read", KIND),

@@ -2,6 +2,7 @@
 
 use keyward_api::Hidden;
 use keyward_core::error::Refusal;
+use keyward_core::pipeline::credential::SessionQuery;
 use keyward_core::runtime::worker::Worker;
 use keyward_model::Id;
 use keyward_sql::Database;
@@ -57,4 +58,16 @@ pub(crate) async fn test_current(
     let connection = CONNECTIONS.parsed(worker, mount, db_name)?.ok_or_else(|| Connection::missing(db_name))?;
     let database = pool::client(worker, &connection, connection.password()).map_err(pool::refusal)?;
     Ok(database.login(&current.username, &current.password.0).await)
+}
+
+/// Counts or ends the sessions of each user that may have had a version. A new password leaves them open.
+pub(super) async fn sessions(worker: &Worker, query: SessionQuery<'_>) -> Result<u64, Refusal> {
+    let Some(role) = STATIC_ROLES.parsed(worker, query.mount, query.name)? else { return Ok(0) };
+    let database = open(worker, query.mount, &role.settings).await?;
+    let successor = role.current.as_ref().filter(|current| current.follows == Some(query.version));
+    let mut count = 0;
+    for user in role.settings.users().filter(|user| successor.is_none_or(|current| current.username != **user)) {
+        count += database.all_sessions(user, query.ends).await.map_err(pool::refusal)?;
+    }
+    Ok(count)
 }

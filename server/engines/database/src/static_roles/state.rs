@@ -79,6 +79,9 @@ pub(super) struct Credential {
     pub(super) created: Timestamp,
     /// When it first became current. `None` if the password was not set by a rotation.
     pub(super) rotated: Option<Timestamp>,
+    /// With two users: the version that the other one had when this one was made.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) follows: Option<u64>,
 }
 
 /// The credential that is to become current.
@@ -360,7 +363,9 @@ impl StaticRole {
     fn new_credential(&mut self, password: Hidden, now: Timestamp) -> Credential {
         self.last_version += 1;
         let username = self.next_user().to_owned();
-        Credential { version: self.last_version, username, password, created: now, rotated: None }
+        let follows =
+            self.current.as_ref().filter(|current| current.username != username).map(|current| current.version);
+        Credential { version: self.last_version, username, password, created: now, rotated: None, follows }
     }
 
     /// The overlap is at most half the time between rotations, so that it does not delay the next one.

@@ -6,6 +6,7 @@ use keyward_core::identity::origins;
 use keyward_core::pipeline::certificates::Enrolment;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::listing;
+use keyward_core::request::access::AccessRequest;
 use keyward_core::rows::folder::Folder;
 use keyward_core::runtime::worker::Worker;
 use keyward_model::{Id, SecretBytes, Timestamp};
@@ -15,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::account::{self, ACCOUNTS, Account};
+use super::config::Config;
 use super::directory::Directory;
 use super::jws::{AccountKey, Jws};
 use super::management::ACCOUNTS_ROUTE;
@@ -22,6 +24,8 @@ use super::problem::{Failure, Outcome};
 use super::{decode, encode};
 use crate::x509::format_time;
 
+/// The last segment of the routes. For rules, it is also the role of a default directory.
+pub(super) const ROUTE: &str = "new-eab";
 const BINDINGS: Folder<BindingKey> = Folder::new("acme/bindings");
 /// Part of the key in base64url. Secret scanners know it.
 const PREFIX: &str = "vault-eab-0-";
@@ -44,12 +48,13 @@ impl BindingKey {
 }
 
 pub(super) async fn create(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    check_default_role(context)?;
     let (barrier, mount) = (&context.worker.app.barrier, context.mount()?);
     let (id, mut random) = (Id::random(barrier.entropy()).to_uuid(), SecretBytes::new(vec![0; 32]));
     barrier.entropy().fill(random.expose_mut());
     let new = BindingKey {
         key: Hidden::new([PREFIX, Hidden::new(encode(random.expose())).expose()].concat()),
-        directory: context.relative_path().trim_end_matches("new-eab").to_owned(),
+        directory: context.relative_path().trim_end_matches(ROUTE).to_owned(),
         created_s: barrier.now().seconds(),
         origins: [context.worker.lineage(context.session()?)?, vec![origins::of_accessor(&id)]].concat(),
     };
@@ -59,6 +64,19 @@ pub(super) async fn create(context: &Context<'_>) -> Result<ApiResponse, Refusal
     data["id"] = id.into();
     data["key"] = new.key.expose().into();
     Ok(ApiResponse::data(&data))
+}
+
+/// A default directory must not lead around a denial of the role that it uses.
+fn check_default_role(context: &Context<'_>) -> Result<(), Refusal> {
+    let Context { worker, request, .. } = *context;
+    let config = Config::find(worker, context.mount()?.id)?;
+    let question = AccessRequest::from_path(&worker.tables()?.mounts, request.operation, &request.path);
+    let Some((question, role)) = question.filter(|it| it.path == ROUTE).zip(config.default_role()) else {
+        return Ok(());
+    };
+    let question = AccessRequest { path: role.into(), sender: context.permit.sender().proof(), ..question };
+    let ruling = worker.decide_secret(context.session()?, request, &question)?;
+    ruling.outcome.refusal(request.api).map_or(Ok(()), Err)
 }
 
 pub(super) fn list(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {

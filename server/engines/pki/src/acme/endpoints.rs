@@ -1,5 +1,6 @@
 //! The endpoints of ACME: those of operators, then those of clients.
 
+use keyward_core::pipeline::credential::{self, Credential, Ending};
 use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Handler, RunsOn, Safeguard};
 use keyward_core::pipeline::listing;
 use keyward_policy::Operation;
@@ -16,6 +17,8 @@ const JWS_FIELDS: &[Field] = &[
 ];
 const ACCOUNT: &str = "acme account";
 const BINDING: &str = "acme binding key";
+const KEY_OF_ROLE: Credential = Credential { role: Some(|role| role), ..Credential::new(BINDING, Ending::Revocation) };
+const DEFAULT_KEY: Credential = Credential { role: Some(|_| binding::ROUTE), ..KEY_OF_ROLE };
 
 pub(crate) const ENDPOINTS: &[Endpoint] = &[
     Endpoint { handler: Handler::Sync(config::read), ..reads("pki.acme.config.read", config::PATH, config::OBJECT) },
@@ -51,10 +54,10 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
         handler: Handler::Async(|context, id| Box::pin(management::write(context, id))),
         ..writes("pki.acme.account.write", "acme/mgmt/account/keyid/*", ACCOUNT)
     },
-    new_binding("acme/new-eab"),
-    new_binding("roles/*/acme/new-eab"),
-    new_binding("issuer/*/acme/new-eab"),
-    new_binding("issuer/*/roles/*/acme/new-eab"),
+    new_binding("acme/new-eab", &DEFAULT_KEY),
+    new_binding("roles/*/acme/new-eab", &KEY_OF_ROLE),
+    new_binding("issuer/*/acme/new-eab", &DEFAULT_KEY),
+    new_binding("issuer/*/roles/*/acme/new-eab", &KEY_OF_ROLE),
     protocol("acme/**"),
     protocol("roles/*/acme/**"),
     protocol("issuer/*/acme/**"),
@@ -70,8 +73,9 @@ const fn writes(name: &'static str, pattern: &'static str, object: &'static str)
     Endpoint { name, pattern, audit, effect: Effect::Neutral, ..Endpoint::WRITE }
 }
 
-const fn new_binding(pattern: &'static str) -> Endpoint {
+const fn new_binding(pattern: &'static str, key: &'static Credential) -> Endpoint {
     Endpoint {
+        credential: Some(key),
         verb: "create",
         fields: &[],
         handler: Handler::Async(|context, _| Box::pin(binding::create(context))),
@@ -84,6 +88,7 @@ const fn protocol(pattern: &'static str) -> Endpoint {
     Endpoint {
         name: "pki.acme",
         pattern,
+        credential: Some(&credential::LEASE),
         verbs: &[Operation::Read, Operation::Update],
         runs_on: RunsOn::Leader,
         writes: true,

@@ -5,6 +5,7 @@ use keyward_core::error::Refusal;
 use keyward_core::identity::token::TokenKind;
 use keyward_core::metrics::RouteFamily;
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::credential;
 use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Engine, Handler, Safeguard};
 use keyward_core::pipeline::wrapping;
 use keyward_core::tables::engine::MountPoint;
@@ -29,6 +30,7 @@ const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "cubbyhole.unwrap",
         pattern: "response",
+        credential: Some(&credential::WRAPPED_RESPONSE),
         effect: Effect::Neutral,
         verbs: &[Operation::Read],
         audit: AuditSpec::new(EventKind::SecretPermit, "read", "cubbyhole"),
@@ -39,6 +41,7 @@ const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "cubbyhole.read",
         pattern: "**",
+        credential: Some(&credential::VALUE),
         audit: AuditSpec::new(EventKind::SecretPermit, "read", "cubbyhole"),
         fields: kv1::FIELDS,
         handler: Handler::Sync(read),

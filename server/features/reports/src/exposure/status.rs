@@ -4,6 +4,8 @@ use std::collections::HashMap;
 
 use keyward_api::reports::ExposureStatus;
 use keyward_core::error::Refusal;
+use keyward_core::pipeline::credential::Ending;
+use keyward_core::pipeline::endpoint::Engine;
 use keyward_core::tables::resources::Standing;
 use keyward_kv::{Operation, Resolution, SecretRecord, Selector, Version};
 use keyward_model::{Id, Timestamp};
@@ -67,12 +69,26 @@ pub(super) fn of(
         (None, Some(name)) if read.counts.kind == Some(Kind::DynamicRole) && selection.mount(name.mount).is_some() => {
             let oldest = leases.0.get(&(name.mount, name.path().to_owned()));
             let is_leased = oldest.is_some_and(|issued| *issued <= last_seen.plus_seconds(CLOCK_TOLERANCE_S));
-            if is_leased { ExposureStatus::Leased } else { ExposureStatus::Revoked }
+            let is_valid = longest_life_s(selection, name.mount)?
+                .is_some_and(|life_s| selection.now < last_seen.plus_seconds(life_s));
+            if is_leased || is_valid { ExposureStatus::Leased } else { ExposureStatus::Revoked }
         }
         (None, _) => ExposureStatus::Unknown,
     };
     let is_replaced = matches!(status, ExposureStatus::Patched | ExposureStatus::Replaced | ExposureStatus::Rotated);
     Ok(if reader.is_copied && is_replaced { ExposureStatus::Copied } else { status })
+}
+
+/// For a mount whose credentials have no lease and only expire.
+fn longest_life_s(selection: &Selection<'_>, mount: Id) -> Result<Option<i64>, Refusal> {
+    for (_, credential) in
+        selection.mount(mount).and_then(|it| Engine::of(it)).into_iter().flat_map(Engine::credentials)
+    {
+        if let Ending::Expiry(life_s) = credential.ending {
+            return life_s(selection.worker);
+        }
+    }
+    Ok(None)
 }
 
 pub(super) fn of_role(role: &Standing, version: u64) -> ExposureStatus {

@@ -4,6 +4,7 @@ use std::cell::RefCell;
 
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::credential;
 use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Handler, RunsOn, Safeguard};
 use keyward_core::pipeline::listing;
 use keyward_model::event::EventKind;
@@ -39,6 +40,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
     Endpoint { name: "sys.hooks.read", handler: Handler::Sync(read), ..READ },
     Endpoint {
         name: "sys.hooks.write",
+        credential: Some(&credential::SIGNING_KEY),
         effect: Effect::Widens(Safeguard::Approval),
         fields: &[
             Field::text("url"),
@@ -60,6 +62,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "sys.hooks.rotate-key",
         pattern: "hooks/*/rotate-key",
+        credential: Some(&credential::SIGNING_KEY),
         effect: Effect::Widens(Safeguard::Approval),
         verb: "rotate_key",
         fields: &[Field::text("signing_key"), Field::duration("overlap"), Field::NO_OTHERS],

@@ -10,6 +10,7 @@ use keyward_core::error::Refusal;
 use keyward_core::formats;
 use keyward_core::metrics::RouteFamily;
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::credential::{Credential, Ending};
 use keyward_core::pipeline::endpoint::{AuditSpec, Endpoint, Handler};
 use keyward_core::runtime::worker::Worker;
 use keyward_wire::response::{ApiResponse, BoxError, ResponseBody};
@@ -20,11 +21,14 @@ use crate::status::{CompletedBackup, seal_digests};
 
 /// The format of the first command line that saves backups of newer ones.
 const SAVES_NEWER_FORMATS: u32 = 13;
+const BACKUP: Credential =
+    Credential::new("backup", Ending::Never("if it also has the seal's keys, replace every secret"));
 
 /// The backup download endpoint.
 pub static ENDPOINTS: &[Endpoint] = &[Endpoint {
     name: "sys.snapshot.read",
     pattern: "storage/raft/snapshot",
+    credential: Some(&BACKUP),
     family: Some(RouteFamily::Backup),
     never_stale: true,
     audit: AuditSpec::system("backup"),

@@ -6,6 +6,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::credential;
 use keyward_core::pipeline::endpoint::{
     AuditSpec, Effect, Endpoint, Guard, Handler, RunsOn, SYS_READ, SYS_WRITE, Safeguard,
 };
@@ -60,6 +61,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "sys.raft.bootstrap.answer",
         pattern: "storage/raft/bootstrap/answer",
+        credential: Some(&credential::KEY_SHARE),
         guard: Guard::Public,
         effect: Effect::Widens(Safeguard::KeyShares),
         verb: "create",

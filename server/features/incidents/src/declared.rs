@@ -1,0 +1,74 @@
+//! The credentials that an incident knows only from the declarations of their endpoints.
+
+use std::collections::BTreeMap;
+
+use keyward_core::error::Refusal;
+use keyward_core::formats;
+use keyward_core::pipeline::credential::{Credential, Ending};
+use keyward_core::pipeline::endpoint::Endpoint;
+use keyward_core::pipeline::registry::Registry;
+use keyward_core::runtime::worker::Worker;
+use keyward_core::tables::blocks::Block;
+use keyward_model::Timestamp;
+use keyward_model::event::EventKind;
+use serde_json::Value;
+
+use crate::inventory::{End, Holding};
+use crate::record::{Record, time};
+
+/// The principal's unused credentials that the block alone ends.
+pub(crate) async fn holdings(worker: &Worker, block: &Block) -> Result<Vec<Holding>, Refusal> {
+    let now = worker.app.barrier.effective_now();
+    let members = keyward_peers::rows::nodes(worker.for_default().reader())?;
+    let has_older_member = members
+        .iter()
+        .any(|(number, row)| *number != worker.app.cluster.number() && row.supported_format() < formats::EVIDENCE);
+    let endings: BTreeMap<_, _> = all(worker).map(|(_, credential)| (credential.noun, credential.ending)).collect();
+    let mut holdings = Vec::new();
+    for (noun, ending) in endings {
+        let Ending::Block(list) = ending else { continue };
+        for unused in list(worker).await?.iter().filter(|it| now < it.expires && block.covers(&it.origins, it.created))
+        {
+            let mut holding = Holding { is_shared: true, ..Holding::new(noun, &unused.name, End::Block) };
+            if has_older_member {
+                holding.end = End::Expiry;
+                holding.expires = Some(unused.expires);
+                holding.detail = Some("a member of an earlier release accepts it until that is upgraded".into());
+            }
+            holdings.push(holding);
+        }
+    }
+    Ok(holdings)
+}
+
+/// Keeps the time of an audit record of something that cannot be taken back.
+pub(crate) fn mention(worker: &Worker, record: &mut Record, found: &Value) {
+    let mut lasting = all(worker).filter(|(_, credential)| matches!(credential.ending, Ending::Never(_)));
+    if let Some((_, credential)) = lasting.find(|(endpoint, _)| is_record_of(endpoint, found))
+        && let Some(at) = found["ts"].as_str().and_then(Timestamp::parse_rfc3339)
+        && record.since <= Some(at)
+    {
+        let last = record.progress.mentions.entry(credential.noun.to_owned()).or_insert(at);
+        *last = at.max(*last);
+    }
+}
+
+pub(crate) fn notes(worker: &Worker, record: &Record) -> Vec<String> {
+    let note = |(noun, at): (&String, &Timestamp)| {
+        let Ending::Never(advice) = all(worker).find(|(_, it)| it.noun == noun.as_str())?.1.ending else { return None };
+        Some(format!("it got {noun}s, the last at {}: {advice}", time(*at)))
+    };
+    record.progress.mentions.iter().filter_map(note).collect()
+}
+
+fn is_record_of(endpoint: &Endpoint, found: &Value) -> bool {
+    // The record of a wrapped response names no engine.
+    found["action"] == endpoint.audit.action
+        && (found["engine"] == endpoint.audit.engine || found["event"] == EventKind::WrapIssued.name())
+        && found["change"]["object"].as_str() == endpoint.audit.object
+        && (endpoint.verb.is_empty() || found["change"]["verb"] == endpoint.verb)
+}
+
+fn all(worker: &Worker) -> impl Iterator<Item = (&'static Endpoint, &'static Credential)> {
+    Registry::of(&worker.app).engines.iter().flat_map(|engine| engine.credentials())
+}

@@ -1,0 +1,70 @@
+//! An incident ends the sessions that a leaked password has opened.
+
+use keyward_tests::client::Client;
+use keyward_tests::database::{Database, Product};
+use keyward_tests::server::Server;
+use keyward_tests::suite;
+use serde_json::json;
+
+use super::two_users::role;
+use super::{Account, WAIT_MAX, set_up, start, step, wait_for_state};
+
+#[test]
+fn postgres_sessions_end() {
+    check(Product::Postgres);
+}
+
+#[test]
+fn mariadb_sessions_end() {
+    check(Product::MariaDb);
+}
+
+fn check(product: Product) {
+    let Some(database) = Database::start(product) else { return };
+    let server = Server::dev();
+    let root = &mut server.client();
+    set_up(root, &database);
+    its_own_rotation_ends_them(root, &database);
+    after_another_rotation_a_retry_ends_only_those_of_the_leaked_user(root, &database);
+}
+
+fn its_own_rotation_ends_them(root: &mut Client, database: &Database) {
+    let (leaked, incident) = leak(root, "first");
+    let mut session = database.login(&leaked.name, &leaked.password).unwrap();
+    root.post(&format!("{incident}/rotate"), &json!({ "overlap": "1s" })).expect(200);
+    wait_until_clean(root, &incident);
+    session.query("SELECT 1").unwrap_err();
+    assert!(!leaked.works(database) && Account::read(root, "first").works(database));
+}
+
+fn after_another_rotation_a_retry_ends_only_those_of_the_leaked_user(root: &mut Client, database: &Database) {
+    let (leaked, incident) = leak(root, "second");
+    let mut session = database.login(&leaked.name, &leaked.password).unwrap();
+    let rotation = start(root, "second", json!({ "auto_promote": true }));
+    wait_for_state(root, &rotation, "promoted");
+    let current = Account::read(root, "second");
+    let mut application = database.login(&current.name, &current.password).unwrap();
+    step(root, &rotation, "complete", "completed");
+    let status = root.get(&incident).expect(200).json();
+    // The containment may still be running, and then ends the session by itself.
+    assert!(status["data"]["verdict"] == "exposed" || session.query("SELECT 1").is_err(), "{status}");
+    root.post(&format!("{incident}/retry"), &json!({})).expect(200);
+    wait_until_clean(root, &incident);
+    session.query("SELECT 1").unwrap_err();
+    application.query("SELECT 1").unwrap();
+}
+
+/// Creates a role, and contains a token that has read it. Returns the account and the path of the incident.
+fn leak(root: &mut Client, name: &str) -> (Account, String) {
+    root.post(&format!("db/static-roles/{name}"), &role(name, "720h")).expect(204);
+    let made = root.post("auth/token/create", &json!({ "display_name": name })).json();
+    let token = made["auth"]["client_token"].as_str().unwrap();
+    let account = Account::read(&mut root.with_token(token), name);
+    let incident = root.post("sys/incidents", &json!({ "principal": token })).expect(200).json();
+    (account, format!("sys/incidents/{}", incident["data"]["summary"]["id"].as_str().unwrap()))
+}
+
+fn wait_until_clean(root: &mut Client, incident: &str) {
+    let clean = suite::try_wait(WAIT_MAX, || (root.get(incident).json()["data"]["verdict"] == "clean").then_some(()));
+    assert!(clean.is_some(), "{}", root.get(incident).text());
+}
