@@ -101,6 +101,7 @@ pub static REGISTRY: Registry = Registry {
         keyward_usage::READERS,
         keyward_usage::READS,
         keyward_usage::DENIALS,
+        keyward_usage::COPY,
         keyward_usage::decisions::DECISIONS,
         keyward_usage::holders::HOLDERS,
         keyward_core::runtime::cancellation::CANCEL,

@@ -21,6 +21,8 @@ pub const TEXT_BYTES_MAX: usize = 256;
 /// Enough for the intent of a write or a login, so that its buffer does not grow.
 const INTENT_BYTES: usize = 640;
 
+const SEALED_COUNTS: &str = ",\"sealed_counts\":\"";
+
 /// Records to be appended to a [`Journal`](crate::Journal). Use one per thread and reuse it to avoid allocation.
 ///
 /// Created by [`Journal::batch`](crate::Journal::batch). Records stay in the order they were pushed.
@@ -75,6 +77,19 @@ impl Batch {
         self.pieces.push_intent(bytes, &self.node, position)
     }
 
+    /// Adds the member `sealed_counts` to the record with this index. `text` must need no escaping.
+    pub fn add_sealed_counts(&mut self, record: usize, text: &str) {
+        let Pieces { bytes, records } = &mut self.pieces;
+        let Some((own, later)) = records.get_mut(record..).and_then(<[_]>::split_first_mut) else { return };
+        let before = bytes.len();
+        plain(bytes, SEALED_COUNTS, text);
+        let added = bytes.len() - before;
+        // No member sorts between it and `seq`.
+        bytes[own.ends[2]..].rotate_right(added);
+        let moved = later.iter_mut().flat_map(|record| record.ends.iter_mut().chain([&mut record.start]));
+        own.ends[2..].iter_mut().chain(moved).for_each(|offset| *offset += added);
+    }
+
     /// Returns the number of records.
     pub fn len(&self) -> usize {
         self.pieces.records.len()
@@ -127,6 +142,13 @@ pub fn event_of(intent: &[u8]) -> Option<&[u8]> {
     static MEMBER: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new("\"event\":\""));
     let value = intent.get(MEMBER.find(intent)? + MEMBER.needle().len()..)?;
     value.get(..memchr::memchr(b'"', value)?)
+}
+
+/// Returns the member `sealed_counts` of a record, without parsing the rest. A damaged one is empty.
+pub fn sealed_counts(record: &[u8]) -> Option<&str> {
+    static MEMBER: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(SEALED_COUNTS));
+    let value = &record[MEMBER.find(record)? + SEALED_COUNTS.len()..];
+    Some(str::from_utf8(&value[..memchr::memchr(b'"', value).unwrap_or(0)]).unwrap_or_default())
 }
 
 impl Pieces {

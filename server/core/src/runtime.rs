@@ -2,6 +2,7 @@
 
 pub mod app;
 pub mod cancellation;
+pub mod counts;
 pub mod cron;
 pub mod denial_observer;
 pub mod destinations;

@@ -197,16 +197,25 @@ pub fn nodes(reader: &Reader) -> Result<Vec<(u64, NodeRow)>, StateError> {
 /// # Errors
 /// A row cannot be read.
 pub fn last_removal(reader: &Reader) -> Result<Option<Timestamp>, StateError> {
-    let (mut last, mut after) = (None, None);
+    Ok(removals(reader)?.into_iter().map(|(_, removed)| removed).max())
+}
+
+/// The numbers of the removed members, each with the time of its removal.
+///
+/// # Errors
+/// A row cannot be read.
+pub fn removals(reader: &Reader) -> Result<Vec<(u64, Timestamp)>, StateError> {
+    let mut removals = Vec::new();
+    let mut after = None;
     loop {
         let mut rows =
             reader.children(Table::Config, REMOVED.as_bytes(), after.as_deref(), ROWS_MAX).map_err(storage)?;
         for row in &rows {
-            last = last.max(Some(decode::<RemovedRow>(&row.body)?.removed));
+            removals.push((number_of(&row.key)?, decode::<RemovedRow>(&row.body)?.removed));
         }
         after = rows.pop().map(|row| row.key);
         if after.is_none() {
-            return Ok(last);
+            return Ok(removals);
         }
     }
 }
@@ -394,6 +403,7 @@ fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, StateError> {
     serde_json::from_slice(body).map_err(|error| StateError::internal(format!("a row of the cluster: {error}")))
 }
 
+/// Also for a removed member, whose prefix has the same length.
 fn number_of(key: &[u8]) -> Result<u64, StateError> {
     let digits = key.get(NODE.len()..).and_then(|digits| std::str::from_utf8(digits).ok());
     digits

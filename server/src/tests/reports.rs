@@ -377,6 +377,26 @@ fn exposure_ends_only_when_no_version_in_use_has_a_value_that_was_read() {
 }
 
 #[test]
+fn exposure_has_the_reads_of_ended_child_tokens_and_not_those_of_their_namesakes() {
+    on_a_node(async |worker, _| {
+        let root = Caller::root(worker);
+        root.write(&["own", "by-child", "by-other"]).await;
+        let policy = format!(r#"{READER} path "auth/token/*" {{ capabilities = ["read", "update"] }}"#);
+        let alice = root.with("alice", &policy).await;
+        alice.read(&["own"]).await;
+        for (parent, path) in [(&alice, "by-child"), (&root, "by-other")] {
+            let created = parent.ok("POST", "auth/token/create", json!({ "policies": ["alice"] })).await;
+            let child = Caller { token: created["auth"]["client_token"].as_str().unwrap().to_owned(), worker };
+            child.read(&[path]).await;
+            child.ok("POST", "auth/token/revoke-self", json!({})).await;
+        }
+        let own = alice.ok("GET", "auth/token/lookup-self", Value::Null).await;
+        let query = format!("exposure?principal={}", own["data"]["accessor"].as_str().unwrap());
+        assert_eq!(root.rows(&query, "secret").await, ["secret/by-child", "secret/own"]);
+    });
+}
+
+#[test]
 fn a_principal_is_a_name_an_accessor_or_an_entity() {
     on_a_node(async |worker, _| {
         let root = Caller::root(worker);

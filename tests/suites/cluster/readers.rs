@@ -13,20 +13,35 @@ fn summary(found: &Value) -> Value {
     json!([found["readers"][0]["reads"], found["incomplete"], found["missing_nodes"], found["lost_until"].is_string()])
 }
 
-#[test]
-fn counts_are_merged_and_survive_a_restart_and_losses_are_reported() {
-    let mut cluster = Cluster::start(3);
+/// A stale read is never forwarded, so it is counted by this node.
+fn read(cluster: &Cluster, node: usize) {
+    cluster.client(node).call_with("GET", "secret/data/db", &[("X-Keyward-Consistency", "stale")], None).expect(200);
+}
+
+/// Returns the cluster and its leader.
+fn read_on_each_of_three() -> (Cluster, usize) {
+    let cluster = Cluster::start(3);
     let leader = cluster.await_leader(&[0, 1, 2]).0;
-    let (asking, other) = (cluster.others(&[leader])[0], cluster.others(&[leader])[1]);
-    let missing = json!([format!("node{other}")]);
-    let read = |cluster: &Cluster, node: usize| {
-        let stale = [("X-Keyward-Consistency", "stale")];
-        // A stale read is never forwarded, so it is counted by this node.
-        cluster.client(node).call_with("GET", "secret/data/db", &stale, None).expect(200);
-    };
     cluster.client(leader).post("secret/data/db", &json!({ "data": { "a": "b" } })).expect(200);
     cluster.await_applied(&[0, 1, 2]);
     (0..3).for_each(|node| read(&cluster, node));
+    (cluster, leader)
+}
+
+fn member(cluster: &Cluster, leader: usize, node: usize) -> Value {
+    cluster.members(leader).unwrap().into_iter().find(|member| member["name"] == format!("node{node}")).unwrap()
+}
+
+fn remove(cluster: &Cluster, leader: usize, node: usize) {
+    let path = format!("sys/cluster/members/{}", member(cluster, leader, node)["id"].as_str().unwrap());
+    cluster.client(leader).delete(&path).expect(204);
+}
+
+#[test]
+fn counts_are_merged_and_survive_a_restart_and_losses_are_reported() {
+    let (mut cluster, leader) = read_on_each_of_three();
+    let (asking, other) = (cluster.others(&[leader])[0], cluster.others(&[leader])[1]);
+    let missing = json!([format!("node{other}")]);
     for node in 0..3 {
         assert_eq!(summary(&readers(&cluster, node)), json!([3, false, [], false]), "node {node}");
     }
@@ -44,6 +59,42 @@ fn counts_are_merged_and_survive_a_restart_and_losses_are_reported() {
     assert_eq!(summary(&readers(&cluster, asking)), json!([2, true, missing, false]));
     cluster.resume(other);
 
+    cluster.await_applied(&[0, 1, 2]);
+    read(&cluster, other);
     cluster.kill(other);
-    assert_eq!(summary(&restart(&mut cluster)), json!([3, true, [], true]));
+    assert_eq!(summary(&restart(&mut cluster)), json!([4, false, [], false]));
+
+    cluster.kill(other);
+    std::fs::remove_dir_all(cluster.nodes[other].data.join("usage")).unwrap();
+    assert_eq!(summary(&restart(&mut cluster)), json!([2, true, [], true]));
+}
+
+#[test]
+fn a_member_that_leaves_hands_its_counts_over() {
+    let (mut cluster, leader) = read_on_each_of_three();
+    let leaving = cluster.others(&[leader])[0];
+    remove(&cluster, leader, leaving);
+    assert_eq!(summary(&readers(&cluster, leader)), json!([3, false, [], false]));
+    cluster.await_exit(leaving);
+
+    // A node that never knew the first one replaces the leader.
+    let new = cluster.add();
+    let token = cluster.join_token(leader, &json!({ "replace": format!("node{leader}") }));
+    cluster.join(new, &token).unwrap();
+    cluster.await_exit(leader);
+    cluster.wait("all counts", || (summary(&readers(&cluster, new)) == json!([3, false, [], false])).then_some(()));
+}
+
+#[test]
+fn a_lost_member_leaves_a_gap_only_after_its_last_copy() {
+    let (mut cluster, leader) = read_on_each_of_three();
+    let lost = cluster.others(&[leader])[0];
+    let member = member(&cluster, leader, lost);
+    let copy = cluster.nodes[leader].data.join("usage/members").join(member["raft_id"].as_str().unwrap());
+    cluster.wait("the copy", || copy.join("changes.0").exists().then_some(()));
+    cluster.kill(lost);
+    remove(&cluster, leader, lost);
+    assert_eq!(summary(&readers(&cluster, leader)), json!([3, true, [], true]));
+    let gaps = cluster.client(leader).get("sys/reports/reads").expect(200).json()["data"]["gaps"].to_string();
+    assert!(gaps.contains("removed with its counts from between"), "{gaps}");
 }

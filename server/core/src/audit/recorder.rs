@@ -10,7 +10,8 @@ use std::task::{Poll, Waker};
 use std::time::Instant;
 
 use keyward_audit::{Batch, Journal, JournalError};
-use keyward_model::event::Event;
+use keyward_model::Id;
+use keyward_model::event::{Event, EventOutcome};
 use keyward_planted::{Bug, is_active};
 use keyward_state::Committed;
 
@@ -51,6 +52,18 @@ impl Receipt {
     }
 }
 
+/// The counted reads and denials that records carry.
+pub(crate) trait CarriedCounts {
+    /// Gives those of a request to the last record of `batch`. Returns whether there were any.
+    fn carry(&self, request: Id, batch: &mut Batch) -> bool;
+
+    /// Must be called before `batch` is appended.
+    fn seal_into(&self, batch: &mut Batch);
+
+    /// Checked after counts are written: either a hand-over has them, or the leader answers in place of this node.
+    fn check_not_handed_over(&self) -> Result<(), Refusal>;
+}
+
 /// Approximate limit of records that share one flush. More would only delay the first of them.
 const BATCH_RECORDS_MAX: usize = 32;
 
@@ -59,6 +72,7 @@ pub struct Recorder {
     journal: Arc<Journal>,
     failure: Arc<Failure>,
     metrics: Arc<Shard>,
+    counts: Rc<dyn CarriedCounts>,
     batch: RefCell<Batch>,
     pending: RefCell<Rc<PendingFlush>>,
     scheduled: Cell<bool>,
@@ -76,12 +90,18 @@ struct PendingFlush {
 
 impl Recorder {
     /// Creates a recorder for the current thread.
-    pub fn new(journal: Arc<Journal>, failure: Arc<Failure>, metrics: Arc<Shard>) -> Rc<Self> {
+    pub(crate) fn new(
+        journal: Arc<Journal>,
+        failure: Arc<Failure>,
+        metrics: Arc<Shard>,
+        counts: Rc<dyn CarriedCounts>,
+    ) -> Rc<Self> {
         let journal_batch = journal.batch();
         Rc::new(Self {
             journal,
             failure,
             metrics,
+            counts,
             batch: RefCell::new(journal_batch),
             pending: RefCell::new(Rc::new(PendingFlush::default())),
             scheduled: Cell::new(false),
@@ -91,12 +111,18 @@ impl Recorder {
     }
 
     /// Makes `event` durable. The flush runs as a task queued behind everything that is ready in this turn, so that
-    /// requests which arrive together share it.
+    /// requests which arrive together share it. The record carries the pending counts of `request`.
     ///
     /// # Errors
     /// [`Refusal::AuditUnavailable`]: nothing may be released.
-    pub fn record(self: &Rc<Self>, event: &Event<'_>) -> impl Future<Output = Result<Receipt, Refusal>> + use<> {
+    pub fn record(
+        self: &Rc<Self>,
+        event: &Event<'_>,
+        request: Option<Id>,
+    ) -> impl Future<Output = Result<Receipt, Refusal>> + use<> {
         self.batch.borrow_mut().push(event);
+        let has_counts = request.is_some_and(|request| self.counts.carry(request, &mut self.batch.borrow_mut()));
+        let counts = (has_counts && event.outcome != EventOutcome::Deny).then(|| Rc::clone(&self.counts));
         self.metrics.audit_events[event.event][event.outcome].increment();
         let pending = Rc::clone(&self.pending.borrow());
         if !self.scheduled.replace(true) {
@@ -104,7 +130,9 @@ impl Recorder {
             tokio::task::spawn_local(async move { recorder.flush().await });
         }
         poll_fn(move |context| match pending.done.get() {
-            Some(true) => Poll::Ready(Ok(Receipt(()))),
+            Some(true) => {
+                Poll::Ready(counts.as_ref().map_or(Ok(()), |counts| counts.check_not_handed_over()).map(Receipt))
+            }
             Some(false) => Poll::Ready(Err(Refusal::AuditUnavailable)),
             None => {
                 pending.waiting.borrow_mut().push(context.waker().clone());
@@ -155,6 +183,7 @@ impl Recorder {
     /// A single record is flushed inline, since handing it off takes as long as the flush. Several are handed off,
     /// because this thread is then busy with other requests.
     async fn append(&self) -> Result<(), JournalError> {
+        self.counts.seal_into(&mut self.batch.borrow_mut());
         if is_active(Bug::AuditAfterResponse) {
             return self.journal.append_lazy(&mut self.batch.borrow_mut());
         }

@@ -207,8 +207,9 @@ async fn finish(
     // The response may rest on a state that has been superseded, for example by a revocation.
     request.staleness.check()?;
     confirm_leadership(worker, audit).await?;
-    let (receipt, response) = record(worker, request, effect, audit, permit).await?;
     use_counts::count(worker, request, permit, audit);
+    let (receipt, response) = record(worker, request, effect, audit, permit).await?;
+    worker.counts.settle(request.id).await?;
     Ok(respond(response, receipt))
 }
 

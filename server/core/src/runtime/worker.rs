@@ -22,6 +22,7 @@ use crate::error::{Detail, NoDecision, Problem, Refusal};
 use crate::metrics::Shard;
 use crate::request::consultation::Consultation;
 use crate::runtime::app::App;
+use crate::runtime::counts::PendingCounts;
 use crate::runtime::denial_observer::DenialObserver;
 use crate::runtime::detached::TaskTracker;
 use crate::runtime::remote::RUNS_MAX;
@@ -48,6 +49,7 @@ pub struct Worker {
     /// Its links for calls to any member, by number.
     pub(super) member_links: Rc<RefCell<BTreeMap<u64, Rc<LeaderLink>>>>,
     recorder: Rc<Recorder>,
+    pub(crate) counts: Rc<PendingCounts>,
     /// A handle to this worker, for tasks that outlive a request.
     weak_self: Weak<Self>,
 }
@@ -60,7 +62,9 @@ impl Worker {
     pub fn new(app: Arc<App>) -> Result<Self, keyward_storage::StoreError> {
         let reader = ThreadReader::new(app.store.reader()?, Arc::clone(app.barrier.generations()));
         let metrics = app.metrics.shard();
-        let recorder = Recorder::new(Arc::clone(app.journal()), Arc::clone(&app.failure), Arc::clone(&metrics));
+        let counts = PendingCounts::new(Arc::clone(&app));
+        let recorder =
+            Recorder::new(Arc::clone(app.journal()), Arc::clone(&app.failure), Arc::clone(&metrics), counts.clone());
         Ok(Self {
             app,
             reader,
@@ -70,6 +74,7 @@ impl Worker {
             relay_link: Rc::default(),
             member_links: Rc::default(),
             recorder,
+            counts,
             weak_self: Weak::new(),
         })
     }
@@ -94,6 +99,7 @@ impl Worker {
             relay_link: Rc::clone(&self.relay_link),
             member_links: Rc::clone(&self.member_links),
             recorder: Rc::clone(&self.recorder),
+            counts: Rc::clone(&self.counts),
             weak_self: Weak::clone(weak_self),
         })
     }
@@ -249,13 +255,23 @@ impl Worker {
         }
     }
 
+    /// Adds encoded [counts](crate::runtime::counts) to the next record of a request. Their first `caller_len` bytes are
+    /// left out if the entries before them have the same.
+    ///
+    /// # Errors
+    /// The node is sealed.
+    pub fn add_counts(&self, audit: &AuditContext, entries: Vec<u8>, caller_len: usize) -> Result<(), Refusal> {
+        self.counts.add(audit.request, self.app.barrier.keyring()?, entries, caller_len);
+        Ok(())
+    }
+
     /// Records and counts a refusal that shadow mode does not enforce. Nobody waits for the record.
     pub(crate) fn record_in_shadow(&self, audit: &AuditContext, reason: &'static str, code: &'static str) {
         self.count_in_shadow(audit, reason);
         let (text, barrier) = (audit.request.to_uuid(), &self.app.barrier);
         let mut event = audit.event(&text, barrier.entropy(), barrier.now(), EventOutcome::Deny, Some(code));
         (event.tenant_id, event.decision_source) = (tenant_id(self.app.tenant()), Some("shadow"));
-        drop(self.recorder.record(&event));
+        drop(self.recorder.record(&event, None));
     }
 
     /// Counts such a refusal for the reports. One that names no secret is counted for its endpoint.
@@ -278,7 +294,7 @@ impl Worker {
         let text = audit.request.to_uuid();
         let mut event = audit.event(&text, self.app.barrier.entropy(), self.app.barrier.now(), outcome, code);
         event.tenant_id = tenant_id(self.app.tenant());
-        self.recorder.record(&event)
+        self.recorder.record(&event, Some(audit.request))
     }
 
     fn count_refusal(&self, audit: &AuditContext, outcome: EventOutcome, code: &'static str) {

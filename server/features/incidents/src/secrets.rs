@@ -8,7 +8,7 @@ use keyward_core::audit::caller_name::Subject;
 use keyward_core::error::Refusal;
 use keyward_core::runtime::enforcement;
 use keyward_model::Timestamp;
-use keyward_reports::{Inquiry, ValueState, VersionRead};
+use keyward_reports::{Callers, Inquiry, ValueState, VersionRead};
 use keyward_rotation::schedules::unattended::Unattended;
 use serde::{Deserialize, Serialize};
 use tokio::task::yield_now;
@@ -157,8 +157,10 @@ pub(crate) async fn discover(run: &Run<'_>, record: &mut Record) -> Result<(), R
     names.dedup();
     let until = record.progress.blocked_at.unwrap_or(Timestamp::MAX);
     let origins = changes::origin_filter(run, record)?;
+    let is_token = record.principal.name.starts_with("token ") && !record.principal.name.starts_with("token role ");
+    let callers = Callers { origins, names, is_credential: is_token || record.principal.login_path.is_none() };
     let reads_since =
-        async |since| match inquire(run, since, async |inquiry| inquiry.reads(&origins, &names, until).await).await {
+        async |since| match inquire(run, since, async |inquiry| inquiry.reads(&callers, until).await).await {
             Ok(found) => Ok(found),
             Err(refusal) => cause(&refusal).map(|cause| (Vec::new(), vec![format!("{READS_UNKNOWN}: {cause}")])),
         };

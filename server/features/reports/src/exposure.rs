@@ -13,13 +13,13 @@ use std::sync::Arc;
 use keyward_api::reports::{Exposure, ExposureStatus};
 use keyward_core::error::Refusal;
 use keyward_model::Timestamp;
-use keyward_usage::{Coverage, Query};
+use keyward_usage::{Callers, Coverage, Query, Subjects};
 
 use self::compare::Replaced;
 use self::held::Held;
 use self::principal::PrincipalMatcher;
 use self::status::Leases;
-use crate::counted::{self, Read};
+use crate::counted::{self, ByKey, Read};
 use crate::output::{Encoded, Head, Rows, time};
 use crate::selection::Selection;
 use crate::walk::{State, Stored, Walk};
@@ -36,9 +36,55 @@ pub(crate) async fn report(selection: &Selection<'_>, principal: &str) -> Result
     let wanted = PrincipalMatcher::find(selection, principal)?;
     let mut walk = Walk::new(selection);
     let (counts, coverage) = counted::fetch(&mut walk, selection.query(wanted.subjects())).await?;
-    let leases = Leases::of(selection, &counts).await?;
     let mut held = Held::find(selection, &wanted).await?;
-    let (mut found, mut maybe_read) = (Vec::<Found>::new(), Vec::new());
+    let (mut found, mut maybe_read) = examine(walk, counts, &held).await?;
+
+    let mut head = Head::new(selection).with_times(&coverage).with_uncounted_mounts()?;
+    let mut known: BTreeSet<_> = found.iter().map(|found| Arc::clone(&found.subject)).collect();
+    if !wanted.is_among(&known) && selection.since.is_some() {
+        known = earlier_subjects(selection, &wanted).await?;
+    }
+    known.extend(held.subjects().filter(|subject| wanted.may_be(subject)).map(Arc::<str>::from));
+    head.summary.gaps.append(&mut held.visible.hidden);
+    let principals = wanted.choose(&known, !maybe_read.is_empty(), &mut head.summary)?;
+    head.summary.gaps.extend(principal::gaps(selection, &principals, &known)?);
+    found.retain(|found| principals.iter().any(|name| **name == *found.subject));
+    let callers = wanted.callers(selection, &principals)?;
+    let mut is_one_subject = principals.len() == 1;
+    if callers.origins.any.is_empty() {
+        head.note("reads by tokens that it created are not included: ask for its accessor, user, role or entity");
+    } else {
+        let (further, dropped) = Box::pin(by_origin(selection, callers, &held, &mut head.summary.gaps)).await?;
+        is_one_subject &= further.is_empty();
+        found.extend(further);
+        maybe_read = merge(maybe_read.into_iter().chain(dropped), false);
+    }
+    if !maybe_read.is_empty() {
+        let count = maybe_read.len();
+        head.summary.gaps.push(format!("some readers of {count} secrets were dropped at a limit: see `maybe_read`"));
+    }
+    let replaced = found.iter_mut().filter_map(|found| Some((&mut *found.row, found.replaced.as_deref()?))).collect();
+    compare::all(selection, replaced).await?;
+    let mut rows = merge(found.into_iter().map(|found| found.row), is_one_subject);
+    held.add_rows(&wanted, &principals, &mut rows);
+    rows.append(&mut maybe_read);
+    add_notes(&mut head, &rows, &coverage, selection.start());
+    head.summary.principals = principals;
+    head.encode(rows, |a, b| {
+        let rank = |row: &Exposure| {
+            (!row.needs_rotation, row.status == ExposureStatus::MaybeRead, Reverse(row.classification))
+        };
+        (rank(a), &a.secret, b.version).cmp(&(rank(b), &b.secret, a.version))
+    })
+    .await
+}
+
+/// The versions that were read, and the rows of the secrets that have lost readers at a limit.
+async fn examine(walk: Walk<'_, '_>, counts: ByKey, held: &Held) -> Result<(Vec<Found>, Rows<Exposure>), Refusal> {
+    let selection = walk.selection;
+    let leases = Leases::of(selection, &counts).await?;
+    let mut found = Vec::new();
+    let mut maybe_read = Vec::new();
     counted::join(walk, counts, |read| {
         for reader in &read.counts.readers {
             let status =
@@ -59,35 +105,29 @@ pub(crate) async fn report(selection: &Selection<'_>, principal: &str) -> Result
         Ok(())
     })
     .await?;
+    Ok((found, maybe_read))
+}
 
-    let mut head = Head::new(selection).with_times(&coverage).with_uncounted_mounts()?;
-    if !maybe_read.is_empty() {
-        let count = maybe_read.len();
-        head.summary.gaps.push(format!("some readers of {count} secrets were dropped at a limit: see `maybe_read`"));
-    }
-    let mut known: BTreeSet<_> = found.iter().map(|found| Arc::clone(&found.subject)).collect();
-    if !wanted.is_among(&known) && selection.since.is_some() {
-        known = earlier_subjects(selection, &wanted).await?;
-    }
-    known.extend(held.subjects().filter(|subject| wanted.may_be(subject)).map(Arc::<str>::from));
-    head.summary.gaps.append(&mut held.visible.hidden);
-    let principals = wanted.choose(&known, !maybe_read.is_empty(), &mut head.summary)?;
-    head.summary.gaps.extend(principal::gaps(selection, &principals, &known)?);
-    found.retain(|found| principals.iter().any(|name| **name == *found.subject));
-    let replaced = found.iter_mut().filter_map(|found| Some((&mut *found.row, found.replaced.as_deref()?))).collect();
-    compare::all(selection, replaced).await?;
-    let mut rows = merge(found.into_iter().map(|found| found.row), principals.len());
-    held.add_rows(&wanted, &principals, &mut rows);
-    rows.append(&mut maybe_read);
-    add_notes(&mut head, &rows, &coverage, selection.start());
-    head.summary.principals = principals;
-    head.encode(rows, |a, b| {
-        let rank = |row: &Exposure| {
-            (!row.needs_rotation, row.status == ExposureStatus::MaybeRead, Reverse(row.classification))
-        };
-        (rank(a), &a.secret, b.version).cmp(&(rank(b), &b.secret, a.version))
-    })
-    .await
+/// Like [`examine`], for the reads of the principal under other names. Adds the reasons why there may be more to `gaps`.
+async fn by_origin(
+    selection: &Selection<'_>,
+    callers: Callers,
+    held: &Held,
+    gaps: &mut Vec<String>,
+) -> Result<(Vec<Found>, Rows<Exposure>), Refusal> {
+    let checked = selection.checked.get();
+    let mut walk = Walk::new(selection);
+    let (mut counts, coverage) = counted::fetch(&mut walk, selection.query(Subjects::Origins(callers.clone()))).await?;
+    let mut warnings = coverage.warnings(selection.start());
+    warnings.retain(|warning| !gaps.contains(warning));
+    gaps.append(&mut warnings);
+    counts.retain(|_, secret| {
+        secret.readers.retain(|reader| callers.names.iter().all(|name| **name != *reader.subject));
+        !secret.readers.is_empty() || secret.dropped_until.is_some()
+    });
+    let found = examine(walk, counts, held).await;
+    selection.checked.set(checked);
+    found
 }
 
 /// The subjects that read a visible secret at any time. They tell a principal without reads in the period from a
@@ -119,8 +159,8 @@ fn row(read: &Read<'_>, version: u64, status: ExposureStatus, reads: u64, last_r
 }
 
 /// Adds up the rows of an entity's subjects.
-fn merge(rows: impl Iterator<Item = Box<Exposure>>, subjects: usize) -> Rows<Exposure> {
-    if subjects == 1 {
+fn merge(rows: impl Iterator<Item = Box<Exposure>>, is_one_subject: bool) -> Rows<Exposure> {
+    if is_one_subject {
         return rows.collect();
     }
     let mut merged = BTreeMap::<_, Box<Exposure>>::new();
@@ -150,8 +190,8 @@ fn add_notes(head: &mut Head<'_, '_>, rows: &[Box<Exposure>], coverage: &Coverag
         head.note("`rotated` says nothing about copies that others made");
     }
     head.note(
-        "reads by tokens that the principal created, and responses that others had wrapped, are counted under other \
-         names: see `keyward audit search`",
+        "responses that others had wrapped, and reads by its child tokens before release 0.18, are counted under \
+         other names: see `keyward audit search`",
     );
     if coverage.counted_since.is_some_and(|start| start.max(since) < coverage.days_since) {
         head.note(format!("numbers of reads, but not the rows, begin at {}", time(coverage.days_since)));

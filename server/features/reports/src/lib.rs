@@ -27,6 +27,8 @@ mod turns;
 mod unread;
 mod walk;
 
+pub use keyward_usage::Callers;
+
 pub use self::certificates::census::CertificateCensus;
 pub use self::endpoints::ENDPOINTS;
 pub use self::exposure::inquiry::{Inquiry, ValueState, VersionRead};

@@ -13,6 +13,7 @@ use keyward_core::pipeline::endpoint::{
     AuditSpec, Effect, Endpoint, Guard, Handler, RunsOn, SYS_WRITE, Safeguard, ScopeRule,
 };
 use keyward_core::pipeline::pep;
+use keyward_core::runtime::counts::CountsIndex;
 use keyward_core::runtime::enforcement::ClusterSettings;
 use keyward_core::runtime::worker::Worker;
 use keyward_model::Id;
@@ -406,6 +407,7 @@ async fn remove(context: &Context<'_>, number: u64) -> Result<ApiResponse, Refus
         ));
     }
     let force = context.params.bool("force")?.unwrap_or(false);
+    (app.state::<CountsIndex>().take_over)(context.worker, number).await;
     let remove = |draft: &mut Draft<'_>| {
         let Some(row) = rows::draft_node(draft, number)? else { return Ok(false) };
         // Checked in the transaction, where removals are ordered: Raft still counts a member that was just removed.

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use keyward_core::audit::record::AuditContext;
 use keyward_core::error::Refusal;
+use keyward_core::runtime::counts::CountsIndex;
 use keyward_core::runtime::worker::Worker;
 use keyward_model::event::EventKind;
 use keyward_model::{Id, Table};
@@ -276,6 +277,11 @@ async fn reconcile(worker: &Worker, state: &mut JobState) -> Result<(), String> 
     let (me, led_ms) = (app.cluster.number(), u64::try_from(leads_since.elapsed().as_millis()).unwrap_or(u64::MAX));
     let dead = || autopilot.dead_member(me, led_ms, &rows, &members).map(Step::RemoveDead);
     let Some(step) = next(me, &rows, &members, &settled, &overdue).or_else(dead) else { return Ok(()) };
+    if let Step::Replace(_, new) | Step::FinishReplacement(new) = step
+        && let Some(old) = rows.iter().find(|(number, _)| *number == new).and_then(|(_, row)| row.replaces)
+    {
+        (app.state::<CountsIndex>().take_over)(worker, old).await;
+    }
     let changed = match step {
         Step::Add(number, address) => node.add_learner(number, address).await,
         Step::Readdress(number, address) => node.set_address(number, address).await,

@@ -11,6 +11,7 @@ use std::time::Duration;
 use keyward_audit::JournalError;
 use keyward_core::error::Refusal;
 use keyward_core::runtime::app::App;
+use keyward_core::runtime::counts::CountsIndex;
 use keyward_core::runtime::job::{Job, RunsOn, repeat};
 use keyward_core::runtime::state::NodeState;
 use keyward_core::runtime::worker::Worker;
@@ -74,11 +75,15 @@ impl Retention {
         let Some(acknowledged) = crate::node::acknowledged(app) else { return };
         // Records reach their Merkle tree before they go. A tree that fails must not keep a full disk full.
         let is_tree_behind = LazyCell::new(|| app.journal().trees().update().is_behind);
+        let indexed = LazyCell::new(|| (app.state::<CountsIndex>().catch_up)(app));
         let remover = Remover {
             dir: &app.config.data.join("audit"),
             journal: app.journal(),
             limits: &app.config.audit.retention,
-            acknowledged: &|stream| if *is_tree_behind { 0 } else { acknowledged.through(stream) },
+            acknowledged: &|stream| {
+                let indexed = if stream == app.journal().stream() { *indexed } else { u64::MAX };
+                if *is_tree_behind { 0 } else { acknowledged.through(stream).min(indexed) }
+            },
             now: app.barrier.now(),
             entropy: app.barrier.entropy(),
             state: self,

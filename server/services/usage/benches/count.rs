@@ -32,13 +32,13 @@ fn read<'a>((key, path): &'a Secret, subject: &'a Subject, at: Timestamp) -> Rea
     }
 }
 
-/// Includes the clock and the moves into the shared tables.
+/// Includes the clock.
 fn count(criterion: &mut Criterion) {
-    // Within a thread's buffer, within the tables, and beyond both.
+    // Within the limits, and beyond them.
     for (secret_count, subject_count) in [(1, 1), (100, 10), (10_000, 1), (1_000_000, 1), (1, 10_000)] {
         let (secrets, subjects) = (secrets(secret_count), subjects(subject_count));
         let mut reads = subjects.iter().flat_map(|name| secrets.iter().map(move |secret| (secret, name))).cycle();
-        let counter = Counter::new(1);
+        let counter = Counter::default();
         criterion.bench_function(&format!("count/{secret_count} secrets, {subject_count} subjects"), |bencher| {
             bencher.iter(|| reads.next().map(|(secret, name)| counter.count(&read(secret, name, SystemClock.now()))));
         });
@@ -47,7 +47,7 @@ fn count(criterion: &mut Criterion) {
 
 /// Three subjects read each secret on every day and node. The nodes' work is done in turn.
 fn query(criterion: &mut Criterion) {
-    let (counter, secrets, subjects) = (Counter::new(1), secrets(100_000), subjects(1000));
+    let (counter, secrets, subjects) = (Counter::default(), secrets(100_000), subjects(1000));
     let since = SystemClock.now().plus_seconds(-30 * 86_400);
     for day in 1..=30 {
         for (number, secret) in secrets.iter().enumerate() {

@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,12 +14,12 @@ use keyward_model::{OrderBy as _, Timestamp};
 use keyward_peers::rows;
 use serde::{Deserialize, Serialize};
 
-use crate::counter::lock;
+use crate::counter::{Counter, lock};
 use crate::key::SecretKey;
 use crate::members::{self, CLOCK_TOLERANCE_NS};
-use crate::node;
 use crate::readers::{Cause, MissingNode, Reader, Readers};
 use crate::table::{COUNTS_PER_SECRET_MAX, Total};
+use crate::{node, removed};
 
 /// Time for a member to answer on a fast network, including the time to connect.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -63,8 +64,10 @@ pub async fn watch(worker: &Worker, secret: SecretKey, version: u64) -> Result<R
 }
 
 async fn gather(worker: &Worker, query: Query) -> Result<Readers, Refusal> {
-    // A removed member took its counts with it.
-    let removed = rows::last_removal(worker.reader())?;
+    let removals = rows::removals(worker.reader())?;
+    let now = worker.app.barrier.now();
+    let removed = node::scan_removed(&worker.app, removals, move |counter| select(counter, query, now)).await;
+    let removed = removed.map(|answer| (removed::NAME.to_owned(), answer));
     let body = serde_json::to_vec(&query).map_err(|error| Refusal::internal(error.to_string()))?;
     let decode = |body: Bytes| {
         let answer: Answer = serde_json::from_slice(&body).map_err(|_| Cause::NoAnswer)?;
@@ -72,13 +75,11 @@ async fn gather(worker: &Worker, query: Query) -> Result<Readers, Refusal> {
     };
     let asked = members::ask(worker, &READERS, body.into(), (ANSWER_TIMEOUT, ANSWER_BYTES_MAX), decode);
     let (own, answers) = join(answer(worker, query), asked).await;
-    Ok(merge(answers?.into_iter().chain([(worker.app.cluster.name().to_owned(), own)]), removed))
+    Ok(merge(answers?.into_iter().chain([(worker.app.cluster.name().to_owned(), own)]).chain(removed)))
 }
 
-fn merge(
-    answers: impl IntoIterator<Item = (String, Result<Answer, Cause>)>,
-    mut lost_until: Option<Timestamp>,
-) -> Readers {
+fn merge(answers: impl IntoIterator<Item = (String, Result<Answer, Cause>)>) -> Readers {
+    let mut lost_until: Option<Timestamp> = None;
     let (mut merged, mut missing) = (BTreeMap::new(), Vec::new());
     for (name, answer) in answers {
         let answer = match answer {
@@ -103,15 +104,16 @@ fn merge(
 }
 
 async fn answer(worker: &Worker, query: Query) -> Result<Answer, Cause> {
-    let barrier = &worker.app.barrier;
-    let found = node::with_counter(&worker.app, |counter| {
-        let (counts, dropped_until) = match query.watch {
-            Some(version) => counter.table(query.secret).watch(query.secret, version, barrier.now()),
-            None => counter.table(query.secret).of_secret(query.secret),
-        };
-        Answer { counts, lost_until: dropped_until.max(lock(&counter.history).lost_until()), now: barrier.now() }
-    });
-    found.await
+    let clock = Arc::clone(worker.app.barrier.clock());
+    node::scan(&worker.app, move |counter| select(counter, query, clock.now())).await
+}
+
+fn select(counter: &Counter, query: Query, now: Timestamp) -> Answer {
+    let (counts, dropped_until) = match query.watch {
+        Some(version) => counter.table(query.secret).watch(query.secret, version, now),
+        None => counter.table(query.secret).of_secret(query.secret),
+    };
+    Answer { counts, lost_until: dropped_until.max(lock(&counter.history).lost_until()), now }
 }
 
 async fn respond(worker: &Worker, body: Bytes) -> NodeResponse {
@@ -149,7 +151,7 @@ mod tests {
     fn answers_are_added_on_one_clock() {
         let slow_clock = sample(95, Some(50), 100).on_clock(at(1000));
         let answers = [("a", Ok(sample(900, None, 1000))), ("b", Ok(slow_clock)), ("c", Err(Cause::Sealed))];
-        let merged = merge(answers.map(|(name, answer)| (name.to_owned(), answer)), Some(at(10)));
+        let merged = merge(answers.map(|(name, answer)| (name.to_owned(), answer)));
         assert_eq!(merged.readers, [Reader { version: 7.into(), subject: "web".into(), reads: 4, last_read: at(995) }]);
         assert_eq!(merged.missing, [MissingNode { name: "c".into(), cause: Cause::Sealed }]);
         assert_eq!(merged.lost_until, Some(at(950)));

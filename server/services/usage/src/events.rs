@@ -1,5 +1,6 @@
-//! Turns the reads and denials of requests into counts.
+//! Turns the reads and denials of requests into entries for their audit records.
 
+use std::borrow::Cow;
 use std::fmt;
 
 use keyward_cedar::Action;
@@ -13,16 +14,20 @@ use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::Mount;
 
 use crate::Subject;
+use crate::callers::Descent;
 use crate::denied::Denied;
+use crate::entry::Entry;
 use crate::key::{SecretKey, Version};
-use crate::node;
 use crate::query::{ANONYMOUS, Kind, Name, Target};
-use crate::read::{Flags, Read, ReadKind};
+use crate::read::{Flags, ReadKind};
+use crate::{indexer, node};
 
 /// The lowest classification whose reads are watched for surges.
 const SENSITIVE_FROM: u8 = 3;
 /// A denial of a longer path is counted for its kind of route, because any caller can make paths up.
 const DENIED_PATH_BYTES_MAX: usize = 1024;
+/// Enough for the entries of most reads, so that their buffer does not grow.
+const ENTRIES_BYTES: usize = 256;
 
 /// A value that a caller obtained.
 #[derive(Clone, Copy)]
@@ -84,25 +89,40 @@ pub(crate) fn count_use(
 }
 
 fn count_read(worker: &Worker, session: &Session, audit: &AuditContext, obtained: &ValueRead<'_>, way: ReadKind) {
-    let Some(counter) = node::counter(&worker.app) else { return };
+    if !node::is_counting(&worker.app) {
+        return;
+    }
     let (purpose, grant) = match (audit.egress_use, &audit.details) {
         (Some(used), _) => (used.has_purpose, used.has_grant),
         (None, Some(details)) => (details.purpose_of_use.is_some(), details.grant.is_some()),
         (None, None) => (false, false),
     };
     let bound = audit.token.as_ref().is_some_and(|token| token.jkt.is_some() || token.x5t.is_some());
-    counter.count(&Read {
+    let read = Entry::Read {
         key: obtained.key,
         kind: obtained.kind,
-        mount: (obtained.mount.id, &obtained.mount.path),
         path: obtained.path,
         is_sensitive: obtained.classification >= Some(SENSITIVE_FROM),
         version: obtained.version,
-        subject: Subject::of(worker, session),
         way,
         flags: Flags::new(purpose, grant, bound),
         at: worker.app.barrier.now(),
-    });
+    };
+    let add = || {
+        let caller = Entry::Caller {
+            name: Subject::of(worker, session).name(),
+            origins: Cow::Borrowed(&worker.origin_refs(session).ok()?[..]),
+            descent: Descent::of(&session.token),
+            mount: (obtained.mount.id, &obtained.mount.path),
+        };
+        let entries = postcard::to_extend(&caller, Vec::with_capacity(ENTRIES_BYTES)).ok()?;
+        let caller_len = entries.len();
+        worker.add_counts(audit, postcard::to_extend(&read, entries).ok()?, caller_len).ok()
+    };
+    // The keys were dropped after the value was read.
+    if add().is_none() {
+        indexer::add_loss(&worker.app);
+    }
 }
 
 /// Counts an audit record with the outcome `deny`.
@@ -112,8 +132,9 @@ pub(crate) fn count_denial(worker: &Worker, audit: &AuditContext, code: &'static
         return;
     }
     let app = &worker.app;
-    // A sealed node cannot save counts.
-    let Some(counter) = node::counter(app).filter(|_| !app.barrier.is_sealed()) else { return };
+    if !node::is_counting(app) {
+        return;
+    }
     let subject = audit.token.as_ref().and_then(|token| token.name.get());
     let route = || audit.login.as_ref().map(|login| login.method).or(audit.engine).unwrap_or("other");
     let denied = Denied {
@@ -122,7 +143,10 @@ pub(crate) fn count_denial(worker: &Worker, audit: &AuditContext, code: &'static
         action: audit.action.unwrap_or_default().into(),
         reason: code.into(),
     };
-    counter.count_denial(denied, app.barrier.now());
+    if let Ok(entry) = postcard::to_stdvec(&Entry::Denial(denied, app.barrier.now())) {
+        // A sealed node counts no denials.
+        drop(worker.add_counts(audit, entry, 0));
+    }
 }
 
 fn denied_secret(worker: &Worker, audit: &AuditContext) -> Option<Name> {

@@ -49,20 +49,26 @@ impl Cutoff {
 pub(crate) struct Lifetimes(HashMap<u64, (Timestamp, Timestamp)>);
 
 impl Lifetimes {
-    pub(crate) fn note(&mut self, subject: u64, at: Timestamp) {
+    /// Returns the time until which entries were dropped to make room.
+    pub(crate) fn note(&mut self, subject: u64, at: Timestamp) -> Option<Timestamp> {
+        let mut dropped_until = None;
         if self.0.len() >= SUBJECTS_MAX {
             let cutoff = Cutoff::of(self.0.values().map(|span| (span.1, is_long(*span))));
             self.0.retain(|_, span| !cutoff.drops(span.1, is_long(*span)));
+            dropped_until = cutoff.until;
         }
         let span = self.0.entry(subject).or_insert((at, at));
         *span = (span.0.min(at), span.1.max(at));
+        dropped_until
     }
 
-    pub(crate) fn add_all(&mut self, other: &Self) {
-        for (subject, (first, last)) in &other.0 {
-            self.note(*subject, *first);
-            self.note(*subject, *last);
-        }
+    /// Returns the same as [`Lifetimes::note`].
+    pub(crate) fn add_all(&mut self, other: &Self) -> Option<Timestamp> {
+        other.0.iter().filter_map(|(subject, span)| self.note(*subject, span.0).max(self.note(*subject, span.1))).max()
+    }
+
+    pub(crate) fn last(&self, subject: u64) -> Option<Timestamp> {
+        self.0.get(&subject).map(|span| span.1)
     }
 
     pub(crate) fn is_lasting(&self, subject: u64) -> bool {

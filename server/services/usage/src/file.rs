@@ -1,9 +1,8 @@
-//! The file that keeps a node's counts across a restart, encrypted like a row. A clean stop renames it, and the next
-//! start renames it back, so the name shows whether it has every read.
+//! The snapshot of a tenant's counts, and the file with the inputs of its decisions. Both are encrypted like a row.
 
 mod first_layout;
 
-use std::path::PathBuf;
+use std::path::Path;
 use std::{fs, io};
 
 use keyward_crypto::Keyring;
@@ -12,12 +11,14 @@ use keyward_node::files;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::callers::{CallerSet, MergedOrigins};
 use crate::counter::{Counter, lock};
 use crate::decisions::Log;
 use crate::denied::DenialTable;
 use crate::eviction::Lifetimes;
 use crate::history::History;
-use crate::table::Table;
+use crate::key::SecretKey;
+use crate::table::{HashMap, Table};
 
 /// The table and key that the ciphertext is bound to. No row has them. A new layout needs a new key.
 const TABLE: keyward_model::Table = keyward_model::Table::Config;
@@ -32,92 +33,60 @@ struct FileContent {
     lifetimes: Lifetimes,
     tables: Vec<Table>,
     denials: Vec<DenialTable>,
+    /// `None` if an older release wrote the file. The callers of each table follow it.
+    merged: Option<MergedOrigins>,
 }
 
-#[derive(Debug)]
-pub(crate) struct CountsFile {
-    folder: PathBuf,
-    running: PathBuf,
-    stopped: PathBuf,
+/// Adds a snapshot to `counter`, and returns whether its release keeps a file of changes. Adds nothing after an error.
+pub(crate) fn load(body: Vec<u8>, keyring: &Keyring, counter: &Counter) -> io::Result<bool> {
+    let mut row = Row { key: KEY.to_vec(), rev: 0, group: Vec::new(), due: None, head: None, body };
+    let saved = if let Ok(plain) = keyring.open_row(TABLE, &row) {
+        FileContent::decode(plain.expose(), counter)
+    } else {
+        row.key = first_layout::KEY.to_vec();
+        let since = lock(&counter.history).since;
+        first_layout::decode(keyring.open_row(TABLE, &row).map_err(io::Error::other)?.expose(), since)
+    };
+    let saved = saved.map_err(io::Error::other)?;
+    let has_changes = saved.merged.is_some();
+    saved.add_to(counter);
+    Ok(has_changes)
 }
 
-impl CountsFile {
-    pub(crate) fn new(folder: PathBuf) -> Self {
-        Self { running: folder.join("counts"), stopped: folder.join("counts.final"), folder }
-    }
-
-    /// Marks the file as in use. Returns whether the node was stopped cleanly.
-    pub(crate) fn open(&self) -> io::Result<bool> {
-        match fs::rename(&self.stopped, &self.running) {
-            Ok(()) => fs::File::open(&self.folder)?.sync_all().map(|()| true),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
-            Err(error) => Err(error),
-        }
-    }
-
-    /// Marks the file as having every read.
-    pub(crate) fn close(&self) -> io::Result<()> {
-        fs::rename(&self.running, &self.stopped)
-    }
-
-    pub(crate) fn exists(&self) -> bool {
-        self.running.exists()
-    }
-
-    /// Adds the file to the counts that were made before it could be decrypted. Adds nothing after an error.
-    pub(crate) fn load(&self, keyring: &Keyring, counter: &Counter) -> io::Result<()> {
-        let body = fs::read(&self.running)?;
-        let mut row = Row { key: KEY.to_vec(), rev: 0, group: Vec::new(), due: None, head: None, body };
-        let saved = if let Ok(plain) = keyring.open_row(TABLE, &row) {
-            FileContent::decode(plain.expose(), counter)
-        } else {
-            row.key = first_layout::KEY.to_vec();
-            let since = lock(&counter.history).since;
-            first_layout::decode(keyring.open_row(TABLE, &row).map_err(io::Error::other)?.expose(), since)
-        };
-        saved.map_err(io::Error::other)?.add_to(counter);
-        Ok(())
-    }
-
-    /// Adds the saved inputs of decisions to `log`.
-    pub(crate) fn load_decisions(&self, keyring: &Keyring, log: &Log) -> io::Result<()> {
-        let body = fs::read(self.folder.join(DECISIONS_FILE))?;
-        let row = Row { key: DECISIONS_KEY.to_vec(), rev: 0, group: Vec::new(), due: None, head: None, body };
-        let plain = keyring.open_row(TABLE, &row).map_err(io::Error::other)?;
-        log.add_saved(postcard::from_bytes(plain.expose()).map_err(io::Error::other)?);
-        Ok(())
-    }
-
-    /// Writes the inputs of decisions, and returns the size of their file.
-    pub(crate) fn save_decisions(&self, log: &Log, keyring: &Keyring, entropy: &dyn Entropy) -> io::Result<usize> {
-        log.save(|content| {
-            let plain = SecretBytes::new(postcard::to_stdvec(content).map_err(io::Error::other)?);
-            let sealed = keyring.seal_row(TABLE, DECISIONS_KEY, 0, b"", None, None, plain.expose(), entropy);
-            files::create_private_dir(&self.folder)?;
-            files::write_private(&self.folder.join(DECISIONS_FILE), &sealed).map(|()| sealed.len())
-        })
-    }
-
-    /// Writes the counts that were made before `now`, and returns the size of the file.
-    pub(crate) fn save(
-        &self,
-        counter: &Counter,
-        now: Timestamp,
-        keyring: &Keyring,
-        entropy: &dyn Entropy,
-    ) -> io::Result<usize> {
-        counter.flush();
-        let unsaved = counter.take_unsaved();
-        let written = encode(counter, now).map_err(io::Error::other).and_then(|plain| {
-            let sealed = keyring.seal_row(TABLE, KEY, 0, b"", None, None, plain.expose(), entropy);
-            files::create_private_dir(&self.folder)?;
-            files::write_private(&self.running, &sealed).map(|()| sealed.len())
-        });
-        written.inspect_err(|_| counter.mark_unsaved(unsaved))
-    }
+/// Makes the snapshot of the counts before `now`.
+pub(crate) fn seal(counter: &Counter, now: Timestamp, keyring: &Keyring, entropy: &dyn Entropy) -> io::Result<Vec<u8>> {
+    let plain = encode(counter, now).map_err(io::Error::other)?;
+    Ok(keyring.seal_row(TABLE, KEY, 0, b"", None, None, plain.expose(), entropy))
 }
 
-/// Holds one lock at a time.
+/// Adds the saved inputs of decisions to `log`.
+pub(crate) fn load_decisions(folder: &Path, keyring: &Keyring, log: &Log) -> io::Result<()> {
+    let body = fs::read(folder.join(DECISIONS_FILE))?;
+    let row = Row { key: DECISIONS_KEY.to_vec(), rev: 0, group: Vec::new(), due: None, head: None, body };
+    let plain = keyring.open_row(TABLE, &row).map_err(io::Error::other)?;
+    log.add_saved(postcard::from_bytes(plain.expose()).map_err(io::Error::other)?);
+    Ok(())
+}
+
+/// Writes the inputs of decisions, and returns the size of their file.
+pub(crate) fn save_decisions(folder: &Path, log: &Log, keyring: &Keyring, entropy: &dyn Entropy) -> io::Result<usize> {
+    log.save(|content| {
+        let plain = SecretBytes::new(postcard::to_stdvec(content).map_err(io::Error::other)?);
+        let sealed = keyring.seal_row(TABLE, DECISIONS_KEY, 0, b"", None, None, plain.expose(), entropy);
+        files::create_private_dir(folder)?;
+        files::write_private(&folder.join(DECISIONS_FILE), &sealed).map(|()| sealed.len())
+    })
+}
+
+/// The callers of each count of each secret.
+fn callers(table: &Table) -> Vec<(&SecretKey, Vec<&CallerSet>)> {
+    table
+        .secrets
+        .iter()
+        .map(|(key, secret)| (key, secret.counts.iter().map(|count| &count.callers).collect()))
+        .collect()
+}
+
 fn encode(counter: &Counter, now: Timestamp) -> postcard::Result<SecretBytes> {
     fn part(value: &impl Serialize) -> postcard::Result<SecretBytes> {
         postcard::to_stdvec(value).map(SecretBytes::new)
@@ -127,6 +96,8 @@ fn encode(counter: &Counter, now: Timestamp) -> postcard::Result<SecretBytes> {
     let tables = counter.tables.iter().map(|table| part(&*lock(table)));
     let denials = counter.denials.iter().map(|table| part(&*lock(table)));
     let parts = [part(&history), part(&lifetimes)].into_iter().chain(tables).chain(denials);
+    let merged = part(&*lock(&counter.merged));
+    let parts = parts.chain([merged]).chain(counter.tables.iter().map(|table| part(&callers(&lock(table)))));
     let parts = parts.collect::<postcard::Result<Vec<_>>>()?;
     let mut plain = Vec::with_capacity(parts.iter().map(|part| part.expose().len()).sum());
     parts.into_iter().for_each(|part| plain.extend_from_slice(part.expose()));
@@ -140,21 +111,30 @@ impl FileContent {
             *plain = rest;
             Ok(value)
         }
-        Ok(Self {
+        let mut content = Self {
             history: next(&mut plain)?,
             lifetimes: next(&mut plain)?,
             tables: counter.tables.iter().map(|_| next(&mut plain)).collect::<postcard::Result<_>>()?,
             denials: counter.denials.iter().map(|_| next(&mut plain)).collect::<postcard::Result<_>>()?,
-        })
+            merged: if plain.is_empty() { None } else { Some(next(&mut plain)?) },
+        };
+        for table in &mut content.tables {
+            let mut callers: HashMap<SecretKey, Vec<CallerSet>> =
+                if content.merged.is_some() { next(&mut plain)? } else { HashMap::default() };
+            for (key, secret) in &mut table.secrets {
+                let mut callers = callers.remove(key).into_iter().flatten();
+                for count in &mut secret.counts {
+                    count.callers = callers.next().unwrap_or_else(|| CallerSet::unattributed(count.total.last_read));
+                }
+            }
+        }
+        Ok(content)
     }
 
     fn add_to(self, counter: &Counter) {
-        lock(&counter.history).add_saved(self.history);
-        {
-            let mut lifetimes = lock(&counter.lifetimes);
-            let recent = std::mem::replace(&mut *lifetimes, self.lifetimes);
-            lifetimes.add_all(&recent);
-        }
+        lock(&counter.history).add_saved(&self.history);
+        lock(&counter.lifetimes).add_all(&self.lifetimes);
+        lock(&counter.merged).add_all(&self.merged.unwrap_or_default());
         for (table, saved) in counter.tables.iter().zip(self.tables) {
             let mut table = lock(table);
             let recent = std::mem::replace(&mut *table, saved);

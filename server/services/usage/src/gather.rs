@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::join;
+use futures_util::future::join3;
 use keyward_core::error::Refusal;
+use keyward_core::formats;
 use keyward_core::runtime::node_call::{NodeCall, NodeResponse};
 use keyward_core::runtime::pause::Restored;
 use keyward_core::runtime::worker::Worker;
 use keyward_model::Timestamp;
-use keyward_peers::rows;
+use keyward_peers::rows::{self, NodeRow};
 use serde::{Deserialize, Serialize};
 use tokio::task::spawn_blocking;
 
@@ -17,10 +18,10 @@ use crate::counter::{Counter, lock};
 use crate::days::Day;
 use crate::history::History;
 use crate::members::{self, Answers, CLOCK_TOLERANCE_NS};
-use crate::node;
 use crate::query::{Counted, Coverage, Denials, Gap, GapCause, Query, SecretReads, Subjects, TEXTS_MAX};
 use crate::readers::{Cause, MissingNode};
-use crate::scan::{NodeDenials, NodeReads, Part, Sum};
+use crate::scan::{NodeDenials, NodeReads, Part, Sum, keep_names};
+use crate::{node, removed};
 
 /// Time for a member to scan its counts and to answer on a fast network. Beyond it, the member is reported as missing.
 const SCAN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -60,24 +61,48 @@ pub async fn reads(worker: &Worker, query: Query) -> Result<Counted<Box<SecretRe
 /// # Errors
 /// As [`reads`].
 pub async fn denials(worker: &Worker, query: Query) -> Result<Counted<Denials>, Refusal> {
-    gather::<NodeDenials>(worker, &DENIALS, query).await
+    gather::<NodeDenials>(worker, &DENIALS, Query { subjects: Subjects::None, ..query }).await
 }
 
 async fn gather<S: Sum>(worker: &Worker, call: &NodeCall, query: Query) -> Result<Counted<S::Row>, Refusal> {
-    let (removed, now) = (rows::last_removal(worker.reader())?, worker.app.barrier.now());
+    let now = worker.app.barrier.now();
+    let removals = rows::removals(worker.reader())?;
     // A node that is restored into was empty at its start, so its own history shows no loss.
     let restored = Restored::load(worker.reader())?.map(|restored| restored.at).filter(|at| *at >= query.since);
     let sent = for_members(query.clone())?;
-    let body = postcard::to_stdvec(&(&sent, now)).map_err(|error| Refusal::internal(error.to_string()))?;
-    let asked = members::ask(worker, call, body.into(), (SCAN_TIMEOUT, PART_BYTES_MAX), Ok);
-    let (own, others) = join(node::scan(&worker.app, move |counter| answer::<S>(counter, sent, 0)), asked).await;
-    let own = own.and_then(|encoded| encoded.map(Bytes::from).map_err(|_| Cause::NoAnswer));
+    let scan = |query: Query| move |counter: &Counter| answer::<S>(counter, query, 0).ok().map(Bytes::from);
+    let own = node::scan(&worker.app, scan(sent.clone()));
+    let removed = node::scan_removed(&worker.app, removals, scan(sent.clone()));
+    let (own, removed, others) = join3(own, removed, ask(worker, call, &sent, now)).await;
+    let encoded = |answer: Result<Option<Bytes>, Cause>| answer?.ok_or(Cause::NoAnswer);
+    let removed = removed.map(encoded);
     let mut answers = others?;
-    answers.insert(0, (worker.app.cluster.name().to_owned(), own));
+    answers.insert(0, (worker.app.cluster.name().to_owned(), encoded(own)));
     let merged = spawn_blocking(move || merge::<S>(answers, &query, removed, now));
     let mut merged = merged.await.map_err(|error| Refusal::internal(error.to_string()))?;
     merged.coverage.gaps.extend(restored.map(|until| Gap { node: None, from: None, until, cause: GapCause::Restored }));
     Ok(merged)
+}
+
+/// Asks the other members. One whose release knows no origins is asked for the principal's names.
+async fn ask(worker: &Worker, call: &NodeCall, query: &Query, now: Timestamp) -> Result<Answers<Bytes>, Refusal> {
+    let by_names = |row: &NodeRow| match &query.subjects {
+        Subjects::Origins(wanted) if row.supported_format() < formats::EVIDENCE => Some(wanted),
+        _ => None,
+    };
+    let body = |row: &NodeRow| {
+        let mut query = query.clone();
+        if let Some(wanted) = by_names(row) {
+            query.subjects = Subjects::Containing(wanted.names.clone());
+        }
+        // A member refuses an empty call, and is then reported as missing.
+        Bytes::from(postcard::to_stdvec(&(query, now)).unwrap_or_default())
+    };
+    let decode = |row: &NodeRow, answer: Bytes| match by_names(row) {
+        Some(wanted) => keep_names(&answer, wanted).map(Bytes::from).map_err(|_| Cause::NoAnswer),
+        None => Ok(answer),
+    };
+    members::ask_each(worker, call, body, (SCAN_TIMEOUT, PART_BYTES_MAX), decode).await
 }
 
 /// A query that selects no less, and fits into a call.
@@ -121,12 +146,14 @@ fn answer<S: Sum>(counter: &Counter, mut query: Query, behind: i64) -> postcard:
 fn merge<S: Sum>(
     answers: Answers<Bytes>,
     query: &Query,
-    removed: Option<Timestamp>,
+    removed: Option<Result<Bytes, Cause>>,
     now: Timestamp,
 ) -> Counted<S::Row> {
     let mut coverage = Coverage { days_since: Day::of(now).oldest_kept().start(), ..Coverage::default() };
     let (mut sum, mut starts) = (S::default(), Vec::new());
-    for (name, answer) in answers {
+    let members = answers.into_iter().map(|(name, answer)| (name, answer, GapCause::NotSaved));
+    let removed = removed.map(|answer| (removed::NAME.to_owned(), answer, GapCause::Removed));
+    for (name, answer, cause) in members.chain(removed) {
         let add = |body: Bytes| sum.add(&body).and_then(postcard::from_bytes::<Trailer>).map_err(|_| Cause::NoAnswer);
         let Trailer { history, dropped_until } = match answer.and_then(add) {
             Ok(trailer) => trailer,
@@ -136,11 +163,12 @@ fn merge<S: Sum>(
             }
         };
         let gap = |from, until, cause| Gap { node: Some(name.clone()), from, until, cause };
-        coverage.gaps.extend(history.losses.iter().map(|loss| gap(loss.from, loss.until, GapCause::NotSaved)));
+        coverage.gaps.extend(history.losses.iter().map(|loss| gap(loss.from, loss.until, cause)));
         coverage.gaps.extend(dropped_until.map(|until| gap(None, until, GapCause::Limit)));
-        starts.push((history.since, history.is_from_start));
+        if cause != GapCause::Removed {
+            starts.push((history.since, history.is_from_start));
+        }
     }
-    coverage.gaps.extend(removed.map(|until| Gap { node: None, from: None, until, cause: GapCause::Removed }));
     coverage.gaps.retain(|gap| gap.until >= query.since);
     // A node that joined later has missed nothing.
     let late = starts.iter().filter(|(_, is_from_start)| !is_from_start).map(|(since, _)| *since).max();
@@ -162,7 +190,7 @@ mod tests {
     }
 
     fn node(read_at: usize, since: i64, is_from_start: bool) -> Counter {
-        let counter = Counter::new(1);
+        let counter = Counter::default();
         *lock(&counter.history) = History { since: at(since), is_from_start, ..History::default() };
         counter.count(&Read::sample(1, 1, &Subject::named("web"), read_at));
         counter
@@ -179,7 +207,10 @@ mod tests {
             ("b".to_owned(), Ok(answer::<NodeReads>(&slow_clock, query.clone(), at(900).0).unwrap().into())),
             ("c".to_owned(), Err(Cause::NoReports)),
         ];
-        let Counted { rows, coverage } = merge::<NodeReads>(answers, &query, Some(at(901)), at(1000));
+        let removed = Counter::default();
+        removed.add_gap(at(901));
+        let removed = Ok(answer::<NodeReads>(&removed, query.clone(), 0).unwrap().into());
+        let Counted { rows, coverage } = merge::<NodeReads>(answers, &query, Some(removed), at(1000));
         assert_eq!((rows.len(), rows[0].reads, rows[0].readers[0].last_read), (1, 2, at(995)));
         assert_eq!((coverage.counted_since, coverage.is_from_start), (Some(at(10)), true));
         assert_eq!(

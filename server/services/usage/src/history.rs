@@ -4,7 +4,7 @@ use keyward_model::Timestamp;
 use serde::{Deserialize, Serialize};
 
 /// Most separate losses. The oldest two are then joined.
-const LOSSES_MAX: usize = 8;
+const LOSSES_MAX: usize = 64;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct History {
@@ -12,7 +12,7 @@ pub(crate) struct History {
     pub(crate) since: Timestamp,
     /// Whether the node had served nothing before.
     pub(crate) is_from_start: bool,
-    /// The time up to which the file has all counts.
+    /// The time up to which the files have all counts.
     pub(crate) saved: Option<Timestamp>,
     /// The oldest first.
     pub(crate) losses: Vec<Loss>,
@@ -29,7 +29,19 @@ pub(crate) struct Loss {
 impl History {
     /// Notes that counts between the last save and `until` may be missing.
     pub(crate) fn add_loss(&mut self, until: Timestamp, has_reads: bool) {
-        self.losses.push(Loss { from: self.saved, until, has_reads });
+        self.add(Loss { from: self.saved, until, has_reads });
+    }
+
+    /// Adds a loss, unless a known one includes it.
+    pub(crate) fn add(&mut self, loss: Loss) {
+        let includes = |outer: &Loss, inner: &Loss| {
+            outer.from <= inner.from && outer.until >= inner.until && (outer.has_reads || !inner.has_reads)
+        };
+        if self.losses.iter().any(|known| includes(known, &loss)) {
+            return;
+        }
+        self.losses.retain(|known| !includes(&loss, known));
+        self.losses.insert(self.losses.partition_point(|known| known.until <= loss.until), loss);
         if self.losses.len() > LOSSES_MAX {
             let (oldest, next) = (self.losses.remove(0), self.losses[0]);
             self.losses[0] = Loss {
@@ -40,10 +52,11 @@ impl History {
         }
     }
 
-    /// Puts the history of the file before the losses that were noted until it could be decrypted.
-    pub(crate) fn add_saved(&mut self, saved: Self) {
-        let recent = std::mem::replace(self, saved);
-        recent.losses.iter().for_each(|loss| self.add_loss(loss.until, loss.has_reads));
+    /// Takes the start of counting and the losses from the history of a snapshot.
+    pub(crate) fn add_saved(&mut self, saved: &Self) {
+        self.since = saved.since;
+        self.is_from_start = saved.is_from_start;
+        saved.losses.iter().for_each(|loss| self.add(*loss));
     }
 
     /// The end of the latest period whose reads were not counted or not saved.
@@ -59,7 +72,7 @@ mod tests {
     #[test]
     fn losses_are_bounded_and_none_is_forgotten() {
         let mut history = History::default();
-        for time in 1..=20 {
+        for time in 1..=LOSSES_MAX as i64 + 12 {
             history.saved = Some(Timestamp(10 * time));
             history.add_loss(Timestamp(10 * time + 1), time == 3);
         }

@@ -1,39 +1,49 @@
-//! Counts the reads of each secret version by subject, and denials, on each node and outside consensus.
+//! Counts the reads of each secret version by subject, and denials, as an index of each node's audit log.
 //!
 //! [`count`] notes a read. [`readers`] and [`watch`] ask every member about one secret, [`reads`] and [`denials`] about
 //! all. Counts are bounded and can be lost, but never silently: [`Readers`] and [`Coverage`] say what may be missing.
 //!
 //! | module | content |
 //! |---|---|
-//! | `key`, `read`, `events` | a read, and how requests become counts |
-//! | `counter` | a buffer for each thread, in front of the tables |
+//! | `key`, `read`, `events`, `entry` | a read, and how it gets into an audit record |
+//! | `indexer`, `folder` | from the audit log to the files of a tenant |
+//! | `index`, `counter` | from those files to memory |
+//! | `callers` | the origins of the reads of a count |
+//! | `copies`, `removed` | the files of other members; the counts of removed ones |
 //! | `table`, `denied`, `days`, `surge` | the reads and denials of a node, by day; their recent rate |
 //! | `eviction`, `history` | the choice of counts to drop at a limit; the periods without counts |
-//! | `node`, `file` | start, seal and stop; the encrypted file |
-//! | `tenants` | the files of the tenants other than `default` |
+//! | `node`, `file` | start, seal and stop; the encrypted snapshot |
+//! | `tenants` | the losses and the deletion of tenants |
 //! | `members` | the calls to other members |
 //! | `cluster`, `readers` | the readers of one secret |
 //! | `query`, `scan`, `gather` | the counts of all secrets: their types, the part of one node, the sum of all |
 //! | [`holders`] | the cached versions that clients report |
 //! | [`decisions`] | the distinct inputs of the requests that rules decided, for replay |
 
+mod callers;
 mod cluster;
+mod copies;
 mod counter;
 mod days;
 pub mod decisions;
 mod denied;
+mod entry;
 mod events;
 mod eviction;
 mod file;
+mod folder;
 mod gather;
 mod history;
 pub mod holders;
+mod index;
+mod indexer;
 mod key;
 mod members;
 mod node;
 mod query;
 mod read;
 mod readers;
+mod removed;
 mod scan;
 mod surge;
 mod table;
@@ -41,7 +51,9 @@ mod tenants;
 
 pub use keyward_core::audit::caller_name::Subject;
 
+pub use self::callers::Callers;
 pub use self::cluster::{READERS, readers, watch};
+pub use self::copies::COPY;
 pub use self::counter::Counter;
 pub use self::events::{ValueRead, count, count_account};
 pub use self::gather::{DENIALS, READS, denials, reads};

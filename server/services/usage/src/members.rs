@@ -35,11 +35,23 @@ pub(crate) async fn ask<T>(
     limits: (Duration, usize),
     decode: impl Fn(Bytes) -> Result<T, Cause>,
 ) -> Result<Answers<T>, Refusal> {
+    ask_each(worker, call, |_| body.clone(), limits, |_, answer| decode(answer)).await
+}
+
+/// Like [`ask`], for a call that depends on the member's release.
+pub(crate) async fn ask_each<T>(
+    worker: &Worker,
+    call: &NodeCall,
+    body: impl Fn(&NodeRow) -> Bytes,
+    limits: (Duration, usize),
+    decode: impl Fn(&NodeRow, Bytes) -> Result<T, Cause>,
+) -> Result<Answers<T>, Refusal> {
     let mut others = rows::nodes(worker.reader())?;
     others.retain(|(number, _)| *number != worker.app.cluster.number());
     let (body, decode) = (&body, &decode);
     let asked = others.iter().map(|(number, row)| async move {
-        (row.name.clone(), ask_one(worker, (*number, row), call, body.clone(), limits).await.and_then(decode))
+        let answer = ask_one(worker, (*number, row), call, body(row), limits).await;
+        (row.name.clone(), answer.and_then(|answer| decode(row, answer)))
     });
     Ok(join_all(asked).await)
 }

@@ -1,77 +1,62 @@
 //! The counts of this node through its start, seal and stop.
-//!
-//! Each tenant has its own counts and files. A loss in any of them is noted in the history of `default`, from which a
-//! tenant learns of it when it is loaded. Loading and unloading therefore need not mark a file.
 
-use std::io;
 use std::rc::Rc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, Instant};
+use std::{fs, io};
 
 use keyward_core::authorization::decision::observer::DecisionObserver;
 use keyward_core::formats;
 use keyward_core::pipeline::pep::use_counts::UseObserver;
 use keyward_core::runtime::app::App;
+use keyward_core::runtime::counts::CountsIndex;
 use keyward_core::runtime::denial_observer::DenialObserver;
 use keyward_core::runtime::job::{Job, Stop};
 use keyward_core::runtime::state::NodeState;
 use keyward_core::runtime::worker::Worker;
 use keyward_crypto::Keyring;
-use keyward_model::Clock;
-use keyward_state::Barrier;
-use tokio::task::spawn_blocking;
+use keyward_model::{Clock, Table, Timestamp};
 
 use crate::counter::{Counter, lock};
 use crate::decisions::{self, Log};
-use crate::events;
-use crate::file::CountsFile;
-use crate::history::History;
-use crate::holders;
+use crate::folder::{self, FINAL_SNAPSHOT, Folder, HEADER, SNAPSHOT, if_present};
+use crate::index::Index;
+use crate::indexer::{self, Indexer};
 use crate::members::FORMAT;
 use crate::readers::Cause;
-use crate::tenants;
+use crate::removed::RemovedMembers;
+use crate::{copies, events, file, holders, tenants};
 
-/// Shortest time between two writes of the file.
+/// Time between two updates of the index, and of its copies.
 pub(crate) const SAVE_INTERVAL: Duration = Duration::from_secs(5);
-/// Longest time between two writes of changed counts.
-pub(crate) const SAVE_INTERVAL_MAX: Duration = Duration::from_secs(300);
-/// A larger file is written less often: this many bytes per second.
-pub(crate) const SAVED_BYTES_PER_SECOND: usize = 256 * 1024;
+/// Longest time between two writes of the inputs of decisions.
+const DECISIONS_INTERVAL_MAX: Duration = Duration::from_secs(300);
+/// Larger files of decisions are written less often: this many bytes per second.
+const DECISIONS_BYTES_PER_SECOND: usize = 256 * 1024;
+/// Such a file counts as at least this large, since each costs a flush.
+const DECISIONS_BYTES_MIN: usize = 32 * 1024;
 
-/// The jobs that save the counts, and expire the reports of clients.
+/// The jobs that index and copy the counts, and expire the reports of clients.
 pub static JOBS: &[Job] = &[
     Job { name: "read counts", run: |worker, stop| Box::pin(save_regularly(worker, stop)) },
-    tenants::JOB,
+    copies::JOB,
     holders::JOB,
 ];
 
 struct Usage {
-    counter: Arc<Counter>,
+    /// `None` until it is needed, and while sealed.
+    index: Mutex<Option<Index>>,
+    removed: Mutex<Option<RemovedMembers>>,
     decisions: Log,
-    /// Locked during every use of the file.
-    file: Mutex<CountsFile>,
-    /// Whether the counter includes the file. Changed only while the file is locked.
-    is_loaded: AtomicBool,
-    /// The number of seals, each of which empties the counter.
-    seals: AtomicU64,
+    /// The last number of surges, so that metrics need not wait for the index.
+    surges: AtomicUsize,
     clock: Arc<dyn Clock>,
-    /// `None` for the tenant `default`.
-    guest: Option<TenantUsage>,
 }
 
-/// The parts that only a tenant other than `default` has.
-struct TenantUsage {
-    /// The counter of `default`.
-    of_node: Arc<Counter>,
-    barrier: Arc<Barrier>,
-    /// Whether the tenant was about to be unloaded, as opposed to deleted.
-    was_idle: AtomicBool,
-}
-
-/// The counter of a node that counts.
-pub(crate) fn counter(app: &App) -> Option<&Counter> {
-    app.config.usage.enabled.then(|| &*app.state::<Usage>().counter)
+/// Whether the node counts. If so, the tenant's state is created, so that it is saved before it is unloaded.
+pub(crate) fn is_counting(app: &App) -> bool {
+    decision_log(app).is_some()
 }
 
 /// The log of decisions of a node that counts.
@@ -82,44 +67,45 @@ pub(crate) fn decision_log(app: &App) -> Option<&Log> {
 /// The number of secrets of class 3 or 4 that this node serves far more often than it usually does.
 pub fn surges(app: &App) -> usize {
     let of = |app: &App| {
-        // The averages are in the file.
-        let usage = app.existing_state::<Usage>().filter(|usage| usage.is_loaded.load(Ordering::SeqCst));
-        usage.map_or(0, |usage| usage.counter.surges(app.barrier.now()))
+        let Some(usage) = app.existing_state::<Usage>() else { return 0 };
+        if let Ok(index) = usage.index.try_lock() {
+            let surges = index.as_ref().map_or(0, |index| index.counter.surges(app.barrier.now()));
+            usage.surges.store(surges, Ordering::Relaxed);
+        }
+        usage.surges.load(Ordering::Relaxed)
     };
     of(app) + app.loaded_tenants().iter().map(|tenant| of(tenant)).sum::<usize>()
-}
-
-/// Whether a tenant has counts that its files lack.
-pub(crate) fn is_changed(app: &App) -> bool {
-    app.existing_state::<Usage>().is_some_and(Usage::is_changed)
-}
-
-/// Writes the files of a tenant that have changed, and returns their size. Blocks.
-pub(crate) fn save(app: &App) -> io::Result<usize> {
-    if is_changed(app) { app.state::<Usage>().save(app, false) } else { Ok(0) }
 }
 
 /// Notes whether reads before this start are missing. Must be called before the node serves a request.
 ///
 /// # Errors
-/// The file of the last run cannot be marked as in use.
+/// The files of the last run cannot be marked as in use.
 pub fn start(app: &App) -> io::Result<()> {
     DenialObserver(events::count_denial).install(app);
     UseObserver(events::count_use).install(app);
     DecisionObserver(decisions::note).install(app);
-    let (usage, is_new) = (app.state::<Usage>(), !app.is_initialised());
-    {
-        let mut history = lock(&usage.counter.history);
-        (history.since, history.is_from_start) = (app.started, is_new);
+    CountsIndex {
+        store: indexer::store,
+        catch_up: indexer::release_records,
+        take_over: |worker, member| Box::pin(copies::take_over(worker, member)),
+        is_handed_over: copies::is_handed_over,
     }
+    .install(app);
+    let indexer = app.state::<Indexer>();
+    let root = &indexer.root;
+    let was_stopped = root.join(FINAL_SNAPSHOT).exists();
+    let is_new = !app.is_initialised();
     if !is_new {
-        usage.decisions.begin_at(app.started);
+        let decisions = &app.state::<Usage>().decisions;
+        decisions.begin_at(app.started);
+        if !was_stopped {
+            decisions.add_loss(app.started);
+        }
     }
-    // Also with counting off, so that a later run with counting on knows of the gap.
-    let was_stopped = lock(&usage.file).open()?;
-    if !was_stopped && !is_new {
-        usage.counter.add_gap(app.started);
-    }
+    indexer.start(app, was_stopped || is_new)?;
+    if_present(fs::rename(root.join(FINAL_SNAPSHOT), root.join(SNAPSHOT)))?;
+    if_present(fs::File::open(root).and_then(|folder| folder.sync_all()))?;
     holders::start(app)
 }
 
@@ -129,28 +115,21 @@ pub fn stop(app: &App) {
         return;
     }
     holders::stop(app);
-    let usage = app.state::<Usage>();
-    for tenant in app.loaded_tenants() {
-        save_or_warn(&tenant);
-        if is_changed(&tenant) {
-            usage.counter.add_gap(app.barrier.now());
-        }
-    }
-    let closed = usage.save(app, true).and_then(|_| {
-        let file = lock(&usage.file);
-        // A sealed node cannot save.
-        let is_saved = !usage.is_changed() && file.exists();
-        if is_saved && !may_be_downgraded(app) { file.close() } else { Ok(()) }
-    });
-    if let Err(error) = closed {
+    app.loaded_tenants().iter().for_each(|tenant| save_all(tenant));
+    save_all(app);
+    if let Err(error) = app.state::<Indexer>().stop(app).and_then(|()| mark_final(app)) {
         tracing::warn!(error = %error, "cannot save the read counts");
     }
 }
 
-fn save_or_warn(app: &App) {
-    if let Err(error) = save(app) {
-        tracing::warn!(tenant = app.tenant().name(), error = %error, "cannot save the read counts");
+/// Tells the next run, which may be of an older release, if the snapshots have all counts.
+fn mark_final(app: &App) -> io::Result<()> {
+    let root = &app.state::<Indexer>().root;
+    let mut is_final = !may_be_downgraded(app);
+    for tenant in folder::tenants(root)? {
+        is_final &= Folder::of(root, tenant).end()?.changes_len <= HEADER.len() as u64;
     }
+    if is_final { if_present(fs::rename(root.join(SNAPSHOT), root.join(FINAL_SNAPSHOT))).map(drop) } else { Ok(()) }
 }
 
 /// Whether a release that does not count reads may run before the next start. A sealed node cannot tell.
@@ -159,177 +138,159 @@ fn may_be_downgraded(app: &App) -> bool {
     !formats::load(&keys, &reader).is_ok_and(|format| format >= FORMAT)
 }
 
-/// Runs `query`, which must be short, on all counts of this node.
-pub(crate) async fn with_counter<T>(app: &Arc<App>, query: impl FnOnce(&Counter) -> T) -> Result<T, Cause> {
-    load(app).await?;
-    app.state::<Usage>().query(query)
-}
-
-/// Like [`with_counter`], on a blocking thread.
+/// Runs `query` on all counts of this node, on a blocking thread.
 pub(crate) async fn scan<T: Send + 'static>(
     app: &Arc<App>,
     query: impl FnOnce(&Counter) -> T + Send + 'static,
 ) -> Result<T, Cause> {
-    load(app).await?;
-    let app = Arc::clone(app);
-    spawn_blocking(move || app.state::<Usage>().query(query)).await.map_err(|_| Cause::NoAnswer)?
-}
-
-async fn load(app: &Arc<App>) -> Result<(), Cause> {
     if !app.config.usage.enabled {
         return Err(Cause::Disabled);
     }
-    if app.state::<Usage>().is_loaded.load(Ordering::SeqCst) {
-        return Ok(());
+    let found = run_blocking(app, |app| with_index(app, |index, _| Ok(query(&index.counter))));
+    found.await.map_err(|_| Cause::NoAnswer)?.ok_or(Cause::Sealed)
+}
+
+/// Like [`scan`], for the members that were removed at these times; `None` if there are none.
+pub(crate) async fn scan_removed<T: Send + 'static>(
+    app: &Arc<App>,
+    removals: Vec<(u64, Timestamp)>,
+    query: impl FnOnce(&Counter) -> T + Send + 'static,
+) -> Option<Result<T, Cause>> {
+    if removals.is_empty() {
+        return None;
     }
+    let found = run_blocking(app, move |app| {
+        let mut known = lock(&app.state::<Usage>().removed);
+        let keys = app.barrier.keyring().map_err(io::Error::other)?;
+        let loaded = RemovedMembers::load(known.take(), app, &keys, &removals)?;
+        Ok(query(&known.insert(loaded).counter))
+    });
+    Some(found.await.map_err(|_| Cause::NoAnswer))
+}
+
+pub(crate) async fn run_blocking<T: Send + 'static>(
+    app: &Arc<App>,
+    work: impl FnOnce(&App) -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
     let app = Arc::clone(app);
-    let load = move || {
-        let usage = app.state::<Usage>();
-        let file = lock(&usage.file);
-        if let Ok(keys) = app.barrier.keyring() {
-            usage.load(&app, &file, &keys);
+    tokio::task::spawn_blocking(move || work(&app)).await?
+}
+
+/// Runs `work` on the current index of a tenant; `None` while sealed.
+fn with_index<T>(app: &App, work: impl FnOnce(&mut Index, &Keyring) -> io::Result<T>) -> io::Result<Option<T>> {
+    let usage = app.state::<Usage>();
+    // Locked first, so that a seal either is seen here or drops the index afterwards.
+    let mut index = lock(&usage.index);
+    let Ok(keys) = app.barrier.keyring() else { return Ok(None) };
+    if index.is_none() {
+        if !app.tenant().is_default() {
+            // Its snapshot may have losses of the whole node.
+            update(app.default_tenant())?;
         }
-    };
-    spawn_blocking(load).await.map_err(|_| Cause::NoAnswer)
+        if let Err(error) = if_present(file::load_decisions(&tenants::folder(app), &keys, &usage.decisions)) {
+            tracing::warn!(error = %error, "cannot read the saved inputs of decisions; replay lacks them");
+            usage.decisions.add_loss(app.barrier.now());
+        }
+    }
+    let index = index.get_or_insert_with(|| Index::new(Counter::of(app)));
+    index.refresh(app, &keys)?;
+    work(index, &keys).map(Some)
+}
+
+fn update(app: &App) -> io::Result<()> {
+    with_index(app, |index, keys| if index.needs_snapshot() { index.write_snapshot(app, keys) } else { Ok(()) })
+        .map(drop)
+}
+
+/// Writes the inputs of decisions if they have changed, and returns the cost in bytes.
+fn save_decisions(app: &App) -> io::Result<usize> {
+    let Some(usage) = app.existing_state::<Usage>().filter(|usage| usage.decisions.is_changed()) else { return Ok(0) };
+    let folder = tenants::folder(app);
+    let saved = with_index(app, |_, keys| file::save_decisions(&folder, &usage.decisions, keys, app.barrier.entropy()));
+    Ok(saved?.map_or(0, |bytes| bytes.max(DECISIONS_BYTES_MIN)))
+}
+
+/// Puts a tenant's changes into its snapshot, since an older release reads only that.
+fn save_all(app: &App) {
+    let saved = with_index(app, |index, keys| {
+        if index.has_changes() || app.tenant().is_default() { index.write_snapshot(app, keys) } else { Ok(()) }
+    });
+    if let Err(error) = saved.and(save_decisions(app)) {
+        tracing::warn!(tenant = app.tenant().name(), error = %error, "cannot save the read counts");
+    }
+}
+
+/// The state of the job between its turns.
+#[derive(Clone, Copy, Default)]
+struct Turn {
+    /// The number of writes that the loaded indexes have.
+    writes: u64,
+    decisions_due: Option<Instant>,
+    /// The generation of the tenants at which the files of deleted ones were removed.
+    swept: Option<u64>,
 }
 
 async fn save_regularly(worker: Rc<Worker>, mut stop: Stop) {
-    if counter(&worker.app).is_none() {
-        return;
-    }
-    let (mut pause, mut is_failing) = (SAVE_INTERVAL, false);
-    while tokio::time::timeout(pause, stop.wait_for(|stop| *stop)).await.is_err() {
-        if !worker.app.state::<Usage>().is_changed() {
-            continue;
+    let mut turn = Turn::default();
+    let mut was_failing = false;
+    while tokio::time::timeout(SAVE_INTERVAL, stop.wait_for(|stop| *stop)).await.is_err() {
+        let next = run_blocking(&worker.app, move |app| turn.run(app)).await;
+        if let (Err(error), false) = (&next, was_failing) {
+            tracing::warn!(error = %error, "cannot save the read counts; they stay in the audit log");
         }
-        let app = Arc::clone(&worker.app);
-        let saved = spawn_blocking(move || app.state::<Usage>().save(&app, false)).await;
-        let saved = saved.unwrap_or_else(|error| Err(error.into()));
-        match &saved {
-            Ok(bytes) => {
-                let seconds = (bytes / SAVED_BYTES_PER_SECOND) as u64;
-                pause = Duration::from_secs(seconds).clamp(SAVE_INTERVAL, SAVE_INTERVAL_MAX);
-            }
-            Err(_) if is_failing => {}
-            Err(error) => tracing::warn!(error = %error, "cannot save the read counts; they stay in memory"),
-        }
-        is_failing = saved.is_err();
+        was_failing = next.is_err();
+        turn = next.unwrap_or(turn);
     }
 }
 
-/// The history of the tenant `default`, including its file.
-fn node_history(app: &App) -> History {
-    let usage = app.state::<Usage>();
-    let file = lock(&usage.file);
-    if let Ok(keys) = app.barrier.keyring() {
-        usage.load(app, &file, &keys);
-    }
-    lock(&usage.counter.history).clone()
-}
-
-impl Usage {
-    fn is_changed(&self) -> bool {
-        self.counter.is_changed() || self.decisions.is_changed()
-    }
-
-    fn query<T>(&self, query: impl FnOnce(&Counter) -> T) -> Result<T, Cause> {
-        let seals = self.seals.load(Ordering::SeqCst);
-        let found = self.is_loaded.load(Ordering::SeqCst).then(|| query(&self.counter));
-        found.filter(|_| self.seals.load(Ordering::SeqCst) == seals).ok_or(Cause::Sealed)
-    }
-
-    fn load(&self, app: &App, file: &CountsFile, keyring: &Keyring) {
-        if self.is_loaded.load(Ordering::SeqCst) {
-            return;
+impl Turn {
+    fn run(mut self, app: &App) -> io::Result<Self> {
+        if app.config.usage.enabled {
+            let indexer = app.state::<Indexer>();
+            indexer.catch_up(app)?;
+            let writes = lock(&indexer.writes);
+            let changed = writes.tenants_after(std::mem::replace(&mut self.writes, writes.count));
+            drop(writes);
+            update(app)?;
+            changed.into_iter().filter_map(|id| app.loaded_tenant(id)).try_for_each(|tenant| update(&tenant))?;
         }
-        let of_node = self.guest.as_ref().map(|_| node_history(app.default_tenant()));
-        if let Some(of_node) = &of_node {
-            let mut history = lock(&self.counter.history);
-            (history.since, history.is_from_start) = (of_node.since, of_node.is_from_start);
+        if self.decisions_due <= Some(Instant::now()) {
+            let of_tenants: io::Result<usize> = app.loaded_tenants().iter().map(|app| save_decisions(app)).sum();
+            let pause = Duration::from_secs(((save_decisions(app)? + of_tenants?) / DECISIONS_BYTES_PER_SECOND) as u64);
+            self.decisions_due = Some(Instant::now() + pause.min(DECISIONS_INTERVAL_MAX));
         }
-        match file.load(keyring, &self.counter) {
-            Ok(()) => {}
-            // `start` has decided whether that is a gap.
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            Err(error) => {
-                tracing::warn!(error = %error, "cannot read the saved read counts; counting starts again");
-                self.counter.add_gap(self.clock.now());
-            }
+        let generation = Some(app.barrier.generations().of(Table::Tenants));
+        // A node whose state is being restored or replaced is sealed.
+        if self.swept != generation && !app.barrier.is_sealed() {
+            tenants::remove_deleted(app)?;
+            self.swept = generation;
         }
-        if let Some(until) = of_node.and_then(|history| history.lost_until()) {
-            let own = lock(&self.counter.history).clone();
-            if own.saved <= Some(until) && own.lost_until() < Some(until) && tenants::existed_at(app, until) {
-                self.counter.add_gap(until);
-            }
-        }
-        match file.load_decisions(keyring, &self.decisions) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                tracing::warn!(error = %error, "cannot read the saved inputs of decisions; replay lacks them");
-                self.decisions.add_loss(self.clock.now());
-            }
-            _ => {}
-        }
-        self.is_loaded.store(true, Ordering::SeqCst);
-    }
-
-    /// Writes the file if the counts have changed, or with `create` if there is none. Does nothing while sealed.
-    /// Returns the bytes written.
-    fn save(&self, app: &App, create: bool) -> io::Result<usize> {
-        let file = lock(&self.file);
-        let Ok(keys) = app.barrier.keyring() else { return Ok(0) };
-        self.load(app, &file, &keys);
-        let is_wanted = self.counter.is_changed() || (create && !file.exists());
-        let entropy = app.barrier.entropy();
-        let counts = if is_wanted { file.save(&self.counter, self.clock.now(), &keys, entropy)? } else { 0 };
-        let decisions =
-            if self.decisions.is_changed() { file.save_decisions(&self.decisions, &keys, entropy)? } else { 0 };
-        Ok(counts + decisions)
+        Ok(self)
     }
 }
 
 impl NodeState for Usage {
     fn new(app: &App) -> Self {
-        let (counter, decisions, guest) = if app.tenant().is_default() {
-            let cores = std::thread::available_parallelism().map_or(1, usize::from);
-            (Counter::new(cores.max(app.config.listen.workers)), Log::default(), None)
-        } else {
-            let (default, was_idle) = (app.default_tenant(), AtomicBool::new(false));
-            let of_node = Arc::clone(&default.state::<Self>().counter);
-            let counter = Counter::for_tenant(of_node.threads());
-            (counter, Log::for_tenant(), Some(TenantUsage { of_node, barrier: Arc::clone(&default.barrier), was_idle }))
-        };
         Self {
-            counter: Arc::new(counter),
-            decisions,
-            guest,
-            file: Mutex::new(CountsFile::new(tenants::folder(app))),
-            is_loaded: AtomicBool::new(false),
-            seals: AtomicU64::new(0),
+            index: Mutex::default(),
+            removed: Mutex::default(),
+            decisions: if app.tenant().is_default() { Log::default() } else { Log::for_tenant() },
+            surges: AtomicUsize::new(0),
             clock: Arc::clone(app.barrier.clock()),
         }
     }
 
     fn on_unload(&self, app: &App) {
-        if let Some(guest) = &self.guest {
-            guest.was_idle.store(true, Ordering::SeqCst);
+        if app.config.usage.enabled {
+            save_all(app);
         }
-        save_or_warn(app);
     }
 
-    /// Names were decrypted, so they are dropped. The keys are gone, so unsaved counts become a gap.
+    /// Names were decrypted, so they are dropped.
     fn on_seal(&self) {
-        let _file = lock(&self.file);
-        // In this order, a query either does not start or notices the seal.
-        self.is_loaded.store(false, Ordering::SeqCst);
-        self.seals.fetch_add(1, Ordering::SeqCst);
-        self.counter.clear(self.clock.now());
+        let mut index = lock(&self.index);
+        *index = None;
+        *lock(&self.removed) = None;
         self.decisions.clear(self.clock.now());
-        // The counts of a deleted tenant are no loss.
-        if let Some(guest) =
-            self.guest.as_ref().filter(|it| it.barrier.is_sealed() || it.was_idle.load(Ordering::SeqCst))
-            && self.counter.is_changed()
-        {
-            guest.of_node.add_gap(self.clock.now());
-        }
     }
 }

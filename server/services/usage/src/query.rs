@@ -13,6 +13,7 @@ use std::sync::Arc;
 use keyward_model::{Id, Timestamp};
 use serde::{Deserialize, Serialize};
 
+use crate::callers::Callers;
 use crate::key::{SecretKey, Version};
 use crate::readers::MissingNode;
 
@@ -47,6 +48,8 @@ pub enum Subjects {
     /// Readers whose name contains one of these texts (at most [`TEXTS_MAX`]), ignoring ASCII case. Returns the secrets
     /// that they read in the period, and those with [`SecretReads::dropped_until`], which they may have read.
     Containing(Vec<String>),
+    /// Like [`Subjects::Containing`], by origin. The numbers of reads are upper bounds.
+    Origins(Callers),
 }
 
 /// The merged answers of all members.
@@ -77,7 +80,7 @@ pub struct Coverage {
 /// A period in which some reads and denials may not have been counted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Gap {
-    /// The node's name; `None` for a removed member or a restore.
+    /// The node's name; `None` for a restore.
     pub node: Option<String>,
     /// Its start, if known.
     pub from: Option<Timestamp>,
@@ -90,11 +93,11 @@ pub struct Gap {
 /// The reason for a [`Gap`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GapCause {
-    /// The node crashed, was sealed, or ran without counting.
+    /// The node lost audit records or files, ran without counting, or crashed with an older release.
     NotSaved,
     /// The node reached its limit of secrets, and forgot those that were read longest ago.
     Limit,
-    /// A member was removed, with its counts.
+    /// A member was removed, and no copy has these counts.
     Removed,
     /// The cluster was restored from a backup, which has no counts.
     Restored,
@@ -264,7 +267,11 @@ impl Gap {
             (GapCause::NotSaved, None) => format!("node `{node}` may have lost counts before {until}"),
             (GapCause::Limit, _) => format!("node `{node}` reached its limit and dropped counts from before {until}"),
             (GapCause::Restored, _) => format!("the cluster was restored, and may lack counts from before {until}"),
-            (GapCause::Removed, _) => format!("a member was removed with its counts from before {until}"),
+            (GapCause::Removed, Some(from)) => {
+                let from = Timestamp(0).plus_seconds(from.seconds()).rfc3339();
+                format!("a member was removed with its counts from between {from} and {until}")
+            }
+            (GapCause::Removed, None) => format!("a member was removed with its counts from before {until}"),
         }
     }
 }

@@ -44,7 +44,7 @@ pub enum ReadKind {
 }
 
 /// The controls of a read, in five bits.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Flags(pub(crate) u8);
 
 impl Flags {

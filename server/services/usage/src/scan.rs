@@ -9,6 +9,7 @@ use keyward_model::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use crate::Subject;
+use crate::callers::{Callers, MergedOrigins};
 use crate::counter::{Counter, lock};
 use crate::days::{Day, Days};
 use crate::denied::Denied;
@@ -19,6 +20,8 @@ use crate::table::{HashMap, Secret, table_of};
 
 /// A piece of a [`Part`] ends with the row that reaches this size.
 const PIECE_BYTES: usize = 7000;
+/// Replaces the name of a subject whose reads are left out. No name has a control character.
+const LEFT_OUT: &str = "\0";
 
 /// The counts of one node that a query selects.
 pub(crate) struct Part {
@@ -79,13 +82,14 @@ struct ReaderRow {
 
 struct Scan<'a> {
     query: &'a Query,
+    merged: &'a MergedOrigins,
     /// By the id of a subject, its index; `None` if the query does not select it.
     indexes: HashMap<u64, Option<usize>>,
     subjects: Vec<Arc<str>>,
 }
 
 impl NodeReads {
-    /// Selects and encodes the counts of a node. Holds each lock only for a small part of them.
+    /// Selects and encodes the counts of a node.
     ///
     /// # Errors
     /// A row cannot be encoded.
@@ -106,12 +110,19 @@ impl NodeReads {
     }
 }
 
+/// Keeps only the principal's names in the answer of a release that selects by parts of names.
+pub(crate) fn keep_names(answer: &[u8], wanted: &Callers) -> postcard::Result<Vec<u8>> {
+    let (names, rest) = postcard::take_from_bytes::<Vec<&str>>(answer)?;
+    let names: Vec<_> = names.into_iter().map(|name| if wanted.has_name(name) { name } else { LEFT_OUT }).collect();
+    Ok([&postcard::to_stdvec(&names)?[..], rest].concat())
+}
+
 impl Sum for NodeReads {
     type Row = Box<SecretReads>;
 
     fn scan(counter: &Counter, query: &Query, shift: i64) -> postcard::Result<Part> {
-        counter.flush();
-        let mut scan = Scan { query, indexes: HashMap::default(), subjects: Vec::new() };
+        let merged = lock(&counter.merged);
+        let mut scan = Scan { query, merged: &merged, indexes: HashMap::default(), subjects: Vec::new() };
         let (mut pieces, mut piece, mut rows, mut dropped_until) = (Vec::new(), Vec::<u8>::new(), 0_usize, None);
         let mut selected = Vec::new();
         for table in &counter.tables {
@@ -180,14 +191,24 @@ impl Scan<'_> {
             dropped_until: None,
         };
         for count in secret.counts.iter().filter(|count| count.total.last_read >= *since) {
-            let (reads, total) = (row.count(&count.days, *since), &count.total);
-            if let Some(subject) = self.index(&total.subject) {
-                let (version, last_read) = (total.version, total.last_read);
-                row.readers.push(ReaderRow { subject, version, way: count.way, reads, last_read });
+            let total = &count.total;
+            let mut reads = row.count(&count.days, *since);
+            let mut last_read = Some(total.last_read);
+            if let Subjects::Origins(wanted) = subjects {
+                let share = count.callers.share(wanted, &total.subject, self.merged);
+                reads = reads.min(share.reads);
+                last_read = share.last_read.filter(|at| at >= since);
+                row.dropped_until = row.dropped_until.max(share.unknown_until.filter(|until| until >= since));
+            }
+            if let Some(last_read) = last_read
+                && let Some(subject) = self.index(&total.subject)
+            {
+                row.readers.push(ReaderRow { subject, version: total.version, way: count.way, reads, last_read });
             }
         }
         if let Some(others) = secret.others.as_ref().filter(|others| others.last_read >= *since) {
-            (row.others, row.dropped_until) = (row.count(&others.days, *since), Some(others.last_read));
+            row.others = row.count(&others.days, *since);
+            row.dropped_until = row.dropped_until.max(Some(others.last_read));
         }
         let is_selected = !needs_read || !row.readers.is_empty() || row.dropped_until.is_some();
         is_selected.then(|| SecretRow { name: secret.name.clone(), ..row })
@@ -196,7 +217,7 @@ impl Scan<'_> {
     fn index(&mut self, subject: &Subject) -> Option<usize> {
         let texts = match &self.query.subjects {
             Subjects::None => return None,
-            Subjects::All => None,
+            Subjects::All | Subjects::Origins(_) => None,
             Subjects::Containing(texts) => Some(texts),
         };
         *self.indexes.entry(subject.id()).or_insert_with(|| {
@@ -254,7 +275,7 @@ impl SecretRow {
 
         scratch.append(&mut sum.readers);
         for ReaderRow { subject, version, way, reads, last_read } in self.readers {
-            let Some(subject) = subjects.get(subject).cloned() else { continue };
+            let Some(subject) = subjects.get(subject).filter(|name| &***name != LEFT_OUT).cloned() else { continue };
             let (last_seen, is_copied) = ((way != ReadKind::Used).then_some(last_read), way == ReadKind::Copied);
             scratch.push(SubjectReads { subject, version, reads, last_read, last_seen, is_copied });
         }

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
 use crate::Subject;
+use crate::callers::{Caller, CallerSet, Origins};
 use crate::counter::lock;
 use crate::days::{Day, Days};
 use crate::eviction::{Cutoff, Lifetimes};
@@ -16,8 +17,7 @@ use crate::query::{Kind, Name};
 use crate::read::{Read, ReadKind};
 use crate::surge::Rate;
 
-/// The tables of a node. Each has its own lock, so that no scan or eviction holds one for long, and its share of each
-/// limit.
+/// The tables of a node. Each has its share of each limit, so that an eviction is short.
 pub(crate) const TABLES: usize = 256;
 /// Most secrets of a node. At the limit, the quarter that was read longest ago is dropped.
 pub(crate) const SECRETS_MAX: usize = 448_000;
@@ -47,6 +47,9 @@ pub(crate) struct Count {
     pub(crate) total: Total,
     pub(crate) way: ReadKind,
     pub(crate) days: Days,
+    /// At the end of the snapshot, where older releases ignore it.
+    #[serde(skip)]
+    pub(crate) callers: CallerSet,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -98,18 +101,25 @@ pub(crate) fn table_of(key: SecretKey) -> usize {
 }
 
 impl Table {
-    /// Adds `reads` reads of one day, of which `read` is the last.
-    pub(crate) fn add(&mut self, read: &Read<'_>, reads: u64, lifetimes: &Mutex<Lifetimes>) {
+    /// Adds a read, and returns the result of [`CallerSet::add`].
+    pub(crate) fn add(
+        &mut self,
+        read: &Read<'_>,
+        origins: Option<&Origins>,
+        lifetimes: &Mutex<Lifetimes>,
+    ) -> Option<Caller> {
         let secret = secret(&mut self.secrets, read.key, read.at, self.dropped_until);
         secret.name.get_or_insert_with(|| (Name::new(read.mount.0, read.mount.1, read.path), read.kind));
         let count = secret.count(read.version, read.subject, read.way, &mut self.len);
-        count.total.add(reads, read.at);
-        count.days.add(Day::of(read.at), read.flags.with_way(read.way), reads);
+        count.total.add(1, read.at);
+        count.days.add(Day::of(read.at), read.flags.with_way(read.way), 1);
+        let merged = count.callers.add(origins, read.at);
         let len = secret.counts.len();
         if read.is_sensitive {
-            self.rates.entry(read.key).or_insert_with(|| Rate::new(read.at)).add(reads, read.at);
+            self.rates.entry(read.key).or_insert_with(|| Rate::new(read.at)).add(1, read.at);
         }
         self.keep_limits(read.key, len, lifetimes);
+        merged
     }
 
     /// Adds the counts of another table.
@@ -132,10 +142,11 @@ impl Table {
         if let Some(others) = new.others {
             secret.others.get_or_insert_default().add(others.last_read, &others.days);
         }
-        for Count { total, way, days } in &new.counts {
+        for Count { total, way, days, callers } in &new.counts {
             let count = secret.count(total.version, &total.subject, *way, &mut self.len);
             count.total.add(total.reads, total.last_read);
             count.days.add_all(days);
+            count.callers.add_all(callers);
         }
         let len = secret.counts.len();
         self.keep_limits(key, len, lifetimes);
@@ -231,7 +242,7 @@ impl Secret {
             |count: &Count| count.total.subject.id() == id && count.total.version == version && count.way == way;
         let index = self.counts.iter().position(is_same).unwrap_or_else(|| {
             let total = Total { version, subject: subject.clone(), reads: 0, last_read: Timestamp(i64::MIN) };
-            self.counts.push(Count { total, way, days: Days::default() });
+            self.counts.push(Count { total, way, days: Days::default(), callers: CallerSet::default() });
             *len += 1;
             self.counts.len() - 1
         });

@@ -52,7 +52,7 @@ fn reports_have_the_reads_and_denials_of_their_tenant_across_unloading() {
 }
 
 #[test]
-fn reads_that_a_seal_dropped_are_a_gap_and_those_that_a_stop_saved_are_not() {
+fn neither_a_stop_nor_a_seal_loses_reads() {
     with_tenants(async |shop, _| {
         shop.get("root", "secret/data/db").await;
         keyward_usage::stop(&shop.node.app);
@@ -61,10 +61,10 @@ fn reads_that_a_seal_dropped_are_a_gap_and_those_that_a_stop_saved_are_not() {
 
         shop.get("root", "secret/data/db").await;
         seal_and_unseal(shop);
-        assert_eq!((shop.report("reads", &["reads"]).await, shop.gaps().await), (json!([[1]]), 1));
+        assert_eq!((shop.report("reads", &["reads"]).await, shop.gaps().await), (json!([[2]]), 0));
         shop.unload_after(IDLE_S).await;
         let later = TestTenant::new(shop.node, shop.clock, "later").await;
-        assert_eq!((shop.gaps().await, later.gaps().await), (1, 0));
+        assert_eq!((shop.gaps().await, later.gaps().await), (0, 0));
     });
 }
 

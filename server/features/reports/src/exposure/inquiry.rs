@@ -1,7 +1,7 @@
 //! The exposure report in two parts, for an incident: it finds the reads once, and then follows their versions.
 
+use std::collections::HashMap;
 use std::collections::hash_map::Entry;
-use std::collections::{HashMap, HashSet};
 
 use keyward_api::reports::{Exposure, ExposureStatus};
 use keyward_core::authorization::secret::Authorizer;
@@ -10,7 +10,7 @@ use keyward_core::tables::resources::Standing;
 use keyward_model::{Id, Timestamp};
 use keyward_policy::Operation;
 use keyward_secrets::store::KV2;
-use keyward_usage::{Kind, Subjects, TEXTS_MAX};
+use keyward_usage::{Callers, Kind, Subjects};
 
 use super::compare::{self, Replaced};
 use super::status::{self, Leases};
@@ -21,6 +21,8 @@ use crate::selection::Selection;
 use crate::walk::{State, Stored, Walk};
 
 const ROUTE: &str = "sys/reports/exposure";
+/// Seconds for which a node that lags, or whose clock is ahead, may serve a principal after its block.
+const BLOCK_DELAY_S: i64 = 3600;
 static EVERYTHING: Input = Input {
     since: None,
     prefix: None,
@@ -78,25 +80,21 @@ impl<'a> Inquiry<'a> {
         Ok(Self { selection, standings: HashMap::new() })
     }
 
-    /// The stored versions that these subjects have seen, and the reasons why there may be more. Versions that were made
+    /// The stored versions that these callers have seen, and the reasons why there may be more. Versions that were made
     /// after `until` are left out, since others may read under the same name.
     ///
     /// # Errors
     /// The node is sealed, or a row cannot be read.
-    pub async fn reads(
-        &self,
-        _origins: &keyward_core::audit::origins::OriginFilter,
-        subjects: &[String],
-        until: Timestamp,
-    ) -> Result<(Vec<VersionRead>, Vec<String>), Refusal> {
+    pub async fn reads(&self, callers: &Callers, until: Timestamp) -> Result<(Vec<VersionRead>, Vec<String>), Refusal> {
         let (selection, mut walk) = (&self.selection, Walk::new(&self.selection));
-        let asked = if subjects.len() > TEXTS_MAX { Subjects::All } else { Subjects::Containing(subjects.to_vec()) };
-        let (mut counts, coverage) = counted::fetch(&mut walk, selection.query(asked)).await?;
-        let names: HashSet<_> = subjects.iter().map(|name| name.to_ascii_lowercase()).collect();
+        let query = selection.query(Subjects::Origins(callers.clone()));
+        let (mut counts, mut coverage) = counted::fetch(&mut walk, query).await?;
+        // A loss that began after the block has none of its reads.
+        coverage.gaps.retain(|gap| gap.from.is_none_or(|from| from.plus_seconds(-BLOCK_DELAY_S) <= until));
         let mut has_dropped = false;
         counts.retain(|_, secret| {
             has_dropped |= secret.dropped_until.is_some();
-            secret.readers.retain(|it| it.last_seen.is_some() && names.contains(&it.subject.to_ascii_lowercase()));
+            secret.readers.retain(|it| it.last_seen.is_some());
             !secret.readers.is_empty() && secret.kind != Some(Kind::DynamicRole)
         });
         let (mut unseen, mut found, leases) = (counts.len(), Vec::<VersionRead>::new(), Leases::default());

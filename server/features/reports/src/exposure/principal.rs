@@ -4,13 +4,15 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use keyward_api::reports::Summary;
+use keyward_core::audit::origins::{OriginFilter, of_all_epochs};
 use keyward_core::error::Refusal;
+use keyward_core::identity::origins;
 use keyward_core::identity::subjects::rows::{self, StateView};
 use keyward_core::pipeline::certificates::Requester;
 use keyward_model::Id;
 use keyward_model::text::pasted;
 use keyward_policy::Operation;
-use keyward_usage::{Subject, Subjects, TEXTS_MAX};
+use keyward_usage::{Callers, Subject, Subjects, TEXTS_MAX};
 
 use crate::selection::Selection;
 
@@ -28,6 +30,7 @@ pub(super) struct PrincipalMatcher {
 #[derive(Default)]
 struct Resolved {
     entity: Option<Id>,
+    origins: Vec<Id>,
     subjects: Vec<String>,
     /// The auth mounts at which an entity may be counted under a role that its alias does not name, each with the
     /// subject that it has there otherwise.
@@ -38,7 +41,11 @@ impl PrincipalMatcher {
     pub(super) fn find(selection: &Selection<'_>, text: &str) -> Result<Self, Refusal> {
         let text = pasted(text);
         let resolved = match token(selection, text)? {
-            Some(subject) => Some(Resolved { subjects: vec![subject], ..Resolved::default() }),
+            Some(subject) => Some(Resolved {
+                origins: vec![origins::of_accessor(text)],
+                subjects: vec![subject],
+                ..Resolved::default()
+            }),
             None => entity(selection, text)?,
         };
         Ok(Self { name: Subject::named(text).name().to_owned(), resolved })
@@ -50,6 +57,22 @@ impl PrincipalMatcher {
         let text = |name: &String| account(name).map_or(name.as_str(), |(_, account)| account).to_owned();
         let texts: Vec<_> = resolved.chain([&self.name]).map(text).collect();
         if texts.len() > TEXTS_MAX { Subjects::All } else { Subjects::Containing(texts) }
+    }
+
+    /// Selects the reads of the `chosen` users and roles, or of the token or entity, and of all that they made.
+    pub(super) fn callers(&self, selection: &Selection<'_>, chosen: &[String]) -> Result<Callers, Refusal> {
+        let tables = selection.worker.tables()?;
+        let origin = |subject: &String| {
+            let (place, account) = account(subject)?;
+            let mount = if place == "token" { Id::ZERO } else { tables.mounts.get(&format!("auth/{place}/"))?.id };
+            let of_role = account.strip_prefix(" role ").map(|name| origins::of_role(mount, name));
+            of_role.or_else(|| Some(origins::of_alias(mount, account.strip_prefix(" user ")?)))
+        };
+        let resolved = self.resolved.as_ref().filter(|resolved| resolved.subjects == chosen);
+        let ids = resolved.map_or_else(|| chosen.iter().filter_map(origin).collect(), |found| found.origins.clone());
+        let any = of_all_epochs(&*selection.worker.app.barrier.keyring()?, &ids);
+        let is_credential = resolved.is_some_and(|resolved| resolved.entity.is_none());
+        Ok(Callers { origins: OriginFilter { any, except: Vec::new() }, names: chosen.to_vec(), is_credential })
     }
 
     /// Whether it means one of the `known` subjects.
@@ -194,6 +217,7 @@ fn entity(selection: &Selection<'_>, text: &str) -> Result<Option<Resolved>, Ref
     };
     let Some(entity) = entity else { return Ok(None) };
     let mut resolved = Resolved { entity: Some(entity.id), ..Resolved::default() };
+    resolved.origins.extend(entity.merged.iter().copied().chain([entity.id]));
     for alias in rows::aliases_of(view, entity.id)? {
         let Some(mount) = tables.mounts.iter().find(|mount| mount.id == alias.place.mount) else {
             resolved.by_role.push((alias.place.accessor, None));

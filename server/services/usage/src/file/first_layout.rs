@@ -6,6 +6,7 @@ use keyward_model::Timestamp;
 use serde::Deserialize;
 
 use super::FileContent;
+use crate::callers::CallerSet;
 use crate::counter::lock;
 use crate::days::{Day, Days};
 use crate::eviction::Lifetimes;
@@ -31,7 +32,9 @@ pub(super) fn decode(plain: &[u8], since: Timestamp) -> postcard::Result<FileCon
     let mut tables: Vec<_> = (0..TABLES).map(|_| Table::default()).collect();
     let lifetimes = Mutex::<Lifetimes>::default();
     for (key, totals, dropped_until) in content.secrets {
-        totals.iter().for_each(|total| lock(&lifetimes).note(total.subject.id(), total.last_read));
+        for total in &totals {
+            lock(&lifetimes).note(total.subject.id(), total.last_read);
+        }
         let last_read = totals.iter().map(|total| total.last_read).chain(dropped_until).max().unwrap_or_default();
         let others = dropped_until.map(|last_read| Box::new(Others { last_read, days: Days::default() }));
         let secret =
@@ -44,11 +47,11 @@ pub(super) fn decode(plain: &[u8], since: Timestamp) -> postcard::Result<FileCon
         history.add_loss(until, true);
     }
     let lifetimes = std::mem::take(&mut *lock(&lifetimes));
-    Ok(FileContent { history, lifetimes, tables, denials: Vec::new() })
+    Ok(FileContent { history, lifetimes, tables, denials: Vec::new(), merged: None })
 }
 
 fn count(total: Total) -> Count {
     let mut days = Days::default();
     days.add(Day::of(total.last_read), Flags::UNKNOWN, total.reads);
-    Count { total, way: ReadKind::Seen, days }
+    Count { callers: CallerSet::unattributed(total.last_read), total, way: ReadKind::Seen, days }
 }

@@ -2,9 +2,10 @@ use keyward_model::{Id, SeededEntropy};
 
 use super::*;
 use crate::denied::Denied;
-use crate::history::Loss;
+use crate::folder::{self, Folder, HEADER, Mark};
+use crate::index::Index;
 use crate::scan::{NodeDenials, Sum};
-use crate::{Denials, NodeReads, Query, Read, SecretKey, SecretReads, Subject, Subjects, Target};
+use crate::{Denials, NodeReads, Query, Read, SecretReads, Subject, Subjects, Target};
 
 const EVERYTHING: Query = Query { since: Timestamp(0), within: None, subjects: Subjects::All };
 
@@ -13,49 +14,44 @@ fn reads(counter: &Counter) -> Vec<SecretReads> {
 }
 
 #[test]
-fn the_file_is_encrypted_and_shows_how_the_node_stopped() {
-    let (data, entropy) = (tempfile::tempdir().unwrap(), SeededEntropy::new(1));
-    let (file, keyring) =
-        (CountsFile::new(data.path().join("usage")), Keyring::generate(Id([7; 16]), Timestamp(0), &entropy));
-    let (counter, subject) = (Counter::new(1), Subject::named("approle role web"));
-    let read = Read::sample(9, 3, &subject, 8);
-    counter.count(&read);
+fn a_snapshot_is_encrypted_and_has_all_counts() {
+    let entropy = SeededEntropy::new(1);
+    let keyring = Keyring::generate(Id([7; 16]), Timestamp(0), &entropy);
+    let counter = Counter::default();
+    counter.count(&Read::sample(9, 3, &Subject::named("approle role web"), 8));
     let denied = Denied { subject: "job".into(), target: Target::Others, action: "".into(), reason: "".into() };
     counter.count_denial(denied, Timestamp(1));
-    file.save(&counter, Timestamp(20), &keyring, &entropy).unwrap();
-    assert!(!counter.is_changed());
-    assert!(!file.open().unwrap(), "not closed");
-    file.close().unwrap();
-    assert!(file.open().unwrap());
-    assert!(!file.open().unwrap(), "a crash after a clean stop");
+    let mut bytes = seal(&counter, Timestamp(20), &keyring, &entropy).unwrap();
 
-    // The next run counts before it can decrypt the file.
-    let next = Counter::new(1);
-    next.add_gap(Timestamp(30));
-    next.count(&read);
-    next.flush();
-    file.load(&keyring, &next).unwrap();
-    counter.count(&read);
-    assert_eq!((reads(&next)[0].reads, reads(&next)), (2, reads(&counter)));
+    let next = Counter::default();
+    assert!(load(bytes.clone(), &keyring, &next).unwrap());
+    assert_eq!((reads(&next)[0].reads, reads(&next)), (1, reads(&counter)));
     let part = NodeDenials::scan(&next, &EVERYTHING, 0).unwrap().pieces.concat();
     assert_eq!(postcard::from_bytes::<Vec<Denials>>(&part).unwrap()[0].count, 1);
-    assert_eq!(lock(&next.history).losses, [Loss { from: Some(Timestamp(20)), until: Timestamp(30), has_reads: true }]);
 
-    let mut bytes = fs::read(&file.running).unwrap();
     assert!(!bytes.windows(7).any(|part| part == b"approle" || part == b"secret/"));
-    assert!(file.load(&Keyring::generate(Id([7; 16]), Timestamp(0), &entropy), &next).is_err());
+    assert!(load(bytes.clone(), &Keyring::generate(Id([7; 16]), Timestamp(0), &entropy), &next).is_err());
     bytes.pop();
-    fs::write(&file.running, bytes).unwrap();
-    assert!(file.load(&keyring, &next).is_err());
+    assert!(load(bytes, &keyring, &next).is_err());
 }
 
 #[test]
-fn counts_stay_unsaved_if_the_file_cannot_be_written() {
-    let (data, entropy) = (tempfile::NamedTempFile::new().unwrap(), SeededEntropy::new(1));
-    let (counter, keyring) = (Counter::new(1), Keyring::generate(Id([7; 16]), Timestamp(0), &entropy));
-    counter.count(&Read::sample(1, 1, &Subject::named("web"), 1));
-    assert!(CountsFile::new(data.path().join("usage")).save(&counter, Timestamp(2), &keyring, &entropy).is_err());
-    assert!(counter.is_changed());
+fn damaged_or_deleted_changes_are_a_gap_and_torn_ones_are_not() {
+    let data = tempfile::tempdir().unwrap();
+    let entropy = SeededEntropy::new(1);
+    let keyring = Keyring::generate(Id([7; 16]), Timestamp(0), &entropy);
+    let folder = Folder(data.path().join("usage"));
+    let snapshot = seal(&Counter::default(), Timestamp(1), &keyring, &entropy).unwrap();
+    let cases: [(&[u8], bool); 4] = [(HEADER, false), (b"#\nAB\nCD\0\0EF;", false), (b"#\nABCD;", true), (b"", true)];
+    for (changes, is_gap) in cases {
+        folder.replace(&snapshot, changes).unwrap();
+        let mut index = Index::new(Counter::default());
+        index.add(folder.read_after(Mark::default()).unwrap(), &keyring, Timestamp(2));
+        assert_eq!(lock(&index.counter.history).lost_until().is_some(), is_gap, "{changes:?}");
+    }
+    assert!(!folder.lacks_snapshot().unwrap());
+    fs::remove_file(folder.0.join(folder::SNAPSHOT)).unwrap();
+    assert!(folder.lacks_snapshot().unwrap());
 }
 
 #[test]
@@ -63,13 +59,11 @@ fn the_first_layout_is_read_without_loss() {
     // One secret; one count: version 3, `web`, 5 reads, the last at 8; dropped until 4. Then the table's length,
     // dropped until 2, and a gap until 6.
     let plain = [&[1][..], &[9; 16], &[1, 3, 0, 3], b"web", &[5, 16, 1, 8], &[1, 1, 4, 1, 12]].concat();
-    let (data, entropy) = (tempfile::tempdir().unwrap(), SeededEntropy::new(1));
-    let (file, keyring) =
-        (CountsFile::new(data.path().join("usage")), Keyring::generate(Id([7; 16]), Timestamp(0), &entropy));
-    fs::create_dir(&file.folder).unwrap();
-    fs::write(&file.running, keyring.seal_row(TABLE, first_layout::KEY, 0, b"", None, None, &plain, &entropy)).unwrap();
-    let (counter, key, other) = (Counter::new(1), SecretKey([9; 16]), SecretKey([1; 16]));
-    file.load(&keyring, &counter).unwrap();
+    let entropy = SeededEntropy::new(1);
+    let keyring = Keyring::generate(Id([7; 16]), Timestamp(0), &entropy);
+    let sealed = keyring.seal_row(TABLE, first_layout::KEY, 0, b"", None, None, &plain, &entropy);
+    let (counter, key, other) = (Counter::default(), SecretKey([9; 16]), SecretKey([1; 16]));
+    load(sealed, &keyring, &counter).unwrap();
 
     let (totals, dropped_until) = counter.table(key).of_secret(key);
     assert_eq!((totals[0].subject.name(), totals[0].version.number, totals[0].reads), ("web", 3, 5));

@@ -9,7 +9,7 @@ struct Tested {
 impl Tested {
     fn add(&mut self, read: &Read<'_>) {
         lock(&self.lifetimes).note(read.subject.id(), read.at);
-        self.table.add(read, 1, &self.lifetimes);
+        self.table.add(read, None, &self.lifetimes);
     }
 
     fn of_secret(&self, secret: usize) -> Option<i64> {

@@ -1,0 +1,175 @@
+//! The files of one tenant's index: a snapshot, and the ciphertexts that came after it. Nothing here needs a key.
+//!
+//! The file of changes is named after its snapshot, so one rename replaces both, and no change is counted twice.
+
+use std::fs::{self, File};
+use std::io::{self, Read as _, Seek as _, Write as _};
+use std::path::{Path, PathBuf};
+
+use keyward_model::Id;
+use keyward_node::files;
+use keyward_state::tenant::Tenant;
+use serde::{Deserialize, Serialize};
+
+/// The first byte of the changes of a snapshot. Without it, they were deleted.
+pub(crate) const HEADER: &[u8] = b"#";
+pub(crate) const SNAPSHOT: &str = "counts";
+/// The name of the snapshot after a stop that left no changes. Older releases take only that for complete.
+pub(crate) const FINAL_SNAPSHOT: &str = "counts.final";
+const CHANGES: &str = "changes.";
+
+#[derive(Debug)]
+pub(crate) struct Folder(pub(crate) PathBuf);
+
+/// The part of a folder that a reader has.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Mark {
+    /// Identifies the snapshot; 0 if there is none.
+    snapshot: u128,
+    pub(crate) changes_len: u64,
+}
+
+/// The content of a folder after a [`Mark`].
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Update {
+    #[serde(with = "serde_bytes")]
+    pub(crate) snapshot: Option<Vec<u8>>,
+    #[serde(with = "serde_bytes")]
+    pub(crate) changes: Vec<u8>,
+    pub(crate) end: Mark,
+}
+
+/// Adds a ciphertext to `changes`. The line of an interrupted write lacks its semicolon, and harms no later one.
+pub(crate) fn push_line(changes: &mut Vec<u8>, sealed: &str) {
+    changes.push(b'\n');
+    changes.extend_from_slice(sealed.as_bytes());
+    changes.push(b';');
+}
+
+/// The ciphertexts in `changes`, without those that a power cut tore. These are replayed, or were never acknowledged.
+pub(crate) fn lines(changes: &[u8]) -> impl Iterator<Item = &[u8]> {
+    memchr::memchr_iter(b'\n', changes).filter_map(|start| {
+        let line = &changes[start + 1..];
+        let end = memchr::memchr3(b';', b'\n', 0, line)?;
+        (line[end] == b';').then(|| &line[..end])
+    })
+}
+
+/// Turns the absence of a file into `None`.
+pub(crate) fn if_present<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+/// The names in a folder that need not exist.
+pub(crate) fn names(folder: &Path) -> io::Result<Vec<String>> {
+    let entries = if_present(fs::read_dir(folder))?.into_iter().flatten();
+    entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect()
+}
+
+/// The tenants that have files in the index of a node, and `default`.
+pub(crate) fn tenants(root: &Path) -> io::Result<Vec<Id>> {
+    let names = names(&root.join("tenants"))?;
+    Ok(names.iter().filter_map(|name| Id::from_uuid(name)).chain([Tenant::DEFAULT.id()]).collect())
+}
+
+impl Folder {
+    pub(crate) fn of(root: &Path, tenant: Id) -> Self {
+        Self(if tenant == Tenant::DEFAULT.id() { root.to_owned() } else { root.join("tenants").join(tenant.to_uuid()) })
+    }
+
+    pub(crate) fn end(&self) -> io::Result<Mark> {
+        let snapshot = self.snapshot()?.map_or(Ok(0), identify)?;
+        let changes_len = if_present(self.changes(snapshot).metadata())?.map_or(0, |file| file.len());
+        Ok(Mark { snapshot, changes_len })
+    }
+
+    pub(crate) fn read_after(&self, known: Mark) -> io::Result<Update> {
+        let end = self.end()?;
+        let mut update = Update { snapshot: None, changes: Vec::new(), end };
+        if let Some(mut file) = self.snapshot()?.filter(|_| known.snapshot != end.snapshot) {
+            file.read_to_end(update.snapshot.insert(Vec::new()))?;
+        }
+        if let Some(mut file) = if_present(File::open(self.changes(end.snapshot)))? {
+            file.seek(io::SeekFrom::Start(if known.snapshot == end.snapshot { known.changes_len } else { 0 }))?;
+            file.read_to_end(&mut update.changes)?;
+        }
+        Ok(update)
+    }
+
+    /// Whether there are changes of a snapshot, but no snapshot.
+    pub(crate) fn lacks_snapshot(&self) -> io::Result<bool> {
+        Ok(self.snapshot()?.is_none() && !self.other_changes(0)?.is_empty())
+    }
+
+    /// Appends to the changes, and returns their file, which is not flushed.
+    pub(crate) fn append(&self, changes: &[u8]) -> io::Result<File> {
+        let end = self.end()?;
+        if end.changes_len == 0 {
+            self.create()?;
+            files::write_private(&self.changes(end.snapshot), b"")?;
+        }
+        let mut file = File::options().append(true).open(self.changes(end.snapshot))?;
+        file.write_all(changes).map(|()| file)
+    }
+
+    pub(crate) fn flush(&self) -> io::Result<()> {
+        if_present(File::open(self.changes(self.end()?.snapshot)))?.map_or(Ok(()), |file| file.sync_data())
+    }
+
+    /// Replaces both files, and returns the mark of a reader that has only the snapshot.
+    pub(crate) fn replace(&self, sealed: &[u8], changes: &[u8]) -> io::Result<Mark> {
+        let snapshot = identify(sealed)?;
+        self.create()?;
+        files::write_private(&self.changes(snapshot), changes)?;
+        let written = files::write_private(&self.0.join(SNAPSHOT), sealed);
+        self.other_changes(self.end()?.snapshot)?.iter().try_for_each(fs::remove_file)?;
+        written.map(|()| Mark { snapshot, changes_len: HEADER.len() as u64 })
+    }
+
+    /// Adds the content of another node's folder to this copy, which ends at `known`.
+    pub(crate) fn copy(&self, known: Mark, update: &Update) -> io::Result<()> {
+        if let Some(snapshot) = &update.snapshot {
+            return self.replace(snapshot, &update.changes).map(drop);
+        }
+        if update.end.snapshot != known.snapshot || update.end.changes_len < known.changes_len {
+            return Err(io::Error::other("the member has lost a part of its files"));
+        }
+        if update.changes.is_empty() { Ok(()) } else { self.append(&update.changes)?.sync_data() }
+    }
+
+    fn create(&self) -> io::Result<()> {
+        if self.0.exists() {
+            return Ok(());
+        }
+        let parent = Self(self.0.parent().ok_or(io::ErrorKind::NotFound)?.to_owned());
+        parent.create()?;
+        files::create_private_dir(&self.0)?;
+        File::open(parent.0)?.sync_all()
+    }
+
+    fn snapshot(&self) -> io::Result<Option<File>> {
+        match if_present(File::open(self.0.join(SNAPSHOT)))? {
+            None => if_present(File::open(self.0.join(FINAL_SNAPSHOT))),
+            found => Ok(found),
+        }
+    }
+
+    fn changes(&self, snapshot: u128) -> PathBuf {
+        self.0.join(format!("{CHANGES}{snapshot:x}"))
+    }
+
+    fn other_changes(&self, snapshot: u128) -> io::Result<Vec<PathBuf>> {
+        let all = names(&self.0)?.into_iter().filter(|name| name.starts_with(CHANGES)).map(|name| self.0.join(name));
+        Ok(all.filter(|path| *path != self.changes(snapshot)).collect())
+    }
+}
+
+/// A snapshot begins with its random salt. The result is never 0, even for a file that was cut.
+fn identify(snapshot: impl io::Read) -> io::Result<u128> {
+    let mut start = [0; 16];
+    io::copy(&mut snapshot.take(16), &mut &mut start[..])?;
+    Ok(u128::from_be_bytes(start) | 1)
+}
