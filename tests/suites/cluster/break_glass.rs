@@ -2,11 +2,10 @@
 
 use std::process::{Command, Stdio};
 
-use aws_lc_rs::hmac;
-use keyward_model::{Clock as _, SystemClock};
 use keyward_tests::client::Client;
 use keyward_tests::cluster::Cluster;
 use keyward_tests::server::binary;
+use keyward_tests::verdict::totp;
 use serde_json::json;
 
 const RULE: &str = r#"{"effect": "allow", "principal": "group:payments-oncall", "actions": ["secrets:rotate", "secrets:read-break-glass"],
@@ -23,17 +22,6 @@ fn run(cluster: &Cluster, node: usize, token: &str, line: &str, code: i32) -> St
     let text = String::from_utf8(output.stdout).unwrap();
     assert_eq!(output.status.code(), Some(code), "{line}: {text}");
     text
-}
-
-/// The current code of RFC 6238 for a key in base 32.
-fn totp(key: &str) -> String {
-    let digit = |c| b"ABCDEFGHIJKLMNOPQRSTUVWXYZ234567".iter().position(|known| *known == c).unwrap();
-    let bits: String = key.bytes().map(|c| format!("{:05b}", digit(c))).collect();
-    let key: Vec<_> = (0..bits.len() / 8).map(|at| u8::from_str_radix(&bits[at * 8..][..8], 2).unwrap()).collect();
-    let step = SystemClock.now().seconds() / 30;
-    let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, &key), &step.to_be_bytes());
-    let part = &tag.as_ref()[usize::from(tag.as_ref()[19] & 15)..][..4];
-    format!("{:06}", (u32::from_be_bytes(part.try_into().unwrap()) & 0x7fff_ffff) % 1_000_000)
 }
 
 /// Creates a person who has just proved a second factor, and returns their token and entity.

@@ -38,3 +38,4 @@ mod rotations;
 mod traces;
 mod transit;
 mod upgrade;
+mod verdict;

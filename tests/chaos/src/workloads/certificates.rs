@@ -71,7 +71,7 @@ impl Credential for Certificate {
 }
 
 /// Mounts an authority with the role `web`.
-pub(super) fn prepare_authority(session: &mut Session, mount: &str) {
+fn prepare_authority(session: &mut Session, mount: &str) {
     // Longer than any jump of a clock.
     let engine = json!({"type": "pki", "config": {"max_lease_ttl": "900000h"}});
     requests::prepare(session, &format!("sys/mounts/{mount}"), &engine);

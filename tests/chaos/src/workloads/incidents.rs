@@ -1,26 +1,27 @@
-//! Incidents about tokens that have each made another token and a certificate.
-//!
-//! The block must end the other token at once. The certificate shows that a new leader continues the containment.
+//! The histories of [`keyward_tests::verdict`]. Principals act and are contained during the faults; afterwards the
+//! advice is followed and the verdict is tried.
 
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use serde_json::{Value, json};
+use keyward_tests::client::Response;
+use keyward_tests::verdict::{Api, History, Reach, Report, Request, Team};
 
-use super::certificates;
-use super::oracles::Verdict;
-use super::oracles::access::{REVOCATION, Terms, VALIDITY};
-use super::parts::credentials::{Bearer, Pool};
-use super::parts::requests::{self, Request, accepted, post, success, text};
-use crate::session::{CANARY, Session};
+use super::parts::requests;
+use crate::session::{Outcome, Session};
 use crate::workload::{Context, Entry, Workload};
 
-const CONTAINMENT: &str = "containment";
-const POLICY: &str = r#"path "auth/token/create*" { capabilities = ["update"] }
-path "authority/issue/web" { capabilities = ["update"] }"#;
+const VERDICT: &str = "verdict";
+/// The acts of a history before its containment.
+const ACTS: usize = 5;
+/// The faults after which a node is replaced without its audit records.
+const LOSSES: [&str; 3] = ["membership", "bit-flip", "truncation"];
 
 pub(super) const ENTRY: Entry = Entry {
     name: "incidents",
-    about: "opens incidents about tokens; the tokens that they made end at once, and their certificates are revoked",
+    about: "contains people, roles and tokens; after `clean`, nothing that they had works and no value of theirs is served",
     always: false,
     upgrades_from: None,
     services: &[],
@@ -29,13 +30,35 @@ pub(super) const ENTRY: Entry = Entry {
 };
 
 #[derive(Default)]
-struct Incidents(Pool<Bearer>);
+struct Incidents {
+    team: Option<Arc<Team>>,
+    started: AtomicUsize,
+    /// Each client's history of this round, with the number of its steps.
+    histories: Mutex<BTreeMap<u32, (History, usize)>>,
+}
+
+/// Repeats each request until it is answered.
+struct Healed(Session);
+
+impl Api for Session {
+    fn send(&mut self, request: &Request) -> Option<Response> {
+        let target = requests::near(self);
+        let headers: Vec<_> = request.header.iter().map(|(name, value)| (*name, value.as_str())).collect();
+        let reply = self.call_at(&target, &request.token, request.verb, &request.path, &headers, request.body.as_ref());
+        reply.response.filter(|response| reply.call.outcome == Outcome::Answered && response.status != 429)
+    }
+}
+
+impl Api for Healed {
+    fn send(&mut self, request: &Request) -> Option<Response> {
+        requests::insist(&mut self.0, &request.path, |session| session.send(request))
+    }
+}
 
 impl Workload for Incidents {
     fn setup(&mut self, context: &Context<'_>) {
-        let session = &mut context.session();
-        requests::prepare_secret(session, "incidents", POLICY);
-        certificates::prepare_authority(session, "authority");
+        let api = &mut Healed(context.session());
+        self.team = Some(Arc::new(Team::create(api, "incidents", &context.cluster.root, Reach::Mounts, None)));
     }
 
     fn clients(&self) -> u32 {
@@ -47,67 +70,32 @@ impl Workload for Incidents {
     }
 
     fn step(&self, session: &mut Session) {
-        self.0.step(session, issue);
+        let begun = self.histories.lock().unwrap().remove(&session.number);
+        let (mut history, steps) = begun.unwrap_or_else(|| {
+            let number = self.started.fetch_add(1, Ordering::Relaxed);
+            (History::new(self.team.as_ref().unwrap(), number, session.rng.next_u64()), 0)
+        });
+        if steps < ACTS {
+            history.act(session);
+        } else {
+            history.contain(session, None);
+        }
+        if let Some(token) = history.token() {
+            session.watch("token that an incident names", token);
+        }
+        self.histories.lock().unwrap().insert(session.number, (history, steps + 1));
     }
 
     fn check(&mut self, context: &Context<'_>) {
-        let mut verdict = Verdict::default();
-        self.0.check(context, &mut verdict);
-        close_all(&mut context.session(), &mut verdict);
-        verdict.report(context, &[(REVOCATION, 1), (VALIDITY, 1), (CONTAINMENT, 1)]);
+        let has_lost_records = LOSSES.iter().any(|fault| context.faults.contains(fault));
+        let histories = std::mem::take(self.histories.get_mut().unwrap());
+        context.judged(VERDICT, histories.len(), 1);
+        let mut report = Report::default();
+        for (history, _) in histories.into_values() {
+            report.merge(history.judge(&mut Healed(context.session()), has_lost_records));
+        }
+        for (kind, cases) in report.wrong {
+            context.violation(VERDICT, format!("{kind}: {cases:?}"));
+        }
     }
-}
-
-/// Returns a token that an incident about its creator ends. The incident's reason is the certificate's serial number.
-fn issue(session: &mut Session) -> Option<Bearer> {
-    let root = session.root();
-    let created = post(session, &root, "auth/token/create", json!({"policies": ["incidents"]}))?;
-    let creator = text(&created, "/auth/client_token");
-    let certificate = post(session, &creator, "authority/issue/web", json!({"common_name": "web.example"}))?;
-    let (kind, path, token_type) = match session.rng.below(3) {
-        0 => ("child of a blocked token", "auth/token/create", "service"),
-        1 => ("parentless token of a blocked token", "auth/token/create-orphan", "service"),
-        _ => ("batch token of a blocked token", "auth/token/create-orphan", "batch"),
-    };
-    let token = text(&post(session, &creator, path, json!({"type": token_type}))?, "/auth/client_token");
-    session.watch("token that an incident names", &creator);
-    let incident = json!({"principal": creator, "since": "10s", "reason": text(&certificate, "/data/serial_number")});
-    Some(Bearer {
-        terms: Terms { kind, ..Terms::default() },
-        request: Request::new(&token, "GET", "secret/data/incidents", Value::Null),
-        proof: CANARY.to_owned(),
-        denial: 403,
-        revocation: Request::new(&root, "POST", "sys/incidents", incident),
-    })
-}
-
-/// Judges and closes the open incidents, also those whose request got no response. Stops at a violation.
-fn close_all(session: &mut Session, verdict: &mut Verdict) -> Option<()> {
-    let page = ask(session, "GET", "sys/incidents", None)?;
-    for summary in page["data"]["incidents"].as_array()?.iter().filter(|summary| summary["closed_at"].is_null()) {
-        let path = format!("sys/incidents/{}", text(summary, "/id"));
-        requests::insist(session, &format!("the containment of {path}"), |session| contained(session, &path))?;
-        let certificate = ask(session, "GET", &format!("authority/cert/{}", text(summary, "/reason")), None)?;
-        let is_revoked = certificate["data"]["revocation_time"].as_u64().is_some_and(|time| time > 0);
-        verdict.expect(CONTAINMENT, is_revoked, || {
-            format!("{path} has nothing left to end, but its certificate is valid")
-        });
-        ask(session, "POST", &format!("{path}/close"), Some(&json!({"force": true, "reason": "checked"})))?;
-    }
-    Some(())
-}
-
-/// Returns `Some` once no item is left to end. Like an operator, it repeats only steps that are shown as failed.
-fn contained(session: &mut Session, path: &str) -> Option<()> {
-    let incident = success(&session.call("GET", path, None))?;
-    let items = incident["data"]["items"].as_array()?;
-    if items.iter().any(|item| item["state"] == "refused") {
-        session.call("POST", &format!("{path}/retry"), Some(&json!({})));
-    }
-    items.iter().all(|item| item["state"] != "pending" && item["state"] != "refused").then_some(())
-}
-
-fn ask(session: &mut Session, verb: &str, path: &str, body: Option<&Value>) -> Option<Value> {
-    let reply = requests::ask(session, verb, path, body)?;
-    accepted(session, &reply)
 }

@@ -123,7 +123,7 @@ fn is_exempt(call: &Call) -> bool {
     let path = call.path.split('?').next().unwrap_or_default();
     matches!(call.status, Some(307 | 429 | 431))
         || ["sys/health", "sys/seal-status", "sys/leader", "sys/init", "pki/crl"].contains(&path)
-        || path.starts_with("pki/cert/")
+        || path.contains("pki/cert/")
 }
 
 #[cfg(test)]

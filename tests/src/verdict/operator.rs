@@ -1,0 +1,150 @@
+//! An operator who knows only what the incident shows, does what it advises, and confirms nothing untrue.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use serde_json::{Value, json};
+
+use super::credentials::BACKDOOR;
+use super::history::Plot;
+use super::{Api, Failure, History, Outcome, Request, list, text, values};
+use crate::suite;
+
+/// The time for which the operator waits for an incident that does not change.
+const PATIENCE: Duration = Duration::from_secs(30);
+/// The time after which the operator gives up even if it does.
+const TIME_MAX: Duration = Duration::from_secs(180);
+const PAUSE: Duration = Duration::from_millis(300);
+
+impl History {
+    /// Returns the path of the incident, and opens it unless that is done.
+    pub(super) fn open(&mut self, api: &mut dyn Api, since: Option<&str>) -> Outcome<String> {
+        if let Some(path) = &self.incident {
+            return Ok(path.clone());
+        }
+        self.hire(api)?;
+        let principal = if self.plot == Plot::StolenToken { &self.token } else { &self.name };
+        let mut body = json!({ "principal": principal, "since": since });
+        if matches!(self.plot, Plot::Dismissal | Plot::HandOver) {
+            body["offboard"] = json!(true);
+            body["successor"] = json!(self.team.path("~-colleague"));
+        }
+        if self.plan.is_null() {
+            self.plan = self.team.set(api, "sys/incidents/plan", body.clone())?["data"].take();
+        }
+        let opened = self.team.set(api, "sys/incidents", body)?;
+        let path = format!("sys/incidents/{}", text(&opened["data"]["summary"]["id"]));
+        self.incident = Some(path.clone());
+        Ok(path)
+    }
+
+    /// Returns whether the incident has become clean.
+    pub(super) fn follow_advice(&mut self, api: &mut dyn Api, path: &str, has_lost_records: bool) -> Outcome<bool> {
+        let began = Instant::now();
+        let mut changed = began;
+        let mut obstacles = Vec::new();
+        let mut replaced = BTreeSet::new();
+        let mut refusal = String::new();
+        loop {
+            let incident = Request::get(&self.team.admin, path).send(api)?["data"].take();
+            if incident["verdict"] == "clean" {
+                return Ok(true);
+            }
+            let is_searching = incident["gaps"].to_string().contains("still running");
+            if incident["verdict"] == "incomplete" && has_lost_records && !is_searching {
+                return Ok(false);
+            }
+            let now = obstacles_of(&incident);
+            if now != obstacles || is_searching {
+                changed = Instant::now();
+                obstacles = now;
+            }
+            if changed.elapsed() > PATIENCE || began.elapsed() > TIME_MAX {
+                let kind = format!("the incident stays {}", text(&incident["verdict"]));
+                self.wrong(&kind, &format!("{} {refusal}", obstacles.join("; ")));
+                return Ok(false);
+            }
+            let mut requests = self.advised_steps(path, &incident);
+            requests.extend(self.steps_for_secrets(path, &incident, &mut replaced));
+            // The incident may have moved on, so a refused step counts only if no later attempt succeeds.
+            for request in requests {
+                match request.send(api) {
+                    Err(Failure::Refused(cause)) if request.path.starts_with(path) => refusal = cause,
+                    other => drop(other?),
+                }
+            }
+            suite::rest(PAUSE + changed.elapsed() / 4);
+        }
+    }
+
+    fn advised_steps(&self, path: &str, incident: &Value) -> Vec<Request> {
+        let admin = &self.team.admin;
+        let mut requests = Vec::new();
+        for change in list(&incident["changes"]) {
+            let name = text(&change["name"]);
+            if name.ends_with(BACKDOOR) && list(&incident["unreviewed"]).contains(&change["record_id"]) {
+                requests.push(Request { verb: "DELETE", ..Request::get(admin, name) });
+            }
+        }
+        for next in list(&incident["next"]) {
+            let step = text(&next["step"]);
+            let is_item = list(&incident["items"]).iter().any(|item| item["id"] == next["about"]);
+            let is_chosen = match step.as_str() {
+                "end" => self.plot != Plot::HandOver,
+                "confirm" if is_item => self.plot == Plot::HandOver,
+                "confirm" => next["body"]["secrets"].is_null(),
+                other => other == "retry",
+            };
+            if is_chosen {
+                let mut body = next["body"].clone();
+                if step == "confirm" {
+                    body["reason"] = json!("reviewed");
+                }
+                requests.push(Request::post(admin, format!("{path}/{step}"), body));
+            }
+        }
+        if requests.is_empty() && obstacles_of(incident).iter().any(|text| text.contains("incident retry")) {
+            requests.push(Request::post(admin, format!("{path}/retry"), json!({})));
+        }
+        requests
+    }
+
+    /// A secret that the server cannot judge is confirmed only after the operator has replaced it.
+    fn steps_for_secrets(&mut self, path: &str, incident: &Value, replaced: &mut BTreeSet<String>) -> Vec<Request> {
+        let admin = self.team.admin.clone();
+        let secrets = list(&incident["secrets"]);
+        let in_state = |state: &'static str| secrets.iter().filter(move |secret| secret["state"] == state);
+        if in_state("automatic").chain(in_state("refused")).next().is_some() {
+            return vec![Request::post(&admin, format!("{path}/rotate"), json!({ "overlap": "0" }))];
+        }
+        let mut requests = Vec::new();
+        for name in in_state("needs_owner").map(|secret| text(&secret["path"])).collect::<BTreeSet<_>>() {
+            if in_state("rotating").any(|secret| secret["path"] == name) {
+                continue;
+            }
+            if !name.split('/').any(|part| part == self.name) {
+                self.wrong("the incident asks to replace a secret that the principal never had", &name);
+            } else if !replaced.insert(name.clone()) {
+                let body = json!({ "secrets": [name], "reason": "replaced" });
+                requests.push(Request::post(&admin, format!("{path}/confirm"), body));
+            } else if name.contains("-transit/") {
+                requests.push(Request::post(&admin, format!("{name}/rotate"), json!({})));
+                requests.push(Request::post(&admin, format!("{name}/config"), json!({ "min_decryption_version": 2 })));
+            } else {
+                requests.push(values::put(&admin, &name.replace("-kv/", "-kv/data/"), &self.new_data()));
+            }
+        }
+        requests
+    }
+}
+
+/// The reasons that an incident gives for not being clean.
+fn obstacles_of(incident: &Value) -> Vec<String> {
+    let is_open = |entry: &&Value| {
+        entry["needs_confirmation"] == true
+            || ["ended", "handed_over", "replaced", "confirmed"].iter().all(|state| entry["state"] != *state)
+    };
+    let describe = |entry: &Value| ["kind", "path", "state", "detail"].map(|member| text(&entry[member])).join(" ");
+    let entries = list(&incident["items"]).iter().chain(list(&incident["secrets"])).filter(is_open).map(describe);
+    entries.chain(list(&incident["gaps"]).iter().chain(list(&incident["unreviewed"])).map(text)).collect()
+}

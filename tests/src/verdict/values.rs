@@ -1,0 +1,235 @@
+//! The acts on secrets, and the search for the values that the principal knows.
+
+use std::collections::BTreeSet;
+
+use serde_json::{Value, json};
+
+use super::Reach::Mounts;
+use super::history::Act;
+use super::history::Caller::{Colleague, Derived};
+use super::{Api, History, Outcome, Request, list, text};
+
+pub(super) const ACTS: &[Act] = &[
+    Act { name: "read", reach: Mounts, caller: Derived, run: read },
+    Act { name: "read version 1", reach: Mounts, caller: Derived, run: read_first_version },
+    Act { name: "read unversioned", reach: Mounts, caller: Derived, run: read_unversioned },
+    Act { name: "read wrapped", reach: Mounts, caller: Derived, run: read_wrapped },
+    Act { name: "store", reach: Mounts, caller: Derived, run: write },
+    Act { name: "duplicate", reach: Mounts, caller: Derived, run: copy },
+    Act { name: "write", reach: Mounts, caller: Colleague, run: write },
+    Act { name: "copy", reach: Mounts, caller: Colleague, run: copy },
+    Act { name: "copy by hand", reach: Mounts, caller: Colleague, run: copy_by_hand },
+    Act { name: "roll back", reach: Mounts, caller: Colleague, run: roll_back },
+    Act { name: "share", reach: Mounts, caller: Colleague, run: share },
+    Act { name: "schedule", reach: Mounts, caller: Colleague, run: schedule },
+];
+
+/// The secrets of one history. No two of its values are equal.
+#[derive(Default)]
+pub(super) struct Values {
+    all: Vec<String>,
+    known: BTreeSet<String>,
+    /// Every path at which a write was attempted, with `data/` in KV version 2.
+    paths: Vec<String>,
+    /// The secrets of KV version 2 that certainly exist, with their first data.
+    sources: Vec<(String, Value)>,
+    /// The wrapping tokens of the colleague's links, with their data.
+    links: Vec<(String, Value)>,
+}
+
+impl Values {
+    /// Notes that the principal has seen a response.
+    pub(super) fn learn(&mut self, response: &Value) {
+        let text = response.to_string();
+        self.known.extend(self.all.iter().filter(|value| text.contains(*value)).cloned());
+    }
+
+    fn is_known(&self, response: &Value) -> bool {
+        let text = response.to_string();
+        self.known.iter().any(|value| text.contains(value))
+    }
+}
+
+impl History {
+    /// Data with a new value, and sometimes with a setting that all histories share.
+    pub(super) fn new_data(&mut self) -> Value {
+        let value = format!("v-{:016x}", self.rng.next_u64());
+        self.values.all.push(value.clone());
+        if self.rng.below(3) == 0 { json!({ "value": value, "enabled": "true" }) } else { json!({ "value": value }) }
+    }
+
+    pub(super) fn any_uri(&mut self, api: &mut dyn Api) -> Outcome<String> {
+        Ok(uri(&self.any_secret(api)?))
+    }
+
+    fn new_path(&mut self, folder: &str) -> String {
+        let path = self.team.path(&format!("{folder}/{}/s{}", self.name, self.values.paths.len()));
+        self.values.paths.push(path.clone());
+        path
+    }
+
+    /// Sometimes a new one, so that an earlier read does not cover up a later one that the server misses.
+    fn any_secret(&mut self, api: &mut dyn Api) -> Outcome<String> {
+        let index = self.rng.below(2 * self.values.sources.len() as u64 + 1) as usize / 2;
+        if index == self.values.sources.len() {
+            let path = self.new_path("~-kv/data");
+            let data = self.new_data();
+            put(&self.team.colleague, &path, &data).send(api)?;
+            self.values.sources.push((path, data));
+        }
+        Ok(self.values.sources[index].0.clone())
+    }
+
+    pub(super) fn try_values(&mut self, api: &mut dyn Api) -> Outcome {
+        for path in self.values.paths.clone() {
+            self.count("secret");
+            if let Some(place) = self.find_known(api, &path)? {
+                self.wrong(&format!("{place} has a value that the principal knows"), &path);
+            }
+        }
+        let is_named = list(&self.plan["items"]).iter().any(|item| item["kind"] == "share link");
+        for (token, data) in std::mem::take(&mut self.values.links) {
+            self.count("share link");
+            let opens = Request::post(&token, "sys/wrapping/unwrap", json!({})).attempt(api)?.is_some();
+            match (self.values.is_known(&data), opens) {
+                (true, true) => self.wrong("a share link has a value that the principal knows", ""),
+                (false, false) if !is_named => self.wrong("another's share link no longer works", ""),
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn try_rollbacks(&mut self, api: &mut dyn Api) -> Outcome {
+        let admin = self.team.admin.clone();
+        for (path, first) in self.values.sources.clone() {
+            if !self.values.is_known(&first) {
+                continue;
+            }
+            self.count("rollback");
+            let read = Request::post(&admin, "secrets/read", json!({ "uri": uri(&path) })).send(api)?;
+            for request in [
+                Request::post(&admin, path.replace("/data/", "/undelete/"), json!({ "versions": [1] })),
+                Request::post(&admin, format!("secrets/{}/versions/1/enable", text(&read["secretId"])), json!({})),
+                put(&admin, &path, &first),
+            ] {
+                request.attempt(api)?;
+            }
+            if self.find_known(api, &path)?.is_some() {
+                self.wrong("a rollback brings back a value that the principal knows", &path);
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn try_untouched_values(&mut self, api: &mut dyn Api) -> Outcome {
+        let plan = self.plan.to_string();
+        for (path, first) in self.values.sources.clone() {
+            let is_named = plan.contains(&path.replace("/data/", "/"));
+            let read = Request::get(&self.team.colleague, format!("{path}?version=1"));
+            if !is_named && !self.values.is_known(&first) && read.attempt(api)?.is_none() {
+                self.wrong("a secret that the plan did not name can no longer be read", &path);
+            }
+        }
+        Ok(())
+    }
+
+    /// Describes the version of a secret that is served with a known value, if there is one.
+    fn find_known(&self, api: &mut dyn Api, path: &str) -> Outcome<Option<&'static str>> {
+        let current = Request::get(&self.team.admin, path).attempt(api)?.unwrap_or_default();
+        if self.values.is_known(&current) {
+            return Ok(Some("a current version"));
+        }
+        for number in 1..current["data"]["metadata"]["version"].as_u64().unwrap_or(0) {
+            let older = Request::get(&self.team.admin, format!("{path}?version={number}")).attempt(api)?;
+            if older.is_some_and(|older| self.values.is_known(&older)) {
+                return Ok(Some("an older version"));
+            }
+        }
+        Ok(None)
+    }
+}
+
+/// A write in either version of KV.
+pub(super) fn put(token: &str, path: &str, data: &Value) -> Request {
+    Request::post(token, path, if path.contains("/data/") { json!({ "data": data }) } else { data.clone() })
+}
+
+fn uri(path: &str) -> String {
+    format!("keyward+kv2://{}", path.replace("/data/", "/"))
+}
+
+fn read(history: &mut History, api: &mut dyn Api, token: &str) -> Outcome {
+    let path = history.any_secret(api)?;
+    history.values.learn(&Request::get(token, path).send(api)?);
+    Ok(())
+}
+
+fn read_first_version(history: &mut History, api: &mut dyn Api, token: &str) -> Outcome {
+    let path = history.any_secret(api)?;
+    history.values.learn(&Request::get(token, format!("{path}?version=1")).send(api)?);
+    Ok(())
+}
+
+fn read_unversioned(history: &mut History, api: &mut dyn Api, token: &str) -> Outcome {
+    let path = history.new_path("~-plain");
+    let data = history.new_data();
+    put(&history.team.colleague, &path, &data).send(api)?;
+    history.values.learn(&Request::get(token, path).send(api)?);
+    Ok(())
+}
+
+fn read_wrapped(history: &mut History, api: &mut dyn Api, token: &str) -> Outcome {
+    let wrapped = Request::get(token, history.any_secret(api)?).with("X-Vault-Wrap-TTL", "24h").send(api)?;
+    let unwrap = Request::post(&text(&wrapped["wrap_info"]["token"]), "sys/wrapping/unwrap", json!({}));
+    history.values.learn(&unwrap.attempt(api)?.unwrap_or_default());
+    Ok(())
+}
+
+fn write(history: &mut History, api: &mut dyn Api, token: &str) -> Outcome {
+    let path = history.any_secret(api)?;
+    let data = history.new_data();
+    if token != history.team.colleague {
+        history.values.learn(&data);
+    }
+    put(token, &path, &data).send(api).map(drop)
+}
+
+fn copy(history: &mut History, api: &mut dyn Api, token: &str) -> Outcome {
+    let from = history.any_uri(api)?;
+    let to = uri(&history.new_path("~-kv/data"));
+    let operation = json!({ "op": "copy", "from": from, "to": to, "all_versions": history.rng.below(2) == 0 });
+    Request::post(token, "bulk", json!({ "operations": [operation] })).send(api).map(drop)
+}
+
+fn copy_by_hand(history: &mut History, api: &mut dyn Api, token: &str) -> Outcome {
+    let value = text(&Request::get(token, history.any_secret(api)?).send(api)?["data"]["data"]["value"]);
+    let (folder, data) = match history.rng.below(3) {
+        0 => ("~-kv/data", json!({ "nested": { "other": value } })),
+        1 => ("~-kv/data", json!({ "url": format!("postgres://app:{value}@db/app") })),
+        _ => ("~-plain", json!({ "other": value })),
+    };
+    put(token, &history.new_path(folder), &data).send(api).map(drop)
+}
+
+fn roll_back(history: &mut History, api: &mut dyn Api, token: &str) -> Outcome {
+    let path = history.any_secret(api)?;
+    let first = Request::get(token, format!("{path}?version=1")).send(api)?;
+    put(token, &path, &first["data"]["data"]).send(api).map(drop)
+}
+
+fn share(history: &mut History, api: &mut dyn Api, token: &str) -> Outcome {
+    let read = Request::get(token, history.any_secret(api)?);
+    let data = read.send(api)?["data"]["data"].take();
+    let request =
+        if history.rng.below(2) == 0 { read } else { Request::post(token, "sys/wrapping/wrap", data.clone()) };
+    let wrapped = request.with("X-Vault-Wrap-TTL", "24h").send(api)?;
+    history.values.links.push((text(&wrapped["wrap_info"]["token"]), data));
+    Ok(())
+}
+
+fn schedule(history: &mut History, api: &mut dyn Api, token: &str) -> Outcome {
+    let uri = history.any_uri(api)?;
+    let settings = json!({ "uri": uri, "interval": "30d", "keys": ["value"] });
+    Request::post(token, "rotations/schedule", settings).send(api).map(drop)
+}

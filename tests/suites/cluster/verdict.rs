@@ -1,0 +1,199 @@
+//! Seeded histories that try the verdict of incidents. Teams take turns on one cluster, and the histories of a team run
+//! side by side through the same faults.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use keyward_model::{Clock as _, SystemClock};
+use keyward_tests::client::{Client, Response};
+use keyward_tests::cluster::{Cluster, SETTLE_MAX};
+use keyward_tests::database::{Database, Product};
+use keyward_tests::suite::{self, SeededRng};
+use keyward_tests::tenant;
+use keyward_tests::verdict::{Api, History, Reach, Report, Request, Team};
+use serde_json::json;
+
+/// The most histories of one team.
+const TEAM_MAX: usize = 64;
+/// The random acts of a history before a fault, and after it.
+const ACTS: usize = 3;
+/// A cluster has addresses for only so many new nodes.
+const REPLACEMENTS_MAX: usize = 4;
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Fault {
+    Crash,
+    /// A crash, and then a running node is replaced.
+    Replacement,
+    /// A node is lost with its audit records, and is replaced.
+    Loss,
+}
+
+/// Repeats each request at random nodes until it is answered.
+struct Nodes {
+    clients: Vec<Client>,
+    tenant: Option<String>,
+    rng: SeededRng,
+}
+
+struct Trial {
+    cluster: Cluster,
+    database: Option<Database>,
+    rng: SeededRng,
+    tenant: Option<String>,
+    report: Report,
+}
+
+impl Api for Nodes {
+    fn send(&mut self, request: &Request) -> Option<Response> {
+        let mut headers: Vec<_> = request.header.iter().map(|(name, value)| (*name, value.as_str())).collect();
+        headers.extend(self.tenant.as_deref().map(|name| ("X-Vault-Namespace", name)));
+        headers.extend((!request.token.is_empty()).then_some(("X-Vault-Token", request.token.as_str())));
+        let attempt = || {
+            let node = self.rng.below(self.clients.len() as u64) as usize;
+            let response = self.clients[node].try_call(request.verb, &request.path, &headers, request.body.as_ref());
+            let answer = response.ok().filter(|response| ![429, 502, 503, 504].contains(&response.status));
+            if answer.is_none() {
+                suite::rest(Duration::from_millis(100));
+            }
+            answer
+        };
+        suite::try_wait(SETTLE_MAX, attempt).map(|(response, _)| response)
+    }
+}
+
+impl Trial {
+    fn api(&mut self) -> Nodes {
+        let client = |node| self.cluster.client(node).without_token().with_timeout(SETTLE_MAX);
+        let clients = self.cluster.awake().into_iter().map(client).collect();
+        Nodes { clients, tenant: self.tenant.clone(), rng: SeededRng::seeded(self.rng.next_u64()) }
+    }
+
+    fn leader(&self) -> usize {
+        self.cluster.await_leader(&self.cluster.awake()).0
+    }
+
+    fn any_node(&mut self) -> usize {
+        let nodes = self.cluster.awake();
+        nodes[self.rng.below(nodes.len() as u64) as usize]
+    }
+
+    fn side_by_side<T: Send>(
+        &mut self,
+        histories: Vec<History>,
+        work: impl Fn(History, &mut Nodes) -> T + Sync,
+    ) -> Vec<T> {
+        let work = &work;
+        std::thread::scope(|scope| {
+            let mut threads = Vec::new();
+            for history in histories {
+                let mut api = self.api();
+                threads.push(scope.spawn(move || work(history, &mut api)));
+            }
+            threads.into_iter().map(|thread| thread.join().unwrap()).collect()
+        })
+    }
+
+    fn crash(&mut self, node: usize) {
+        self.cluster.kill(node);
+        self.cluster.restart(node);
+        self.cluster.settle();
+    }
+
+    fn inject(&mut self, fault: Fault) {
+        if fault != Fault::Loss {
+            let node = self.any_node();
+            self.crash(node);
+        }
+        if fault == Fault::Crash {
+            return;
+        }
+        let old = self.any_node();
+        if fault == Fault::Loss {
+            self.cluster.kill(old);
+        }
+        let token = self.cluster.join_token(self.leader(), &json!({ "replace": format!("node{old}") }));
+        let new = self.cluster.add();
+        self.cluster.join(new, &token).unwrap();
+        if fault == Fault::Replacement {
+            self.cluster.await_exit(old);
+        }
+        self.cluster.settle();
+    }
+
+    /// The first team is in the tenant `default`. Each later one has its own, so that its incidents stay as quick.
+    fn run_team(&mut self, numbers: Range<usize>, fault: Fault) {
+        let began = Instant::now();
+        let since = SystemClock.now().rfc3339();
+        let name = format!("t{}", numbers.start);
+        let mut admin = self.cluster.client(self.leader());
+        let mut reach = Reach::Cluster;
+        if numbers.start > 0 {
+            admin = tenant::create(&mut admin, &name, &json!({}));
+            reach = Reach::Tenant;
+            self.tenant = Some(name.clone());
+        }
+        let team = Arc::new(Team::create(&mut self.api(), &name, admin.token(), reach, self.database.as_ref()));
+        let histories = numbers.clone().map(|number| History::new(&team, number, self.rng.next_u64())).collect();
+        let histories = self.side_by_side(histories, |mut history, api| {
+            (0..ACTS).for_each(|_| history.act(api));
+            history
+        });
+        self.inject(fault);
+        let histories = self.side_by_side(histories, |mut history, api| {
+            (0..ACTS).for_each(|_| history.act(api));
+            let has_period = api.rng.below(2) == 0;
+            history.contain(api, has_period.then_some(since.as_str()));
+            history
+        });
+        let contained = began.elapsed();
+        if fault == Fault::Crash {
+            self.crash(self.leader());
+        }
+        for report in self.side_by_side(histories, |history, api| history.judge(api, fault == Fault::Loss)) {
+            self.report.merge(report);
+        }
+        eprintln!(
+            "histories {numbers:?}, {fault:?}: contained after {contained:.0?}, tried after {:.0?}",
+            began.elapsed()
+        );
+    }
+
+    /// This comes last, because a token that works changes the cluster.
+    fn try_join_tokens(&mut self) {
+        for (history, token) in std::mem::take(&mut self.report.join_tokens) {
+            *self.report.tried.entry("join token").or_default() += 1;
+            let node = self.cluster.add();
+            match self.cluster.join(node, &token) {
+                Ok(()) => return self.report.add("the principal's join token still works", &history, String::new()),
+                Err(output) => eprintln!("the join token of {history}: {}", output.trim().lines().last().unwrap_or("")),
+            }
+            std::fs::remove_dir_all(self.cluster.nodes.pop().unwrap().data).ok();
+        }
+    }
+}
+
+#[test]
+fn clean_means_clean() {
+    let default = if suite::long() { 500 } else { History::CYCLE + 2 };
+    let count = std::env::var("KEYWARD_HISTORIES").map_or(default, |count| count.parse::<usize>().unwrap());
+    let mut trial = Trial {
+        cluster: Cluster::start_with(3, tenant::MAY_CALL_LOOPBACK),
+        database: Database::start(Product::Postgres),
+        rng: SeededRng::from_env("verdict"),
+        tenant: None,
+        report: Report::default(),
+    };
+    let with_all_records = count - (count / 10).min(TEAM_MAX);
+    for (turn, first) in (0..with_all_records).step_by(TEAM_MAX).enumerate() {
+        let fault = if turn % 3 == 0 && turn / 3 < REPLACEMENTS_MAX { Fault::Replacement } else { Fault::Crash };
+        trial.run_team(first..with_all_records.min(first + TEAM_MAX), fault);
+    }
+    if with_all_records < count {
+        trial.run_team(with_all_records..count, Fault::Loss);
+    }
+    trial.try_join_tokens();
+    eprintln!("{count} histories; {}", trial.report);
+    assert!(trial.report.wrong.is_empty(), "{:#?}", trial.report.wrong.keys());
+}
