@@ -105,6 +105,18 @@ fn every_endpoint_that_writes_declares_its_effect() {
     assert_eq!(names_where(|endpoint| endpoint.writes && endpoint.effect == Effect::Undeclared), [""; 0]);
 }
 
+/// The native API parses its bodies strictly. Elsewhere, an undeclared parameter would be ignored without a warning.
+#[test]
+fn every_endpoint_with_a_body_declares_its_parameters() {
+    const TAKE_ANY_NAMES: &[&str] = &[];
+    let endpoints = REGISTRY.engines.iter().flat_map(|engine| engine.endpoints.iter().copied().flatten());
+    let open = endpoints.filter(|it| {
+        it.verbs.contains(&keyward_policy::Operation::Update) && keyward_wire::fields::Field::are_open(it.fields)
+    });
+    let undeclared: Vec<_> = open.map(|it| it.name).filter(|name| !TAKE_ANY_NAMES.contains(name)).collect();
+    assert_eq!(undeclared, [""; 0]);
+}
+
 #[test]
 fn every_administrative_change_has_an_object_and_a_verb() {
     let lacks_object = |it: &Endpoint| it.writes && it.audit.kind == EventKind::SysConfig && it.audit.object.is_none();

@@ -32,7 +32,12 @@ pub static ENDPOINTS: &[Endpoint] = &[
         audit: AuditSpec::lookup("capabilities"),
         pattern: "capabilities-self",
         scopes: ScopeRule::Open,
-        fields: &[PATH, PATHS, token::TOKEN, Field::text("namespace").refused("send the header X-Vault-Namespace")],
+        fields: &[
+            PATH,
+            PATHS,
+            token::TOKEN,
+            Field::text("namespace").refused("send the header X-Vault-Namespace").unless("root"),
+        ],
         handler: Handler::Sync(|context, _| report(context, || own(context))),
         ..SYS_QUERY
     },

@@ -19,6 +19,7 @@ use keyward_core::tables::mounts::{Closed, Mount};
 use keyward_model::Id;
 use keyward_policy::Operation;
 use keyward_state::Draft;
+use keyward_wire::fields::Field;
 use keyward_wire::response::ApiResponse;
 use serde::de::DeserializeOwned;
 use serde_json::json;
@@ -29,6 +30,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "sys.import",
         pattern: "import/*",
+        fields: &[Field::map("source"), Field::text("token_key")],
         effect: Effect::Neutral,
         handler: Handler::Async(|context, source| Box::pin(begin(context, source))),
         ..WRITE
@@ -36,6 +38,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "sys.import.names",
         pattern: "import/*/names",
+        fields: &[Field::text("mount"), Field::text("after")],
         verb: "list",
         verbs: &[Operation::Update],
         handler: Handler::Sync(names),
@@ -44,6 +47,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "sys.import.items",
         pattern: "import/*/items",
+        fields: &[Field::text("mount"), Field::map("planned"), Field::bool("dry_run"), Field::objects("items")],
         effect: Effect::WidensAndDestroys(Safeguard::Approval),
         verb: "import",
         handler: Handler::Async(|context, source| Box::pin(batch::run(context, source))),

@@ -1,4 +1,4 @@
-//! What the pipeline does with the declarations of parameters.
+//! The pipeline's checks of declared parameters.
 
 use keyward_tests::server::{self, Server};
 use serde_json::json;
@@ -18,6 +18,28 @@ fn a_misspelt_restriction_is_refused_and_nothing_is_stored() {
     }
     root.post("auth/token/create", &json!({ "polices": ["default"] })).expect(400);
     root.post("sys/mounts/a", &json!({ "type": "kv", "config": { "max_lease_tll": "1h" } })).expect(400);
+}
+
+#[test]
+fn options_of_a_mount_are_checked_like_parameters() {
+    let server = Server::dev();
+    let mut root = server.client();
+    for path in ["sys/mounts/a", "sys/mounts/a/tune"] {
+        let refused = root.post(path, &json!({ "type": "kv", "options": { "region": "eu" } })).expect(400);
+        assert!(refused.text().contains("regions"), "{}", refused.text());
+        let response = root.post(path, &json!({ "type": "kv", "options": { "colour": "red" } })).expect(204);
+        assert!(response.headers.iter().any(|(_, text)| text.contains("colour")));
+    }
+}
+
+#[test]
+fn a_token_role_with_a_long_ttl_has_the_statuses_of_vault() {
+    let server = Server::dev();
+    for (name, later_status) in [("token_explicit_max_ttl", 204), ("explicit_max_ttl", 200)] {
+        let path = format!("auth/token/roles/{name}");
+        server.client().post(&path, &json!({ name: "9999h" })).expect(200);
+        server.client().post(&path, &json!({ "orphan": true })).expect(later_status);
+    }
 }
 
 #[test]

@@ -33,6 +33,7 @@ pub struct Field {
     pub(super) default: &'static str,
     pub(super) restricts: bool,
     pub(super) is_checked: bool,
+    ignores_case: bool,
 }
 
 /// A parameter's level of support.
@@ -78,7 +79,16 @@ impl Field {
 
     /// A parameter that is served.
     pub const fn new(name: &'static str, kind: Type) -> Self {
-        Self { name, kind, support: Support::Served, help: "", default: "", restricts: false, is_checked: true }
+        Self {
+            name,
+            kind,
+            support: Support::Served,
+            help: "",
+            default: "",
+            restricts: false,
+            is_checked: true,
+            ignores_case: false,
+        }
     }
 
     /// Includes other fields.
@@ -191,6 +201,11 @@ impl Field {
         Self { is_checked: false, ..self }
     }
 
+    /// For a parameter that the handler finds in upper or lower case.
+    pub const fn in_any_case(self) -> Self {
+        Self { ignores_case: true, ..self }
+    }
+
     /// The parameter's name.
     pub const fn name(&self) -> &'static str {
         self.name
@@ -213,7 +228,9 @@ impl Field {
 
     /// The first field with this name.
     pub fn named<'a>(fields: &'a [Self], name: &str) -> Option<&'a Self> {
-        Self::find(fields, &|field| field.name == name)
+        Self::find(fields, &|field| {
+            field.name == name || (field.ignores_case && field.name.eq_ignore_ascii_case(name.trim()))
+        })
     }
 
     /// The fields, with the members of each group in its place.

@@ -12,13 +12,22 @@ use keyward_model::event::EventKind;
 use keyward_model::secret_uri::Selector;
 use keyward_model::text::pasted;
 use keyward_node::config::{GRANT_TTL_S_MAX, GRANT_USES_MAX};
+use keyward_wire::fields::Field;
 use keyward_wire::response::ApiResponse;
 use serde_json::json;
 
 use super::{input, output};
 
-/// The members of a request.
-const MEMBERS: [&str; 7] = ["uri", "action", "destination", "purpose", "uses", "minutes", "reason"];
+/// The handler checks those of a grant, with the error codes of the native API.
+const FIELDS: [Field; 7] = [
+    Field::text("uri").checked_by_handler(),
+    Field::text("action").checked_by_handler(),
+    Field::map("destination").checked_by_handler(),
+    Field::text("purpose").checked_by_handler(),
+    Field::int("uses"),
+    Field::int("minutes"),
+    Field::text("reason"),
+];
 /// The lifetime of the grant, unless the request gives one.
 const MINUTES_DEFAULT: u32 = 15;
 
@@ -27,6 +36,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "sys.access-requests.create",
         pattern: "access-requests",
+        fields: &FIELDS,
         effect: Effect::Neutral,
         scopes: ScopeRule::AnyOf(&[SecretsRead, SecretsUse, SecretsLease]),
         guard: Guard::Authenticated,
@@ -37,6 +47,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "sys.access-requests.collect",
         pattern: "access-requests/*/collect",
+        fields: &[],
         effect: Effect::Widens(Safeguard::Review),
         scopes: ScopeRule::AnyOf(&[SecretsRead, SecretsUse, SecretsLease]),
         guard: Guard::Authenticated,
@@ -47,7 +58,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
 ];
 
 async fn create(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    let body = Members::of(context.params.body(), &MEMBERS).map_err(with_cause)?;
+    let body = Members::of(context.params.body(), &FIELDS.map(|field| field.name())).map_err(with_cause)?;
     let params = input::grant_params(context, body, body).map_err(with_cause)?;
     // The approver would not know which version she approves.
     if matches!(params.uri.selector(), Some(Selector::Alias(_))) {

@@ -20,6 +20,7 @@ macro_rules! endpoint {
         Endpoint {
             name: concat!("sys.reports.", $name),
             pattern: concat!("reports/", $name),
+            fields: Kind::$kind.fields(),
             scopes: ScopeRule::AnyOf(&[SecretsReadMetadata]),
             family: Some(RouteFamily::Reports),
             guard: Guard::Authenticated,

@@ -6,7 +6,7 @@ use keyward_model::Timestamp;
 use keyward_model::secret_uri::unescape;
 use keyward_model::text::pasted;
 use keyward_wire::duration;
-use keyward_wire::fields::Params;
+use keyward_wire::fields::{Field, Params};
 
 pub(crate) const DAY_S: i64 = 86_400;
 /// The period of a report that names none.
@@ -54,20 +54,27 @@ pub(crate) struct Input {
     pub(crate) limit: usize,
 }
 
+impl Kind {
+    /// The parameters of the report.
+    pub(crate) const fn fields(self) -> &'static [Field] {
+        const PAGE: Field =
+            Field::group(&[Field::text("prefix"), Field::int("limit").checked_by_handler(), Field::text("after")]);
+        const FILTERS: Field = Field::group(&[Field::text("since"), Field::text("owner"), PAGE]);
+        const SHADOW: Field = Field::bool("shadow").checked_by_handler();
+        const DUE: Field = Field::bool("due").checked_by_handler();
+        match self {
+            Self::Reads | Self::Rotations => const { &[Field::text("by"), FILTERS, Field::NO_OTHERS] },
+            Self::Exposure => const { &[Field::text("principal"), FILTERS, Field::NO_OTHERS] },
+            Self::Denied => &[SHADOW, FILTERS, Field::NO_OTHERS],
+            Self::Unread | Self::Stale | Self::Controls | Self::BreakGlass => &[FILTERS, Field::NO_OTHERS],
+            Self::Certificates => const { &[Field::text("expiring"), DUE, PAGE, Field::NO_OTHERS] },
+            Self::Unowned => &[PAGE, Field::NO_OTHERS],
+        }
+    }
+}
+
 impl Input {
     pub(crate) fn read(params: &Params<'_>, kind: Kind, now: Timestamp) -> Result<Self, Refusal> {
-        let own: &[&str] = match kind {
-            Kind::Reads | Kind::Rotations => &["by", "since", "owner"],
-            Kind::Exposure => &["principal", "since", "owner"],
-            Kind::Denied => &["since", "owner", "shadow"],
-            Kind::Unread | Kind::Stale | Kind::Controls | Kind::BreakGlass => &["since", "owner"],
-            Kind::Certificates => &["expiring", "due"],
-            Kind::Unowned => &[],
-        };
-        let known = [own, &["prefix", "limit", "after"][..]].concat();
-        if params.names().iter().any(|name| !known.contains(&name.as_ref())) {
-            return Err(Refusal::malformed(format!("unknown parameter: this report takes {}", known.join(", "))));
-        }
         // A blank value is often an unset variable, and must not widen the report.
         let text = |name: &str| match params.string(name)? {
             Some(value) if pasted(&value).is_empty() => Err(Refusal::malformed(format!("`{name}` is empty"))),

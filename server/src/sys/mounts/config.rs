@@ -7,11 +7,16 @@ use std::collections::BTreeMap;
 use keyward_core::error::Refusal;
 use keyward_core::tables::lockout::LockoutConfig;
 use keyward_core::tables::mounts::SystemLeases;
+use keyward_core::tables::resources::RULES_OPTION;
 use keyward_wire::duration;
 use keyward_wire::fields::{Check, Field, Params};
 use keyward_wire::json::{Kind, Limits, Object, Raw};
+use serde_json::json;
 
-use super::LIST_SETTINGS;
+use super::{LIST_SETTINGS, regions};
+
+/// The most names that are examined for warnings, since each lookup reads the whole object.
+const WARNED_NAMES_MAX: usize = 64;
 
 /// Settings of a new mount.
 #[derive(Debug, Default, PartialEq)]
@@ -65,6 +70,7 @@ impl Config {
 pub(super) fn check_names(params: &Params<'_>) -> Result<Vec<String>, Refusal> {
     const FIELDS: &[Field] = &[
         Field::bool("force_no_cache").harmless("caches cannot be switched off for a mount"),
+        Field::text("plugin_name"),
         Field::group(super::tune::FIELDS),
     ];
     // Vault reads these names in any case.
@@ -73,16 +79,33 @@ pub(super) fn check_names(params: &Params<'_>) -> Result<Vec<String>, Refusal> {
     if let Some(message) = config.first_misspelling(FIELDS) {
         return Err(Refusal::malformed(message));
     }
-    let mut warnings = Vec::new();
-    for name in config.names() {
-        if let Some(field) = Field::named(FIELDS, &name) {
-            warnings.extend(config.lack_of_effect(field));
+    let mut warnings = check_options(params)?;
+    for name in config.names().into_iter().take(WARNED_NAMES_MAX) {
+        match Field::named(FIELDS, &name) {
+            Some(field) => warnings.extend(config.lack_of_effect(field)),
+            None if config.is_set(&name) => warnings.push(format!("the unknown setting {name:?} has no effect")),
+            None => {}
         }
     }
     if config.is_set("user_lockout_config") {
         warnings.push("`user_lockout_config` has no effect on a new mount: tune the mount to set it".to_owned());
     }
     Ok(warnings)
+}
+
+/// Like [`check_names`], for `options`. As in Vault, an unknown option is stored.
+pub(super) fn check_options(params: &Params<'_>) -> Result<Vec<String>, Refusal> {
+    const FIELDS: &[Field] =
+        &[Field::text("version"), Field::text(regions::OPTION).restricts(), Field::text(RULES_OPTION).restricts()];
+    let text = json!(params.pairs("options")?).to_string();
+    let options = Params::from_body(Object::parse(text.as_bytes(), &Limits::DEFAULT).ok().flatten(), Check::Handler);
+    if let Some(message) = options.first_misspelling(FIELDS) {
+        return Err(Refusal::malformed(message));
+    }
+    let names = options.names();
+    let unknown = names.iter().filter(|name| Field::named(FIELDS, name).is_none()).take(WARNED_NAMES_MAX);
+    let set = unknown.filter(|name| options.is_set(name));
+    Ok(set.map(|name| format!("the unknown option {name:?} is stored, and has no effect")).collect())
 }
 
 /// Parses a lease TTL into whole seconds.

@@ -175,6 +175,7 @@ pub(super) async fn write(context: &Context<'_>, mount_path: &str) -> Result<Api
     let tables = context.worker.tables()?;
     tables.mounts.resolve(mount_path).filter(|(_, below)| below.is_empty()).ok_or_else(absent)?;
     let params = TuneParams::of(context)?;
+    let warnings = config::check_options(context.params)?;
     let mut closed = None;
     let response = context
         .write_with_response(
@@ -223,7 +224,7 @@ pub(super) async fn write(context: &Context<'_>, mount_path: &str) -> Result<Api
     if let Some(mount) = closed {
         Closing::of(&mount).finish(context.worker, context.audit()).await?;
     }
-    Ok(response)
+    Ok(response.and_warn(warnings))
 }
 
 /// A KV version upgrade: from unspecified (0) to 1, or from either to 2.

@@ -136,7 +136,9 @@ impl Role {
         set(&mut self.bound_cidrs, bounds);
         set(&mut self.kind, Kind::read(params)?);
         self.check()?;
-        if self.explicit_max_ttl_s > max_s {
+        // This warning makes the status 200. Vault repeats it on later writes only if the legacy name set the TTL.
+        let is_legacy = self.by_old_name.iter().any(|name| name == "explicit_max_ttl");
+        if self.explicit_max_ttl_s > max_s && (explicit_max.is_some() || is_legacy) {
             warnings.push(format!(
                 "Given explicit max TTL of {} is greater than system/mount allowed value of {max_s} seconds; tokens get the \
                  smaller one",

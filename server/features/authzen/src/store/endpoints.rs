@@ -11,6 +11,7 @@ use keyward_core::rows::encode;
 use keyward_model::Table;
 use keyward_policy::Operation;
 use keyward_state::{Columns, Draft};
+use keyward_wire::fields::Field;
 use keyward_wire::response::ApiResponse;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
@@ -35,6 +36,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "sys.authzen.write",
         pattern: "authz/store",
+        fields: &[Field::text("profile").checked_by_handler()],
         effect: Effect::Widens(Safeguard::Approval),
         handler: Handler::Async(|context, _| Box::pin(set_profile(context))),
         ..WRITE
@@ -43,6 +45,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "sys.authzen.document.write",
         pattern: "authz/store/**",
+        fields: &[Field::text("policy").checked_by_handler(), Field::objects("entities")],
         effect: Effect::Widens(Safeguard::Approval),
         handler: Handler::Async(|context, path| Box::pin(write(context, path))),
         ..WRITE

@@ -15,7 +15,7 @@ use keyward_core::tables::mounts::Mount;
 use keyward_model::Id;
 use keyward_policy::{Operation, Parameters};
 use keyward_secrets::store::canonical_folder;
-use keyward_wire::fields::Params;
+use keyward_wire::fields::{Field, Params};
 use keyward_wire::response::ApiResponse;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -36,6 +36,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
         effect: Effect::Widens(Safeguard::Approval),
         scopes: ScopeRule::AnyOf(&[SecretsAdmin]),
         pattern: READ.pattern,
+        fields: &[Field::objects("rules"), Field::int("cas").checked_by_handler()],
         verbs: &[Operation::Update, Operation::Delete],
         accepts_folder: true,
         audit: AuditSpec::config(AUDIT_OBJECT),
@@ -45,6 +46,14 @@ pub static ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "sys.egress.test",
         pattern: "egress-test/**",
+        fields: &[
+            Field::text("url"),
+            Field::text("method"),
+            Field::texts("placements"),
+            Field::text("statement_id"),
+            Field::text("bind_dn"),
+            Field::text("command_id"),
+        ],
         verb: "test",
         verbs: &[Operation::Update],
         accepts_folder: true,
@@ -53,6 +62,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "sys.egress.list",
         pattern: "egress-rules",
+        fields: &[Field::text("prefix"), Field::text("after"), Field::int("limit"), Field::NO_OTHERS],
         guard: Guard::Authenticated,
         handler: Handler::Async(|context, _| Box::pin(listing::list(context))),
         ..READ

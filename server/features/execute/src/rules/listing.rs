@@ -21,9 +21,6 @@ const BATCH: usize = 16;
 
 pub(super) async fn list(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let (worker, params, rights) = (context.worker, context.params, context.rights()?);
-    if params.names().iter().any(|name| !["prefix", "after", "limit"].contains(&name.as_ref())) {
-        return Err(Refusal::malformed("unknown parameter: this endpoint takes `prefix`, `after` and `limit`"));
-    }
     let limit = params.int("limit")?.map_or(Some(PAGE_MAX), |limit| usize::try_from(limit).ok());
     let limit = limit.filter(|limit| (1..=PAGE_MAX).contains(limit));
     let limit = limit.ok_or_else(|| Refusal::malformed(format!("`limit` must be a number from 1 to {PAGE_MAX}")))?;
