@@ -126,7 +126,6 @@ pub const PROOF_RECORDS_MAX: usize = 100;
 
 /// The `data` of `POST sys/audit-proofs` and `POST sys/audit-checkpoints`.
 #[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
 pub struct Proofs {
     /// A `tlog-proof` for each record that was found, by its id.
     pub proofs: BTreeMap<String, String>,

@@ -1,6 +1,6 @@
 //! Grants: permissions to use one secret for a limited time and number of uses.
 
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::{Hidden, SecretData};
@@ -76,14 +76,56 @@ pub struct GrantPage {
     pub next: Option<String>,
 }
 
-/// The response to `POST grants/revoke`.
-#[derive(Debug, Default, Deserialize)]
+/// A revocation of several grants.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+pub struct RevokeGrantsRequest {
+    /// The grants.
+    pub selector: GrantSelector,
+    /// One line for the leader's log.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
+    /// Also ends their leases. True by default with `subject` and `tenant_all`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cascade: Option<bool>,
+}
+
+/// Selects the grants that match all members. It needs at least one.
+#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+pub struct GrantSelector {
+    /// `self`, `entity:<id>` or `token:<accessor>`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub subject: Option<String>,
+    /// The beginning of the URI.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub resource_prefix: Option<String>,
+    /// The thumbprint of the bound key.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cnf_jkt: Option<String>,
+    /// The run of a workflow.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub workflow_run_id: Option<String>,
+    /// Such as `pv_4`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub policy_version_before: Option<String>,
+    /// True for all grants, for an administrator.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tenant_all: Option<bool>,
+}
+
+/// The result of a revocation.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema), schema(as = RevokedGrants))]
 pub struct Revoked {
     /// The number of revoked grants.
     pub revoked: u64,
-    /// The number of leases that were ended with them.
-    #[serde(default)]
-    pub leases: u64,
+    /// The leases that were ended, if any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schema(nullable = false))]
+    pub leases: Option<u64>,
 }
 
 /// The response to `POST secrets/read` or `POST leases`.

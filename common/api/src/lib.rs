@@ -31,6 +31,7 @@ pub mod migration;
 pub mod mounts;
 pub mod notifications;
 pub mod policies;
+pub mod policy_steps;
 pub mod readers;
 pub mod relay;
 pub mod renewal;

@@ -81,7 +81,7 @@ mod tests {
     #[test]
     fn responses_of_other_releases_and_of_vault_are_read() {
         let Revoked { revoked, leases } = parse(&json!({ "revoked": 2, "of_a_later_release": [] })).unwrap();
-        assert_eq!((revoked, leases), (2, 0));
+        assert_eq!((revoked, leases), (2, None));
         let envelope: Envelope<TokenInfo> = parse(&json!({ "warnings": null, "data": { "ttl": 5 } })).unwrap();
         assert_eq!(envelope.data.map(|data| (data.ttl, data.renewable)), Some((Some(5), None)));
     }

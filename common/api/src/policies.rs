@@ -27,15 +27,6 @@ pub struct Document {
     pub text: String,
 }
 
-/// The policy version in the response to `GET policies/active`, an activation or a rollback.
-#[derive(Debug, Default, Deserialize)]
-pub struct ActiveVersion {
-    /// The ID of the version (`pv_…`).
-    pub version: Option<String>,
-    /// For a rollback that a second person must confirm: the ID of that request (`rb_…`).
-    pub confirmation: Option<String>,
-}
-
 /// A set of changes that is not yet active.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]

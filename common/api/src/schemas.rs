@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use utoipa::openapi::{Ref, RefOr, Schema};
 use utoipa::{OpenApi, PartialSchema, ToSchema};
 
-use crate::{break_glass, bulk, egress, execute, relay, replay, rotations, schedules, sdk};
+use crate::{break_glass, bulk, egress, execute, grants, policy_steps, relay, replay, rotations, schedules, sdk};
 
 /// The types of their fields are included.
 #[derive(OpenApi)]
@@ -32,6 +32,15 @@ use crate::{break_glass, bulk, egress, execute, relay, replay, rotations, schedu
     execute::Slot,
     execute::SqlCall,
     execute::SshCall,
+    grants::RevokeGrantsRequest,
+    grants::Revoked,
+    policy_steps::ActivatedVersion,
+    policy_steps::ActivationRequest,
+    policy_steps::DraftApprovalRequest,
+    policy_steps::DraftRejectionRequest,
+    policy_steps::PolicyRollbackRequest,
+    policy_steps::ReplayRequest,
+    policy_steps::SubmissionRequest,
     relay::Destinations,
     relay::DestinationsRequest,
     relay::Slot,

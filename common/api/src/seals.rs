@@ -42,13 +42,14 @@ pub struct InitKeys {
 
 /// The `data` of `GET sys/seals`.
 #[derive(Debug, Default, Deserialize)]
-#[serde(default)]
 pub struct Seals {
     /// The configured seals.
     pub seals: Vec<SealInfo>,
     /// The own seals of read replicas, each with the probe of its replica. The name is absent if that does not answer.
+    #[serde(default)]
     pub replica_seals: Vec<SealInfo>,
     /// The nodes that have not enrolled a new key file yet.
+    #[serde(default)]
     pub pending_key_files: Vec<String>,
     /// The name of the responding node, if its key file holds a wrong key.
     pub wrong_key_file: Option<String>,

@@ -1,12 +1,12 @@
 //! `grant list`, `show`, `renew` and `revoke`.
 
 use clap::Args;
-use keyward_api::grants::{Grant, GrantPage, Revoked};
+use keyward_api::grants::{Grant, GrantPage, GrantSelector, RevokeGrantsRequest, Revoked};
 use keyward_api::parse;
 use keyward_model::SecretUri;
 use keyward_model::text::printable;
 use keyward_sdk::{Client, Method};
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use super::create::{self, Handles};
 use super::store::{GrantStore, StoredGrant, issuer, newest};
@@ -71,7 +71,7 @@ pub(crate) struct Revoke {
     /// Also revoke the leases issued with these grants [default: true for -subject, -all and -everybody]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     cascade: Option<bool>,
-    /// Reason to record in the audit log
+    /// Reason to write to the server's log
     #[arg(long, value_name = "TEXT")]
     reason: Option<String>,
     /// A grant ID (`gr_…`), or a secret to revoke your grants for
@@ -171,6 +171,9 @@ pub(super) fn revoke(session: &mut Session, arguments: &Revoke) -> Result<(), Cl
     let client = session.client()?.plain();
     let selector = arguments.selector(&client)?;
     if let Some(grant) = &arguments.grant {
+        if arguments.reason.is_some() {
+            session.output.hint("note: -reason is logged only when flags such as -subject or -below select the grants");
+        }
         let is_id = grant.starts_with(ID);
         let cascade = arguments.cascade == Some(true);
         let uri = (!is_id).then(|| arguments.parts.uri_at(&client, grant)).transpose()?;
@@ -190,24 +193,18 @@ pub(super) fn revoke(session: &mut Session, arguments: &Revoke) -> Result<(), Cl
         forget(session, |stored| ids.contains(&stored.grant_id));
         return print_revoked_count(session, ids.len() as u64);
     }
-    if selector.is_empty() {
+    if selector == GrantSelector::default() {
         let hint = "name a grant or a secret, or pass -all for all of your grants";
         return Err(CliError::Usage(format!("which grants? {hint}")));
     }
-    let mut body = json!({ "selector": selector });
-    if let Some(reason) = &arguments.reason {
-        body["reason"] = reason.as_str().into();
-    }
-    if let Some(cascade) = arguments.cascade {
-        body["cascade"] = cascade.into();
-    }
+    let body = RevokeGrantsRequest { selector, reason: arguments.reason.clone(), cascade: arguments.cascade };
     let response = client.post("grants/revoke", &body)?;
     if arguments.all {
         forget(session, |stored| stored.address == issuer(&client));
     }
     let Revoked { revoked, leases } = response.parse()?;
     print_revoked_count(session, revoked)?;
-    match leases {
+    match leases.unwrap_or(0) {
         0 => Ok(()),
         1 => session.output.print_status("ended 1 lease"),
         count => session.output.print_status(&format!("ended {count} leases")),
@@ -216,18 +213,17 @@ pub(super) fn revoke(session: &mut Session, arguments: &Revoke) -> Result<(), Cl
 
 impl Revoke {
     /// The `selector` of the revocation request.
-    fn selector(&self, client: &Client) -> Result<Map<String, Value>, CliError> {
+    fn selector(&self, client: &Client) -> Result<GrantSelector, CliError> {
         let below = self.below.as_ref().map(|folder| secret::folder_or_one_at(client, folder)).transpose()?;
         let subject = self.all.then(|| "self".to_owned()).or_else(|| self.subject.clone());
-        let texts = [
-            ("subject", &subject),
-            ("resource_prefix", &below),
-            ("cnf_jkt", &self.thumbprint),
-            ("workflow_run_id", &self.workflow_run),
-            ("policy_version_before", &self.decided_before),
-        ];
-        let texts = texts.into_iter().filter_map(|(name, text)| Some((name.to_owned(), text.as_deref()?.into())));
-        Ok(texts.chain(self.everybody.then(|| ("tenant_all".to_owned(), true.into()))).collect())
+        Ok(GrantSelector {
+            subject,
+            resource_prefix: below,
+            cnf_jkt: self.thumbprint.clone(),
+            workflow_run_id: self.workflow_run.clone(),
+            policy_version_before: self.decided_before.clone(),
+            tenant_all: self.everybody.then_some(true),
+        })
     }
 }
 

@@ -1,5 +1,6 @@
 //! Parsing and validation of grant requests.
 
+use keyward_api::grants::GrantSelector;
 use keyward_cedar::Action;
 use keyward_core::authorization::decision;
 use keyward_core::authorization::resources::{check_uri_for, require_served};
@@ -34,8 +35,6 @@ pub(super) const CREATE: [&str; 11] = [
 /// Members of a batch request.
 pub(super) const BATCH: [&str; 9] =
     ["items", "purpose", "ttl_seconds", "max_uses", "aud", "jti", "workflow_run_id", "node_id", "cnf"];
-/// The message for a malformed `cascade`.
-pub(super) const INVALID_CASCADE: &str = "`cascade` must be true or false";
 /// The message for an action that no grant has.
 const INVALID_ACTION: &str = "`action` must be \"read\", \"use\", or \"issue_lease\" for a database role";
 /// Maximum grants per request.
@@ -153,43 +152,37 @@ pub(super) fn check_binding(context: &Context<'_>, body: Members<'_>) -> Result<
     }
 }
 
-/// Parses the selector of grants to revoke, and whether it covers all holders. `is_admin` says whether the caller may
-/// revoke other callers' grants.
-pub(super) fn selector(context: &Context<'_>, body: Members<'_>, is_admin: bool) -> Result<(Selector, bool), Refusal> {
-    const KNOWN_FIELDS: [&str; 6] =
-        ["subject", "resource_prefix", "cnf_jkt", "workflow_run_id", "policy_version_before", "tenant_all"];
-    const MESSAGE: &str = "`selector` must be an object that selects the grants to revoke";
-    let message = "`reason` must be a string of 1 to 500 characters on one line";
-    let fits = |reason: &str| (1..=500).contains(&reason.chars().count()) && reason.chars().all(is_printable);
-    if body.text("reason", message)?.is_some_and(|reason| !fits(&reason)) {
-        return Err(invalid(message));
+/// Checks the reason of a revocation.
+pub(super) fn check_reason(reason: &str) -> Result<(), Refusal> {
+    let fits = (1..=500).contains(&reason.chars().count()) && reason.chars().all(is_printable);
+    if fits { Ok(()) } else { Err(invalid("`reason` must be a string of 1 to 500 characters on one line")) }
+}
+
+/// Checks the selector of grants to revoke. `is_admin` says whether the caller may revoke other callers' grants.
+pub(super) fn selector(context: &Context<'_>, given: GrantSelector, is_admin: bool) -> Result<Selector, Refusal> {
+    if given.tenant_all == Some(false) {
+        return Err(invalid("`tenant_all` must be true if present"));
     }
-    let object = body.get("selector").filter(|raw| raw.kind() == Kind::Object).ok_or_else(|| invalid(MESSAGE))?;
-    let members = Members::within(object, &KNOWN_FIELDS)?;
-    let text = |name| members.text(name, MESSAGE).map(|text| text.map(std::borrow::Cow::into_owned));
-    let all = match members.get("tenant_all").map(|raw| raw.text()) {
-        None => false,
-        Some("true") => true,
-        Some(_) => return Err(invalid("`tenant_all` must be true if present")),
-    };
-    let version = text("policy_version_before")?.map(|text| {
+    if given == GrantSelector::default() {
+        return Err(invalid("`selector` must be an object that selects the grants to revoke"));
+    }
+    let version = given.policy_version_before.map(|text| {
         let number = text.strip_prefix("pv_").and_then(|text| text.parse().ok());
         number.ok_or_else(|| invalid("`policy_version_before` must be a policy version, like \"pv_42\""))
     });
-    let holder = text("subject")?.map(|subject| match subject::resolve(context, &subject) {
+    let holder = given.subject.map(|subject| match subject::resolve(context, &subject) {
         Ok(session) => Ok(rows::holder(&session)),
         // Only an administrator learns whether an entity, a user or an auth mount exists.
         Err(refusal) if !is_admin && refusal.is_item_error() => Err(Refusal::Denied),
         Err(refusal) => Err(refusal),
     });
-    let selector = Selector {
+    Ok(Selector {
         holder: holder.transpose()?,
-        prefix: text("resource_prefix")?,
-        jkt: text("cnf_jkt")?,
-        workflow_run: text("workflow_run_id")?,
+        prefix: given.resource_prefix,
+        jkt: given.cnf_jkt,
+        workflow_run: given.workflow_run_id,
         policy_version_before: version.transpose()?,
-    };
-    if selector == Selector::default() && !all { Err(invalid(MESSAGE)) } else { Ok((selector, all)) }
+    })
 }
 
 fn caller_id(body: Members<'_>, name: &str, message: &'static str) -> Result<Option<String>, Refusal> {

@@ -8,6 +8,8 @@ pub mod output;
 
 use std::borrow::Cow;
 
+use keyward_api::Null;
+use keyward_api::grants::{RevokeGrantsRequest, Revoked};
 use keyward_core::authorization::lease::Requester;
 use keyward_core::error::{NoDecision, Problem, Refusal};
 use keyward_core::identity::scopes::Scope::{SecretsAdmin, SecretsLease, SecretsRead, SecretsUse};
@@ -17,7 +19,7 @@ use keyward_core::pipeline::credential;
 use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Engine, Guard, Handler, ScopeRule};
 use keyward_core::pipeline::grants::issue::{GrantParams, Uses};
 use keyward_core::pipeline::grants::{OpenedGrant, audit, issue, revoke, rows};
-use keyward_core::request::input::{Members, Query, invalid, purpose};
+use keyward_core::request::input::{Members, Query, invalid, message, purpose};
 use keyward_core::tables::engine::MountPoint;
 use keyward_leases::Selector;
 use keyward_model::event::{EventKind, EventOutcome, Ulid};
@@ -230,7 +232,7 @@ async fn delete(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal>
     let cascades = match Query::read(&context.request.query, &["cascade"])?.get("cascade") {
         None | Some("false") => false,
         Some("true") => true,
-        Some(_) => return Err(invalid(input::INVALID_CASCADE)),
+        Some(_) => return Err(invalid("`cascade` must be true or false")),
     };
     let found = find_grant(context, id);
     if let Ok(found) = &found {
@@ -254,15 +256,12 @@ async fn delete(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal>
 
 async fn revoke(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let own = rows::holder(context.session()?);
-    let body = Members::of(context.params.body(), &["selector", "reason", "cascade"])?;
+    let request: RevokeGrantsRequest = message(context.params.body(), Null::Invalid)?;
+    request.reason.as_deref().map_or(Ok(()), input::check_reason)?;
     let is_admin = is_grant_admin(context)?;
-    let (mut selector, all) = input::selector(context, body, is_admin)?;
-    let cascades = match body.get("cascade").map(|raw| raw.text()) {
-        None => all || selector.holder.is_some(),
-        Some("true") => true,
-        Some("false") => false,
-        Some(_) => return Err(invalid(input::INVALID_CASCADE)),
-    };
+    let all = request.selector.tenant_all == Some(true);
+    let mut selector = input::selector(context, request.selector, is_admin)?;
+    let cascades = request.cascade.unwrap_or(all || selector.holder.is_some());
     if !is_admin {
         if all || selector.holder.is_some_and(|holder| holder != own) {
             return Err(Refusal::Denied);
@@ -270,17 +269,17 @@ async fn revoke(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
         selector.holder = Some(own);
     }
     let revoked = revoke::revoke(context, &selector).await?;
-    let mut response = json!({ "revoked": revoked });
+    // Audit records hold no free text.
+    if let Some(reason) = request.reason.filter(|_| revoked > 0) {
+        tracing::info!(request_id = %context.request.id.to_uuid(), revoked, ?reason, "grants were revoked");
+    }
     let leases = if cascades {
         let is_selected = |requester: &Requester| selector.matches_lease(requester);
         cascade::end_leases(context, &Selector::Grants(selector.clone()), is_admin, is_selected).await?
     } else {
         0
     };
-    if leases > 0 {
-        response["leases"] = json!(leases);
-    }
-    Ok(ApiResponse::bare(200, &response))
+    Ok(ApiResponse::bare(200, &json!(Revoked { revoked, leases: (leases > 0).then_some(leases as u64) })))
 }
 
 /// Replaces a renewable grant with a new one, authorized from scratch and within the old grant's limits.

@@ -1,9 +1,11 @@
 //! Activates drafts.
 
+use keyward_api::Null;
+use keyward_api::policy_steps::{ActivatedVersion, ActivationRequest};
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::formats;
 use keyward_core::pipeline::context::Context;
-use keyward_core::request::input::{Members, invalid};
+use keyward_core::request::input::{invalid, message};
 use keyward_core::tables::rules::change;
 use keyward_core::tables::rules::change::VersionInfo;
 use keyward_core::tables::rules::compiler::Compiler;
@@ -26,7 +28,7 @@ const DEFAULT_IDS_FORMAT: u32 = 6;
 /// `POST /v1/policies/drafts/{id}/activate`.
 pub(super) async fn activate(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
     require_write(context)?;
-    let force = force(Members::of(context.params.body(), &["force"])?)?;
+    let ActivationRequest { force } = message(context.params.body(), Null::Invalid)?;
     let seen = Current::read(context, id)?.review;
     seen.after(Event::Activate)?;
     let proposal = read::proposal(context, id)?;
@@ -70,7 +72,7 @@ pub(super) async fn activate(context: &Context<'_>, id: &str) -> Result<ApiRespo
         }
         Ok(version)
     };
-    let response = |version: Version| Ok(ApiResponse::bare(200, &json!({ "version": version_name(version.number) })));
+    let response = |version: Version| Ok(ApiResponse::bare(200, &json!(activated(version.number))));
     context.write_with_response(decide, response).await
 }
 
@@ -114,11 +116,7 @@ pub(super) fn apply(
     Ok(version)
 }
 
-/// Parses the `force` member.
-pub(super) fn force(body: Members<'_>) -> Result<bool, Refusal> {
-    match body.get("force").map(|raw| raw.text()) {
-        None | Some("false") => Ok(false),
-        Some("true") => Ok(true),
-        Some(_) => Err(invalid("`force` must be true or false")),
-    }
+/// The response that names the active version.
+pub(super) fn activated(number: u64) -> ActivatedVersion {
+    ActivatedVersion { version: version_name(number), confirmation: None }
 }

@@ -1,10 +1,12 @@
 //! Handlers that create, edit and submit drafts.
 
+use keyward_api::Null;
+use keyward_api::policy_steps::SubmissionRequest;
 use keyward_approvals::{Approvals, Person, Settings};
 use keyward_core::audit::record::ChangeHashes;
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::pipeline::context::Context;
-use keyward_core::request::input::Members;
+use keyward_core::request::input::{Members, message};
 use keyward_core::tables::rules::compiler::Compiler;
 use keyward_core::tables::rules::drafts::{self, Proposal, ProposedChange};
 use keyward_core::tables::rules::rows;
@@ -17,6 +19,8 @@ use super::check::{self, CheckedChange};
 use super::review::state::{DraftState, Event, Return};
 use super::review::{self, Content, Current, Review, cases, lints};
 use super::{caller_name, check_if_match, read, reason, require_write, version};
+
+const INVALID_BASE: &str = "`base_version` must be a policy version, like \"pv_3\"";
 
 /// A valid change, ready to be stored as a draft.
 pub(super) struct Prepared {
@@ -55,7 +59,8 @@ pub(super) async fn edit(context: &Context<'_>, id: &str) -> Result<ApiResponse,
 /// `POST /v1/policies/drafts/{id}/submit`.
 pub(super) async fn submit(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
     require_write(context)?;
-    let given = reason(Members::of(context.params.body(), &["reason"])?)?.unwrap_or_default();
+    let request: SubmissionRequest = message(context.params.body(), Null::Invalid)?;
+    let given = reason(request.reason)?.unwrap_or_default();
     let seen = Current::read(context, id)?.review;
     seen.after(Event::Submit)?;
     let proposal = read::proposal(context, id)?;
@@ -173,7 +178,7 @@ async fn from_request(context: &Context<'_>) -> Result<(Prepared, Value), Refusa
     require_write(context)?;
     let body = Members::of(context.params.body(), &["changes", "tests", "base_version"])?;
     let (changes, tests) = (check::changes(body)?, cases::parse(body)?);
-    let base = version(body, "base_version", "`base_version` must be a policy version, like \"pv_3\"")?;
+    let base = version(body.text("base_version", INVALID_BASE)?.as_deref(), INVALID_BASE)?;
     let prepared = Prepared::of(context, changes, tests).await?;
     check_if_match(context, prepared.checked.base.version)?;
     if base.is_some_and(|base| base != prepared.checked.base.version) {

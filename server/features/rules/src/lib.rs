@@ -24,7 +24,7 @@ use keyward_core::identity::scopes::Scope::{PoliciesActivate, PoliciesApprove, P
 use keyward_core::metrics::RouteFamily;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Engine, Guard, Handler, Safeguard, ScopeRule};
-use keyward_core::request::input::{Members, invalid};
+use keyward_core::request::input::invalid;
 use keyward_core::runtime::due::{TenantJob, earliest};
 use keyward_core::runtime::job::{RunsOn, repeat};
 use keyward_core::runtime::worker::Worker;
@@ -294,18 +294,17 @@ fn caller_name(context: &Context<'_>) -> Result<String, Refusal> {
     Ok(context.session()?.token.display_name.clone())
 }
 
-/// Parses the `reason` member.
-fn reason(body: Members<'_>) -> Result<Option<String>, Refusal> {
-    match body.text("reason", "`reason` must be a string")? {
+/// Checks the length of a `reason`.
+fn reason(given: Option<String>) -> Result<Option<String>, Refusal> {
+    match given {
         Some(reason) if reason.len() > REASON_BYTES_MAX => Err(invalid("`reason` must be at most 512 bytes")),
-        reason => Ok(reason.map(std::borrow::Cow::into_owned)),
+        reason => Ok(reason),
     }
 }
 
 /// Parses a member that names a version.
-fn version(body: Members<'_>, member: &str, message: &'static str) -> Result<Option<u64>, Refusal> {
-    let Some(text) = body.text(member, message)? else { return Ok(None) };
-    number(&text).map(Some).ok_or_else(|| invalid(message))
+fn version(name: Option<&str>, message: &'static str) -> Result<Option<u64>, Refusal> {
+    name.map(|name| number(name).ok_or_else(|| invalid(message))).transpose()
 }
 
 /// One round of [`JOB`].

@@ -8,7 +8,9 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use keyward_api::Null;
 use keyward_api::approvals::Detail;
+use keyward_api::policy_steps::ReplayRequest;
 use keyward_api::replay::Replay;
 use keyward_approvals::approver;
 use keyward_cedar::{Dependencies, Principal};
@@ -19,7 +21,7 @@ use keyward_core::error::{Problem, Refusal};
 use keyward_core::identity::token::Session;
 use keyward_core::pipeline::context::Context;
 use keyward_core::request::access::AccessRequest;
-use keyward_core::request::input::{Members, invalid};
+use keyward_core::request::input::{invalid, message};
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::Tables;
 use keyward_core::tables::rules::active::ActiveRules;
@@ -70,10 +72,9 @@ struct Pair<'a> {
 pub(super) async fn simulate(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
     const MESSAGE: &str = "`days` must be a number from 1 to 7";
     require_right(context, id)?;
-    let days = Members::of(context.params.body(), &["days"])?
-        .get("days")
-        .map_or(Some(DAYS_KEPT), |raw| raw.text().parse().ok());
-    let days = days.filter(|days| (1..=DAYS_KEPT).contains(days)).ok_or_else(|| invalid(MESSAGE))?;
+    let ReplayRequest { days } = message(context.params.body(), Null::Invalid)?;
+    let days =
+        days.or(Some(DAYS_KEPT)).filter(|days| (1..=DAYS_KEPT).contains(days)).ok_or_else(|| invalid(MESSAGE))?;
     let replay = of_changes(context, read::proposal(context, id)?.changes, days).await?;
     Ok(ApiResponse::bare(200, &json!(replay)))
 }

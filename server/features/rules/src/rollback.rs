@@ -5,10 +5,12 @@ pub(super) mod confirmation;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use keyward_api::Null;
+use keyward_api::policy_steps::{ActivatedVersion, PolicyRollbackRequest};
 use keyward_approvals::{Person, Settings, approver};
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::pipeline::context::Context;
-use keyward_core::request::input::Members;
+use keyward_core::request::input::message;
 use keyward_core::tables::rules::active::ActiveRules;
 use keyward_core::tables::rules::change::{self, Edit, VersionInfo};
 use keyward_core::tables::rules::compiler::Compiler;
@@ -18,9 +20,9 @@ use keyward_model::event::EventKind;
 use keyward_notifications::{Notification, enqueue};
 use keyward_state::Draft;
 use keyward_wire::response::ApiResponse;
-use serde_json::{Value, json};
+use serde_json::json;
 
-use super::change::{apply, force, prepare};
+use super::change::{activated, apply, prepare};
 use super::check::CheckedChange;
 use super::draft::{Prepared, changed_meanwhile};
 use super::{caller_name, check_if_match, read, reason, require_write, version, version_name};
@@ -28,9 +30,9 @@ use super::{caller_name, check_if_match, read, reason, require_write, version, v
 /// `POST /v1/policies/rollback`.
 pub(super) async fn roll_back(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     require_write(context)?;
-    let body = Members::of(context.params.body(), &["to", "reason", "force"])?;
-    let (force, reason) = (force(body)?, reason(body)?);
-    let to = version(body, "to", "`to` must be a policy version, like \"pv_3\"")?;
+    let request: PolicyRollbackRequest = message(context.params.body(), Null::Invalid)?;
+    let reason = reason(request.reason)?;
+    let to = version(request.to.as_deref(), "`to` must be a policy version, like \"pv_3\"")?;
     let permit = context.worker.app.state::<Compiler>().changes.acquire().await?;
     let base = Arc::clone(&context.worker.tables()?.rules);
     check_if_match(context, base.version)?;
@@ -48,7 +50,7 @@ pub(super) async fn roll_back(context: &Context<'_>) -> Result<ApiResponse, Refu
         ));
     }
     let checked = CheckedChange::rollback(context, permit, &base, edits).await?;
-    checked.require_valid(force)?;
+    checked.require_valid(request.force)?;
     let caller = is_reviewed.then(|| approver::require_mfa_for_changes(context).and_then(|()| Person::of(context)));
     let caller = caller.transpose()?;
     let info = VersionInfo { by: caller_name(context)?, origin: Origin::Rollback(to), reason };
@@ -58,7 +60,7 @@ pub(super) async fn roll_back(context: &Context<'_>) -> Result<ApiResponse, Refu
             return Err(changed_meanwhile());
         }
         let version = apply(context, draft, &checked, &info)?;
-        let mut response = json!({ "version": version_name(version.number) });
+        let mut response = activated(version.number);
         if version.number == base.version {
             return Ok(response);
         }
@@ -70,12 +72,12 @@ pub(super) async fn roll_back(context: &Context<'_>) -> Result<ApiResponse, Refu
         if let Some(caller) = &caller {
             let id = confirmation::request(context, draft, caller, &version, to)?;
             notification = notification.field("id", &id).command(format!("keyward approvals approve {id}")).urgent();
-            response["confirmation"] = id.into();
+            response.confirmation = Some(id);
         }
         enqueue(draft, &notification)?;
         Ok(response)
     };
-    context.write_with_response(decide, |response: Value| Ok(ApiResponse::bare(200, &response))).await
+    context.write_with_response(decide, |response: ActivatedVersion| Ok(ApiResponse::bare(200, &json!(response)))).await
 }
 
 /// The version to restore. Without a given one, consecutive rollbacks go further back, rather than undoing each other.
@@ -106,7 +108,7 @@ async fn draft_instead(
         }
     }
     if changes.is_empty() {
-        return Ok(ApiResponse::bare(200, &json!({ "version": version_name(base.version) })));
+        return Ok(ApiResponse::bare(200, &json!(activated(base.version))));
     }
     let prepared = Prepared::of(context, changes, Vec::new()).await?;
     context.update_audit(|audit| audit.set(EventKind::PolicyDrafted, "policy_write", "system"));

@@ -2,7 +2,8 @@
 //! it is applied.
 
 use clap::Args;
-use keyward_api::policies::{ActiveVersion, Draft, Validation};
+use keyward_api::policies::{Draft, Validation};
+use keyward_api::policy_steps::{ActivatedVersion, ActivationRequest, PolicyRollbackRequest};
 use keyward_model::text::printable;
 use keyward_sdk::{Client, Response};
 use serde_json::json;
@@ -137,7 +138,7 @@ pub(super) fn write(session: &mut Session, arguments: &Write) -> Result<(), CliE
     let validation: Validation = validated.parse()?;
     if !arguments.draft && validation.approvals_needed > 0 && is_in_force(&client, name, &content) {
         session.output.hint("the active document has this text already");
-        return print_version(session, validation.base_version.as_deref());
+        return print_version(session, validation.base_version.as_deref().unwrap_or("null"));
     }
     if arguments.draft {
         let id = propose(&client, &content, &validated)?;
@@ -186,20 +187,15 @@ pub(super) fn rollback(session: &mut Session, arguments: &Rollback) -> Result<()
     if !(yes || force) {
         confirm(&format!("go back to {to}? (yes/no)"))?;
     }
-    let mut body = json!({ "force": force });
-    for (name, value) in [("to", &arguments.version), ("reason", &arguments.reason)] {
-        if let Some(value) = value {
-            body[name] = value.as_str().into();
-        }
-    }
+    let body = PolicyRollbackRequest { to: arguments.version.clone(), reason: arguments.reason.clone(), force };
     let response = client.post("policies/rollback", &body).map_err(|error| explain(error.into(), AGAIN))?;
-    let ActiveVersion { version, confirmation } = response.parse()?;
+    let ActivatedVersion { version, confirmation } = response.parse()?;
     if let Some(id) = confirmation.as_deref().map(printable) {
         session
             .output
             .hint(&format!("another person must confirm it within 24 hours: `keyward approvals approve {id}`"));
     }
-    print_version(session, version.as_deref())
+    print_version(session, &version)
 }
 
 fn apply(
@@ -275,7 +271,7 @@ fn propose(client: &Client, content: &Content, validated: &Response) -> Result<S
 
 fn start(client: &Client, id: &str, given: &Consent, conflict_hint: &str) -> Result<Response, CliError> {
     let path = format!("policies/drafts/{id}/activate");
-    client.post(&path, &json!({"force": given.force})).map_err(|error| explain(error.into(), conflict_hint))
+    client.post(&path, &ActivationRequest { force: given.force }).map_err(|error| explain(error.into(), conflict_hint))
 }
 
 pub(super) fn explain(error: CliError, conflict_hint: &str) -> CliError {
@@ -298,9 +294,9 @@ pub(super) fn explain(error: CliError, conflict_hint: &str) -> CliError {
 
 fn print_active_version(session: &mut Session, response: &Response) -> Result<(), CliError> {
     session.output.hint("undo it: `keyward authz policy rollback`");
-    print_version(session, response.parse::<ActiveVersion>()?.version.as_deref())
+    print_version(session, &response.parse::<ActivatedVersion>()?.version)
 }
 
-fn print_version(session: &mut Session, version: Option<&str>) -> Result<(), CliError> {
-    session.output.print_status(&format!("version {} is in force", printable(version.unwrap_or("null"))))
+fn print_version(session: &mut Session, version: &str) -> Result<(), CliError> {
+    session.output.print_status(&format!("version {} is in force", printable(version)))
 }

@@ -3,6 +3,7 @@
 use clap::Args;
 use keyward_api::parse;
 use keyward_api::policies::{Draft, Drafts, Validation};
+use keyward_api::policy_steps::SubmissionRequest;
 use keyward_model::text::printable;
 use keyward_sdk::{Client, Error, Method, Response};
 use serde_json::{Value, json};
@@ -179,7 +180,7 @@ pub(super) fn find_own(client: &Client, content: &Content, validation: &Validati
 
 /// Submits a draft.
 pub(super) fn send_for_review(client: &Client, id: &str, reason: Option<&str>) -> Result<Response, CliError> {
-    let body = reason.map_or_else(|| json!({}), |reason| json!({ "reason": reason }));
+    let body = SubmissionRequest { reason: reason.map(str::to_owned) };
     let response = client.post(&format!("policies/drafts/{id}/submit"), &body);
     response.map_err(|error| explain(error.into(), &outdated_hint(id)))
 }

@@ -1,9 +1,9 @@
 //! `authz policy replay`: the requests of the last days that a draft would decide differently.
 
 use clap::Args;
+use keyward_api::policy_steps::ReplayRequest;
 use keyward_api::replay::Replay;
 use keyward_model::text::printable;
-use serde_json::json;
 
 use crate::command::Session;
 use crate::error::CliError;
@@ -21,7 +21,7 @@ pub(crate) struct Arguments {
 
 /// `authz policy replay`.
 pub(super) fn run(session: &mut Session, Arguments { days, id }: &Arguments) -> Result<(), CliError> {
-    let body = days.map_or_else(|| json!({}), |days| json!({ "days": days }));
+    let body = ReplayRequest { days: *days };
     let response = session.client()?.plain().post(&format!("policies/drafts/{id}/simulate"), &body)?;
     if session.output.format() != Format::Table || session.output.field().is_some() {
         return session.output.document(&response.body);

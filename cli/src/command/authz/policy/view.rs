@@ -2,7 +2,8 @@
 
 use clap::Args;
 use keyward_api::parse;
-use keyward_api::policies::{ActiveVersion, Document};
+use keyward_api::policies::Document;
+use keyward_api::policy_steps::ActivatedVersion;
 use keyward_sdk::Error;
 use serde_json::Value;
 
@@ -63,7 +64,8 @@ pub(super) fn list(session: &mut Session, arguments: &List) -> Result<(), CliErr
     }
     let headers: Vec<_> = columns.iter().map(|(header, _)| *header).collect();
     session.output.rows(&response, &headers, &rows)?;
-    if let Some(version) = parse::<ActiveVersion>(&response)?.version.filter(|_| is_table) {
+    if is_table && member == "documents" {
+        let ActivatedVersion { version, .. } = parse(&response)?;
         session.output.hint(&format!("version {version}"));
     }
     Ok(())

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use askama::Template;
 use futures_util::future::join_all;
-use keyward_api::grants::{Grant, Revoked};
+use keyward_api::grants::{Grant, GrantSelector, RevokeGrantsRequest, Revoked};
 use keyward_model::secret_uri::{Form, SecretUri};
-use serde_json::{Map, json};
+use serde_json::json;
 
 use crate::call::{Call, Failure};
 use crate::context::Context;
@@ -78,20 +78,23 @@ pub(super) async fn revoke(context: &Context) -> Outcome {
 }
 
 pub(super) async fn revoke_several(context: &Context) -> Outcome {
-    let fields =
-        [("subject", context.param("subject").to_owned()), ("resource_prefix", uri_prefix(context.typed("below")))];
-    let given = fields.into_iter().filter(|(_, value)| !value.is_empty());
-    let selector: Map<_, _> = given.map(|(name, value)| (name.to_owned(), value.into())).collect();
-    if selector.is_empty() {
+    let filled = |text: &str| (!text.is_empty()).then(|| text.to_owned());
+    let selector = GrantSelector {
+        subject: filled(context.param("subject")),
+        resource_prefix: filled(&uri_prefix(context.typed("below"))),
+        ..GrantSelector::default()
+    };
+    if selector == GrantSelector::default() {
         return Err(Failure::invalid("Choose a holder, or name a folder."));
     }
-    let mut body = json!({ "selector": selector, "cascade": !context.param("cascade").is_empty() });
-    if !context.typed("reason").is_empty() {
-        body["reason"] = context.typed("reason").into();
-    }
+    let cascade = Some(!context.param("cascade").is_empty());
+    let body = json!(RevokeGrantsRequest { selector, reason: filled(context.typed("reason")), cascade });
     match context.decode(Call::post("grants/revoke").body(body)).await? {
-        Revoked { revoked: 0, leases: 0 } => Err(Failure::invalid("No active grant matches, so nothing was revoked.")),
+        Revoked { revoked: 0, leases: None } => {
+            Err(Failure::invalid("No active grant matches, so nothing was revoked."))
+        }
         Revoked { revoked, leases } => {
+            let leases = leases.unwrap_or(0);
             Ok(Reply::done(Link::to("grants"), format!("Grants revoked: {revoked}. Leases ended: {leases}.")))
         }
     }

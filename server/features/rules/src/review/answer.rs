@@ -1,10 +1,12 @@
 //! Approves, rejects and withdraws drafts, for the rules API and the inbox alike.
 
+use keyward_api::Null;
 use keyward_api::approvals::Answer;
+use keyward_api::policy_steps::{DraftApprovalRequest, DraftRejectionRequest};
 use keyward_approvals::{Applied, Approval, Person, State, approver};
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::pipeline::context::Context;
-use keyward_core::request::input::{Members, invalid};
+use keyward_core::request::input::{Members, message};
 use keyward_model::event::EventKind;
 use keyward_notifications::enqueue;
 use keyward_state::Draft;
@@ -16,11 +18,9 @@ use crate::{reason, require_write};
 
 /// `POST /v1/policies/drafts/{id}/approve`.
 pub(crate) async fn approve_route(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
-    const MESSAGE: &str = "`sha256` must be the `content_sha256` that the draft was shown with";
     approver::require_right(context, approver::CHANGES_PATH)?;
-    let body = Members::of(context.params.body(), &["sha256", "reason"])?;
-    let sha256 = body.text("sha256", MESSAGE)?.ok_or_else(|| invalid(MESSAGE))?.into_owned();
-    let answer = Answer { sha256, reason: reason(body)?.unwrap_or_default() };
+    let request: DraftApprovalRequest = message(context.params.body(), Null::Invalid)?;
+    let answer = Answer { sha256: request.sha256, reason: reason(request.reason)?.unwrap_or_default() };
     let person = check_approver(context, &Current::read(context, id)?, Some(&answer.sha256))?;
     let decide = |draft: &mut Draft<'_>| approve(context, draft, id, &person, &answer);
     context.write_with_response(decide, |review| Ok(ApiResponse::bare(200, &review.to_json(None, false)))).await
@@ -29,7 +29,8 @@ pub(crate) async fn approve_route(context: &Context<'_>, id: &str) -> Result<Api
 /// `POST /v1/policies/drafts/{id}/reject`.
 pub(crate) async fn reject_route(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
     approver::require_right(context, approver::CHANGES_PATH)?;
-    let given = reason(Members::of(context.params.body(), &["reason"])?)?.filter(|text| !text.trim().is_empty());
+    let request: DraftRejectionRequest = message(context.params.body(), Null::Invalid)?;
+    let given = reason(request.reason)?.filter(|text| !text.trim().is_empty());
     let given = given.ok_or(Refusal::explained(Problem::REASON_REQUIRED, "a rejection needs a `reason`"))?;
     let person = Person::of(context)?;
     let decide = |draft: &mut Draft<'_>| reject(context, draft, id, &person, &given);
