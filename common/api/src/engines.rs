@@ -21,6 +21,8 @@ pub struct Engines {
     pub misread_documents: Vec<String>,
     /// The permits that name an entity by the wrong kind. A caller who may not read rules gets one without names.
     pub unmatched_permits: Vec<UnmatchedPermit>,
+    /// A sentence for each name in a rule that matches nobody. A caller who may not read rules gets one without names.
+    pub unmatched_names: Vec<String>,
 }
 
 /// The resources of an engine, such as roles or keys.

@@ -12,6 +12,7 @@ pub mod break_glass;
 pub mod bulk;
 pub mod cluster;
 pub mod conditions;
+pub mod directory;
 pub mod egress;
 pub mod engines;
 pub mod envelope;

@@ -166,6 +166,8 @@ pub struct WhoCanPage {
 pub struct PermittedSubject {
     /// The subject.
     pub subject: String,
+    /// The name of its person or machine, if the subject does not show it.
+    pub name: Option<String>,
     /// The policy that allows it.
     pub by: String,
     /// The matching rule of that policy.

@@ -10,6 +10,7 @@ use crate::cedar_text;
 use crate::rule::Rule;
 
 const SCHEMA: &str = include_str!("schema.cedarschema");
+/// A guard may read only the facts that are in the key of a [cached decision](crate::cache).
 const GUARDS: &str = include_str!("guards.cedar");
 /// The part of `guard.break_glass` that holds outside strict mode, too.
 const LENIENT_GUARDS: &str = include_str!("lenient_guards.cedar");

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::builtin::builtin_schema;
 use crate::rule::Rule;
 use crate::source::{Source, statements};
-use crate::{cedar_text, json, unsatisfiable};
+use crate::{Bindings, cedar_text, json, unsatisfiable};
 
 /// Maximum size of a document, in bytes.
 pub const DOCUMENT_BYTES_MAX: usize = 1 << 20;
@@ -103,6 +103,7 @@ pub struct CompileContext<'a> {
 pub struct Compiled {
     pub(crate) name: Arc<str>,
     pub(crate) rules: Vec<LocatedRule>,
+    bindings: Bindings,
     warnings: Vec<RuleDiagnostic>,
     resolved_resources: Vec<ResolvedResource>,
     has_default_ids: bool,
@@ -139,6 +140,7 @@ pub(crate) struct LocatedRule {
 #[derive(Default)]
 pub(crate) struct Draft {
     pub(crate) rules: Vec<LocatedRule>,
+    pub(crate) bindings: Bindings,
     pub(crate) errors: Vec<RuleDiagnostic>,
     pub(crate) warnings: Vec<RuleDiagnostic>,
     pub(crate) resolved_resources: Vec<ResolvedResource>,
@@ -163,6 +165,18 @@ impl Compiled {
     /// # Errors
     /// All errors found, in source order.
     pub fn read(document: &Document, compile_context: &CompileContext<'_>) -> Result<Self, Vec<RuleDiagnostic>> {
+        Self::read_bound(document, compile_context, Bindings::new())
+    }
+
+    /// Like [`Self::read`]. A principal of a JSON policy also matches the entity that it is bound to.
+    ///
+    /// # Errors
+    /// All errors found, in source order.
+    pub fn read_bound(
+        document: &Document,
+        compile_context: &CompileContext<'_>,
+        bindings: Bindings,
+    ) -> Result<Self, Vec<RuleDiagnostic>> {
         let source = Source::new(&document.text);
         if document.text.len() > DOCUMENT_BYTES_MAX {
             let text =
@@ -174,13 +188,14 @@ impl Compiled {
         };
         let mut draft = match document.language {
             Language::Cedar => cedar_text::read(builtin, &source, compile_context),
-            Language::Json => json::read(builtin, &document.name, &source, compile_context),
+            Language::Json => json::read(builtin, &document.name, &source, compile_context, bindings),
         };
         if draft.errors.is_empty() {
             let name = Arc::from(document.name.as_str());
             Ok(Self {
                 name,
                 rules: draft.rules,
+                bindings: draft.bindings,
                 warnings: draft.warnings,
                 resolved_resources: draft.resolved_resources,
                 has_default_ids: draft.has_default_ids,
@@ -196,6 +211,11 @@ impl Compiled {
     /// The document's name.
     pub fn name(&self) -> &str {
         &self.name
+    }
+
+    /// The bindings that it was compiled with.
+    pub fn bindings(&self) -> &Bindings {
+        &self.bindings
     }
 
     /// The IDs of its rules, in order.

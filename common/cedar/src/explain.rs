@@ -5,15 +5,13 @@ use std::sync::Arc;
 
 use cedar_policy::pst::{self, ActionConstraint, Clause, Expr, PrincipalConstraint, ResourceConstraint};
 use cedar_policy::{Authorizer, Decision as Answer, Policy, PolicySet};
-use keyward_model::{OrderBy as _, Timestamp};
+use keyward_model::OrderBy as _;
 use serde::Serialize;
 use serde_json::{Map, Value};
 
-use crate::input::{CedarInput, context};
+use crate::input::CedarInput;
 use crate::rule::{Rule, Verdict};
-use crate::{
-    Action, Decision, Effect, Principal, PrincipalKind, Resource, RuleContext, RuleRequest, RuleSet, describe,
-};
+use crate::{Decision, Effect, RuleRequest, RuleSet, describe};
 
 /// Maximum number of near misses reported.
 const NEAR_MISSES_MAX: usize = 20;
@@ -121,24 +119,6 @@ impl RuleSet {
         self.explain_with_limit(request, &Map::new(), EXAMINED_BRIEF_MAX)
     }
 
-    /// Returns the permits for an action on a resource, for any principal: the ID of each, and a description of its
-    /// principals.
-    pub fn permits(&self, action: Action, resource: Resource<'_>) -> Vec<(Arc<str>, String)> {
-        // The schema lets a person take every action, but no workload break glass.
-        let any_principal = Principal { kind: PrincipalKind::User, ..Principal::default() };
-        let Ok(input) =
-            CedarInput::new(self, &any_principal, action, resource, context(&RuleContext::at(Timestamp(0))))
-        else {
-            return Vec::new();
-        };
-        let rules = self.index.for_any_principal(&input).filter(|rule| !rule.forbids);
-        let mut found: Vec<_> = rules
-            .map(|rule| (Arc::clone(&rule.id), rule.scope.describe_principals(&self.tenant_state.tenant)))
-            .collect();
-        found.sort();
-        found
-    }
-
     fn explain_with_limit(
         &self,
         request: &RuleRequest<'_>,
@@ -191,7 +171,7 @@ impl RuleSet {
     fn unmet_for_forbids(&self, input: &CedarInput, decision: &Decision) -> UnmetConditions {
         let mut all = UnmetConditions::default();
         for rule in self.index.candidates(input).filter(|rule| decision.determining.contains(&rule.id)) {
-            let input = if input.as_other_kind.is_empty() { input } else { rule.strictest(input).1 };
+            let input = if input.other_forms.is_empty() { input } else { rule.strictest(input).1 };
             let mut unmet = UnmetConditions::default();
             for clause in clauses(rule) {
                 if let Clause::Unless(expr) = clause {

@@ -35,6 +35,10 @@ impl<T: Default> ByEntity<T> {
         }
     }
 
+    fn all(&self) -> impl Iterator<Item = &T> {
+        self.named.values().chain([&self.any])
+    }
+
     fn of<'a>(&'a self, name: &'a EntityPath) -> impl Iterator<Item = &'a T> {
         // Skip the lookups if the map is empty: it usually has fewer entries than the request has ancestors.
         let entities = (!self.named.is_empty()).then(|| std::iter::once(&name.uid).chain(&name.ancestors));
@@ -50,17 +54,22 @@ impl Index {
         self.restricted.extend(rule.names.restricted.iter().cloned());
     }
 
+    /// Returns the tenant's own rules.
+    pub(crate) fn own_rules(&self) -> impl Iterator<Item = &Arc<Rule>> {
+        let rules = self.rules.all().flat_map(ByEntity::all).flatten();
+        rules.map(|(_, rule)| rule).filter(|rule| !rule.is_guard())
+    }
+
     /// Returns the rules that match the action and resource, for any principal.
     pub(crate) fn for_any_principal<'a>(&'a self, input: &'a CedarInput) -> impl Iterator<Item = &'a Arc<Rule>> {
-        let all_principals = self.rules.named.values().chain([&self.rules.any]);
-        let rules = all_principals.flat_map(|rules| rules.of(&input.resource)).flatten();
+        let rules = self.rules.all().flat_map(|rules| rules.of(&input.resource)).flatten();
         rules.map(|(_, rule)| rule).filter(|rule| rule.covers(input) && rule.scope.matches_ignoring_principal(input))
     }
 
     /// Returns the rules whose scope matches the request, and the forbids that name its principal by the other kind.
     pub(crate) fn candidates<'a>(&'a self, input: &'a CedarInput) -> impl Iterator<Item = &'a Arc<Rule>> {
         let mut forbids: Vec<&Arc<Rule>> = Vec::new();
-        for rule in input.as_other_kind.iter().flat_map(|other| self.in_scope(other)) {
+        for rule in input.other_forms.iter().flat_map(|other| self.in_scope(other)) {
             let names_principal = rule.forbids && rule.restricted_inputs(input).next().is_some();
             if names_principal && !rule.scope.matches(input) && !forbids.iter().any(|it| Arc::ptr_eq(it, rule)) {
                 forbids.push(rule);

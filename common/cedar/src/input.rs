@@ -11,7 +11,7 @@ use crate::json_request::members;
 use crate::request::{
     Attributes, Principal, PrincipalKind, Resource, RuleContext, RuleRequest, SecretLocation, Sender,
 };
-use crate::{Action, RuleSet, TenantState};
+use crate::{Action, RuleSet, TenantState, names};
 
 /// The value of `mfa_age_s` when no second factor was verified.
 const NO_MFA_AGE_S: i64 = 999_999;
@@ -25,8 +25,8 @@ pub(crate) struct CedarInput {
     pub(crate) engine: Option<String>,
     pub(crate) request: Request,
     pub(crate) entities: Entities,
-    /// The same request with the principal's other kind, for each of its names that a rule restricts under that kind.
-    pub(crate) as_other_kind: Vec<CedarInput>,
+    /// The same request for each other kind and name of the principal that a rule restricts.
+    pub(crate) other_forms: Vec<CedarInput>,
 }
 
 /// An entity and all of its ancestors.
@@ -86,10 +86,10 @@ impl CedarInput {
             .map_err(|error| error.to_string())?;
         // These entities match the schema, as a test checks. Validating them here would double the cost of a decision.
         let entities = builtin.actions.clone().add_entities(entities, None).map_err(|error| error.to_string())?;
-        let mut input = Self { action, principal, resource, engine, request, entities, as_other_kind: Vec::new() };
-        for other in restricted_as_other_kind(builtin, rules, caller) {
+        let mut input = Self { action, principal, resource, engine, request, entities, other_forms: Vec::new() };
+        for other in restricted_forms(builtin, rules, caller) {
             let other = input.with_principal(builtin, tenant_state, &other).ok_or("an attribute has no value")?;
-            input.as_other_kind.push(other);
+            input.other_forms.push(other);
         }
         Ok(input)
     }
@@ -108,13 +108,13 @@ impl CedarInput {
             engine: self.engine.clone(),
             request,
             entities: self.entities.clone().add_entities(added, None).ok()?,
-            as_other_kind: Vec::new(),
+            other_forms: Vec::new(),
         })
     }
 }
 
-/// The principal with its other kind, once for each of its names that a rule restricts under that kind.
-fn restricted_as_other_kind(builtin: &BuiltinSchema, rules: &RuleSet, principal: &Principal) -> Vec<Principal> {
+/// The principal under each other kind and name that a rule restricts.
+fn restricted_forms(builtin: &BuiltinSchema, rules: &RuleSet, principal: &Principal) -> Vec<Principal> {
     if rules.index.restricted.is_empty() {
         return Vec::new();
     }
@@ -129,7 +129,12 @@ fn restricted_as_other_kind(builtin: &BuiltinSchema, rules: &RuleSet, principal:
         }
     };
     let names = std::iter::once(&principal.name).chain(&principal.name_as_user);
-    names.filter(is_restricted).map(|name| Principal { kind, name: name.clone(), ..principal.clone() }).collect()
+    let mut forms: Vec<_> = names.filter(is_restricted).map(|name| (kind, name)).collect();
+    for name in principal.login_names.iter().filter(|name| **name != principal.name) {
+        forms.extend(is_named(Kind::User, name).then_some((PrincipalKind::User, name)));
+        forms.extend(is_named(Kind::Workload, name).then_some((PrincipalKind::Workload, name)));
+    }
+    forms.into_iter().map(|(kind, name)| Principal { kind, name: name.clone(), ..principal.clone() }).collect()
 }
 
 fn tenants(builtin: &BuiltinSchema, tenant_state: &TenantState, principal: &Principal) -> Option<Vec<Entity>> {
@@ -160,7 +165,8 @@ fn principal(
     };
     let groups = principal.groups.iter().map(|name| builtin.named(Kind::Group, &tenant_state.tenant, name));
     let teams = principal.teams.iter().map(|name| builtin.named(Kind::Team, &tenant_state.tenant, name));
-    let mut ancestors: HashSet<_> = groups.chain(teams).chain([tenant_uid.clone()]).collect();
+    let ids = principal.ids.iter().map(|id| builtin.entity(Kind::Group, &names::group_of(*id)));
+    let mut ancestors: HashSet<_> = groups.chain(teams).chain(ids).chain([tenant_uid.clone()]).collect();
     let mut attributes = HashMap::from([
         ("tenant".to_owned(), Value::new_entity_uid(tenant_uid.clone())),
         ("disabled".to_owned(), Value::new_bool(principal.disabled)),

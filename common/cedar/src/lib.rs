@@ -30,6 +30,10 @@ mod origins;
 
 mod index;
 
+mod cache;
+
+mod scopes;
+
 mod input;
 
 mod rule;
@@ -67,7 +71,7 @@ pub use explain::{Explanation, FailedClause, Hint, NearMiss};
 pub use json::is_purpose;
 pub use json_request::{ActionRef, Directory, EntityRef, JsonRequest};
 pub use lint::NamedResource;
-pub use names::Grantee;
+pub use names::{Bindings, Grantee, ID_PREFIX, Mention, Name};
 pub use origins::Origins;
 pub use qualifiers::Qualifiers;
 pub use request::{
@@ -76,5 +80,6 @@ pub use request::{
 };
 pub use review::NamedPrincipal;
 pub use rule::{APPROVALS_MAX, GUARD_PREFIX};
+pub use scopes::RuleScope;
 pub use set::{RuleSet, TenantState, guard_denying_plain_read};
 pub use source::with_line_feeds;

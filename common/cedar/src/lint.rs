@@ -88,6 +88,7 @@ fn belongs_to_tenant(entity: &EntityUid, tenant: &str) -> bool {
     let id = entity.id().unescaped();
     match entity.type_name().basename() {
         "Action" => true,
+        "Group" if crate::names::id_of(entity).is_some() => true,
         "Tenant" | "PolicySet" | "AuditLog" => id == tenant,
         _ => id.strip_prefix(tenant).is_some_and(|rest| rest.starts_with('|')),
     }

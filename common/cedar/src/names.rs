@@ -2,18 +2,84 @@
 //!
 //! The login decides whether an entity is a user or a workload. A rule that restricts an entity by name holds under
 //! either kind, so that another login does not avoid it. A rule that favours one holds only under the kind it states.
+//! Likewise, the name of a login counts only where it is restricted.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use cedar_policy::pst::{BinaryOp, Clause, Expr, Literal, UnaryOp, Var};
 use cedar_policy::{EntityUid, Policy};
+use keyward_model::Id;
 
 use crate::builtin::{BuiltinSchema, Kind};
-use crate::rule::Scope;
+use crate::rule::{Rule, Scope};
 use crate::{Compiled, PrincipalKind};
 
 /// The types whose entities match principals of only one kind.
 const KINDS: [Kind; 3] = [Kind::User, Kind::Workload, Kind::Environment];
+
+/// The start of a principal that is named by the id of its entity or group.
+pub const ID_PREFIX: &str = "id:";
+
+/// The entities that principals of a JSON document, such as `user:ann`, meant when it was written.
+pub type Bindings = BTreeMap<String, Id>;
+
+/// A principal as a rule names it, without the tenant.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Name {
+    /// An entity, or the members of a group.
+    Id(Id),
+    /// A user or workload.
+    Caller(PrincipalKind, String),
+    /// A group or team, or the holders of `policy:NAME`.
+    Group(String),
+}
+
+/// A name in the scope or in a condition of a rule.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct Mention {
+    /// The line of the rule.
+    pub line: u32,
+    /// Its column.
+    pub column: u32,
+    /// The name.
+    pub name: Name,
+    /// Whether the rule only takes access from it.
+    pub restricts: bool,
+}
+
+impl Name {
+    pub(crate) fn of(entity: &EntityUid, tenant: &str) -> Option<Self> {
+        if let Some(id) = id_of(entity) {
+            return Some(Self::Id(id));
+        }
+        let name = entity.id().unescaped().strip_prefix(tenant)?.strip_prefix('|')?.to_owned();
+        match entity.type_name().basename() {
+            "User" => Some(Self::Caller(PrincipalKind::User, name)),
+            "Workload" => Some(Self::Caller(PrincipalKind::Workload, name)),
+            "Group" | "Team" => Some(Self::Group(name)),
+            _ => None,
+        }
+    }
+}
+
+/// The Cedar group of the callers who have this id. It lacks the tenant, so that no group's name can equal it.
+pub(crate) fn group_of(id: Id) -> String {
+    format!("{ID_PREFIX}{id}")
+}
+
+pub(crate) fn id_of(entity: &EntityUid) -> Option<Id> {
+    let text = entity.id().unescaped();
+    let id = Id::from_uuid(text.strip_prefix(ID_PREFIX)?)?;
+    (entity.type_name().basename() == "Group" && text == group_of(id)).then_some(id)
+}
+
+impl Rule {
+    /// Whether it only takes access from an entity that it names. A group in a condition may be an exception.
+    fn only_restricts(&self, entity: &EntityUid) -> bool {
+        let is_denied = self.forbids && self.scope.principal.entity.as_ref() == Some(entity);
+        (is_denied || self.names.restricted.contains(entity)) && !self.names.favoured.contains(entity)
+    }
+}
 
 /// A user or workload that a rule permits something, or excepts from a denial.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -27,6 +93,19 @@ pub struct Grantee {
 }
 
 impl Compiled {
+    /// The principals of `tenant` that its rules name.
+    pub fn mentions(&self, tenant: &str) -> BTreeSet<Mention> {
+        let mut all = BTreeSet::new();
+        for located in &self.rules {
+            for entity in located.rule.policy().into_iter().flat_map(Policy::entity_literals) {
+                let Some(name) = Name::of(&entity, tenant) else { continue };
+                let restricts = located.rule.only_restricts(&entity);
+                all.insert(Mention { line: located.line, column: located.column, name, restricts });
+            }
+        }
+        all
+    }
+
     /// The principals of `tenant` that its rules favour by name, under only one kind.
     pub fn grantees(&self, tenant: &str) -> Vec<Grantee> {
         let prefix = format!("{tenant}|");

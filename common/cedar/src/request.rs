@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use keyward_model::Timestamp;
+use keyward_model::{Id, Timestamp};
 
 macro_rules! actions {
     ($($(#[$doc:meta])* $variant:ident = $name:literal,)*) => {
@@ -108,6 +108,10 @@ pub struct Principal {
     pub name: String,
     /// Its name as a user, if that differs: an OAuth client is named by its id, and a user by the token's subject.
     pub name_as_user: Option<String>,
+    /// The names with which its entity logs in. They count only where a rule restricts them.
+    pub login_names: Vec<String>,
+    /// The ids of its entity and of all its groups.
+    pub ids: Vec<Id>,
     /// All direct and indirect groups, plus `policy:<name>` for each ACL policy.
     pub groups: Vec<String>,
     /// All teams that the principal belongs to.

@@ -39,11 +39,14 @@ impl Compiled {
     pub fn named_principals(&self, tenant: &str) -> BTreeSet<NamedPrincipal> {
         let named = self.rules.iter().filter_map(|located| {
             let entity = located.rule.scope.principal.entity.as_ref()?;
+            let text = entity.id().unescaped();
+            let is_id = crate::names::id_of(entity).is_some();
+            let name = if is_id { text } else { text.strip_prefix(tenant)?.strip_prefix('|')? };
             Some(NamedPrincipal {
                 line: located.line,
                 column: located.column,
                 kind: entity.type_name().basename().to_owned(),
-                name: entity.id().unescaped().strip_prefix(tenant)?.strip_prefix('|')?.to_owned(),
+                name: name.to_owned(),
                 reaches_restricted: reaches_restricted(&located.rule),
             })
         });

@@ -16,6 +16,7 @@ use crate::input::{CedarInput, EntityPath};
 use crate::names::Names;
 use crate::origins::Origins;
 use crate::qualifiers::Qualifiers;
+use crate::scopes::Conditions;
 
 /// The ID prefix reserved for built-in rules.
 pub const GUARD_PREFIX: &str = "guard.";
@@ -36,6 +37,7 @@ pub(crate) struct Rule {
     dependencies: OnceLock<Dependencies>,
     qualifiers: OnceLock<Qualifiers>,
     origins: OnceLock<Origins>,
+    conditions: OnceLock<Conditions>,
 }
 
 /// The result of evaluating one rule.
@@ -69,6 +71,7 @@ impl Rule {
             dependencies: OnceLock::new(),
             qualifiers: OnceLock::new(),
             origins: OnceLock::new(),
+            conditions: OnceLock::new(),
         })
     }
 
@@ -106,6 +109,11 @@ impl Rule {
         self.origins.get_or_init(|| Origins::of(self))
     }
 
+    /// Its end, and whether it has other conditions.
+    pub(crate) fn conditions(&self) -> Conditions {
+        *self.conditions.get_or_init(|| Conditions::of(self))
+    }
+
     /// A permit that says nothing about approvals needs one for an emergency.
     pub(crate) fn lacks_default_approval(&self, input: &CedarInput) -> bool {
         if self.forbids || input.action != Action::BreakGlass || self.dependencies().intersects(Dependencies::APPROVALS)
@@ -117,9 +125,9 @@ impl Rule {
         !matches!(emergency.get("approvals"), Some(EvalResult::Long(1..)))
     }
 
-    /// The requests of [`CedarInput::as_other_kind`] whose principal this rule restricts by name.
+    /// The requests of [`CedarInput::other_forms`] whose principal this rule restricts by name.
     pub(crate) fn restricted_inputs<'a>(&self, input: &'a CedarInput) -> impl Iterator<Item = &'a CedarInput> {
-        input.as_other_kind.iter().filter(|other| {
+        input.other_forms.iter().filter(|other| {
             let EntityPath { uid, ancestors } = &other.principal;
             self.names.restricted.iter().any(|name| name == uid || ancestors.contains(name))
         })

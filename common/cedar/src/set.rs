@@ -1,11 +1,12 @@
 //! The rule set of a tenant, and its evaluation.
 
 use std::collections::HashMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use serde_json::Map;
 
 use crate::builtin::{guards, lenient_guards};
+use crate::cache::DecisionCache;
 use crate::index::Index;
 use crate::input::CedarInput;
 use crate::rule::{Rule, Verdict};
@@ -41,6 +42,7 @@ pub struct TenantState {
 pub struct RuleSet {
     pub(crate) tenant_state: TenantState,
     pub(crate) index: Index,
+    cache: OnceLock<DecisionCache>,
     tenant_rules: usize,
     explicit: Option<Box<Self>>,
     /// The tenant's own forbids.
@@ -60,8 +62,14 @@ impl RuleSet {
     }
 
     fn without_guards<'a>(tenant_state: TenantState, rules: impl Iterator<Item = &'a Arc<Rule>>) -> Self {
-        let mut set =
-            Self { tenant_state, index: Index::default(), tenant_rules: 0, explicit: None, forbids: Vec::new() };
+        let mut set = Self {
+            tenant_state,
+            index: Index::default(),
+            cache: OnceLock::new(),
+            tenant_rules: 0,
+            explicit: None,
+            forbids: Vec::new(),
+        };
         for rule in rules {
             set.index.add(rule);
             set.tenant_rules += 1;
@@ -104,6 +112,14 @@ impl RuleSet {
 
     /// Decides a request.
     pub fn decide(&self, request: &RuleRequest<'_>) -> Decision {
+        let inherits_denials = !self.forbids.is_empty() && !request.principal.creators.is_empty();
+        if inherits_denials {
+            return self.decide_anew(request);
+        }
+        self.cache.get_or_init(|| DecisionCache::new(self)).get_or_decide(request, || self.decide_anew(request))
+    }
+
+    pub(crate) fn decide_anew(&self, request: &RuleRequest<'_>) -> Decision {
         let input = CedarInput::of(self, request, &Map::new());
         let Ok(input) = input else { return Decision::without_rules(Effect::Schema) };
         self.with_origins(self.with_creators(self.evaluate(&input), request, &Map::new()), request, &input)

@@ -30,6 +30,10 @@ pub(crate) fn check(engines: &Engines, report: &mut Report) {
     for permit in &engines.unmatched_permits {
         warn_of_permit(permit, report);
     }
+    for sentence in &engines.unmatched_names {
+        let fix = "keyward authz policy write FILE    # with the right name, or without that rule";
+        report.warn(Check::Rules, sentence, "the rule neither permits nor denies anything by that name", fix);
+    }
 }
 
 fn warn_of_permit(permit: &UnmatchedPermit, report: &mut Report) {

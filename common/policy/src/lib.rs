@@ -21,6 +21,8 @@ mod tree;
 
 pub mod acl;
 
+pub mod overlap;
+
 pub mod sudo;
 
 pub mod builtin;

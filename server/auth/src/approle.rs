@@ -60,6 +60,7 @@ pub static ENGINE: Engine = Engine {
         metadata_key: Some("role_name"),
         names: |worker, mount| rows::role_names(worker, mount.id),
         find: roles::holder,
+        aliases: |_, _, _| Ok(Vec::new()),
         obstacle: None,
     }),
     ..Engine::AUTH

@@ -116,6 +116,7 @@ pub(super) const fn method<T: TokenRole>() -> Engine {
             metadata_key: T::METADATA_KEY,
             names: names::<T>,
             find: holder::<T>,
+            aliases: |_, _, _| Ok(Vec::new()),
             obstacle: Some(obstacle::<T>),
         }),
         supports_lockout: false,

@@ -47,6 +47,7 @@ pub static ENGINE: Engine = Engine {
         metadata_key: None,
         names: accounts::names,
         find: accounts::holder,
+        aliases: aliases_of_login,
         obstacle: None,
     }),
     min_format: formats::LDAP,

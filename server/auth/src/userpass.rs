@@ -32,6 +32,7 @@ pub static ENGINE: Engine = Engine {
         metadata_key: None,
         names: users::names,
         find: users::holder,
+        aliases: |_, _, _| Ok(Vec::new()),
         obstacle: None,
     }),
     ..Engine::AUTH

@@ -9,6 +9,7 @@ pub mod grants;
 pub mod import;
 pub mod listing;
 pub mod login;
+pub mod names;
 pub mod pep;
 pub mod provider;
 pub mod registry;

@@ -42,8 +42,14 @@ async fn read(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     if may_read("sys/authz/policies") {
         engines.misread_documents = misread_documents(&tables);
         engines.unmatched_permits = permits::unmatched(worker, &tables).await?;
-    } else if may_read("sys/metrics") && !permits::unmatched(worker, &tables).await?.is_empty() {
-        engines.unmatched_permits.push(UnmatchedPermit::default());
+        engines.unmatched_names = keyward_rules::unmatched_names(worker).await?;
+    } else if may_read("sys/metrics") {
+        if !permits::unmatched(worker, &tables).await?.is_empty() {
+            engines.unmatched_permits.push(UnmatchedPermit::default());
+        }
+        if !keyward_rules::unmatched_names(worker).await?.is_empty() {
+            engines.unmatched_names.push("a rule names nobody; `read` on sys/authz/policies shows which".into());
+        }
     }
     Ok(ApiResponse::data(&json!(engines)))
 }

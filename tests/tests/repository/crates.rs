@@ -78,7 +78,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ),
     ("server/features/break-glass", &["server/features/rotation"]),
     ("server/features/grants", &["server/services/approvals", "server/engines/leases"]),
-    ("server/features/rules", &["server/engines/secrets"]),
+    ("server/features/rules", &["server/auth", "server/engines/secrets"]),
     ("server/features/native", &["server/features/break-glass", "server/features/execute", "server/features/grants"]),
     ("server/features/reports", &["server/features/break-glass"]),
     ("server/features/incidents", &["server/auth", "server/features/reports"]),

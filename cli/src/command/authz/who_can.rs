@@ -42,7 +42,11 @@ pub(super) fn run(session: &mut Session, arguments: &WhoCan) -> Result<(), CliEr
     }
     let mut who: Vec<Value> = Vec::new();
     loop {
-        let page: WhoCanPage = client.post("policies/who-can", &body)?.parse()?;
+        let mut large = body.clone();
+        large["all"] = true.into();
+        // An earlier release refuses that member. Any other error repeats.
+        let response = client.post("policies/who-can", &large).or_else(|_| client.post("policies/who-can", &body));
+        let page: WhoCanPage = response?.parse()?;
         who.extend(page.who);
         match page.next.as_deref() {
             Some(next) if body["after"] != next => body["after"] = next.into(),
@@ -70,7 +74,7 @@ fn table(who: Vec<PermittedSubject>) -> String {
                 Some(count) => format!("{count} tokens"),
                 None => String::new(),
             };
-            [printable(&one.subject), by, tokens]
+            [printable(one.name.as_ref().unwrap_or(&one.subject)), by, tokens]
         })
         .collect();
     let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or_default();

@@ -22,6 +22,7 @@ use crate::annotations::{TTL_S_MAX, USES_MAX, revalidate};
 use crate::builtin::{BuiltinSchema, Kind};
 use crate::cedar_text::{PolicyOrigin, finish, validate};
 use crate::document::{CompileContext, Draft, Expansion, LocatedRule};
+use crate::names::Bindings;
 use crate::rule::{EntityConstraint, GUARD_PREFIX, Scope};
 use crate::source::Source;
 
@@ -51,8 +52,9 @@ pub(crate) fn read(
     name: &str,
     source: &Source<'_>,
     compile_context: &CompileContext<'_>,
+    bindings: Bindings,
 ) -> Draft {
-    let mut draft = Draft::default();
+    let mut draft = Draft { bindings, ..Draft::default() };
     let top = match node::read(source) {
         Ok(top) => top,
         Err(fault) => {
@@ -191,6 +193,7 @@ fn policy(
     let principals = all(principals.and_then(|node| reader.texts(node, "principals")), |given| {
         scope::principal(reader, compile_context, given, denies)
     });
+    let principals = principals.map(|named| scope::with_bound(named, &draft.bindings, denies));
     let resolved_resources = &mut draft.resolved_resources;
     let resources = all(resources.and_then(|node| reader.texts(node, "resources")), |given| {
         scope::resource(reader, compile_context, given, resolved_resources)

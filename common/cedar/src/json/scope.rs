@@ -1,12 +1,14 @@
 //! Converts the principals, actions and resources of JSON policies to Cedar scopes.
 
 use cedar_policy::pst::{self, EntityOrSlot, PrincipalConstraint, ResourceConstraint, SmolStr};
+use keyward_model::Id;
 use keyward_model::secret_uri::{Form, SecretUri, unescape};
 
 use super::reader::{LocatedStr, Reader};
 use crate::Action;
 use crate::builtin::Kind;
 use crate::document::{CompileContext, ResolvedResource};
+use crate::names::{Bindings, ID_PREFIX, group_of};
 
 /// The mount for paths that do not name one.
 const DEFAULT_MOUNT: &str = "secret";
@@ -68,13 +70,37 @@ pub(super) fn principal(
         "policy" => inside(given, Kind::Group, ALL_PRINCIPAL_KINDS),
         "team" => inside(name, Kind::Team, ALL_PRINCIPAL_KINDS),
         "env" => inside(name, Kind::Environment, &[Kind::Workload]),
+        "id" => match Id::from_uuid(name) {
+            Some(id) => by_id(given, id, ALL_PRINCIPAL_KINDS),
+            None => reader.error(at, format!("`{given}`: expected the UUID of an entity or group")),
+        },
         "spiffe" => reader
             .error(at, format!("no workload is registered as `{given}`: name it as `service:<environment>:<name>`")),
         _ => reader.error(at, format!("`{given}` is not a valid principal: {FORMS}")),
     }
 }
 
-const FORMS: &str = "the valid forms are `user:`, `group:`, `policy:`, `team:`, `env:`, `workload:`, `token:` and `service:<environment>:<name>`";
+/// Appends a scope for each principal that is bound to an entity, so that the other rules keep their numbers.
+pub(super) fn with_bound(mut named: Vec<PrincipalScope>, bindings: &Bindings, forbids: bool) -> Vec<PrincipalScope> {
+    let bind = |principal: &PrincipalScope| {
+        let kinds = if forbids { ALL_PRINCIPAL_KINDS } else { principal.kinds };
+        by_id(&principal.given, *bindings.get(&principal.given)?, kinds)
+    };
+    let bound: Vec<_> = named.iter().filter(|it| !it.given.starts_with(ID_PREFIX)).filter_map(bind).collect();
+    named.extend(bound);
+    named
+}
+
+fn by_id(given: &str, id: Id, kinds: &'static [Kind]) -> Option<PrincipalScope> {
+    let group = EntityOrSlot::Entity(entity(Kind::Group, &group_of(id))?);
+    let scope = match kinds {
+        [only] => PrincipalConstraint::IsIn(kind(*only)?, group),
+        _ => PrincipalConstraint::In(group),
+    };
+    Some(PrincipalScope { given: given.to_owned(), scope, kinds })
+}
+
+const FORMS: &str = "the valid forms are `user:`, `group:`, `policy:`, `team:`, `env:`, `workload:`, `id:`, `token:` and `service:<environment>:<name>`";
 
 /// Returns the actions that one entry of `actions` expands to, and whether it names a single action explicitly.
 pub(super) fn actions(

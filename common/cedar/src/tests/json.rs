@@ -205,11 +205,11 @@ const POLICIES: &[(&str, &str)] = &[
     ),
     (
         r#"{"principal":"alice"}"#,
-        r#"`alice` is not a valid principal: the valid forms are `user:`, `group:`, `policy:`, `team:`, `env:`, `workload:`, `token:` and `service:<environment>:<name>`"#,
+        r#"`alice` is not a valid principal: the valid forms are `user:`, `group:`, `policy:`, `team:`, `env:`, `workload:`, `id:`, `token:` and `service:<environment>:<name>`"#,
     ),
     (
         r#"{"principal":"user:"}"#,
-        r#"`user:` is not a valid principal: the valid forms are `user:`, `group:`, `policy:`, `team:`, `env:`, `workload:`, `token:` and `service:<environment>:<name>`"#,
+        r#"`user:` is not a valid principal: the valid forms are `user:`, `group:`, `policy:`, `team:`, `env:`, `workload:`, `id:`, `token:` and `service:<environment>:<name>`"#,
     ),
     (r#"{"principal":"*"}"#, r#"`*` (all principals) is only allowed on a `deny`: use a `group:` or `policy:`"#),
     (

@@ -28,6 +28,10 @@ fn only_permits_about_roles_apply_to_them() {
     ] {
         let set = rules(tenant_state("acme"), &[&format!(r#"@id("a") {text};"#)]);
         assert_eq!(set.decide(&request).effect, effect, "{text}");
-        assert_eq!(set.permits(Action::IssueLease, resource).len(), usize::from(effect == Effect::Permit), "{text}");
+        assert_eq!(
+            set.scopes_at(Action::IssueLease, resource).iter().filter(|it| !it.forbids).count(),
+            usize::from(effect == Effect::Permit),
+            "{text}"
+        );
     }
 }

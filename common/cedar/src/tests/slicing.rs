@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use cedar_policy::{Authorizer, Decision as Answer, Entities, PolicySet};
-use keyward_model::{Entropy, SeededEntropy, Timestamp};
+use keyward_model::{Entropy, Id, SeededEntropy, Timestamp};
 use serde_json::Map;
 
 use super::{read, tenant_state};
@@ -144,6 +144,55 @@ fn indexed_decisions_match_full_evaluation() {
         }
     }
     assert!(asked >= 10_000 && seen.iter().all(|times| *times > 100), "{asked} requests, by effect {seen:?}");
+}
+
+#[test]
+fn cached_decisions_match_new_ones() {
+    let rng = Rng(SeededEntropy::new(23));
+    let by_id = format!("principal in Keyward::Group::\"id:{}\"", Id([1; 16]));
+    let principals = [&PRINCIPALS[1..8], &PRINCIPALS[11..], &[by_id.as_str()]].concat();
+    let end = r#"when { context.now < datetime("1970-01-01T00:01:00Z") }"#;
+    for _ in 0..20 {
+        let rule = |n: usize| {
+            let effect = rng.one(&["permit", "permit", "forbid"]);
+            let scope = [rng.one(&principals), rng.one(ACTIONS), rng.one(&RESOURCES[1..7])].join(", ");
+            let condition = rng.one(&["", "", "", end, CONDITIONS[4]]);
+            read(Language::Cedar, &format!("@id(\"r{n}\") {effect} ({scope}) {condition};")).ok()
+        };
+        let state = crate::TenantState { strict: rng.below(3) == 0, ..tenant_state("acme") };
+        let set = RuleSet::new(state, &(0..10).filter_map(rule).collect::<Vec<_>>());
+        let action = rng.one(&[Action::Read, rng.one(REQUEST_ACTIONS)]);
+        for _ in 0..200 {
+            let principal = &Principal {
+                kind: rng.one(&[PrincipalKind::User, PrincipalKind::Workload]),
+                name: rng.one(&["a", "b", "g"]).to_owned(),
+                login_names: rng.some(&["a", "b"]),
+                ids: vec![Id([rng.one(&[1, 2]); 16])],
+                groups: rng.some(&["g", "t"]),
+                teams: rng.some(&["t"]),
+                environment: rng.one(&[None, Some("prod")]).map(str::to_owned),
+                disabled: rng.below(20) == 0,
+                ..Principal::default()
+            };
+            let attributes = Attributes {
+                classification: rng.one(&[2, 2, 2, 3]),
+                egress_only: rng.below(20) == 0,
+                ..Attributes::DEFAULT
+            };
+            let place = SecretLocation { scheme: "keyward+kv2", mount: "secret", path: rng.one(PATHS) };
+            let is_folder = action == Action::List || place.path.is_empty();
+            let resource = if is_folder { Resource::Folder(place) } else { Resource::Secret(place, &attributes) };
+            let context = &RuleContext {
+                purpose: rng.one(&[None, Some("p")]),
+                mfa_age_s: rng.one(&[None, Some(3600), Some(3601)]),
+                sender: rng.one(&[Sender::Unbound, Sender::Unbound, Sender::Dpop]),
+                ticket: rng.one(&[None, None, None, Some(crate::Ticket { id: "1", verified: true })]),
+                ..RuleContext::at(Timestamp(0).plus_seconds(rng.one(&[0, 60, 120])))
+            };
+            let request = RuleRequest { principal, action, resource, context };
+            assert_eq!(set.decide(&request), set.decide_anew(&request), "{request:?}");
+        }
+    }
 }
 
 fn rule(rng: &Rng, n: usize) -> Option<Arc<Compiled>> {

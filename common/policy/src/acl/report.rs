@@ -18,6 +18,11 @@ pub struct DecidingRule {
 }
 
 impl Acl {
+    /// The patterns of its own rules, with templates rendered.
+    pub fn patterns(&self) -> Vec<String> {
+        self.restricted.as_deref().unwrap_or(self).entries.iter().map(|entry| entry.pattern.text()).collect()
+    }
+
     /// The number of leading segments by which its rules can tell paths below `folder` apart. Two longer paths that
     /// share them have the same deciding rules, except in a listing.
     pub fn depth_below(&self, folder: &str) -> usize {

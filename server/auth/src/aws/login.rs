@@ -78,7 +78,7 @@ pub(super) async fn login<'a>(context: &'a Context<'a>) -> Result<Claim<'a>, Ref
         .chain(principal);
     let mut metadata: BTreeMap<_, _> =
         facts.filter(|(key, _)| identity.iam_metadata.iter().any(|wanted| wanted == key)).map(member).collect();
-    let asserted = Some(IssuerClaims { metadata: metadata.clone(), groups: Vec::new() });
+    let asserted = Some(IssuerClaims { metadata: metadata.clone(), ..IssuerClaims::default() });
     metadata
         .extend(principal.into_iter().chain([("role", name.as_str()), ("role_id", role.role_id.as_str())]).map(member));
     metadata.extend(full_arn.map(|full| ("full_arn".to_owned(), full)));

@@ -60,7 +60,7 @@ pub(super) async fn login<'a>(context: &'a Context<'a>) -> Result<Claim<'a>, Ref
         display_name: format!("{}-{}", mount.display_name(), role.display_name),
         metadata,
         settings: role.token.clone(),
-        asserted: Some(IssuerClaims { metadata: alias_metadata, groups: Vec::new() }),
+        asserted: Some(IssuerClaims { metadata: alias_metadata, ..IssuerClaims::default() }),
         metadata_on_alias: false,
         mfa_at: None,
         source_cluster: None,

@@ -30,7 +30,7 @@ pub fn path_by_id(context: &Context<'_>, path: &str) -> Result<Option<String>, R
 /// An entity that a login created has a random name, so the names of its logins follow it.
 pub(crate) fn entity(context: &Context<'_>, rows: &mut impl Rows, entity: &Entity) -> Result<(), Refusal> {
     let aliases = if entity.name.starts_with("entity_") { rows::aliases_of(rows, entity.id)? } else { Vec::new() };
-    let names: Vec<_> = std::iter::once(entity.name.as_str()).chain(aliases.iter().map(login_name)).collect();
+    let names: Vec<_> = std::iter::once(entity.name.as_str()).chain(aliases.iter().map(Alias::login_name)).collect();
     context.name_object(&format!("{ENTITIES}{}", entity.id.to_uuid()), &names.join(", "));
     Ok(())
 }
@@ -55,7 +55,7 @@ pub(super) fn entities<'a>(
 /// A change of an alias is recorded for its entity, whose rights the login gets.
 pub(super) fn alias(context: &Context<'_>, draft: &mut Draft<'_>, alias: &Alias) -> Result<(), Refusal> {
     let owner = rows::entity(draft, alias.entity)?.map(|entity| entity.name).unwrap_or_default();
-    let label = format!("{owner}, alias {} at {}", login_name(alias), alias.place.accessor);
+    let label = format!("{owner}, alias {} at {}", alias.login_name(), alias.place.accessor);
     context.name_object(&format!("{ENTITIES}{}", alias.entity.to_uuid()), &label);
     Ok(())
 }
@@ -66,13 +66,4 @@ pub(super) fn group(context: &Context<'_>, group: &Group) {
         &format!("{GROUPS}{}", group.id.to_uuid()),
         &format!("{}{}", group.name, alias.unwrap_or_default()),
     );
-}
-
-/// The alias of an AppRole is its role id, which is a credential.
-fn login_name(alias: &Alias) -> &str {
-    if alias.place.accessor.starts_with("auth_approle_") {
-        alias.metadata.get("role_name").map_or("an AppRole", String::as_str)
-    } else {
-        &alias.place.name
-    }
 }

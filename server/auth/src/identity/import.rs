@@ -134,6 +134,7 @@ fn alias<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result<Prepared<'a
             created: given.created,
             updated: draft.now(),
             merged_from: Vec::new(),
+            email: None,
         };
         change::put_alias(draft, &alias)
     }))

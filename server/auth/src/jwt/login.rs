@@ -24,6 +24,8 @@ const INVALID_TOKEN: Refusal = Refusal::LoginFailed(
 );
 /// Maximum number of groups in a token. Each is looked up while other writes wait.
 const GROUPS_MAX: usize = 1000;
+/// The longest e-mail address (RFC 5321).
+const EMAIL_BYTES_MAX: usize = 254;
 
 pub(super) async fn login<'a>(context: &'a Context<'a>) -> Result<Claim<'a>, Refusal> {
     let config = config(context)?;
@@ -146,7 +148,20 @@ fn identity_from_claims(name: &str, role: &Role, claims: &Claims) -> Result<(Str
     if groups.len() > GROUPS_MAX {
         return Err(format!("the token names more than {GROUPS_MAX} groups"));
     }
-    Ok((alias.to_owned(), IssuerClaims { metadata, groups: groups.into_iter().map(str::to_owned).collect() }))
+    Ok((
+        alias.to_owned(),
+        IssuerClaims { metadata, groups: groups.into_iter().map(str::to_owned).collect(), email: email(claims) },
+    ))
+}
+
+/// Only an address is taken, so that a name which a person chooses at the provider cannot pass for a colleague's login.
+fn email(claims: &Claims) -> Option<String> {
+    if claims.named("email_verified").is_some_and(|flag| *flag == false || *flag == "false") {
+        return None;
+    }
+    let is_address =
+        |text: &&str| text.contains('@') && text.len() <= EMAIL_BYTES_MAX && text.bytes().all(|b| b.is_ascii_graphic());
+    ["email", "upn"].into_iter().filter_map(|name| claims.named(name)?.as_str()).find(is_address).map(str::to_owned)
 }
 
 /// Describes a missing claim. An issuer may replace a large one with a reference (OpenID Connect Core, 5.6.2), which is

@@ -53,7 +53,7 @@ pub(super) async fn login<'a>(context: &'a Context<'a>) -> Result<Claim<'a>, Ref
         ("service_account_secret_name".to_owned(), account.secret),
         ("service_account_uid".to_owned(), account.uid),
     ]);
-    let asserted = Some(IssuerClaims { metadata: metadata.clone(), groups: Vec::new() });
+    let asserted = Some(IssuerClaims { metadata: metadata.clone(), ..IssuerClaims::default() });
     metadata.insert("role".to_owned(), name);
     let who = LoginIdentity {
         alias,

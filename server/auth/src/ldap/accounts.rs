@@ -101,7 +101,11 @@ impl Record {
         }
         let metadata =
             [("effectiveUsername", &self.alias), ("name", &rights.username), ("rawUsername", &rights.username)];
-        Ok(IssuerClaims { metadata: metadata.map(|(key, value)| (key.to_owned(), value.clone())).into(), groups })
+        Ok(IssuerClaims {
+            metadata: metadata.map(|(key, value)| (key.to_owned(), value.clone())).into(),
+            groups,
+            email: None,
+        })
     }
 
     fn is_same_entry(&self, other: &Self) -> bool {

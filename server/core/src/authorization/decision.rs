@@ -25,6 +25,8 @@ pub mod shadow;
 
 pub mod explain;
 
+pub mod assessment;
+
 pub mod denials;
 
 pub mod observer;
@@ -408,7 +410,7 @@ impl RuleEvaluator<'_> {
     /// Returns the path on which an ACL policy denies the secret's values or metadata, regardless of the request's
     /// route.
     pub fn denied_route(&self, question: &AccessRequest<'_>) -> Option<String> {
-        let mount = self.mounts.get(&format!("{}/", question.mount));
+        let mount = self.mounts.get(&[&*question.mount, "/"].concat());
         let is_denied = |operation, path: &str| {
             self.acl.decide(&AclRequest { operation, path, parameters: None, wrap_ttl: None }).denied
         };
@@ -432,7 +434,7 @@ impl RuleEvaluator<'_> {
         };
         let operation = if question.action == Action::List { Operation::List } else { Operation::Read };
         let is_versioned = mount.is_none_or(|mount| mount.has_uris());
-        let paths = families.iter().map(|family| format!("{}/{family}/{}", question.mount, question.path));
+        let paths = families.iter().map(|family| [&*question.mount, "/", *family, "/", &*question.path].concat());
         paths.filter(|_| is_versioned).find(|path| is_denied(operation, path))
     }
 
@@ -464,7 +466,7 @@ impl RuleEvaluator<'_> {
         assumed: Option<Attributes>,
         query: impl FnOnce(&RuleSet, &keyward_cedar::RuleRequest<'_>) -> T,
     ) -> Result<RuleVerdict<T>, Refusal> {
-        let found = self.mounts.get(&format!("{}/", question.mount));
+        let found = self.mounts.get(&[&*question.mount, "/"].concat());
         let is_uncovered = found.is_some_and(|mount| question.is_uncovered_in(mount, self.mounts));
         let mut rules = self.rules.set.as_ref();
         if let Some(all) = rules.filter(|_| is_uncovered) {
@@ -483,8 +485,8 @@ impl RuleEvaluator<'_> {
         if folder_bytes > FOLDER_BYTES_MAX {
             return Ok(RuleVerdict::Denied(Outcome::Forbidden));
         }
-        let mut mount = String::new();
-        let mut path = String::new();
+        let mut mount = String::with_capacity(question.mount.len());
+        let mut path = String::with_capacity(question.path.len());
         escape(&question.mount, &mut mount);
         escape(question.path.trim_end_matches('/'), &mut path);
         let mount = mount.replace('/', "%2F");
@@ -510,7 +512,7 @@ pub(crate) fn attributes(
     mounts: &MountTable,
     question: &AccessRequest<'_>,
 ) -> Result<Attributes, Refusal> {
-    let mount = mounts.get(&format!("{}/", question.mount));
+    let mount = mounts.get(&[&*question.mount, "/"].concat());
     let attributes_of = mount.and_then(|mount| Some((mount, mount.engine?.attributes()?)));
     attributes_of.map_or(Ok(Attributes::DEFAULT), |(mount, attributes_of)| attributes_of(worker, mount, &question.path))
 }

@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::sync::{Arc, OnceLock};
 
 use keyward_cedar::Sender;
-use keyward_model::Table;
+use keyward_model::{Table, Timestamp};
 use keyward_policy::{Acl, AclRequest, DecidingRule, KeysFilter, Operation, Parameters, Subject, Verdict};
 use serde_json::{Map, Value};
 
@@ -46,8 +46,12 @@ impl Worker {
     /// # Errors
     /// The server is sealed, or a row cannot be read.
     pub fn rights(&self, session: &Session) -> Result<Rights<'_>, Refusal> {
+        self.rights_at(session, self.app.barrier.effective_now())
+    }
+
+    /// The rights without the policies that have ended by `now`.
+    pub(crate) fn rights_at(&self, session: &Session, now: Timestamp) -> Result<Rights<'_>, Refusal> {
         let tables = self.tables()?;
-        let now = self.app.barrier.effective_now();
         let identity = self.identity(session)?;
         let generation = || self.app.barrier.generations().of(Table::Subjects);
         let is_fresh = |compiled: &Arc<CompiledAcl>| {

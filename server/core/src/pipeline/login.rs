@@ -129,6 +129,8 @@ pub struct Accounts {
     pub names: fn(&Worker, &Mount) -> Result<Vec<String>, Refusal>,
     /// Looks up an account by name.
     pub find: fn(&Worker, &Mount, &str) -> Result<Option<Account>, Refusal>,
+    /// Returns the aliases of those who log in with a name, where a directory may give them others.
+    pub aliases: fn(&Worker, &Mount, &str) -> Result<Vec<String>, Refusal>,
     /// Set if an account admits several callers.
     pub obstacle: Option<Obstacle>,
 }

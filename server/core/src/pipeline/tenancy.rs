@@ -32,6 +32,7 @@ const TENANT_PATHS: &[&str] = &[
     "capabilities-accessor",
     "capabilities-self",
     "database-passwords",
+    "directory",
     "egress",
     "egress-rules",
     "egress-test",

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use keyward_approvals::Settings;
-use keyward_cedar::{Compiled, Document, Expansion, Language, RuleDiagnostic, RuleSet};
+use keyward_cedar::{Bindings, Compiled, Document, Expansion, Language, RuleDiagnostic, RuleSet};
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::pipeline::context::Context;
 use keyward_core::request::input::{Members, invalid};
@@ -23,7 +23,7 @@ use serde_json::{Value, json};
 
 use super::effects::{self, Effects};
 use super::review::{self, cases, lints};
-use super::{read, require_read, resources, version_name};
+use super::{principals, read, require_read, resources, version_name};
 
 /// One element of `changes` in a request.
 #[derive(Deserialize)]
@@ -101,8 +101,12 @@ impl CheckedChange {
         let permit = queue.acquire().await?;
         let tables = context.worker.tables()?;
         let (mut checked, mounts) = (Self::new(&tables.rules), Arc::clone(&tables.mounts));
+        let mut bound = Vec::new();
+        for wanted in changes {
+            bound.push((checked.bind(context, &wanted).await?, wanted));
+        }
         let compile = move || {
-            changes.into_iter().for_each(|wanted| checked.add(wanted, &mounts));
+            bound.into_iter().for_each(|(bindings, wanted)| checked.add(wanted, &mounts, bindings));
             let mut named = Vec::new();
             for (name, (_, document)) in &checked.documents {
                 named.extend(document.rules.as_ref().map(|rules| (name.clone(), rules.named_resources())));
@@ -114,7 +118,21 @@ impl CheckedChange {
             let found = resources::open_leases(context.worker, of_document)?;
             checked.warnings.extend(found.iter().map(|it| diagnostic(name, it)));
         }
+        for (name, (_, document)) in &checked.documents {
+            let Some(rules) = &document.rules else { continue };
+            let found = principals::unmatched(context.worker, rules).await?;
+            checked.warnings.extend(found.iter().map(|it| diagnostic(name, it)));
+        }
         checked.compare(context, permit).await
+    }
+
+    /// Resolves the names in one document, and reports how they were read.
+    async fn bind(&mut self, context: &Context<'_>, wanted: &ProposedChange) -> Result<Bindings, Refusal> {
+        let ProposedChange::Write(document) = wanted else { return Ok(Bindings::new()) };
+        let found = principals::bind(context.worker, document).await?;
+        self.readings.extend(found.shown.iter().map(|(given, party)| json!({ "given": given, "read_as": party })));
+        self.errors.extend(found.errors.iter().map(|text| json!({ "name": document.name, "text": text })));
+        Ok(found.bindings)
     }
 
     /// Checks a rollback from `base`. The limits on a change do not apply, so previously active rules can always be
@@ -158,7 +176,7 @@ impl CheckedChange {
     }
 
     /// Compiles one document of the change.
-    fn add(&mut self, wanted: ProposedChange, mounts: &MountTable) {
+    fn add(&mut self, wanted: ProposedChange, mounts: &MountTable, bindings: Bindings) {
         let document = match wanted {
             ProposedChange::Write(document) => document,
             ProposedChange::Remove(name) if self.base.documents.contains_key(&name) => {
@@ -176,7 +194,7 @@ impl CheckedChange {
                 "text": "the document is empty; to deactivate its rules, delete it" }));
             return;
         }
-        match Text::of(&self.base.tenant, document, version, &|name| scheme_of(mounts, name)) {
+        match Text::bound(&self.base.tenant, document, version, &|name| scheme_of(mounts, name), bindings) {
             Ok((text, rules)) => {
                 if !self.check_satisfiable(&name, &rules) {
                     return;
@@ -263,9 +281,15 @@ impl CheckedChange {
         self.documents.values().filter_map(|(_, loaded)| loaded.rules.as_ref()).any(|rules| rules.waives_approval())
     }
 
-    /// The mounts that the short names in the documents were resolved to, with their schemes.
+    /// The mounts that the short names in the documents were resolved to, with their schemes, and likewise the
+    /// entities. An approval holds only for these.
     pub(super) fn mounts(&self) -> BTreeMap<String, String> {
-        self.documents.values().flat_map(|(text, _)| text.mounts.clone()).collect()
+        let mut all = BTreeMap::new();
+        for (name, (text, _)) in &self.documents {
+            all.extend(text.mounts.clone());
+            all.extend(text.principals.iter().map(|(given, id)| (format!("{name} {given}"), id.to_uuid())));
+        }
+        all
     }
 
     /// Passes the compiled documents to the active rules, so that this node does not recompile them on activation.

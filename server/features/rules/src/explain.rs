@@ -12,7 +12,7 @@ use keyward_core::error::{Problem, Refusal};
 use keyward_core::identity::token::Session;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::login::Logins;
-use keyward_core::pipeline::subject;
+use keyward_core::pipeline::{names, subject};
 use keyward_core::request::access::{AccessRequest, DeclaredEmergency};
 use keyward_core::request::consultation::RemoteDenial;
 use keyward_core::request::input;
@@ -49,8 +49,8 @@ pub(super) fn explain(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let uri = uri(context, body)?;
     let (action, purpose) = (action(context, body, &uri)?, input::purpose(body)?);
     let changes = changes(body)?;
-    let subject_session = subject::resolve(context, &subject_name)?;
     let question = AccessRequest { purpose: purpose.as_deref(), ..question(context, body, &uri, action)? };
+    let subject_session = subject::resolve_for(context, &subject_name, &question)?;
     let question = on_allowed_route(context, &subject_session, question)?;
     let (request, sender) = (is_own.then_some(context.request), context.permit.sender().proof());
     let mut question = if is_own { AccessRequest { sender, ..question } } else { question };
@@ -74,6 +74,13 @@ pub(super) fn explain(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
         "action": action.name(),
         "uri": uri.to_string(),
     });
+    let is_blocked = subject::is_blocked(context.worker, &subject_session.token)?;
+    if is_blocked && !is_own {
+        response["decision"] = json!("deny");
+        response["hint"] = json!("an incident blocks this login: see `keyward incident list`");
+        response["other_route"] = response["hint"].clone();
+        return Ok(ApiResponse::bare(200, &response));
+    }
     if !can_read_rules && !context.worker.may_read_metadata(session, &question)? {
         response["hint"] = json!((!is_allowed).then_some(REDACTED_HINT));
         // The response to a real request tells as much.
@@ -344,7 +351,9 @@ fn subject(context: &Context<'_>, refused: &Denial) -> Result<String, Refusal> {
     if let Some(entity) = refused.entity
         && let Some(entity) = worker.identity_of(entity)?.subject.entity
     {
-        return Ok(format!("entity:{}", entity.name));
+        let party = refused.entity.map(|id| names::of_id(worker, id)).transpose()?.flatten();
+        let shown = party.map(|party| party.name).filter(|shown| *shown != entity.name);
+        return Ok(shown.unwrap_or_else(|| format!("entity:{}", entity.name)));
     }
     let session = worker.session_by_key(&refused.token)?;
     Ok(session

@@ -4,9 +4,11 @@
 
 mod change;
 mod check;
+mod directory;
 mod draft;
 mod effects;
 mod explain;
+mod principals;
 mod read;
 mod replay;
 mod resources;
@@ -32,6 +34,8 @@ use keyward_core::tables::engine::MountPoint;
 use keyward_model::event::EventKind;
 use keyward_policy::{AclRequest, Operation};
 
+pub use self::directory::ENDPOINTS as DIRECTORY_ENDPOINTS;
+pub use self::principals::unmatched_names;
 pub use self::review::APPROVAL_S;
 pub use self::review::inbox::KIND as DRAFT_KIND;
 pub use self::review::job::ENDED_KEPT_S;

@@ -1,6 +1,7 @@
-//! Warns of the paths of an ACL policy that no request can match, going by the endpoints that engines declare.
+//! Warns of the paths of an ACL policy that no request can match, going by the endpoints that engines declare, and of
+//! denials that lose to another path.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 
 use keyward_api::policies::AclWarnings;
 use keyward_cedar::Action;
@@ -10,12 +11,14 @@ use keyward_core::pipeline::endpoint::{Endpoint, Engine};
 use keyward_core::request::access::AccessRequest;
 use keyward_core::tables::engine::MountPoint;
 use keyward_core::tables::mounts::MountTable;
-use keyward_policy::{Capabilities, Operation, Policy};
+use keyward_policy::{Capabilities, Operation, Policy, overlap};
 use keyward_wire::response::ApiResponse;
 use serde_json::json;
 
 /// Most warnings about one policy.
 const WARNINGS_MAX: usize = 20;
+/// Most warnings about denials that lose.
+const OVERRULED_MAX: usize = 5;
 const INNER_STAR: &str = "has a `*` that is no wildcard, because it is not at the end";
 
 /// Returns the warnings that a write of the policy `name` would get, to a caller who may write it.
@@ -26,11 +29,38 @@ pub(super) fn preview(context: &Context<'_>, name: &str) -> Result<ApiResponse, 
     let text = context.params.string("policy")?.ok_or(Refusal::malformed("'policy' parameter not supplied"))?;
     let policy = keyward_policy::parse_strict(&super::text::decoded(&text)?);
     let policy = policy.map_err(|error| Refusal::malformed(error.to_string()))?;
-    Ok(ApiResponse::data(&json!(AclWarnings { warnings: warnings(&context.worker.tables()?.mounts, &policy) })))
+    Ok(ApiResponse::data(&json!(AclWarnings { warnings: warnings(context, name, &policy)? })))
+}
+
+/// The warnings about a new text of the policy `name`.
+pub(super) fn warnings(context: &Context<'_>, name: &str, policy: &Policy) -> Result<Vec<String>, Refusal> {
+    let tables = context.worker.tables()?;
+    let rights = context.rights()?;
+    let now = context.worker.app.barrier.effective_now();
+    let mut found = Vec::new();
+    let mut compare = |denying: &Policy, granting: &Policy, whom: &str| {
+        for (denied, granted) in overlap::overruled_denials(denying, granting, now) {
+            found.push(format!(
+                "path \"{denied}\" does not deny what \"{granted}\" allows{whom}, because that path takes precedence: \
+                 write the deny once for each name that `+` stands for"
+            ));
+        }
+    };
+    compare(policy, policy, "");
+    let others: BTreeMap<_, _> =
+        tables.policies.iter().filter(|(other, _)| !other.eq_ignore_ascii_case(name)).collect();
+    for (other, text) in others {
+        if !text.is_expired(now) && rights.allows(Operation::Read, &format!("sys/policies/acl/{other}")) {
+            let whom = format!(" to a token that also has the policy {other}");
+            compare(policy, text, &whom);
+            compare(text, policy, &whom);
+        }
+    }
+    Ok(of_paths(&tables.mounts, policy).into_iter().chain(found.into_iter().take(OVERRULED_MAX)).collect())
 }
 
 /// A policy that also has the right spelling gets no warning: it may be meant for both versions of an engine.
-pub(super) fn warnings(mounts: &MountTable, policy: &Policy) -> Vec<String> {
+fn of_paths(mounts: &MountTable, policy: &Policy) -> Vec<String> {
     let mut granted = HashMap::new();
     for rule in &policy.rules {
         let all = granted.entry(rule.path.as_str()).or_insert(Capabilities::NONE);

@@ -62,7 +62,11 @@ pub(super) async fn write(
     if given != lower {
         warnings.push(format!("policy name was converted to {lower}"));
     }
-    let params = PolicyParams::read(context, api, name, &mut warnings)?;
+    let mut params = PolicyParams::read(context, api, name, &mut warnings)?;
+    // A damaged row must not keep a policy from being replaced.
+    if let Ok(Some(before)) = stored(context, name) {
+        params.warn_of_resets(&before);
+    }
     let response = |()| {
         let has_body = params.patch || !warnings.is_empty();
         let response = if has_body { ApiResponse::ok_empty() } else { ApiResponse::no_content() };
@@ -122,7 +126,7 @@ impl<'a> PolicyParams<'a> {
         let text = given.map(|given| text::decoded(&given)).transpose()?;
         let parsed = text.as_deref().map(keyward_policy::parse_strict).transpose();
         let parsed = parsed.map_err(|error| Refusal::malformed(error.to_string()))?.unwrap_or_default();
-        let mut lints = lint::warnings(&context.worker.tables()?.mounts, &parsed);
+        let mut lints = lint::warnings(context, name, &parsed)?;
         let foreign = parsed.foreign;
         if foreign.control_group {
             lints.push("Keyward has no control groups: requests that would need an approval are denied".into());
@@ -149,6 +153,29 @@ impl<'a> PolicyParams<'a> {
             wildcards: params.bool("allow_wildcards_in_identity_templates")?,
             slashes: params.bool("allow_slashes_in_identity_templates")?,
         })
+    }
+
+    /// As in OpenBao, a write resets the settings that it does not repeat.
+    fn warn_of_resets(&mut self, before: &StoredPolicy) {
+        if self.patch {
+            return;
+        }
+        let name = self.name;
+        if let Some(end) = before.expires.filter(|_| self.expiry.is_none()).map(|end| end.rfc3339()) {
+            self.lints.push(format!(
+                "this write removed the policy's end date, so it never expires: to keep the date, run \
+                 `keyward patch sys/policies/acl/{name} expiration={end}`"
+            ));
+        }
+        for (setting, was_set, given) in [
+            ("cas_required", before.cas_required, self.cas_required),
+            ("allow_wildcards_in_identity_templates", before.allow_wildcards_in_templates, self.wildcards),
+            ("allow_slashes_in_identity_templates", before.allow_slashes_in_templates, self.slashes),
+        ] {
+            if was_set && given.is_none() {
+                self.lints.push(format!("this write turned off `{setting}`, because it does not repeat it"));
+            }
+        }
     }
 
     /// Returns the policy to store.

@@ -187,9 +187,20 @@ fn stored_documents_load_beyond_the_limits_on_a_change() {
         };
         let text = names("p", 6).iter().map(policy).collect::<serde_json::Value>().to_string();
         let document = Document { name: "large".into(), language: Language::Json, text };
-        apply(worker, &[("large", Edit::Write(Text { document, mounts: BTreeMap::new(), engines: Vec::new() }))])
-            .await
-            .unwrap();
+        apply(
+            worker,
+            &[(
+                "large",
+                Edit::Write(Text {
+                    document,
+                    mounts: BTreeMap::new(),
+                    engines: Vec::new(),
+                    principals: Default::default(),
+                }),
+            )],
+        )
+        .await
+        .unwrap();
         let rules = worker.tables().unwrap().rules.documents["large"].rules.clone().unwrap();
         assert!(rules.ids().count() > keyward_core::tables::rules::CHANGE_RULES_MAX);
     });

@@ -48,7 +48,12 @@ impl Transit<'_> {
     async fn store_earlier(&self, language: Language, text: &str) {
         let document = Document { name: "test".into(), language, text: text.into() };
         let mounts = BTreeMap::from([("secret".into(), "keyward+kv2".into())]);
-        apply(self.0, &[("test", Edit::Write(Text { document, mounts, engines: Vec::new() }))]).await.unwrap();
+        apply(
+            self.0,
+            &[("test", Edit::Write(Text { document, mounts, engines: Vec::new(), principals: Default::default() }))],
+        )
+        .await
+        .unwrap();
     }
 
     async fn engines(&self) -> Value {

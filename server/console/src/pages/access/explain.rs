@@ -15,7 +15,6 @@ use crate::view::{Command, Link};
 /// Maximum number of tokens that are looked up to find one by its name.
 const TOKENS_MAX: usize = 200;
 const ACCESSORS: &str = "auth/token/accessors";
-const KINDS: [&str; 5] = ["policy", "entity", "user", "group", "token"];
 
 #[derive(Template)]
 #[template(path = "access/explain.html")]
@@ -30,7 +29,7 @@ pub(super) fn page(context: &Context) -> Outcome {
     let command = Command::new("authz explain");
     let command = match subjects(principal).as_slice() {
         _ if is_decision(principal) => command.arg(principal),
-        [subject] => question.command(command.flag("for", if subject == "self" { "" } else { subject })),
+        [subject, ..] => question.command(command.flag("for", if subject == "self" { "" } else { subject })),
         _ => question.command(command.flag("for", "SUBJECT")),
     };
     let is_complete = is_decision(principal) || !question.path.is_empty();
@@ -42,19 +41,16 @@ fn is_decision(principal: &str) -> bool {
     principal.starts_with("ev_") && principal.len() > 20
 }
 
-/// The subjects of the API that a principal may be, in the order to try them.
+/// The subjects to try in turn: the server resolves a name, and any other word may be an accessor.
 fn subjects(principal: &str) -> Vec<String> {
     if matches!(principal, "" | "self") {
         return vec!["self".into()];
     }
-    if principal.split_once(':').is_some_and(|(kind, _)| KINDS.contains(&kind)) {
-        return vec![principal.to_owned()];
+    if principal.starts_with("token role ") {
+        return Vec::new();
     }
-    match login(principal) {
-        Some(("token", _)) => Vec::new(),
-        Some((mount, name)) => vec![format!("user:{mount}/{name}")],
-        None => ["user", "entity", "token"].map(|kind| format!("{kind}:{principal}")).into(),
-    }
+    let is_word = !principal.contains([':', ' ']);
+    [principal.to_owned()].into_iter().chain(is_word.then(|| format!("token:{principal}"))).collect()
 }
 
 /// The mount and name of a principal such as `approle role web`.
@@ -147,9 +143,9 @@ async fn ask(context: &Context, principal: &str, mut body: Value) -> Result<(Exp
     for subject in subjects(principal) {
         body["subject"] = subject.as_str().into();
         let remark = match subject.split(':').next() {
-            Some("user") => "Decided for a new login. An older token keeps the policies that its login gave it.",
             Some("entity") => "Decided for the entity and its groups, without the policies that a login adds.",
-            _ => "",
+            Some("self" | "policy" | "group" | "token") => "",
+            _ => "Decided for a new login. An older token keeps the policies that its login gave it.",
         };
         match context.decode(Call::ask("policies/explain").body(body.clone())).await {
             Err(failure) if text(&failure.body["detail"]).ends_with("does not exist") => {}
@@ -174,10 +170,9 @@ mod tests {
 
     #[test]
     fn names_of_reports_become_subjects() {
-        assert_eq!(subjects("approle role deploy-bot"), ["user:approle/deploy-bot"]);
-        assert_eq!(subjects("eu/people user ann lee"), ["user:eu/people/ann lee"]);
+        assert_eq!(subjects("approle role deploy-bot"), ["approle role deploy-bot"]);
         assert_eq!(subjects("entity:service:prod:web"), ["entity:service:prod:web"]);
-        assert_eq!(subjects("ann"), ["user:ann", "entity:ann", "token:ann"]);
+        assert_eq!(subjects("ann"), ["ann", "token:ann"]);
         assert!(subjects("token role jobs").is_empty());
         assert!(is_named(&json!({ "role": "jobs" }), "token role jobs"));
         assert!(is_named(&json!({ "display_name": "oidc-ann" }), "oidc user ann"));

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use keyward_model::Timestamp;
-use keyward_policy::{Capabilities, Limits, Policy};
+use keyward_policy::{Capabilities, Limits, Policy, overlap};
 
 /// The rules of a policy, by their path patterns.
 pub(super) type Outline = BTreeMap<String, Rule>;
@@ -30,7 +30,7 @@ pub(super) fn read(text: &str, now: Timestamp) -> Option<Outline> {
 }
 
 /// The rules of a policy that are in force at `now`.
-pub(super) fn of(policy: Policy, now: Timestamp) -> Outline {
+fn of(policy: Policy, now: Timestamp) -> Outline {
     let mut outline = Outline::new();
     for rule in policy.rules.into_iter().filter(|rule| !rule.is_expired(now)) {
         // Decisions ignore a leading slash.
@@ -44,15 +44,28 @@ pub(super) fn of(policy: Policy, now: Timestamp) -> Outline {
     outline
 }
 
-/// Compares two policies pattern by pattern.
-pub(super) fn compare(before: &Outline, after: &Outline) -> Vec<PathChange> {
+/// Compares the decisions of two policies on each pattern of either.
+pub(super) fn compare(old_policy: &Policy, new_policy: &Policy, now: Timestamp) -> Vec<PathChange> {
+    let before = of(old_policy.clone(), now);
+    let after = of(new_policy.clone(), now);
+    let acls = [old_policy, new_policy].map(|policy| overlap::acl_of(&[policy], now));
+    let overruled = overlap::overruled_denials(new_policy, new_policy, now);
     let none = Rule::default();
     let paths: BTreeSet<&String> = before.keys().chain(after.keys()).collect();
     let change = |path: &String| {
-        let (old, new) = (before.get(path).unwrap_or(&none), after.get(path).unwrap_or(&none));
-        let (had, has) = (old.granted(), new.granted());
+        let old = before.get(path).unwrap_or(&none);
+        let new = after.get(path).unwrap_or(&none);
+        let [had, has] = acls.each_ref().map(|acl| {
+            acl.capabilities(&overlap::example(path))
+                .into_iter()
+                .filter(|name| *name != "deny")
+                .collect::<BTreeSet<_>>()
+        });
+        let is_overruled = overruled.iter().any(|(denied, _)| denied.trim_start_matches('/') == path);
         let remark = match (old.denies(), new.denies()) {
-            (false, true) => "Now denied, also where another policy allows it",
+            (_, true) if !has.is_empty() => "Not denied: another path takes precedence",
+            (_, true) if is_overruled => "Denied only in part: another path takes precedence",
+            (false, true) => "Now denied, except where another path takes precedence",
             (true, false) => "No longer denied",
             _ if !before.contains_key(path) && has.is_empty() => "It gives nothing, and takes the place of wider paths",
             _ if !after.contains_key(path) && had.is_empty() => "Wider paths apply to it again",
@@ -70,16 +83,6 @@ impl Rule {
     pub(super) const fn denies(&self) -> bool {
         self.capabilities.contains(Capabilities::DENY)
     }
-
-    fn granted(&self) -> BTreeSet<&'static str> {
-        if !self.capabilities.grants_any() {
-            return BTreeSet::new();
-        }
-        // Nobody can approve for a control group, so what it controls is denied.
-        let controlled = self.conditions.iter().fold(Capabilities::NONE, |all, (one, ..)| all.union(one.controlled));
-        let is_free = |name: &&str| Capabilities::from_name(name).is_some_and(|one| !controlled.contains(one));
-        self.capabilities.names().into_iter().filter(is_free).collect()
-    }
 }
 
 #[cfg(test)]
@@ -89,8 +92,8 @@ mod tests {
     const READ: &str = r#"path "a" { capabilities = ["read"] }"#;
 
     fn changes(before: &str, after: &str) -> Vec<String> {
-        let outline = |text| read(text, Timestamp(0).plus_seconds(1000)).unwrap();
-        compare(&outline(before), &outline(after))
+        let policy = |text| keyward_policy::parse(text).unwrap();
+        compare(&policy(before), &policy(after), Timestamp(0).plus_seconds(1000))
             .iter()
             .map(|c| format!("{} +{} -{} {}", c.path, c.gains.join(","), c.loses.join(","), c.remark))
             .collect()
@@ -102,8 +105,17 @@ mod tests {
         let after = r#"path "a/*" { capabilities = ["read", "update"] } path "b" { capabilities = ["read", "deny"] }"#;
         assert_eq!(
             changes(before, after),
-            ["a/* +update -list ", "b + -read Now denied, also where another policy allows it"]
+            ["a/* +update -list ", "b + -read Now denied, except where another path takes precedence"]
         );
+    }
+
+    #[test]
+    fn the_deciding_path_counts() {
+        let wide = r#"path "s/*" { capabilities = ["read"] }"#;
+        let with =
+            |path: &str, word: &str| changes(wide, &format!(r#"{wide} path "{path}" {{ capabilities = ["{word}"] }}"#));
+        assert_eq!(with("s/+/prod/*", "deny"), ["s/+/prod/* + - Not denied: another path takes precedence"]);
+        assert_eq!(with("s/a", "update"), ["s/a +update -read "]);
     }
 
     #[test]

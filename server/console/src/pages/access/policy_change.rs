@@ -49,7 +49,7 @@ pub(super) async fn review(context: &Context) -> Outcome {
     let current = stored.as_ref().and_then(|policy| policy["policy"].as_str());
     let (before, now) = (current.unwrap_or_default(), context.now());
     let (after, error) = match keyward_policy::parse_strict(edit.after()) {
-        Ok(policy) => (Some(outline::of(policy, now)), None),
+        Ok(policy) => (Some(policy), None),
         Err(error) => (None, Some(locate(&error.to_string(), &edit.text))),
     };
     let lines = if error.is_none() { difference(before, edit.after()) } else { Vec::new() };
@@ -57,7 +57,7 @@ pub(super) async fn review(context: &Context) -> Outcome {
         warnings: if error.is_none() && !edit.is_removal { warnings(context, &edit).await? } else { Vec::new() },
         concurrent_change: edit.concurrent_change(context, current),
         current: fingerprint(current),
-        changes: after.and_then(|after| Some(outline::compare(&outline::read(before, now)?, &after))),
+        changes: after.and_then(|after| Some(outline::compare(&keyward_policy::parse(before).ok()?, &after, now))),
         holders: if lines.is_empty() { Holders::default() } else { holders::find(context, &edit.name).await? },
         errors: error.into_iter().collect(),
         lines,

@@ -59,9 +59,10 @@ pub(super) async fn result(context: &Context) -> Outcome {
         let link = policy.map_or_else(|| Link::to("rules"), |name| Link::to("policy").with("name", name));
         Row {
             // A rule names a kind of caller, which `explain` cannot be asked about.
-            why: policy.map(|_| question.link("explain").with("principal", &one.subject)),
+            why: (policy.is_some() || one.tokens.is_some())
+                .then(|| question.link("explain").with("principal", &one.subject)),
             by: Named { name: one.by, link: Some(link) },
-            subject: one.subject,
+            subject: one.name.unwrap_or(one.subject),
             rule: one.rule.unwrap_or_default(),
             tokens: one.tokens.map(Count),
         }

@@ -122,8 +122,7 @@ impl Worker {
             }
             if is_detached && creator.entity == token.entity {
                 creator.policies.extend(current.iter().flat_map(|identity| identity.policies.iter().cloned()));
-                creator.name = held.name;
-                creator.groups = held.teams;
+                creator.record_names(held);
                 creator.mfa_age_s = mfa_age_s;
             }
         }

@@ -1,12 +1,10 @@
 //! Explains a decision and what would change it.
 
-use std::sync::Arc;
-
-use keyward_cedar::{Action, Effect, Explanation, Principal, PrincipalKind};
-use keyward_policy::{Acl, AclRequest, Verdict};
+use keyward_cedar::{Action, Effect, Explanation};
+use keyward_policy::{AclRequest, Verdict};
 use serde_json::{Map, Value};
 
-use super::{Circumstances, RuleEvaluator, RuleVerdict, acl_outcome, can_step_up};
+use super::{RuleEvaluator, RuleVerdict, acl_outcome};
 use crate::audit::denial::Outcome;
 use crate::error::Refusal;
 use crate::identity::token::Session;
@@ -87,58 +85,6 @@ impl Worker {
         };
         let explained = evaluator.explain(&acl, request, question, depth)?;
         Ok(ExplainedDecision { other_route: other_route.or(explained.other_route), ..explained })
-    }
-}
-
-impl Worker {
-    /// Whether this session is allowed, or would be with a ticket and a recent second factor. No metrics are updated.
-    ///
-    /// # Errors
-    /// The server is sealed, or a row cannot be read.
-    pub fn could_be_allowed(&self, session: &Session, question: &AccessRequest<'_>) -> Result<bool, Refusal> {
-        let tables = self.tables()?;
-        let rights = self.rights(session)?;
-        let principal = &self.principal(session)?;
-        let acl = rights.acl_for(question, None)?;
-        let evaluator = RuleEvaluator {
-            worker: self,
-            mounts: &tables.mounts,
-            rules: &tables.rules,
-            principal,
-            acl: rights.policies(),
-        };
-        let allows = |circumstances: Circumstances<'_>| {
-            evaluator.simulate_in(&acl, &circumstances, question, None).map(|(outcome, _)| outcome == Outcome::Allowed)
-        };
-        let given = evaluator.circumstances(None, question);
-        // A user who has never logged in has no entity yet.
-        let has_factor = principal.kind == PrincipalKind::User || can_step_up(session, &evaluator);
-        let best = if has_factor { given.with_second_factor() } else { given };
-        Ok(allows(given)? || allows(best.with_ticket())?)
-    }
-
-    /// Returns the rules that permit the action under any conditions: the id of each, and a description of its
-    /// principals.
-    ///
-    /// # Errors
-    /// The server is sealed, or a row cannot be read.
-    pub fn permitting_rules(&self, question: &AccessRequest<'_>) -> Result<Vec<(Arc<str>, String)>, Refusal> {
-        let tables = self.tables()?;
-        if question.is_for_credential(&tables.mounts) {
-            return Ok(Vec::new());
-        }
-        let principal = &Principal::default();
-        let evaluator =
-            RuleEvaluator { worker: self, mounts: &tables.mounts, rules: &tables.rules, principal, acl: &Acl::root() };
-        match evaluator.with_rules(
-            &evaluator.circumstances(None, question),
-            question,
-            None,
-            |rules, rule_request| rules.permits(rule_request.action, rule_request.resource),
-        )? {
-            RuleVerdict::Evaluated(found) => Ok(found),
-            RuleVerdict::NotApplicable | RuleVerdict::Denied(_) => Ok(Vec::new()),
-        }
     }
 }
 

@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use super::admit::set_alias_metadata;
 use super::identity::Identity;
-use super::records::Alias;
+use super::records::{Alias, AliasName};
 use super::{change, rows, validation};
 use crate::error::Refusal;
 use crate::tables::mounts::Mount;
@@ -20,6 +20,8 @@ pub struct IssuerClaims {
     pub metadata: BTreeMap<String, String>,
     /// The issuer's names of the caller's groups.
     pub groups: Vec<String>,
+    /// The caller's e-mail address, which is shown in place of an opaque alias.
+    pub email: Option<String>,
 }
 
 /// Removes an alias's entity from the groups that its issuer asserted. Without the alias, no login would update them.
@@ -51,6 +53,12 @@ impl IssuerClaims {
         if changed {
             validation::metadata(&self.metadata)?;
             set_alias_metadata(draft, mount, name, &self.metadata)?;
+        }
+        if self.email.is_some()
+            && let Some(alias) = rows::alias_at(draft, &AliasName::at(mount, name))?
+            && alias.email != self.email
+        {
+            change::put_alias(draft, &Alias { email: self.email.clone(), ..alias })?;
         }
         if !self.groups.is_empty() || !identity.subject.groups.is_empty() {
             changed |= self.set_groups(draft, mount.id, entity)?;

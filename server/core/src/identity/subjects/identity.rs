@@ -8,6 +8,7 @@ use keyward_policy::{Subject, template};
 use keyward_wire::response::ApiResponse;
 
 use super::ancestors;
+use super::records::login_names;
 use super::rows::{self, Rows, StateView};
 use crate::error::Refusal;
 use crate::identity::token::{Session, Token};
@@ -22,6 +23,8 @@ pub struct Identity {
     pub enabled: bool,
     /// Sorted policy names of the entity and all its direct and indirect groups.
     pub policies: Vec<String>,
+    /// The ids of the entity, of those merged into it, and of its groups.
+    pub ids: Vec<Id>,
     /// The values for policy templates.
     pub subject: Subject,
 }
@@ -33,14 +36,17 @@ impl Identity {
     /// A row cannot be read.
     pub fn of(rows: &mut impl Rows, id: Id) -> Result<Self, Refusal> {
         let Some(entity) = rows::resolve_entity(rows, id)? else {
-            return Ok(Self { enabled: false, policies: Vec::new(), subject: Subject::default() });
+            return Ok(Self { enabled: false, policies: Vec::new(), ids: Vec::new(), subject: Subject::default() });
         };
         let open = !entity.disabled;
         let mut policies = BTreeSet::from_iter(entity.policies);
         let mut groups = Vec::new();
+        let mut ids = entity.merged;
+        ids.push(entity.id);
         for id in ancestors::all(entity.id, |of| Ok::<_, Refusal>(rows::relations(rows, of)?.groups))? {
             // A membership row implies its group: both are removed in one command.
             let group = rows::group(rows, id)?.ok_or_else(|| Refusal::internal("a member of a group that is gone"))?;
+            ids.push(id);
             policies.extend(group.policies);
             groups.push(template::Group { id: id.to_uuid(), name: group.name, metadata: group.metadata });
         }
@@ -58,7 +64,13 @@ impl Identity {
             aliases: aliases.collect(),
         };
         let subject = Subject { entity: Some(entity), groups };
-        Ok(Self { enabled: open, policies: policies.into_iter().collect(), subject })
+        Ok(Self { enabled: open, policies: policies.into_iter().collect(), ids, subject })
+    }
+
+    /// The names with which the entity logs in.
+    pub fn login_names(&self) -> impl Iterator<Item = &str> {
+        let aliases = self.subject.entity.iter().flat_map(|entity| &entity.aliases);
+        aliases.flat_map(|alias| login_names(&alias.mount_accessor, &alias.name, &alias.metadata)).flatten()
     }
 
     /// Lets templates see the metadata of the login that made `token`. A later login under the same name, such as a job of

@@ -68,6 +68,7 @@ mod tests {
             created: Timestamp(0),
             updated: Timestamp(0),
             merged_from: Vec::new(),
+            email: None,
         }
     }
 

@@ -46,6 +46,9 @@ pub struct Alias {
     pub created: Timestamp,
     /// When it was last changed.
     pub updated: Timestamp,
+    /// The e-mail address that an identity provider stated at the last login. No decision reads it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub email: Option<String>,
     /// Entities that it belonged to before they were merged.
     pub merged_from: Vec<Id>,
 }
@@ -133,8 +136,32 @@ impl Alias {
             created: now,
             updated: now,
             merged_from: Vec::new(),
+            email: None,
         }
     }
+
+    /// The name by which people know this login.
+    pub fn login_name(&self) -> &str {
+        self.login_names().next().unwrap_or("an AppRole")
+    }
+
+    /// All names by which a rule can deny this login.
+    pub fn login_names(&self) -> impl Iterator<Item = &str> {
+        login_names(&self.place.accessor, &self.place.name, &self.metadata).into_iter().flatten()
+    }
+}
+
+pub(crate) fn login_names<'a>(
+    accessor: &str,
+    alias: &'a str,
+    metadata: &'a BTreeMap<String, String>,
+) -> [Option<&'a str>; 2] {
+    // The alias of an AppRole is its role id, which is a credential.
+    if accessor.starts_with("auth_approle_") {
+        return [metadata.get("role_name").map(String::as_str), None];
+    }
+    // A directory may give a user an alias that is not the name which they type.
+    [Some(alias), metadata.get("name").map(String::as_str).filter(|_| accessor.starts_with("auth_ldap_"))]
 }
 
 impl AliasName {

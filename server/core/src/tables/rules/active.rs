@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use keyward_cedar::{CompileContext, Compiled, Document, Language, RuleDiagnostic, RuleSet, TenantState};
+use keyward_cedar::{
+    Bindings, CompileContext, Compiled, Document, ID_PREFIX, Language, Name, RuleDiagnostic, RuleSet, TenantState,
+};
 use keyward_model::secret_uri::{Form, SecretUri};
 use keyward_state::tenant::Tenant;
 
@@ -128,6 +130,12 @@ impl ActiveRules {
         Ok(documents)
     }
 
+    /// The entities that the names in a document are bound to.
+    pub fn bindings(&self, document: &str) -> Bindings {
+        let rules = self.documents.get(document).and_then(|loaded| loaded.rules.as_ref());
+        rules.map(|rules| rules.bindings().clone()).unwrap_or_default()
+    }
+
     /// Whether the rules can neither deny nor permit anything.
     pub fn is_silent(&self) -> bool {
         self.set.as_ref().is_some_and(RuleSet::has_only_default_guards)
@@ -203,6 +211,20 @@ impl Text {
         revision: u64,
         scheme_of: &dyn Fn(&str) -> Option<String>,
     ) -> Result<(Self, Compiled), Vec<RuleDiagnostic>> {
+        Self::bound(tenant, document, revision, scheme_of, Bindings::new())
+    }
+
+    /// Like [`Text::of`], and records the entities that its names are bound to.
+    ///
+    /// # Errors
+    /// All faults in the document.
+    pub fn bound(
+        tenant: &Tenant,
+        document: Document,
+        revision: u64,
+        scheme_of: &dyn Fn(&str) -> Option<String>,
+        mut principals: Bindings,
+    ) -> Result<(Self, Compiled), Vec<RuleDiagnostic>> {
         let resolved = std::cell::RefCell::new(BTreeMap::new());
         let recording = |mount: &str| {
             let scheme = scheme_of(mount)?;
@@ -210,18 +232,24 @@ impl Text {
             Some(scheme)
         };
         let site = CompileContext { tenant: tenant.name(), revision, scheme_of: &recording };
-        let compiled = Compiled::read(&document, &site)?;
+        let compiled = Compiled::read_bound(&document, &site, principals.clone())?;
+        for mention in compiled.mentions(tenant.name()) {
+            if let Name::Id(id) = mention.name {
+                principals.insert(format!("{ID_PREFIX}{id}"), id);
+            }
+        }
         let mut engines = compiled.later_engines();
         // Cedar accepts any scheme, also that of an engine which a later release adds.
         engines.retain(|engine| SecretUri::parse(&format!("keyward+{engine}://mount/"), Form::Prefix).is_ok());
         let compiled = compiled.limited_to(&engines);
-        Ok((Self { document, mounts: resolved.into_inner(), engines }, compiled))
+        Ok((Self { document, mounts: resolved.into_inner(), engines, principals }, compiled))
     }
 
     /// Compiles the text with the mount schemes recorded when it was written.
     fn compile(&self, tenant: &Tenant, revision: u64) -> Result<Compiled, Vec<RuleDiagnostic>> {
         let scheme_of = |mount: &str| self.mounts.get(mount).cloned();
-        Compiled::read(&self.document, &CompileContext { tenant: tenant.name(), revision, scheme_of: &scheme_of })
+        let site = CompileContext { tenant: tenant.name(), revision, scheme_of: &scheme_of };
+        Compiled::read_bound(&self.document, &site, self.principals.clone())
             .map(|compiled| compiled.limited_to(&self.engines))
     }
 }

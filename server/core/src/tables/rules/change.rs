@@ -70,6 +70,9 @@ pub fn apply(
             None => draft.remove(Table::PolicySets, &key)?,
             Some(location) => {
                 if let Edit::Write(text) = edit {
+                    if !text.principals.is_empty() {
+                        formats::require(draft, formats::PEOPLE)?;
+                    }
                     if !text.engines.is_empty() {
                         formats::require(draft, formats::RESOURCES)?;
                     }
@@ -99,10 +102,10 @@ pub fn apply(
     Ok(version)
 }
 
-/// The same words are a change if they now name an engine that they did not.
+/// The same words are a change if they now name an engine or entity that they did not.
 fn is_stored(draft: &mut Draft<'_>, location: Option<&TextLocation>, text: &Text) -> Result<bool, Refusal> {
     let Some(location) = location.filter(|location| location.sha256 == hash(text)) else { return Ok(false) };
-    Ok(text.engines.is_empty() || rows::text(draft, location)? == *text)
+    Ok((text.engines.is_empty() && text.principals.is_empty()) || rows::text(draft, location)? == *text)
 }
 
 /// Returns the edits that roll version `from` back to version `to`.

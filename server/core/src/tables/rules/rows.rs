@@ -12,7 +12,7 @@
 
 use std::collections::BTreeMap;
 
-use keyward_cedar::Document;
+use keyward_cedar::{Bindings, Document};
 use keyward_crypto::Keyring;
 use keyward_model::{Id, Table, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -71,6 +71,9 @@ pub struct Text {
     /// The engines that it names, that rules knew at that time, and that rules of format 12 did not.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub engines: Vec<String>,
+    /// The entities and groups that it names by id, or by a name that was bound to one.
+    #[serde(default, skip_serializing_if = "Bindings::is_empty")]
+    pub principals: Bindings,
 }
 
 /// The record of one change.

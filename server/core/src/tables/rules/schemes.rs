@@ -81,7 +81,7 @@ mod tests {
         let found = |text: &str, mounts: &[(&str, &str)]| {
             let mounts: BTreeMap<_, _> = mounts.iter().map(|(a, b)| ((*a).to_owned(), (*b).to_owned())).collect();
             let document = Document { name: "test".to_owned(), language: Language::Cedar, text: text.to_owned() };
-            find_mismatch(&Text { document, mounts, engines: Vec::new() }, &scheme_of)
+            find_mismatch(&Text { document, mounts, engines: Vec::new(), principals: Default::default() }, &scheme_of)
                 .map(|found| (found.at, found.mount, found.named, found.expected))
         };
         let wrong = |at| Some((at, "legacy".to_owned(), "keyward+kv2".to_owned(), "openbao+kv2".to_owned()));

@@ -78,7 +78,8 @@ impl ShadowRules {
         };
         let compile = |change: &ProposedChange| {
             let ProposedChange::Write(document) = change else { return None };
-            let compiled = Text::of(&base.tenant, document.clone(), version, &scheme_of);
+            let compiled =
+                Text::bound(&base.tenant, document.clone(), version, &scheme_of, base.bindings(&document.name));
             let location = TextLocation { version, at: 0, sha256: String::new() };
             let rules = compiled.ok().map(|(_, rules)| Arc::new(rules));
             Some(LoadedDocument { location, language: document.language, rules })

@@ -119,6 +119,12 @@ pub(super) fn find<'a>(
     Ok(found)
 }
 
+/// The latest record of a secret, if it is in the cache.
+pub(super) fn peek(worker: &Worker, mount: Id, path: &str) -> Option<Arc<StoredRecord>> {
+    let cache = worker.app.state::<RecordCache>();
+    cache.get(worker, None, cache.hasher.hash_one((mount.0, path)), mount, path)
+}
+
 impl RecordCache {
     /// Returns a record if it is that of the latest state, and of the earlier `state` too.
     fn get(

@@ -10,7 +10,7 @@ use keyward_kv::{Resolution, SecretRecord};
 use keyward_model::secret_uri::Selector;
 use keyward_model::{Id, Table};
 
-use super::rows;
+use super::{cache, rows};
 
 /// Whether a secret exists: a first write needs `create`, a later one `update`.
 ///
@@ -26,12 +26,15 @@ pub fn exists(worker: &Worker, session: &Session, mount: &Mount, path: &str) -> 
 /// # Errors
 /// Sealed, or the row cannot be read.
 pub fn attributes(worker: &Worker, mount: &Mount, path: &str) -> Result<Attributes, Refusal> {
-    let record = rows::record(worker, mount.id, path, SecretRecord::decode_unattributed)?;
-    let attributes = |record: SecretRecord| Attributes {
+    let attributes = |record: &SecretRecord| Attributes {
         rotation_active: record.rotation.is_some(),
         ..rows::for_rules(&record.attributes)
     };
-    Ok(record.map_or(Attributes::ABSENT, attributes))
+    if let Some(stored) = cache::peek(worker, mount.id, path) {
+        return Ok(attributes(&stored.record));
+    }
+    let record = rows::record(worker, mount.id, path, SecretRecord::decode_unattributed)?;
+    Ok(record.as_ref().map_or(Attributes::ABSENT, attributes))
 }
 
 /// The number and the status of the version that a selector names; `None` if there is none, or it is disabled.

@@ -125,7 +125,7 @@ impl<'a> Snapshot<'a> {
         }
         now.policies != then.policies
             || !self.policies().all(|policy| policy.is_same_for(&now.subject, &then.subject))
-            || (self.tables.guarded && !names(now).eq(names(then)))
+            || (self.tables.guarded && (now.ids != then.ids || !names(now).eq(names(then))))
     }
 
     /// Whether a mount in which the token could read was disabled, moved, migrated or limited to other regions.
@@ -183,10 +183,17 @@ impl<'a> Snapshot<'a> {
     }
 }
 
-/// The names of an entity and its groups, which rules see.
-fn names(identity: &Identity) -> impl Iterator<Item = &String> {
+/// The names of an entity, its groups and its logins, which rules see.
+fn names(identity: &Identity) -> impl Iterator<Item = &str> {
     let groups = identity.subject.groups.iter().map(|group| &group.name);
-    identity.subject.entity.iter().map(|entity| &entity.name).chain(groups)
+    identity
+        .subject
+        .entity
+        .iter()
+        .map(|entity| &entity.name)
+        .chain(groups)
+        .map(String::as_str)
+        .chain(identity.login_names())
 }
 
 fn holds_secrets(mount: &Mount) -> bool {

@@ -4,16 +4,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use keyward_approvals::Applied;
-use keyward_cedar::{Compiled, NamedPrincipal, RuleDiagnostic};
+use keyward_cedar::{Compiled, ID_PREFIX, NamedPrincipal, RuleDiagnostic};
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::identity::subjects::rows as subjects;
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::names::{self, Party};
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::rules::active::ActiveRules;
 use keyward_model::Id;
 use tokio::task::yield_now;
 
 use crate::check::CheckedChange;
+use crate::principals::unmatched;
 
 /// Most members of a group that a rule may give secrets of class 3 or 4.
 const RESTRICTED_MEMBERS_MAX: usize = 200;
@@ -24,14 +26,6 @@ const LINTS_MAX: usize = 100;
 
 /// A lint, with the name of its document.
 pub(crate) type Lint = (String, RuleDiagnostic);
-
-/// The standing of a principal that a rule names.
-#[derive(Clone, Copy)]
-enum Standing {
-    Unknown,
-    Known,
-    LargeGroup,
-}
 
 /// Whether the change needs the larger quorum.
 ///
@@ -54,23 +48,31 @@ pub(crate) async fn is_sensitive(checked: &CheckedChange) -> Result<bool, Refusa
 /// The node is sealed, or a row cannot be read.
 pub(crate) async fn of(context: &Context<'_>, checked: &CheckedChange) -> Result<Vec<Lint>, Refusal> {
     let (mut lints, principals) = examine(checked, of_texts).await?;
-    let mut known: BTreeMap<(String, String), Standing> = BTreeMap::new();
-    for (document, NamedPrincipal { line, column, kind, name, reaches_restricted }) in principals {
-        let key = (kind, name);
-        if !known.contains_key(&key) {
-            yield_now().await;
-            known.insert(key.clone(), standing(context.worker, &key.0, &key.1)?);
+    if let Some(after) = &checked.after {
+        for (document, rules) in checked.edits.keys().filter_map(|name| Some((name, compiled(after, name)?))) {
+            // A name in a condition gets only the warning.
+            let in_scope = |it: &RuleDiagnostic| {
+                principals
+                    .iter()
+                    .any(|(own, named)| own == document && named.line == it.line && it.text.contains(&named.name))
+            };
+            let found = unmatched(context.worker, rules).await?;
+            lints.extend(found.into_iter().filter(in_scope).map(|lint| (document.clone(), lint)));
         }
-        let text = match known.get(&key) {
-            Some(Standing::Unknown) => {
-                format!("the principal `{}` does not exist: correct the name, or create it", key.1)
-            }
-            Some(Standing::LargeGroup) if reaches_restricted => format!(
-                "`{}` has more than {RESTRICTED_MEMBERS_MAX} members: name a smaller group, or add `\"classificationMax\": 2`",
-                key.1
-            ),
-            _ => continue,
-        };
+    }
+    let mut large: BTreeMap<String, Option<String>> = BTreeMap::new();
+    for (document, NamedPrincipal { line, column, kind, name, reaches_restricted }) in principals {
+        if !reaches_restricted || !matches!(kind.as_str(), "Group" | "Team") {
+            continue;
+        }
+        if !large.contains_key(&name) {
+            yield_now().await;
+            large.insert(name.clone(), large_group(context.worker, &name)?);
+        }
+        let Some(Some(group)) = large.get(&name) else { continue };
+        let text = format!(
+            "`{group}` has more than {RESTRICTED_MEMBERS_MAX} members: name a smaller group, or add `\"classificationMax\": 2`"
+        );
         lints.push((document, RuleDiagnostic { line, column, text }));
     }
     lints.truncate(LINTS_MAX);
@@ -119,20 +121,11 @@ fn of_texts(base: &ActiveRules, after: &ActiveRules, names: &[String]) -> (Vec<L
     (lints, principals)
 }
 
-/// Rules compare names with their case, whereas the lookup ignores it.
-fn standing(worker: &Worker, kind: &str, name: &str) -> Result<Standing, Refusal> {
-    let mut state = Applied::of(worker)?;
-    let exists = match (kind, name.split_once(':')) {
-        ("Group", Some(("policy", policy))) => policy == "root" || worker.tables()?.policies.contains_key(policy),
-        ("Group" | "Team", _) => match subjects::group_named(&mut state, name)?.filter(|group| group.name == name) {
-            Some(group) if is_large(&mut state, group.id)? => return Ok(Standing::LargeGroup),
-            group => group.is_some(),
-        },
-        ("Workload", Some(("token", accessor))) => worker.session_by_accessor(accessor)?.is_some(),
-        ("User" | "Workload", _) => subjects::entity_named(&mut state, name)?.is_some_and(|entity| entity.name == name),
-        _ => true,
-    };
-    Ok(if exists { Standing::Known } else { Standing::Unknown })
+/// The name of the group that a rule names, if it is too large.
+fn large_group(worker: &Worker, name: &str) -> Result<Option<String>, Refusal> {
+    let reference = if name.starts_with(ID_PREFIX) { name.to_owned() } else { format!("group:{name}") };
+    let Some(Party { id: Some(id), name, .. }) = names::find(worker, &reference)?.pop() else { return Ok(None) };
+    Ok(is_large(&mut Applied::of(worker)?, id)?.then_some(name))
 }
 
 /// Whether a group and its subgroups have too many members for restricted secrets.

@@ -1,0 +1,86 @@
+//! People, machines and groups by name, and what each can reach: `/v1/sys/directory`. Times are RFC 3339, in UTC.
+
+use serde::{Deserialize, Serialize};
+
+/// The kind of a [`Party`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Kind {
+    /// A person.
+    Person,
+    /// A program, or a role of an auth method.
+    Machine,
+    /// A group.
+    Group,
+}
+
+impl Kind {
+    /// The name in the API.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Person => "person",
+            Self::Machine => "machine",
+            Self::Group => "group",
+        }
+    }
+}
+
+/// A person, machine or group.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Party {
+    /// Its kind.
+    pub kind: Kind,
+    /// The name to show. Two parties may have the same.
+    pub name: String,
+    /// A name that means only this party: `id:UUID`, or a login.
+    pub reference: String,
+    /// The id of its entity or group. A role has none, nor has a user before the first login.
+    pub id: Option<String>,
+    /// Its logins, such as `userpass user ann`.
+    pub logins: Vec<String>,
+    /// The groups of which it is a direct member.
+    pub groups: Vec<String>,
+    /// Whether its tokens and logins are refused.
+    pub disabled: bool,
+}
+
+/// The `data` of `GET sys/directory/search`.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct Matches {
+    /// One page, in the order of the names.
+    pub parties: Vec<Party>,
+    /// The number of matches on all pages.
+    pub total: usize,
+    /// The value of `after` for the next page.
+    pub next: Option<String>,
+}
+
+/// The `data` of `GET sys/directory/access`.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Access {
+    /// The party that the name means.
+    pub party: Party,
+    /// Its rights and their exceptions, in the order of the paths.
+    pub rights: Vec<Right>,
+    /// The reasons why the list may be incomplete.
+    pub gaps: Vec<String>,
+}
+
+/// The decision about some actions on a path. A right on a narrower path overrides it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Right {
+    /// A secret or role, a folder with a trailing slash, or a pattern of an ACL policy with `+` or `*`.
+    pub path: String,
+    /// Actions of rules, such as `read`, `write` and `issue_lease`.
+    pub actions: Vec<String>,
+    /// False for an exception from a wider right, and for a permit that does not apply now.
+    pub allowed: bool,
+    /// The deciding policies and rules, such as `ACL policy dev, through the group developers`.
+    pub why: Vec<String>,
+    /// The conditions that a request must meet, such as a second factor.
+    pub needs: Option<String>,
+    /// The time at which it ends.
+    pub until: Option<String>,
+    /// The time of the last counted read there.
+    pub last_used: Option<String>,
+}

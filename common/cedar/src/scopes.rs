@@ -1,0 +1,116 @@
+//! Lists the rules that concern a principal or a resource, so that a report knows which questions to ask.
+
+use std::sync::Arc;
+
+use cedar_policy::EntityUid;
+use cedar_policy::pst::{BinaryOp, Clause, Expr, Literal, UnaryOp, Var};
+use keyward_model::Timestamp;
+
+use crate::input::{CedarInput, context};
+use crate::rule::Rule;
+use crate::{Action, Name, Principal, PrincipalKind, Resource, RuleContext, RuleSet, describe};
+
+/// The scope of one of a tenant's rules.
+#[derive(Clone, Debug)]
+pub struct RuleScope {
+    /// The rule's id.
+    pub id: Arc<str>,
+    /// Whether it denies.
+    pub forbids: bool,
+    /// Its principals in words, such as `group ops` or `any workload`.
+    pub principals: String,
+    /// The principals that it names, also in conditions.
+    pub names: Vec<Name>,
+    /// The URIs of the secrets, folders and mounts that it names, also in conditions.
+    pub uris: Vec<String>,
+    /// The environment that its resources are in.
+    pub environment: Option<String>,
+    /// Its actions.
+    pub actions: Vec<Action>,
+    /// The time from which it no longer applies.
+    pub until: Option<Timestamp>,
+    /// Whether it has a condition besides that.
+    pub is_conditional: bool,
+}
+
+/// The end of a rule, and whether it has other conditions.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Conditions {
+    pub(crate) until: Option<Timestamp>,
+    pub(crate) has_others: bool,
+}
+
+impl RuleSet {
+    /// The rules whose scope includes a principal.
+    pub fn scopes_of(&self, principal: &Principal) -> Vec<RuleScope> {
+        let Some(input) = self.input(principal, Action::PolicyRead, Resource::PolicySet) else { return Vec::new() };
+        let includes = |rule: &&Arc<Rule>| {
+            rule.restricted_inputs(&input).chain([&input]).any(|form| rule.scope.principal.matches(&form.principal))
+        };
+        self.index.own_rules().filter(includes).map(|rule| self.scope(rule)).collect()
+    }
+
+    /// The rules whose scope includes an action on a resource.
+    pub fn scopes_at(&self, action: Action, resource: Resource<'_>) -> Vec<RuleScope> {
+        // The schema lets a person take every action, but no workload break glass.
+        let anybody = Principal { kind: PrincipalKind::User, ..Principal::default() };
+        let Some(input) = self.input(&anybody, action, resource) else { return Vec::new() };
+        self.index.for_any_principal(&input).filter(|rule| !rule.is_guard()).map(|rule| self.scope(rule)).collect()
+    }
+
+    fn input(&self, principal: &Principal, action: Action, resource: Resource<'_>) -> Option<CedarInput> {
+        CedarInput::new(self, principal, action, resource, context(&RuleContext::at(Timestamp(0)))).ok()
+    }
+
+    fn scope(&self, rule: &Rule) -> RuleScope {
+        let tenant = &self.tenant_state.tenant;
+        let literals = rule.policy().map(|policy| policy.entity_literals()).unwrap_or_default();
+        let environment = rule.scope.resource.entity.as_ref().filter(|it| it.type_name().basename() == "Environment");
+        RuleScope {
+            id: Arc::clone(&rule.id),
+            forbids: rule.forbids,
+            principals: rule.scope.describe_principals(tenant),
+            names: literals.iter().filter_map(|entity| Name::of(entity, tenant)).collect(),
+            uris: literals.iter().filter_map(|entity| uri_of(entity, tenant)).collect(),
+            environment: environment.and_then(|it| Some(it.id().unescaped().split_once('|')?.1.to_owned())),
+            actions: Action::ALL.iter().copied().filter(|action| rule.scope.actions.contains(*action)).collect(),
+            until: rule.conditions().until,
+            is_conditional: rule.conditions().has_others,
+        }
+    }
+}
+
+/// The URI of a secret, folder or mount of `tenant`.
+pub(crate) fn uri_of(entity: &EntityUid, tenant: &str) -> Option<String> {
+    let uri = entity.id().unescaped().strip_prefix(tenant)?.strip_prefix('|')?;
+    matches!(entity.type_name().basename(), "Secret" | "Folder" | "Mount").then(|| uri.to_owned())
+}
+
+impl Conditions {
+    pub(crate) fn of(rule: &Rule) -> Self {
+        let Some(policy) = rule.policy().and_then(|policy| policy.to_pst().ok()) else {
+            return Self { until: None, has_others: true };
+        };
+        let mut found = Self::default();
+        for clause in policy.body().clauses() {
+            let Clause::When(expr) = clause else {
+                found.has_others = true;
+                continue;
+            };
+            for end in describe::parts(expr).into_iter().map(end_in) {
+                found.has_others |= end.is_none();
+                found.until = found.until.into_iter().chain(end).min();
+            }
+        }
+        found
+    }
+}
+
+/// The time in `context.now < datetime("…")`.
+fn end_in(expr: &Expr) -> Option<Timestamp> {
+    let Expr::BinaryOp { op: BinaryOp::Less, left, right } = expr else { return None };
+    let Expr::GetAttr { expr: record, attr } = &**left else { return None };
+    let Expr::UnaryOp { op: UnaryOp::Datetime, expr: time } = &**right else { return None };
+    let Expr::Literal(Literal::String(text)) = &**time else { return None };
+    Timestamp::parse_rfc3339(text).filter(|_| matches!(&**record, Expr::Var(Var::Context)) && attr == "now")
+}

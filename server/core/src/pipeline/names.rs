@@ -1,0 +1,195 @@
+//! Resolves the name of a person, machine or group, for every feature that takes one. It checks no rights.
+//!
+//! | text | meaning |
+//! |---|---|
+//! | `ann` | an entity, group, user, alias or role; failing those, the e-mail address of a single sign-on |
+//! | `user:ann`, `machine:web` | a user, alias or role; failing those, an entity |
+//! | `corp user ann`, `approle role web`, `ann (corp)`, `user:corp/ann` | a login at one auth method |
+//! | `entity:ann`, `group:ops`, `id:UUID` | only that |
+//!
+//! Every function fails if the server is sealed, or a row cannot be read.
+
+mod directory;
+mod party;
+
+use std::sync::Arc;
+
+pub use keyward_api::directory::Kind;
+use keyward_cedar::{Mention, Name};
+use keyward_model::Id;
+
+pub use self::directory::{Directory, Member};
+pub use self::party::{KIND_KEY, Login, Party, display_name};
+use crate::error::Refusal;
+use crate::identity::subjects::records::AliasName;
+use crate::identity::subjects::rows;
+use crate::pipeline::endpoint::Engine;
+use crate::pipeline::login::{Accounts, is_valid_name};
+use crate::pipeline::subject::auth_mount_name;
+use crate::rows::Applied;
+use crate::runtime::worker::Worker;
+use crate::tables::mounts::Mount;
+
+/// The longest text that is looked up, in bytes.
+const TEXT_BYTES_MAX: usize = 2048;
+/// The most readings in an error.
+const READINGS_MAX: usize = 10;
+
+/// The only party that a text means.
+///
+/// # Errors
+/// It means nobody, or several. The text is not repeated, since people paste tokens by mistake.
+pub fn resolve(worker: &Worker, text: &str) -> Result<Party, Refusal> {
+    let mut found = find(worker, text)?;
+    if found.len() > 1 {
+        return Err(Refusal::malformed(ambiguity(&found)));
+    }
+    found.pop().ok_or(Refusal::AbsentBecause("no person, machine or group has this name".into()))
+}
+
+/// The message that lists the readings of an ambiguous name.
+pub fn ambiguity(readings: &[Party]) -> String {
+    let shown: Vec<_> = readings.iter().take(READINGS_MAX).map(Party::describe).collect();
+    format!("the name is ambiguous: give one of {}", shown.join(", "))
+}
+
+/// Every party that a text can mean.
+pub fn find(worker: &Worker, text: &str) -> Result<Vec<Party>, Refusal> {
+    if text.is_empty() || text.len() > TEXT_BYTES_MAX {
+        return Ok(Vec::new());
+    }
+    let (form, name) = text.split_once(':').unwrap_or(("", text));
+    let mut found: Vec<Party> = Vec::new();
+    match form {
+        // Nobody can make these forms ambiguous by the choice of their own name.
+        "id" => found.extend(Id::from_uuid(name).map(|id| of_id(worker, id)).transpose()?.flatten()),
+        "entity" => found.extend(entity(worker, name)?),
+        "group" => found.extend(group(worker, name)?),
+        "user" | "machine" | "workload" => {
+            add_logins(worker, name, &mut found)?;
+            let kind = if form == "user" { Kind::Person } else { Kind::Machine };
+            // Earlier releases took `user:` for roles, too.
+            if found.iter().any(|party| party.kind == kind) {
+                found.retain(|party| party.kind == kind);
+            }
+            let named = entity(worker, name)?;
+            let is_its_role =
+                |it: &Party| form != "user" && it.kind == kind && found.iter().all(|party| party.id.is_none());
+            if found.is_empty() || named.as_ref().is_some_and(is_its_role) {
+                found = named.into_iter().collect();
+            }
+        }
+        _ => {
+            found.extend(entity(worker, text)?);
+            found.extend(group(worker, text)?);
+            add_logins(worker, text, &mut found)?;
+        }
+    }
+    if found.is_empty() && name.contains('@') && matches!(form, "" | "user" | "workload") {
+        for id in directory::entities_with_email(worker, name)? {
+            found.extend(of_id(worker, id)?);
+        }
+    }
+    Ok(found)
+}
+
+/// The entity or group with an id, or the entity that it was merged into.
+pub fn of_id(worker: &Worker, id: Id) -> Result<Option<Party>, Refusal> {
+    let mut state = Applied::of(worker)?;
+    let Some(entity) = rows::resolve_entity(&mut state, id)? else {
+        return Ok(rows::group(&mut state, id)?.as_ref().map(Party::of_group));
+    };
+    Party::of_entity(worker, &entity, &rows::aliases_of(&mut state, entity.id)?).map(Some)
+}
+
+/// Checks that a new entity or group with this name would get nothing from a rule that was written for another.
+///
+/// # Errors
+/// A rule favours the name.
+pub fn require_no_permit(worker: &Worker, name: &str) -> Result<(), Refusal> {
+    let tables = worker.tables()?;
+    let favours =
+        |it: &Mention| !it.restricts && matches!(&it.name, Name::Caller(_, own) | Name::Group(own) if own == name);
+    for (document, loaded) in &tables.rules.documents {
+        if loaded.rules.as_ref().is_some_and(|rules| rules.mentions(tables.rules.tenant.name()).iter().any(favours)) {
+            return Err(Refusal::malformed(format!(
+                "the rules in `{document}` already give access to the name `{name}`: choose another name, or take it \
+                 out of those rules first"
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// The users or roles of an auth method.
+pub fn accounts(mount: &Mount) -> Option<Accounts> {
+    Engine::of(mount)?.accounts
+}
+
+fn entity(worker: &Worker, name: &str) -> Result<Option<Party>, Refusal> {
+    let mut state = Applied::of(worker)?;
+    let mut found = Id::from_uuid(name).map(|id| rows::resolve_entity(&mut state, id)).transpose()?.flatten();
+    if found.is_none()
+        && let Some(stored) = rows::stored_name(&mut state, rows::ENTITY_NAMES, name)?
+    {
+        found = rows::entity_named(&mut state, &stored)?;
+    }
+    found.map_or(Ok(None), |entity| of_id(worker, entity.id))
+}
+
+fn group(worker: &Worker, name: &str) -> Result<Option<Party>, Refusal> {
+    let mut state = Applied::of(worker)?;
+    let found = match rows::stored_name(&mut state, rows::GROUP_NAMES, name)? {
+        Some(stored) => rows::group_named(&mut state, &stored)?,
+        None => Id::from_uuid(name).map(|id| rows::group(&mut state, id)).transpose()?.flatten(),
+    };
+    Ok(found.as_ref().map(Party::of_group))
+}
+
+fn add_logins(worker: &Worker, text: &str, found: &mut Vec<Party>) -> Result<(), Refusal> {
+    let tables = worker.tables()?;
+    for mount in tables.mounts.iter().filter(|mount| mount.is_auth()) {
+        let place = auth_mount_name(mount);
+        let after = |separator: &str| text.strip_prefix(place)?.strip_prefix(separator);
+        let either = after("/").or_else(|| text.strip_suffix(&format!(" ({place})")));
+        let user = after(" user ").or(either);
+        let role = after(" role ").or(either);
+        for login in logins_at(worker, mount, user.unwrap_or(text), role.unwrap_or(text))? {
+            let mut party = Party::of_login(worker, login.clone())?;
+            party.named_login =
+                user.or(role).and_then(|_| party.logins.iter().find(|own| own.mount.id == mount.id).cloned());
+            // A machine that was added with a role of its own is one party.
+            let has_role = |own: &Login| own.mount.id == mount.id && own.role == login.role;
+            let is_same = |known: &Party| match party.id {
+                Some(id) => known.id == Some(id),
+                None => login.alias.is_none() && known.logins.iter().any(has_role),
+            };
+            if !found.iter().any(is_same) {
+                found.push(party);
+            }
+        }
+    }
+    Ok(())
+}
+
+/// The logins at one auth method that have the name of this user or role.
+fn logins_at(worker: &Worker, mount: &Arc<Mount>, user: &str, role: &str) -> Result<Vec<Login>, Refusal> {
+    let mut logins = Vec::new();
+    let mut names = vec![user.to_owned()];
+    if let Some(accounts) = accounts(mount) {
+        names.extend((accounts.aliases)(worker, mount, user)?);
+        let has_roles = accounts.metadata_key.is_some();
+        let name = if has_roles { role } else { user };
+        let is_possible = if has_roles { is_valid_name(name) } else { !name.is_empty() && !name.contains('/') };
+        if is_possible && names.len() == 1 {
+            logins.extend(Login::of_account(worker, mount, &name.to_lowercase())?);
+        }
+    }
+    let mut state = Applied::of(worker)?;
+    for name in names {
+        if let Some(alias) = rows::alias_at(&mut state, &AliasName::at(mount, &name))? {
+            logins.insert(0, Login::of_alias(worker, mount, &alias)?);
+        }
+    }
+    Ok(logins)
+}

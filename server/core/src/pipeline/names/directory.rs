@@ -1,0 +1,177 @@
+//! All entities and groups, read in one pass for the questions that concern everybody.
+
+use std::collections::{BTreeSet, HashMap, HashSet};
+use std::sync::Arc;
+
+use arc_swap::ArcSwapOption;
+use keyward_model::{Id, Table};
+use tokio::task::yield_now;
+
+use super::{Login, Party, accounts};
+use crate::error::Refusal;
+use crate::identity::subjects::records::{Alias, Entity, Group};
+use crate::identity::subjects::rows::{ALIASES, ENTITIES, ENTITY_MEMBERS, GROUP_MEMBERS, GROUPS};
+use crate::rows::{Applied, Rows, decode};
+use crate::runtime::app::App;
+use crate::runtime::state::NodeState;
+use crate::runtime::worker::Worker;
+
+/// The rows that are read before other requests get a turn.
+const BATCH: usize = 256;
+/// The most entities of a directory that stays in memory until the next change. Each takes about a kilobyte.
+const CACHED_ENTITIES_MAX: usize = 50_000;
+
+/// The identity store. A change during the pass may be missing.
+#[derive(Default)]
+pub struct Directory {
+    /// The entities, by id.
+    pub members: HashMap<Id, Member>,
+    /// The groups, by id.
+    pub groups: HashMap<Id, Group>,
+    parents: HashMap<Id, Vec<Id>>,
+    generation: u64,
+}
+
+/// An entity with its aliases.
+pub struct Member {
+    /// The entity.
+    pub entity: Entity,
+    /// Its aliases.
+    pub aliases: Vec<Alias>,
+}
+
+#[derive(Default)]
+struct Cache(ArcSwapOption<Directory>);
+
+impl Directory {
+    /// Reads the identity store, unless it is unchanged since the last call.
+    pub async fn load(worker: &Worker) -> Result<Arc<Self>, Refusal> {
+        let cache = worker.app.state::<Cache>();
+        // Read first, so that a concurrent change makes the result look stale, never wrongly fresh.
+        let generation = worker.app.barrier.generations().of(Table::Subjects);
+        if let Some(cached) = cache.0.load_full().filter(|cached| cached.generation == generation) {
+            return Ok(cached);
+        }
+        let mut all = Self { generation, ..Self::default() };
+        for prefix in [ENTITIES, ALIASES, GROUPS, ENTITY_MEMBERS, GROUP_MEMBERS] {
+            let mut after = None;
+            while read_batch(worker, prefix, &mut after, |key, body| all.add(key, body))? {
+                yield_now().await;
+            }
+        }
+        let all = Arc::new(all);
+        cache.0.store((all.members.len() <= CACHED_ENTITIES_MAX).then(|| Arc::clone(&all)));
+        // A seal since the last row must not leave names in memory.
+        worker.app.barrier.keyring().inspect_err(|_| cache.on_seal())?;
+        Ok(all)
+    }
+
+    /// The groups of which an entity or group is a direct member.
+    pub fn parents(&self, id: Id) -> &[Id] {
+        self.parents.get(&id).map(Vec::as_slice).unwrap_or_default()
+    }
+
+    /// All parties, in no order.
+    pub async fn parties(&self, worker: &Worker) -> Result<Vec<Party>, Refusal> {
+        self.search(worker, "").await
+    }
+
+    /// The parties that have the text in one of their names, in any case. Includes the accounts without an entity.
+    pub async fn search(&self, worker: &Worker, text: &str) -> Result<Vec<Party>, Refusal> {
+        let wanted = text.to_lowercase();
+        let matches = |name: &str| name.to_lowercase().contains(&wanted);
+        let mut found: Vec<_> = self.groups.values().filter(|it| matches(&it.name)).map(Party::of_group).collect();
+        let mut known = HashSet::new();
+        for (index, Member { entity, aliases }) in self.members.values().enumerate() {
+            let mut logins = aliases.iter().flat_map(|alias| alias.login_names().chain(alias.email.as_deref()));
+            if logins.any(matches) || entity.name == text || matches(&super::display_name(entity, aliases)) {
+                found.push(Party::of_entity(worker, entity, aliases)?);
+                known.extend(aliases.iter().map(|alias| (alias.place.mount, alias.place.name.clone())));
+            }
+            if index.is_multiple_of(BATCH) {
+                yield_now().await;
+            }
+        }
+        let tables = worker.tables()?;
+        for mount in tables.mounts.iter() {
+            let Some(accounts) = accounts(mount).filter(|accounts| accounts.obstacle.is_none()) else { continue };
+            for name in (accounts.names)(worker, mount)? {
+                if matches(&name)
+                    && !known.contains(&(mount.id, name.clone()))
+                    && let Some(login) = Login::of_account(worker, mount, &name)?
+                {
+                    found.extend(Some(Party::of_login(worker, login)?).filter(|party| party.id.is_none()));
+                    yield_now().await;
+                }
+            }
+        }
+        Ok(found)
+    }
+
+    fn add(&mut self, key: &[u8], body: &[u8]) -> Result<(), Refusal> {
+        let ids: Vec<Id> = key.as_chunks().0.iter().copied().map(Id).collect();
+        match ids[..] {
+            [ENTITIES, id] => drop(self.members.insert(id, Member { entity: decode(body)?, aliases: Vec::new() })),
+            [GROUPS, id] => drop(self.groups.insert(id, decode(body)?)),
+            [_, group, member] => self.parents.entry(member).or_default().push(group),
+            _ => {
+                let alias: Alias = decode(body)?;
+                if let Some(member) = self.members.get_mut(&alias.entity) {
+                    member.aliases.reserve_exact(1);
+                    member.aliases.push(alias);
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Addresses have no index, so this reads all aliases.
+pub(super) fn entities_with_email(worker: &Worker, address: &str) -> Result<BTreeSet<Id>, Refusal> {
+    let mut found = BTreeSet::new();
+    let mut visit = |_: &[u8], body: &[u8]| -> Result<(), Refusal> {
+        if body.contains(&b'@') {
+            let alias: Alias = decode(body)?;
+            found.extend(alias.email.is_some_and(|own| own.eq_ignore_ascii_case(address)).then_some(alias.entity));
+        }
+        Ok(())
+    };
+    let mut after = None;
+    while read_batch(worker, ALIASES, &mut after, &mut visit)? {}
+    Ok(found)
+}
+
+/// Visits the keys and bodies of the next rows. Returns whether more may follow.
+fn read_batch(
+    worker: &Worker,
+    prefix: Id,
+    after: &mut Option<Vec<u8>>,
+    mut visit: impl FnMut(&[u8], &[u8]) -> Result<(), Refusal>,
+) -> Result<bool, Refusal> {
+    let page = Applied::of(worker)?.page(Table::Subjects, &prefix.0, after.as_deref(), BATCH)?;
+    for (key, body) in &page {
+        visit(key, body.expose())?;
+    }
+    *after = page.last().map(|(key, _)| key.clone());
+    Ok(page.len() == BATCH)
+}
+
+impl NodeState for Cache {
+    fn new(_: &App) -> Self {
+        Self::default()
+    }
+
+    fn on_seal(&self) {
+        self.0.store(None);
+    }
+
+    fn on_row_change(&self, table: Table, _: &[u8]) {
+        if table == Table::Subjects {
+            self.on_seal();
+        }
+    }
+
+    fn on_snapshot(&self) {
+        self.on_seal();
+    }
+}

@@ -1,0 +1,100 @@
+//! `sys/directory`: finds people, machines and groups by name, and says what one of them can reach.
+
+mod access;
+mod places;
+
+use keyward_api::directory::{self as api, Matches};
+use keyward_core::error::Refusal;
+use keyward_core::identity::subjects::rows;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::endpoint::{Endpoint, Handler, SYS_READ};
+use keyward_core::pipeline::names::{self, Directory, Login, Party};
+use keyward_core::rows::Applied;
+use keyward_core::runtime::worker::Worker;
+use keyward_model::{Id, OrderBy as _};
+use keyward_wire::fields::Field;
+use keyward_wire::response::ApiResponse;
+use serde_json::json;
+
+/// The parties on a page, unless the request has a `limit`.
+const PAGE: i64 = 100;
+/// The highest `limit`, and the most `ids`.
+const PAGE_MAX: usize = 1000;
+
+/// The endpoints below `sys/`.
+pub static ENDPOINTS: &[Endpoint] = &[
+    Endpoint {
+        name: "sys.directory.search",
+        pattern: "directory/search",
+        fields: &[
+            Field::text("q").help("A part of a name, in any case."),
+            Field::text("name").help("A whole name, whose readings are wanted."),
+            Field::text("ids").help("Ids of entities and groups, separated by commas."),
+            Field::text("kind").help("`person`, `machine` or `group`."),
+            Field::text("after").help("The `next` of the previous page."),
+            Field::int("limit"),
+        ],
+        handler: Handler::Async(|context, _| Box::pin(search(context))),
+        ..SYS_READ
+    },
+    Endpoint {
+        name: "sys.directory.access",
+        pattern: "directory/access",
+        fields: &[Field::text("name").help("A person, machine or group.")],
+        handler: Handler::Async(|context, _| Box::pin(access::show(context))),
+        ..SYS_READ
+    },
+];
+
+async fn search(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    let params = context.params;
+    let kind = params.string("kind")?.unwrap_or_default();
+    if !matches!(&*kind, "" | "person" | "machine" | "group") {
+        return Err(Refusal::malformed("`kind` must be `person`, `machine` or `group`"));
+    }
+    let limit = usize::try_from(params.int("limit")?.unwrap_or(PAGE)).ok().filter(|it| (1..=PAGE_MAX).contains(it));
+    let limit = limit.ok_or_else(|| Refusal::malformed(format!("`limit` must be from 1 to {PAGE_MAX}")))?;
+    let found = candidates(context).await?.into_iter().filter(|party| kind.is_empty() || party.kind.name() == kind);
+    let mut found: Vec<_> = found.map(|it| (format!("{} {}", it.name.to_lowercase(), it.reference()), it)).collect();
+    let total = found.len();
+    let after = params.string("after")?.unwrap_or_default();
+    found.retain(|(key, _)| key.as_str() > &*after);
+    found.order_by(|one, other| one.0.cmp(&other.0));
+    let next = found.get(limit - 1).filter(|_| found.len() > limit).map(|(key, _)| key.clone());
+    let parties: Result<Vec<_>, _> =
+        found.iter().take(limit).map(|(_, party)| describe(context.worker, party)).collect();
+    Ok(ApiResponse::data(&json!(Matches { parties: parties?, total, next })))
+}
+
+async fn candidates(context: &Context<'_>) -> Result<Vec<Party>, Refusal> {
+    let worker = context.worker;
+    if let Some(name) = context.params.string("name")? {
+        return names::find(worker, &name);
+    }
+    let Some(ids) = context.params.string("ids")? else {
+        let text = context.params.string("q")?.unwrap_or_default();
+        return Directory::load(worker).await?.search(worker, &text).await;
+    };
+    if ids.split(',').count() > PAGE_MAX {
+        return Err(Refusal::malformed(format!("`ids` may have {PAGE_MAX} ids at most")));
+    }
+    ids.split(',').filter_map(Id::from_uuid).filter_map(|id| names::of_id(worker, id).transpose()).collect()
+}
+
+fn describe(worker: &Worker, party: &Party) -> Result<api::Party, Refusal> {
+    let mut state = Applied::of(worker)?;
+    let mut groups = Vec::new();
+    for id in party.id.map(|id| rows::relations(&mut state, id)).transpose()?.unwrap_or_default().groups {
+        groups.extend(rows::group(&mut state, id)?.map(|group| group.name));
+    }
+    groups.sort_unstable();
+    Ok(api::Party {
+        kind: party.kind,
+        name: party.name.clone(),
+        reference: party.reference(),
+        id: party.id.map(Id::to_uuid),
+        logins: party.logins.iter().map(Login::name).collect(),
+        groups,
+        disabled: party.disabled,
+    })
+}

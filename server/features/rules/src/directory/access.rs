@@ -1,0 +1,255 @@
+//! The rights of one person, machine or group. Policies and rules only suggest the paths: the evaluator decides each.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use keyward_api::directory::{Access, Right};
+use keyward_cedar::{Action, Attributes, Name, RuleScope};
+use keyward_core::authorization::decision::assessment::Assessment;
+use keyward_core::authorization::decision::explain::ExplainDepth;
+use keyward_core::error::Refusal;
+use keyward_core::identity::subjects::rows;
+use keyward_core::identity::token::Session;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::names::{self, Kind, Login, Party};
+use keyward_core::pipeline::subject;
+use keyward_core::request::access::AccessRequest;
+use keyward_core::rows::Applied;
+use keyward_core::runtime::worker::Worker;
+use keyward_core::tables::mounts::Mount;
+use keyward_model::{Id, Timestamp};
+use keyward_policy::{Destination, Operation, overlap};
+use keyward_usage::{Query, Subjects, TEXTS_MAX};
+use keyward_wire::response::ApiResponse;
+use serde_json::json;
+use tokio::task::yield_now;
+
+use super::places::{self, PLACES_MAX};
+
+/// The most ends of policies and rules that are tried for the end of one right.
+const ENDS_MAX: usize = 64;
+
+/// The logins of a party, with the policies and rules that concern them.
+struct Survey<'a> {
+    worker: &'a Worker,
+    sessions: Vec<Arc<Session>>,
+    patterns: BTreeSet<String>,
+    rules: Vec<RuleScope>,
+    /// The mount, the path and the time of the last read of each secret.
+    reads: Vec<(Id, String, Timestamp)>,
+    gaps: BTreeSet<String>,
+}
+
+/// The decision about one action on one path.
+#[derive(Clone, PartialEq, Default)]
+struct Finding {
+    allowed: bool,
+    why: Vec<String>,
+    needs: Option<String>,
+    until: Option<Timestamp>,
+}
+
+/// `GET sys/directory/access`.
+pub(super) async fn show(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    let worker = context.worker;
+    let party = names::resolve(worker, &context.params.string("name")?.unwrap_or_default())?;
+    let mut survey = Survey::of(worker, &party)?;
+    survey.count_reads(context, &party).await?;
+    let tables = worker.tables()?;
+    let mut rights = Vec::new();
+    for mount in tables.mounts.iter().filter(|it| it.has_resources() || (it.has_secrets() && !it.is_fixed())) {
+        rights.extend(survey.rights(mount).await?);
+    }
+    let gaps = survey.gaps.into_iter().collect();
+    Ok(ApiResponse::data(&json!(Access { party: super::describe(worker, &party)?, rights, gaps })))
+}
+
+impl<'a> Survey<'a> {
+    fn of(worker: &'a Worker, party: &Party) -> Result<Self, Refusal> {
+        let mut survey = Self {
+            worker,
+            sessions: Vec::new(),
+            patterns: BTreeSet::new(),
+            rules: Vec::new(),
+            reads: Vec::new(),
+            gaps: BTreeSet::new(),
+        };
+        let tables = worker.tables()?;
+        for session in subject::sessions(worker, party)? {
+            if party.disabled || subject::is_blocked(worker, &session.token)? {
+                survey.gaps.insert("a login is disabled or blocked, and has no rights".into());
+                continue;
+            }
+            if session.token.login.is_none() && party.kind != Kind::Group {
+                survey.gaps.insert("the user or role of a login is unknown, so its policies are left out".into());
+            }
+            let rights = worker.rights(&session)?;
+            if rights.allows(Operation::Update, &overlap::example("sys/policies/acl/*")) {
+                survey.gaps.insert("they may write ACL policies, and so can give themselves more".into());
+            }
+            survey.patterns.extend(rights.policies().patterns());
+            let principal = worker.principal(&session)?;
+            survey.rules.extend(tables.rules.set.iter().flat_map(|set| set.scopes_of(&principal)));
+            survey.sessions.push(session);
+        }
+        if survey.rules.iter().any(|rule| rule.is_conditional) {
+            survey
+                .gaps
+                .insert("rules with conditions may decide one request otherwise: see `keyward authz explain`".into());
+        }
+        if worker.needs_remote_permit() {
+            survey.gaps.insert("the remote decision point was not asked, and may refuse".into());
+        }
+        Ok(survey)
+    }
+
+    async fn count_reads(&mut self, context: &Context<'_>, party: &Party) -> Result<(), Refusal> {
+        let counted: Vec<String> = party.logins.iter().map(Login::name).take(TEXTS_MAX).collect();
+        if counted.is_empty() {
+            return Ok(());
+        }
+        if context.rights()?.is_denied(Operation::Read, "sys/reports/reads") {
+            self.gaps.insert("last reads are left out, since a policy denies you sys/reports/reads".into());
+            return Ok(());
+        }
+        let query = Query { since: Timestamp(0), within: None, subjects: Subjects::Containing(counted.clone()) };
+        let found = keyward_usage::reads(self.worker, query).await?;
+        self.gaps.extend(found.coverage.warnings(Timestamp(0)));
+        for secret in found.rows {
+            let own = secret.readers.iter().filter(|reader| counted.iter().any(|name| **name == *reader.subject));
+            if let Some((name, last)) = secret.name.as_ref().zip(own.map(|reader| reader.last_read).max()) {
+                self.reads.push((name.mount, name.path().to_owned(), last));
+            }
+        }
+        Ok(())
+    }
+
+    async fn rights(&mut self, mount: &Mount) -> Result<Vec<Right>, Refusal> {
+        let all = places::of(mount, &self.patterns, &self.rules);
+        if all.len() > PLACES_MAX {
+            self.gaps.insert(format!("only the first {PLACES_MAX} paths in {} were examined", mount.path));
+        }
+        let mut permitted = BTreeSet::new();
+        for rule in self.rules.iter().filter(|rule| !rule.forbids && rule.is_conditional) {
+            for place in places::of_rule(mount, rule) {
+                permitted.extend(rule.actions.iter().map(|action| (place.clone(), *action)));
+            }
+        }
+        let actions = places::actions(mount);
+        let mut decided: BTreeMap<&String, Vec<Finding>> = BTreeMap::new();
+        for place in all.iter().take(PLACES_MAX) {
+            let decide = |it: &Action| self.decide(mount, place, *it, permitted.contains(&(place.clone(), *it)));
+            decided.insert(place, actions.iter().map(decide).collect::<Result<_, _>>()?);
+            yield_now().await;
+        }
+        let mut rights = Vec::new();
+        for (place, findings) in &decided {
+            let wider: Vec<_> =
+                decided.iter().filter(|(other, _)| *other != place && overlap::contains(other, place)).collect();
+            let mut rows: Vec<(&Finding, Vec<String>)> = Vec::new();
+            for (index, finding) in findings.iter().enumerate() {
+                // A path is left out where the wider ones say the same. Without any, nothing is allowed.
+                let mut above = wider.iter().map(|(_, findings)| &findings[index]).filter(|it| it.allowed).peekable();
+                let is_exception = above.peek().is_some();
+                let is_repeated = is_exception
+                    && above.all(|it| it == finding)
+                    && wider.iter().all(|(other, findings)| findings[index].allowed || other.as_str() == "*");
+                if is_repeated || !(finding.allowed || is_exception || finding.needs.is_some()) {
+                    continue;
+                }
+                let action = actions[index].name().to_owned();
+                match rows.iter_mut().find(|(known, _)| *known == finding) {
+                    Some((_, known)) => known.push(action),
+                    None => rows.push((finding, vec![action])),
+                }
+            }
+            rights
+                .extend(rows.into_iter().map(|(finding, actions)| self.right(mount, place, finding.clone(), actions)));
+            yield_now().await;
+        }
+        Ok(rights)
+    }
+
+    fn right(&self, mount: &Mount, place: &str, finding: Finding, actions: Vec<String>) -> Right {
+        let Finding { allowed, why, needs, until } = finding;
+        let is_counted =
+            allowed && actions.iter().any(|action| matches!(action.as_str(), "read" | "use" | "issue_lease"));
+        let reads =
+            self.reads.iter().filter(|(id, path, _)| is_counted && *id == mount.id && overlap::contains(place, path));
+        let path = format!("{}{place}", mount.path);
+        Right {
+            path: path.strip_suffix('*').filter(|folder| folder.ends_with('/')).unwrap_or(&path).to_owned(),
+            actions,
+            allowed,
+            why,
+            needs,
+            until: until.map(|end| end.rounded_to_second().rfc3339()),
+            last_used: reads.map(|(.., last)| *last).max().map(|last| last.rounded_to_second().rfc3339()),
+        }
+    }
+
+    /// `has_conditions` says that a permit with conditions names this path and action.
+    fn decide(&self, mount: &Mount, place: &str, action: Action, has_conditions: bool) -> Result<Finding, Refusal> {
+        let path = overlap::example(place);
+        let mut question = AccessRequest::for_secret(mount, &path, action);
+        if question.is_outgoing_call() {
+            question = question.with_destination(Destination::UNSPECIFIED);
+        }
+        let others = question.on_other_routes(&*self.worker.tables()?);
+        // The example of a folder does not exist, and would count as critical.
+        let attributes = (path != place).then_some(Attributes::DEFAULT);
+        let assess = |at: Timestamp| {
+            let mut last = None;
+            for session in &self.sessions {
+                let decision = self.worker.assess(session, &question, &others, attributes.as_ref(), at)?;
+                if decision.is_allowed {
+                    return Ok(Some((session, decision)));
+                }
+                last = Some((session, decision));
+            }
+            Ok::<_, Refusal>(last)
+        };
+        let Some((session, mut decision)) = assess(self.worker.app.barrier.effective_now())? else {
+            return Ok(Finding::default());
+        };
+        let mut finding =
+            Finding { allowed: decision.is_allowed, why: self.why(session, &decision)?, ..Finding::default() };
+        if decision.needs_proof || (has_conditions && !decision.is_allowed) {
+            let explained = self.worker.explain_decision(session, None, &question, ExplainDepth::Brief)?;
+            finding.needs = explained.rules.map(|rules| rules.needs.join(" and ")).filter(|needs| !needs.is_empty());
+        }
+        // Another policy or rule may take over when one ends.
+        for _ in 0..ENDS_MAX {
+            let ends = self.rules.iter().filter(|rule| decision.rules.contains(&rule.id)).filter_map(|rule| rule.until);
+            let Some(end) = ends.chain(decision.acl_changes).min().filter(|_| decision.is_allowed) else { break };
+            let Some((_, later)) = assess(end.plus_seconds(1))? else { break };
+            finding.until = (!later.is_allowed).then_some(end);
+            decision = later;
+        }
+        Ok(finding)
+    }
+
+    fn why(&self, session: &Session, decision: &Assessment) -> Result<Vec<String>, Refusal> {
+        let mut state = Applied::of(self.worker)?;
+        let through =
+            |group: Option<String>| group.map(|name| format!(", through the group {name}")).unwrap_or_default();
+        let mut why = Vec::new();
+        if let Some((policy, _)) = &decision.policy {
+            let mut holder = None;
+            for id in self.worker.identity(session)?.iter().flat_map(|identity| &identity.ids) {
+                holder = holder.or(rows::group(&mut state, *id)?.filter(|group| group.policies.contains(policy)));
+            }
+            why.push(format!("ACL policy {policy}{}", through(holder.map(|group| group.name))));
+        }
+        for id in &decision.rules {
+            let group = match self.rules.iter().find(|rule| rule.id == *id).map(|rule| rule.names.as_slice()) {
+                Some([Name::Id(id)]) => rows::group(&mut state, *id)?.map(|group| group.name),
+                Some([Name::Group(name)]) if !name.starts_with("policy:") => Some(name.clone()),
+                _ => None,
+            };
+            why.push(format!("rule {}{}", id.split('#').next().unwrap_or_default(), through(group)));
+        }
+        why.dedup();
+        Ok(why)
+    }
+}

@@ -1,0 +1,154 @@
+//! The names in rules: binds them to entities when a document is written, and finds those that match nobody.
+
+use keyward_auth::external::{issuers, registered_sessions};
+use keyward_cedar::{Bindings, Compiled, Document, ID_PREFIX, Mention, Name, RuleDiagnostic};
+use keyward_core::error::Refusal;
+use keyward_core::formats;
+use keyward_core::identity::subjects::rows;
+use keyward_core::pipeline::names::{self, Party};
+use keyward_core::pipeline::subject;
+use keyward_core::rows::Applied;
+use keyward_core::runtime::worker::Worker;
+use serde_json::Value;
+use tokio::task::yield_now;
+
+/// The most names that are reported at once.
+const REPORTED_MAX: usize = 100;
+
+/// The meanings of the names in a document.
+#[derive(Default)]
+pub(crate) struct Readings {
+    pub(crate) bindings: Bindings,
+    /// Each bound name, with the party that it means.
+    pub(crate) shown: Vec<(String, String)>,
+    /// The messages about ambiguous names in permits.
+    pub(crate) errors: Vec<String>,
+}
+
+/// A sentence for each name in the active rules that matches nobody.
+///
+/// # Errors
+/// The server is sealed, or a row cannot be read.
+pub async fn unmatched_names(worker: &Worker) -> Result<Vec<String>, Refusal> {
+    let tables = worker.tables()?;
+    let mut all = Vec::new();
+    for (document, loaded) in &tables.rules.documents {
+        let Some(rules) = loaded.rules.as_ref().filter(|_| all.len() < REPORTED_MAX) else { continue };
+        all.extend(unmatched(worker, rules).await?.iter().map(|it| format!("in the rules `{document}`, {}", it.text)));
+    }
+    Ok(all)
+}
+
+/// Binds each user and workload of a JSON document that is not the name of an entity.
+pub(crate) async fn bind(worker: &Worker, document: &Document) -> Result<Readings, Refusal> {
+    let tables = worker.tables()?;
+    let mut readings = Readings::default();
+    if tables.format < formats::PEOPLE {
+        return Ok(readings);
+    }
+    let earlier = tables.rules.bindings(&document.name);
+    let policies: Value = serde_json::from_str(document.text.trim_start_matches('\u{feff}')).unwrap_or_default();
+    for policy in items(&policies) {
+        for given in items(&policy["principal"]).iter().chain(items(&policy["principals"])).filter_map(Value::as_str) {
+            let Some(("user" | "workload", name)) = given.split_once(':') else { continue };
+            yield_now().await;
+            // An edit of another line must not hand a leaver's rights to a newcomer with the same name.
+            if let Some(id) = earlier.get(given) {
+                readings.bindings.insert(given.to_owned(), *id);
+            }
+            if readings.bindings.contains_key(given) || is_own_name(worker, name)? {
+                continue;
+            }
+            match names::find(worker, given)?.as_slice() {
+                [party @ Party { id: Some(id), .. }] => {
+                    readings.bindings.insert(given.to_owned(), *id);
+                    readings.shown.push((given.to_owned(), party.describe()));
+                }
+                several @ [_, _, ..] if policy["effect"] == "allow" => {
+                    readings.errors.push(format!("`{given}`: {}", names::ambiguity(several)));
+                }
+                _ => {}
+            }
+        }
+    }
+    Ok(readings)
+}
+
+/// The names in a document that match nobody.
+pub(crate) async fn unmatched(worker: &Worker, rules: &Compiled) -> Result<Vec<RuleDiagnostic>, Refusal> {
+    let mut found = Vec::new();
+    for mention in rules.mentions(worker.app.tenant().name()) {
+        yield_now().await;
+        if found.len() < REPORTED_MAX
+            && let Some(text) = fault(worker, &mention, rules.bindings())?
+        {
+            found.push(RuleDiagnostic { line: mention.line, column: mention.column, text });
+        }
+    }
+    Ok(found)
+}
+
+/// Whether a caller without a login can have this name: one with an access token or an SVID.
+pub(crate) fn is_external(worker: &Worker, name: &str) -> Result<bool, Refusal> {
+    let has_prefix =
+        issuers(worker)?.iter().any(|issuer| !issuer.prefix.is_empty() && name.starts_with(&issuer.prefix));
+    Ok(has_prefix || !registered_sessions(worker, name)?.is_empty())
+}
+
+fn fault(worker: &Worker, mention: &Mention, bindings: &Bindings) -> Result<Option<String>, Refusal> {
+    let (name, given) = match &mention.name {
+        Name::Id(id) if names::of_id(worker, *id)?.is_some() => return Ok(None),
+        Name::Id(id) => {
+            let bound = bindings.iter().find(|(given, own)| *own == id && !given.starts_with(ID_PREFIX));
+            return Ok(Some(match bound {
+                Some((given, _)) => {
+                    format!("`{given}` meant somebody who was deleted, and gives nobody else their rights")
+                }
+                None => format!("`{ID_PREFIX}{id}` matches nobody: no entity or group has this id"),
+            }));
+        }
+        Name::Group(name) => {
+            let exists = match name.strip_prefix("policy:") {
+                Some(policy) => policy == "root" || worker.tables()?.policies.contains_key(policy),
+                None => rows::group_named(&mut Applied::of(worker)?, name)?.is_some(),
+            };
+            return Ok(
+                (!exists).then(|| format!("the principal `{name}` does not exist: correct the name, or create it"))
+            );
+        }
+        Name::Caller(kind, name) => (name, format!("{}:{name}", kind.name())),
+    };
+    if bindings.contains_key(&given) || is_own_name(worker, name)? {
+        return Ok(None);
+    }
+    let parties = names::find(worker, &given)?;
+    for party in parties.iter().filter(|_| mention.restricts) {
+        for session in subject::sessions(worker, party)? {
+            if worker.principal(&session)?.login_names.contains(name) {
+                let is_mixed = worker.tables()?.format < formats::PEOPLE;
+                return Ok(is_mixed.then(|| {
+                    format!("`{given}` is a login, which matches nobody on a member with an earlier release")
+                }));
+            }
+        }
+    }
+    Ok(Some(match parties.first() {
+        Some(party) if party.id.is_some() => {
+            format!("`{given}` matches nobody: in a JSON rule, write {}", party.describe())
+        }
+        Some(party) => format!("`{given}` matches nobody, since {} has no entity", party.describe()),
+        None => format!("the principal `{name}` does not exist, so `{given}` matches nobody"),
+    }))
+}
+
+/// Whether rules know a caller by exactly this name.
+fn is_own_name(worker: &Worker, name: &str) -> Result<bool, Refusal> {
+    if let Some(accessor) = name.strip_prefix("token:") {
+        return Ok(worker.session_by_accessor(accessor)?.is_some());
+    }
+    Ok(rows::entity_named(&mut Applied::of(worker)?, name)?.is_some() || is_external(worker, name)?)
+}
+
+fn items(value: &Value) -> &[Value] {
+    value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice)
+}

@@ -1,0 +1,180 @@
+//! Asks the evaluator once for all callers whom no policy or rule can tell apart.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::rc::Rc;
+
+use keyward_cedar::{Name, RuleScope};
+use keyward_core::authorization::decision::assessment::Assessment;
+use keyward_core::error::Refusal;
+use keyward_core::identity::token::{Creator, Exemption, Session, Token};
+use keyward_core::pipeline::names::{Directory, Member};
+use keyward_core::request::access::AccessRequest;
+use keyward_core::runtime::worker::Worker;
+use keyward_model::Id;
+use keyward_policy::Policy;
+
+/// The most decisions that are kept.
+const CACHED_MAX: usize = 10_000;
+
+pub(super) struct Decisions<'a> {
+    worker: &'a Worker,
+    directory: &'a Directory,
+    question: &'a AccessRequest<'a>,
+    other_routes: Vec<AccessRequest<'a>>,
+    /// The callers and ids that the rules about the question name.
+    names: HashSet<String>,
+    ids: HashSet<Id>,
+    /// The ACL policies with a template that may concern the question.
+    templated: HashSet<String>,
+    /// Whether a group has one of those.
+    groups_have_templates: bool,
+    known: HashMap<Key<'a>, Rc<Assessment>>,
+    /// The number of questions that the evaluator was asked.
+    pub(super) count: usize,
+}
+
+/// All that a decision depends on.
+#[derive(PartialEq, Eq, Hash)]
+struct Key<'a> {
+    policies: Vec<String>,
+    /// The policies and groups of the entity, and whether it is disabled.
+    of_entity: Option<(&'a [String], &'a [Id], bool)>,
+    /// Set only if a template or a rule singles the caller out.
+    caller: Option<Caller>,
+    /// The auth mounts that decide whether an older token is a person's.
+    alias_mounts: Vec<Id>,
+    is_person: Option<bool>,
+    source_cluster: Option<String>,
+    scopes: Option<String>,
+    creators: Vec<Creator>,
+    exemptions: Vec<Option<Exemption>>,
+}
+
+#[derive(PartialEq, Eq, Hash)]
+struct Caller {
+    entity: Option<Id>,
+    login: Option<(Id, String)>,
+    accessor: Option<String>,
+    metadata: Option<BTreeMap<String, String>>,
+}
+
+impl<'a> Decisions<'a> {
+    pub(super) fn new(
+        worker: &'a Worker,
+        directory: &'a Directory,
+        question: &'a AccessRequest<'a>,
+    ) -> Result<Self, Refusal> {
+        let tables = worker.tables()?;
+        let mut rules: Vec<RuleScope> = worker.rules_about(question)?;
+        for read in question.disclosing_reads(&tables.mounts) {
+            rules.extend(worker.rules_about(&read)?);
+        }
+        let mut names = HashSet::new();
+        let mut ids = HashSet::new();
+        for name in rules.into_iter().flat_map(|rule| rule.names) {
+            match name {
+                Name::Id(id) => ids.insert(id),
+                Name::Caller(_, name) => names.insert(name),
+                Name::Group(_) => false,
+            };
+        }
+        let has_families = tables.mounts.get(&format!("{}/", question.mount)).is_some_and(|mount| mount.has_uris());
+        let templated = tables.policies.iter().filter(|(_, policy)| has_template_for(policy, question, has_families));
+        let templated: HashSet<String> = templated.map(|(name, _)| name.clone()).collect();
+        Ok(Self {
+            worker,
+            directory,
+            question,
+            other_routes: question.on_other_routes(&tables),
+            names,
+            ids,
+            groups_have_templates: directory
+                .groups
+                .values()
+                .flat_map(|it| &it.policies)
+                .any(|it| templated.contains(it)),
+            templated,
+            known: HashMap::new(),
+            count: 0,
+        })
+    }
+
+    pub(super) fn of_session(&mut self, session: &Session) -> Result<Assessment, Refusal> {
+        self.count += 1;
+        self.worker.assess(session, self.question, &self.other_routes, None, self.worker.app.barrier.effective_now())
+    }
+
+    pub(super) fn of_token(&mut self, token: &Token) -> Result<Rc<Assessment>, Refusal> {
+        let key = self.key(token);
+        if let Some(known) = self.known.get(&key) {
+            return Ok(Rc::clone(known));
+        }
+        let found = Rc::new(self.of_session(&Session::new([0; 32], token.clone(), Vec::new()))?);
+        if self.known.len() >= CACHED_MAX {
+            self.known.clear();
+        }
+        self.known.insert(key, Rc::clone(&found));
+        Ok(found)
+    }
+
+    fn key(&self, token: &Token) -> Key<'a> {
+        let directory = self.directory;
+        let member = token.entity.and_then(|id| directory.members.get(&id));
+        let is_singled_out = match member {
+            Some(member) => self.singles_out(member, token),
+            // The entity was merged or deleted, or the account has none yet.
+            None if token.entity.is_some() => true,
+            None if token.login.is_some() => !self.names.is_empty(),
+            None => self.names.contains(&format!("token:{}", token.accessor)),
+        };
+        let aliases = member.iter().filter(|_| token.is_person.is_none()).flat_map(|member| &member.aliases);
+        Key {
+            policies: token.policies.clone(),
+            of_entity: member.map(|Member { entity, .. }| {
+                (entity.policies.as_slice(), directory.parents(entity.id), entity.disabled)
+            }),
+            caller: is_singled_out.then(|| Caller {
+                entity: token.entity,
+                login: token.login.as_ref().map(|login| (login.mount, login.alias.clone())),
+                accessor: token.entity.is_none().then(|| token.accessor.clone()),
+                metadata: token.meta.clone(),
+            }),
+            alias_mounts: aliases
+                .map(|alias| alias.place.mount)
+                .chain(token.login.as_ref().map(|it| it.mount))
+                .collect(),
+            is_person: token.is_person,
+            source_cluster: token.source_cluster.clone(),
+            scopes: token.scopes.map(|scopes| scopes.names().join(" ")),
+            creators: token.restricted_by.clone(),
+            exemptions: token.exemptions.clone(),
+        }
+    }
+
+    fn singles_out(&self, Member { entity, aliases }: &Member, token: &Token) -> bool {
+        let has_template = token.policies.iter().chain(&entity.policies).any(|name| self.templated.contains(name))
+            || (self.groups_have_templates && !self.directory.parents(entity.id).is_empty());
+        let mut names = aliases.iter().flat_map(|alias| alias.login_names()).chain([entity.name.as_str()]);
+        let is_named = names.any(|name| self.names.contains(name))
+            || entity.merged.iter().chain([&entity.id]).any(|id| self.ids.contains(id));
+        let has_lost_alias = token.login.as_ref().is_some_and(|login| {
+            !aliases.iter().any(|alias| alias.place.mount == login.mount && alias.place.name == login.alias)
+        });
+        // Such a name also states an environment.
+        has_template || is_named || has_lost_alias || entity.name.starts_with("service:")
+    }
+}
+
+/// Whether a path with a template may match one of the routes of the question's secret.
+fn has_template_for(policy: &Policy, question: &AccessRequest<'_>, has_families: bool) -> bool {
+    let mount = format!("{}/", question.mount);
+    policy.rules.iter().filter(|rule| rule.path.contains("{{")).any(|rule| {
+        let head = rule.path.trim_start_matches('/').split(['{', '+']).next().unwrap_or_default();
+        match head.strip_prefix(&mount) {
+            Some(below) => {
+                !has_families || below.split_once('/').is_none_or(|(_, path)| question.path.starts_with(path))
+            }
+            None => mount.starts_with(head) || question.acl.1.starts_with(head),
+        }
+    })
+}
