@@ -19,6 +19,8 @@ pub struct Decision {
     pub terms: Terms,
     /// The obligations of the permitting rules.
     pub obligations: Vec<Obligation>,
+    /// The names that a listing may show, if only `listParents` permits it.
+    pub only_names: Option<Arc<[Arc<str>]>>,
     /// The number of rules and guards that the index could not exclude.
     pub candidates: u64,
     /// For a request without an address or a channel: those for which the decision may be more restrictive.
@@ -35,6 +37,7 @@ impl Decision {
             errors: Vec::new(),
             terms: Terms::default(),
             obligations: Vec::new(),
+only_names: None,
             candidates: 0,
             origins: None,
         }

@@ -108,6 +108,7 @@ pub struct Compiled {
     resolved_resources: Vec<ResolvedResource>,
     has_default_ids: bool,
     waives_approval: bool,
+    lists_parents: bool,
 }
 
 impl Compiled {
@@ -146,6 +147,7 @@ pub(crate) struct Draft {
     pub(crate) resolved_resources: Vec<ResolvedResource>,
     pub(crate) has_default_ids: bool,
     pub(crate) waives_approval: bool,
+    pub(crate) lists_parents: bool,
 }
 
 impl Draft {
@@ -200,6 +202,7 @@ impl Compiled {
                 resolved_resources: draft.resolved_resources,
                 has_default_ids: draft.has_default_ids,
                 waives_approval: draft.waives_approval,
+lists_parents: draft.lists_parents,
             })
         } else {
             draft.errors.order_by_key(|fault| (fault.line, fault.column));
@@ -231,6 +234,11 @@ impl Compiled {
     /// Whether a JSON policy has `"approvals": 0`, which releases before format 9 cannot read.
     pub fn waives_approval(&self) -> bool {
         self.waives_approval
+    }
+
+    /// Whether a JSON policy has `listParents`, which older releases cannot read.
+    pub fn lists_parents(&self) -> bool {
+        self.lists_parents
     }
 
     /// The conditions, actions and obligations that no request can meet. A change must add none; a stored document

@@ -71,7 +71,7 @@ fn is_sensitive(rule: &Rule) -> bool {
     };
     let resource = rule.scope.resource.entity.as_ref();
     let is_wide = resource.is_none_or(|entity| matches!(entity.type_name().basename(), "Mount" | "Tenant"));
-    (is_wide && !rule.forbids)
+    (is_wide && !rule.forbids && rule.only_name.is_none())
         || Action::ALL.iter().any(|action| rule.scope.actions.contains(*action) && is_listed(*action))
 }
 

@@ -32,6 +32,8 @@ pub(crate) struct Rule {
     pub(crate) engines: NamedEngines,
     pub(crate) terms: Terms,
     pub(crate) obligations: Vec<Obligation>,
+    /// For a permit that `listParents` adds: the name that the listing shows.
+    pub(crate) only_name: Option<Arc<str>>,
     /// A set with only this policy. Cedar evaluates sets, and does not report matching permits if another rule forbids.
     policy_set: PolicySet,
     dependencies: OnceLock<Dependencies>,
@@ -67,6 +69,7 @@ impl Rule {
             scope,
             terms,
             obligations,
+only_name: None,
             policy_set: PolicySet::from_policies([policy]).ok()?,
             dependencies: OnceLock::new(),
             qualifiers: OnceLock::new(),

@@ -191,6 +191,8 @@ impl RuleSet {
         let mut obligations: Vec<_> = permits.iter().flat_map(|rule| &rule.obligations).cloned().collect();
         obligations.sort();
         obligations.dedup();
+        let is_limited = !permits.is_empty() && permits.iter().all(|rule| rule.only_name.is_some());
+        let only_names = is_limited.then(|| permits.iter().filter_map(|rule| rule.only_name.clone()).collect());
         permits.append(&mut forbids);
         Decision {
             effect,
@@ -198,8 +200,7 @@ impl RuleSet {
             would_deny: ids(&would_deny),
             errors: ids(&errors),
             terms,
-            obligations,
-            candidates,
+obligations, only_names, candidates,
             origins: None,
         }
     }

@@ -6,6 +6,8 @@ mod expr;
 
 mod node;
 
+mod parents;
+
 mod reader;
 
 mod scope;
@@ -42,6 +44,7 @@ const MEMBERS: &[&str] = &[
     "grant",
     "obligations",
     "description",
+    "listParents",
 ];
 /// Maximum number of Cedar policies that one JSON policy may expand to.
 const PRODUCT_MAX: usize = 1000;
@@ -81,13 +84,14 @@ pub(crate) fn read(
         let is_valid = reader.errors.is_empty();
         draft.errors.append(&mut reader.errors);
         let mut validated = HashSet::new();
-        for (policy, shape) in policy.into_iter().flatten().filter(|_| is_valid) {
+        for Pair { policy, shape, only_name } in policy.into_iter().flatten().filter(|_| is_valid) {
             let origin = PolicyOrigin { source, start: node.at };
             let (line, column) = source.position(node.at);
             if validated.insert(shape) {
                 validate(builtin, &policy, &origin, &mut draft);
             }
-            if let Some(rule) = finish(builtin, policy, &origin, &mut draft) {
+            if let Some(mut rule) = finish(builtin, policy, &origin, &mut draft) {
+rule.only_name = only_name;
                 origin.lint(&rule, compile_context, &mut draft.warnings);
                 draft.rules.push(LocatedRule { rule: Arc::new(rule), line, column });
             }
@@ -103,11 +107,20 @@ pub(crate) fn expansion(source: &Source<'_>) -> Expansion {
         let Value::Object(members) = &policy.value else { return Expansion::default() };
         let named = |names: &'static [&str]| members.iter().filter(move |member| names.contains(&&*member.name));
         let count = |names| named(names).map(|member| member.node.items().len()).sum::<usize>().max(1);
-        let rules = count(&["principal", "principals"]).saturating_mul(count(&["resources"]));
+        let resources = named(&["resources"]).flat_map(|member| member.node.items());
+let parents = if named(&["listParents"]).next().is_some() { resources.map(parents::count_max).sum() } else { 0 };
+let rules = count(&["principal", "principals"]).saturating_mul(count(&["resources"]) + parents);
         let repeated: usize = named(&["conditions", "obligations"]).map(|member| member.node.size()).sum();
         Expansion { rules, bytes: repeated.saturating_mul(rules - 1) }
     };
     top.items().iter().map(of_policy).fold(Expansion::default(), Expansion::plus)
+}
+
+/// The Cedar policy for one principal and one resource.
+struct Pair {
+    policy: Policy,
+    shape: Shape,
+    only_name: Option<Arc<str>>,
 }
 
 /// The part of a pair that Cedar's validator looks at. Validation takes most of the time, and pairs of one policy with the same
@@ -150,7 +163,7 @@ fn policy(
     node: &Node,
     default_id: &str,
     draft: &mut Draft,
-) -> Option<Vec<(Policy, Shape)>> {
+) -> Option<Vec<Pair>> {
     let members = reader.members(node, "a policy", MEMBERS)?;
     let mut needed = |names: &[&str]| {
         let found: Vec<_> = members.iter().filter(|member| names.contains(&&*member.name)).collect();
@@ -224,7 +237,18 @@ fn policy(
             reader.error::<()>(*at, format!("`{given}` can never apply to `{other}`"));
         }
     }
-    if principals.len() * resources.len() > PRODUCT_MAX {
+    let mut parents = Vec::new();
+    if let Some(node) = find(members, "listParents") {
+        draft.lists_parents = true;
+        if reader.boolean(node, "listParents")? {
+            let found = resources.iter().map(|resource| parents::of(compile_context.tenant, resource));
+            let Some(found) = found.collect::<Option<Vec<_>>>().filter(|_| !denies && !reads_secret) else {
+                return reader.error(node.at, "`listParents` needs an `allow` on KV paths, without `classificationMax`");
+            };
+            parents.extend(found.into_iter().flatten());
+        }
+    }
+    if principals.len() * (resources.len() + parents.len()) > PRODUCT_MAX {
         return reader.error(
             node.at,
             format!("more than {PRODUCT_MAX} pairs of principals and resources: use groups or folders"),
@@ -238,10 +262,12 @@ fn policy(
     }
     let listed: Option<Vec<_>> = listed.iter().map(|action| scope::entity(Kind::Action, action.name())).collect();
     let action = ActionConstraint::In(listed?);
+    let list = ActionConstraint::In(vec![scope::entity(Kind::Action, Action::List.name())?]);
     annotations.insert("source".to_owned(), SmolStr::new(format!("json:{id}@{}", compile_context.revision)));
 
     let pairs = principals.iter().flat_map(|principal| resources.iter().map(move |resource| (principal, resource)));
-    let policies = pairs.enumerate().map(|(n, (principal, resource))| {
+    let above = principals.iter().flat_map(|principal| parents.iter().map(move |parent| (principal, parent)));
+    let policies = pairs.chain(above).enumerate().map(|(n, (principal, resource))| {
         let id = format!("{id}#{n}");
         let effect = if denies { pst::Effect::Forbid } else { pst::Effect::Permit };
         let scope = if reads_secret { secrets_only(resource.scope.clone())? } else { resource.scope.clone() };
@@ -249,11 +275,12 @@ fn policy(
         annotations.insert("id".to_owned(), SmolStr::new(&id));
         let key = resource.key.as_deref().map(|key| of_key(key, denies));
         let clauses = key.into_iter().chain(clauses.iter().cloned()).map(Clause::When);
+        let action = if resource.only_name.is_some() { &list } else { &action };
         let template = pst::Template::new(&*id, effect, principal.scope.clone(), action.clone(), scope);
         let template = template.with_annotations(annotations).try_with_clauses(clauses).ok()?;
         let policy = Policy::from_pst(pst::Policy::Static(template.try_into().ok()?)).ok()?;
         let shape = Shape::of(builtin, &policy, resource.key.clone());
-        Some((policy, shape))
+        Some(Pair { policy, shape, only_name: resource.only_name.clone() })
     });
     let policies: Option<Vec<_>> = policies.collect();
     policies.or_else(|| reader.error(node.at, "this policy cannot be converted to Cedar"))

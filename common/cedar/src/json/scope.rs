@@ -1,5 +1,7 @@
 //! Converts the principals, actions and resources of JSON policies to Cedar scopes.
 
+use std::sync::Arc;
+
 use cedar_policy::pst::{self, EntityOrSlot, PrincipalConstraint, ResourceConstraint, SmolStr};
 use keyward_model::Id;
 use keyward_model::secret_uri::{Form, SecretUri, unescape};
@@ -139,6 +141,9 @@ pub(super) struct ResourceScope {
     pub(super) scope: ResourceConstraint,
     pub(super) kinds: &'static [Kind],
     pub(super) key: Option<String>,
+    pub(super) uri: Option<SecretUri>,
+    /// For a [parent](super::parents): the name that its listing shows.
+    pub(super) only_name: Option<Arc<str>>,
 }
 
 pub(super) fn resource(
@@ -157,6 +162,7 @@ pub(super) fn resource(
             scope,
             kinds: &[Kind::Secret, Kind::Folder, Kind::Mount],
             key: None,
+uri: None, only_name: None,
         });
     }
     let expanded = expand(reader, compile_context, (at, given))?;
@@ -182,17 +188,19 @@ pub(super) fn resource(
             scope: ResourceConstraint::Eq(secret),
             kinds: &[Kind::Secret],
             key,
+uri: Some(uri), only_name: None,
         });
     };
     if uri.path().is_empty() {
         let kinds = &[Kind::Secret, Kind::Folder, Kind::Mount];
-        return Some(ResourceScope { given: given.to_owned(), scope: inside(Kind::Mount, folder)?, kinds, key });
+        return Some(ResourceScope { given: given.to_owned(), scope: inside(Kind::Mount, folder)?, kinds, key, uri: Some(uri), only_name: None });
     }
     Some(ResourceScope {
         given: given.to_owned(),
         scope: inside(Kind::Folder, folder)?,
         kinds: &[Kind::Secret, Kind::Folder],
         key,
+uri: Some(uri), only_name: None,
     })
 }
 

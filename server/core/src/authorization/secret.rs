@@ -76,6 +76,8 @@ pub(crate) struct Terms {
     pub(crate) needs_read: bool,
     /// The key filter of a listing, and the listed path that its template refers to.
     pub(crate) keys_filter: Option<Box<(KeysFilter, String)>>,
+    /// See [`keyward_cedar::Decision::only_names`].
+    pub(crate) only_names: Option<Arc<[Arc<str>]>>,
     /// For `detailed-metadata/`: whether the ACL rule names that route, and so grants the metadata.
     pub(crate) detailed: Option<bool>,
     pub(crate) pagination_limit: Option<u64>,
@@ -194,6 +196,11 @@ impl Authorization<'_, List> {
     /// # Errors
     /// The server is sealed, or a row cannot be read.
     pub fn is_key_visible(&self, name: &str) -> Result<bool, Refusal> {
+        if let Some(only) = &self.terms.only_names {
+            // A recursive listing has whole paths, whose lower folders have decided for themselves.
+            let first = name.split_inclusive('/').next().unwrap_or_default();
+            return Ok(only.iter().any(|shown| &**shown == first));
+        }
         let Some(((filter, listed), authorizer)) = self.terms.keys_filter.as_deref().zip(self.authorizer) else {
             return Ok(true);
         };
@@ -205,7 +212,7 @@ impl Authorization<'_, List> {
     /// # Errors
     /// The server is sealed, or a row cannot be read.
     pub async fn filter_names(&self, names: Vec<String>) -> Result<Vec<String>, Refusal> {
-        if self.terms.keys_filter.is_none() {
+        if self.terms.keys_filter.is_none() && !self.is_partial() {
             return Ok(names);
         }
         let mut visible = Vec::with_capacity(names.len());
@@ -217,6 +224,11 @@ impl Authorization<'_, List> {
             tokio::task::coop::consume_budget().await;
         }
         Ok(visible)
+    }
+
+    /// Whether it shows only the names that lead to the resources of rules.
+    pub fn is_partial(&self) -> bool {
+        self.terms.only_names.is_some()
     }
 
     /// Whether an ACL policy allows the listing, and not only a rule.

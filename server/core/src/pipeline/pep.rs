@@ -121,6 +121,8 @@ pub struct Permit {
     sudo: bool,
     pagination_limit: Option<u64>,
     keys_filter: Option<Box<KeysFilter>>,
+    /// See [`keyward_cedar::Decision::only_names`].
+    pub(super) only_names: Option<Arc<[Arc<str>]>>,
 }
 
 /// The result of step 4: a response that is not disclosed without an audit receipt.
@@ -381,7 +383,7 @@ fn decide(
         Some(access) => {
             let authorizer = Authorizer::new(worker, session, request, sender, audit);
             authorizer.authorize_lease_route(&access, (&request.path, &verdict), &caller.sender)?;
-            false
+            None
         }
         None => verdict::apply_rules(
             (session, &rights),
@@ -394,7 +396,7 @@ fn decide(
         )?,
     };
     // A rule permits the action `write`, which is both `create` and `update`.
-    let only_operation = only_operation.filter(|_| !by_rule);
+    let only_operation = only_operation.filter(|_| by_rule.is_none());
     let sudo = verdict.sudo;
     let pagination_limit = verdict.pagination_limit;
     let keys_filter = verdict.keys_filter.cloned().map(Box::new);
@@ -405,6 +407,7 @@ fn decide(
         sudo,
         pagination_limit,
         keys_filter,
+only_names: by_rule.and_then(|permit| permit.only_names),
         ..Permit::new(caller, target)
     };
     confirm(worker, request, params, permit)

@@ -20,6 +20,7 @@ static TENANT_ID: HeaderName = HeaderName::from_static("x-tenant-id");
 
 /// The first segments below `sys/` that every tenant has. All others manage the cluster.
 const TENANT_PATHS: &[&str] = &[
+    "access",
     "access-requests",
     "approvals",
     "audit-checkpoints",
@@ -40,13 +41,16 @@ const TENANT_PATHS: &[&str] = &[
     "hooks",
     "incidents",
     "internal",
+    "invitation",
     "leases",
     "locked-users",
+    "machines",
     "mfa",
     "mounts",
     "namespaces",
     "notifications",
     "oauth",
+    "people",
     "plugins",
     "policies",
     "policy",

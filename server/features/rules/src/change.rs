@@ -107,6 +107,9 @@ pub(super) fn apply(
             other => other,
         })?;
     }
+    if checked.lists_parents() {
+ formats::require(draft, formats::PEOPLE)?;
+}
     let version = change::apply(draft, checked.base.version, &checked.edits, info)?;
     context.update_audit(|audit_context| {
         audit_context.changed = Some(Box::new(version.hashes()));

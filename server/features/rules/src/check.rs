@@ -281,6 +281,11 @@ impl CheckedChange {
         self.documents.values().filter_map(|(_, loaded)| loaded.rules.as_ref()).any(|rules| rules.waives_approval())
     }
 
+    /// Whether a JSON policy of the change has `listParents`.
+    pub(super) fn lists_parents(&self) -> bool {
+        self.documents.values().filter_map(|(_, loaded)| loaded.rules.as_ref()).any(|rules| rules.lists_parents())
+    }
+
     /// The mounts that the short names in the documents were resolved to, with their schemes, and likewise the
     /// entities. An approval holds only for these.
     pub(super) fn mounts(&self) -> BTreeMap<String, String> {

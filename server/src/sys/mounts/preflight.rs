@@ -49,7 +49,7 @@ pub(super) fn read_mount(context: &Context<'_>, path: &str) -> Result<ApiRespons
         let question = AccessRequest::for_secret(mount, name, Action::Use).with_destination(Destination::UNSPECIFIED);
         mount.has_resources() && could_be_allowed(context, &rights, &question)
     };
-    let mut info = if rights.has_access_under(&mount.path) || is_permitted() {
+    let mut info = if is_visible(context, &rights, mount) || is_permitted() {
         mount.info()
     } else if mount.has_egress_rules()
         && (rights.has_access_under(&format!("execute/{}", mount.path)) || has_rule_to_use())
@@ -65,6 +65,12 @@ pub(super) fn read_mount(context: &Context<'_>, path: &str) -> Result<ApiRespons
     }
     info["path"] = json!([prefix, mount.path.strip_prefix("auth/").unwrap_or(&mount.path)].concat());
     Ok(ApiResponse::data(&info))
+}
+
+/// Whether an ACL policy allows something in the mount, or a rule permits listing its top.
+fn is_visible(context: &Context<'_>, rights: &Rights<'_>, mount: &Mount) -> bool {
+    rights.has_access_under(&mount.path)
+        || (mount.has_secrets() && could_be_allowed(context, rights, &AccessRequest::for_secret(mount, "", Action::List)))
 }
 
 /// Whether a rule permits the request with a ticket and a recent second factor. The client must get as far as the
@@ -96,7 +102,7 @@ pub(super) fn list_mounts(context: &Context<'_>) -> Result<ApiResponse, Refusal>
     for mount in tables.mounts.iter() {
         let open = mount.listing_visibility == "unauth";
         let info = match &rights {
-            Some(rights) if open || rights.has_access_under(&mount.path) => mount.info(),
+            Some(rights) if open || is_visible(context, rights, mount) => mount.info(),
             None if open => brief(mount),
             _ => continue,
         };

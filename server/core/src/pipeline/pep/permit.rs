@@ -25,6 +25,7 @@ impl Permit {
             sudo: false,
             pagination_limit: None,
             keys_filter: None,
+only_names: None,
         }
     }
 

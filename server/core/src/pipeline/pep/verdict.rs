@@ -1,6 +1,7 @@
 //! Checks a request against the caller's rights.
 
 use std::borrow::Cow;
+use std::sync::Arc;
 
 use keyward_cedar::{Action, Effect, Sender};
 use keyward_model::event::EventKind;
@@ -34,8 +35,8 @@ pub(super) fn apply_rules(
     target: &Target,
     sender: Sender,
     audit: &mut AuditContext,
-) -> Result<bool, Refusal> {
-    let by_acl_alone = || if verdict.allowed { Ok(false) } else { Err(Refusal::Denied) };
+) -> Result<Option<RulePermit>, Refusal> {
+    let by_acl_alone = || if verdict.allowed { Ok(None) } else { Err(Refusal::Denied) };
     let Some(evaluator) = rights.rule_evaluator() else { return by_acl_alone() };
     // Rules are only about secrets.
     let Some(question) = question(evaluator.mounts, request, params, target) else { return by_acl_alone() };
@@ -52,7 +53,14 @@ pub(super) fn apply_rules(
     if let Some(refusal) = outcome.refusal(request.api) {
         return Err(refusal);
     }
-    Ok(decision.is_some_and(|decision| decision.effect == Effect::Permit))
+    let permit = decision.filter(|decision| decision.effect == Effect::Permit);
+    Ok(permit.map(|decision| RulePermit { only_names: decision.only_names.filter(|_| !verdict.allowed) }))
+}
+
+/// The permit of a rule.
+pub(super) struct RulePermit {
+    /// The names that a listing may show, if it is limited.
+    pub(super) only_names: Option<Arc<[Arc<str>]>>,
 }
 
 /// Returns the action and the secret of a request; `None` if it is not about a secret.

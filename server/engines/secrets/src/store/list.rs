@@ -83,6 +83,7 @@ async fn visible_names(authorization: &Authorization<'_, List>, folder: &str) ->
         return Ok(Vec::new());
     }
     match authorizer.try_authorize(mount, &listed, List::Folder)? {
+        Some(own) if own.is_partial() && authorization.is_by_acl() => stored_names(authorization, folder),
         Some(own) => own.filter_names(stored_names(authorization, folder)?).await,
         None if authorization.is_by_acl() && !authorizer.is_explicitly_denied(mount, &listed, &List::Folder)? => {
             stored_names(authorization, folder)
