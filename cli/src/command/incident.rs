@@ -43,9 +43,21 @@ pub(crate) enum Command {
     },
     /// Repeat the refused steps of the containment with your own rights
     Retry(Target),
-    /// State that secrets are safe, where the server cannot tell
+    /// End what an incident with -block-only has left
+    Contain(Target),
+    /// End shared items for good, with all that stems from them
+    End(Items),
+    /// Let shared items go on working, or hand them over
+    Keep {
+        /// The person who takes them over
+        #[arg(long, value_name = "NAME")]
+        successor: Option<String>,
+        #[command(flatten)]
+        items: Items,
+    },
+    /// State that secrets, kept items or changes are safe, where the server cannot tell
     Confirm(Confirm),
-    /// Let the principal log in again; its earlier tokens stay invalid
+    /// Let the principal log in again; its earlier tokens work again only after -block-only
     Lift(Lift),
     /// Close an incident; its block stays
     Close(Close),
@@ -85,7 +97,7 @@ pub(crate) struct Open {
 #[derive(Args, Debug)]
 #[command(after_help = "Example:\n  keyward offboard alice -successor=bob")]
 pub(crate) struct Offboard {
-    /// The person who takes over the schedules, service tokens and secret ids [default: they end]
+    /// The person who takes over the schedules, service tokens, secret ids and servers' certificates [default: they end]
     #[arg(long, value_name = "NAME")]
     successor: Option<String>,
     #[command(flatten)]
@@ -96,7 +108,7 @@ pub(crate) struct Offboard {
 
 #[derive(Args, Debug)]
 struct Common {
-    /// Count reads and changes from this time, date or duration ago [default: all]
+    /// Count reads and changes from this time, date or duration ago, and keep earlier shared items [default: all]
     #[arg(long, value_name = "TIME")]
     since: Option<String>,
     /// The cause, for the timeline and the notifications
@@ -111,6 +123,28 @@ struct Common {
     /// Go ahead even if that blocks you or the last administrator
     #[arg(long)]
     allow_lockout: bool,
+    /// End nothing, so that `incident lift` can undo the block
+    #[arg(long, conflicts_with = "end")]
+    block_only: bool,
+    /// A shared item that stays, by its id in the plan; can be repeated
+    #[arg(long, value_name = "ITEM")]
+    keep: Vec<String>,
+    /// A shared item that ends, by its id in the plan; can be repeated
+    #[arg(long, value_name = "ITEM")]
+    end: Vec<String>,
+}
+
+/// Arguments of `incident end` and `incident keep`.
+#[derive(Args, Debug)]
+pub(crate) struct Items {
+    /// The cause, for the timeline
+    #[arg(long, value_name = "TEXT")]
+    reason: Option<String>,
+    #[command(flatten)]
+    target: Target,
+    /// The ids of the items: `it_…`
+    #[arg(required = true)]
+    items: Vec<String>,
 }
 
 /// Arguments of `incident rotate`.
@@ -129,13 +163,19 @@ pub(crate) struct Rotate {
 /// Arguments of `incident confirm`.
 #[derive(Args, Debug)]
 pub(crate) struct Confirm {
-    /// Why the values that were read no longer matter
+    /// Why they give the principal nothing
     #[arg(long, value_name = "TEXT")]
     reason: String,
+    /// The id of a kept item or of a change; can be repeated
+    #[arg(long = "item", value_name = "ITEM")]
+    items: Vec<String>,
+    /// All changes that `status` lists for review
+    #[arg(long)]
+    all_changes: bool,
     #[command(flatten)]
     target: Target,
     /// The secrets, as `status` names them
-    #[arg(required = true)]
+    #[arg(required_unless_present_any = ["items", "all_changes"])]
     paths: Vec<String>,
 }
 
@@ -193,8 +233,24 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
             check_steps(&step(session, target, "rotate", &body)?)
         }
         Command::Retry(target) => check_steps(&step(session, target, "retry", &Step::default())?),
-        Command::Confirm(Confirm { reason, target, paths }) => {
-            step(session, target, "confirm", &Step { secrets: paths.clone(), ..because(Some(reason)) }).map(drop)
+        Command::Contain(target) => check_steps(&step(session, target, "contain", &Step::default())?),
+        Command::End(Items { reason, target, items }) => {
+            check_steps(&step(session, target, "end", &Step { items: items.clone(), ..because(reason.as_ref()) })?)
+        }
+        Command::Keep { successor, items: Items { reason, target, items } } => {
+            let body = Step { items: items.clone(), successor: successor.clone(), ..because(reason.as_ref()) };
+            step(session, target, "keep", &body).map(drop)
+        }
+        Command::Confirm(Confirm { reason, items, all_changes, target, paths }) => {
+            let mut body = Step { secrets: paths.clone(), items: items.clone(), ..because(Some(reason)) };
+            if *all_changes {
+                let incident = fetch(&session.client()?.plain(), &target.id)?;
+                body.items.extend_from_slice(&incident.unreviewed);
+                if body.items.is_empty() && body.secrets.is_empty() {
+                    return describe::print(session, &incident, false);
+                }
+            }
+            step(session, target, "confirm", &body).map(drop)
         }
         Command::Lift(Lift { reason, target }) => step(session, target, "lift", &because(reason.as_ref())).map(drop),
         Command::Close(Close { force, reason, target }) => {
@@ -214,8 +270,15 @@ pub(crate) fn offboard(session: &mut Session, Offboard { successor, common, name
 
 impl Common {
     fn request(&self) -> api::Open {
-        let (since, reason) = (self.since.clone(), self.reason.clone());
-        api::Open { since, reason, allow_lockout: self.allow_lockout, ..api::Open::default() }
+        api::Open {
+            since: self.since.clone(),
+            reason: self.reason.clone(),
+            allow_lockout: self.allow_lockout,
+            block_only: self.block_only,
+            keep: self.keep.clone(),
+            end: self.end.clone(),
+            ..api::Open::default()
+        }
     }
 }
 

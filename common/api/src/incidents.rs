@@ -5,9 +5,9 @@
 //! | `POST sys/incidents/plan`, `POST sys/incidents` | [`Open`] | [`Incident`] |
 //! | `GET sys/incidents` | | [`Page`] |
 //! | `GET sys/incidents/ID` | | [`Incident`] |
-//! | `POST sys/incidents/ID/` `retry`, `rotate`, `confirm`, `lift`, `close` | [`Step`] | [`Incident`] |
+//! | `POST sys/incidents/ID/` `retry`, `contain`, `end`, `keep`, `rotate`, `confirm`, `lift`, `close` | [`Step`] | [`Incident`] |
 //!
-//! Members are required, so that no other response reads as a clean incident. Times are RFC 3339, in UTC. Each
+//! Most members are required, so that no other response reads as a clean incident. Times are RFC 3339, in UTC. Each
 //! `request_id` is that of audit records.
 
 use serde::{Deserialize, Serialize};
@@ -40,10 +40,20 @@ pub struct Open {
     pub overlap: Option<String>,
     /// Accepts the [`Incident::lockouts`].
     pub allow_lockout: bool,
+    /// Ends nothing, so that the block can be lifted without loss.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub block_only: bool,
+    /// The ids of shared items that stay, whatever the plan says.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub keep: Vec<String>,
+    /// The ids of shared items that end, whatever the plan says.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub end: Vec<String>,
 }
 
 /// The parameters of a later step.
-#[derive(Clone, Debug, Default, Serialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
 pub struct Step {
     /// The cause, in words.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -57,6 +67,12 @@ pub struct Step {
     /// For `close`: closes an incident that is not clean.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub force: bool,
+    /// For `end`, `keep` and `confirm`: the ids of shared items. For `confirm` also those of changes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub items: Vec<String>,
+    /// For `keep`: the person who takes them over.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub successor: Option<String>,
 }
 
 /// An incident, or the plan for one.
@@ -89,6 +105,30 @@ pub struct Incident {
     pub gaps: Vec<String>,
     /// Further remarks for a person.
     pub notes: Vec<String>,
+    /// The [`Change::record_id`] of each change that a person must confirm.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unreviewed: Vec<String>,
+    /// In a plan and at the opening: consequences for the team.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
+    /// The steps that are left, or the first of them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub next: Vec<NextStep>,
+}
+
+/// A step towards a clean incident. Steps about the same item are alternatives.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct NextStep {
+    /// The id of an item or a change, or the path of a secret; empty for the whole incident.
+    pub about: String,
+    /// The condition under which it is right.
+    pub text: String,
+    /// The last segment of its route.
+    pub step: String,
+    /// Its parameters, without the reason that `confirm` needs.
+    pub body: Step,
+    /// The same as a command.
+    pub command: String,
 }
 
 /// The subject and state of an incident.
@@ -112,6 +152,9 @@ pub struct Summary {
     pub closed_at: Option<String>,
     /// Whether the principal is blocked now. Closing does not change that.
     pub blocked: bool,
+    /// See [`Open::block_only`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub block_only: bool,
 }
 
 /// The kind of an incident.
@@ -130,7 +173,7 @@ pub enum Kind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Verdict {
-    /// A credential or a value still works.
+    /// A credential or a value still works, or a change is not reviewed.
     Exposed,
     /// None is known to, but there are gaps.
     Incomplete,
@@ -172,6 +215,21 @@ pub struct Item {
     pub ended_at: Option<String>,
     /// The request that did so.
     pub request_id: Option<String>,
+    /// `it_…`, if a person can end, keep or hand over this item.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub id: Option<String>,
+    /// The time at which such an item was made.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub created: Option<String>,
+    /// With [`ItemState::HandedOver`]: it stays without a successor.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub kept: bool,
+    /// With [`ItemState::Pending`]: the incident only blocks, and does not end it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub suspended: bool,
+    /// Whether it stays, and nobody has confirmed that the principal cannot use it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub needs_confirmation: bool,
 }
 
 /// The state of an [`Item`].
@@ -186,7 +244,7 @@ pub enum ItemState {
     Irrevocable,
     /// It no longer works.
     Ended,
-    /// It belongs to the successor.
+    /// It is kept, or belongs to a successor.
     HandedOver,
 }
 
@@ -297,14 +355,37 @@ pub struct Page {
 impl Incident {
     /// The items in a state, such as `3 tokens, 2 grants`; empty if there are none.
     pub fn count(&self, state: ItemState) -> String {
+        self.count_if(&|item| item.state == state)
+    }
+
+    /// The same for the items that pass a test.
+    pub fn count_if(&self, test: &dyn Fn(&Item) -> bool) -> String {
         let mut counts: Vec<(&str, u64)> = Vec::new();
-        for item in self.items.iter().filter(|item| item.state == state) {
+        for item in self.items.iter().filter(|item| test(item)) {
             match counts.iter_mut().find(|(kind, _)| *kind == item.kind) {
                 Some((_, count)) => *count += item.count,
                 None => counts.push((&item.kind, item.count)),
             }
         }
         counts.iter().map(|(kind, count)| counted(*count, kind)).collect::<Vec<_>>().join(", ")
+    }
+}
+
+impl Item {
+    /// Its state in words.
+    pub const fn label(&self) -> &'static str {
+        if self.kept {
+            "kept"
+        } else if self.suspended {
+            "not ended"
+        } else {
+            self.state.label()
+        }
+    }
+
+    /// Whether it may still work for the principal.
+    pub const fn is_exposed(&self) -> bool {
+        self.state.is_exposed() || self.needs_confirmation
     }
 }
 

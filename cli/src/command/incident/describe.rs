@@ -1,6 +1,6 @@
 //! Incidents as text.
 
-use keyward_api::incidents::{Incident, Item, ItemState, Secret, Summary, Verdict};
+use keyward_api::incidents::{Change, Incident, Item, ItemState, Secret, Summary, Verdict};
 use serde_json::json;
 
 use crate::command::Session;
@@ -9,8 +9,9 @@ use crate::error::CliError;
 use crate::output::Format;
 
 /// The most lines of one list. JSON has all.
-const LINES_MAX: usize = 40;
-const FIELDS: [&str; 9] = ["id", "verdict", "summary", "timeline", "items", "secrets", "totals", "changes", "gaps"];
+const LINES_MAX: usize = 60;
+const FIELDS: [&str; 10] =
+    ["id", "verdict", "summary", "timeline", "items", "secrets", "totals", "changes", "gaps", "next"];
 
 /// Rejects a wrong `-field` before anything is changed.
 pub(super) fn check_field(session: &Session) -> Result<(), CliError> {
@@ -23,6 +24,7 @@ pub(super) fn print(session: &mut Session, incident: &Incident, in_full: bool) -
     }
     let mut document = json!(incident);
     document["id"] = json!(incident.summary.id);
+    document["next"] = json!(incident.next);
     session.output.document(&document)
 }
 
@@ -40,33 +42,64 @@ pub(super) fn lines(incident: &Incident, in_full: bool) -> Vec<String> {
             lines.push(heading);
             lines.extend(entries.iter().take(LINES_MAX).map(|entry| format!("  {entry}")));
             let more = entries.len().saturating_sub(LINES_MAX);
-            lines.extend((more > 0).then(|| format!("  and {more} more: see -format=json")));
+            lines.extend((more > 0).then(|| format!("  and {more} more lines: see -format=json")));
         }
     };
-    for state in
-        [ItemState::Ended, ItemState::HandedOver, ItemState::Pending, ItemState::Refused, ItemState::Irrevocable]
-    {
-        let label = if is_plan && state == ItemState::HandedOver { "to hand over" } else { state.label() };
-        let shown = items.iter().filter(|it| it.state == state && (in_full || state != ItemState::Ended));
-        section(format!("{label}: {}", incident.count(state)), shown.map(item).collect());
+    // An entry, and below it the commands that settle it.
+    let with_steps = |entry: String, about: Option<&str>| {
+        let steps = incident.next.iter().filter(|next| Some(next.about.as_str()) == about);
+        [vec![entry], steps.map(|next| format!("  {}: {}", next.text, next.command)).collect()].concat()
+    };
+    for (label, planned) in [
+        ("contained", "contained"),
+        ("handed over", "to hand over"),
+        ("kept", "to keep"),
+        ("not ended", "not to end"),
+        ("to end", "to end"),
+        ("refused", "refused"),
+        ("cannot be revoked", "cannot be revoked"),
+    ] {
+        let mut shown: Vec<_> =
+            items.iter().filter(|it| it.label() == label && (in_full || it.state != ItemState::Ended)).collect();
+        shown.sort_by_key(|it| !it.needs_confirmation);
+        let count = incident.count_if(&|it| it.label() == label);
+        let entries = shown.into_iter().flat_map(|it| with_steps(item(it), it.id.as_deref()));
+        section(format!("{}: {count}", if is_plan { planned } else { label }), entries.collect());
     }
-    let shared = items.iter().filter(|it| it.shared && matches!(it.state, ItemState::Pending | ItemState::Ended));
+    let shared = items
+        .iter()
+        .filter(|it| it.shared && !it.suspended && matches!(it.state, ItemState::Pending | ItemState::Ended));
     section(if is_plan { "would also stop:" } else { "others may depend on:" }.into(), shared.map(item).collect());
-    let of = |is_exposed: bool| secrets.iter().filter(|it| it.state.is_exposed() == is_exposed).map(secret).collect();
-    section(format!("to replace: {}", totals.sentence()), of(true));
-    section("replaced:".into(), of(false));
+    let of = |is_exposed: bool| secrets.iter().filter(move |it| it.state.is_exposed() == is_exposed);
+    let exposed = of(true).flat_map(|it| with_steps(secret(it), Some(&it.path)));
+    section(format!("to replace: {}", totals.sentence()), exposed.collect());
+    section("replaced:".into(), of(false).map(secret).collect());
     section("used by:".into(), incident.users.clone());
-    let changes = incident.changes.iter().map(|it| format!("{} {} {} {}", it.at, it.verb, it.object, it.name));
-    section("changes to review:".into(), changes.collect());
+    let change =
+        |it: &Change| with_steps(format!("{} {} {} {}", it.at, it.verb, it.object, it.name), Some(&it.record_id));
+    // An earlier server marks no change as unreviewed, so the second heading makes no claim.
+    for (heading, is_open) in [("changes to review:", true), ("changes:", false)] {
+        let changes = incident.changes.iter().filter(|it| incident.unreviewed.contains(&it.record_id) == is_open);
+        section(heading.into(), changes.flat_map(change).collect());
+    }
     let events = incident.timeline.iter().filter(|_| in_full).map(|it| format!("{} {}: {}", it.at, it.by, it.text));
     section("timeline:".into(), events.collect());
-    for (label, texts) in [("warning", &incident.lockouts), ("incomplete", &incident.gaps), ("note", &incident.notes)] {
+    for (label, texts) in [
+        ("warning", &incident.lockouts),
+        ("warning", &incident.warnings),
+        ("incomplete", &incident.gaps),
+        ("note", &incident.notes),
+    ] {
         lines.extend(texts.iter().map(|text| format!("{label}: {text}")));
+    }
+    if is_plan && items.iter().any(|item| item.id.is_some()) {
+        lines.push("note: -keep=ITEM and -end=ITEM change this plan for an item with an id".into());
     }
     if !is_plan && summary.closed_at.is_none() {
         let next = match incident.verdict {
             Verdict::Clean => "close",
             _ if items.iter().any(|item| item.state == ItemState::Refused) => "retry",
+            _ if summary.block_only => "contain",
             _ if totals.automatic > 0 => "rotate",
             _ => "status",
         };
@@ -93,7 +126,9 @@ fn state(summary: &Summary) -> String {
 fn item(item: &Item) -> String {
     let count = if item.count == 1 { String::new() } else { format!(" ({})", item.count) };
     let (until, detail) = (part(", until ", item.expires.as_deref()), part(": ", item.detail.as_deref()));
-    format!("{} {}{count}{until}{detail}", item.kind, item.name)
+    let id = item.id.as_ref().map(|id| format!(" [{id}]")).unwrap_or_default();
+    let made = part(", made ", item.created.as_deref());
+    format!("{} {}{count}{id}{made}{until}{detail}", item.kind, item.name)
 }
 
 fn secret(secret: &Secret) -> String {

@@ -2,7 +2,7 @@
 
 use askama::Template;
 use keyward_api::Hidden;
-use keyward_api::incidents::{self as api, Incident, ItemState, Kind, Open, SecretState, Step, Verdict};
+use keyward_api::incidents::{self as api, Incident, Item, ItemState, Kind, Open, SecretState, Step, Verdict};
 use serde_json::json;
 
 use crate::call::{Call, Failure};
@@ -16,6 +16,7 @@ const PATH: &str = "sys/incidents";
 const ROWS_MAX: usize = 200;
 /// The fields of the form that a plan passes on, besides the target.
 const FIELDS: [&str; 4] = ["kind", "since", "successor", "reason"];
+const STEPS: [&str; 8] = ["retry", "contain", "end", "keep", "rotate", "confirm", "lift", "close"];
 
 pub(super) const ROUTES: &[Route] = &[
     Route::get("incidents", |context| Box::pin(list(context))),
@@ -74,7 +75,7 @@ async fn open(context: &Context) -> Outcome {
 }
 
 async fn step(context: &Context) -> Outcome {
-    let name = ["retry", "rotate", "confirm", "lift", "close"].into_iter().find(|name| *name == context.param("step"));
+    let name = STEPS.into_iter().find(|name| *name == context.param("step"));
     let name = name.ok_or_else(|| Failure::invalid("An incident has no such step."))?;
     let secrets = context.params("secret").into_iter().map(str::to_owned).collect();
     let body = Step {
@@ -82,6 +83,8 @@ async fn step(context: &Context) -> Outcome {
         secrets,
         overlap: text(context, "overlap"),
         force: text(context, "force").is_some(),
+        items: context.params("item").into_iter().map(str::to_owned).collect(),
+        successor: text(context, "successor").filter(|_| name == "keep"),
     };
     context.send(Call::post(PATH).segment(context.param("id")).path(name).body(json!(body))).await?;
     Ok(Reply::done(Link::to("incident").with("id", context.param("id")), ""))
@@ -90,6 +93,9 @@ async fn step(context: &Context) -> Outcome {
 fn request(context: &Context) -> Open {
     let (kind, target) = (context.param("kind"), text(context, "target"));
     let is_secret = matches!(kind, "secret" | "disable");
+    let chosen = |prefix: &str| {
+        context.params("choice").into_iter().filter_map(|it| it.strip_prefix(prefix)).map(str::to_owned).collect()
+    };
     Open {
         principal: target.as_deref().filter(|_| !is_secret).map(Hidden::new),
         secret: target.filter(|_| is_secret),
@@ -99,6 +105,9 @@ fn request(context: &Context) -> Open {
         successor: text(context, "successor"),
         disable: kind == "disable",
         allow_lockout: text(context, "allow_lockout").is_some(),
+        block_only: kind == "block",
+        keep: chosen("keep:"),
+        end: chosen("end:"),
         ..Open::default()
     }
 }
@@ -110,9 +119,10 @@ fn text(context: &Context, name: &str) -> Option<String> {
 impl<'a> Detail<'a> {
     fn new(mut incident: Incident, fields: Vec<(&'static str, &'a str)>) -> Self {
         let is_cut = incident.items.len().max(incident.secrets.len()).max(incident.changes.len()) > ROWS_MAX;
-        let (exposed, ended): (Vec<_>, Vec<_>) = incident.items.drain(..).partition(|item| item.state.is_exposed());
+        let (exposed, ended): (Vec<_>, Vec<_>) = incident.items.drain(..).partition(Item::is_exposed);
         incident.items = exposed.into_iter().chain(ended).take(ROWS_MAX).collect();
         incident.secrets.truncate(ROWS_MAX);
+        incident.changes.sort_by_cached_key(|change| !incident.unreviewed.contains(&change.record_id));
         incident.changes.truncate(ROWS_MAX);
         let owned = incident.secrets.iter().filter(|secret| secret.state == SecretState::NeedsOwner);
         let mut undecided: Vec<_> = owned.map(|secret| secret.path.clone()).collect();
@@ -122,10 +132,20 @@ impl<'a> Detail<'a> {
 
     fn verdict(&self) -> (&'static str, &'static str) {
         match self.incident.verdict {
-            Verdict::Exposed => ("bad", "Exposed: a credential or a value still works."),
+            Verdict::Exposed => ("bad", "Exposed: a credential or a value still works, or a change is not reviewed."),
             Verdict::Incomplete => ("warn", "Incomplete: nothing is known to be exposed, but some facts are missing."),
             Verdict::Clean => ("ok", "Clean: nothing is exposed."),
         }
+    }
+
+    /// The shared items about which a person can still decide. A stopped schedule can be handed over.
+    fn choices(&self) -> Vec<(&str, &Item)> {
+        let items = self.incident.items.iter().filter(|item| item.state != ItemState::Ended || item.kind == "schedule");
+        items.filter_map(|item| Some((item.id.as_deref()?, item))).collect()
+    }
+
+    fn unreviewed(&self) -> Vec<&api::Change> {
+        self.incident.changes.iter().filter(|change| self.incident.unreviewed.contains(&change.record_id)).collect()
     }
 
     fn can_retry(&self) -> bool {

@@ -89,8 +89,21 @@ pub struct Certificate {
     pub is_superseded: bool,
     /// For an issued certificate, whether an issuer above it was revoked. It then replaces no other.
     pub has_revoked_issuer: bool,
+    /// The likely holder of its private key.
+    pub key_holder: KeyHolder,
     /// The caller who asked for it; `None` if it was imported.
     pub requester: Option<Requester>,
+}
+
+/// The holder of a certificate's private key, which need not be the caller who asked for it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum KeyHolder {
+    /// That caller, since no server can use the certificate.
+    Requester,
+    /// A server or an authority, and possibly that caller too.
+    Service,
+    /// A mount generated the key, and has never shown it.
+    ThisServer,
 }
 
 /// The purpose of a certificate.

@@ -24,10 +24,13 @@ const VERSION: &[u8] = b"blocks-version";
 pub struct Block {
     /// The ids of the principal.
     pub ids: Vec<Id>,
-    /// The credentials that were handed over. They keep working, with all that comes from them.
+    /// The credentials that were kept or handed over. They keep working, with all that comes from them.
     pub spared: Vec<Id>,
     /// The entity that took them over.
     pub successor: Option<Id>,
+    /// Spared credentials that were handed over one by one, each with its entity.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub holders: Vec<(Id, Id)>,
     /// Set once it is lifted. It stays for earlier credentials, since batch and access tokens have no row to remove.
     pub issued_before: Option<Timestamp>,
 }
@@ -93,7 +96,15 @@ impl Blocks {
 
     /// The credentials that were handed over to one of these entities, possibly with repetitions.
     pub fn handed_to(&self, entities: &[Id]) -> Vec<Id> {
-        let blocks = self.by_id.values().flatten().filter(|it| it.successor.is_some_and(|id| entities.contains(&id)));
-        blocks.flat_map(|block| block.spared.iter().copied()).collect()
+        let mut handed = Vec::new();
+        for block in self.by_id.values().flatten() {
+            for id in &block.spared {
+                let holder = block.holders.iter().find(|(credential, _)| credential == id).map(|(_, entity)| *entity);
+                if holder.or(block.successor).is_some_and(|entity| entities.contains(&entity)) {
+                    handed.push(*id);
+                }
+            }
+        }
+        handed
     }
 }

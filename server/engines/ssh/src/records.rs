@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use keyward_core::error::Refusal;
-use keyward_core::pipeline::certificates::{Certificate, Certificates, Kind, Page, Requester};
+use keyward_core::pipeline::certificates::{Certificate, Certificates, KeyHolder, Kind, Page, Requester};
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::listing;
 use keyward_core::rows::decode;
@@ -146,6 +146,7 @@ impl From<Record> for Certificate {
             is_revoked: false,
             is_superseded: false,
             has_revoked_issuer: false,
+            key_holder: if record.is_host { KeyHolder::Service } else { KeyHolder::Requester },
             requester: Some(record.requester),
         }
     }

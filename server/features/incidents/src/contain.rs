@@ -19,7 +19,7 @@ use crate::inventory::{self, End, Holding, Inventory};
 use crate::principal::filter;
 use crate::record::{Record, time};
 use crate::run::{Run, cause, escaped, is_temporary};
-use crate::{changes, replicas, retire, secrets};
+use crate::{changes, replicas, retire, secrets, shared};
 
 /// The most tokens and cubbyhole rows that one command removes.
 const REMOVED_ROWS_MAX: usize = 256;
@@ -34,7 +34,8 @@ type Remainder = Vec<(usize, End)>;
 /// Takes the steps of the containment that are due. The caller saves the record.
 pub(crate) async fn advance(run: &Run<'_>, record: &mut Record) -> Result<(), Refusal> {
     if record.progress.is_containing {
-        let left = survey(run, record).await?;
+        let mut left = survey(run, record).await?;
+        left.retain(|(index, _)| record.may_end(&record.lists.items[*index]));
         // The names of tokens are lost with their rows.
         run.save(record).await?;
         if left.iter().any(|(index, _)| record.lists.items[*index].state == ItemState::Pending) {
@@ -52,8 +53,9 @@ pub(crate) async fn advance(run: &Run<'_>, record: &mut Record) -> Result<(), Re
     }
     secrets::assess(run, record).await?;
     retire::advance(run, record).await?;
-    let is_waiting =
-        |item: &Item| item.state == ItemState::Pending || (item.kind == REPLICA && item.state.is_exposed());
+    let is_waiting = |item: &Item| {
+        (item.state == ItemState::Pending && record.may_end(item)) || (item.kind == REPLICA && item.state.is_exposed())
+    };
     record.progress.is_containing = record.lists.items.iter().any(is_waiting) || record.progress.search.lacks_node;
     Ok(())
 }
@@ -62,7 +64,8 @@ pub(crate) async fn advance(run: &Run<'_>, record: &mut Record) -> Result<(), Re
 pub(crate) async fn survey(run: &Run<'_>, record: &mut Record) -> Result<Remainder, Refusal> {
     let (worker, mut found) = (run.worker, Inventory::default());
     if record.has_principal() {
-        found = Box::pin(inventory::take(worker, record)).await?;
+        found = Box::pin(inventory::take(worker, record, inventory::Scope::All)).await?;
+        shared::apply(worker, record, &mut found.holdings)?;
     }
     if let Some((id, version)) = record.progress.disable {
         let end =
@@ -70,8 +73,8 @@ pub(crate) async fn survey(run: &Run<'_>, record: &mut Record) -> Result<Remaind
         found.holdings.push(Holding::new("version", &version.to_string(), end));
     }
     if let Some(blocked) = record.progress.blocked_at.filter(|_| !record.progress.is_distributed) {
-        let (lacking, stale_s) =
-            (replicas::without_block(worker, record.id).await?, worker.app.config.replica.stale_max_s);
+        let lacking = replicas::without_block(worker, record.progress.item_block.unwrap_or(record.id)).await?;
+        let stale_s = worker.app.config.replica.stale_max_s;
         record.progress.is_distributed = lacking.is_empty();
         found.holdings.extend(lacking.iter().map(|name| Holding {
             expires: Some(blocked.plus_seconds(i64::try_from(stale_s).unwrap_or_default())),
@@ -99,7 +102,7 @@ fn merge(record: &mut Record, holdings: Vec<Holding>, now: &str) -> Remainder {
     let mut places: HashMap<_, _> =
         items.iter().enumerate().map(|(at, it)| ((it.kind.clone(), it.name.clone()), at)).collect();
     let (mut counts, mut left) = (vec![0_u64; items.len()], Vec::new());
-    for Holding { kind, name, end, is_shared, expires, detail } in holdings {
+    for Holding { kind, name, end, is_shared, expires, detail, id, shared } in holdings {
         let index = *places.entry((kind.clone(), name.clone())).or_insert(items.len());
         if index == items.len() {
             items.push(item(kind, name));
@@ -107,10 +110,13 @@ fn merge(record: &mut Record, holdings: Vec<Holding>, now: &str) -> Remainder {
         }
         counts[index] += 1;
         let item = &mut items[index];
+        item.created = shared.filter(|_| id.is_some()).map(|it| time(it.created));
+        item.id = id;
         (item.count, item.shared) = (item.count.max(counts[index]), item.shared || is_shared);
         (item.expires, item.detail) = (item.expires.take().max(expires.map(time)), detail.or(item.detail.take()));
         item.state = match end {
             End::Spared => ItemState::HandedOver,
+            End::Block | End::HandOver(..) if record.summary.block_only => ItemState::Pending,
             End::HandOver(..) if is_plan => ItemState::HandedOver,
             _ if is_plan && expires.is_some() => ItemState::Irrevocable,
             End::Expiry => ItemState::Irrevocable,
@@ -142,6 +148,11 @@ pub(crate) fn item(kind: String, name: String) -> Item {
         expires: None,
         ended_at: None,
         request_id: None,
+        id: None,
+        created: None,
+        kept: false,
+        suspended: false,
+        needs_confirmation: false,
     }
 }
 
@@ -156,7 +167,10 @@ async fn end_all(run: &Run<'_>, record: &mut Record, left: &[(usize, End)]) -> R
                     run.caller.send(run.worker, (method.clone(), &escaped(path)), body, &record.summary.id).await;
                 (sent.map(|(request, _)| request), format!("{method} {path}: "))
             }
-            End::HandOver(mount, path) => (Box::pin(hand_over(run, record, mount, path)).await, String::new()),
+            End::HandOver(mount, path) => {
+                let successor = record.progress.successor.as_ref();
+                (Box::pin(hand_over(run, record, (mount, path), successor)).await, String::new())
+            }
             _ => continue,
         };
         let item = &mut record.lists.items[*index];
@@ -216,8 +230,13 @@ async fn remove_tokens(run: &Run<'_>, record: &mut Record, left: &[(usize, End)]
     Ok(())
 }
 
-async fn hand_over(run: &Run<'_>, record: &Record, mount: &Arc<Mount>, path: &str) -> Result<Id, Refusal> {
-    let successor = record.progress.successor.as_ref().ok_or_else(|| Refusal::internal("there is no successor"))?;
+pub(crate) async fn hand_over(
+    run: &Run<'_>,
+    record: &Record,
+    (mount, path): (&Arc<Mount>, &str),
+    successor: Option<&Author>,
+) -> Result<Id, Refusal> {
+    let successor = successor.ok_or_else(|| Refusal::internal("there is no successor"))?;
     let (worker, tables, request, audit) =
         (run.worker, run.worker.tables()?, run.caller.request(), run.audit(record, "hand over"));
     audit.borrow_mut().consultation = worker.needs_remote_permit().then(|| Arc::clone(request.consultation()));

@@ -1,23 +1,23 @@
 //! `sys/incidents`. A policy on these paths lets a caller keep the record; each step needs its own right.
 
-use keyward_api::incidents::{Incident, ItemState, Page, SecretState, Verdict};
+use keyward_api::incidents::{Incident, Item, ItemState, Page, SecretState, Verdict};
+use keyward_approvals::changes::Change;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::author::Author;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Handler, Safeguard};
 use keyward_core::request::Reply;
-use keyward_core::runtime::queue::RowLock;
 use keyward_model::Timestamp;
-use keyward_notifications::{Notification, enqueue};
 use keyward_policy::{AclRequest, Operation};
-use keyward_state::Draft;
 use keyward_wire::fields::Field;
 use keyward_wire::response::ApiResponse;
 
+use crate::choices::{contain, end, keep};
 use crate::principal::DENY_PATH;
 use crate::record::{self, Record, time};
 use crate::run::Run;
-use crate::{input, open, retire, rotate, secrets, view};
+use crate::update::{BlockWrite, Update};
+use crate::{input, open, retire, review, rotate, secrets, view};
 
 /// The incidents on one page.
 const PAGE_INCIDENTS: usize = 100;
@@ -70,28 +70,23 @@ pub static ENDPOINTS: &[Endpoint] = &[
     },
     step!(retry, Effect::Neutral),
     step!(rotate, Effect::Destroys(Safeguard::Policy), Field::texts("secrets"), Field::text("overlap")),
-    step!(confirm, Effect::Neutral, Field::texts("secrets"), Field::text("reason")),
-    step!(lift, Effect::Widens(Safeguard::Policy), Field::text("reason")),
+    step!(confirm, Effect::Neutral, Field::texts("secrets"), Field::texts("items"), Field::text("reason")),
+    step!(contain, Effect::Destroys(Safeguard::Policy), Field::text("reason")),
+    step!(end, Effect::Destroys(Safeguard::Policy), Field::texts("items"), Field::text("reason")),
+    step!(
+        keep,
+        Effect::Widens(Safeguard::Approval),
+        Field::texts("items"),
+        Field::text("successor"),
+        Field::text("reason")
+    ),
+    step!(lift, Effect::Widens(Safeguard::Approval), Field::text("reason")),
     step!(close, Effect::Neutral, Field::bool("force"), Field::text("reason")),
 ];
 
 const READ: Endpoint =
     Endpoint { pattern: "incidents", never_stale: true, audit: AuditSpec::system("incident"), ..Endpoint::READ };
 const WRITE: Endpoint = Endpoint { pattern: "incidents", audit: AuditSpec::config("incident"), ..Endpoint::WRITE };
-
-/// A request that changes an incident.
-struct Update<'a> {
-    context: &'a Context<'a>,
-    run: Run<'a>,
-    record: Box<Record>,
-    reason: Option<String>,
-    _lock: RowLock,
-}
-
-pub(crate) fn name_in_audit(context: &Context<'_>, record: &Record) {
-    context.name_object(&format!("sys/incidents/{}", record.summary.id), "");
-    context.update_audit(|audit| keyward_approvals::kind::set_audit_id(audit, &record.summary.id));
-}
 
 fn respond(incident: Reply<'_, Incident>) -> Reply<'_> {
     Box::pin(async { Ok(ApiResponse::json(record::encode(&incident.await?)?)) })
@@ -117,7 +112,7 @@ async fn retry(context: &Context<'_>, id: &str) -> Result<Incident, Refusal> {
     if update.record.progress.block_refusal.is_some() {
         open::check_lockouts(context, &update.record).await?;
     }
-    Box::pin(open::begin(context, &update.run, &mut update.record)).await?;
+    Box::pin(open::begin(context, &update.run, &mut update.record, open::REPEATED, &[])).await?;
     view::of(&update.run, &update.record).await
 }
 
@@ -144,7 +139,7 @@ async fn rotate(context: &Context<'_>, id: &str) -> Result<Incident, Refusal> {
     )?;
     update.record.progress.rotator = Some(Author::of(context)?);
     let notifications = rotate::notifications(&update.record);
-    update.commit("ordered the rotations", &notifications, false).await?;
+    update.commit("ordered the rotations", &notifications, BlockWrite::None).await?;
     update.run.save_lists(&update.record).await?;
     rotate::advance(&update.run, &mut update.record).await?;
     secrets::assess(&update.run, &mut update.record).await?;
@@ -154,12 +149,17 @@ async fn rotate(context: &Context<'_>, id: &str) -> Result<Incident, Refusal> {
 }
 
 async fn confirm(context: &Context<'_>, id: &str) -> Result<Incident, Refusal> {
-    let mut update = Update::of(context, id).await?.if_open()?;
+    let mut update = Update::of(context, id).await?.if_open()?.if_independent()?;
     let paths = input::secrets(context.params)?;
-    if paths.is_empty() || update.reason.is_none() {
-        return Err(Refusal::malformed("a confirmation needs `secrets` and a `reason`"));
+    let ids = input::ids(context.params, "items")?;
+    if (paths.is_empty() && ids.is_empty()) || update.reason.is_none() {
+        return Err(Refusal::malformed("a confirmation needs `secrets` or `items`, and a `reason`"));
     }
     view::refresh(&update.run, &mut update.record).await?;
+    if !ids.is_empty() {
+        update.record.require_block_right(context)?;
+        review::confirm(&mut update.record, &ids, view::sees_changes(&update.run)?)?;
+    }
     for path in &paths {
         let mut versions =
             update.record.lists.secrets.iter_mut().filter(|it| it.is_visible && it.shown.path == *path).peekable();
@@ -176,18 +176,17 @@ async fn confirm(context: &Context<'_>, id: &str) -> Result<Incident, Refusal> {
         }
     }
     retire::advance(&update.run, &mut update.record).await?;
-    update.commit("confirmed secrets as safe", &[], false).await?;
+    let step = match ids.len() {
+        0 => "confirmed secrets as safe".to_owned(),
+        count => format!("confirmed kept items or changes ({count})"),
+    };
+    update.commit(&step, &[], BlockWrite::None).await?;
     update.run.save_lists(&update.record).await?;
     view::of(&update.run, &update.record).await
 }
 
 async fn lift(context: &Context<'_>, id: &str) -> Result<Incident, Refusal> {
-    let mut update = Update::of(context, id).await?;
-    let blocked = update.record.progress.blocked_at.filter(|_| update.record.summary.blocked);
-    let blocked = blocked.ok_or(Refusal::malformed("this incident blocks nobody"))?;
-    if let Some(missing) = update.record.principal.missing_right(context)? {
-        return Err(Refusal::Forbidden(missing.into()));
-    }
+    let mut update = Update::of(context, id).await?.if_blocking()?.if_independent()?;
     if update.record.principal.login_path.as_deref() == Some(DENY_PATH) {
         let (rights, path) = (context.rights()?, format!("{DENY_PATH}/{id}"));
         let verdict =
@@ -199,18 +198,31 @@ async fn lift(context: &Context<'_>, id: &str) -> Result<Incident, Refusal> {
         }
     }
     view::refresh(&update.run, &mut update.record).await?;
-    let is_left = |state: ItemState| matches!(state, ItemState::Pending | ItemState::Refused);
-    if update.record.is_open() && update.record.lists.items.iter().any(|item| is_left(item.state)) {
+    let record = &mut *update.record;
+    let is_left = |item: &Item| matches!(item.state, ItemState::Pending | ItemState::Refused) && record.may_end(item);
+    if record.is_open() && record.lists.items.iter().any(is_left) {
         return Err(Refusal::malformed(
             "some items have not ended, and could work again: run `keyward incident retry`, or close the incident by force",
         ));
     }
-    // Batch and access tokens are dated in whole seconds.
-    let end = Timestamp(0).plus_seconds(update.run.now().seconds()).max(Timestamp(blocked.0 + 1));
-    (update.record.principal.block.issued_before, update.record.summary.blocked) = (Some(end), false);
+    let now = update.run.now();
+    let mut summary = format!("lift the block of {:?} ({id})", record.summary.target);
+    record.summary.blocked = false;
+    if record.summary.block_only {
+        summary.push_str(", so that its earlier tokens work again");
+        // The block then covers nothing, so an open incident would find nothing and look clean.
+        record.principal.block.issued_before = Some(Timestamp(0));
+        record.summary.closed_at.get_or_insert_with(|| time(now));
+        record.progress.verdict = Some(Verdict::Exposed);
+    } else {
+        // Batch and access tokens are dated in whole seconds.
+        let blocked = record.progress.blocked_at.unwrap_or(now);
+        record.principal.block.issued_before =
+            Some(Timestamp(0).plus_seconds(now.seconds()).max(Timestamp(blocked.0 + 1)));
+    }
     update.run.save_lists(&update.record).await?;
     let notification = update.record.notification("lifted", "The block of an incident was lifted");
-    update.commit("lifted the block", &[notification], true).await?;
+    update.commit("lifted the block", &[notification], BlockWrite::Widening(&Change::new("incident", summary))).await?;
     let mut shown = view::of(&update.run, &update.record).await?;
     let is_blocked =
         context.worker.blocks(update.record.principal.block.ids.get(..1).unwrap_or_default(), Timestamp::MAX)?;
@@ -221,7 +233,7 @@ async fn lift(context: &Context<'_>, id: &str) -> Result<Incident, Refusal> {
 }
 
 async fn close(context: &Context<'_>, id: &str) -> Result<Incident, Refusal> {
-    let mut update = Update::of(context, id).await?;
+    let mut update = Update::of(context, id).await?.if_independent()?;
     let is_forced = input::flag(context.params, "force")? && update.reason.is_some();
     view::refresh(&update.run, &mut update.record).await?;
     if !is_forced {
@@ -241,36 +253,6 @@ async fn close(context: &Context<'_>, id: &str) -> Result<Incident, Refusal> {
         (Some(time(update.run.now())), Some(shown.verdict));
     update.run.save_lists(&update.record).await?;
     let notification = update.record.notification("closed", "An incident was closed").field("verdict", verdict);
-    update.commit(&format!("closed the incident as {verdict}"), &[notification], false).await?;
+    update.commit(&format!("closed the incident as {verdict}"), &[notification], BlockWrite::None).await?;
     view::of(&update.run, &update.record).await
-}
-
-impl<'a> Update<'a> {
-    async fn of(context: &'a Context<'a>, id: &str) -> Result<Self, Refusal> {
-        let (id, reason) = (record::parse_id(id)?, input::text(context.params, "reason")?);
-        let lock = RowLock::acquire(context.worker, &record::key(id)).await;
-        let record = Box::new(Record::load(context.worker, id)?);
-        name_in_audit(context, &record);
-        Ok(Self { context, run: Run::of(context)?, record, reason, _lock: lock })
-    }
-
-    fn if_open(self) -> Result<Self, Refusal> {
-        if self.record.is_open() { Ok(self) } else { Err(Refusal::malformed("the incident is closed: open a new one")) }
-    }
-
-    /// Adds the step to the timeline, and writes the record without its lists.
-    async fn commit(&mut self, step: &str, notifications: &[Notification], with_block: bool) -> Result<(), Refusal> {
-        let text = self.reason.as_ref().map_or_else(|| step.to_owned(), |reason| format!("{step}: {reason}"));
-        self.record.push_event(self.run.event(text, self.context.request.id));
-        let decide = |draft: &mut Draft<'_>| {
-            if with_block {
-                self.record.principal.block.put(draft, self.record.id)?;
-            }
-            for notification in notifications {
-                enqueue(draft, &notification.clone().field("by", self.run.caller_name()))?;
-            }
-            self.record.put_head(draft)
-        };
-        self.context.write_step(decide).await
-    }
 }

@@ -1,5 +1,7 @@
 //! The parameters of requests. An unknown or blank one is an error, since it would silently change what is contained.
 
+use std::collections::BTreeSet;
+
 use keyward_core::error::Refusal;
 use keyward_model::text::pasted;
 use keyward_wire::fields::{Input, Params};
@@ -11,6 +13,9 @@ const REASON_BYTES_MAX: usize = 500;
 const TEXT_BYTES_MAX: usize = 16 << 10;
 /// The most secrets that a request names.
 const SECRETS_MAX: usize = 1000;
+/// The most ids of items and changes that a request names, and the most bytes of one.
+const IDS_MAX: usize = 5000;
+const ID_BYTES_MAX: usize = 64;
 const OVERLAP_S_MAX: u32 = 30 * 86_400;
 
 pub(crate) fn text(params: &Params<'_>, name: &str) -> Result<Option<String>, Refusal> {
@@ -40,4 +45,13 @@ pub(crate) fn overlap_s(params: &Params<'_>) -> Result<Option<u32>, Refusal> {
 pub(crate) fn secrets(params: &Params<'_>) -> Result<Vec<String>, Refusal> {
     let secrets = Some(params.strings("secrets")?.unwrap_or_default()).filter(|secrets| secrets.len() <= SECRETS_MAX);
     secrets.ok_or_else(|| Refusal::malformed(format!("`secrets` can have at most {SECRETS_MAX} paths")))
+}
+
+pub(crate) fn ids(params: &Params<'_>, name: &str) -> Result<BTreeSet<String>, Refusal> {
+    let ids = params.strings(name)?.unwrap_or_default();
+    let is_id = |id: &String| id.len() <= ID_BYTES_MAX && id.bytes().all(|it| it.is_ascii_alphanumeric() || it == b'_');
+    if ids.len() > IDS_MAX || !ids.iter().all(is_id) {
+        return Err(Refusal::malformed(format!("`{name}` takes up to {IDS_MAX} ids, as the incident shows them")));
+    }
+    Ok(ids.into_iter().collect())
 }

@@ -26,6 +26,7 @@ use crate::declared;
 use crate::principal::{REVOKE_PATH, counted_name};
 use crate::record::{self, Record};
 use crate::removed::RemovedMounts;
+use crate::shared::SharedItem;
 
 /// The rows that are read before other requests of the thread get a turn.
 const PAGE_ROWS: usize = 256;
@@ -43,6 +44,17 @@ pub(crate) struct Holding {
     /// The time until which it works in any case.
     pub(crate) expires: Option<Timestamp>,
     pub(crate) detail: Option<String>,
+    /// Set if a person can keep it.
+    pub(crate) shared: Option<SharedItem>,
+    /// The id of its item, if that has nothing else.
+    pub(crate) id: Option<String>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Scope {
+    All,
+    /// Only the kinds that a block can spare, which takes less time.
+    Credentials,
 }
 
 /// The way in which a thing ends.
@@ -58,7 +70,7 @@ pub(crate) enum End {
     Expiry,
     /// This schedule gets the successor as its author.
     HandOver(Arc<Mount>, String),
-    /// It is the successor's.
+    /// It is kept or handed over.
     Spared,
 }
 
@@ -70,8 +82,6 @@ pub(crate) struct Inventory {
     pub(crate) hashes: BTreeSet<String>,
     /// The number of tokens that the principal created in the period.
     pub(crate) tokens_made: u64,
-    /// The credentials that a successor could take over.
-    pub(crate) services: BTreeSet<Id>,
     pub(crate) gaps: Vec<String>,
 }
 
@@ -104,7 +114,7 @@ struct EarlierAuthor {
     author: Author,
 }
 
-pub(crate) async fn take(worker: &Worker, record: &Record) -> Result<Inventory, Refusal> {
+pub(crate) async fn take(worker: &Worker, record: &Record, scope: Scope) -> Result<Inventory, Refusal> {
     let (block, now, tables) = (&record.principal.block, worker.app.barrier.effective_now(), worker.tables()?);
     let whole = Block { spared: Vec::new(), ..block.clone() };
     let mut scan = Scan {
@@ -123,6 +133,15 @@ pub(crate) async fn take(worker: &Worker, record: &Record) -> Result<Inventory, 
     let secret_ids = std::mem::take(&mut scan.found.holdings);
     each_token(worker, &mut |session| scan.token(session)).await?;
     scan.found.holdings.extend(secret_ids);
+    for mount in tables.mounts.iter() {
+        let Some(declared) = Certificates::of(mount) else { continue };
+        for enrolment in (declared.enrolments)(worker, mount.id)? {
+            scan.enrolment(mount, enrolment);
+        }
+    }
+    if scope == Scope::Credentials {
+        return Ok(scan.found);
+    }
     if let Some(end) = scan.wrapped_until.map(record::time) {
         scan.found.gaps.push(format!("it may have made wrapped responses before 0.17, which work until {end}"));
     }
@@ -168,7 +187,7 @@ fn has_creator(path: &str) -> bool {
 impl Holding {
     pub(crate) fn new(kind: &str, name: &str, end: End) -> Self {
         let name = name.chars().take(NAME_CHARS_MAX).collect();
-        Self { kind: kind.to_owned(), name, end, is_shared: false, expires: None, detail: None }
+        Self { kind: kind.to_owned(), name, end, is_shared: false, expires: None, detail: None, shared: None, id: None }
     }
 }
 
@@ -189,18 +208,20 @@ impl Scan<'_> {
             return;
         }
         let role = counted_name(mount, "role", secret.role);
+        let id = origins::of_accessor(&secret.accessor);
+        let is_shared = !self.whole.covers(&secret.holder, secret.created) && self.block.ids.first() != Some(&id);
+        let name = format!("{} of {role}", secret.accessor);
+        let shared = is_shared.then(|| SharedItem::credential(id, name, &ids, secret.created));
         if !self.block.covers(&ids, secret.created) {
-            return self.found.holdings.push(Holding::new(
-                "secret id",
-                &format!("{} of {role}", secret.accessor),
-                End::Spared,
-            ));
+            return self.found.holdings.push(Holding { shared, ..Holding::new("secret id", "", End::Spared) });
         }
-        let is_shared = !self.whole.covers(&secret.holder, secret.created);
-        self.found.services.extend(is_shared.then(|| origins::of_accessor(&secret.accessor)));
         let path = format!("{}role/{}/secret-id-accessor/destroy", mount.path, secret.role);
         let end = End::post(path, json!({ "secret_id_accessor": secret.accessor }));
-        self.found.holdings.push(Holding { is_shared, ..Holding::new("secret id", &format!("of {role}"), end) });
+        self.found.holdings.push(Holding {
+            is_shared,
+            shared,
+            ..Holding::new("secret id", &format!("of {role}"), end)
+        });
         self.found.names.insert(role);
     }
 
@@ -218,9 +239,9 @@ impl Scan<'_> {
         let has_own_creator = token.lineage.is_empty() || self.whole.covers(&token.lineage, token.created);
         let is_made = token.login.is_none() && !is_wrapping && !is_target && has_own_creator;
         self.found.tokens_made += u64::from(is_made && is_recent);
+        let describe = || SharedItem::credential(id, format!("{name} ({})", token.accessor), &ids, token.created);
         if !self.block.covers(&ids, token.created) {
-            let listed = self.block.spared.contains(&id).then(|| format!("{name} ({})", token.accessor));
-            self.found.holdings.extend(listed.map(|name| Holding::new("token", &name, End::Spared)));
+            self.found.holdings.push(Holding { shared: Some(describe()), ..Holding::new("token", name, End::Spared) });
             return Ok(());
         }
         self.tokens.insert(origins::of_key(&session.key));
@@ -233,10 +254,7 @@ impl Scan<'_> {
             return Ok(());
         }
         let is_own = token.entity.or(token.enrols).is_some_and(|entity| self.block.ids.contains(&entity));
-        let is_service = token.orphan && !is_own && !token.is_root();
-        if is_service && !ids.iter().any(|id| self.found.services.contains(id)) {
-            self.found.services.insert(id);
-        }
+        let shared = (!is_own && !is_target && self.is_for_service(token)?).then(describe);
         let subject = session.audit_id.subject().1;
         if principal.filters.iter().all(|filter| filter.value != subject) && !is_target {
             self.found.hashes.insert(session.audit_id.hex.clone());
@@ -246,8 +264,18 @@ impl Scan<'_> {
         }
         self.found.names.insert(name.to_owned());
         let is_shared = !is_target && (!is_own || token.login.is_none());
-        self.found.holdings.push(Holding { is_shared, ..Holding::new("token", name, end) });
+        self.found.holdings.push(Holding { is_shared, shared, ..Holding::new("token", name, end) });
         Ok(())
+    }
+
+    /// Whether the principal only made the token or its secret id, as opposed to being its user or role.
+    fn is_for_service(&self, token: &token::Token) -> Result<bool, Refusal> {
+        let target = self.block.ids.first();
+        let ids = origins::of_token(&self.worker.tables()?.mounts, token);
+        let mut own = ids.iter().skip(token.lineage.len() + usize::from(token.creator.is_some()));
+        // The lineage of a login ends with its secret id, or has only the name at a directory.
+        let is_own_login = token.login.is_some() && (token.lineage.len() <= 1 || token.lineage.last() == target);
+        Ok(token.orphan && !token.is_root() && !is_own_login && !own.any(|id| Some(id) == target))
     }
 
     async fn grants(&mut self) -> Result<(), Refusal> {
@@ -316,13 +344,13 @@ impl Scan<'_> {
     fn enrolment(&mut self, mount: &Mount, enrolment: Enrolment) {
         let Enrolment { noun, path, revocation, origins, created } = enrolment;
         let path = format!("{}{path}", mount.path);
+        let shared = origins.last().map(|id| SharedItem::credential(*id, path.clone(), &origins, created));
         if self.block.covers(&origins, created) {
-            self.found.services.extend(origins.last().copied());
             let method = if revocation.is_some() { Method::POST } else { Method::DELETE };
             let end = End::Request(method, path.clone(), revocation.unwrap_or_default());
-            self.found.holdings.push(Holding { is_shared: true, ..Holding::new(noun, &path, end) });
+            self.found.holdings.push(Holding { is_shared: true, shared, ..Holding::new(noun, &path, end) });
         } else if self.whole.covers(&origins, created) {
-            self.found.holdings.push(Holding::new(noun, &path, End::Spared));
+            self.found.holdings.push(Holding { shared, ..Holding::new(noun, &path, End::Spared) });
         }
     }
 
@@ -330,9 +358,6 @@ impl Scan<'_> {
         let (worker, Some(declared)) = (self.worker, Certificates::of(mount)) else { return Ok(()) };
         if !(declared.unrecorded_roles)(worker, mount.id)?.is_empty() {
             self.found.gaps.push(format!("some roles of `{}` do not store their certificates", mount.path));
-        }
-        for enrolment in (declared.enrolments)(worker, mount.id)? {
-            self.enrolment(mount, enrolment);
         }
         // Validity is backdated, so after a lift only the certificates that were found before count.
         let known: HashSet<&str> = self.record.lists.items.iter().map(|item| item.name.as_str()).collect();
@@ -349,8 +374,16 @@ impl Scan<'_> {
                     None => (End::Expiry, Some(certificate.not_after)),
                 };
                 let is_shared = certificate.kind != keyward_core::pipeline::certificates::Kind::User;
+                let shared = expires.is_none().then(|| {
+                    SharedItem::certificate(&certificate.serial, certificate.key_holder, certificate.not_before)
+                });
                 if self.block.issued_before.is_none() || known.contains(name.as_str()) {
-                    self.found.holdings.push(Holding { is_shared, expires, ..Holding::new("certificate", &name, end) });
+                    self.found.holdings.push(Holding {
+                        is_shared,
+                        expires,
+                        shared,
+                        ..Holding::new("certificate", &name, end)
+                    });
                 }
             })
             .await
@@ -392,7 +425,8 @@ impl Scan<'_> {
                     let name = format!("{}{path}", mount.path);
                     let is_shared = kind != SCHEDULE || self.record.progress.successor.is_none();
                     let end = if is_shared { End::Block } else { End::HandOver(Arc::clone(mount), path) };
-                    self.found.holdings.push(Holding { is_shared, ..Holding::new(kind, &name, end) });
+                    let shared = (kind == SCHEDULE).then(|| SharedItem::schedule(&name, author.issued()));
+                    self.found.holdings.push(Holding { is_shared, shared, ..Holding::new(kind, &name, end) });
                 }
             }
             yield_now().await;

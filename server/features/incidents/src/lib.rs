@@ -4,16 +4,18 @@
 //!
 //! | module | content |
 //! |---|---|
-//! | `endpoints`, `input`, `open`, `view` | the routes, their parameters, the start of an incident, the responses |
+//! | `endpoints`, `input`, `open`, `update`, `view` | the routes, their parameters, the first and later steps, the responses |
 //! | `record`, `run` | the stored form; the caller of the steps, and the workflow that continues them |
 //! | `principal`, `lockout` | the meaning of a name; blocks that need a confirmation |
 //! | `inventory`, `removed`, `replicas`, `contain` | the things that a principal holds or made, and their end |
 //! | `declared`, `sessions` | further credentials that endpoints declare; the sessions of replaced passwords |
 //! | `changes`, `issued` | its changes, writes and unstored credentials, from the audit log |
+//! | `shared`, `choices`, `successor`, `review` | the things that others may hold, and the decisions of a person |
 //! | `secrets`, `rotate` | the exposed values, and their replacement |
 //! | `copies`, `retire` | the other places of these values, and their end |
 
 mod changes;
+mod choices;
 mod contain;
 mod copies;
 mod declared;
@@ -28,10 +30,14 @@ mod record;
 mod removed;
 mod replicas;
 mod retire;
+mod review;
 mod rotate;
 mod run;
 mod secrets;
 mod sessions;
+mod shared;
+mod successor;
+mod update;
 mod view;
 
 pub use self::endpoints::ENDPOINTS;

@@ -1,4 +1,4 @@
-//! Finds out whether a block would lock out its caller or the last administrator.
+//! Finds out whether a block would lock out its caller, the last administrator or the approvers.
 
 use std::collections::HashSet;
 
@@ -13,6 +13,7 @@ use keyward_model::Timestamp;
 use keyward_policy::Operation;
 
 use crate::inventory::each_token;
+use crate::record::Record;
 
 /// The reasons for a confirmation. If the caller is an administrator who stays, it reads no other token.
 pub(crate) async fn of(context: &Context<'_>, block: &Block) -> Result<Vec<String>, Refusal> {
@@ -29,7 +30,8 @@ pub(crate) async fn of(context: &Context<'_>, block: &Block) -> Result<Vec<Strin
         if has[0] || session.token.scopes.is_some() || others.contains(&rights) {
             return Ok(());
         }
-        let side = usize::from(block.covers(&worker.origins(session)?, session.token.created));
+        // A token that the block spares cannot lift it.
+        let side = usize::from(worker.origins(session)?.iter().any(|id| block.ids.contains(id)));
         if !has[side] && is_administrator(worker, session)? {
             has[side] = worker.session_by_key(&session.key)?.is_some();
         } else if !has[side] {
@@ -55,6 +57,11 @@ pub(crate) async fn of(context: &Context<'_>, block: &Block) -> Result<Vec<Strin
         );
     }
     Ok(reasons)
+}
+
+/// The consequences that need no confirmation, since a script must be able to contain an approver.
+pub(crate) fn warnings(worker: &Worker, record: &Record) -> Result<Vec<String>, Refusal> {
+    Ok(keyward_approvals::shortage_without(worker, &record.principal.block.ids)?.into_iter().collect())
 }
 
 fn is_administrator(worker: &Worker, session: &Session) -> Result<bool, Refusal> {

@@ -2,29 +2,29 @@
 
 use keyward_api::incidents::{Incident, ItemState, Kind, SecretState, Summary};
 use keyward_api::reports::ExposureStatus;
-use keyward_approvals::Applied;
 use keyward_core::error::Refusal;
 use keyward_core::identity::origins;
-use keyward_core::identity::subjects::rows as subjects;
-use keyward_core::identity::token::{self, LoginOrigin};
+use keyward_core::identity::token;
 use keyward_core::pipeline::author::Author;
 use keyward_core::pipeline::context::Context;
 use keyward_core::runtime::queue::RowLock;
-use keyward_model::{Id, Secret, Timestamp, Ulid};
+use keyward_core::tables::blocks::Block;
+use keyward_model::{Id, Secret, Ulid};
 use keyward_notifications::enqueue;
-use keyward_policy::Operation;
 use keyward_reports::Inquiry;
 use keyward_rotation::Scope;
 use keyward_state::Draft;
 use keyward_wire::fields::Field;
 
 use crate::changes::Search;
-use crate::endpoints::name_in_audit;
 use crate::principal::{self, Principal};
 use crate::record::{self, Lists, Progress, Record, time};
 use crate::run::Run;
 use crate::secrets::{self, ExposedVersion};
-use crate::{contain, input, inventory, lockout, retire, rotate, view};
+use crate::shared::{self, Choice};
+use crate::successor::{self, Successor};
+use crate::update::{check_caller, name_in_audit};
+use crate::{contain, input, lockout, retire, rotate, view};
 
 pub(crate) const FIELDS: &[Field] = &[
     Field::text("principal"),
@@ -37,12 +37,14 @@ pub(crate) const FIELDS: &[Field] = &[
     Field::bool("generate"),
     Field::text("overlap"),
     Field::bool("allow_lockout"),
+    Field::bool("block_only"),
+    Field::texts("keep"),
+    Field::texts("end"),
     Field::NO_OTHERS,
 ];
 /// The most incidents that are open at once.
 const OPEN_MAX: usize = 1000;
-/// The most credentials that one offboarding hands over.
-const HANDED_OVER_MAX: usize = 1000;
+pub(crate) const REPEATED: &str = "repeated the containment";
 
 pub(crate) async fn plan(context: &Context<'_>) -> Result<Incident, Refusal> {
     let run = Run::of(context)?;
@@ -58,7 +60,8 @@ pub(crate) async fn plan(context: &Context<'_>) -> Result<Incident, Refusal> {
         (secret.shown.state, secret.shown.detail) =
             (if generates { SecretState::Automatic } else { SecretState::NeedsOwner }, None);
     }
-    Ok(Incident { lockouts, ..view::of(&run, &record).await? })
+    let warnings = lockout::warnings(run.worker, &record)?;
+    Ok(Incident { lockouts, warnings, ..view::of(&run, &record).await? })
 }
 
 pub(crate) async fn open(context: &Context<'_>) -> Result<Incident, Refusal> {
@@ -77,11 +80,9 @@ pub(crate) async fn open(context: &Context<'_>) -> Result<Incident, Refusal> {
         let is_rotating = known.progress.rotation_due.is_some() && record.progress.disable.is_none();
         is_same(known, &record) && (known.has_principal() || is_rotating || version(known) == version(&record))
     };
+    let mut ended = Vec::new();
     if let Some(mut known) = known.filter(is_continued) {
-        known.progress.disable = record.progress.disable;
-        if record.since < known.since {
-            (known.since, known.summary.since, known.progress.counted_at) = (record.since, record.summary.since, None);
-        }
+        ended = extend(context, &mut known, &record)?;
         record = known;
     } else if all.len() >= OPEN_MAX {
         return Err(Refusal::malformed(format!("{OPEN_MAX} incidents are open, which is the limit: close one")));
@@ -99,14 +100,55 @@ pub(crate) async fn open(context: &Context<'_>) -> Result<Incident, Refusal> {
         record.progress.rotator = Some(Author::of(context)?);
     }
     let rotates = !record.has_principal() && record.progress.disable.is_none();
-    Box::pin(begin(context, &run, &mut record)).await?;
+    let step = if record.timeline.is_empty() { "opened the incident" } else { REPEATED };
+    Box::pin(begin(context, &run, &mut record, step, &ended)).await?;
     if rotates {
         rotate::advance(&run, &mut record).await?;
         secrets::assess(&run, &mut record).await?;
         retire::advance(&run, &mut record).await?;
         run.save(&record).await?;
     }
-    view::of(&run, &record).await
+    let warnings = lockout::warnings(worker, &record)?;
+    Ok(Incident { warnings, ..view::of(&run, &record).await? })
+}
+
+/// Applies a repeated request to the open incident. Returns the kept credentials that a longer period ends.
+fn extend(context: &Context<'_>, known: &mut Record, new: &Record) -> Result<Vec<Id>, Refusal> {
+    if known.summary.blocked {
+        check_caller(context, known)?;
+    }
+    let choices = &known.progress.choices;
+    let has_new_choice = new.progress.choices.iter().any(|(id, choice)| choices.get(id) != Some(choice));
+    if has_new_choice || (new.summary.block_only && !known.summary.block_only) {
+        return Err(Refusal::malformed(format!(
+            "nothing was changed, because this incident is open with other choices: see `keyward incident status {}`",
+            known.summary.id
+        )));
+    }
+    let mut ended = Vec::new();
+    if new.since < known.since {
+        // With a successor, the period did not decide what is kept.
+        for id in known.principal.block.spared.iter().filter(|_| known.progress.successor.is_none()) {
+            if !new.principal.block.spared.contains(id) && !choices.contains_key(&shared::item_id(context.worker, *id)?)
+            {
+                ended.push(*id);
+            }
+        }
+        known.since = new.since;
+        known.summary.since.clone_from(&new.summary.since);
+        known.progress.counted_at = None;
+    }
+    if new.summary.block_only && !ended.is_empty() {
+        return Err(Refusal::malformed(
+            "a longer period would end kept items: leave out `block_only`, or close the incident first",
+        ));
+    }
+    if !ended.is_empty() || known.summary.block_only != new.summary.block_only {
+        known.require_block_right(context)?;
+    }
+    known.summary.block_only = new.summary.block_only;
+    known.progress.disable = new.progress.disable;
+    Ok(ended)
 }
 
 pub(crate) async fn check_lockouts(context: &Context<'_>, record: &Record) -> Result<(), Refusal> {
@@ -121,7 +163,14 @@ pub(crate) async fn check_lockouts(context: &Context<'_>, record: &Record) -> Re
 }
 
 /// Stores the incident with its block in one command, and then takes the other steps of the containment as this caller.
-pub(crate) async fn begin(context: &Context<'_>, run: &Run<'_>, record: &mut Record) -> Result<(), Refusal> {
+/// The credentials in `ended` get a block of their own, which no lift removes.
+pub(crate) async fn begin(
+    context: &Context<'_>,
+    run: &Run<'_>,
+    record: &mut Record,
+    step: &str,
+    ended: &[Id],
+) -> Result<(), Refusal> {
     let (is_new, needs_block) =
         (record.timeline.is_empty(), record.has_principal() && record.progress.blocked_at.is_none());
     record.progress.block_refusal = record.principal.missing_right(context)?.filter(|_| needs_block);
@@ -129,9 +178,16 @@ pub(crate) async fn begin(context: &Context<'_>, run: &Run<'_>, record: &mut Rec
     (record.progress.responder, record.progress.is_containing) = (Some(Author::of(context)?), true);
     record.progress.search = Search::new(record.has_principal());
     record.summary.blocked |= blocks;
-    let verb = if is_new { "opened the incident" } else { "repeated the containment" };
+    let item_block = Id::random(run.worker.app.barrier.entropy());
+    if !ended.is_empty() {
+        record.principal.block.spared.retain(|id| !ended.contains(id));
+        record.progress.item_block = Some(item_block);
+        record.progress.is_distributed = false;
+        // They worked until now, so their reads count too.
+        record.progress.counted_at = None;
+    }
     record.push_event(
-        run.event(format!("{verb}{}", if blocks { ", and blocked the principal" } else { "" }), context.request.id),
+        run.event(format!("{step}{}", if blocks { ", and blocked the principal" } else { "" }), context.request.id),
     );
     let (parts, mut notifications) = (if is_new { record.changed_parts(run.worker)? } else { Vec::new() }, Vec::new());
     if is_new {
@@ -140,7 +196,10 @@ pub(crate) async fn begin(context: &Context<'_>, run: &Run<'_>, record: &mut Rec
     }
     name_in_audit(context, record);
     let decide = |draft: &mut Draft<'_>| {
-        if blocks {
+        if !ended.is_empty() {
+            Block { ids: ended.to_vec(), ..Block::default() }.put(draft, item_block)?;
+        }
+        if blocks || !ended.is_empty() {
             record.progress.blocked_at = Some(draft.now());
             record.principal.block.put(draft, record.id)?;
         }
@@ -186,10 +245,22 @@ async fn prepare(context: &Context<'_>, run: &Run<'_>) -> Result<Record, Refusal
         opened_at: time(now),
         closed_at: None,
         blocked: false,
+        block_only: input::flag(params, "block_only")?,
     };
     let id = Id(Ulid::new(now, run.worker.app.barrier.entropy()).0.to_be_bytes());
     let (principal, progress, lists) = (Principal::default(), Progress::default(), Lists::default());
     let mut record = Record { id, summary, since, opened: now, principal, progress, timeline: Vec::new(), lists };
+    let session = context.session()?;
+    record.progress.opener = Some(session.token.entity.unwrap_or(Id(session.audit_id.hash)));
+    let keep = input::ids(params, "keep")?;
+    let end = input::ids(params, "end")?;
+    if !keep.is_disjoint(&end) || (record.summary.block_only && !end.is_empty()) {
+        return Err(Refusal::malformed("`end` excludes `block_only`, and `keep` for the same item"));
+    }
+    record.progress.choices.extend(keep.into_iter().map(|id| (id, Choice::Keep)));
+    record.progress.choices.extend(end.into_iter().map(|id| (id, Choice::End)));
+    let needs_principal =
+        offboard || since.is_some() || record.summary.block_only || !record.progress.choices.is_empty();
     match (name, path) {
         _ if successor.is_some() && !offboard => return Err(Refusal::malformed("`successor` needs `offboard`")),
         _ if disables && rotates => return Err(Refusal::malformed("`disable` excludes `generate` and `overlap`")),
@@ -197,16 +268,19 @@ async fn prepare(context: &Context<'_>, run: &Run<'_>) -> Result<Record, Refusal
             record.principal = find_principal(context, name.expose()).await?;
             record.summary.target = record.principal.name.clone();
         }
-        (None, Some(path)) if !offboard && since.is_none() => set_secret(run, &mut record, &path, disables)?,
+        (None, Some(path)) if !needs_principal => set_secret(run, &mut record, &path, disables)?,
         _ => {
             return Err(Refusal::malformed(
-                "give either `principal`, which takes `since` and `offboard`, or `secret`, which takes `disable`, `generate` and `overlap`",
+                "give either `principal`, which takes `since`, `offboard`, `block_only`, `keep` and `end`, or `secret`, which takes `disable`, `generate` and `overlap`",
             ));
         }
     }
-    if let Some(name) = successor {
-        set_successor(context, &mut record, &name).await?;
+    if let Some(successor) = Successor::of(context, &record.principal).await? {
+        record.principal.entity.ok_or_else(successor::unfit)?;
+        record.principal.block.successor = Some(successor.entity);
+        record.progress.successor = Some(successor.author);
     }
+    shared::spare(run.worker, &mut record).await?;
     Ok(record)
 }
 
@@ -244,44 +318,5 @@ fn set_secret(run: &Run<'_>, record: &mut Record, path: &str, disables: bool) ->
     let status = if state.current.is_some() { ExposureStatus::Current } else { ExposureStatus::Unknown };
     record.lists.secrets.push(ExposedVersion::new(path.clone(), state.current, state.owner, status));
     (record.summary.kind, record.summary.target) = (Kind::Secret, path);
-    Ok(())
-}
-
-async fn set_successor(context: &Context<'_>, record: &mut Record, name: &str) -> Result<(), Refusal> {
-    let (worker, tables) = (context.worker, context.worker.tables()?);
-    let unfit = || {
-        Refusal::malformed(
-            "the principal and the successor must be two people who have logged in, and the successor must still be able to",
-        )
-    };
-    let successor = principal::find(context, name).await?.ok_or_else(unfit)?;
-    let entity =
-        successor.entity.filter(|id| record.principal.entity.is_some_and(|own| own != *id)).ok_or_else(unfit)?;
-    // The schedules will act with the successor's rights.
-    if context.session()?.token.entity != Some(entity)
-        && let Some(path) = &successor.login_path
-        && !context.rights()?.allows(Operation::Update, path)
-    {
-        return Err(Refusal::Forbidden(format!("permission denied: this successor needs `update` on `{path}`").into()));
-    }
-    for alias in subjects::aliases_of(&mut Applied::of(worker)?, entity)? {
-        let is_personal = tables.mounts.iter().any(|mount| mount.id == alias.place.mount && mount.admits_people());
-        if is_personal && record.progress.successor.is_none() {
-            let login = LoginOrigin { mount: alias.place.mount, alias: alias.place.name };
-            record.progress.successor =
-                Author::of_login(context, login, alias.metadata.get("role").map(String::as_str), &successor.name)?;
-        }
-    }
-    if record.progress.successor.is_none()
-        || !worker.identity_of(entity)?.enabled
-        || worker.blocks(&[entity], Timestamp::MAX)?
-    {
-        return Err(unfit());
-    }
-    let services = Box::pin(inventory::take(worker, record)).await?.services;
-    if services.len() > HANDED_OVER_MAX {
-        return Err(Refusal::malformed(format!("at most {HANDED_OVER_MAX} tokens and secret ids can be handed over")));
-    }
-    (record.principal.block.spared, record.principal.block.successor) = (services.into_iter().collect(), Some(entity));
     Ok(())
 }

@@ -6,6 +6,7 @@ use keyward_api::incidents::{AuditFilter, Change, Event, ID_PREFIX, Item, Kind, 
 use keyward_core::error::Refusal;
 use keyward_core::formats;
 use keyward_core::pipeline::author::Author;
+use keyward_core::pipeline::context::Context;
 use keyward_core::rows::{Applied, Records, decode, works};
 use keyward_core::runtime::due::AT_ONCE;
 use keyward_core::runtime::worker::Worker;
@@ -22,6 +23,7 @@ use crate::changes::Search;
 use crate::copies::Findings;
 use crate::principal::Principal;
 use crate::secrets::ExposedVersion;
+use crate::shared::Choice;
 
 const INCIDENTS: Records<Record> = Records::new(Table::Works);
 
@@ -79,6 +81,12 @@ pub(crate) struct Progress {
     pub(crate) round: u64,
     /// The new author of the schedules.
     pub(crate) successor: Option<Author>,
+    /// The decisions about shared items, by their ids.
+    pub(crate) choices: BTreeMap<String, Choice>,
+    /// The id of the newest block of single items, which replicas need too.
+    pub(crate) item_block: Option<Id>,
+    /// The entity, or else the token, that opened it. Earlier releases did not store it.
+    pub(crate) opener: Option<Id>,
     /// The result at the close.
     pub(crate) verdict: Option<Verdict>,
 }
@@ -90,6 +98,8 @@ pub(crate) struct Lists {
     pub(crate) items: Vec<Item>,
     pub(crate) secrets: Vec<ExposedVersion>,
     pub(crate) changes: Vec<Change>,
+    /// The ids of the kept items and of the changes that a person has confirmed.
+    pub(crate) confirmed: Vec<String>,
     /// The audit filters and names in reports of the tokens that were found.
     pub(crate) filters: Vec<AuditFilter>,
     pub(crate) names: Vec<String>,
@@ -107,6 +117,7 @@ impl Record {
             items: read_parts(worker, id, b'i')?,
             secrets: read_parts(worker, id, b's')?,
             changes: read_parts(worker, id, b'c')?,
+            confirmed: read_parts(worker, id, b'k')?,
             filters: read_parts(worker, id, b'f')?,
             names: read_parts(worker, id, b'n')?,
         };
@@ -120,13 +131,15 @@ impl Record {
 
     /// The parts of its lists that differ from the stored ones.
     pub(crate) fn changed_parts(&self, worker: &Worker) -> Result<Rows, Refusal> {
-        let (Lists { items, secrets, changes, filters, names, .. }, mut changed) = (&self.lists, Vec::new());
+        let Lists { items, secrets, changes, confirmed, filters, names, .. } = &self.lists;
+        let mut changed = Vec::new();
         let all = [
             (b'f', parts(filters)),
             (b'n', parts(names)),
             (b'i', parts(items)),
             (b's', parts(secrets)),
             (b'c', parts(changes)),
+            (b'k', parts(confirmed)),
         ];
         for (tag, bodies) in all {
             for (number, body) in (0_u32..).zip(bodies?) {
@@ -148,7 +161,9 @@ impl Record {
         if draft.get(Table::Works, &head)?.is_some_and(|row| *row.body.expose() == body) {
             return Ok(());
         }
-        formats::require(draft, formats::INCIDENTS)?;
+        // A leader of an earlier release would ignore these, and end everything.
+        let has_choices = self.summary.block_only || !self.progress.choices.is_empty();
+        formats::require(draft, if has_choices { formats::EVIDENCE } else { formats::INCIDENTS })?;
         put(draft, &head, &body)?;
         if self.is_open() { put(draft, &index, &encode(&self.due())?) } else { Ok(draft.remove(Table::Works, &index)?) }
     }
@@ -164,6 +179,15 @@ impl Record {
     /// The time before which lost evidence does not matter.
     pub(crate) fn evidence_since(&self) -> Option<Timestamp> {
         self.since.max(self.principal.created)
+    }
+
+    /// An incident that only blocks ends nothing but the items that a person has named.
+    pub(crate) fn may_end(&self, item: &Item) -> bool {
+        !self.summary.block_only || item.id.as_ref().and_then(|id| self.progress.choices.get(id)) == Some(&Choice::End)
+    }
+
+    pub(crate) fn require_block_right(&self, context: &Context<'_>) -> Result<(), Refusal> {
+        self.principal.missing_right(context)?.map_or(Ok(()), |missing| Err(Refusal::Forbidden(missing.into())))
     }
 
     /// The time at which the reads must be counted once more.

@@ -137,7 +137,8 @@ async fn resume(worker: &Worker, id: Id) -> Result<bool, Refusal> {
             contain::advance(&run, &mut record).await?;
         } else {
             record.progress.responder = None;
-            for item in record.lists.items.iter_mut().filter(|item| item.state == ItemState::Pending) {
+            let is_ending = record.progress.is_containing;
+            for item in record.lists.items.iter_mut().filter(|item| is_ending && item.state == ItemState::Pending) {
                 (item.state, item.detail) = (ItemState::Refused, Some(CALLER_GONE.into()));
             }
         }

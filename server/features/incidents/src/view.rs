@@ -16,7 +16,7 @@ use crate::principal::REVOKE_PATH;
 use crate::record::{Record, time};
 use crate::run::{Run, cause, escaped};
 use crate::secrets::ExposedVersion;
-use crate::{changes, contain, copies, declared, retire, secrets, sessions};
+use crate::{changes, contain, copies, declared, retire, review, secrets, sessions};
 
 /// The most versions in a response.
 const SECRETS_MAX: usize = 10_000;
@@ -50,13 +50,14 @@ pub(crate) async fn refresh(run: &Run<'_>, record: &mut Record) -> Result<(), Re
 
 /// The path on which `list` shows the accessor or certificate that an item names.
 fn list_path(item: &Item) -> Option<String> {
-    let (name, is_spared) = (item.name.as_str(), item.state == ItemState::HandedOver);
+    let name = item.name.as_str();
+    let has_accessor = item.id.is_some() || item.state == ItemState::HandedOver;
     let folder = name.rsplit_once('/').map_or("", |(folder, _)| folder);
     match item.kind.as_str() {
         "certificate" => Some(format!("{}/certs/", folder.rsplit_once(" (").map_or("", |(_, mount)| mount))),
         "acme account" | "acme binding key" | "tenant invitation" => Some(format!("{folder}/")),
-        "token" if is_spared => Some(ACCESSORS_PATH.to_owned()),
-        "secret id" if is_spared => {
+        "token" if has_accessor => Some(ACCESSORS_PATH.to_owned()),
+        "secret id" if has_accessor => {
             let role = name.split_once(" of ").map_or("", |(_, role)| role);
             Some(format!("auth/{}/secret-id/", role.replace(" role ", "/role/")))
         }
@@ -101,8 +102,8 @@ pub(crate) async fn of(run: &Run<'_>, record: &Record) -> Result<Incident, Refus
         detail: Some(cause.clone()),
         ..contain::item("block".into(), format!("of {}", record.summary.target))
     });
-    let (mut summary, mut items) =
-        (record.summary.clone(), block.chain(lists.items.iter().cloned()).collect::<Vec<_>>());
+    let mut summary = record.summary.clone();
+    let mut items: Vec<_> = block.chain(lists.items.iter().map(|item| review::describe(record, item))).collect();
     items.retain(|item| item.kind != contain::REPLICA || item.state.is_exposed());
     conceal(run, std::slice::from_mut(&mut summary), &mut items).await?;
     items.extend(retire::items(record));
@@ -110,13 +111,15 @@ pub(crate) async fn of(run: &Run<'_>, record: &Record) -> Result<Incident, Refus
     gaps.extend(lists.findings.gap.clone());
     let has_users = !record.has_principal() && record.is_open() && summary.target != HIDDEN;
     let users = if has_users { users(run, record, &mut gaps).await? } else { Vec::new() };
-    let rights = run.worker.rights(run.caller.session())?;
-    let sees_changes = [SEARCH_PATH, RESOLVE_PATH].iter().all(|path| rights.allows(Operation::Update, path));
+    let sees_changes = sees_changes(run)?;
     if !sees_changes && !lists.changes.is_empty() {
         gaps.push(format!("its changes are shown only with `update` on `{SEARCH_PATH}` and `{RESOLVE_PATH}`"));
     }
-    let is_exposed =
-        items.iter().any(|it| it.state.is_exposed()) || lists.secrets.iter().any(|it| it.shown.state.is_exposed());
+    let unreviewed = review::unreviewed(record);
+    let is_exposed = summary.block_only
+        || !unreviewed.is_empty()
+        || items.iter().any(Item::is_exposed)
+        || lists.secrets.iter().any(|it| it.shown.state.is_exposed());
     let verdict = match (is_exposed, gaps.is_empty()) {
         (true, _) => Verdict::Exposed,
         (false, false) => Verdict::Incomplete,
@@ -125,7 +128,7 @@ pub(crate) async fn of(run: &Run<'_>, record: &Record) -> Result<Incident, Refus
     let part = |is_exposed: bool| {
         lists.secrets.iter().filter(move |it| it.is_visible && it.shown.state.is_exposed() == is_exposed)
     };
-    Ok(Incident {
+    let mut shown = Incident {
         summary,
         verdict: progress.verdict.unwrap_or(verdict),
         timeline: record.timeline.clone(),
@@ -139,11 +142,17 @@ pub(crate) async fn of(run: &Run<'_>, record: &Record) -> Result<Incident, Refus
         lockouts: Vec::new(),
         gaps,
         notes: notes(record)
-            .into_iter()
-            .chain(lists.findings.notes.iter().cloned())
-            .chain(declared::notes(run.worker, record))
-            .collect(),
-    })
+        unreviewed: unreviewed.iter().filter(|_| sees_changes).map(|change| change.record_id.clone()).collect(),
+        warnings: Vec::new(),
+        next: Vec::new(),
+    };
+    shown.next = review::next_steps(record, &shown);
+    Ok(shown)
+}
+
+pub(crate) fn sees_changes(run: &Run<'_>) -> Result<bool, Refusal> {
+    let rights = run.worker.rights(run.caller.session())?;
+    Ok([SEARCH_PATH, RESOLVE_PATH].iter().all(|path| rights.allows(Operation::Update, path)))
 }
 
 fn gaps(record: &Record, now: Timestamp) -> Vec<String> {
@@ -173,7 +182,11 @@ fn notes(record: &Record) -> Vec<String> {
         ),
         (
             !principal.block.spared.is_empty(),
-            "the person may still know the tokens and secret ids that were handed over: replace them soon",
+            "the principal may know the credentials that were kept or handed over: replace them soon",
+        ),
+        (
+            record.summary.block_only && record.is_open(),
+            "`keyward incident lift` undoes this block; certificates and leased accounts still work elsewhere",
         ),
         (record.lists.secrets.len() > SECRETS_MAX, "not all versions are listed: see `keyward report exposure`"),
     ];

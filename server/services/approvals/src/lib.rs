@@ -26,3 +26,4 @@ pub use self::kind::{Kind, install};
 pub use self::person::Person;
 pub use self::rows::State;
 pub use self::settings::Settings;
+pub use self::team::shortage_without;

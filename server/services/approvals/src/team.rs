@@ -3,19 +3,21 @@
 use std::collections::BTreeSet;
 
 use keyward_core::error::Refusal;
+use keyward_core::identity::origins;
 use keyward_core::identity::subjects::rows::{self as subjects, AliasKind, Rows as _};
 use keyward_core::pipeline::endpoint::Engine;
 use keyward_core::rows::Applied;
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::Mount;
 use keyward_core::tables::policies;
-use keyward_model::{Id, Table};
+use keyward_model::{Id, Table, Timestamp};
 use keyward_policy::{AclRequest, Operation, Subject, sanitize_policies};
 
 use crate::administration;
 use crate::approver::CHANGES_PATH;
 use crate::independence::{self, Dependence};
 use crate::person::{Login, Origin, Person};
+use crate::settings::Settings;
 
 /// The most accounts of one auth method among which approvers are counted.
 const ACCOUNTS_MAX: usize = 5000;
@@ -27,9 +29,42 @@ const APPROVERS_MAX: usize = 50;
 /// # Errors
 /// A row cannot be read.
 pub(crate) fn shortage(worker: &Worker, approvals: u32) -> Result<Option<String>, Refusal> {
-    let (approvers, needed, mut state) = (approvers(worker)?, approvals as usize, Applied::of(worker)?);
+    shortage_among(worker, approvers(worker)?, approvals as usize, &[])
+}
+
+/// Returns a warning if the principal with these origins is an approver, and too few others are left.
+///
+/// # Errors
+/// A row cannot be read.
+pub fn shortage_without(worker: &Worker, leaving: &[Id]) -> Result<Option<String>, Refusal> {
+    let needed = Settings::load(&mut Applied::of(worker)?)?.approvals as usize;
+    let approvers = if needed == 0 { Vec::new() } else { approvers(worker)? };
+    if !approvers.iter().flat_map(Person::origins).any(|id| leaving.contains(&id)) {
+        return Ok(None);
+    }
+    // The detailed cause names people and their actions, which this caller may not see.
+    Ok(shortage_among(worker, approvers, needed, leaving)?.map(|_| {
+        format!(
+            "too few approvers remain for changes, including a lift of this block: \
+             a team needs {} independent persons with `update` on `{CHANGES_PATH}`",
+            needed + 1
+        )
+    }))
+}
+
+fn shortage_among(
+    worker: &Worker,
+    approvers: Vec<Person>,
+    needed: usize,
+    leaving: &[Id],
+) -> Result<Option<String>, Refusal> {
+    let mut state = Applied::of(worker)?;
     let (notes, mut persons) = (administration::in_force(&mut state)?, Vec::<Person>::new());
     for approver in approvers {
+        let ids = approver.origins();
+        if ids.iter().any(|id| leaving.contains(id)) || worker.blocks(&ids, Timestamp::MAX)? {
+            continue;
+        }
         let mut is_new = true;
         for known in &persons {
             is_new = is_new && !independence::is_same_person(&mut state, known, &approver)?;
@@ -84,6 +119,7 @@ fn approvers(worker: &Worker) -> Result<Vec<Person>, Refusal> {
                 && policies::compile(&tables.policies, &names, subject, now).decide(&request).allowed
             {
                 let token = Id::random(worker.app.barrier.entropy());
+                let lineage = vec![origins::of_alias(mount.id, &name)];
                 found.push(Person {
                     login: Some(Login { mount: mount.id, alias: name.clone(), at: now }),
                     name,
@@ -95,6 +131,7 @@ fn approvers(worker: &Worker) -> Result<Vec<Person>, Refusal> {
                     family: token,
                     origin: Origin {
                         person_mounts: Some(mounts().map(|mount| mount.id).collect()),
+                        lineage,
                         ..Origin::default()
                     },
                 });

@@ -129,7 +129,7 @@ impl Page<'_> {
                 escape(&item.kind),
                 escape(&item.name),
                 number(Some(item.count)),
-                state(item.state.label(), item.detail.as_deref(), item.state.is_exposed()),
+                state(item.label(), item.detail.as_deref(), item.is_exposed()),
                 time(item.ended_at.as_deref()),
                 time(item.expires.as_deref()),
                 self.step(item.request_id.as_deref()),

@@ -28,6 +28,8 @@ pub const EXEMPT: &[&str] = &[
     "sys.backups.status",
     "sys.cluster.members",
     "sys.ha-status",
+    "sys.incidents.contain",
+    "sys.incidents.end",
     "sys.incidents.open",
     "sys.leases.revoke",
     "sys.leases.revoke-force",

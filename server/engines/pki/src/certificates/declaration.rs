@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use keyward_core::error::Refusal;
-use keyward_core::pipeline::certificates::{Certificate, Certificates, Kind, Page, Revocation};
+use keyward_core::pipeline::certificates::{Certificate, Certificates, KeyHolder, Kind, Page, Revocation};
 use keyward_core::runtime::worker::Worker;
 use keyward_model::{Id, Timestamp};
 use serde_json::json;
@@ -11,7 +11,7 @@ use serde_json::json;
 use super::stored::{self, CERTS, StoredCertificate};
 use crate::authority::{Authority, DEFAULT, Issuer};
 use crate::role::{ROLES, Role};
-use crate::x509;
+use crate::x509::{self, der, oid};
 
 pub(crate) static DECLARATION: Certificates = Certificates {
     list_route: "certs/",
@@ -64,10 +64,24 @@ fn page(worker: &Worker, mount: Id, after: Option<&[u8]>) -> Result<Page, Refusa
             is_revoked: revoked.is_some(),
             is_superseded,
             has_revoked_issuer,
+            key_holder: key_holder(&parsed, &authorities),
             ..describe(&parsed)
         };
         Ok((!is_own).then_some(found))
     })
+}
+
+fn key_holder(certificate: &x509::Certificate, authorities: &[(Id, Arc<Authority>)]) -> KeyHolder {
+    if certificate.is_ca {
+        let mut keys = authorities.iter().filter_map(|(_, authority)| authority.key_for(&certificate.public_key));
+        return if keys.any(|key| key.is_internal) { KeyHolder::ThisServer } else { KeyHolder::Service };
+    }
+    let server_auth = der::oid(oid::SERVER_AUTH);
+    let usages = certificate.extensions.iter().find(|extension| extension.id == oid::EXTENDED_KEY_USAGE);
+    let may_serve = usages.is_none_or(|it| it.value.windows(server_auth.len()).any(|usage| usage == server_auth));
+    let names = &certificate.names;
+    let has_address = !(names.dns.is_empty() && names.ips.is_empty() && names.uris.is_empty());
+    if may_serve && has_address { KeyHolder::Service } else { KeyHolder::Requester }
 }
 
 fn authorities(worker: &Worker) -> Result<Vec<(Id, Arc<Authority>)>, Refusal> {
@@ -146,6 +160,7 @@ fn describe(certificate: &x509::Certificate) -> Certificate {
         is_revoked: false,
         is_superseded: false,
         has_revoked_issuer: false,
+        key_holder: KeyHolder::Service,
         requester: None,
     }
 }

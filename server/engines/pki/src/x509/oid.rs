@@ -21,6 +21,7 @@ pub(crate) const CERTIFICATE_POLICIES: &[u8] = &[85, 29, 32];
 pub(crate) const AUTHORITY_KEY_ID: &[u8] = &[85, 29, 35];
 pub(crate) const EXTENDED_KEY_USAGE: &[u8] = &[85, 29, 37];
 pub(crate) const AUTHORITY_INFO_ACCESS: &[u8] = &[43, 6, 1, 5, 5, 7, 1, 1];
+pub(crate) const SERVER_AUTH: &[u8] = &[43, 6, 1, 5, 5, 7, 3, 1];
 pub(crate) const CPS: &[u8] = &[43, 6, 1, 5, 5, 7, 2, 1];
 pub(crate) const USER_NOTICE: &[u8] = &[43, 6, 1, 5, 5, 7, 2, 2];
 pub(crate) const OCSP: &[u8] = &[43, 6, 1, 5, 5, 7, 48, 1];

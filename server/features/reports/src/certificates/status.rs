@@ -133,6 +133,7 @@ mod tests {
             is_revoked: false,
             is_superseded: false,
             has_revoked_issuer: false,
+            key_holder: keyward_core::pipeline::certificates::KeyHolder::Service,
             requester: Some(Requester::named(by)),
         }
     }

@@ -1,0 +1,118 @@
+//! A request that changes an incident, and the callers who may send one.
+
+use keyward_approvals::changes::{self, Change};
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::context::Context;
+use keyward_core::runtime::queue::RowLock;
+use keyward_notifications::{Notification, enqueue};
+use keyward_state::Draft;
+
+use crate::record::{self, Record};
+use crate::run::Run;
+use crate::{input, review};
+
+pub(crate) struct Update<'a> {
+    context: &'a Context<'a>,
+    pub(crate) run: Run<'a>,
+    pub(crate) record: Box<Record>,
+    pub(crate) reason: Option<String>,
+    _lock: RowLock,
+}
+
+/// The effect of a step on the block's row.
+#[derive(Clone, Copy)]
+pub(crate) enum BlockWrite<'a> {
+    None,
+    Plain,
+    /// Something works again, which needs an approval.
+    Widening(&'a Change),
+}
+
+pub(crate) fn name_in_audit(context: &Context<'_>, record: &Record) {
+    context.name_object(&format!("sys/incidents/{}", record.summary.id), "");
+    context.update_audit(|audit| keyward_approvals::kind::set_audit_id(audit, &record.summary.id));
+}
+
+/// Refuses a caller that stems from the principal, even if the block spares it or was lifted.
+pub(crate) fn check_caller(context: &Context<'_>, record: &Record) -> Result<(), Refusal> {
+    let origins = context.worker.origins(context.session()?)?;
+    if origins.iter().any(|id| record.principal.block.ids.contains(id)) {
+        let text = "permission denied: this token stems from the incident's principal, so somebody else must do this";
+        return Err(Refusal::Forbidden(text.into()));
+    }
+    Ok(())
+}
+
+impl<'a> Update<'a> {
+    pub(crate) async fn of(context: &'a Context<'a>, id: &str) -> Result<Self, Refusal> {
+        let id = record::parse_id(id)?;
+        let reason = input::text(context.params, "reason")?;
+        let lock = RowLock::acquire(context.worker, &record::key(id)).await;
+        let record = Box::new(Record::load(context.worker, id)?);
+        name_in_audit(context, &record);
+        check_caller(context, &record)?;
+        Ok(Self { context, run: Run::of(context)?, record, reason, _lock: lock })
+    }
+
+    pub(crate) fn if_open(self) -> Result<Self, Refusal> {
+        if self.record.is_open() { Ok(self) } else { Err(Refusal::malformed("the incident is closed: open a new one")) }
+    }
+
+    /// Requires a block, and the right to make it.
+    pub(crate) fn if_blocking(self) -> Result<Self, Refusal> {
+        if !self.record.summary.blocked {
+            return Err(Refusal::malformed("this incident blocks nobody"));
+        }
+        self.record.require_block_right(self.context).map(|()| self)
+    }
+
+    /// Refuses a caller whose user or role the principal changed, since it may have chosen the password.
+    pub(crate) fn if_independent(self) -> Result<Self, Refusal> {
+        let worker = self.context.worker;
+        let origins = worker.origins(self.context.session()?)?;
+        let progress = &self.record.progress;
+        // Without these exceptions, nobody could finish the incident of an administrator who created everybody.
+        let is_opener = progress.opener.is_none_or(|id| origins.contains(&id));
+        let is_successor = self.record.principal.block.successor.is_some_and(|id| origins.contains(&id));
+        if is_opener || is_successor {
+            return Ok(self);
+        }
+        let cause = if review::changed_accounts(worker, &self.record)?.iter().any(|id| origins.contains(id)) {
+            "the principal changed your user or role, and nobody has confirmed that"
+        } else if progress.search.is_running && progress.responder.is_some() && self.record.is_open() {
+            "the search for the principal's changes is still running"
+        } else {
+            return Ok(self);
+        };
+        Err(Refusal::Forbidden(format!("permission denied: {cause}; ask whoever opened the incident").into()))
+    }
+
+    /// The text of a step in the timeline.
+    pub(crate) fn describe(&self, step: &str) -> String {
+        self.reason.as_ref().map_or_else(|| step.to_owned(), |reason| format!("{step}: {reason}"))
+    }
+
+    /// Adds the step to the timeline, and writes the record without its lists.
+    pub(crate) async fn commit(
+        &mut self,
+        step: &str,
+        notifications: &[Notification],
+        block: BlockWrite<'_>,
+    ) -> Result<(), Refusal> {
+        let event = self.run.event(self.describe(step), self.context.request.id);
+        self.record.push_event(event);
+        let decide = |draft: &mut Draft<'_>| {
+            if let BlockWrite::Widening(change) = block {
+                changes::gate(draft, self.context.authorizer()?, change)?;
+            }
+            if !matches!(block, BlockWrite::None) {
+                self.record.principal.block.put(draft, self.record.id)?;
+            }
+            for notification in notifications {
+                enqueue(draft, &notification.clone().field("by", self.run.caller_name()))?;
+            }
+            self.record.put_head(draft)
+        };
+        self.context.write_step(decide).await
+    }
+}
