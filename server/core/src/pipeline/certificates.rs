@@ -155,6 +155,9 @@ pub struct Requester {
     /// The caller's [origins](crate::identity::origins), by which an incident finds the certificate.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub origins: Vec<Id>,
+    /// The time of the request, since validity can be backdated. Earlier releases did not store it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub at: Option<Timestamp>,
 }
 
 impl Certificates {
@@ -237,7 +240,7 @@ impl Requester {
             requester.ancestors.push(Self::of_session(worker, &found));
             parent.clone_from(&found.parent);
         }
-        Ok(Self { origins: worker.lineage(session)?, ..requester })
+        Ok(Self { origins: worker.lineage(session)?, at: Some(worker.app.barrier.effective_now()), ..requester })
     }
 
     /// A caller without a token, such as `acme account …`.
@@ -261,6 +264,7 @@ impl Requester {
             external: token.external.as_ref().map(|external| external.ids),
             ancestors: Vec::new(),
             origins: Vec::new(),
+            at: None,
         }
     }
 }

@@ -374,9 +374,7 @@ impl Scan<'_> {
                     None => (End::Expiry, Some(certificate.not_after)),
                 };
                 let is_shared = certificate.kind != keyward_core::pipeline::certificates::Kind::User;
-                let shared = expires.is_none().then(|| {
-                    SharedItem::certificate(&certificate.serial, certificate.key_holder, certificate.not_before)
-                });
+                let shared = expires.is_none().then(|| SharedItem::certificate(&certificate));
                 if self.block.issued_before.is_none() || known.contains(name.as_str()) {
                     self.found.holdings.push(Holding {
                         is_shared,

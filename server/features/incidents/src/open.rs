@@ -24,7 +24,7 @@ use crate::secrets::{self, ExposedVersion};
 use crate::shared::{self, Choice};
 use crate::successor::{self, Successor};
 use crate::update::{check_caller, name_in_audit};
-use crate::{contain, input, lockout, retire, rotate, view};
+use crate::{contain, input, lockout, retire, review, rotate, view};
 
 pub(crate) const FIELDS: &[Field] = &[
     Field::text("principal"),
@@ -178,6 +178,10 @@ pub(crate) async fn begin(
     (record.progress.responder, record.progress.is_containing) = (Some(Author::of(context)?), true);
     record.progress.search = Search::new(record.has_principal());
     record.summary.blocked |= blocks;
+    if ended.iter().any(|id| record.principal.block.spared.contains(id)) {
+        review::reopen_changes(record);
+        run.save_lists(record).await?;
+    }
     let item_block = Id::random(run.worker.app.barrier.entropy());
     if !ended.is_empty() {
         record.principal.block.spared.retain(|id| !ended.contains(id));

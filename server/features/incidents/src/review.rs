@@ -65,6 +65,13 @@ pub(crate) fn confirm(record: &mut Record, ids: &BTreeSet<String>, sees_changes:
     Ok(())
 }
 
+/// Withdraws the confirmations of changes, because a credential that was kept may have repeated them.
+pub(crate) fn reopen_changes(record: &mut Record) {
+    let changes: HashSet<&String> = record.lists.changes.iter().map(|change| &change.record_id).collect();
+    // A stored list cannot become shorter.
+    record.lists.confirmed.iter_mut().filter(|id| changes.contains(&**id)).for_each(String::clear);
+}
+
 /// The steps that are left. Those about one thing are alternatives.
 pub(crate) fn next_steps(record: &Record, shown: &Incident) -> Vec<NextStep> {
     let incident = &shown.summary.id;
@@ -76,8 +83,9 @@ pub(crate) fn next_steps(record: &Record, shown: &Incident) -> Vec<NextStep> {
         let command = format!("keyward incident {step} {arguments}");
         steps.push(NextStep { about: about.into(), text: text.into(), step: step.into(), body, command });
     };
+    let is_left = |item: &Item| matches!(item.state, ItemState::Pending | ItemState::Refused) && !item.suspended;
     for (applies, step, text) in [
-        (shown.items.iter().any(|it| it.state == ItemState::Refused), "retry", "with the missing right"),
+        (shown.items.iter().any(is_left), "retry", "with the rights to end what is left"),
         (shown.summary.block_only && shown.summary.blocked, "contain", "unless the alarm was false"),
         (shown.totals.automatic > 0, "rotate", "to replace secrets"),
         (shown.verdict == Verdict::Clean, "close", "since nothing is exposed"),

@@ -7,7 +7,7 @@ use std::collections::HashSet;
 use keyward_api::incidents::ItemState;
 use keyward_core::error::Refusal;
 use keyward_core::identity::origins;
-use keyward_core::pipeline::certificates::KeyHolder;
+use keyward_core::pipeline::certificates::{Certificate, KeyHolder};
 use keyward_core::runtime::worker::Worker;
 use keyward_model::{Id, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -51,8 +51,9 @@ impl SharedItem {
         Self { id, created, form: Form::Credential { name, origins: origins.to_vec() } }
     }
 
-    pub(crate) fn certificate(serial: &str, holder: KeyHolder, created: Timestamp) -> Self {
-        Self { id: origins::of_accessor(serial), created, form: Form::Certificate(holder) }
+    pub(crate) fn certificate(certificate: &Certificate) -> Self {
+        let created = certificate.requester.as_ref().and_then(|it| it.at).unwrap_or(certificate.not_before);
+        Self { id: origins::of_accessor(&certificate.serial), created, form: Form::Certificate(certificate.key_holder) }
     }
 
     pub(crate) fn schedule(path: &str, created: Timestamp) -> Self {
