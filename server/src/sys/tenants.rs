@@ -88,7 +88,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "sys.tenants.resume",
         pattern: "tenants/*/resume",
-        effect: Effect::Widens(Safeguard::Policy),
+        effect: Effect::Widens(Safeguard::Approval),
         verb: "resume",
         handler: Handler::Async(|context, name| Box::pin(set_status(context, name, Status::Active))),
         ..WRITE
@@ -242,11 +242,17 @@ async fn set_status(context: &Context<'_>, name: &str, status: Status) -> Result
     require_sudo(context, name)?;
     let object = if status == Status::Active { "resumed tenant" } else { "suspended tenant" };
     context.update_audit(|audit| audit.object = Some(object));
-    let set = |record: &mut Record| {
+    let set = |draft: &mut Draft<'_>| {
+        let mut record = existing(draft, name)?;
+        if status == Status::Active && record.settings.status != status {
+            let change = Change::new("tenant", format!("resume the tenant {}", quote(name)));
+            changes::gate(draft, context.authorizer()?, &change)?;
+        }
         record.settings.status = status;
-        Ok(())
+        directory::put(draft, &record)?;
+        Ok(record)
     };
-    Ok(ApiResponse::data(&describe(context, &edit(context, name, set).await?)?))
+    Ok(ApiResponse::data(&describe(context, &context.write(set).await?)?))
 }
 
 async fn delete(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
@@ -279,20 +285,6 @@ fn add(draft: &mut Draft<'_>, name: &str, changes: &Changes) -> Result<Record, R
     directory::put(draft, &record)?;
     draft.in_tenant(&record, |draft| put_first_rows(draft, false))?;
     Ok(record)
-}
-
-async fn edit(
-    context: &Context<'_>,
-    name: &str,
-    change: impl Fn(&mut Record) -> Result<(), Refusal>,
-) -> Result<Record, Refusal> {
-    let edit = |draft: &mut Draft<'_>| {
-        let mut record = existing(draft, name)?;
-        change(&mut record)?;
-        directory::put(draft, &record)?;
-        Ok(record)
-    };
-    context.write(edit).await
 }
 
 /// Returns `None` if there is no such tenant.

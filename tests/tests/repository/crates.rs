@@ -60,7 +60,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
         "server/engines/database",
         &["server/integrations/sql", "server/services/approvals", "server/engines/leases", "server/services/usage"],
     ),
-    ("server/engines/aws-sts", &["server/engines/leases", "server/services/usage"]),
+    ("server/engines/aws-sts", &["server/engines/leases", "server/services/approvals", "server/services/usage"]),
     ("server/engines/pki", &["server/services/approvals", "server/engines/leases"]),
     ("server/engines/transit", &["crypto/transit-keys", "server/services/approvals"]),
     ("server/engines/ssh", &["server/services/approvals"]),

@@ -1,5 +1,6 @@
 //! `sys/oauth/denied`: the deny lists of access tokens and SVIDs.
 
+use keyward_approvals::changes::{self, Change};
 use keyward_core::error::Refusal;
 use keyward_core::identity::external::denied::{self, Addition, DENIALS_MAX, Entry, OWN_DENIALS_MAX, Target};
 use keyward_core::pipeline::author;
@@ -52,7 +53,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "sys.oauth.denied.remove",
         pattern: "oauth/denied/*",
-        effect: Effect::Widens(Safeguard::Policy),
+        effect: Effect::Widens(Safeguard::Approval),
         verbs: &[Operation::Delete],
         handler: Handler::Async(|context, id| Box::pin(remove(context, id))),
         ..WRITE
@@ -130,7 +131,15 @@ fn requested(context: &Context<'_>) -> Result<Entry, Refusal> {
 async fn remove(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
     entries::require_sudo(context)?;
     let id = Id::from_uuid(id).ok_or(Refusal::malformed("the path must end with the `id` of an entry"))?;
-    context.write_with_response(|draft| denied::remove(draft, id), |()| Ok(ApiResponse::no_content())).await
+    let entry = denied::entries(context.worker)?.into_iter().find(|(other, _)| *other == id).map(describe);
+    let remove = |draft: &mut Draft<'_>| {
+        let Some(entry) = &entry else { return Ok(()) };
+        let change =
+            Change::new("deny list", "remove an entry of the deny list").with_texts(format!("{entry:#}\n"), "");
+        changes::gate(draft, context.authorizer()?, &change)?;
+        denied::remove(draft, id)
+    };
+    context.write_with_response(remove, |()| Ok(ApiResponse::no_content())).await
 }
 
 fn describe((id, entry): (Id, Entry)) -> Value {

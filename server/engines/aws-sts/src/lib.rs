@@ -134,7 +134,7 @@ const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "aws-sts.role.write",
         pattern: "roles/*",
-        effect: Effect::Widens(Safeguard::Policy),
+        effect: Effect::Widens(Safeguard::Approval),
         fields: role::FIELDS,
         handler: Handler::Async(|context, name| Box::pin(role::write(context, name))),
         ..writes(ROLE)

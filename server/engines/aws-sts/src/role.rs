@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use keyward_approvals::changes::{self, Change};
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::formats;
 use keyward_core::pipeline::context::Context;
@@ -140,6 +141,19 @@ impl Role {
             .map_or(Ok(()), |why| Err(Refusal::malformed(format!("error(s) validating supplied role data: {why}"))))
     }
 
+    /// The settings that decide what its sessions may do.
+    fn rights(&self) -> String {
+        let shown = json!({
+            "credential_type": self.credential_type,
+            "role_arns": self.role_arns,
+            "policy_arns": self.policy_arns,
+            "policy_document": self.policy_document,
+            "iam_groups": self.iam_groups,
+            "session_tags": self.session_tags,
+        });
+        format!("{shown:#}\n")
+    }
+
     fn fault(&self) -> Option<String> {
         let has_policy =
             !(self.policy_document.is_empty() && self.policy_arns.is_empty() && self.iam_groups.is_empty());
@@ -187,7 +201,14 @@ pub(crate) async fn write(context: &Context<'_>, name: &str) -> Result<ApiRespon
     let mount = context.mount()?.id;
     let decide = |draft: &mut Draft<'_>| {
         let mut role: Role = ROLES.get(draft, mount, name)?.unwrap_or_default();
+        let before = role.rights();
         role.update(context.params)?;
+        let after = role.rights();
+        if before != after {
+            let summary = format!("set the rights of the role {name:?} of {}", context.mount()?.path);
+            let change = Change::new(crate::ROLE, summary).with_texts(before, after).bound_to(&mount.0);
+            changes::gate(draft, context.authorizer()?, &change)?;
+        }
         ROLES.put(draft, mount, name, &role)
     };
     context.write_with_response(decide, |()| Ok(ApiResponse::no_content())).await

@@ -118,7 +118,7 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "database.role.write",
         pattern: "roles/*",
-        effect: Effect::Widens(Safeguard::Policy),
+        effect: Effect::Widens(Safeguard::Approval),
         existence_check: Some(|worker, _, mount, name| Ok(ROLES.parsed(worker, mount.id, name)?.is_some())),
         fields: role::FIELDS,
         handler: Handler::Async(|context, name| Box::pin(role::write(context, name))),

@@ -1,5 +1,6 @@
 //! Roles for dynamic accounts: `roles/<name>`.
 
+use keyward_approvals::changes::{self, Change};
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::rows::folder::Folder;
@@ -113,6 +114,18 @@ impl Role {
         if self.max_accounts == 0 { ACCOUNTS_DEFAULT } else { self.max_accounts }
     }
 
+    /// The settings that decide what runs as the database's administrator.
+    fn statements(&self) -> String {
+        let shown = json!({
+            "db_name": self.db_name,
+            "member_of": self.member_of,
+            "creation_statements": self.creation_statements,
+            "renew_statements": self.renew_statements,
+            "revocation_statements": self.revocation_statements,
+        });
+        format!("{shown:#}\n")
+    }
+
     fn to_response(&self) -> Value {
         let mut data = json!({
             "creation_statements": self.creation_statements,
@@ -144,17 +157,29 @@ pub(crate) fn read(context: &Context<'_>, name: &str) -> Result<ApiResponse, Ref
 
 pub(crate) async fn write(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
     let mount = context.mount()?;
-    let merge = |draft: &mut Draft<'_>| {
+    let merge = |draft: &mut Draft<'_>, is_trial: bool| {
         check_name_is_free(draft, mount.id, name)?;
-        let mut role = ROLES.get(draft, mount.id, name)?.unwrap_or_default();
-        role.update(context.params).map(|()| role)
+        let stored = ROLES.get(draft, mount.id, name)?;
+        let before = stored.as_ref().map(Role::statements).unwrap_or_default();
+        let mut role = stored.unwrap_or_default();
+        role.update(context.params)?;
+        let after = role.statements();
+        // A new role counts too, or deleting the old one first would avoid the approval.
+        if before != after {
+            let summary = format!("set the statements of the role {name:?} of {}", mount.path);
+            let change = Change::new("database role", summary).with_texts(before, after).bound_to(&mount.id.0);
+            let pass = if is_trial { changes::check } else { changes::gate };
+            pass(draft, context.authorizer()?, &change)?;
+        }
+        Ok::<_, Refusal>(role)
     };
     let mut warnings = Vec::new();
     if context.params.bool("verify")? == Some(true) {
-        warnings.extend(issue::try_role(context, mount, name, &context.write_step(merge).await?).await?);
+        let role = context.write_step(|draft| merge(draft, true)).await?;
+        warnings.extend(issue::try_role(context, mount, name, &role).await?);
     }
     let render = |()| Ok(ApiResponse::no_content().and_warn(warnings.clone()));
-    context.write_with_response(|draft| merge(draft)?.put(draft, mount.id, name), render).await
+    context.write_with_response(|draft| merge(draft, false)?.put(draft, mount.id, name), render).await
 }
 
 /// Deletes a role. Its leases run until they expire, and cannot be renewed.

@@ -1,5 +1,6 @@
 //! Imports issuers and their keys from PEM, all or none.
 
+use keyward_approvals::changes::{self, Change};
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::runtime::worker::Worker;
@@ -12,7 +13,7 @@ use crate::authority::{Authority, Issuer, Key};
 use crate::issuance::request::{self, text};
 use crate::issuance::response::respond;
 use crate::x509::{Certificate, PrivateKey};
-use crate::{issuers, keys, offload, urls};
+use crate::{ca, issuers, keys, offload, urls};
 
 #[derive(Default)]
 pub(crate) struct Bundle {
@@ -44,8 +45,15 @@ pub(crate) async fn import(
     if let Some(index) = bundle.certificates.iter().position(|certificate| !certificate.is_ca) {
         return Err(Refusal::malformed(format!("Error parsing issuer {index}: Refusing to import non-CA certificate")));
     }
+    let mut outside = Vec::new();
+    for certificate in &bundle.certificates {
+        if !ca::is_internal(context, &certificate.public_key)? {
+            outside.push(certificate);
+        }
+    }
     let (mut keys, mut issuers) = (Ids::default(), Ids::default());
     let mut change = |draft: &mut Draft<'_>, authority: &mut Authority| -> Result<(), Refusal> {
+        gate(draft, context, authority, &outside)?;
         keys = add_keys(draft, authority, &bundle.keys)?;
         issuers = add_issuers(draft, authority, &bundle.certificates);
         Ok(())
@@ -102,6 +110,23 @@ impl Bundle {
         }
         Ok(bundle)
     }
+}
+
+/// The mount publishes its issuers, so a new one whose key somebody else has needs a second person.
+fn gate(
+    draft: &mut Draft<'_>,
+    context: &Context<'_>,
+    authority: &Authority,
+    outside: &[&Certificate],
+) -> Result<(), Refusal> {
+    let new = outside.iter().filter(|it| authority.issuers.iter().all(|issuer| issuer.certificate.der != it.der));
+    let texts: Vec<_> = new.map(|it| format!("{:?}\n{}\n", it.names.common_name, it.pem)).collect();
+    if texts.is_empty() {
+        return Ok(());
+    }
+    let mount = context.mount()?;
+    let change = Change::new(issuers::OBJECT, format!("add outside authorities to {}", mount.path));
+    changes::gate(draft, context.authorizer()?, &change.with_texts("", texts.concat()).bound_to(&mount.id.0))
 }
 
 fn add_keys(draft: &Draft<'_>, authority: &mut Authority, all: &[PrivateKey]) -> Result<Ids, Refusal> {

@@ -103,6 +103,13 @@ pub(crate) async fn generate_root(context: &Context<'_>, source: &str) -> Result
     };
     let add = |draft: &mut Draft<'_>, authority: &mut Authority| {
         issuers::check_name(authority, id, &name)?;
+        // Nobody trusts the first root of a mount yet, and nobody can take away an internal key.
+        if source != "internal" || !authority.issuers.is_empty() {
+            let summary =
+                format!("add the root {:?} with an {source} key to {}", root.names.common_name, context.mount()?.path);
+            let change = Change::new(issuers::OBJECT, summary).with_texts("", shown_body(context));
+            changes::gate(draft, context.authorizer()?, &change.bound_to(&mount.0))?;
+        }
         key.add_to(authority)?;
         authority.issuers.push(issuer.clone());
         if authority.config.default_issuer.is_none() || authority.config.default_follows_latest_issuer {
@@ -219,14 +226,11 @@ pub(crate) async fn sign_self_issued(context: &Context<'_>, reference: &str) -> 
 
 /// Stores the certificate of a new authority. With its key outside this server, it is as good as an exported key.
 async fn commit(context: &Context<'_>, new: &NewCertificate, key: &PublicKey) -> Result<(), Refusal> {
-    let (mount, tables, mut is_internal) = (context.mount()?, context.worker.tables()?, false);
-    for other in tables.mounts.iter().filter(|other| other.kind == KIND) {
-        is_internal |= Authority::find(context.worker, other.id)?.key_for(key).is_some_and(|key| key.is_internal);
-    }
+    let mount = context.mount()?;
+    let is_internal = is_internal(context, key)?;
     let name = Certificate::from_der(&new.der).map_err(Refusal::malformed)?.names.common_name;
     let summary = format!("make {name:?} an authority below {}issuer/{}", mount.path, new.issuer.to_uuid());
-    let body: Value = context.body_text().and_then(|body| serde_json::from_str(&body).ok()).unwrap_or_default();
-    let change = Change::new(issuers::OBJECT, summary).with_texts("", format!("{body:#}")).bound_to(&key.info);
+    let change = Change::new(issuers::OBJECT, summary).with_texts("", shown_body(context)).bound_to(&key.info);
     let stored = certificates::NewCertificate {
         der: &new.der,
         serial: &new.serial,
@@ -241,6 +245,22 @@ async fn commit(context: &Context<'_>, new: &NewCertificate, key: &PublicKey) ->
         certificates::store(draft, mount.id, &stored)
     };
     context.write(decide).await
+}
+
+/// Whether a mount has generated this key, and never shown it.
+pub(crate) fn is_internal(context: &Context<'_>, key: &PublicKey) -> Result<bool, Refusal> {
+    let tables = context.worker.tables()?;
+    for mount in tables.mounts.iter().filter(|mount| mount.kind == KIND) {
+        if Authority::find(context.worker, mount.id)?.key_for(key).is_some_and(|key| key.is_internal) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+fn shown_body(context: &Context<'_>) -> String {
+    let body: Value = context.body_text().and_then(|body| serde_json::from_str(&body).ok()).unwrap_or_default();
+    format!("{body:#}")
 }
 
 fn signer_of<'a>(params: &Params<'_>, authority: &'a Authority, in_path: &str) -> Result<Signer<'a>, Refusal> {

@@ -333,7 +333,7 @@ const CERTIFICATE: Endpoint = Endpoint {
 const DEFAULT_CERTIFICATE: Endpoint = Endpoint { handler: Handler::Sync(issuers::publish_default), ..CERTIFICATE };
 const ROOT: Endpoint = Endpoint {
     credential: Some(&AUTHORITY_KEY),
-    effect: Effect::Widens(Safeguard::Policy),
+    effect: Effect::Widens(Safeguard::Approval),
     verb: "create",
     fields: ca::ROOT_FIELDS,
     handler: Handler::Async(|context, source| Box::pin(ca::generate_root(context, source))),
@@ -347,7 +347,7 @@ const REQUEST: Endpoint = Endpoint {
     ..changes(keys::OBJECT)
 };
 const IMPORT: Endpoint = Endpoint {
-    effect: Effect::Widens(Safeguard::Policy),
+    effect: Effect::Widens(Safeguard::Approval),
     verb: "import",
     fields: &[Field::text("pem_bundle")],
     handler: Handler::Async(|context, _| Box::pin(bundle::import(context, "pem_bundle", true))),

@@ -19,7 +19,7 @@ pub(crate) const DEFAULT: &str = "default";
 /// The most issuers of a mount. They share one row, which every signature reads.
 const ISSUERS_MAX: usize = 32;
 
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Authority {
     pub(crate) issuers: Vec<Issuer>,
     /// The id of the issuer for roles that name none; or empty.

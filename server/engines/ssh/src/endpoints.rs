@@ -60,6 +60,7 @@ pub(crate) const ROLES: &[Endpoint] = &[
     Endpoint {
         name: "ssh.role.write",
         pattern: "roles/*",
+        effect: Effect::Widens(Safeguard::Policy),
         fields: role::FIELDS,
         handler: Handler::Async(|context, name| Box::pin(role::write(context, name))),
         ..on_role(writes(ROLE), Action::Administer)
@@ -205,5 +206,5 @@ const fn reads(object: &'static str) -> Endpoint {
 
 const fn writes(object: &'static str) -> Endpoint {
     let audit = AuditSpec { engine: KIND, ..AuditSpec::config(object) };
-    Endpoint { audit, effect: Effect::Widens(Safeguard::Policy), ..Endpoint::WRITE }
+    Endpoint { audit, effect: Effect::Widens(Safeguard::Approval), ..Endpoint::WRITE }
 }

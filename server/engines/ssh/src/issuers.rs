@@ -14,8 +14,8 @@ use serde_json::{Map, json};
 
 use crate::authority::{Authority, DEFAULT, Issuer};
 use crate::keys::{KeyPair, KeyType, parse_public};
-use crate::offload;
 use crate::role::{self, Role, text};
+use crate::{approval, offload};
 
 /// The object in audit records and requests for approval.
 pub(crate) const OBJECT: &str = "SSH authority";
@@ -158,7 +158,9 @@ async fn change(context: &Context<'_>, edit: &Edit<'_>) -> Result<ApiResponse, R
     let mount = context.mount()?.id;
     let decide = |draft: &mut Draft<'_>| {
         let mut authority = Authority::get(draft, mount)?;
+        let before = authority.clone();
         let response = edit(draft, &mut authority)?;
+        approval::gate(draft, context, &before, &authority)?;
         authority.put(draft, mount)?;
         Ok(response)
     };

@@ -3,6 +3,7 @@
 //! `authority` holds a mount's keys, and `issuers` changes them. `terms` decides what a `role` permits, `sign` makes
 //! the certificate, and `records` remembers who asked for it. The cryptography is in `keys`.
 
+mod approval;
 mod authority;
 mod endpoints;
 mod import;

@@ -16,7 +16,7 @@ const NONE: &Value = &Value::Null;
 const HOOK: &str = "sys/hooks/deploy";
 
 /// Starts of names. These endpoints need a second server, a backup or much setup, and are held in tests of their own.
-const HELD_ELSEWHERE: [&str; 12] = [
+const HELD_ELSEWHERE: [&str; 13] = [
     "bulk",
     "identity.mfa.",
     "native.change",
@@ -25,6 +25,7 @@ const HELD_ELSEWHERE: [&str; 12] = [
     "sys.authzen.",
     "sys.cluster.join-token",
     "sys.import.items",
+    "sys.incidents.",
     "sys.mounts.migration",
     "sys.notifications.",
     "sys.snapshot.",
@@ -78,6 +79,10 @@ fn every_endpoint_that_declares_an_approval_asks_for_one() {
             ("sys/mounts/ssh", json!({ "type": "ssh" })),
             ("ssh/config/ca", json!({ "key_type": "ed25519" })),
             ("sys/tenants/shop", json!({})),
+            ("sys/tenants/shop/suspend", json!({})),
+            ("ssh/issuers/import/next", json!({ "key_type": "ed25519" })),
+            ("sys/mounts/hosts", json!({ "type": "ssh" })),
+            ("sys/mounts/aws", json!({ "type": "aws" })),
             ("identity/mfa/method/totp", json!({ "issuer": "Example", "method_name": "app" })),
             (HOOK, hook(address, "secret/db")),
         ] {
@@ -86,6 +91,9 @@ fn every_endpoint_that_declares_an_approval_asks_for_one() {
         let accessor = team.passes("GET", "sys/auth/staff", NONE).await["data"]["accessor"].take();
         let enforcement = json!({ "mfa_method_ids": "app", "auth_method_accessors": accessor });
         team.passes("POST", "identity/mfa/login-enforcement/staff", &enforcement).await;
+        let denied = team.passes("POST", "sys/oauth/denied", &json!({ "subject": "spiffe://example.test/web" })).await;
+        let denied = format!("sys/oauth/denied/{}", denied["data"]["id"].as_str().unwrap());
+        let key = json!({ "key_type": "ed25519" });
         team.require(1).await;
 
         let (mut held, fewer) = (BTreeSet::new(), json!({ "max_versions": 1 }));
@@ -110,6 +118,20 @@ fn every_endpoint_that_declares_an_approval_asks_for_one() {
             ("DELETE", "sys/mounts/auth/staff", NONE),
             ("DELETE", "ssh/config/ca", NONE),
             ("DELETE", "ssh/issuer/default", NONE),
+            ("POST", "hosts/config/ca", &key),
+            ("POST", "ssh/issuers/import", &key),
+            ("POST", "ssh/issuers/import/third", &key),
+            ("POST", "ssh/issuer/next", &json!({ "publish": true })),
+            ("POST", "ssh/config/issuers", &json!({ "default": "next" })),
+            ("POST", "db/roles/web", &json!({ "db_name": "main", "member_of": "admin", "verify": true })),
+            (
+                "POST",
+                "db/static-roles/new",
+                &json!({ "db_name": "main", "username": "new", "rotation_period": "24h", "member_of": "admin" }),
+            ),
+            ("POST", "aws/roles/web", &json!({ "credential_type": "session_token" })),
+            ("DELETE", denied.as_str(), NONE),
+            ("POST", "sys/tenants/shop/resume", NONE),
             ("DELETE", "sys/tenants/shop", NONE),
             ("DELETE", "sys/namespaces/shop", NONE),
             ("PUT", OPS, &policy("a")),
@@ -163,6 +185,52 @@ fn a_hook_is_held_if_values_can_reach_more_receivers() {
         )
         .await;
         team.passes("DELETE", HOOK, NONE).await;
+    });
+}
+
+#[test]
+fn the_approval_of_a_generated_authority_holds_for_the_repeated_request() {
+    with_team(async |team, _| {
+        for kind in ["ssh", "pki"] {
+            team.passes("POST", &format!("sys/mounts/{kind}"), &json!({ "type": kind })).await;
+        }
+        let root = json!({ "common_name": "root", "key_type": "ec" });
+        let outside = team.passes("POST", "pki/root/generate/exported", &root).await["data"]["certificate"].take();
+        team.passes("DELETE", "pki/root", NONE).await;
+        team.require(1).await;
+        team.needs_approval(
+            "POST",
+            "ssh/config/ca",
+            &json!({ "key_type": "ed25519" }),
+            "change the SSH issuers of ssh/",
+        )
+        .await;
+        team.passes("POST", "ssh/issuer/default", &json!({ "issuer_name": "first" })).await;
+        team.passes("POST", "pki/root/generate/internal", &root).await;
+        team.needs_approval(
+            "POST",
+            "pki/root/rotate/exported",
+            &root,
+            "add the root \"root\" with an exported key to pki/",
+        )
+        .await;
+        let bundle = json!({ "pem_bundle": outside });
+        team.needs_approval("POST", "pki/config/ca", &bundle, "add outside authorities to pki/").await;
+        team.passes("POST", "pki/config/ca", &bundle).await;
+    });
+}
+
+#[test]
+fn a_database_role_is_held_only_if_its_statements_change() {
+    with_team(async |team, address| {
+        mount_database(team, address).await;
+        team.passes("POST", "db/roles/web", &json!({ "db_name": "main", "creation_statements": "SELECT 1" })).await;
+        team.require(1).await;
+        team.passes("POST", "db/roles/web", &json!({ "default_ttl": "1h" })).await;
+        for name in ["creation_statements", "renew_statements", "revocation_statements"] {
+            let summary = "set the statements of the role \"web\" of db/";
+            team.needs_approval("POST", "db/roles/web", &json!({ name: "SELECT 2" }), summary).await;
+        }
     });
 }
 

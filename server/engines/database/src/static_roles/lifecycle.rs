@@ -13,6 +13,7 @@ use keyward_model::event::EventKind;
 use keyward_sql::{Creation, Database, NewAccount};
 use keyward_state::Draft;
 use keyward_wire::fields::Params;
+use serde_json::json;
 
 use super::locked::{Halt, Lock, Locked, changed_meanwhile};
 use super::passwords::test_login;
@@ -69,6 +70,15 @@ async fn create<'a>(context: &'a Context<'_>, name: &str, lock: Lock) -> Result<
     connection.check_allows(name)?;
     if params.bool("skip_import_rotation")?.is_none() && settings.member_of.is_none() {
         settings.skip_import_rotation = connection.skip_static_role_import_rotation;
+    }
+    if !settings.rotation_statements.is_empty() || settings.member_of.is_some() {
+        let Settings { db_name, username, member_of, rotation_statements, .. } = &settings;
+        let shown = json!({
+            "db_name": db_name, "username": username, "member_of": member_of, "rotation_statements": rotation_statements,
+        });
+        let summary = format!("set the statements of the static role {name:?} of {}", context.mount()?.path);
+        let change = Change::new(super::OBJECT, summary).with_texts("", format!("{shown:#}\n")).bound_to(&mount.0);
+        Box::pin(changes::consume(context.authorizer()?, &change)).await?;
     }
     let database = link::open(worker, mount, &settings).await?;
     check_users(&database, &settings).await.map_err(|halt| halt.into_refusal(SETTING_FAILED))?;
