@@ -2,6 +2,7 @@
 
 mod copies;
 mod evidence;
+mod shared;
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -98,6 +99,19 @@ impl<'a> Client<'a> {
     /// Returns the path of the incident.
     async fn open(&self, body: Value) -> String {
         format!("{PATH}/{}", self.post(PATH, body).await["data"]["summary"]["id"].as_str().unwrap())
+    }
+
+    /// Confirms each kept item and each change. The incident must be exposed until the last one.
+    async fn confirm_all(&self, path: &str) {
+        let mut incident = self.status(path).await;
+        let steps = incident["next"].take();
+        for step in
+            steps.as_array().unwrap().iter().filter(|it| it["step"] == "confirm" && it["body"]["items"].is_array())
+        {
+            assert_eq!(incident["verdict"], "exposed", "{incident}");
+            let body = json!({ "items": step["body"]["items"], "reason": "reviewed" });
+            incident = self.post(&format!("{path}/confirm"), body).await["data"].take();
+        }
     }
 
     /// The incident, after a turn of a leader that has just taken over.
@@ -314,7 +328,8 @@ fn a_successor_takes_over_schedules_and_services() {
             pairs(&incident["items"], "kind", "state"),
             "schedule handed_over, secret id handed_over, token ended, token handed_over"
         );
-        assert_eq!(incident["verdict"], "clean", "{incident}");
+        root.confirm_all(&path).await;
+        assert_eq!(root.status(&path).await["verdict"], "clean", "{incident}");
         let machine = root.token("auth/approle/login", login).await;
         assert!(service.works().await && machine.works().await && !alice.works().await && !child.works().await);
         let schedule = root.post("rotations/schedule?uri=keyward%2Bkv2://secret/prod/a", Value::Null).await;
@@ -430,6 +445,7 @@ fn its_own_write_replaces_nothing_and_a_spent_secret_id_hides_no_read() {
         );
         root.write("a", "second").await;
         root.write("b", "second").await;
+        root.confirm_all(&path).await;
         let incident = root.status(&path).await;
         assert_eq!(incident["verdict"], "incomplete", "{incident}");
         assert!(incident["gaps"].to_string().contains("certificate authority"), "{incident}");

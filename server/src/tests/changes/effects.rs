@@ -91,7 +91,8 @@ fn every_endpoint_that_declares_an_approval_asks_for_one() {
         let accessor = team.passes("GET", "sys/auth/staff", NONE).await["data"]["accessor"].take();
         let enforcement = json!({ "mfa_method_ids": "app", "auth_method_accessors": accessor });
         team.passes("POST", "identity/mfa/login-enforcement/staff", &enforcement).await;
-        let denied = team.passes("POST", "sys/oauth/denied", &json!({ "subject": "spiffe://example.test/web" })).await;
+        let denied =
+            team.passes("POST", "sys/oauth/denied", &json!({ "spiffe_id": "spiffe://example.test/web" })).await;
         let denied = format!("sys/oauth/denied/{}", denied["data"]["id"].as_str().unwrap());
         let key = json!({ "key_type": "ed25519" });
         team.require(1).await;
