@@ -37,7 +37,7 @@ impl Decision {
             errors: Vec::new(),
             terms: Terms::default(),
             obligations: Vec::new(),
-only_names: None,
+            only_names: None,
             candidates: 0,
             origins: None,
         }

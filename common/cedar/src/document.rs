@@ -202,7 +202,7 @@ impl Compiled {
                 resolved_resources: draft.resolved_resources,
                 has_default_ids: draft.has_default_ids,
                 waives_approval: draft.waives_approval,
-lists_parents: draft.lists_parents,
+                lists_parents: draft.lists_parents,
             })
         } else {
             draft.errors.order_by_key(|fault| (fault.line, fault.column));

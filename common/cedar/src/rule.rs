@@ -69,7 +69,7 @@ impl Rule {
             scope,
             terms,
             obligations,
-only_name: None,
+            only_name: None,
             policy_set: PolicySet::from_policies([policy]).ok()?,
             dependencies: OnceLock::new(),
             qualifiers: OnceLock::new(),

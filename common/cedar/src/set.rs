@@ -200,7 +200,9 @@ impl RuleSet {
             would_deny: ids(&would_deny),
             errors: ids(&errors),
             terms,
-obligations, only_names, candidates,
+            obligations,
+            only_names,
+            candidates,
             origins: None,
         }
     }

@@ -91,7 +91,7 @@ pub(crate) fn read(
                 validate(builtin, &policy, &origin, &mut draft);
             }
             if let Some(mut rule) = finish(builtin, policy, &origin, &mut draft) {
-rule.only_name = only_name;
+                rule.only_name = only_name;
                 origin.lint(&rule, compile_context, &mut draft.warnings);
                 draft.rules.push(LocatedRule { rule: Arc::new(rule), line, column });
             }
@@ -108,8 +108,9 @@ pub(crate) fn expansion(source: &Source<'_>) -> Expansion {
         let named = |names: &'static [&str]| members.iter().filter(move |member| names.contains(&&*member.name));
         let count = |names| named(names).map(|member| member.node.items().len()).sum::<usize>().max(1);
         let resources = named(&["resources"]).flat_map(|member| member.node.items());
-let parents = if named(&["listParents"]).next().is_some() { resources.map(parents::count_max).sum() } else { 0 };
-let rules = count(&["principal", "principals"]).saturating_mul(count(&["resources"]) + parents);
+        let parents =
+            if named(&["listParents"]).next().is_some() { resources.map(parents::count_max).sum() } else { 0 };
+        let rules = count(&["principal", "principals"]).saturating_mul(count(&["resources"]) + parents);
         let repeated: usize = named(&["conditions", "obligations"]).map(|member| member.node.size()).sum();
         Expansion { rules, bytes: repeated.saturating_mul(rules - 1) }
     };
@@ -243,7 +244,8 @@ fn policy(
         if reader.boolean(node, "listParents")? {
             let found = resources.iter().map(|resource| parents::of(compile_context.tenant, resource));
             let Some(found) = found.collect::<Option<Vec<_>>>().filter(|_| !denies && !reads_secret) else {
-                return reader.error(node.at, "`listParents` needs an `allow` on KV paths, without `classificationMax`");
+                return reader
+                    .error(node.at, "`listParents` needs an `allow` on KV paths, without `classificationMax`");
             };
             parents.extend(found.into_iter().flatten());
         }

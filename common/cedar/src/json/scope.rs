@@ -162,7 +162,8 @@ pub(super) fn resource(
             scope,
             kinds: &[Kind::Secret, Kind::Folder, Kind::Mount],
             key: None,
-uri: None, only_name: None,
+            uri: None,
+            only_name: None,
         });
     }
     let expanded = expand(reader, compile_context, (at, given))?;
@@ -188,19 +189,28 @@ uri: None, only_name: None,
             scope: ResourceConstraint::Eq(secret),
             kinds: &[Kind::Secret],
             key,
-uri: Some(uri), only_name: None,
+            uri: Some(uri),
+            only_name: None,
         });
     };
     if uri.path().is_empty() {
         let kinds = &[Kind::Secret, Kind::Folder, Kind::Mount];
-        return Some(ResourceScope { given: given.to_owned(), scope: inside(Kind::Mount, folder)?, kinds, key, uri: Some(uri), only_name: None });
+        return Some(ResourceScope {
+            given: given.to_owned(),
+            scope: inside(Kind::Mount, folder)?,
+            kinds,
+            key,
+            uri: Some(uri),
+            only_name: None,
+        });
     }
     Some(ResourceScope {
         given: given.to_owned(),
         scope: inside(Kind::Folder, folder)?,
         kinds: &[Kind::Secret, Kind::Folder],
         key,
-uri: Some(uri), only_name: None,
+        uri: Some(uri),
+        only_name: None,
     })
 }
 

@@ -407,7 +407,7 @@ fn decide(
         sudo,
         pagination_limit,
         keys_filter,
-only_names: by_rule.and_then(|permit| permit.only_names),
+        only_names: by_rule.and_then(|permit| permit.only_names),
         ..Permit::new(caller, target)
     };
     confirm(worker, request, params, permit)

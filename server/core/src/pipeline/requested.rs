@@ -74,7 +74,7 @@ impl<'a> Context<'a> {
             by_acl: permit.is_by_acl(),
             only_operation: permit.only_operation(),
             keys_filter: permit.keys_filter().map(|filter| Box::new((filter.clone(), acl_path.to_owned()))),
-only_names: permit.only_names.clone(),
+            only_names: permit.only_names.clone(),
             detailed,
             needs_read: false,
             pagination_limit: permit.pagination_limit(),

@@ -37,6 +37,9 @@ pub(crate) fn items(record: &Record) -> impl Iterator<Item = Item> {
 
 /// Acts on the findings of this run. A step that fails leaves its item.
 pub(crate) async fn advance(run: &Run<'_>, record: &mut Record) -> Result<(), Refusal> {
+    if record.summary.block_only {
+        return Ok(());
+    }
     sessions::end(run, record).await?;
     let mut failure = Box::pin(mark(run, record)).await.err();
     let mut has_ended_any = false;

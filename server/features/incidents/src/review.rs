@@ -107,7 +107,7 @@ pub(crate) fn next_steps(record: &Record, shown: &Incident) -> Vec<NextStep> {
     }
     let exposed = || record.lists.secrets.iter().filter(|it| it.is_visible && it.shown.state.is_exposed());
     let mut paths: BTreeSet<&str> = exposed().map(|it| it.shown.path.as_str()).collect();
-    for secret in exposed().filter(|it| it.is_served() || it.shown.state != SecretState::NeedsOwner) {
+    for secret in exposed().filter(|it| it.must_be_replaced() || it.shown.state != SecretState::NeedsOwner) {
         paths.remove(secret.shown.path.as_str());
     }
     for path in paths.into_iter().take(STEPS_MAX) {

@@ -108,8 +108,8 @@ pub(super) fn apply(
         })?;
     }
     if checked.lists_parents() {
- formats::require(draft, formats::PEOPLE)?;
-}
+        formats::require(draft, formats::PEOPLE)?;
+    }
     let version = change::apply(draft, checked.base.version, &checked.edits, info)?;
     context.update_audit(|audit_context| {
         audit_context.changed = Some(Box::new(version.hashes()));

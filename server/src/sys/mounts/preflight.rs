@@ -70,7 +70,8 @@ pub(super) fn read_mount(context: &Context<'_>, path: &str) -> Result<ApiRespons
 /// Whether an ACL policy allows something in the mount, or a rule permits listing its top.
 fn is_visible(context: &Context<'_>, rights: &Rights<'_>, mount: &Mount) -> bool {
     rights.has_access_under(&mount.path)
-        || (mount.has_secrets() && could_be_allowed(context, rights, &AccessRequest::for_secret(mount, "", Action::List)))
+        || (mount.has_secrets()
+            && could_be_allowed(context, rights, &AccessRequest::for_secret(mount, "", Action::List)))
 }
 
 /// Whether a rule permits the request with a ticket and a recent second factor. The client must get as far as the

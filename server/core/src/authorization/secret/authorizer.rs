@@ -538,7 +538,7 @@ impl<'a> Authorizer<'a> {
             only_operation,
             needs_read: needs_read && !by_rule,
             keys_filter: verdict.keys_filter.map(|filter| Box::new((filter.clone(), resource.acl_path(route)))),
-only_names: rules.as_ref().filter(|_| !verdict.allowed).and_then(|rules| rules.only_names.clone()),
+            only_names: rules.as_ref().filter(|_| !verdict.allowed).and_then(|rules| rules.only_names.clone()),
             detailed: None,
             pagination_limit: verdict.pagination_limit,
             mounts_generation: None,
@@ -638,8 +638,9 @@ impl<'a, O: SecretOperation> Authorization<'a, O> {
                     checked?;
                 }
             }
-            let is_decided = self.terms.only_names.is_none() && is_same_question(self.worker, &self.operation, &operation);
-let by_rule = self.terms.by_rule.filter(|_| is_decided);
+            let is_decided =
+                self.terms.only_names.is_none() && is_same_question(self.worker, &self.operation, &operation);
+            let by_rule = self.terms.by_rule.filter(|_| is_decided);
             terms = authorizer.into_terms(
                 self.resource(),
                 &operation,

@@ -25,7 +25,7 @@ impl Permit {
             sudo: false,
             pagination_limit: None,
             keys_filter: None,
-only_names: None,
+            only_names: None,
         }
     }
 
