@@ -146,7 +146,9 @@ fn lists_permits_for_any_principal() {
     );
     let about = |action, mount| {
         let location = SecretLocation { scheme: "keyward+kv2", mount, path: "app/db" };
-        let found = set.permits(action, Resource::Secret(location, &Attributes::DEFAULT));
+        let scopes = set.scopes_at(action, Resource::Secret(location, &Attributes::DEFAULT));
+        let mut found: Vec<_> = scopes.into_iter().filter(|it| !it.forbids).map(|it| (it.id, it.principals)).collect();
+        found.sort();
         found.into_iter().map(|(id, principals)| format!("{id}: {principals}")).collect::<Vec<_>>()
     };
     assert_eq!(about(Action::Read, "secret"), ["a: any workload", "b: user alice"]);
