@@ -98,3 +98,36 @@ fn a_lost_member_leaves_a_gap_only_after_its_last_copy() {
     let gaps = cluster.client(leader).get("sys/reports/reads").expect(200).json()["data"]["gaps"].to_string();
     assert!(gaps.contains("removed with its counts from between"), "{gaps}");
 }
+
+#[test]
+fn crashes_and_retention_neither_lose_nor_repeat_the_reads_of_a_tenant() {
+    let mut cluster = Cluster::start_with(1, "[audit]\nsegment_bytes = 1048576\nretention.max_size = '1MiB'");
+    let mut root = cluster.client(0);
+    let created = root.post("sys/tenants/shop", &json!({})).expect(200).json();
+    let mut invited = root.with_token(created["data"]["admin"]["token"].as_str().unwrap());
+    let unwrapped = invited.post("sys/wrapping/unwrap", &json!({})).expect(200).json();
+    let token = unwrapped["auth"]["client_token"].as_str().unwrap();
+    let mut admin = root.with_token(token);
+    admin.post("sys/mounts/kv", &json!({ "type": "kv-v2" })).expect(204);
+    admin.post("kv/data/db", &json!({ "data": { "a": "b" } })).expect(200);
+    let files = std::fs::read_dir(cluster.nodes[0].data.join("audit")).unwrap().map(|file| file.unwrap().path());
+    let oldest = files.filter(|path| path.to_string_lossy().ends_with("01.jsonl")).min().unwrap();
+    // Concurrent reads share a ciphertext.
+    std::thread::scope(|scope| {
+        for mut reader in [0; 8].map(|_| root.with_token(token)) {
+            scope.spawn(move || (0..400).for_each(|_| drop(reader.get("kv/data/db").expect(200))));
+        }
+    });
+    cluster.wait("retention", || (!oldest.exists()).then_some(()));
+    for reads in [3202, 3204] {
+        admin.get("kv/data/db").expect(200);
+        // Its record is part of a write.
+        admin.call_with("GET", "kv/data/db", &[("X-Vault-Wrap-TTL", "60")], None).expect(200);
+        cluster.kill(0);
+        cluster.restart(0);
+        cluster.await_leader(&[0]);
+        admin = cluster.client(0).with_token(token);
+        let found = admin.get("sys/readers/kv/db").expect(200).json();
+        assert_eq!(summary(&found["data"]), json!([reads, false, [], false]));
+    }
+}

@@ -158,7 +158,8 @@ pub(crate) async fn discover(run: &Run<'_>, record: &mut Record) -> Result<(), R
     let until = record.progress.blocked_at.unwrap_or(Timestamp::MAX);
     let origins = changes::origin_filter(run, record)?;
     let is_token = record.principal.name.starts_with("token ") && !record.principal.name.starts_with("token role ");
-    let callers = Callers { origins, names, is_credential: is_token || record.principal.login_path.is_none() };
+    let is_credential = is_token || record.principal.login_path.is_none();
+let callers = Callers { origins, names, is_credential, is_named: !record.principal.names.is_empty() };
     let reads_since =
         async |since| match inquire(run, since, async |inquiry| inquiry.reads(&callers, until).await).await {
             Ok(found) => Ok(found),

@@ -25,6 +25,8 @@ pub struct Callers {
     pub names: Vec<String>,
     /// Whether it is one token or secret id. Their origins are forgotten separately from those of people and roles.
     pub is_credential: bool,
+    /// Whether `names` has its own subject. That of an ended token is unknown.
+    pub is_named: bool,
 }
 
 /// The origins of one caller, which end with its own.
@@ -200,7 +202,7 @@ impl MergedOrigins {
     }
 
     fn unknown_until(&self, wanted: &Callers) -> Option<Timestamp> {
-        let unnamed = self.credentials.forgotten_until.filter(|_| wanted.names.is_empty());
+        let unnamed = self.credentials.forgotten_until.filter(|_| !wanted.is_named);
         let as_credential = unnamed.max(self.creators.forgotten_until).filter(|_| wanted.is_credential);
         as_credential.max(self.others.forgotten_until)
     }
@@ -230,8 +232,9 @@ mod tests {
         assert!(postcard::to_stdvec(&(&callers, &merged)).unwrap().len() < 1 << 20);
         let ask = |origin, is_credential, names: &[&str]| {
             let origins = OriginFilter { any: vec![OriginRef(origin)], except: Vec::new() };
+            let is_named = !names.is_empty();
             let names = names.iter().map(|name| (*name).to_owned()).collect();
-            let share = callers.share(&Callers { origins, names, is_credential }, &web, &merged);
+            let share = callers.share(&Callers { origins, names, is_credential, is_named }, &web, &merged);
             (share.last_read.is_some(), share.unknown_until.is_some())
         };
         assert_eq!([ROLE, ALICE].map(|origin| ask(origin, false, &[])), [(true, false); 2]);

@@ -72,7 +72,8 @@ impl PrincipalMatcher {
         let ids = resolved.map_or_else(|| chosen.iter().filter_map(origin).collect(), |found| found.origins.clone());
         let any = of_all_epochs(&*selection.worker.app.barrier.keyring()?, &ids);
         let is_credential = resolved.is_some_and(|resolved| resolved.entity.is_none());
-        Ok(Callers { origins: OriginFilter { any, except: Vec::new() }, names: chosen.to_vec(), is_credential })
+        let origins = OriginFilter { any, except: Vec::new() };
+        Ok(Callers { origins, names: chosen.to_vec(), is_credential, is_named: true })
     }
 
     /// Whether it means one of the `known` subjects.
