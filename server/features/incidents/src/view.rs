@@ -106,10 +106,10 @@ pub(crate) async fn of(run: &Run<'_>, record: &Record) -> Result<Incident, Refus
     let mut items: Vec<_> = block.chain(lists.items.iter().map(|item| review::describe(record, item))).collect();
     items.retain(|item| item.kind != contain::REPLICA || item.state.is_exposed());
     conceal(run, std::slice::from_mut(&mut summary), &mut items).await?;
-if !summary.block_only {
-    items.extend(retire::items(record));
-    items.extend(sessions::items(record));
-}
+    if !summary.block_only {
+        items.extend(retire::items(record));
+        items.extend(sessions::items(record));
+    }
     gaps.extend(lists.findings.gap.clone());
     let has_users = !record.has_principal() && record.is_open() && summary.target != HIDDEN;
     let users = if has_users { users(run, record, &mut gaps).await? } else { Vec::new() };
@@ -144,6 +144,10 @@ if !summary.block_only {
         lockouts: Vec::new(),
         gaps,
         notes: notes(record)
+            .into_iter()
+            .chain(lists.findings.notes.iter().cloned())
+            .chain(declared::notes(run.worker, record))
+            .collect(),
         unreviewed: unreviewed.iter().filter(|_| sees_changes).map(|change| change.record_id.clone()).collect(),
         warnings: Vec::new(),
         next: Vec::new(),
