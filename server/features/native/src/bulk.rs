@@ -252,6 +252,7 @@ fn failure(status: &str, failed: &Failed) -> Value {
             labeled["approval_id"] = json!(change_id(*id));
             Some(approval_required(*id))
         }
+        Refusal::Described(_, text) => Some(text.to_string()),
         Refusal::Store(fault) => Some(fault.to_string()),
         Refusal::Unavailable(text) => Some(text.to_string()),
         Refusal::OutcomeUnknown => Some("it is not known whether this was done: read before you try again".to_owned()),

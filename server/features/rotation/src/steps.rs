@@ -3,13 +3,14 @@
 use keyward_api::rotations::{Step, StepRequest};
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::runtime::pause;
+use keyward_secrets::store::SecretStore;
 use keyward_usage::Subject;
 
 use crate::machine::Event;
 use crate::rotation::{Rotation, State};
 use crate::scope::Scope;
 use crate::start::{check_canary, check_reason, invalid};
-use crate::target::Right;
+use crate::target::{Right, kv};
 use crate::usage;
 
 /// Authorizes a step, before the caller learns whether there is a rotation.
@@ -78,6 +79,9 @@ pub async fn event(
         pause::ensure_resumed(scope.worker)?;
     }
     let force = request.force;
+    if matches!(step, Step::Rollback) && !force && matches!(rotation.state, State::Promoted | State::OverlapDone) {
+        SecretStore::ensure_not_leaked(&kv::continuation(scope)?, rotation.from)?;
+    }
     Ok(match step {
         Step::Canary => Event::Canary(request.canary),
         Step::Report => {

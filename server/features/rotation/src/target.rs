@@ -15,7 +15,7 @@
 //! [`Refusal::Malformed`]. The text of any error of a call is stored and shown, so it must not contain a value.
 
 mod external;
-mod kv;
+pub(crate) mod kv;
 mod local;
 mod static_role;
 

@@ -64,6 +64,22 @@ fn a_leaked_value_comes_back_only_with_the_label() {
 }
 
 #[test]
+fn native_ways_back_are_refused_with_the_cause() {
+    with_alice(async |root, alice, _| {
+        let path = leak(&root, &alice).await;
+        root.post(&format!("{path}/rotate"), json!({ "secrets": ["secret/prod/source"] })).await;
+        root.fails("rotations/latest/rollback", json!({ "path": "secret/prod/source" }), REFUSAL).await;
+        root.post(&format!("{path}/rotate"), json!({ "overlap": "0" })).await;
+        let uri = "keyward+kv2://secret/prod/source";
+        let id = root.post("secrets/read", json!({ "uri": uri })).await["secretId"].take();
+        root.fails(&format!("secrets/{}/versions/1/enable", id.as_str().unwrap()), json!({}), REFUSAL).await;
+        let set = json!({ "op": "set", "uri": uri, "value": { "value": LEAKED }, "expected_version": 2 });
+        let (_, results) = root.send("bulk", json!({ "operations": [set], "continue_on_error": true })).await;
+        assert!(results.to_string().contains(REFUSAL) && root.read("source").await != LEAKED, "{results}");
+    });
+}
+
+#[test]
 fn the_replacing_write_disables_the_leaked_version() {
     with_alice(async |root, alice, _| {
         let path = leak(&root, &alice).await;

@@ -9,9 +9,9 @@ use std::collections::{BTreeSet, HashSet};
 use keyward_core::authorization::secret::{
     Authorization, Change, Lifecycle, Read, Reason, SecretOperation, VersionSelector,
 };
-use keyward_core::error::Refusal;
+use keyward_core::error::{Problem, Refusal};
 use keyward_core::formats;
-use keyward_core::rows::{Records, works};
+use keyward_core::rows::{Applied, Records, Rows, works};
 use keyward_core::tables::HAS_LEAKS;
 use keyward_kv::{Disable, Resolution, SecretRecord, Selector, Status, from_stored};
 use keyward_model::{Id, Table, Timestamp};
@@ -54,7 +54,7 @@ impl SecretStore {
     /// # Errors
     /// A member would ignore it, or a row cannot be read.
     pub fn mark_leaked(draft: &mut Draft<'_>, disable: &Authorization<'_, Change>, new: &Mark) -> Result<(), Refusal> {
-        let key = [prefix(draft, disable).as_slice(), new.incident.as_bytes()].concat();
+        let key = [prefix(&*draft, disable).as_slice(), new.incident.as_bytes()].concat();
         if new.versions.is_empty() {
             return MARKS.remove(draft, &key);
         }
@@ -70,6 +70,26 @@ impl SecretStore {
         }
         Ok(())
     }
+
+    /// Checks a version of a KV version 2 secret before a step that will make it current later.
+    ///
+    /// # Errors
+    /// It has leaked, or a row cannot be read.
+    pub fn ensure_not_leaked<O>(secret: &Authorization<'_, O>, number: u64) -> Result<(), Refusal> {
+        let found = rows::record(secret.worker(), secret.mount().id, secret.path(), SecretRecord::decode_unattributed)?;
+        let Some(record) = found else { return Ok(()) };
+        let mut applied = Applied::of(secret.worker())?;
+        let prefix = prefix(&applied, secret);
+        let marks = MARKS.all(&mut applied, &prefix)?;
+        let mark = marks.iter().find(|mark| mark.applies_to(&record) && mark.versions.contains(&(record.id, number)));
+        mark.map_or(Ok(()), |mark| Err(refusal(mark)))
+    }
+}
+
+impl Mark {
+    fn applies_to(&self, record: &SecretRecord) -> bool {
+        record.custom_metadata.get(ACCEPT_LABEL).is_none_or(|ids| !ids.contains(&self.incident))
+    }
 }
 
 impl Guard {
@@ -78,15 +98,14 @@ impl Guard {
         if !change.worker().tables()?.has_leaks {
             return Ok(None);
         }
-        let prefix = prefix(draft, change);
+        let prefix = prefix(&*draft, change);
         let marks = MARKS.all(draft, &prefix)?;
         if marks.is_empty() {
             return Ok(None);
         }
         let mut guard = Self { marks, live: BTreeSet::new(), current: 0, digests: HashSet::new() };
         if let Some((_, record)) = rows::current(draft, change.mount().id, change.path())? {
-            let accepted = record.custom_metadata.get(ACCEPT_LABEL);
-            guard.marks.retain(|mark| accepted.is_none_or(|ids| !ids.contains(&mark.incident)));
+            guard.marks.retain(|mark| mark.applies_to(&record));
             guard.live = live_versions(&record, draft.now());
             guard.current = record.current_number();
             // A damaged value must stay replaceable.
@@ -163,14 +182,15 @@ pub fn is_in_use(record: &SecretRecord, number: u64) -> bool {
 }
 
 fn refusal(Mark { incident, .. }: &Mark) -> Refusal {
-    Refusal::malformed(format!(
+    let text = format!(
         "this would bring back a value that leaked in incident {incident}: store a new one, or accept the risk with \
          `keyward kv metadata patch -custom-metadata={ACCEPT_LABEL}={incident} PATH`"
-    ))
+    );
+    Refusal::Described(Problem::INVALID_FIELD, text.into())
 }
 
-fn prefix<O>(draft: &Draft<'_>, secret: &Authorization<'_, O>) -> Vec<u8> {
-    let key = rows::records(secret.mount().id).key(draft.keyring(), secret.path());
+fn prefix<O>(source: &dyn Rows, secret: &Authorization<'_, O>) -> Vec<u8> {
+    let key = rows::records(secret.mount().id).key(source.keyring(), secret.path());
     [works::LEAKED, &Sha256::digest(key)[..]].concat()
 }
 

@@ -53,7 +53,7 @@ pub(super) fn authorization<'a>(scope: &'a Scope<'_>, keys: &[NewKey]) -> Result
 }
 
 /// The authorization for the steps after the start.
-pub(super) fn continuation<'a>(scope: &'a Scope<'_>) -> Result<Authorization<'a, Rotate>, Refusal> {
+pub(crate) fn continuation<'a>(scope: &'a Scope<'_>) -> Result<Authorization<'a, Rotate>, Refusal> {
     #[expect(
         clippy::disallowed_methods,
         reason = "a caller was permitted to take this step, or to start or schedule the rotation"
