@@ -287,6 +287,20 @@ fn add(draft: &mut Draft<'_>, name: &str, changes: &Changes) -> Result<Record, R
     Ok(record)
 }
 
+async fn edit(
+    context: &Context<'_>,
+    name: &str,
+    change: impl Fn(&mut Record) -> Result<(), Refusal>,
+) -> Result<Record, Refusal> {
+    let edit = |draft: &mut Draft<'_>| {
+        let mut record = existing(draft, name)?;
+        change(&mut record)?;
+        directory::put(draft, &record)?;
+        Ok(record)
+    };
+    context.write(edit).await
+}
+
 /// Returns `None` if there is no such tenant.
 async fn begin_deletion(context: &Context<'_>, name: &str, force: bool) -> Result<Option<Record>, Refusal> {
     context.update_audit(|audit| audit.object = Some("deleted tenant"));
