@@ -175,9 +175,15 @@ pub(crate) enum Command {
     /// Grants: access to a secret limited by purpose, uses and time
     #[command(subcommand)]
     Grant(grant::Command),
-    /// Ask a person for a grant, and wait for the answer
+    /// Give, list and remove access to secrets, or ask a person for it
     #[command(subcommand)]
-    Access(grant::access::Command),
+    Access(crate::command::access::Command),
+    /// Invite people, and change their groups
+    #[command(subcommand)]
+    People(crate::command::people::Command),
+    /// Give a CI job, a pod or another program its login
+    #[command(subcommand)]
+    Machine(crate::command::machine::Command),
     /// Webhooks that hear of emergencies and approvals, such as Slack and Teams
     #[command(subcommand)]
     Notifications(crate::command::notifications::Command),

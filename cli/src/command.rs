@@ -26,6 +26,12 @@ pub(crate) mod break_glass;
 
 pub(crate) mod incident;
 
+pub(crate) mod access;
+
+pub(crate) mod people;
+
+pub(crate) mod machine;
+
 pub(crate) mod report;
 
 pub(crate) mod egress;
@@ -132,7 +138,9 @@ pub(crate) fn run(session: &mut Session, command: Command) -> Result<(), CliErro
         Command::Token(command) => token::run(session, command),
         Command::Policy(command) => policy::run(session, &command),
         Command::Grant(command) => grant::run(session, &command),
-        Command::Access(command) => grant::access::run(session, &command),
+        Command::Access(command) => access::run(session, &command),
+        Command::People(command) => people::run(session, &command),
+        Command::Machine(command) => machine::run(session, &command),
         Command::Notifications(command) => notifications::run(session, &command),
         Command::Exec(command) => exec::run(session, &command),
         Command::Watch(arguments) => watch::run(session, &arguments),

@@ -78,6 +78,7 @@ pub static ENGINE: Engine = Engine {
         keyward_rules::DIRECTORY_ENDPOINTS,
         keyward_incidents::ENDPOINTS,
         keyward_authzen::STORE_ENDPOINTS,
+        keyward_team::ENDPOINTS,
         audit::ENDPOINTS,
         keyward_audit_search::ENDPOINTS,
     ],

@@ -21,7 +21,6 @@ const GROUPS: [(&str, &[&str]); 5] = [
             "transit",
             "ssh",
             "grant",
-            "access",
             "break-glass",
             "incident",
             "offboard",
@@ -38,6 +37,9 @@ const GROUPS: [(&str, &[&str]); 5] = [
         &[
             "login",
             "logout",
+            "people",
+            "machine",
+            "access",
             "mfa",
             "token",
             "policy",

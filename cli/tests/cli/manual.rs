@@ -8,7 +8,7 @@ use keyward_tests::{guide, suite};
 use crate::responder::Run;
 
 /// Their openings need OpenSSL, a database or a web server, so the tests that have those run them.
-const GUIDES_WITH_OWN_TEST: [&str; 3] = ["certificates.md", "databases.md", "use-without-reading.md"];
+const GUIDES_WITH_OWN_TEST: [&str; 4] = ["certificates.md", "databases.md", "team.md", "use-without-reading.md"];
 
 const DEFAULT_ADDRESS: &str = "http://127.0.0.1:8200";
 

@@ -43,6 +43,7 @@ pub mod schedules;
 pub mod sdk;
 pub mod seals;
 pub mod status;
+pub mod team;
 pub mod tenants;
 pub mod token;
 pub mod transit;

@@ -4,6 +4,8 @@
 
 pub mod user;
 
+pub mod invitation;
+
 mod users;
 
 mod login;

@@ -16,4 +16,5 @@ mod openapi;
 mod parameters;
 mod rules;
 mod system;
+mod team;
 mod warnings;

@@ -44,6 +44,11 @@ fn logins_by_jwt() {
 }
 
 #[test]
+fn team_of_the_guide() {
+    unittest("logins", "test_team");
+}
+
+#[test]
 fn logins_by_browser() {
     unittest("logins", "test_oidc");
 }

@@ -15,6 +15,8 @@ use keyward_wire::fields::Params;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
+use super::invitation::Invitation;
+
 /// Maximum password length in bytes. Longer ones would only cost hashing time.
 pub(super) const PASSWORD_BYTES_MAX: usize = 4096;
 
@@ -28,12 +30,15 @@ pub struct User {
     /// SHA-256 of the password hash imported from Vault; cleared when the password changes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     imported: Option<String>,
+    /// Cleared when the password changes. An older release drops it at any change, which also ends the invitation.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) invitation: Option<Invitation>,
 }
 
 impl User {
     /// Creates a user with default token settings.
     pub(super) fn new(password: &PasswordHash) -> Self {
-        Self { password: password.text().to_owned(), token: Settings::default(), imported: None }
+        Self { password: password.text().to_owned(), token: Settings::default(), imported: None, invitation: None }
     }
 
     /// Like [`Self::new`], with a password hash imported from Vault.
@@ -55,6 +60,7 @@ impl User {
     pub(super) fn set_password(&mut self, password: &PasswordHash) {
         self.rehash(password);
         self.imported = None;
+        self.invitation = None;
     }
 
     /// Replaces the hash of an unchanged password.

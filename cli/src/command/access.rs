@@ -1,0 +1,108 @@
+//! `access`: gives, lists and removes the access of people, machines and groups.
+
+use clap::{Args, Subcommand};
+use keyward_api::team::{Entries, Entry, EntryChange, EntryResult, Level};
+use keyward_model::text::printable;
+use serde_json::json;
+
+use super::people::{fetch, print_notes};
+use super::{Session, grant};
+use crate::error::CliError;
+use crate::output::Format;
+
+/// The `access` subcommands.
+#[derive(Subcommand, Debug)]
+pub(crate) enum Command {
+    /// Let a person, machine or group read, write or use a secret, folder or role
+    #[command(
+        after_help = "Examples:\n  keyward access allow developers write secret/dev/\n  keyward access allow carl read secret/staging/shop -until=2027-03-31\n  keyward access allow deploy use database/migrations"
+    )]
+    Allow {
+        #[command(flatten)]
+        entry: EntryArguments,
+        /// The last day in UTC, a time, or a duration such as 30d [default: no end]
+        #[arg(long, value_name = "DATE")]
+        until: Option<String>,
+    },
+    /// Remove an entry that `allow` made
+    Remove(EntryArguments),
+    /// List the entries that `allow` made
+    List {
+        /// Only those that name this person, machine or group
+        who: Option<String>,
+        /// Only those at, above or below this path
+        #[arg(long)]
+        path: Option<String>,
+    },
+    #[command(flatten)]
+    Grant(grant::access::Command),
+}
+
+/// An entry.
+#[derive(Args, Debug)]
+pub(crate) struct EntryArguments {
+    /// A person, machine or group
+    who: String,
+    /// `read`, `write` (includes reading, but not destroying) or `use`
+    #[arg(value_parser = level)]
+    level: Level,
+    /// A secret, a folder with a slash at its end, or `MOUNT/ROLE`
+    path: String,
+    /// The text that approvers see
+    #[arg(long, value_name = "TEXT")]
+    reason: Option<String>,
+}
+
+/// Runs an `access` subcommand.
+///
+/// # Errors
+/// The request fails, or the change waits for approval.
+pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliError> {
+    match command {
+        Command::Allow { entry, until } => change(session, ("allow", "allowed"), entry, until.clone()),
+        Command::Remove(entry) => change(session, ("remove", "removed"), entry, None),
+        Command::List { who, path } => list(session, who.as_deref(), path.as_deref()),
+        Command::Grant(command) => grant::access::run(session, command),
+    }
+}
+
+fn change(
+    session: &mut Session,
+    (verb, done): (&str, &str),
+    given: &EntryArguments,
+    until: Option<String>,
+) -> Result<(), CliError> {
+    session.output.check_field(&json!({ "document": "", "principal": "", "until": "" }))?;
+    let EntryArguments { who, level, path, reason } = given;
+    let request = EntryChange { who: who.clone(), level: *level, path: path.clone(), until, reason: reason.clone() };
+    let EntryResult { entry, pending, notes } =
+        session.client()?.plain().post(&format!("sys/access/{verb}"), &request)?.parse_data()?;
+    print_notes(session, &notes);
+    if let Some(id) = pending.as_deref().map(printable) {
+        let hints = format!(
+            "ask another person to run `keyward approvals approve {id}`\nthen run `keyward authz policy activate {id}`"
+        );
+        return Err(CliError::Absent("nothing is in force yet: this needs an approval".into(), Some(hints)));
+    }
+    if session.output.format() != Format::Table || session.output.field().is_some() {
+        return session.output.document(&json!(entry));
+    }
+    let end = entry.until.map(|end| format!(", until {end}")).unwrap_or_default();
+    session.output.print_status(&printable(&format!("{done}: {} {} {}{end}", entry.who, level.name(), entry.path)))
+}
+
+fn list(session: &mut Session, who: Option<&str>, path: Option<&str>) -> Result<(), CliError> {
+    let query: Vec<_> = who.map(|who| ("who", who)).into_iter().chain(path.map(|path| ("path", path))).collect();
+    let Entries { entries, notes } = fetch(&session.client()?.plain(), "sys/access/entries", &query)?;
+    print_notes(session, &notes);
+    let row = |entry: &Entry| {
+        let end = format!("{}{}", entry.until.as_deref().unwrap_or("-"), if entry.expired { " (ended)" } else { "" });
+        [entry.who.as_str(), entry.level.name(), &entry.path, &end].map(printable).to_vec()
+    };
+    let rows: Vec<_> = entries.iter().map(row).collect();
+    session.output.rows(&json!(entries), &["Who", "Access", "Path", "Until"], &rows)
+}
+
+fn level(text: &str) -> Result<Level, String> {
+    Level::named(text).ok_or_else(|| "give `read`, `write` or `use`".to_owned())
+}

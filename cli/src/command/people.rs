@@ -1,0 +1,207 @@
+//! `people`: invites people and changes their groups. `machine` shares the list and the changes.
+
+use clap::{Args, Subcommand};
+use keyward_api::Hidden;
+use keyward_api::team::{Acceptance, Invitee, Member, MemberChange, MemberResult, Members, NewPerson, invitation_link};
+use keyward_model::Secret;
+use keyward_model::text::{pasted, printable};
+use keyward_sdk::{Client, Error};
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+
+use super::Session;
+use crate::error::CliError;
+use crate::input;
+use crate::output::Format;
+
+const PATH: &str = "sys/people";
+
+/// The `people` subcommands.
+#[derive(Subcommand, Debug)]
+pub(crate) enum Command {
+    /// Add a person, and print the link with which they choose a password
+    #[command(
+        after_help = "Examples:\n  keyward people add ann -group=developers\n  keyward people add bob -admin -sso=bob@acme.example\n\n`keyward offboard` removes a person."
+    )]
+    Add {
+        /// A new name, in lower case
+        name: String,
+        /// A group to join, which is created if it is missing; can be repeated
+        #[arg(long, value_delimiter = ',')]
+        group: Vec<String>,
+        /// Make the person an administrator
+        #[arg(long)]
+        admin: bool,
+        /// The person's name at your identity provider or directory, in place of an invitation
+        #[arg(long, value_name = "LOGIN")]
+        sso: Option<String>,
+        /// The auth method, if there are several
+        #[arg(long, value_name = "PATH")]
+        mount: Option<String>,
+    },
+    /// List the people
+    List,
+    /// Change a person's groups, or whether they are an administrator
+    Change(Change),
+    /// Replace an invitation that was not accepted
+    Invite {
+        /// The person
+        name: String,
+    },
+    /// Accept your invitation without a browser; asks for your new password
+    Accept {
+        /// The link, or `@FILE` [default: asks for it]
+        link: Option<String>,
+    },
+}
+
+/// Arguments of `people change` and `machine change`.
+#[derive(Args, Debug)]
+pub(crate) struct Change {
+    /// The name, as `list` shows it
+    name: String,
+    /// A group to join, which is created if it is missing; can be repeated
+    #[arg(long, value_name = "GROUP", value_delimiter = ',')]
+    join: Vec<String>,
+    /// A group to leave; can be repeated
+    #[arg(long, value_name = "GROUP", value_delimiter = ',')]
+    leave: Vec<String>,
+    /// Give the administrators' policy; `-admin=false` takes it away
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    admin: Option<bool>,
+}
+
+/// Runs a `people` subcommand.
+///
+/// # Errors
+/// The arguments are invalid, or the request fails.
+pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliError> {
+    match command {
+        Command::Add { name, group, admin, sso, mount } => {
+            let person = NewPerson {
+                name: name.clone(),
+                groups: group.clone(),
+                admin: *admin,
+                sso: sso.clone(),
+                mount: mount.clone(),
+            };
+            send(session, PATH, &json!(person), if sso.is_some() { &["instructions"] } else { &["link"] })
+        }
+        Command::List => list(session, PATH),
+        Command::Change(arguments) => change(session, PATH, arguments),
+        Command::Invite { name } => send(session, &format!("{PATH}/{name}/invite"), &json!({}), &["link"]),
+        Command::Accept { link } => accept(session, link.as_deref()),
+    }
+}
+
+pub(super) fn list(session: &mut Session, path: &str) -> Result<(), CliError> {
+    let client = session.client()?.plain();
+    let mut all: Members = fetch(&client, path, &[])?;
+    while let Some(after) = all.next.take() {
+        let page: Members = fetch(&client, path, &[("after", &after)])?;
+        all.members.extend(page.members);
+        all.next = page.next;
+    }
+    let row = |it: &Member| vec![printable(&it.name), joined(&it.groups), joined(&it.logins), status(it)];
+    let rows: Vec<_> = all.members.iter().map(row).collect();
+    session.output.rows(&json!(all.members), &["Name", "Groups", "Login", "Status"], &rows)
+}
+
+pub(super) fn change(session: &mut Session, path: &str, given: &Change) -> Result<(), CliError> {
+    let change = MemberChange { join: given.join.clone(), leave: given.leave.clone(), admin: given.admin };
+    send(session, &format!("{path}/{}", given.name), &json!(change), &[])
+}
+
+/// Sends a change, and prints the member with the further `fields` of the result.
+pub(super) fn send(session: &mut Session, path: &str, request: &Value, fields: &[&str]) -> Result<(), CliError> {
+    // A credential is shown only once, so the flags for the output are checked first.
+    let mut sample = json!(Member::default());
+    for field in fields {
+        sample[*field] = Value::Null;
+    }
+    session.output.check_field(&sample)?;
+    let client = session.client()?;
+    if client.wrap_ttl().is_some() {
+        return Err(CliError::Usage("this command cannot wrap its output: leave out -wrap-ttl".into()));
+    }
+    let result: MemberResult = client.post(path, request)?.parse_data()?;
+    print_notes(session, &result.notes);
+
+    let member = &result.member;
+    let link = result.invitation.as_ref().map(|token| invitation_link(client.base().as_str(), token));
+    let mut document = json!(member);
+    let mut facts =
+        vec![("name", printable(&member.name)), ("groups", joined(&member.groups)), ("status", status(member))];
+    let credentials = [
+        ("link", link.as_ref().map(Hidden::expose)),
+        ("role_id", result.role_id.as_deref()),
+        ("secret_id", result.secret_id.as_ref().map(Hidden::expose)),
+    ];
+    for (name, value) in credentials {
+        let Some(value) = value else { continue };
+        document[name] = value.into();
+        facts.push((name, printable(value)));
+    }
+    document["instructions"] = json!(result.instructions);
+    session.output.print_details(&document, &facts)?;
+    if session.output.format() != Format::Table || session.output.field().is_some() {
+        return Ok(());
+    }
+    if link.is_some() {
+        session.output.hint("\nsend the link to this person alone: whoever uses it first chooses the password");
+    }
+    let Some(instructions) = result.instructions else { return Ok(()) };
+    let lines: Vec<_> = instructions.lines().map(printable).collect();
+    session.output.text(&format!("\n{}\n", lines.join("\n")))
+}
+
+pub(super) fn fetch<T: DeserializeOwned>(client: &Client, path: &str, query: &[(&str, &str)]) -> Result<T, CliError> {
+    let response = client.get(path, query)?;
+    Ok(response.ok_or_else(|| CliError::Unexpected(format!("the server has no `{path}`")))?.parse_data()?)
+}
+
+pub(super) fn print_notes(session: &mut Session, notes: &[String]) {
+    for note in notes {
+        session.output.hint(&printable(note));
+    }
+}
+
+/// The password goes to the configured server, and never to an address from the link.
+fn accept(session: &mut Session, link: Option<&str>) -> Result<(), CliError> {
+    let link = match link {
+        Some(link) => match link.strip_prefix('@') {
+            Some(file) => input::document(file)?,
+            None => link.to_owned().into(),
+        },
+        None => input::secret("link")?,
+    };
+    let token = pasted(&link).rsplit('#').next().unwrap_or_default();
+    let client = session.client_with(Some(Secret::new(token.to_owned())))?.plain();
+    match client.get("sys/invitation", &[]) {
+        Err(Error::Refused(refusal)) if refusal.status == 403 => {
+            let cause = format!("this invitation has ended, was used, or is not for {}", client.base());
+            let hint = "if you did not use it, tell the sender: somebody else may have your account";
+            return Err(CliError::Absent(cause, Some(hint.into())));
+        }
+        other => other?,
+    };
+    let password = Hidden::new(input::new_secret("password")?.as_str());
+    let Invitee { name, mount } = client.post("sys/invitation", &Acceptance { password })?.parse_data()?;
+    let tenant = client.own_tenant().map(|tenant| format!(" -namespace={tenant}")).unwrap_or_default();
+    let login = printable(&format!("keyward login{tenant} -method=userpass -path={mount} username={name}"));
+    let next = format!("your password is set; log in, and add a second factor:\n  {login}\n  keyward mfa enrol");
+    session.output.print_status(&next)
+}
+
+fn status(member: &Member) -> String {
+    let state = match &member.invited_until {
+        _ if member.blocked => "blocked".to_owned(),
+        Some(end) => format!("invited until {}", printable(end)),
+        None => "active".to_owned(),
+    };
+    if member.admin { format!("administrator, {state}") } else { state }
+}
+
+fn joined(names: &[String]) -> String {
+    if names.is_empty() { "-".to_owned() } else { printable(&names.join(", ")) }
+}

@@ -1,0 +1,232 @@
+//! People, machines and their access. The server writes these same types, in the `data` of Vault's envelope.
+//!
+//! | request | body | response |
+//! |---|---|---|
+//! | `GET sys/people`, `GET sys/machines`, with `after` | | [`Members`] |
+//! | `GET sys/people/NAME`, `GET sys/machines/NAME` | | [`Member`] |
+//! | `POST sys/people` | [`NewPerson`] | [`MemberResult`] |
+//! | `POST sys/machines` | [`NewMachine`] | [`MemberResult`] |
+//! | `POST sys/people/NAME`, `POST sys/machines/NAME` | [`MemberChange`] | [`MemberResult`] |
+//! | `POST sys/people/NAME/invite` | | [`MemberResult`] |
+//! | `GET sys/invitation`, with the invitation as the token | | [`Invitee`] |
+//! | `POST sys/invitation`, likewise | [`Acceptance`] | [`Invitee`] |
+//! | `GET sys/access/entries`, with `who` and `path` | | [`Entries`] |
+//! | `POST sys/access/allow`, `POST sys/access/remove` | [`EntryChange`] | [`EntryResult`] |
+//!
+//! Times are RFC 3339, in UTC.
+
+use serde::{Deserialize, Serialize};
+
+use crate::Hidden;
+
+/// The fewest characters of the password that an invited person chooses.
+pub const PASSWORD_CHARS_MIN: usize = 12;
+
+/// A person or a machine.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Member {
+    /// The name that commands accept.
+    pub name: String,
+    /// The id of the entity; `None` for a user who has none yet.
+    pub id: Option<String>,
+    /// The groups that it is in directly.
+    pub groups: Vec<String>,
+    /// Whether it has the administrators' policy.
+    pub admin: bool,
+    /// The paths of its auth methods, such as `userpass`.
+    pub logins: Vec<String>,
+    /// Whether it is disabled or blocked.
+    pub blocked: bool,
+    /// The end of an invitation that was not accepted. It may have passed.
+    pub invited_until: Option<String>,
+}
+
+/// A page of people or machines, sorted by name.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Members {
+    /// Those whom the caller may see.
+    pub members: Vec<Member>,
+    /// The `after` of the next page.
+    pub next: Option<String>,
+}
+
+/// A request to add a person.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct NewPerson {
+    /// A name that nobody has.
+    pub name: String,
+    /// Missing groups are created.
+    pub groups: Vec<String>,
+    /// Makes the person an administrator.
+    pub admin: bool,
+    /// The person's name at the identity provider or directory. Without it, the person is invited to choose a password.
+    pub sso: Option<String>,
+    /// The path of the auth method, if there are several.
+    pub mount: Option<String>,
+}
+
+/// A request to add a machine. Without `github`, `gitlab` or `kubernetes` it gets an AppRole.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct NewMachine {
+    /// A name that nobody has.
+    pub name: String,
+    /// Missing groups are created.
+    pub groups: Vec<String>,
+    /// The URL at which the machine reaches this server. It is the audience of a CI job.
+    pub address: String,
+    /// `OWNER/REPOSITORY`.
+    pub github: Option<String>,
+    /// `GROUP/PROJECT`.
+    pub gitlab: Option<String>,
+    /// `NAMESPACE/SERVICE_ACCOUNT`.
+    pub kubernetes: Option<String>,
+    /// The number of the repository or project, which a CI job needs.
+    pub id: Option<String>,
+    /// The branch of a CI job; `main` by default.
+    pub branch: Option<String>,
+    /// The URL of a self-hosted CI system's issuer, or of the API server of a cluster that is not connected yet.
+    pub issuer: Option<String>,
+    /// The certificate authority of `issuer`, in PEM.
+    pub issuer_ca: Option<String>,
+    /// The path of the auth method.
+    pub mount: Option<String>,
+}
+
+/// A change of a person or machine.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct MemberChange {
+    /// The groups to join. Missing ones are created.
+    pub join: Vec<String>,
+    /// The groups to leave.
+    pub leave: Vec<String>,
+    /// Gives or takes the administrators' policy.
+    pub admin: Option<bool>,
+}
+
+/// A person or machine after a change.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct MemberResult {
+    /// The new state.
+    pub member: Member,
+    /// The token of a new invitation: see [`invitation_link`].
+    pub invitation: Option<Hidden>,
+    /// The lines with which a new member logs in. They hold no secret.
+    pub instructions: Option<String>,
+    /// The role id of a new AppRole.
+    pub role_id: Option<String>,
+    /// Its secret id.
+    pub secret_id: Option<Hidden>,
+    /// Side effects and warnings, to show to the caller.
+    pub notes: Vec<String>,
+}
+
+/// The account that an invitation is for.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Invitee {
+    /// The user's name.
+    pub name: String,
+    /// The path of its auth method, such as `userpass`.
+    pub mount: String,
+}
+
+/// A request to accept an invitation.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Acceptance {
+    /// The chosen password.
+    pub password: Hidden,
+}
+
+/// The access that an entry gives.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Level {
+    /// Read values.
+    Read,
+    /// Read, write, delete and undelete values, but not destroy them.
+    Write,
+    /// Use a secret or key without reading it, or get credentials from a role.
+    Use,
+}
+
+/// A request to add or remove an entry.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct EntryChange {
+    /// A person, machine or group.
+    pub who: String,
+    /// The access.
+    pub level: Level,
+    /// A secret, a folder with its slash, or `MOUNT/ROLE`.
+    pub path: String,
+    /// The last day in UTC, a time, or a duration from now.
+    pub until: Option<String>,
+    /// The reason, for approvers.
+    pub reason: Option<String>,
+}
+
+/// A rule that gives one person, machine or group access to one path.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Entry {
+    /// The name of the person, machine or group.
+    pub who: String,
+    /// The principal of the rule. As [`EntryChange::who`] of a removal, it is never ambiguous.
+    pub principal: String,
+    /// The access.
+    pub level: Level,
+    /// As in [`EntryChange`].
+    pub path: String,
+    /// The moment at which it ends.
+    pub until: Option<String>,
+    /// Whether that has passed.
+    pub expired: bool,
+    /// The name of its document of rules.
+    pub document: String,
+}
+
+/// Entries, sorted by name and path.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Entries {
+    /// The entries.
+    pub entries: Vec<Entry>,
+    /// Warnings, to show to the caller.
+    pub notes: Vec<String>,
+}
+
+/// The result of an [`EntryChange`].
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct EntryResult {
+    /// The entry that was added or removed.
+    pub entry: Entry,
+    /// The draft that waits for approval. If there is one, nothing has changed: repeat the request once it is approved.
+    pub pending: Option<String>,
+    /// Warnings, to show to the caller.
+    pub notes: Vec<String>,
+}
+
+impl Level {
+    /// All levels.
+    pub const ALL: [Self; 3] = [Self::Read, Self::Write, Self::Use];
+
+    /// Its name in the API.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Read => "read",
+            Self::Write => "write",
+            Self::Use => "use",
+        }
+    }
+
+    /// Parses that name.
+    pub fn named(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|level| level.name() == name)
+    }
+}
+
+/// The link to an invitation. The token is in the fragment, which no proxy and no chat's preview sends.
+pub fn invitation_link(address: &str, token: &Hidden) -> Hidden {
+    Hidden::new(format!("{}/ui/invitation#{}", address.trim_end_matches('/'), token.expose()))
+}

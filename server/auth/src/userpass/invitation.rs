@@ -1,0 +1,150 @@
+//! Invitations, with which a new user chooses a password.
+//!
+//! Like a tenant's, an invitation is a wrapping token, so it expires and is blocked or revoked like any token. It wraps
+//! no response: its metadata names a user, whose row names it in turn until a password is set.
+
+use std::sync::Arc;
+
+use keyward_api::Hidden;
+use keyward_api::team::{Invitee, PASSWORD_CHARS_MIN};
+use keyward_core::error::Refusal;
+use keyward_core::identity::origins;
+use keyward_core::identity::subjects::rows as subjects;
+use keyward_core::identity::token::{self, Token, TokenKind};
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::subject::auth_mount_name;
+use keyward_core::rows::folder::Folder;
+use keyward_core::rows::{Applied, Rows};
+use keyward_core::runtime::worker::Worker;
+use keyward_core::tables::mounts::{self, Mount};
+use keyward_crypto::PasswordHash;
+use keyward_model::{Id, Timestamp};
+use keyward_state::Draft;
+use serde::{Deserialize, Serialize};
+
+use super::ENGINE;
+use super::user::{self, User};
+
+/// The lifetime of an invitation. It is shorter than that of the note which keeps inviter and user from approving each
+/// other.
+const USER_INVITATION_TTL_S: i64 = 3 * 86_400;
+
+/// The invitation of a user who has no password yet.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Invitation {
+    accessor: String,
+    entity: Id,
+    expires: Timestamp,
+}
+
+/// Issues the invitation of a user. It checks no right: the caller must just have set that user's password.
+///
+/// # Errors
+/// The user is gone, or the write fails.
+pub async fn issue(context: &Context<'_>, mount: &Mount, name: &str, entity: Id) -> Result<Hidden, Refusal> {
+    // A block of the inviter ends it, and so does one of the user.
+    let mut lineage = context.worker.lineage(context.session()?)?;
+    lineage.extend([entity, origins::of_alias(mount.id, name)]);
+    let decide = |draft: &mut Draft<'_>| {
+        let mut user = user::get(draft, mount.id, name)?.ok_or(Refusal::Absent)?;
+        let now = draft.now();
+        let expires = now.rounded_to_second().plus_seconds(USER_INVITATION_TTL_S);
+        let stored = Token {
+            display_name: format!("invitation-{name}"),
+            meta: Some([("mount".to_owned(), mount.accessor.clone()), ("user".to_owned(), name.to_owned())].into()),
+            issued: Some(now),
+            creation_ttl_s: USER_INVITATION_TTL_S,
+            ttl_s: USER_INVITATION_TTL_S,
+            explicit_max_ttl_s: USER_INVITATION_TTL_S,
+            expires: Some(expires),
+            uses: 1,
+            uses_made: 1,
+            lineage: lineage.clone(),
+            ..Token::new(TokenKind::Wrapping, "sys/invitation", Vec::new(), now, draft.entropy())
+        };
+        let text = token::generate_in(draft);
+        let key = token::key_of(draft.keyring(), text.expose());
+        token::put(draft, &key, &stored, b"")?;
+        user.invitation = Some(Invitation { accessor: stored.accessor, entity, expires });
+        user::put(draft, mount.id, name, &user)?;
+        Ok(Hidden(text))
+    };
+    context.write(decide).await
+}
+
+/// The end of a user's invitation, unless a password was set since.
+///
+/// # Errors
+/// The row cannot be read.
+pub fn pending_until(worker: &Worker, mount: &Mount, name: &str) -> Result<Option<Timestamp>, Refusal> {
+    if mount.kind != ENGINE.kind {
+        return Ok(None);
+    }
+    Ok(user::find(worker, mount.id, name)?.and_then(|user| user.invitation).map(|invitation| invitation.expires))
+}
+
+/// The account that the request's token invites to.
+///
+/// # Errors
+/// The token is no open invitation.
+pub fn read(context: &Context<'_>) -> Result<Invitee, Refusal> {
+    let (mount, name) = account(context)?;
+    invited_user(context, &mut Applied::of(context.worker)?, mount.id, &name)?;
+    Ok(Invitee { name, mount: auth_mount_name(&mount).to_owned() })
+}
+
+/// Hashes the password of a request to accept an invitation.
+///
+/// # Errors
+/// As [`read`], or the password is too short or too long.
+pub async fn chosen_password(context: &Context<'_>) -> Result<PasswordHash, Refusal> {
+    read(context)?;
+    let too_short = || Refusal::malformed(format!("choose a password of at least {PASSWORD_CHARS_MIN} characters"));
+    if context.params.string("password")?.is_none_or(|password| password.chars().count() < PASSWORD_CHARS_MIN) {
+        return Err(too_short());
+    }
+    user::hash_from_params(context).await?.ok_or_else(too_short)
+}
+
+/// Sets the password and revokes the invitation in one command.
+///
+/// # Errors
+/// As [`read`], or the write fails.
+pub async fn accept(context: &Context<'_>, password: &PasswordHash) -> Result<Invitee, Refusal> {
+    let invitee = read(context)?;
+    let (mount, name) = account(context)?;
+    let key = context.session()?.key;
+    context.name_object(&format!("{}users/{name}", mount.path), "");
+    let decide = |draft: &mut Draft<'_>| {
+        mounts::ensure_unchanged(draft, &mount)?;
+        token::get(draft, &key)?.ok_or_else(ended)?;
+        let mut user = invited_user(context, draft, mount.id, &name)?;
+        user.set_password(password);
+        user::put(draft, mount.id, &name, &user)?;
+        token::revoke_one(draft, &key)
+    };
+    context.write(decide).await.map(|()| invitee)
+}
+
+/// The mount and the user that the token names. Anybody can give a token such metadata: see [`invited_user`].
+fn account(context: &Context<'_>) -> Result<(Arc<Mount>, String), Refusal> {
+    let meta = context.session()?.token.meta.as_ref().ok_or_else(ended)?;
+    let tables = context.worker.tables()?;
+    let mount = tables.mounts.iter().find(|it| it.kind == ENGINE.kind && meta.get("mount") == Some(&it.accessor));
+    mount.cloned().zip(meta.get("user").cloned()).ok_or_else(ended)
+}
+
+fn invited_user(context: &Context<'_>, rows: &mut impl Rows, mount: Id, name: &str) -> Result<User, Refusal> {
+    let user = Folder::<User>::TOP.get(rows, mount, name)?.ok_or_else(ended)?;
+    let invitation = user.invitation.as_ref().ok_or_else(ended)?;
+    let is_current = invitation.accessor == context.session()?.token.accessor;
+    // After a merge, or with a further login, the invitation would open the account of a person who is already here.
+    let is_only_login = subjects::entity_at(rows, mount, name)? == Some(invitation.entity)
+        && subjects::relations(rows, invitation.entity)?.aliases.len() == 1;
+    let is_enabled = subjects::entity(rows, invitation.entity)?.is_some_and(|entity| !entity.disabled);
+    if is_current && is_only_login && is_enabled { Ok(user) } else { Err(ended()) }
+}
+
+fn ended() -> Refusal {
+    Refusal::Forbidden("permission denied: this is no open invitation; ask for a new one".into())
+}

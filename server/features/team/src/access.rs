@@ -1,0 +1,140 @@
+//! Adds, removes and lists entries. Each is a document with one JSON rule.
+
+mod draft;
+mod rule;
+mod target;
+mod until;
+
+use keyward_api::team::{Entries, Entry, EntryChange, EntryResult};
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::names;
+use keyward_policy::Operation;
+use keyward_wire::fields::Field;
+use keyward_wire::response::ApiResponse;
+use serde_json::json;
+
+use self::rule::Rule;
+use self::target::Target;
+use crate::steps::{Steps, denied};
+use crate::{body, members, respond};
+
+pub(crate) const FIELDS: &[Field] = &[
+    Field::text("who"),
+    Field::text("level"),
+    Field::text("path"),
+    Field::text("until"),
+    Field::text("reason"),
+    Field::NO_OTHERS,
+];
+
+/// The ACL path of the rules.
+const RULES_PATH: &str = "sys/authz/policies";
+
+pub(crate) async fn list(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    let mut found = visible_entries(context).await?;
+    if let Some(who) = context.params.string("who")? {
+        let principal = principal(context, &found, &who)?;
+        found.entries.retain(|entry| entry.principal == principal);
+    }
+    if let Some(path) = context.params.string("path")? {
+        let path = target::normalise(&path);
+        found.entries.retain(|entry| covers(&entry.path, &path) || covers(&path, &entry.path));
+    }
+    respond(&found)
+}
+
+pub(crate) async fn allow(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    let worker = context.worker;
+    let wanted: EntryChange = body(context)?;
+    let mut steps = Steps::begin(context).await?;
+    steps.require(Operation::Update, RULES_PATH)?;
+    let all = visible_entries(context).await?;
+    let now = worker.app.barrier.effective_now();
+    let until = wanted.until.as_deref().map(|text| until::parse(text, now)).transpose()?;
+    let party = names::resolve(worker, &wanted.who)?;
+    let target = Target::of(worker, &wanted.path, wanted.level)?;
+    target.check_name(&mut steps).await?;
+
+    let rule = Rule::new(members::ensure_entity(&steps, &party).await?, &target, until);
+    let entry = rule.entry(worker, &rule.document_name(context)?)?;
+    let mut entry = entry.ok_or_else(|| Refusal::internal("a new rule is no entry"))?;
+    let earlier: Vec<_> = all.entries.iter().filter(|other| is_named(other, &entry.principal, &wanted)).collect();
+    if let Some(first) = earlier.first() {
+        entry.document.clone_from(&first.document);
+        if let Some(end) = first.until.as_ref().filter(|_| first.until != entry.until) {
+            steps.notes.push(format!("this replaces the earlier end, {end}"));
+        }
+    } else if worker.tables()?.rules.documents.contains_key(&entry.document) {
+        return Err(Refusal::malformed(rule::edited(&entry.document)));
+    }
+    let mut pending = None;
+    if !matches!(earlier.as_slice(), [only] if only.until == entry.until) {
+        let mut changes = vec![json!({ "name": entry.document, "language": "json", "text": rule.text()? })];
+        // After a merge of entities there can be several.
+        changes.extend(earlier.iter().skip(1).map(|other| json!({ "name": other.document, "remove": true })));
+        pending = draft::apply(&mut steps, &changes.into(), &reason("allow", &entry, &wanted)).await?;
+    }
+    if pending.is_none() && target.is_allowed(&steps, &entry.principal).await == Some(false) {
+        steps.notes.push(format!("a plain request is still denied: see `keyward access show {}`", entry.who));
+    }
+    respond(&EntryResult { entry, pending, notes: steps.notes })
+}
+
+pub(crate) async fn remove(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    let wanted: EntryChange = body(context)?;
+    if wanted.until.is_some() {
+        return Err(Refusal::malformed("a removal takes no `until`: allow the entry again to change its end"));
+    }
+    let mut steps = Steps::begin(context).await?;
+    let all = visible_entries(context).await?;
+    let principal = principal(context, &all, &wanted.who)?;
+    let found: Vec<_> = all.entries.iter().filter(|entry| is_named(entry, &principal, &wanted)).collect();
+    let Some(&entry) = found.first() else {
+        return Err(Refusal::malformed(format!(
+            "there is no such entry, so nothing was removed: see `keyward access show {}`",
+            wanted.who
+        )));
+    };
+    let changes = found.iter().map(|entry| json!({ "name": entry.document, "remove": true })).collect();
+    let pending = draft::apply(&mut steps, &changes, &reason("remove", entry, &wanted)).await?;
+    if pending.is_none()
+        && let Ok(target) = Target::of(context.worker, &entry.path, entry.level)
+        && target.is_allowed(&steps, &principal).await == Some(true)
+    {
+        steps.notes.push(format!("another rule or policy still allows this: see `keyward access show {}`", entry.who));
+    }
+    respond(&EntryResult { entry: entry.clone(), pending, notes: steps.notes })
+}
+
+async fn visible_entries(context: &Context<'_>) -> Result<Entries, Refusal> {
+    if !context.rights()?.allows(Operation::Read, RULES_PATH) {
+        return Err(denied(RULES_PATH));
+    }
+    rule::entries(context).await
+}
+
+/// The principal that `who` means. That of an entry counts even if its entity is gone.
+fn principal(context: &Context<'_>, all: &Entries, who: &str) -> Result<String, Refusal> {
+    if all.entries.iter().any(|entry| entry.principal == who) {
+        return Ok(who.to_owned());
+    }
+    Ok(names::resolve(context.worker, who)?.reference())
+}
+
+fn is_named(entry: &Entry, principal: &str, wanted: &EntryChange) -> bool {
+    entry.principal == principal && entry.level == wanted.level && entry.path == target::normalise(&wanted.path)
+}
+
+fn covers(outer: &str, inner: &str) -> bool {
+    outer == inner || (outer.ends_with('/') && inner.starts_with(outer))
+}
+
+/// The rule has only an id, so approvers get the name with the reason.
+fn reason(verb: &str, entry: &Entry, wanted: &EntryChange) -> String {
+    let summary = format!("{verb} {} {}", entry.who, entry.level.name());
+    match &wanted.reason {
+        Some(reason) => format!("{summary}: {reason}"),
+        None => summary,
+    }
+}

@@ -1,0 +1,110 @@
+//! The JSON rule of an entry. Entries are read back from the active rules, so a rollback applies to them too.
+
+use keyward_api::team::{Entries, Entry, Level};
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::names;
+use keyward_core::rows::StateView;
+use keyward_core::runtime::worker::Worker;
+use keyward_core::tables::rules::rows;
+use keyward_model::secret_uri::unescape;
+use keyward_model::{Id, OrderBy as _, Timestamp};
+use serde::{Deserialize, Serialize};
+
+use super::target::{self, Target};
+use crate::steps::escaped;
+
+/// The start of the name of an entry's document. The rest is a hash of [`HASH_BYTES`].
+const PREFIX: &str = "access-";
+const HASH_BYTES: usize = 8;
+
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
+pub(super) struct Rule {
+    effect: String,
+    principal: String,
+    actions: Vec<String>,
+    resources: Vec<String>,
+    list_parents: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    conditions: Option<Conditions>,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
+struct Conditions {
+    not_after: String,
+}
+
+impl Rule {
+    pub(super) fn new(party: Id, target: &Target, until: Option<Timestamp>) -> Self {
+        let wildcard = if target.path.ends_with('/') { "*" } else { "" };
+        Self {
+            effect: "allow".to_owned(),
+            principal: format!("id:{}", party.to_uuid()),
+            actions: target.actions.iter().map(|action| (*action).to_owned()).collect(),
+            resources: vec![escaped(&target.path) + wildcard],
+            list_parents: !target.mount.has_resources(),
+            conditions: until.map(|end| Conditions { not_after: end.rfc3339() }),
+        }
+    }
+
+    pub(super) fn text(&self) -> Result<String, Refusal> {
+        serde_json::to_string_pretty(self).map_err(|error| Refusal::internal(error.to_string()))
+    }
+
+    /// Audit records name the deciding rule in clear, so the name is a keyed hash.
+    pub(super) fn document_name(&self, context: &Context<'_>) -> Result<String, Refusal> {
+        let parts = [PREFIX, &self.principal, &self.actions.concat(), &self.resources.concat()].join(" ");
+        Ok(format!("{PREFIX}{}", hex::encode(&context.keys()?.accessor_hash(parts.as_bytes())[..HASH_BYTES])))
+    }
+
+    /// `None` if no entry has such a rule.
+    pub(super) fn entry(&self, worker: &Worker, document: &str) -> Result<Option<Entry>, Refusal> {
+        let Some((id, level, path)) = self.parts() else { return Ok(None) };
+        let party = names::of_id(worker, id)?;
+        let until = self.conditions.as_ref().map(|conditions| conditions.not_after.clone());
+        let end = until.as_deref().and_then(Timestamp::parse_rfc3339);
+        Ok(Some(Entry {
+            principal: party.as_ref().map_or_else(|| self.principal.clone(), names::Party::reference),
+            who: party.map_or_else(|| self.principal.clone(), |party| party.name),
+            level,
+            path,
+            until,
+            expired: end.is_some_and(|end| end <= worker.app.barrier.effective_now()),
+            document: document.to_owned(),
+        }))
+    }
+
+    fn parts(&self) -> Option<(Id, Level, String)> {
+        let ("allow", [resource]) = (self.effect.as_str(), self.resources.as_slice()) else { return None };
+        let id = Id::from_uuid(self.principal.strip_prefix("id:")?)?;
+        Some((id, target::level_of(&self.actions)?, unescape(&target::normalise(resource))?))
+    }
+}
+
+/// All entries. It checks no right.
+pub(super) async fn entries(context: &Context<'_>) -> Result<Entries, Refusal> {
+    let tables = context.worker.tables()?;
+    let keys = context.keys()?;
+    let mut found = Entries::default();
+    for (name, document) in &tables.rules.documents {
+        let hash = name.strip_prefix(PREFIX).and_then(|hash| hex::decode(hash).ok());
+        if hash.is_none_or(|hash| hash.len() != HASH_BYTES) {
+            continue;
+        }
+        let stored = rows::text(&mut StateView { keyring: &keys, reader: context.reader() }, &document.location)?;
+        let rule = serde_json::from_str::<Rule>(&stored.document.text).ok();
+        match rule.map(|rule| rule.entry(context.worker, name)).transpose()?.flatten() {
+            Some(entry) => found.entries.push(entry),
+            None => found.notes.push(edited(name)),
+        }
+        tokio::task::coop::consume_budget().await;
+    }
+    found.entries.order_by_key(|entry| (entry.who.clone(), entry.path.clone()));
+    Ok(found)
+}
+
+pub(super) fn edited(document: &str) -> String {
+    format!("the rule `{document}` was edited, and is no entry any more: change it with `keyward authz policy`")
+}

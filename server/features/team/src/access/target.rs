@@ -1,0 +1,131 @@
+//! The secret, folder or role of an entry, and the actions that a level means there.
+
+use std::sync::Arc;
+
+use keyward_api::team::Level;
+use keyward_core::error::Refusal;
+use keyward_core::runtime::worker::Worker;
+use keyward_core::tables::mounts::Mount;
+use keyward_core::tables::resources::Resources;
+use keyward_policy::Operation;
+use serde_json::json;
+
+use crate::steps::{Steps, escaped};
+
+/// The actions of a rule, the main one first. Stored entries are recognised by them.
+type Actions = &'static [&'static str];
+
+const READ: Actions = &["secrets:read", "secrets:metadata"];
+const WRITE: Actions = &["secrets:write", "secrets:read", "secrets:metadata", "secrets:delete", "secrets:undelete"];
+/// Without versions, a deletion destroys.
+const WRITE_UNVERSIONED: Actions = &["secrets:write", "secrets:read", "secrets:metadata"];
+const USE: Actions = &["secrets:use", "secrets:metadata"];
+const LEASE: Actions = &["secrets:issue-lease", "secrets:renew-lease", "secrets:use", "secrets:metadata"];
+
+pub(super) struct Target {
+    pub(super) mount: Arc<Mount>,
+    /// With the mount. A folder ends with a slash.
+    pub(super) path: String,
+    pub(super) actions: Actions,
+}
+
+impl Target {
+    pub(super) fn of(worker: &Worker, given: &str, level: Level) -> Result<Self, Refusal> {
+        let path = normalise(given);
+        let is_odd = |segment: &str| matches!(segment, "" | "." | ".." | "+") || segment.contains(['*', '#']);
+        if path.split_terminator('/').any(is_odd) || path.contains(char::is_control) {
+            return Err(Refusal::malformed("`path` must be one secret, folder or role, without a pattern or a key"));
+        }
+        let tables = worker.tables()?;
+        let (first, name) = path.split_once('/').unwrap_or_default();
+        let mount = tables.mounts.get(&format!("{first}/")).filter(|it| it.has_secrets() || it.has_resources());
+        let Some(mount) = mount.cloned() else {
+            return Err(Refusal::malformed(
+                "`path` must begin with a secrets engine of one segment, such as `secret/`",
+            ));
+        };
+        let actions = match (mount.resources(), level) {
+            (Some(resources), _) => resource_actions(worker, &mount, resources, name, level)?,
+            (None, Level::Read) => READ,
+            (None, Level::Write) if mount.has_uris() => WRITE,
+            (None, Level::Write) => WRITE_UNVERSIONED,
+            (None, Level::Use) if mount.has_egress_rules() => USE,
+            (None, Level::Use) => return Err(Refusal::malformed("these secrets cannot be used without `read`")),
+        };
+        Ok(Self { mount, path, actions })
+    }
+
+    /// Refuses a folder without its slash, as far as the caller may see that it is one.
+    pub(super) async fn check_name(&self, steps: &mut Steps<'_>) -> Result<(), Refusal> {
+        let path = &self.path;
+        let (folder, name) = path.split_at(path.rfind('/').map_or(0, |at| at + 1));
+        if self.mount.has_resources() || name.is_empty() {
+            return Ok(());
+        }
+        let route = folder.replacen('/', if self.mount.has_uris() { "/metadata/" } else { "/" }, 1);
+        let mut names = Vec::new();
+        if steps.require(Operation::List, &route).is_ok() {
+            names = steps.list(&route).await.unwrap_or_default();
+        }
+        let is_secret = names.iter().any(|listed| listed == name);
+        let is_folder = names.contains(&format!("{name}/"));
+        if is_folder && !is_secret {
+            return Err(Refusal::malformed(format!("`{path}` is a folder: write `{path}/` for everything in it")));
+        }
+        if is_folder || !is_secret {
+            steps.notes.push(format!("`{path}` means one secret; a folder is written `{path}/`"));
+        }
+        Ok(())
+    }
+
+    /// Asks the evaluator about the main action; `None` if it cannot say.
+    pub(super) async fn is_allowed(&self, steps: &Steps<'_>, principal: &str) -> Option<bool> {
+        let action = self.actions.first()?.strip_prefix("secrets:")?.replace('-', "_");
+        if action == "use" {
+            // The answer depends on the destination.
+            return None;
+        }
+        let any = if self.path.ends_with('/') { "any" } else { "" };
+        let uri = format!("{}://{}{any}", self.mount.scheme(), escaped(&self.path));
+        let question = json!({ "subject": principal, "action": action, "uri": uri });
+        Some(steps.post("policies/explain", &question).await.ok()?["decision"].as_str()? == "allow")
+    }
+}
+
+/// Writes `secret/dev/*` as `secret/dev/`.
+pub(super) fn normalise(path: &str) -> String {
+    let path = path.trim().trim_start_matches('/');
+    path.strip_suffix('*').filter(|folder| folder.ends_with('/')).unwrap_or(path).to_owned()
+}
+
+pub(super) fn level_of(actions: &[String]) -> Option<Level> {
+    let levels = [
+        (READ, Level::Read),
+        (WRITE, Level::Write),
+        (WRITE_UNVERSIONED, Level::Write),
+        (USE, Level::Use),
+        (LEASE, Level::Use),
+    ];
+    levels.into_iter().find(|(known, _)| actions == *known).map(|(_, level)| level)
+}
+
+/// Only a resource that exists is accepted: other names, and the whole mount, can stand for routes without a role.
+fn resource_actions(
+    worker: &Worker,
+    mount: &Mount,
+    resources: &Resources,
+    name: &str,
+    level: Level,
+) -> Result<Actions, Refusal> {
+    let noun = resources.noun;
+    if !(resources.names)(worker, mount.id)?.iter().any(|known| known == name) {
+        return Err(Refusal::malformed(format!("there is no {noun} `{name}`: name one as `{}NAME`", mount.path)));
+    }
+    let is_stored = (resources.standings)(worker, mount.id)?.iter().any(|(known, _)| known == name);
+    match level {
+        Level::Use if resources.leased_folder.is_some() && !is_stored => Ok(LEASE),
+        Level::Use => Ok(USE),
+        Level::Read if is_stored && resources.serves_values => Ok(READ),
+        _ => Err(Refusal::malformed(format!("`{}` does not apply to this {noun}: give `use`", level.name()))),
+    }
+}

@@ -1,0 +1,52 @@
+//! Reads the end of an entry.
+
+use keyward_core::error::Refusal;
+use keyward_model::{Timestamp, duration};
+
+const DAY_S: i64 = 86_400;
+
+/// The moment at which an entry ends. A date includes its whole day, in UTC.
+pub(super) fn parse(text: &str, now: Timestamp) -> Result<Timestamp, Refusal> {
+    let text = text.trim();
+    let after_duration = || {
+        // A bare number could be a year, and `3m` could be months.
+        let nanos = duration::parse(text).ok().filter(|_| text.ends_with(['d', 'h', 's']))?;
+        now.0.checked_add(nanos).map(Timestamp)
+    };
+    let Some(end) = end_of_day(text).or_else(|| Timestamp::parse_rfc3339(text)).or_else(after_duration) else {
+        let readings = readings(text);
+        return Err(Refusal::malformed(if readings.is_empty() {
+            "`until` must be a date like 2027-03-31, a time like 2027-03-31T18:00:00Z, or a duration like 8h or 30d"
+                .into()
+        } else {
+            format!("`until` could mean {}: write it in that form", readings.join(" or "))
+        }));
+    };
+    let end = Timestamp(0).plus_seconds(end.seconds());
+    if end <= now {
+        return Err(Refusal::malformed(format!("`until` means {}, which has passed", end.rfc3339())));
+    }
+    Ok(end)
+}
+
+fn end_of_day(date: &str) -> Option<Timestamp> {
+    Some(Timestamp::parse_rfc3339(&format!("{date}T00:00:00Z"))?.plus_seconds(DAY_S))
+}
+
+/// The meanings of a text such as `03/04/2027` or `3m`.
+fn readings(text: &str) -> Vec<String> {
+    if let Some(count) = text.strip_suffix('m').and_then(|count| count.parse::<u32>().ok()).map(u64::from) {
+        return vec![format!("{}s", count * 60), format!("{}d", count * 30)];
+    }
+    let numbers: Option<Vec<u32>> = text.split(['/', '.', '-']).map(|part| part.parse().ok()).collect();
+    let Some(&[first, second, third]) = numbers.as_deref() else { return Vec::new() };
+    let mut dates = Vec::new();
+    for (year, month, day) in [(third, first, second), (third, second, first), (first, second, third)] {
+        let year = if year < 100 { year + 2000 } else { year };
+        let date = format!("{year}-{month:02}-{day:02}");
+        if end_of_day(&date).is_some() && !dates.contains(&date) {
+            dates.push(date);
+        }
+    }
+    dates
+}

@@ -1,0 +1,145 @@
+//! People, machines and their access, as a layer over users, roles, entities, groups and JSON rules.
+//!
+//! It stores nothing of its own and decides no access: each change is made by ordinary requests of the caller.
+
+mod access;
+mod machines;
+mod members;
+mod people;
+mod steps;
+
+use keyward_api::Null;
+use keyward_auth::approle::SECRET_ID;
+use keyward_auth::userpass::invitation;
+use keyward_core::error::Refusal;
+use keyward_core::identity::token::TokenKind;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::credential::WRAPPED_RESPONSE;
+use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Guard, Handler, Safeguard};
+use keyward_core::pipeline::names::Kind;
+use keyward_core::request::input;
+use keyward_core::rows::encode;
+use keyward_wire::fields::Field;
+use keyward_wire::response::ApiResponse;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+/// The endpoints below `sys/`.
+pub static ENDPOINTS: &[Endpoint] = &[
+    Endpoint {
+        name: "sys.people.list",
+        fields: members::LIST_FIELDS,
+        handler: Handler::Async(|context, _| Box::pin(members::list(context, Kind::Person))),
+        ..reads("people", "person")
+    },
+    Endpoint {
+        name: "sys.people.read",
+        handler: Handler::Sync(|context, name| members::read(context, Kind::Person, name)),
+        ..reads("people/*", "person")
+    },
+    Endpoint {
+        name: "sys.people.add",
+        credential: Some(&WRAPPED_RESPONSE),
+        verb: "create",
+        fields: people::FIELDS,
+        handler: Handler::Async(|context, _| Box::pin(people::add(context))),
+        ..writes("people", "person")
+    },
+    Endpoint {
+        name: "sys.people.change",
+        fields: members::CHANGE_FIELDS,
+        handler: Handler::Async(|context, name| Box::pin(members::change(context, Kind::Person, name))),
+        ..writes("people/*", "person")
+    },
+    Endpoint {
+        name: "sys.people.invite",
+        credential: Some(&WRAPPED_RESPONSE),
+        verb: "invite",
+        handler: Handler::Async(|context, name| Box::pin(people::invite_again(context, name))),
+        ..writes("people/*/invite", "person")
+    },
+    Endpoint {
+        name: "sys.invitation.read",
+        guard: Guard::Authenticated,
+        never_stale: true,
+        skips_token_use: Some(|_, _, token| token.kind == TokenKind::Wrapping),
+        handler: Handler::Sync(|context, _| respond(&invitation::read(context)?)),
+        ..reads("invitation", "invitation")
+    },
+    Endpoint {
+        name: "sys.invitation.accept",
+        verb: "accept",
+        guard: Guard::Authenticated,
+        effect: Effect::Neutral,
+        // The command that sets the password revokes the token, so a refused password does not use it up.
+        skips_token_use: Some(|_, _, token| token.kind == TokenKind::Wrapping),
+        fields: &[Field::text("password"), Field::NO_OTHERS],
+        handler: Handler::Async(|context, _| Box::pin(people::accept(context))),
+        ..writes("invitation", "invitation")
+    },
+    Endpoint {
+        name: "sys.machines.list",
+        fields: members::LIST_FIELDS,
+        handler: Handler::Async(|context, _| Box::pin(members::list(context, Kind::Machine))),
+        ..reads("machines", "machine")
+    },
+    Endpoint {
+        name: "sys.machines.read",
+        handler: Handler::Sync(|context, name| members::read(context, Kind::Machine, name)),
+        ..reads("machines/*", "machine")
+    },
+    Endpoint {
+        name: "sys.machines.add",
+        credential: Some(&SECRET_ID),
+        verb: "create",
+        fields: machines::FIELDS,
+        handler: Handler::Async(|context, _| Box::pin(machines::add(context))),
+        ..writes("machines", "machine")
+    },
+    Endpoint {
+        name: "sys.machines.change",
+        fields: members::CHANGE_FIELDS,
+        handler: Handler::Async(|context, name| Box::pin(members::change(context, Kind::Machine, name))),
+        ..writes("machines/*", "machine")
+    },
+    Endpoint {
+        name: "sys.access.entries",
+        fields: &[Field::text("who"), Field::text("path"), Field::NO_OTHERS],
+        handler: Handler::Async(|context, _| Box::pin(access::list(context))),
+        ..reads("access/entries", "access entry")
+    },
+    Endpoint {
+        name: "sys.access.allow",
+        effect: Effect::Widens(Safeguard::Review),
+        fields: access::FIELDS,
+        handler: Handler::Async(|context, _| Box::pin(access::allow(context))),
+        ..writes("access/allow", "access entry")
+    },
+    Endpoint {
+        name: "sys.access.remove",
+        verb: "delete",
+        effect: Effect::Neutral,
+        fields: access::FIELDS,
+        handler: Handler::Async(|context, _| Box::pin(access::remove(context))),
+        ..writes("access/remove", "access entry")
+    },
+];
+
+const NO_FIELDS: &[Field] = &[Field::NO_OTHERS];
+
+const fn reads(pattern: &'static str, object: &'static str) -> Endpoint {
+    Endpoint { pattern, fields: NO_FIELDS, audit: AuditSpec::system(object), ..Endpoint::READ }
+}
+
+const fn writes(pattern: &'static str, object: &'static str) -> Endpoint {
+    let effect = Effect::Widens(Safeguard::Policy);
+    Endpoint { pattern, fields: NO_FIELDS, effect, audit: AuditSpec::config(object), ..Endpoint::WRITE }
+}
+
+fn body<T: DeserializeOwned>(context: &Context<'_>) -> Result<T, Refusal> {
+    input::message(context.params.body(), Null::OnlyInOption)
+}
+
+fn respond(data: &impl Serialize) -> Result<ApiResponse, Refusal> {
+    Ok(ApiResponse::json(encode(data)?.expose().to_vec()))
+}

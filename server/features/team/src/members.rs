@@ -1,0 +1,181 @@
+//! The parts that people and machines share: their entity, their description, and changes of their rights.
+
+mod rights;
+
+use http::Method;
+use keyward_api::directory::Matches;
+use keyward_api::team::{Member, MemberChange, MemberResult, Members};
+use keyward_auth::userpass::invitation;
+use keyward_core::error::Refusal;
+use keyward_core::identity::origins;
+use keyward_core::identity::subjects::rows as subjects;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::names::{self, KIND_KEY, Kind, Party};
+use keyward_core::pipeline::pep::delegate::Delegate;
+use keyward_core::pipeline::subject::auth_mount_name;
+use keyward_core::rows::Applied;
+use keyward_core::runtime::worker::Worker;
+use keyward_core::tables::mounts::Mount;
+use keyward_model::{Id, Timestamp};
+use keyward_policy::Operation;
+use keyward_wire::fields::Field;
+use keyward_wire::response::ApiResponse;
+use serde_json::{Value, json};
+
+use self::rights::ADMIN_POLICY;
+pub(crate) use self::rights::RightsChange;
+use crate::steps::{Steps, text};
+use crate::{body, respond};
+
+pub(crate) const LIST_FIELDS: &[Field] = &[Field::text("after"), Field::NO_OTHERS];
+pub(crate) const CHANGE_FIELDS: &[Field] =
+    &[Field::texts("join"), Field::texts("leave"), Field::bool("admin"), Field::NO_OTHERS];
+
+/// The longest name of a new person, machine or group.
+const MEMBER_NAME_BYTES_MAX: usize = 64;
+const ALIAS_PATH: &str = "identity/entity-alias";
+
+pub(crate) async fn list(context: &Context<'_>, kind: Kind) -> Result<ApiResponse, Refusal> {
+    let mut target = format!("sys/directory/search?kind={}", kind.name());
+    if let Some(after) = context.params.string("after")? {
+        target.push_str("&after=");
+        target.extend(after.bytes().map(|byte| format!("%{byte:02X}")));
+    }
+    let (_, response) = Delegate::of(context)?.send(context.worker, (Method::GET, &target), &Value::Null, "").await?;
+    let found: Matches = keyward_api::parse(&response["data"])?;
+    let mut members = Vec::new();
+    for listed in &found.parties {
+        if let Some(party) = names::find(context.worker, &listed.reference)?.first() {
+            members.push(describe(context.worker, party)?);
+        }
+    }
+    respond(&Members { members, next: found.next })
+}
+
+pub(crate) fn read(context: &Context<'_>, kind: Kind, name: &str) -> Result<ApiResponse, Refusal> {
+    respond(&describe(context.worker, &resolve(context.worker, kind, name)?)?)
+}
+
+pub(crate) async fn change(context: &Context<'_>, kind: Kind, name: &str) -> Result<ApiResponse, Refusal> {
+    let wanted: MemberChange = body(context)?;
+    if wanted.join.is_empty() && wanted.leave.is_empty() && wanted.admin.is_none() {
+        return Err(Refusal::malformed("nothing to change: give `join`, `leave` or `admin`"));
+    }
+    let mut steps = Steps::begin(context).await?;
+    let party = resolve(context.worker, kind, name)?;
+    let rights = RightsChange::prepare(&mut steps, party.id, &wanted).await?;
+    let entity = ensure_entity(&steps, &party).await?;
+    rights.apply(&mut steps, entity).await?;
+    respond(&result(&steps, entity)?)
+}
+
+/// The person or machine with this name. A party of another kind does not make the name ambiguous.
+pub(crate) fn resolve(worker: &Worker, kind: Kind, name: &str) -> Result<Party, Refusal> {
+    let mut found = names::find(worker, name)?;
+    found.retain(|party| party.kind == kind);
+    if found.len() > 1 {
+        return Err(Refusal::malformed(names::ambiguity(&found)));
+    }
+    found.pop().ok_or_else(|| Refusal::AbsentBecause(format!("no {} has this name", kind.name()).into()))
+}
+
+/// Checks that a new member can have this name, and that the caller may create its entity.
+pub(crate) fn check_new(steps: &Steps<'_>, name: &str, groups: &[String]) -> Result<(), Refusal> {
+    steps.require(Operation::Update, ALIAS_PATH)?;
+    check_free_name(steps.context.worker, name)?;
+    if groups.iter().any(|group| group == name) {
+        return Err(Refusal::malformed("a group needs another name than its member"));
+    }
+    steps.context.name_object(&format!("{}/{name}", steps.context.request.path), "");
+    steps.require(Operation::Update, &format!("identity/entity/name/{name}"))
+}
+
+/// Creates the entity as which `alias` logs in at `mount`.
+pub(crate) async fn create_entity(
+    steps: &mut Steps<'_>,
+    kind: Kind,
+    name: &str,
+    mount: &Mount,
+    alias: &str,
+) -> Result<Id, Refusal> {
+    let worker = steps.context.worker;
+    // Writing an alias that exists would take it from its owner.
+    if let Some(owner) = subjects::entity_at(&mut Applied::of(worker)?, mount.id, alias)? {
+        let owner = names::of_id(worker, owner)?.map(|party| party.name).unwrap_or_default();
+        return Err(Refusal::malformed(format!("this login already belongs to `{owner}`: give access to that name")));
+    }
+    if worker.blocks(&[origins::of_alias(mount.id, alias), origins::of_role(mount.id, name)], Timestamp::MAX)? {
+        return Err(Refusal::malformed("an incident blocks this login: choose another name, or lift the block"));
+    }
+    let entity = json!({ "metadata": { KIND_KEY: kind.name() } });
+    let created = steps.create(&format!("identity/entity/name/{name}"), &entity).await?;
+    let id = text(&created["data"]["id"])?;
+    put_alias(steps, &json!({ "name": alias, "mount_accessor": mount.accessor, "canonical_id": id })).await
+}
+
+/// The id of a party. A user or AppRole that has never logged in gets the entity that its first login would create.
+pub(crate) async fn ensure_entity(steps: &Steps<'_>, party: &Party) -> Result<Id, Refusal> {
+    if let Some(id) = party.id {
+        return Ok(id);
+    }
+    let Some((mount, alias)) = party.logins.first().and_then(|login| Some((&login.mount, login.alias.as_ref()?)))
+    else {
+        return Err(Refusal::malformed(format!(
+            "`{}` is a role that many callers share: give it a policy, or use `keyward machine add`",
+            party.name
+        )));
+    };
+    put_alias(steps, &json!({ "name": alias, "mount_accessor": mount.accessor })).await
+}
+
+pub(crate) fn result(steps: &Steps<'_>, entity: Id) -> Result<MemberResult, Refusal> {
+    let worker = steps.context.worker;
+    let member = describe(worker, &names::of_id(worker, entity)?.ok_or(Refusal::Absent)?)?;
+    Ok(MemberResult { member, notes: steps.notes.clone(), ..MemberResult::default() })
+}
+
+pub(crate) fn describe(worker: &Worker, party: &Party) -> Result<Member, Refusal> {
+    let mut member = Member { name: party.name.clone(), id: party.id.map(|id| id.to_uuid()), ..Member::default() };
+    let mut ids = Vec::from_iter(party.id);
+    for login in &party.logins {
+        member.logins.push(auth_mount_name(&login.mount).to_owned());
+        let Some(alias) = &login.alias else { continue };
+        ids.push(origins::of_alias(login.mount.id, alias));
+        if let Some(end) = invitation::pending_until(worker, &login.mount, alias)? {
+            member.invited_until = Some(end.rfc3339());
+        }
+    }
+    member.blocked = party.disabled || worker.blocks(&ids, Timestamp::MAX)?;
+    if let Some(id) = party.id {
+        member.admin = worker.identity_of(id)?.policies.iter().any(|policy| policy == ADMIN_POLICY);
+        let state = &mut Applied::of(worker)?;
+        for group in subjects::relations(state, id)?.groups {
+            member.groups.extend(subjects::group(state, group)?.map(|group| group.name));
+        }
+        member.groups.sort_unstable();
+    }
+    Ok(member)
+}
+
+/// A new name must mean nobody, and must not bring the rights of an earlier owner.
+fn check_free_name(worker: &Worker, name: &str) -> Result<(), Refusal> {
+    let is_plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
+    let is_valid = name.starts_with(is_plain)
+        && name.ends_with(is_plain)
+        && name.chars().all(|c| is_plain(c) || "-_.".contains(c));
+    if !is_valid || name.len() > MEMBER_NAME_BYTES_MAX {
+        return Err(Refusal::malformed(format!(
+            "a new name has up to {MEMBER_NAME_BYTES_MAX} of a-z and 0-9, with `-`, `_` or `.` between them"
+        )));
+    }
+    if let Some(owner) = names::find(worker, name)?.first() {
+        return Err(Refusal::malformed(format!("`{name}` is already the name of a {}", owner.kind.name())));
+    }
+    names::require_no_permit(worker, name)
+}
+
+/// Returns the entity of the alias.
+async fn put_alias(steps: &Steps<'_>, alias: &Value) -> Result<Id, Refusal> {
+    let response = steps.post(ALIAS_PATH, alias).await?;
+    Id::from_uuid(text(&response["data"]["canonical_id"])?).ok_or_else(|| Refusal::internal("an alias has no entity"))
+}

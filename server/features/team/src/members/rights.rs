@@ -1,0 +1,135 @@
+//! Changes a member's groups, and whether it is an administrator.
+
+use std::collections::BTreeMap;
+
+use keyward_api::team::MemberChange;
+use keyward_core::error::Refusal;
+use keyward_core::identity::subjects::records::{Entity, Group, GroupKind};
+use keyward_core::identity::subjects::rows as subjects;
+use keyward_core::rows::Applied;
+use keyward_core::runtime::worker::Worker;
+use keyward_model::Id;
+use keyward_policy::Operation;
+use serde_json::json;
+
+use super::check_free_name;
+use crate::steps::Steps;
+
+/// The ACL policy of administrators. It is written on first use, and may be edited afterwards.
+pub(super) const ADMIN_POLICY: &str = "keyward-admin";
+const ADMIN_RULES: &str = r#"path "sys/*"         { capabilities = ["create", "read", "update", "delete", "list", "sudo"] }
+path "auth/*"        { capabilities = ["create", "read", "update", "delete", "list", "sudo"] }
+path "identity/*"    { capabilities = ["create", "read", "update", "delete", "list"] }
+path "audit/resolve" { capabilities = ["update"] }
+"#;
+/// The most groups in one request.
+const CHANGED_GROUPS_MAX: usize = 32;
+
+/// A change that has been checked.
+pub(crate) struct RightsChange {
+    /// The names of groups, each with whether the member joins it.
+    groups: BTreeMap<String, bool>,
+    admin: Option<bool>,
+}
+
+impl RightsChange {
+    /// Checks the whole change before any part is made. Then it writes the administrators' policy, which may have to
+    /// wait for an approval.
+    pub(crate) async fn prepare(
+        steps: &mut Steps<'_>,
+        entity: Option<Id>,
+        wanted: &MemberChange,
+    ) -> Result<Self, Refusal> {
+        let worker = steps.context.worker;
+        if wanted.join.len() + wanted.leave.len() > CHANGED_GROUPS_MAX {
+            return Err(Refusal::malformed(format!("a request can name at most {CHANGED_GROUPS_MAX} groups")));
+        }
+        let mut groups = BTreeMap::new();
+        for (names, joins) in [(&wanted.join, true), (&wanted.leave, false)] {
+            for given in names {
+                if groups.insert(check_group(steps, entity, given, joins)?, joins) == Some(!joins) {
+                    return Err(Refusal::malformed(format!("`{given}` is in both `join` and `leave`")));
+                }
+            }
+        }
+        let stored = entity.map(|id| find_entity(worker, id)).transpose()?;
+        if let Some(stored) = stored.as_ref().filter(|_| wanted.admin.is_some()) {
+            steps.require(Operation::Update, &format!("identity/entity/name/{}", stored.name))?;
+        }
+        if wanted.admin == Some(false) {
+            if !stored.is_some_and(|stored| stored.policies.iter().any(|policy| policy == ADMIN_POLICY)) {
+                return Err(Refusal::malformed(format!(
+                    "the entity does not have the policy `{ADMIN_POLICY}`: look at its other policies, groups and logins"
+                )));
+            }
+            if entity == steps.context.session()?.token.entity {
+                return Err(Refusal::malformed("ask another administrator to do this, so that one is left"));
+            }
+        }
+        if wanted.admin == Some(true) && !worker.tables()?.policies.contains_key(ADMIN_POLICY) {
+            steps.post(&format!("sys/policies/acl/{ADMIN_POLICY}"), &json!({ "policy": ADMIN_RULES })).await?;
+            steps.notes.push(format!("wrote the policy `{ADMIN_POLICY}`"));
+        }
+        Ok(Self { groups, admin: wanted.admin })
+    }
+
+    pub(crate) async fn apply(&self, steps: &mut Steps<'_>, entity: Id) -> Result<(), Refusal> {
+        let worker = steps.context.worker;
+        for (name, joins) in &self.groups {
+            let group = find_group(worker, name)?;
+            let mut members = members(worker, group.as_ref())?;
+            members.retain(|member| *member != entity);
+            members.extend(joins.then_some(entity));
+            let ids: Vec<_> = members.iter().map(|id| id.to_uuid()).collect();
+            steps.post(&format!("identity/group/name/{name}"), &json!({ "member_entity_ids": ids })).await?;
+            if group.is_none() {
+                steps.notes.push(format!("created the group `{name}`"));
+            }
+        }
+        if let Some(admin) = self.admin {
+            let Entity { name, mut policies, .. } = find_entity(worker, entity)?;
+            policies.retain(|policy| policy != ADMIN_POLICY);
+            policies.extend(admin.then(|| ADMIN_POLICY.to_owned()));
+            steps.post(&format!("identity/entity/name/{name}"), &json!({ "policies": policies })).await?;
+            if !admin && worker.identity_of(entity)?.policies.iter().any(|policy| policy == ADMIN_POLICY) {
+                steps.notes.push(format!("a group still gives the policy `{ADMIN_POLICY}`"));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns the name under which the group is or will be stored.
+fn check_group(steps: &Steps<'_>, entity: Option<Id>, given: &str, joins: bool) -> Result<String, Refusal> {
+    let worker = steps.context.worker;
+    let group = find_group(worker, given)?;
+    let name = group.as_ref().map_or(given, |group| group.name.as_str());
+    steps.require(Operation::Update, &format!("identity/group/name/{name}"))?;
+    if group.as_ref().is_some_and(|group| group.kind == GroupKind::External) {
+        return Err(Refusal::malformed(format!(
+            "the identity provider sets the members of `{name}`: change them there"
+        )));
+    }
+    if !joins && !members(worker, group.as_ref())?.iter().any(|member| Some(*member) == entity) {
+        return Err(Refusal::malformed(format!("this is no direct member of a group `{name}`")));
+    }
+    if group.is_none() {
+        check_free_name(worker, name)?;
+    }
+    Ok(name.to_owned())
+}
+
+fn find_entity(worker: &Worker, id: Id) -> Result<Entity, Refusal> {
+    subjects::entity(&mut Applied::of(worker)?, id)?.ok_or(Refusal::Absent)
+}
+
+fn find_group(worker: &Worker, name: &str) -> Result<Option<Group>, Refusal> {
+    let state = &mut Applied::of(worker)?;
+    let Some(stored) = subjects::stored_name(state, subjects::GROUP_NAMES, name)? else { return Ok(None) };
+    subjects::group_named(state, &stored)
+}
+
+fn members(worker: &Worker, group: Option<&Group>) -> Result<Vec<Id>, Refusal> {
+    let Some(group) = group else { return Ok(Vec::new()) };
+    subjects::members(&mut Applied::of(worker)?, subjects::ENTITY_MEMBERS, group.id)
+}

@@ -1,0 +1,133 @@
+//! Adds a person, with an invitation or for single sign-on.
+
+use keyward_api::team::{MemberChange, MemberResult, NewPerson};
+use keyward_auth::userpass::invitation;
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::names::Kind;
+use keyward_core::pipeline::subject::auth_mount_name;
+use keyward_core::tables::mounts::Mount;
+use keyward_model::Id;
+use keyward_policy::Operation;
+use keyward_wire::fields::Field;
+use keyward_wire::response::ApiResponse;
+use serde_json::json;
+
+use crate::members::{self, RightsChange};
+use crate::steps::{Steps, text};
+use crate::{body, respond};
+
+pub(crate) const FIELDS: &[Field] = &[
+    Field::text("name"),
+    Field::texts("groups"),
+    Field::bool("admin"),
+    Field::text("sso"),
+    Field::text("mount"),
+    Field::NO_OTHERS,
+];
+
+pub(crate) async fn add(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    let person: NewPerson = body(context)?;
+    let mut steps = Steps::begin(context).await?;
+    members::check_new(&steps, &person.name, &person.groups)?;
+    let wanted = MemberChange { join: person.groups.clone(), leave: Vec::new(), admin: person.admin.then_some(true) };
+    let rights = RightsChange::prepare(&mut steps, None, &wanted).await?;
+    let result = match &person.sso {
+        Some(login) => add_for_provider(&mut steps, &person, login, &rights).await,
+        None => add_with_invitation(&mut steps, &person, &rights).await,
+    };
+    respond(&steps.finish(result).await?)
+}
+
+/// Replaces an invitation. Once a person can log in by any means, a new one would hand their account to the inviter.
+pub(crate) async fn invite_again(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
+    let steps = Steps::begin(context).await?;
+    let party = members::resolve(context.worker, Kind::Person, name)?;
+    let member = members::describe(context.worker, &party)?;
+    if member.blocked {
+        return Err(Refusal::malformed(format!("`{name}` is blocked, and cannot be invited")));
+    }
+    let (Some(entity), [login], Some(_)) = (party.id, party.logins.as_slice(), member.invited_until) else {
+        return Err(Refusal::malformed(format!("`{name}` already has a login, which an invitation cannot replace")));
+    };
+    let user = login.alias.as_deref().unwrap_or_default();
+    // This needs the right to set the password, and leaves the note that keeps the two from approving each other.
+    let password = json!({ "password": unknown_password(context) });
+    steps.post(&format!("{}users/{user}/password", login.mount.path), &password).await?;
+    respond(&invite(&steps, &login.mount, user, entity).await?)
+}
+
+pub(crate) async fn accept(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    let password = invitation::chosen_password(context).await?;
+    // A new invitation that is under way must not overwrite this password.
+    let _steps = Steps::begin(context).await?;
+    respond(&invitation::accept(context, &password).await?)
+}
+
+async fn add_with_invitation(
+    steps: &mut Steps<'_>,
+    person: &NewPerson,
+    rights: &RightsChange,
+) -> Result<MemberResult, Refusal> {
+    let name = &person.name;
+    let mount = steps.shared_method("userpass", person.mount.as_deref()).await?;
+    let path = format!("{}users/{name}", mount.path);
+    steps.require(Operation::Create, &path)?;
+    let entity = members::create_entity(steps, Kind::Person, name, &mount, name).await?;
+    let user = json!({ "password": unknown_password(steps.context), "token_ttl": "8h", "token_max_ttl": "24h" });
+    steps.create(&path, &user).await?;
+    rights.apply(steps, entity).await?;
+    invite(steps, &mount, name, entity).await
+}
+
+async fn invite(steps: &Steps<'_>, mount: &Mount, user: &str, entity: Id) -> Result<MemberResult, Refusal> {
+    let token = invitation::issue(steps.context, mount, user, entity).await?;
+    Ok(MemberResult { invitation: Some(token), ..members::result(steps, entity)? })
+}
+
+async fn add_for_provider(
+    steps: &mut Steps<'_>,
+    person: &NewPerson,
+    login: &str,
+    rights: &RightsChange,
+) -> Result<MemberResult, Refusal> {
+    if login.is_empty() || login.trim() != login || login.contains(char::is_control) {
+        return Err(Refusal::malformed("`sso` must be the person's name at the provider, without space around it"));
+    }
+    // Most mounts of the type `jwt` serve only programs.
+    let kinds: &[&str] = if person.mount.is_some() { &["oidc", "ldap", "jwt"] } else { &["oidc", "ldap"] };
+    let Some(mount) = steps.method(kinds, person.mount.as_deref())? else {
+        return Err(Refusal::malformed("set up single sign-on first, or name its auth method with `mount`"));
+    };
+    let method = if mount.type_name() == "ldap" { "ldap" } else { "oidc" };
+    if method == "oidc" {
+        check_user_claim(steps, &mount, login).await?;
+    }
+    let entity = members::create_entity(steps, Kind::Person, &person.name, &mount, login).await?;
+    rights.apply(steps, entity).await?;
+    let instructions = format!("keyward login -method={method} -path={}\n", auth_mount_name(&mount));
+    Ok(MemberResult { instructions: Some(instructions), ..members::result(steps, entity)? })
+}
+
+/// Refuses a name that no login would have, because the person would then arrive as somebody else.
+async fn check_user_claim(steps: &mut Steps<'_>, mount: &Mount, login: &str) -> Result<(), Refusal> {
+    let mut refusal = "this auth method has no role for people: add one first".to_owned();
+    for name in steps.list(&format!("{}role", mount.path)).await? {
+        let role = steps.get(&format!("{}role/{name}", mount.path)).await?;
+        if role["data"]["role_type"] != "oidc" {
+            continue;
+        }
+        let claim = text(&role["data"]["user_claim"])?;
+        if !matches!((claim, login.contains('@')), ("sub" | "oid", true) | ("email", false)) {
+            steps.notes.push(format!("the provider's claim `{claim}` must be exactly `{login}`"));
+            return Ok(());
+        }
+        refusal = format!("the role `{name}` knows people by the claim `{claim}`: give its value as `sso`");
+    }
+    Err(Refusal::malformed(refusal))
+}
+
+/// The password of a user until the invitation is accepted. Nobody learns it.
+fn unknown_password(context: &Context<'_>) -> String {
+    Id::random(context.worker.app.barrier.entropy()).to_uuid()
+}

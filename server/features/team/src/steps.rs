@@ -1,0 +1,146 @@
+//! The ordinary requests of which a change consists. Each is decided and recorded as the caller's own.
+
+use std::sync::Arc;
+
+use http::Method;
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::pep::delegate::Delegate;
+use keyward_core::pipeline::subject::auth_mount_name;
+use keyward_core::runtime::queue::RowLock;
+use keyward_core::tables::mounts::Mount;
+use keyward_model::secret_uri;
+use keyward_policy::Operation;
+use serde_json::{Value, json};
+
+/// One change. Those of a tenant run one after another, so that none overwrites another's member or takes its name.
+pub(crate) struct Steps<'a> {
+    pub(crate) context: &'a Context<'a>,
+    /// Side effects and warnings, for the response.
+    pub(crate) notes: Vec<String>,
+    caller: Delegate,
+    /// The paths to delete if a later step fails.
+    created: Vec<String>,
+    _lock: RowLock,
+}
+
+impl<'a> Steps<'a> {
+    pub(crate) async fn begin(context: &'a Context<'a>) -> Result<Self, Refusal> {
+        let lock = RowLock::acquire(context.worker, b"~team").await;
+        Ok(Self { context, notes: Vec::new(), caller: Delegate::of(context)?, created: Vec::new(), _lock: lock })
+    }
+
+    /// Refuses before the first step what a later one would be denied. That step is still decided by itself.
+    pub(crate) fn require(&self, operation: Operation, path: &str) -> Result<(), Refusal> {
+        if self.context.rights()?.allows(operation, path) { Ok(()) } else { Err(denied(path)) }
+    }
+
+    pub(crate) async fn get(&self, path: &str) -> Result<Value, Refusal> {
+        self.send(Method::GET, path, "", &Value::Null).await
+    }
+
+    pub(crate) async fn list(&self, path: &str) -> Result<Vec<String>, Refusal> {
+        let listing = match self.send(Method::GET, path, "?list=true", &Value::Null).await {
+            Err(Refusal::Absent) => Value::Null,
+            other => other?,
+        };
+        Ok(items(&listing["data"]["keys"]).iter().filter_map(Value::as_str).map(str::to_owned).collect())
+    }
+
+    pub(crate) async fn post(&self, path: &str, body: &Value) -> Result<Value, Refusal> {
+        self.send(Method::POST, path, "", body).await
+    }
+
+    /// Writes an object that does not exist yet. [`Steps::finish`] deletes it after a failure.
+    pub(crate) async fn create(&mut self, path: &str, body: &Value) -> Result<Value, Refusal> {
+        let response = self.post(path, body).await?;
+        self.created.push(path.to_owned());
+        Ok(response)
+    }
+
+    /// Passes `result` on. After a failure it first deletes the new objects, so that the request can be repeated.
+    pub(crate) async fn finish<T>(&self, result: Result<T, Refusal>) -> Result<T, Refusal> {
+        let Err(refusal) = &result else { return result };
+        let mut left = Vec::new();
+        for path in self.created.iter().rev() {
+            if self.send(Method::DELETE, path, "", &Value::Null).await.is_err() {
+                left.push(path.as_str());
+            }
+        }
+        if left.is_empty() {
+            return result;
+        }
+        let cause = if refusal.problem().status < 500 { refusal.to_string() } else { "a step failed".to_owned() };
+        Err(Refusal::malformed(format!("{cause}; delete `{}` before you try again", left.join("`, `"))))
+    }
+
+    /// The auth method at `given`, or else the only one of these kinds, or the one at its usual path.
+    pub(crate) fn method(&self, kinds: &[&str], given: Option<&str>) -> Result<Option<Arc<Mount>>, Refusal> {
+        let tables = self.context.worker.tables()?;
+        let fits = |mount: &Mount| mount.is_auth() && kinds.contains(&mount.type_name());
+        if let Some(given) = given {
+            let found = tables.mounts.get(&format!("auth/{}/", given.trim_matches('/')));
+            if found.is_some_and(|mount| !fits(mount)) {
+                return Err(Refusal::malformed(format!("`{given}` is not of the type {}", kinds.join(" or "))));
+            }
+            return Ok(found.cloned());
+        }
+        let all: Vec<_> = tables.mounts.iter().filter(|mount| fits(mount)).collect();
+        let usual = all.iter().find(|mount| kinds == [auth_mount_name(mount)]);
+        if usual.is_none() && all.len() > 1 {
+            let names: Vec<_> = all.iter().map(|mount| auth_mount_name(mount)).collect();
+            return Err(Refusal::malformed(format!("choose an auth method with `mount`: {}", names.join(", "))));
+        }
+        Ok(usual.or(all.first()).copied().cloned())
+    }
+
+    pub(crate) async fn enable(&mut self, kind: &str, path: &str) -> Result<Arc<Mount>, Refusal> {
+        let path = path.trim_matches('/');
+        let mut settings = json!({ "type": kind });
+        if kind == "userpass" {
+            settings["config"] = json!({ "listing_visibility": "unauth" });
+        }
+        self.create(&format!("sys/auth/{path}"), &settings).await?;
+        self.notes.push(format!("enabled the auth method `{path}`"));
+        self.method(&[kind], Some(path))?.ok_or_else(|| Refusal::malformed("the new auth method was removed"))
+    }
+
+    /// Finds or enables a method that needs no configuration. It stays after a failure, since others may use it.
+    pub(crate) async fn shared_method(&mut self, kind: &str, given: Option<&str>) -> Result<Arc<Mount>, Refusal> {
+        if let Some(mount) = self.method(&[kind], given)? {
+            return Ok(mount);
+        }
+        let mount = self.enable(kind, given.unwrap_or(kind)).await?;
+        self.created.pop();
+        Ok(mount)
+    }
+
+    async fn send(&self, method: Method, path: &str, query: &str, body: &Value) -> Result<Value, Refusal> {
+        let target = escaped(path) + query;
+        let cause = self.context.request.id.to_uuid();
+        match self.caller.send(self.context.worker, (method, &target), body, &cause).await {
+            Ok((_, response)) => Ok(response),
+            Err(Refusal::Denied) => Err(denied(path)),
+            Err(refusal) => Err(refusal),
+        }
+    }
+}
+
+pub(crate) fn escaped(path: &str) -> String {
+    let mut text = String::new();
+    secret_uri::escape(path, &mut text);
+    text
+}
+
+/// A text that the response of a step must have.
+pub(crate) fn text(value: &Value) -> Result<&str, Refusal> {
+    value.as_str().ok_or_else(|| Refusal::internal("the response of a step lacks a member"))
+}
+
+pub(crate) fn items(list: &Value) -> &[Value] {
+    list.as_array().map(Vec::as_slice).unwrap_or_default()
+}
+
+pub(crate) fn denied(path: &str) -> Refusal {
+    Refusal::Forbidden(format!("permission denied: this also needs the right to `{path}`").into())
+}

@@ -1,0 +1,154 @@
+"""The guide that sets up a team, and the logins of those whom it adds. Every issuer is a mock on loopback."""
+
+import json
+import os
+import pathlib
+import re
+import unittest
+import urllib.parse
+
+from harness import CA, FOLDER, KEYWARD, Issuer, Node, program
+
+GUIDE = (pathlib.Path(__file__).resolve().parents[3] / "docs/guides/team.md").read_text()
+BLOCKS = re.findall(r"```console\n(.*?)```", GUIDE, re.DOTALL)
+SETUP, REVIEW = (re.findall(r"^\$ (.*)", block, re.MULTILINE) for block in BLOCKS)
+SECRETS = ["dev/shop", "staging/shop", "staging/billing", "prod/shop", "prod/billing", "prod/mailer"]
+PASSWORD = "a-password-of-my-own"
+PROGRAMS = FOLDER / "programs"
+PROGRAMS.mkdir()
+(PROGRAMS / "keyward").symlink_to(KEYWARD)
+for client, key in (("gh", "full_name"), ("glab", "path_with_namespace")):
+    (PROGRAMS / client).write_text(f"#!/bin/sh\necho '{json.dumps({'id': 42, key: 'Acme/shop'})}'\n")
+    (PROGRAMS / client).chmod(0o700)
+
+
+class Team(unittest.TestCase):
+    server = Node()
+
+    def setUp(self):
+        self.node = self.server
+        self.issuer = Issuer()
+
+    def shell(self, line, status=0, **variables):
+        if re.search(r" -(github|gitlab|kubernetes)=", line):
+            line += f" -issuer={self.issuer.url} -issuer-ca={CA.files[0]}"
+        variables = {"VAULT_TOKEN": self.node.root.token, "PATH": f"{PROGRAMS}:{os.environ['PATH']}"} | variables
+        return self.node.run("sh", "-ec", f"cd {FOLDER}\n{line}", status=status, **variables)
+
+    def log_in(self, path, **body):
+        answer = self.node.call("POST", f"auth/{path}", body)
+        return answer.json()["auth"]["client_token"] if answer.ok else None
+
+    def reaches(self, token, verb="GET", secrets=SECRETS):
+        self.assertTrue(token)
+        body = {"data": {"word": "new"}} if verb == "POST" else None
+        return [path for path in secrets if self.node.call(verb, f"secret/data/{path}", body, token).ok]
+
+    def test_the_guide(self):
+        self.assertLessEqual(len(SETUP), 20)
+        self.node.root.sys.disable_secrets_engine("secret")
+        printed = {}
+        for line in SETUP:
+            printed.setdefault(line.split()[3], self.shell(line))
+        for path in SECRETS:
+            self.node.write(f"secret/data/{path}", data={"word": path})
+
+        tokens = {}
+        for name in ("olga", "ben", "carl"):
+            link = re.search(r"https://\S+/ui/invitation#\S+", printed[name])[0]
+            self.shell(f"echo {PASSWORD} | keyward people accept '{link}'", VAULT_TOKEN="")
+            tokens[name] = self.log_in(f"userpass/login/{name}", password=PASSWORD)
+        self.assertIn("was used", self.shell(f"echo {PASSWORD} | keyward people accept '{link}'", status=2))
+
+        job = {"aud": self.node.url, "repository_id": "42", "repository": "Acme/shop"}
+        job |= {"ref": "refs/heads/main", "event_name": "push"}
+        self.assertIn(f"jwtGithubAudience: {self.node.url}\n", printed["deploy"])
+        tokens["deploy"] = self.log_in("github-deploy/login", role="deploy", jwt=self.issuer.sign(**job))
+        for claim in job:
+            other = self.issuer.sign(**job | {claim: "other"})
+            self.assertIsNone(self.log_in("github-deploy/login", role="deploy", jwt=other), claim)
+
+        (FOLDER / "billing.secret-id").write_text(re.search(r"^secret_id +(\S+)", printed["billing"], re.MULTILINE)[1])
+        lines = printed["billing"][printed["billing"].index("# Save") :]
+        tokens["billing"] = self.shell(lines + "printenv KEYWARD_TOKEN", VAULT_TOKEN="").split()[-1]
+
+        for name, reads, writes in (
+            ("olga", SECRETS, SECRETS),
+            ("ben", SECRETS[:3], SECRETS[:1]),
+            ("carl", ["staging/shop"], []),
+            ("deploy", ["prod/shop"], []),
+            ("billing", ["prod/billing"], []),
+        ):
+            self.assertEqual((self.reaches(tokens[name]), self.reaches(tokens[name], "POST")), (reads, writes), name)
+
+        def vault(name, line, status=0):
+            return self.shell(f"{program('vault', 'KEYWARD_VAULT')} {line}", status, VAULT_TOKEN=tokens[name])
+
+        tokens["carl"] = vault("carl", f"login -token-only -method=userpass username=carl password={PASSWORD}").strip()
+        self.assertEqual(json.loads(vault("carl", "kv list -format=json secret")), ["staging/"])
+        self.assertEqual(json.loads(vault("carl", "kv list -format=json secret/staging")), ["shop"])
+        self.assertEqual(vault("carl", "kv get -mount=secret -field=word staging/shop"), "new")
+        vault("ben", "kv patch secret/dev/shop more=1")
+        vault("ben", "kv delete secret/dev/shop")
+        self.assertIn("permission denied", vault("ben", "kv destroy -versions=1 secret/dev/shop", 2))
+
+        for line in REVIEW:
+            self.shell(line, VAULT_TOKEN=tokens["olga"])
+        self.assertEqual(self.reaches(tokens["carl"]), [])
+        self.assertEqual(self.reaches(tokens["ben"], "POST"), SECRETS)
+
+    def test_two_branches_of_a_gitlab_project_are_two_machines(self):
+        self.node = self.server.tenant("lab")
+        job = {"aud": self.node.url, "project_id": "42", "project_path": "Acme/shop"}
+        job |= {"ref_type": "branch", "ref_protected": "true"}
+        tokens = []
+        for branch in ("main", "next"):
+            printed = self.shell(f"keyward machine add {branch} -gitlab=acme/shop -branch={branch}")
+            script = "\n".join([*re.findall(r"^  - (.*)", printed, re.MULTILINE), "printenv KEYWARD_TOKEN"])
+            tokens.append(self.shell(script, VAULT_TOKEN="", ID_TOKEN=self.issuer.sign(ref=branch, **job)).split()[-1])
+        self.shell("keyward access allow main read secret/app")
+        self.assertEqual([self.reaches(token, secrets=["app"]) for token in tokens], [["app"], []])
+        for claim in [*job, "ref"]:
+            other = self.issuer.sign(**job | {"ref": "main", claim: "other"})
+            self.assertIsNone(self.log_in("gitlab-main/login", role="main", jwt=other), claim)
+
+    def test_a_pod(self):
+        self.node = self.server.tenant("pods")
+        self.issuer.pages["/openid/v1/jwks"] = self.issuer.pages["/keys"]
+        self.shell("keyward machine add web -kubernetes=shop/web")
+        self.shell("keyward access allow web read secret/app")
+
+        def log_in(namespace="shop", name="web", audience="keyward"):
+            account = {"kubernetes.io": {"namespace": namespace, "serviceaccount": {"name": name, "uid": "1"}}}
+            token = self.issuer.sign(sub=f"system:serviceaccount:{namespace}:{name}", aud=[audience], **account)
+            return self.log_in("kubernetes/login", role="web", jwt=token)
+
+        self.assertEqual(self.reaches(log_in(), secrets=["app"]), ["app"])
+        self.assertEqual([log_in(namespace="x"), log_in(name="x"), log_in(audience="x")], [None] * 3)
+
+    def test_an_issuer_that_fails_leaves_nothing_behind(self):
+        self.node = self.server.tenant("failure")
+        self.issuer.pages.clear()
+        self.shell("keyward machine add job -github=acme/shop", status=2)
+        self.assertEqual(list(self.node.root.sys.list_auth_methods()["data"]), ["token/"])
+
+    def test_single_sign_on_before_the_first_login(self):
+        self.node = self.server.tenant("sso")
+        back = f"{self.issuer.url}/callback"
+        self.node.write("sys/auth/oidc", type="oidc")
+        provider = {"oidc_discovery_url": self.issuer.url, "oidc_discovery_ca_pem": CA.pem}
+        self.node.write("auth/oidc/config", oidc_client_id="keyward", oidc_client_secret="secret", **provider)
+        self.node.write("auth/oidc/role/staff", user_claim="sub", allowed_redirect_uris=back)
+        self.assertIn("claim `sub`", self.shell("keyward people add bob -sso=bob@acme.example", status=2))
+        self.node.write("auth/oidc/role/staff", user_claim="email")
+        self.shell("keyward people add bob -sso=bob@acme.example -group=crew")
+        self.shell("keyward access allow crew read secret/app")
+        self.assertIn("belongs to `bob`", self.shell("keyward people add eve -sso=Bob@acme.example", status=2))
+        self.assertIn("already has a login", self.shell("keyward people invite bob", status=2))
+
+        url = self.node.write("auth/oidc/oidc/auth_url", role="staff", redirect_uri=back)["data"]["auth_url"]
+        query = dict(urllib.parse.parse_qsl(urllib.parse.urlsplit(url).query))
+        signed = self.issuer.sign(nonce=query["nonce"], email="bob@acme.example")
+        self.issuer.pages |= {"/token": {"id_token": signed, "access_token": "a"}, "/userinfo": {"sub": "job"}}
+        answer = self.node.call("GET", "auth/oidc/oidc/callback", params={"state": query["state"], "code": "c"})
+        self.assertEqual(self.reaches(answer.json()["auth"]["client_token"], secrets=["app"]), ["app"])

@@ -1,0 +1,133 @@
+//! The access that entries give.
+
+use keyward_tests::server::Server;
+use serde_json::json;
+
+use super::{data, entry, machine, refused};
+
+#[test]
+fn listings_show_only_the_way_to_a_secret() {
+    let server = Server::dev();
+    let mut root = server.client();
+    let mut job = machine(&mut root, "job");
+    root.post("sys/mounts/old", &json!({ "type": "kv" })).expect(204);
+    for path in ["a/b c/mine", "a/b c/zq", "a/b c/mine/zq", "a/zq/x", "a/open/x", "zq", "a"] {
+        for route in ["secret/data", "old"] {
+            assert!(root.post(&format!("{route}/{path}").replace(' ', "%20"), &json!({ "data": {} })).status < 300);
+        }
+    }
+    for (mount, route) in [("secret", "secret/metadata"), ("old", "old")] {
+        root.post("sys/access/allow", &entry("job", "read", &format!("{mount}/a/b c/mine"))).expect(200);
+        root.post("sys/access/allow", &entry("crew", "read", &format!("{mount}/a/open/"))).expect(200);
+        for (folder, names) in [("", json!(["a/"])), ("a", json!(["b c/", "open/"])), ("a/b%20c", json!(["mine"]))] {
+            assert_eq!(data(job.list(&format!("{route}/{folder}")))["keys"], names);
+        }
+        job.list(&format!("{route}/a/zq")).expect(403);
+        assert_eq!(data(job.call("SCAN", &format!("{route}/"), None))["keys"], json!(["a/b c/mine", "a/open/x"]));
+        assert!(data(job.get("sys/internal/ui/mounts"))["secret"][format!("{mount}/")].is_object());
+    }
+    let native = job.get("secrets?prefix=keyward%2Bkv2://secret/a/b%2520c/");
+    for response in [native, job.post("secrets/search", &json!({})), job.list("secret/detailed-metadata/a/b%20c")] {
+        let text = response.expect(200).text();
+        assert!(text.contains("mine") && !text.contains("zq"), "{text}");
+    }
+    root.post("sys/access/allow", &entry("job", "read", "secret/a/")).expect(200);
+    assert_eq!(data(job.list("secret/metadata/a"))["keys"], json!(["b c/", "open/", "zq/"]));
+}
+
+#[test]
+fn writing_is_not_destroying_and_using_is_not_reading() {
+    let server = Server::dev();
+    let mut root = server.client();
+    let mut job = machine(&mut root, "job");
+    root.post("sys/mounts/old", &json!({ "type": "kv" })).expect(204);
+    root.post("sys/mounts/transit", &json!({ "type": "transit" })).expect(204);
+    root.post("transit/keys/orders", &json!({ "exportable": true })).expect(200);
+    for (level, path) in [("write", "secret/a"), ("write", "old/"), ("use", "secret/b"), ("use", "transit/orders")] {
+        root.post("sys/access/allow", &entry("job", level, path)).expect(200);
+    }
+    let first = json!({ "versions": [1] });
+    job.post("secret/data/a", &json!({ "data": {} })).expect(200);
+    job.delete("secret/data/a").expect(204);
+    job.post("secret/undelete/a", &first).expect(204);
+    job.post("secret/destroy/a", &first).expect(403);
+    job.delete("secret/metadata/a").expect(403);
+    job.post("old/a", &first).expect(204);
+    job.delete("old/a").expect(403);
+    job.get("secret/data/b").expect(403);
+    job.post("transit/encrypt/orders", &json!({ "plaintext": "YQ==" })).expect(200);
+    job.get("transit/export/encryption-key/orders").expect(403);
+    refused(root.post("sys/access/allow", &entry("job", "read", "transit/orders")), 400, "give `use`");
+}
+
+#[test]
+fn ambiguous_input_changes_nothing() {
+    let server = Server::dev();
+    let mut root = server.client();
+    machine(&mut root, "job");
+    root.post("secret/data/dev/a", &json!({ "data": {} })).expect(200);
+    root.post("identity/group/name/job", &json!({})).expect(200);
+    for (field, value, part) in [
+        ("who", "job", "group"),
+        ("until", "03/04/2099", "2099-03-04 or 2099-04-03"),
+        ("until", "3m", "180s or 90d"),
+        ("until", "2099", "must be a date"),
+        ("until", "", "must be a date"),
+        ("until", "2099-03-04T10:00:00", "must be a date"),
+        ("until", "2001-01-01", "has passed"),
+        ("path", "secret/dev", "is a folder"),
+        ("path", "secret/+/a", "without a pattern"),
+        ("path", "dev/a", "secrets engine"),
+    ] {
+        let mut request = entry("crew", "read", "secret/dev/");
+        request[field] = value.into();
+        refused(root.post("sys/access/allow", &request), 400, part);
+    }
+    assert_eq!(data(root.get("sys/access/entries"))["entries"], json!([]));
+}
+
+#[test]
+fn a_change_says_what_it_replaces_and_what_remains() {
+    let server = Server::dev();
+    let mut root = server.client();
+    machine(&mut root, "job");
+    let own = entry("job", "read", "secret/a/");
+    let mut limited = own.clone();
+    limited["until"] = "2099-03-31".into();
+    assert_eq!(data(root.post("sys/access/allow", &limited))["entry"]["until"], "2099-04-01T00:00:00Z");
+    let notes = data(root.post("sys/access/allow", &own))["notes"].take();
+    assert_eq!(notes, json!(["this replaces the earlier end, 2099-04-01T00:00:00Z"]));
+    root.post("sys/access/allow", &entry("crew", "read", "secret/")).expect(200);
+    assert!(root.post("sys/access/remove", &own).expect(200).text().contains("still allows"));
+    refused(root.post("sys/access/remove", &own), 400, "no such entry");
+}
+
+#[test]
+fn a_newcomer_inherits_nothing() {
+    let server = Server::dev();
+    let mut root = server.client();
+    machine(&mut root, "job");
+    root.post("sys/access/allow", &entry("job", "read", "secret/a")).expect(200);
+    root.delete("identity/entity/name/job").expect(204);
+    root.delete("auth/approle/role/job").expect(204);
+    machine(&mut root, "job").get("secret/data/a").expect(403);
+    let left = data(root.get("sys/access/entries"))["entries"][0]["who"].take();
+    root.post("sys/access/remove", &entry(left.as_str().unwrap(), "read", "secret/a")).expect(200);
+}
+
+#[test]
+fn administrators_at_once_lose_no_entry_and_no_member() {
+    let server = Server::dev();
+    std::thread::scope(|scope| {
+        for number in 0..6 {
+            let mut root = server.client();
+            scope.spawn(move || {
+                machine(&mut root, &format!("job{number}"));
+                root.post("sys/access/allow", &entry("crew", "read", &format!("secret/{number}/"))).expect(200);
+            });
+        }
+    });
+    let mut root = server.client();
+    assert_eq!(data(root.get("sys/access/entries"))["entries"].as_array().unwrap().len(), 6);
+    assert_eq!(data(root.get("identity/group/name/crew"))["member_entity_ids"].as_array().unwrap().len(), 6);
+}
