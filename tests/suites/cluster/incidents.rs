@@ -187,3 +187,28 @@ fn speed_of_a_plan_and_a_block() {
     eprintln!("{secrets} secrets: plan {plan:?}, last accepted request {block:?}, whole command {command:?}");
     suite::assert_speed(plan < Duration::from_secs(3) && block < Duration::from_secs(1), (plan, block));
 }
+
+#[test]
+fn a_write_is_found_after_its_node_was_removed() {
+    let cluster = Cluster::start(3);
+    let writer = post(&cluster, 0, "auth/token/create", &json!({}))["auth"]["client_token"].take();
+    let mut client = cluster.client(0).with_token(writer.as_str().unwrap());
+    insist(&mut client, "POST", STRIPE, Some(&json!({ "data": { "value": "known" } })));
+    post(&cluster, 0, "auth/token/roles/ageless", &json!({}));
+    let remove = |node: &str| post(&cluster, 1, "sys/storage/raft/remove-peer", &json!({ "server_id": node }));
+    let plan = |principal: &Value| {
+        let attempt = || {
+            let plan = post(&cluster, 1, "sys/incidents/plan", &json!({ "principal": principal }))["data"].take();
+            let gaps = plan["gaps"].to_string();
+            (!gaps.contains("did not answer") && !gaps.contains("goes on")).then_some(plan)
+        };
+        cluster.wait("the search ends", attempt).0
+    };
+    let lacks_changes = |plan: &Value| plan["gaps"].to_string().contains("all nodes of that time were removed");
+    remove("node2");
+    assert!(!lacks_changes(&plan(&json!("ageless"))), "the first node has all records");
+    remove("node0");
+    cluster.wait("the oldest records are missed", || lacks_changes(&plan(&json!("ageless"))).then_some(()));
+    let found = plan(&writer);
+    assert!(found["secrets"][0]["path"] == "secret/app/stripe" && !lacks_changes(&found), "{found}");
+}

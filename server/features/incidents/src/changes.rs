@@ -207,6 +207,7 @@ async fn read_page(
     names: &mut Names,
 ) -> Result<(), Refusal> {
     let page = run.post(&record.summary.id, SEARCH_PATH, query).await?.1["data"].take();
+    let created = record.principal.created;
     let mut own = Vec::new();
     for found in records(&page).filter(|found| found["outcome"] == "success") {
         let at = time_in(&found["ts"]);
@@ -228,6 +229,10 @@ async fn read_page(
             declared::mention(run.worker, record, found);
             own.extend(is_in_period(record, found).then_some(found));
         }
+    }
+    if record.principal.created != created {
+        // Losses of read counts from before that time were ignored.
+        record.progress.counted_at = None;
     }
     list::add(run, record, &own, names).await?;
     if record.progress.search.late_since.is_none() {

@@ -260,6 +260,7 @@ fn of_entity(worker: &Worker, entity: &Entity) -> Result<Principal, Refusal> {
     };
     for alias in subjects::aliases_of(&mut Applied::of(worker)?, entity.id)? {
         let (place, name) = (&alias.place, alias.place.name.as_str());
+        found.created = found.created.min(Some(alias.created));
         found.block.ids.push(origins::of_alias(place.mount, name));
         for issuer in issuers.iter().filter(|issuer| issuer.entity_mount == place.accessor) {
             // Access tokens work before their subject has an entity.
