@@ -230,7 +230,8 @@ pub(crate) fn possible_role(client: &Client, name: &str, uri: &SecretUri) -> Opt
 /// The action that gets the value at `uri`: `read`, but `issue_lease` for a database role that `name` does not show to
 /// be static.
 pub(crate) fn default_action(uri: &str, name: &str) -> &'static str {
-    let is_role = uri.split_once("://").is_some_and(|(scheme, _)| scheme.ends_with("+db") || scheme == OWN_AWS);
+    let engine = uri.split_once("://").and_then(|(scheme, _)| scheme.split_once('+'));
+    let is_role = matches!(engine, Some((_, "db" | "aws" | "pki" | "ssh" | "identity" | "approle")));
     let is_static = ["static-creds/", "static-roles/"].iter().any(|family| name.contains(family));
     if is_role && !is_static { ISSUE_LEASE } else { "read" }
 }

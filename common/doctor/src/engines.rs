@@ -15,7 +15,7 @@ pub(crate) fn check(engines: &Engines, report: &mut Report) {
                 or(&mount.path, "a mount"),
                 tenant.unwrap_or_default()
             ),
-            "it comes from an earlier release: wildcard denies, `strict` and the remote engine do not cover it",
+            "it comes from an earlier release: wildcard denies, `strict` and the remote engine do not cover its keys, identity tokens or secret ids",
             &format!("keyward secrets tune -options=rules=all {}", or(&mount.path, "PATH")),
         );
     }

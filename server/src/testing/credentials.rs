@@ -27,7 +27,7 @@ const MEMBERS: [&str; 18] = [
 
 /// Endpoints, by the start of their names, whose member of such a name gives the caller no new access.
 const HARMLESS: [(&str, &str); 3] =
-    [("token.renew", "client_token"), ("sys.audit-hash", "token"), ("sys.policies.password.generate", "password")];
+    [("token.renew", "client_token"), ("audit.resolve", "token"), ("sys.policies.password.generate", "password")];
 
 /// The member of a response that holds a credential, if its endpoint declares none.
 pub(crate) fn undeclared(endpoint: &Endpoint, response: &Value) -> Option<&'static str> {

@@ -6,6 +6,7 @@ use keyward_cedar::Action;
 use keyward_core::error::{Detail, Refusal};
 use keyward_core::identity::scopes::Scope::{SecretsLease, SecretsRead, SecretsUse};
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::credential;
 use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Guard, Handler, Safeguard, ScopeRule};
 use keyward_core::request::input::{Members, invalid};
 use keyward_model::event::EventKind;
@@ -47,6 +48,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "sys.access-requests.collect",
         pattern: "access-requests/*/collect",
+        credential: Some(&credential::GRANT),
         fields: &[],
         effect: Effect::Widens(Safeguard::Review),
         scopes: ScopeRule::AnyOf(&[SecretsRead, SecretsUse, SecretsLease]),

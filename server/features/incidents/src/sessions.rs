@@ -83,7 +83,7 @@ pub(crate) async fn end(run: &Run<'_>, record: &mut Record) -> Result<(), Refusa
     Ok(())
 }
 
-/// Also drops the open items that no longer belong to a role's last version.
+/// The roles among the secrets. Drops the open items that no longer belong to a role's last version.
 fn roles(run: &Run<'_>, record: &mut Record) -> Result<Vec<Role>, Refusal> {
     let tables = run.worker.tables()?;
     let mut roles = BTreeMap::<String, Role>::new();

@@ -24,17 +24,26 @@ fn check(product: Product) {
     let server = Server::dev();
     let root = &mut server.client();
     set_up(root, &database);
-    its_own_rotation_ends_them(root, &database);
+    root.post("db/static-roles/first", &role("first", "720h")).expect(204);
+    its_own_rotation_ends_them(root, &database, "first");
+    database.sql("CREATE USER single");
+    if matches!(product, Product::MariaDb) {
+        database.sql("GRANT SELECT ON *.* TO single");
+    }
+    let single = json!({ "db_name": "main", "username": "single", "rotation_period": "720h" });
+    root.post("db/static-roles/single", &single).expect(204);
+    its_own_rotation_ends_them(root, &database, "single");
+    root.post("db/static-roles/second", &role("second", "720h")).expect(204);
     after_another_rotation_a_retry_ends_only_those_of_the_leaked_user(root, &database);
 }
 
-fn its_own_rotation_ends_them(root: &mut Client, database: &Database) {
-    let (leaked, incident) = leak(root, "first");
+fn its_own_rotation_ends_them(root: &mut Client, database: &Database, name: &str) {
+    let (leaked, incident) = leak(root, name);
     let mut session = database.login(&leaked.name, &leaked.password).unwrap();
     root.post(&format!("{incident}/rotate"), &json!({ "overlap": "1s" })).expect(200);
     wait_until_clean(root, &incident);
     session.query("SELECT 1").unwrap_err();
-    assert!(!leaked.works(database) && Account::read(root, "first").works(database));
+    assert!(!leaked.works(database) && Account::read(root, name).works(database));
 }
 
 fn after_another_rotation_a_retry_ends_only_those_of_the_leaked_user(root: &mut Client, database: &Database) {
@@ -54,9 +63,8 @@ fn after_another_rotation_a_retry_ends_only_those_of_the_leaked_user(root: &mut 
     application.query("SELECT 1").unwrap();
 }
 
-/// Creates a role, and contains a token that has read it. Returns the account and the path of the incident.
+/// Contains a token that has read a role. Returns the account and the path of the incident.
 fn leak(root: &mut Client, name: &str) -> (Account, String) {
-    root.post(&format!("db/static-roles/{name}"), &role(name, "720h")).expect(204);
     let made = root.post("auth/token/create", &json!({ "display_name": name })).json();
     let token = made["auth"]["client_token"].as_str().unwrap();
     let account = Account::read(&mut root.with_token(token), name);
