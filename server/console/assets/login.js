@@ -75,7 +75,7 @@
     stepUp(detail.retry);
   });
   document.addEventListener("DOMContentLoaded", () => {
-    const address = document.querySelector(".login input[name=console]");
+    const address = document.querySelector("input[name=console]");
     if (address) address.value = new URL(".", location).href;
     const callback = document.querySelector("form[data-callback]");
     if (callback) finishSingleSignOn(callback);
@@ -87,12 +87,13 @@
   });
 })();
 
-// A shared secret's token is the fragment of its link, and is sent only by the button.
-if (location.pathname.endsWith("/shared")) {
+// The token of a shared secret or an invitation is the fragment of its link. Only a button uses it up.
+if (/\/(shared|invitation)$/.test(location.pathname)) {
   const token = location.hash.slice(1);
   document.addEventListener("formdata", ({ target, formData }) => {
-    if (target.getAttribute("action") === "shared") formData.set("token", token);
+    if (target.matches("[data-token]")) formData.set("token", token);
   }, true);
+  document.addEventListener("DOMContentLoaded", () => document.querySelectorAll("[data-at-once]").forEach((form) => keyward.submit(form)));
   // Another link in the same tab changes only the fragment.
   addEventListener("hashchange", () => location.hash !== "#content" && location.reload());
 }

@@ -1,12 +1,17 @@
-//! Leads the addresses of Vault's UI to the same objects in this console.
+//! Leads the addresses of Vault's UI, and of earlier releases, to the same objects in this console.
 
 use percent_encoding::percent_decode_str;
 
 use crate::context::Context;
 use crate::view::Link;
 
-/// The page for the requested address, if that is one of Vault's UI.
+/// The page for the requested address, if that is such a bookmark.
 pub(crate) fn redirect(context: &Context) -> Option<Link> {
+    match context.path.as_str() {
+        "entities" => return Some(Link::to("people").with("q", context.param("q"))),
+        "entity" => return Some(Link::to("person").with("name", format!("entity:{}", context.param("name")))),
+        _ => {}
+    }
     // Vault's login page has the bookmark in its query.
     let wanted = context.param("redirect_to").trim_start_matches('/').split('?').next().unwrap_or_default();
     let link = page(&context.path, context.param("version"))?;
@@ -28,7 +33,7 @@ fn page(path: &str, version: &str) -> Option<Link> {
         ["policy", "acl", name, ..] => Link::to("policy").with("name", name),
         ["policies", ..] => Link::to("policies"),
         ["access", "identity", "groups", ..] => Link::to("groups"),
-        ["access", "identity", ..] => Link::to("entities"),
+        ["access", "identity", ..] => Link::to("people"),
         ["access", "leases", ..] => Link::to("leases"),
         ["access", ..] => Link::to("auth-methods"),
         _ => Link::to("today"),

@@ -8,6 +8,8 @@ mod bookmarks;
 mod call;
 mod context;
 mod cookies;
+mod duration;
+mod navigation;
 mod pages;
 mod paging;
 mod reply;

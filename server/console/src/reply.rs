@@ -8,7 +8,7 @@ use crate::assets;
 use crate::call::Failure;
 use crate::context::Context;
 use crate::cookies::Cookie;
-use crate::pages::{self, Section};
+use crate::navigation::{self, Entry};
 use crate::session::Session;
 use crate::view::{Command, Link};
 
@@ -44,9 +44,9 @@ impl Reply {
         Self::Redirect(to, notice.into())
     }
 
-    pub(crate) fn into_response(self, context: &Context) -> Result<Response, Failure> {
+    pub(crate) async fn into_response(self, context: &Context) -> Result<Response, Failure> {
         Ok(match self {
-            Self::Page(page) => page.into_response(context)?,
+            Self::Page(page) => page.into_response(context).await?,
             Self::Fragment(html) => ([(header::CONTENT_TYPE, HTML)], html).into_response(),
             Self::Json(value) => ([(header::CONTENT_TYPE, "application/json")], value.to_string()).into_response(),
             Self::Redirect(to, notice) => {
@@ -120,20 +120,20 @@ impl Page {
         Reply::Page(Box::new(self))
     }
 
-    fn into_response(self, context: &Context) -> Result<Response, Failure> {
+    async fn into_response(self, context: &Context) -> Result<Response, Failure> {
         let notice = if self.refresh.is_some() { None } else { NOTICE.read::<String>(context) };
         if notice.is_some() {
             NOTICE.clear(context);
         }
-        let sections = pages::sections(context);
+        let entries = if shown_session(context).is_some() { navigation::entries(context).await } else { Vec::new() };
         let tab = self.tab.unwrap_or(&context.path);
         let layout = Layout {
             tab,
             page: &self,
             session: shown_session(context),
             renew_in_s: context.session.as_ref().and_then(|session| session.renew_in_s(context)),
-            section: sections.iter().copied().find(|section| section.contains(tab)),
-            sections,
+            current: entries.iter().find(|entry| entry.section.has_tab(&context.path)),
+            entries: &entries,
             path: &context.path,
             query: if context.path == "search" { context.param("q") } else { "" },
             base: base(context),
@@ -150,8 +150,9 @@ struct Layout<'a> {
     page: &'a Page,
     session: Option<&'a Session>,
     renew_in_s: Option<i64>,
-    section: Option<&'a Section>,
-    sections: Vec<&'static Section>,
+    /// The entry that has this page as a tab.
+    current: Option<&'a Entry>,
+    entries: &'a [Entry],
     path: &'a str,
     tab: &'a str,
     query: &'a str,
@@ -173,23 +174,25 @@ struct FailureView<'a> {
 }
 
 /// Renders a failure: as a fragment for the script, and otherwise as a page.
-pub(crate) fn failure_response(context: &Context, failure: &Failure) -> Response {
+pub(crate) async fn failure_response(context: &Context, failure: &Failure) -> Response {
     let view = FailureView { failure };
     let title = match failure.status {
         StatusCode::FORBIDDEN => "Not permitted",
         StatusCode::NOT_FOUND => "Not found",
         _ => "The request failed",
     };
-    let response = if is_from_script(context) {
-        Reply::fragment(&view).and_then(|reply| reply.into_response(context))
+    let reply = if is_from_script(context) {
+        Reply::fragment(&view)
     } else {
-        Page::new(title, &view).and_then(|mut page| {
+        Page::new(title, &view).map(|mut page| {
             if shown_session(context).is_none() {
                 page = page.action("Open the console", Link::to(&format!("{}today", base(context))));
             }
-            page.into_response(context)
+            page.reply()
         })
     };
+    let Ok(reply) = reply else { return failure.status.into_response() };
+    let response = reply.into_response(context).await;
     (failure.status, response.unwrap_or_default()).into_response()
 }
 

@@ -136,8 +136,14 @@ async fn serve(route: Route, request: Request) -> Response {
         let is_done = route.is_post && outcome.is_ok();
         if context.has_session_ended() && !route.is_public && !is_done { without_session(&context) } else { outcome }
     };
-    let response = outcome.await.and_then(|reply| reply.into_response(&context));
-    let mut response = with_headers(response.unwrap_or_else(|failure| failure_response(&context, &failure)));
+    let response = match outcome.await {
+        Ok(reply) => reply.into_response(&context).await,
+        Err(failure) => Err(failure),
+    };
+    let mut response = with_headers(match response {
+        Ok(response) => response,
+        Err(failure) => failure_response(&context, &failure).await,
+    });
     for cookie in context.take_set_cookies() {
         response.headers_mut().append(header::SET_COOKIE, cookie);
     }

@@ -1,11 +1,11 @@
-//! Access: policies and rules, questions about decisions, login methods and identities.
+//! Access: policies and rules, questions about decisions, login methods and groups.
 
 mod auth_methods;
 mod drafts;
 mod editor;
 mod explain;
+pub(super) mod groups;
 mod holders;
-mod identity;
 pub(super) mod listing;
 mod outline;
 mod policies;
@@ -44,10 +44,8 @@ pub(super) const ROUTES: &[Route] = &[
     Route::get("auth-methods", |context| Box::pin(auth_methods::list(context))),
     Route::get("auth-method", |context| Box::pin(auth_methods::show(context))),
     Route::get("auth-account", |context| Box::pin(auth_methods::account(context))),
-    Route::get("entities", |context| Box::pin(identity::entities(context))),
-    Route::get("entity", |context| Box::pin(identity::entity(context))),
-    Route::get("groups", |context| Box::pin(identity::groups(context))),
-    Route::get("group", |context| Box::pin(identity::group(context))),
+    Route::get("groups", |context| Box::pin(groups::list(context))),
+    Route::get("group", |context| Box::pin(groups::show(context))),
 ];
 
 /// The path on which policies give the rights to see and change rules.
@@ -56,10 +54,10 @@ const RULES_PATH: &str = "sys/authz/policies";
 /// Names a missing right.
 #[derive(Template)]
 #[template(source = r#"{% import "parts.html" as parts %}{{ parts::denied(what, capability, path) }}"#, ext = "html")]
-struct Denied<'a> {
-    what: &'a str,
-    capability: &'a str,
-    path: &'a str,
+pub(super) struct Denied<'a> {
+    pub(super) what: &'a str,
+    pub(super) capability: &'a str,
+    pub(super) path: &'a str,
 }
 
 impl Denied<'_> {

@@ -5,6 +5,7 @@ mod attempt;
 mod credentials;
 mod factors;
 mod form;
+mod invitation;
 mod next;
 mod oidc;
 mod qr;
@@ -35,6 +36,10 @@ pub(super) const ROUTES: &[Route] = &[
     Route::post("factor-confirm", |context| Box::pin(factors::confirm(context))),
     Route::post("factor-remove", |context| Box::pin(factors::remove(context))),
     Route::post("recovery-codes", |context| Box::pin(factors::replace_recovery_codes(context))),
+    Route::get("invitation", |_| Box::pin(async { invitation::show() })).public(),
+    Route::post("invitation-check", |context| Box::pin(invitation::check(context))).public(),
+    Route::post("invitation", |context| Box::pin(invitation::accept(context))).public(),
+    Route::get("welcome", |context| Box::pin(invitation::welcome(context))),
     Route::get("shared", |_| Box::pin(async { shared::show() })).public(),
     Route::post("shared", |context| Box::pin(shared::open(context))).public(),
     Route::get("unseal", |context| Box::pin(unseal::show(context))).public(),

@@ -8,10 +8,13 @@ pub(super) mod form;
 mod identity_tokens;
 mod ldap;
 mod logins;
+mod members;
 mod objects;
 pub(super) mod people;
 mod pki;
+mod receipt;
 mod ssh;
+mod sso;
 mod tenants;
 mod transit;
 
@@ -41,6 +44,8 @@ const KINDS: &[&[Kind]] = &[
     ldap::KINDS,
     identity_tokens::KINDS,
     people::KINDS,
+    members::KINDS,
+    sso::KINDS,
     objects::KINDS,
     aws::KINDS,
     database::KINDS,
@@ -75,6 +80,8 @@ pub(super) struct Kind {
     /// Adds the members that are derived from the API's, before an object is shown.
     pub(super) describe: fn(&mut Value),
     pub(super) allows_slashes: bool,
+    /// For a person or machine: the text before its name by which the directory finds the name to show.
+    pub(super) directory_prefix: Option<&'static str>,
     /// The heading and the JSON pointer of each column after the name.
     pub(super) columns: &'static [(&'static str, &'static str)],
     /// The page of the navigation to which it belongs.
@@ -94,6 +101,7 @@ impl Kind {
         object_folder: None,
         describe: |_| {},
         allows_slashes: false,
+        directory_prefix: None,
         columns: &[],
         tab: "engines",
         list: |target| target.named("").link("objects"),
@@ -179,7 +187,11 @@ impl Target {
     }
 
     /// Adds the buttons of the forms that the person's policies permit.
-    pub(super) async fn offer(&self, context: &Context, mut page: Page) -> Page {
+    pub(super) async fn offer(&self, context: &Context, page: Page) -> Page {
+        self.buttons(context).await.into_iter().fold(page, |page, (label, link)| page.action(label, link))
+    }
+
+    pub(super) async fn buttons(&self, context: &Context) -> Vec<(&'static str, Link)> {
         let example = self.named(if self.name.is_empty() { "new" } else { &self.name });
         let mut forms = Vec::new();
         for form in self.kind.forms.iter().rev() {
@@ -188,25 +200,35 @@ impl Target {
             }
         }
         if forms.is_empty() {
-            return page;
+            return Vec::new();
         }
         let mut wanted = Vec::new();
         for (form, path) in &forms {
             wanted.extend(form.capabilities().map(|capability| (capability, path.as_str())));
         }
         let held = context.permits_each(&wanted).await;
+        let mut buttons = Vec::new();
         for ((form, _), held) in forms.iter().zip(held.chunks(2)) {
             if held.contains(&true) {
-                page = page.action(form.label, self.link("form").with("do", form.id));
+                buttons.push((form.label, self.link("form").with("do", form.id)));
             }
         }
-        page
+        buttons
     }
 }
 
 /// The mounts of `table`, which is `auth` or `secret`, in which the person has any right.
 async fn visible_mounts(context: &Context, table: &str) -> Result<Value, Failure> {
     Ok(context.send(Call::get("sys/internal/ui/mounts")).await?["data"][table].clone())
+}
+
+/// Whether the person has a right in a mount that has declared objects.
+pub(crate) async fn has_engine(context: &Context) -> bool {
+    let Ok(Value::Object(mounts)) = visible_mounts(context, "secret").await else { return false };
+    mounts
+        .values()
+        .filter_map(|mount| mount["type"].as_str())
+        .any(|engine| !Target::in_mount(engine, false, "").is_empty())
 }
 
 /// Describes the features that a mount lacks if no URI can name it.

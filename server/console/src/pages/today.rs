@@ -6,6 +6,7 @@ mod denials;
 mod health;
 mod rotations;
 mod start;
+mod steps;
 
 use askama::Template;
 
@@ -17,6 +18,8 @@ use crate::view::{Command, Count, Link, Time};
 
 pub(super) const ROUTES: &[Route] = &[
     Route::get("today", |context| Box::pin(page(context))),
+    Route::get("today-steps", |context| Box::pin(steps::fragment(context))),
+    Route::post("today-steps", |context| Box::pin(async { steps::hide(context) })),
     Route::get("today-rotations", |context| {
         Box::pin(async { Reply::fragment(&Part::or_failed("Rotations", rotations::part(context).await)) })
     }),
@@ -99,12 +102,23 @@ impl Part {
 struct Today {
     approvals: Part,
     start: start::Start,
+    has_steps: bool,
+    /// Whether the person can see anything of the cluster.
     has_cluster: bool,
 }
 
 async fn page(context: &Context) -> Outcome {
     let approvals = Part::or_failed("Approvals", approvals::part(context).await);
-    let view = Today { approvals, start: start::find(context).await, has_cluster: context.tenant().is_empty() };
+    let has_steps = steps::are_offered(context).await;
+    let rights = [
+        ("read", "sys/metrics"),
+        ("read", "sys/backups/status"),
+        ("read", "sys/cluster/members"),
+        ("read", "sys/seals"),
+        ("read", "sys/audit-sinks"),
+    ];
+    let has_cluster = context.tenant().is_empty() && context.permits(rights).await.contains(&true);
+    let view = Today { approvals, start: start::find(context).await, has_steps, has_cluster };
     let commands = ["approvals list", "rotate overdue", "report denied -since=1d"].into_iter();
     let commands = commands.chain(view.has_cluster.then_some("doctor")).map(Command::new);
     Ok(commands.fold(Page::new("Today", &view)?, Page::command).reply())

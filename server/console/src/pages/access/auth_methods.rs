@@ -8,7 +8,9 @@ use super::Denied;
 use super::listing::{self, Listing, Named, text};
 use crate::call::{Call, Failure};
 use crate::context::Context;
-use crate::pages::manage::{Target, people};
+use crate::duration;
+use crate::pages::manage::{Target, field};
+use crate::pages::team::directory;
 use crate::reply::{Outcome, Page};
 use crate::view::{Command, Link};
 
@@ -100,6 +102,7 @@ pub(super) async fn list(context: &Context) -> Outcome {
         page = page.action("Identity token keys", Target::new("identity-token-key", "", "")?.home());
         page = page.action("Identity token roles", Target::new("identity-token-role", "", "")?.home());
     }
+    page = Target::new("sso", "", "")?.offer(context, page).await;
     Ok(Target::new("method", "", "")?.offer(context, page).await.reply())
 }
 
@@ -139,9 +142,7 @@ fn lifetime(account: &Value) -> String {
     match account["token_ttl"].as_u64() {
         None => String::new(),
         Some(0) => "default".into(),
-        Some(seconds) if seconds % 3600 == 0 => format!("{} h", seconds / 3600),
-        Some(seconds) if seconds % 60 == 0 => format!("{} min", seconds / 60),
-        Some(seconds) => format!("{seconds} s"),
+        Some(seconds) => duration::in_words(seconds),
     }
 }
 
@@ -151,8 +152,8 @@ struct Account {
     principal: String,
     policies: Vec<Named>,
     settings: Vec<(String, String)>,
-    /// The name of a user's entity, and its second factors.
-    entity: Option<(String, String)>,
+    /// The page of the person or machine.
+    owner: Option<Link>,
 }
 
 pub(super) async fn account(context: &Context) -> Outcome {
@@ -160,14 +161,13 @@ pub(super) async fn account(context: &Context) -> Outcome {
     let data: Value = context.data(Call::get(&method.folder()).path(name)).await?;
     let mut settings = listing::settings(&data);
     settings.retain(|(key, _)| !matches!(key.as_str(), "policies" | "token_policies"));
-    let mut entity = None;
-    if method.kind == "userpass" {
-        let found = people::entity_of(context, &method.accessor, &name.to_lowercase()).await?;
-        if let Some(id) = found["id"].as_str() {
-            entity = Some((text(&found["name"]), people::factors(context, id).await));
-        }
+    for (key, value) in &mut settings {
+        *value = field::display_as(key, &data[key.as_str()]);
+        *key = field::label(key);
     }
-    let account = Account { principal: method.principal(name), policies: listing::policies(&data), settings, entity };
+    let owner =
+        matches!(method.kind.as_str(), "userpass" | "approle").then(|| directory::page_of(method.principal(name)));
+    let account = Account { principal: method.principal(name), policies: listing::policies(&data), settings, owner };
     let page = Page::new(name, &account)?.below(TITLE, Link::to("auth-methods"));
     let page = page.below(&method.mount, method.link());
     let page = page.action("Test a request", Link::to("explain").with("principal", &account.principal));

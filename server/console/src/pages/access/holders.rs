@@ -3,11 +3,13 @@
 use askama::Template;
 
 use super::auth_methods;
-use super::identity::{ENTITIES, GROUPS};
+use super::groups::GROUPS;
 use super::listing::{self, Named};
 use crate::call::Failure;
 use crate::context::Context;
+use crate::pages::team::directory::{ENTITIES, page_of};
 use crate::reply::{Outcome, Reply};
+use crate::view::Link;
 
 /// Maximum number of lists and objects that one search reads. The page says when this limit was reached.
 const READS_MAX: usize = 200;
@@ -41,8 +43,11 @@ pub(super) async fn find(context: &Context, policy: &str) -> Result<Holders, Fai
             |name: &str| Named { name: crate::view::person(method.principal(name)), link: Some(method.account(name)) };
         holders.search(context, policy, &method.folder(), label).await?;
     }
-    for (folder, page) in [(GROUPS, "group"), (ENTITIES, "entity")] {
-        let label = |name: &str| Named { name: format!("{page} {name}"), ..Named::on(page, name) };
+    for (folder, kind) in [(GROUPS, "group"), (ENTITIES, "entity")] {
+        let link = |name: &str| {
+            if folder == GROUPS { Link::to(kind).with("name", name) } else { page_of(format!("entity:{name}")) }
+        };
+        let label = |name: &str| Named { name: format!("{kind} {name}"), link: Some(link(name)) };
         holders.search(context, policy, folder, label).await?;
     }
     Ok(holders)

@@ -7,21 +7,21 @@ use crate::context::Context;
 use crate::view::Link;
 
 /// Rows of a page. Each may cost one call.
-pub(super) const ROWS: usize = 30;
+pub(crate) const ROWS: usize = 30;
 
 /// A name, and its page if it has one.
-pub(super) struct Named {
-    pub(super) name: String,
-    pub(super) link: Option<Link>,
+pub(crate) struct Named {
+    pub(crate) name: String,
+    pub(crate) link: Option<Link>,
 }
 
 impl Named {
     /// Links to the page that takes the name as its parameter.
-    pub(super) fn on(page: &str, name: &str) -> Self {
+    pub(crate) fn on(page: &str, name: &str) -> Self {
         Self { name: name.to_owned(), link: Some(Link::to(page).with("name", name)) }
     }
 
-    pub(super) fn plain(name: impl Into<String>) -> Self {
+    pub(crate) fn plain(name: impl Into<String>) -> Self {
         Self { name: name.into(), link: None }
     }
 }
@@ -98,7 +98,7 @@ pub(crate) fn texts(value: &Value) -> Vec<String> {
 }
 
 /// The policies that a user, role, entity or group gives.
-pub(super) fn policies(object: &Value) -> Vec<Named> {
+pub(crate) fn policies(object: &Value) -> Vec<Named> {
     let mut names: Vec<_> =
         ["token_policies", "policies", "allowed_policies"].iter().flat_map(|key| texts(&object[*key])).collect();
     names.sort_unstable();
@@ -107,7 +107,7 @@ pub(super) fn policies(object: &Value) -> Vec<Named> {
 }
 
 /// The members of an object that are set, as text.
-pub(super) fn settings(object: &Value) -> Vec<(String, String)> {
+pub(crate) fn settings(object: &Value) -> Vec<(String, String)> {
     let one = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
     let shown = |value: &Value| match value {
         Value::Array(list) => list.iter().map(one).collect::<Vec<_>>().join(", "),

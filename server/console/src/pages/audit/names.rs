@@ -2,15 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use futures_util::future::join_all;
 use keyward_api::audit::{Resolved, ResolvedToken};
 use serde_json::{Value, json};
 
 use super::RESOLVE;
 use crate::call::{Call, Failure};
 use crate::context::Context;
-
-const ENTITIES: &str = "identity/entity/id";
+use crate::pages::team::directory;
 
 #[derive(Default)]
 pub(super) struct Names {
@@ -39,14 +37,8 @@ impl Names {
             self.resolved.tokens = found.tokens;
         }
         let ids: BTreeSet<_> = records.iter().filter_map(|record| entity_id(record)).collect();
-        let Some(first) = ids.first() else { return Ok(()) };
-        if context.permits([("read", &format!("{ENTITIES}/{first}"))]).await == [true] {
-            let mut lookups = Vec::new();
-            for id in ids {
-                lookups.push(entity_name(context, id.to_owned()));
-            }
-            self.entities = join_all(lookups).await.into_iter().flatten().collect();
-        }
+        let ids: Vec<String> = ids.into_iter().map(str::to_owned).collect();
+        self.entities = directory::names(context, ids).await;
         Ok(())
     }
 
@@ -67,18 +59,6 @@ impl Names {
     pub(super) fn entity(&self, record: &Value) -> Option<&str> {
         self.entities.get(entity_id(record)?).map(String::as_str)
     }
-}
-
-async fn entity_name(context: &Context, id: String) -> Option<(String, String)> {
-    let body = context.send(Call::get(ENTITIES).segment(&id)).await.ok()?;
-    Some((id, name_of(&body["data"])?.to_owned()))
-}
-
-/// An entity that a login created has a random name; its alias says who it is.
-fn name_of(entity: &Value) -> Option<&str> {
-    let alias = &entity["aliases"][0];
-    let of_alias = if alias["mount_type"] == "approle" { &alias["metadata"]["role_name"] } else { &alias["name"] };
-    entity["name"].as_str().filter(|name| !name.starts_with("entity_")).or(of_alias.as_str())
 }
 
 fn token_hash(record: &Value) -> Option<&str> {

@@ -8,6 +8,7 @@ use super::mounts::{self, Mount, Mounts};
 use super::places::{self, PolicyPath};
 use super::{as_folder, environments, link_to, readers_link};
 use crate::context::Context;
+use crate::pages::team::ALLOW;
 use crate::reply::{Outcome, Page};
 use crate::view::{Command, Link};
 
@@ -86,6 +87,9 @@ pub(super) async fn page(context: &Context) -> Outcome {
     page = page.below("Secrets", Link::to("secrets"));
     for (label, path) in trail {
         page = page.below(label, link_to(path));
+    }
+    if context.permits([("update", ALLOW)]).await == [true] {
+        page = page.action("Give access", Link::to("access").with("path", &path));
     }
     // A policy may permit only some names, so the button does not depend on a guess.
     page = page.action("New secret", Link::to("secret-new").with("path", &path));

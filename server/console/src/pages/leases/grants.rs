@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use askama::Template;
-use futures_util::future::join_all;
 use keyward_api::grants::{Grant, GrantSelector, RevokeGrantsRequest, Revoked};
 use keyward_model::secret_uri::{Form, SecretUri};
 use serde_json::json;
 
 use crate::call::{Call, Failure};
 use crate::context::Context;
+use crate::pages::team::directory;
 use crate::paging::{self, Rows};
 use crate::reply::{Outcome, Page, Reply};
 use crate::view::{Command, Link, Time};
@@ -40,36 +40,25 @@ impl Grants<'_> {
 
 pub(super) async fn list(context: &Context) -> Outcome {
     let (prefix, after) = (context.typed("prefix"), context.param("after"));
-    let wanted = [("update", ADMINISTRATION), ("sudo", ADMINISTRATION), ("read", "identity/entity/id/*")];
-    let [update, sudo, may_name] = context.permits(wanted).await;
+    let wanted = [("update", ADMINISTRATION), ("sudo", ADMINISTRATION)];
+    let [update, sudo] = context.permits(wanted).await;
     let grants = |all: &'static str| move || Call::get("grants").query("prefix", uri_prefix(prefix)).query("all", all);
     let all = if update && sudo { Some(paging::fill(context, grants("true"), "grants", after).await) } else { None };
     let (is_all, Rows::<Grant> { rows, next }) = match all {
         Some(page) if !page.as_ref().is_err_and(Failure::is_denied) => (true, page?),
         _ => (false, paging::fill(context, grants(""), "grants", after).await?),
     };
-    let holders = if is_all { holders(context, &rows, may_name).await } else { BTreeMap::new() };
+    let holders = if is_all { holders(context, &rows).await } else { BTreeMap::new() };
     let next = next.map(|after| context.link_with("after", &after));
     let command = Command::new(if is_all { "grant list -all" } else { "grant list" }).arg(prefix);
     Ok(Page::new("Grants", &Grants { prefix, is_all, rows, holders, next })?.command(command).reply())
 }
 
-async fn holders(context: &Context, grants: &[Grant], may_name: bool) -> BTreeMap<String, String> {
+async fn holders(context: &Context, grants: &[Grant]) -> BTreeMap<String, String> {
     let ids: BTreeSet<_> = grants.iter().filter_map(|grant| grant.subject.as_ref()?.strip_prefix("entity:")).collect();
-    let lookups: Vec<_> = ids.into_iter().map(|id| holder(context, id, may_name)).collect();
-    join_all(lookups).await.into_iter().collect()
-}
-
-/// The subject and the name of an entity.
-async fn holder(context: &Context, id: &str, may_name: bool) -> (String, String) {
-    let entity = if may_name { context.send(Call::get("identity/entity/id").segment(id)).await.ok() } else { None };
-    let entity = &entity.unwrap_or_default()["data"];
-    // A login names its entity `entity_…`; the alias says more.
-    let chosen = entity["name"].as_str().filter(|name| !name.starts_with("entity_"));
-    let name = chosen.or(entity["aliases"][0]["name"].as_str()).or(entity["name"].as_str());
-    let subject = format!("entity:{id}");
-    let name = name.unwrap_or(&subject).to_owned();
-    (subject, name)
+    let ids: Vec<String> = ids.into_iter().map(str::to_owned).collect();
+    let names = directory::names(context, ids.clone()).await;
+    ids.iter().map(|id| (format!("entity:{id}"), names.get(id).unwrap_or(id).clone())).collect()
 }
 
 pub(super) async fn revoke(context: &Context) -> Outcome {

@@ -70,8 +70,9 @@ async fn is_wrapping_token(context: &Context, token: &str) -> bool {
     mounts.is_ok_and(|body| body["data"]["auth"]["token/"].is_null()) && context.send_as(None, lookup).await.is_ok()
 }
 
-pub(super) async fn password(context: &Context, attempt: Attempt) -> Outcome {
-    let (mount, user, password) = (&attempt.choice.mount, context.typed("username"), context.param("password"));
+pub(super) async fn password(context: &Context, attempt: Attempt, user: &str) -> Outcome {
+    let mount = &attempt.choice.mount;
+    let password = context.param("password");
     if user.is_empty() || password.is_empty() {
         return Err(Failure::invalid("Enter your user name and your password."));
     }

@@ -103,11 +103,13 @@ pub(super) async fn step_up(context: &Context) -> Outcome {
 
 pub(super) async fn enrol(context: &Context) -> Outcome {
     let response = context.send(with_method(mfa::ENROL, context.typed("app"))).await?;
-    Reply::fragment(&NewKey::new(&response, "factor-confirm")?)
+    let action = if context.param("from") == "welcome" { "factor-confirm?from=welcome" } else { "factor-confirm" };
+    Reply::fragment(&NewKey::new(&response, action)?)
 }
 
 pub(super) async fn confirm(context: &Context) -> Outcome {
-    Reply::fragment(&NewRecoveryCodes::new(&prove(context, mfa::CONFIRM).await?, "Done", Link::to("account"))?)
+    let next = if context.param("from") == "welcome" { "today" } else { "account" };
+    Reply::fragment(&NewRecoveryCodes::new(&prove(context, mfa::CONFIRM).await?, "Done", Link::to(next))?)
 }
 
 pub(super) async fn remove(context: &Context) -> Outcome {

@@ -80,7 +80,7 @@ pub(super) async fn submit(context: &Context) -> Outcome {
     let attempt = Attempt::new(choice, context.param("next"));
     match method {
         Method::Token => credentials::token(context, attempt).await,
-        Method::Userpass | Method::Ldap => credentials::password(context, attempt).await,
+        Method::Userpass | Method::Ldap => credentials::password(context, attempt, context.typed("username")).await,
         Method::Oidc => oidc::begin(context, attempt).await,
     }
 }

@@ -13,7 +13,7 @@ const LOGIN_ROLE: &[Field] = &[
         .hint("ARNs, separated by commas. One may end with *.")
         .required(),
     POLICIES,
-    TTL.initial("1h"),
+    TTL.initial("1 hour"),
     OTHERS,
 ];
 const TYPES: &[(&str, &str)] = &[
@@ -25,7 +25,7 @@ const ENGINE_ROLE: &[Field] = &[
     Field::choice("credential_type", "Credentials", TYPES),
     Field::new("role_arns", "IAM roles", Input::List).hint("ARNs, separated by commas."),
     Field::new("policy_document", "Policy that limits the session", Input::Lines),
-    Field::duration("default_sts_ttl", "Lifetime").hint("At least 15m. Empty for one hour."),
+    Field::duration("default_sts_ttl", "Lifetime").hint("At least 15 minutes. Empty for one hour."),
     Field::duration("max_sts_ttl", "Longest lifetime"),
     OTHERS,
 ];

@@ -20,12 +20,12 @@ const ALLOWED_ROLES: Field = Field::new("allowed_roles", "Roles that may use it"
 const CONNECTION: Field = Field::text("db_name", "Connection").suggests("{mount}/config").required();
 const MEMBER_OF: Field = Field::text("member_of", "Member of");
 const VERIFY: Field = Field::new("verify", "Test it before saving", Input::Flag).initial("true");
-const PERIOD: Field = Field::duration("rotation_period", "Rotate every").initial("720h").hint("Such as 720h.");
+const PERIOD: Field = Field::duration("rotation_period", "Rotate every").initial("30 days").hint("Such as 30 days.");
 const ROLE: &[Field] = &[
     CONNECTION,
     MEMBER_OF.hint("The database's role whose rights the accounts get. Or give creation_statements under Advanced."),
-    Field::duration("default_ttl", "Lifetime").initial("1h"),
-    Field::duration("max_ttl", "Lifetime with renewals").initial("24h"),
+    Field::duration("default_ttl", "Lifetime").initial("1 hour"),
+    Field::duration("max_ttl", "Lifetime with renewals").initial("1 day"),
     VERIFY,
     OTHERS,
 ];

@@ -3,6 +3,8 @@
 use keyward_model::text::pasted;
 use serde_json::{Map, Value, json};
 
+use crate::duration;
+
 /// The control of a field, and the JSON type of its value.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Input {
@@ -14,7 +16,7 @@ pub(crate) enum Input {
     /// A list of texts, separated by commas; or a JSON list, whose items may have commas.
     List,
     Number,
-    /// Read as seconds, and sent as typed.
+    /// Shown in words, and typed in words or as the API takes it.
     Duration,
     Flag,
     /// One of [`Field::choices`].
@@ -24,6 +26,8 @@ pub(crate) enum Input {
     Others,
     /// A stored value that is sent back unseen.
     Hidden,
+    /// Shows [`Field::initial`] as an address to copy, and sends nothing.
+    Address,
 }
 
 /// One parameter of a request.
@@ -45,6 +49,8 @@ pub(crate) struct Field {
 }
 
 pub(super) const POLICY_FOLDER: &str = "sys/policies/acl";
+/// As an initial text, it stands for the type of the login method.
+pub(super) const METHOD_TYPE: &str = "{type}";
 pub(super) const OTHERS: Field = Field::new("others", "Other parameters", Input::Others)
     .hint("A JSON object with any other parameters of this route of the API.");
 
@@ -66,7 +72,7 @@ impl Field {
     }
 
     pub(super) const fn duration(name: &'static str, label: &'static str) -> Self {
-        Self::new(name, label, Input::Duration).hint("Such as 30m or 8h. Leave it empty for the default.")
+        Self::new(name, label, Input::Duration).hint("Such as 30 minutes or 8 hours. Leave it empty for the default.")
     }
 
     pub(super) const fn policies(name: &'static str) -> Self {
@@ -99,7 +105,7 @@ impl Field {
         match (self.input, value.unwrap_or(&Value::Null)) {
             (Input::Password, _) | (_, Value::Null) | (Input::Flag, Value::Bool(false)) => String::new(),
             (Input::Json | Input::Hidden, value) => format!("{value:#}"),
-            (Input::Duration, value) => value.as_u64().map_or_else(|| display(value), duration),
+            (Input::Duration, value) => display_duration(value),
             (Input::List, value) if value.is_array() && split(&display(value)) != *value => value.to_string(),
             (_, value) => display(value),
         }
@@ -125,6 +131,7 @@ impl Field {
         let value = match self.input {
             Input::Number | Input::Duration if text.is_empty() => json!(0),
             Input::Json if text.is_empty() => json!({}),
+            Input::Duration => duration::for_api(&text).into(),
             Input::Flag => json!(!text.is_empty()),
             Input::List if !(text.starts_with('[') && (text.contains('"') || text == "[]")) => split(&text),
             Input::Number => text.parse::<u64>().map_err(|_| format!("“{label}” must be a whole number."))?.into(),
@@ -161,19 +168,24 @@ pub(crate) fn display(value: &Value) -> String {
     }
 }
 
-/// Like [`display`], with a unit if `name` is that of a duration.
-pub(super) fn display_as(name: &str, value: &Value) -> String {
-    let is_duration = ["ttl", "period", "duration"].iter().any(|end| name.ends_with(end));
-    value.as_u64().filter(|_| is_duration).map_or_else(|| display(value), duration)
+/// Like [`display`], in words if `name` is that of a duration.
+pub(crate) fn display_as(name: &str, value: &Value) -> String {
+    let is_duration = ["ttl", "period", "duration", "leeway", "max_age"].iter().any(|end| name.ends_with(end));
+    if is_duration { display_duration(value) } else { display(value) }
 }
 
-fn duration(seconds: u64) -> String {
-    match (seconds / 3600, seconds / 60 % 60, seconds % 60) {
-        (0, 0, 0) => String::new(),
-        (hours, 0, 0) => format!("{hours}h"),
-        (0, minutes, 0) => format!("{minutes}m"),
-        (hours, minutes, rest) => format!("{hours}h{minutes}m{rest}s"),
-    }
+/// The name of a setting as a person reads it.
+pub(crate) fn label(name: &str) -> String {
+    let words = name.split(['_', ' ']).map(|word| match word {
+        "ttl" => "lifetime",
+        "max" => "maximum",
+        other => other,
+    });
+    words.collect::<Vec<_>>().join(" ")
+}
+
+fn display_duration(value: &Value) -> String {
+    value.as_u64().map_or_else(|| duration::from_api(&display(value)), duration::in_words)
 }
 
 #[cfg(test)]

@@ -6,17 +6,19 @@ use http::StatusCode;
 use keyward_api::Hidden;
 use serde_json::{Map, Value};
 
-use super::field::{Field, Input, POLICY_FOLDER, display_as};
-use super::{Target, no_such_page};
+use super::field::{Field, Input, METHOD_TYPE, POLICY_FOLDER, display_as};
+pub(in crate::pages) use super::receipt::Receipt;
+use super::{Target, no_such_page, visible_mounts};
 use crate::call::{Call, Failure};
 use crate::context::Context;
 use crate::pages::access::listing::{self, text, texts};
 use crate::pages::secret::needs;
-use crate::reply::{Outcome, Page, Reply};
-use crate::view::{Command, Link};
+use crate::pages::team::directory;
+use crate::reply::{Outcome, Page};
+use crate::view::Command;
 
 /// Names that one field suggests. Others can be typed.
-const SUGGESTIONS_MAX: usize = 200;
+pub(in crate::pages) const SUGGESTIONS_MAX: usize = 200;
 /// The places in responses that have the lifetime of a link or a credential.
 const LIFETIMES: [&str; 4] = ["/wrap_info/ttl", "/data/admin/ttl", "/data/secret_id_ttl", "/lease_duration"];
 
@@ -150,11 +152,7 @@ impl Submission {
 
     /// Reports a success. Warnings and credentials stay on the page until the person continues.
     pub(in crate::pages) fn report(&self, response: &Value) -> Outcome {
-        let receipt = self.receipt(response);
-        if receipt.values.is_empty() && receipt.warnings.is_empty() {
-            return Ok(Reply::done(receipt.next, receipt.notice));
-        }
-        Reply::fragment(&receipt)
+        self.receipt(response).reply()
     }
 
     pub(in crate::pages) fn receipt(&self, response: &Value) -> Receipt {
@@ -184,30 +182,6 @@ impl Submission {
     pub(super) async fn finish(self, context: &Context) -> Outcome {
         let response = self.send(context).await?;
         self.report(&response)
-    }
-}
-
-/// The result of a form.
-#[derive(Template)]
-#[template(path = "manage/receipt.html")]
-pub(in crate::pages) struct Receipt {
-    notice: String,
-    pub(in crate::pages) warnings: Vec<String>,
-    /// Labels and values. They may be impossible to get again, so they stay until the page is left.
-    pub(in crate::pages) values: Vec<(String, Hidden)>,
-    /// A wrapping token, which is shown as a link.
-    pub(in crate::pages) wrapping_token: Option<Hidden>,
-    next: Link,
-}
-
-impl Receipt {
-    pub(in crate::pages) fn new(notice: String, next: Link) -> Self {
-        Self { notice, warnings: Vec::new(), values: Vec::new(), wrapping_token: None, next }
-    }
-
-    /// A value as a JSON string, whose line ends survive HTML.
-    fn exact(value: &Hidden) -> String {
-        Value::from(value.expose()).to_string()
     }
 }
 
@@ -277,14 +251,24 @@ pub(super) async fn show(context: &Context) -> Outcome {
         let mut suggestions =
             listed(context, &target.path(field.source), Some(SUGGESTIONS_MAX)).await.unwrap_or_default();
         suggestions.truncate(SUGGESTIONS_MAX);
-        let text = if object.is_null() { field.initial.to_owned() } else { field.text_in(&object) };
+        let text = match field.initial {
+            _ if !object.is_null() => field.text_in(&object),
+            METHOD_TYPE => text(&visible_mounts(context, "auth").await?[format!("{}/", target.mount)]["type"]),
+            initial => initial.to_owned(),
+        };
         controls.push(Control { field: *field, text, suggestions });
     }
     let view = View { form, target: &target, controls, is_stored: !object.is_null() };
-    let title =
-        if form.scope == Scope::Object { format!("{}: {}", form.label, target.name) } else { form.label.to_owned() };
+    let name = if form.scope == Scope::Object { Some(shown_name(context, &target).await) } else { None };
+    let title = name.map_or_else(|| form.label.to_owned(), |name| format!("{}: {name}", form.label));
     let page = Page::new(title, &view)?.within(target.kind.tab).below(target.list_title(), (target.kind.list)(&target));
     Ok(page.command(command(form, &target)).reply())
+}
+
+async fn shown_name(context: &Context, target: &Target) -> String {
+    let Some(prefix) = target.kind.directory_prefix else { return target.name.clone() };
+    let party = directory::resolve(context, &format!("{prefix}{}", target.name)).await;
+    party.map_or_else(|_| target.name.clone(), |party| party.name)
 }
 
 fn command(form: &Form, target: &Target) -> Command {

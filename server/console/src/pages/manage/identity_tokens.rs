@@ -8,7 +8,7 @@ use super::logins::CONFIGURE;
 const ROLE: &[Field] = &[
     Field::text("key", "Key").initial("default").suggests("identity/oidc/key").required(),
     Field::text("client_id", "Audience").hint("Such as sts.amazonaws.com. Leave it empty for a random one."),
-    Field::duration("ttl", "Token lifetime").initial("15m"),
+    Field::duration("ttl", "Token lifetime").initial("15 minutes"),
     Field::new("template", "Further claims", Input::Lines).hint(r#"Such as {"name": {{identity.entity.name}} }."#),
 ];
 const KEY: &[Field] = &[

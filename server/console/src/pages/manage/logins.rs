@@ -3,17 +3,21 @@
 use serde_json::{Value, json};
 
 use super::Kind;
-use super::field::{Field, Input, OTHERS};
+use super::field::{Field, Input, METHOD_TYPE, OTHERS};
 use super::form::{Form, Scope, Submission, Verb};
 use crate::call::{Call, Failure};
 use crate::context::Context;
 use crate::pages::secret::optional;
-use crate::reply::Outcome;
+use crate::reply::{Outcome, Reply};
 use crate::view::Link;
 
 pub(super) const POLICIES: Field = Field::policies("token_policies");
 pub(super) const TTL: Field = Field::duration("token_ttl", "Token lifetime");
 pub(super) const MAX_TTL: Field = Field::duration("token_max_ttl", "Token lifetime with renewals");
+pub(super) const SCOPES: Field = Field::new("oidc_scopes", "Scopes", Input::List)
+    .hint("Besides openid, separated by commas. Some providers name groups only with the scope groups.");
+pub(super) const GROUPS_CLAIM: Field =
+    Field::text("groups_claim", "Claim that lists groups").hint("Such as groups. A login without it is then refused.");
 
 /// The users or roles of a login method.
 pub(super) const ACCOUNT: Kind = Kind {
@@ -48,14 +52,15 @@ const METHODS: &[(&str, &str)] = &[
 ];
 const APPROLE: &[Field] = &[
     POLICIES,
-    TTL.initial("1h"),
+    TTL.initial("1 hour"),
     MAX_TTL,
-    Field::duration("secret_id_ttl", "Lifetime of a secret id").hint("Such as 720h. Leave it empty for no limit."),
+    Field::duration("secret_id_ttl", "Lifetime of a secret id").hint("Such as 30 days. Leave it empty for no limit."),
     Field::new("secret_id_num_uses", "Logins with one secret id", Input::Number).hint("Empty or 0 for no limit."),
     OTHERS,
 ];
 const JWT_ROLE: &[Field] = &[
-    Field::choice("role_type", "Used by", &[("jwt", "Programs with a signed token"), ("oidc", "People in a browser")]),
+    Field::choice("role_type", "Used by", &[("jwt", "Programs with a signed token"), ("oidc", "People in a browser")])
+        .initial(METHOD_TYPE),
     POLICIES,
     Field::text("user_claim", "Claim that names the caller").initial("sub").required(),
     Field::new("bound_audiences", "Audiences", Input::List).hint("Separated by commas."),
@@ -65,8 +70,9 @@ const JWT_ROLE: &[Field] = &[
     Field::choice("bound_claims_type", "Claims match", &[("string", "Exactly"), ("glob", "With * as a wildcard")]),
     Field::new("allowed_redirect_uris", "Redirect URIs", Input::List)
         .hint("For people. The console's is https://HOST/ui/vault/auth/MOUNT/oidc/callback."),
-    Field::text("groups_claim", "Claim that lists groups"),
-    TTL.initial("1h"),
+    SCOPES,
+    GROUPS_CLAIM,
+    TTL.initial("1 hour"),
     MAX_TTL,
     OTHERS,
 ];
@@ -75,14 +81,14 @@ const KUBERNETES_ROLE: &[Field] = &[
     Field::new("bound_service_account_namespaces", "Namespaces", Input::List).hint("Separated by commas."),
     Field::text("audience", "Audience"),
     POLICIES,
-    TTL.initial("1h"),
+    TTL.initial("1 hour"),
     OTHERS,
 ];
 const CERTIFICATE_ROLE: &[Field] = &[
     Field::new("certificate", "Certificate", Input::Lines).hint("The client's or its authority's, as PEM.").required(),
     Field::new("allowed_common_names", "Common names", Input::List).hint("Separated by commas. Empty allows all."),
     POLICIES,
-    TTL.initial("1h"),
+    TTL.initial("1 hour"),
     OTHERS,
 ];
 const TOKEN_ROLE: &[Field] = &[Field::policies("allowed_policies"), Field::duration("token_period", "Period"), OTHERS];
@@ -214,6 +220,9 @@ async fn enable(context: &Context, mut submission: Submission) -> Outcome {
     submission.target.name = path.as_str().unwrap_or(kind).trim_matches('/').to_owned();
     if submission.target.name.ends_with("/tune") {
         return Err(Failure::invalid("The path of a login method cannot end in /tune."));
+    }
+    if kind == "oidc" && path.is_null() {
+        return Ok(Reply::done(Link::to("form").with("kind", "sso").with("do", "new"), ""));
     }
     // The login page offers only listed methods.
     if matches!(kind, "userpass" | "ldap" | "oidc") {

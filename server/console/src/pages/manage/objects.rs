@@ -6,7 +6,7 @@ use askama::Template;
 use keyward_model::Timestamp;
 use serde_json::Value;
 
-use super::field::{Field, OTHERS, display, display_as};
+use super::field::{self, Field, OTHERS, display, display_as};
 use super::form::{Form, Scope, Submission};
 use super::{Kind, Target, mount_warning, no_such_page, visible_mounts};
 use crate::call::{Call, Failure};
@@ -200,6 +200,6 @@ fn flatten(label: &str, value: &Value, facts: &mut Vec<(String, String)>) {
             facts.push((format!("{label}: creation time"), created.rfc3339()));
         }
         Value::String(name) if label.ends_with(" by") => facts.push((label.to_owned(), person(name))),
-        _ => facts.push((label.to_owned(), display_as(label, value))),
+        _ => facts.push((field::label(label), display_as(label, value))),
     }
 }

@@ -11,12 +11,12 @@ use crate::call::{Call, Failure};
 use crate::context::Context;
 use crate::pages::access::listing::{self, text, texts};
 use crate::pages::secret::needs;
+use crate::pages::team::directory::{self, ENTITIES};
 use crate::reply::Outcome;
 use crate::session;
-use crate::view::{self, Link};
+use crate::view::Link;
 
-const ENTITIES: &str = "identity/entity/name";
-const LOOKUP: &str = "identity/lookup/entity";
+pub(in crate::pages) const RESET_LABEL: &str = "Reset second factor";
 const FACTORS: &str = "identity/mfa/status";
 const RESET: &str = "identity/mfa/method/totp/admin-destroy";
 
@@ -38,7 +38,7 @@ pub(super) const KINDS: &[Kind] = &[
                         .initial("true")
                         .hint("Adds a policy that permits only this."),
                     POLICIES,
-                    TTL.initial("8h"),
+                    TTL.initial("8 hours"),
                     MAX_TTL,
                     OTHERS,
                 ],
@@ -66,7 +66,7 @@ pub(super) const KINDS: &[Kind] = &[
                 ..Form::ACTION
             },
             Form {
-                advice: "Existing tokens stay valid. To stop them too, first open the user's entity and disable it.",
+                advice: "Existing tokens stay valid. To stop them too, first disable the person under People.",
                 ..Form::DELETE
             },
         ],
@@ -95,14 +95,16 @@ pub(super) const KINDS: &[Kind] = &[
     },
     Kind {
         id: "entity",
-        title: "Entities",
+        title: "People",
         folder: ENTITIES,
         allows_slashes: true,
-        tab: "entities",
-        list: |_| Link::to("entities"),
-        page: |target| Link::to("entity").with("name", &target.name),
+        directory_prefix: Some("entity:"),
+        tab: "people",
+        list: |_| Link::to("people"),
+        page: |target| directory::page_of(format!("entity:{}", target.name)),
         forms: &[
             Form {
+                label: "Edit policies or disable",
                 fields: &[
                     Field::policies("policies"),
                     Field::new("disabled", "Disabled", Input::Flag).hint("Refuses its logins and all its tokens."),
@@ -112,7 +114,7 @@ pub(super) const KINDS: &[Kind] = &[
             },
             Form {
                 id: "reset",
-                label: "Reset second factor",
+                label: RESET_LABEL,
                 path: RESET,
                 advice: "Its apps and recovery codes stop working, and whoever next logs in as this person can set up \
                          a new one. Make sure that the request comes from them.",
@@ -135,7 +137,7 @@ pub(super) const KINDS: &[Kind] = &[
         forms: &[
             Form {
                 label: "New group",
-                advice: "A group gives its policies to all its members.",
+                advice: "A group gives its access to all its members.",
                 fields: GROUP,
                 ..Form::NEW
             },
@@ -154,7 +156,7 @@ pub(super) const KINDS: &[Kind] = &[
             Form {
                 id: "add",
                 label: "Add a member",
-                fields: &[Field::text("member", "User or entity")
+                fields: &[Field::text("member", "Person or machine")
                     .suggests("auth/userpass/users")
                     .hint("Such as ann, or ann (corp) for the login method at corp/.")
                     .required()],
@@ -172,24 +174,11 @@ pub(super) const KINDS: &[Kind] = &[
                 ..Form::ACTION
             },
             Form { fields: GROUP, ..Form::EDIT },
-            Form { advice: "Its members lose its policies at once.", ..Form::DELETE },
+            Form { advice: "Its members lose its access at once.", ..Form::DELETE },
         ],
         ..Kind::DEFAULT
     },
 ];
-
-/// The entity of a login; null if it has none, or the person may not look it up.
-pub(in crate::pages) async fn entity_of(context: &Context, accessor: &str, name: &str) -> Result<Value, Failure> {
-    if context.permits([("update", LOOKUP)]).await == [false] {
-        return Ok(Value::Null);
-    }
-    look_up(context, accessor, name).await
-}
-
-async fn look_up(context: &Context, accessor: &str, name: &str) -> Result<Value, Failure> {
-    let call = Call::ask(LOOKUP).body(json!({"alias_name": name, "alias_mount_accessor": accessor}));
-    context.data(call).await.map_err(|failure| needs(failure, "update", LOOKUP))
-}
 
 /// Describes the second factors of an entity.
 pub(in crate::pages) async fn factors(context: &Context, id: &str) -> String {
@@ -282,7 +271,7 @@ async fn reset_factors(context: &Context, mut submission: Submission) -> Outcome
     let path = format!("{FACTORS}/{}", text(&entity["id"]));
     let status: Status = context.data(Call::get(&path)).await.map_err(|failure| needs(failure, "read", &path))?;
     if status.factors.is_empty() {
-        return Err(Failure::invalid("This entity has no authenticator app."));
+        return Err(Failure::invalid("This person has no authenticator app."));
     }
     for factor in &status.factors {
         submission.body = json!({"method_id": factor.method_id, "entity_id": entity["id"]});
@@ -326,25 +315,14 @@ async fn change_members(context: &Context, mut submission: Submission, is_additi
 
 /// Finds the entity of a typed name. A user who has never logged in gets one.
 async fn entity_id(context: &Context, typed: &str) -> Result<String, Failure> {
-    let unknown = || Failure::invalid(format!("No user or entity that you may read is named {typed}."));
-    let named = listing::optional(context, ENTITIES, typed.strip_prefix("entity:").unwrap_or(typed)).await?;
-    let (mount, user) = view::login_of(typed).unwrap_or(("userpass", typed));
-    let method = visible_mounts(context, "auth").await?[format!("{mount}/")].clone();
-    let (accessor, has_users) = (text(&method["accessor"]), method["type"] == "userpass");
-    let user = if has_users { user.to_lowercase() } else { user.to_owned() };
-    let of_login = if accessor.is_empty() { Value::Null } else { look_up(context, &accessor, &user).await? };
-    let is_user = !of_login.is_null()
-        || (has_users && !listing::optional(context, &format!("auth/{mount}/users"), &user).await?.is_null());
-    if !is_user {
-        return named["id"].as_str().map(str::to_owned).ok_or_else(unknown);
+    let party = directory::resolve(context, typed).await?;
+    if let Some(id) = party.id {
+        return Ok(id);
     }
-    if !named.is_null() && named["id"] != of_login["id"] {
-        let failure = Failure::invalid(format!("A user and another entity are both named {typed}."));
-        return Err(failure.with_hint(format!("Type {user} ({mount}) or entity:{typed}.")));
-    }
-    if !of_login.is_null() {
-        return Ok(text(&of_login["id"]));
-    }
+    let Some((mount, user)) = party.reference.split_once(" user ") else {
+        return Err(Failure::invalid(format!("{typed} has never logged in. Change its groups under Machines.")));
+    };
+    let accessor = accessor(context, mount).await?;
     let alias = json!({"name": user, "mount_accessor": accessor});
     Ok(text(&context.send(Call::post("identity/entity-alias").body(alias)).await?["data"]["canonical_id"]))
 }

@@ -17,8 +17,8 @@ const ROLE_FIELDS: &[Field] = &[
     Field::text("allowed_domains", "Domains of hosts").hint("Separated by commas."),
     Field::new("allow_subdomains", "Names below these domains", Input::Flag),
     Field::new("allow_bare_domains", "These domains themselves", Input::Flag),
-    Field::duration("ttl", "Lifetime").initial("30m"),
-    Field::duration("max_ttl", "Longest lifetime").initial("8h"),
+    Field::duration("ttl", "Lifetime").initial("30 minutes"),
+    Field::duration("max_ttl", "Longest lifetime").initial("8 hours"),
     OTHERS,
 ];
 

@@ -20,7 +20,7 @@ const TYPES: &[(&str, &str)] = &[
     ("rsa-4096", "Encrypt and sign: RSA 4096"),
 ];
 const PERIOD: Field =
-    Field::duration("auto_rotate_period", "Rotate every").hint("Such as 720h. Leave it empty for never.");
+    Field::duration("auto_rotate_period", "Rotate every").hint("Such as 30 days. Leave it empty for never.");
 
 pub(super) const KINDS: &[Kind] = &[Kind {
     id: "transit-key",

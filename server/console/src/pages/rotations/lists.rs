@@ -142,7 +142,7 @@ pub(super) fn target(path: &str) -> Link {
 fn timing(settings: &Settings) -> String {
     let when = match (&settings.interval, &settings.cron) {
         _ if settings.paused => return "Paused".to_owned(),
-        (Some(interval), _) => format!("Every {interval}"),
+        (Some(interval), _) => format!("Every {}", crate::duration::from_api(interval)),
         (None, Some(cron)) => format!("At {cron} (UTC)"),
         (None, None) => return "Never; it only sets a maximum age".to_owned(),
     };

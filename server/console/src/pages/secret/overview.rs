@@ -8,6 +8,7 @@ use super::place::{SecretAddress, optional, text, version_param};
 use super::timeline::{self, Entry, State};
 use crate::call::{Call, Failure};
 use crate::context::Context;
+use crate::pages::team::ALLOW;
 use crate::reply::{Outcome, Page, Reply};
 use crate::view::{Command, Link, Time};
 
@@ -158,17 +159,19 @@ pub(super) async fn page(context: &Context) -> Outcome {
     let version = chosen.map(|version| version.to_string()).unwrap_or_default();
     let mut page = place.trail(Page::new(place.path.as_str(), &view)?);
     page = page.command(Command::new("kv get").flag("version", version).arg(&place.path));
+    let [may_give, may_audit] = context.permits([("update", ALLOW), ("update", "sys/audit-search")]).await;
     if metadata.is_some() {
         page = page.command(Command::new("kv metadata get").arg(&place.path));
-        page = page.action("Audit log", Link::to("audit").with("secret", &place.path));
     }
     let has_value = view.has_value() && chosen.is_none();
     for (is_offered, label, link) in [
+        (may_audit && metadata.is_some(), "Audit log", Link::to("audit").with("secret", &place.path)),
         (may.remove && place.has_history(), "Remove", place.form("secret", "delete")),
         (has_value && (may.delete_any || may.delete_current), "Rename", place.form("secret", "rename")),
         (has_value, "Duplicate", place.form("secret", "copy")),
         (may.write && place.has_history(), "Rotate", place.link("rotation-new")),
         (has_value, "Share once", place.form("secret", "share")),
+        (may_give, "Give access", place.link("access")),
         (may.write, "Edit", place.link("secret-edit")),
     ] {
         if is_offered {

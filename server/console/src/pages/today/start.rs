@@ -1,4 +1,4 @@
-//! The folders and secrets that a person's policies name, or the first steps on an empty server.
+//! The folders and secrets that a person's policies name, and whether the server is empty.
 
 use std::collections::BTreeMap;
 

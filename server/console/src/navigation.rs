@@ -1,0 +1,170 @@
+//! The sections of the console, and which of them a person can use.
+
+use crate::context::Context;
+use crate::pages::has_engine;
+
+/// A capability, and the path of a policy.
+type Right = (&'static str, &'static str);
+
+/// A section with the tabs that one person can use.
+pub(crate) struct Entry {
+    pub(crate) section: &'static Section,
+    pub(crate) tabs: Vec<&'static Tab>,
+}
+
+impl Entry {
+    pub(crate) fn home(&self) -> &'static str {
+        self.tabs.first().map_or("", |tab| tab.page)
+    }
+}
+
+/// A subject of the main navigation.
+pub(crate) struct Section {
+    pub(crate) label: &'static str,
+    /// The path data of its icon, on a grid of 16.
+    pub(crate) icon: &'static str,
+    tabs: &'static [Tab],
+    /// The beginnings of the names of its other pages.
+    others: &'static [&'static str],
+}
+
+impl Section {
+    pub(crate) fn contains(&self, page: &str) -> bool {
+        self.has_tab(page) || self.others.iter().any(|other| page.starts_with(other))
+    }
+
+    pub(crate) fn has_tab(&self, page: &str) -> bool {
+        self.tabs.iter().any(|tab| tab.page == page)
+    }
+}
+
+/// A main page of a section.
+pub(crate) struct Tab {
+    pub(crate) label: &'static str,
+    pub(crate) page: &'static str,
+    /// Any of these makes it useful. A page without any shows everybody their own objects.
+    rights: &'static [Right],
+}
+
+/// The navigation of this person. It protects nothing: the API decides about every call of a page.
+pub(crate) async fn entries(context: &Context) -> Vec<Entry> {
+    let mut sections: Vec<&'static Section> = SECTIONS.iter().collect();
+    // A tenant has mounts, but nothing else of the cluster.
+    sections.push(if context.tenant().is_empty() { &CLUSTER } else { &MOUNTS });
+    let wanted = rights_of(&sections);
+    let answers = context.permits_each(&wanted).await;
+    let held: Vec<Right> =
+        wanted.into_iter().zip(answers).filter_map(|(right, is_held)| is_held.then_some(right)).collect();
+    let uses_engine = !held.contains(&SEE_MOUNTS) && has_engine(context).await;
+    let is_usable = |tab: &&Tab| {
+        let is_permitted = tab.rights.is_empty() || tab.rights.iter().any(|right| held.contains(right));
+        is_permitted || (tab.page == "engines" && uses_engine)
+    };
+    let all =
+        sections.into_iter().map(|section| Entry { section, tabs: section.tabs.iter().filter(is_usable).collect() });
+    all.filter(|entry| !entry.tabs.is_empty()).collect()
+}
+
+fn rights_of(sections: &[&'static Section]) -> Vec<Right> {
+    sections.iter().flat_map(|section| section.tabs).flat_map(|tab| tab.rights).copied().collect()
+}
+
+const fn tab(label: &'static str, page: &'static str, rights: &'static [Right]) -> Tab {
+    Tab { label, page, rights }
+}
+
+const SEE_MOUNTS: Right = ("read", "sys/mounts");
+const SEE_RULES: Right = ("read", "sys/authz/policies");
+const SEE_PEOPLE: Right = ("read", "sys/directory/search");
+
+const CLUSTER: Section = Section {
+    label: "Cluster",
+    icon: "M2 3h12v4H2zM2 9h12v4H2zM4.5 5h.5M4.5 11h.5",
+    tabs: &[
+        tab("Members", "cluster", &[("read", "sys/cluster/members"), ("read", "sys/seals"), ("read", "sys/metrics")]),
+        tab("Backups", "backups", &[("read", "sys/backups/status")]),
+        tab("Mounts and stores", "mounts", &[SEE_MOUNTS]),
+        tab("Tenants", "tenants", &[("list", "sys/tenants/")]),
+    ],
+    others: &["mount"],
+};
+const MOUNTS: Section = Section { label: "Mounts", tabs: &[tab("Mounts", "mounts", &[SEE_MOUNTS])], ..CLUSTER };
+
+const SECTIONS: &[Section] = &[
+    Section { label: "Today", icon: "M2 8h3l2-5 2 10 2-5h3", tabs: &[tab("Today", "today", &[])], others: &[] },
+    Section {
+        label: "Secrets",
+        icon: "M3 7h10v7H3zM5 7V5a3 3 0 0 1 6 0v2",
+        tabs: &[
+            tab("Browse", "secrets", &[]),
+            tab("Environments", "environments", &[]),
+            tab("Egress rules", "egress", &[]),
+        ],
+        others: &["secret", "search"],
+    },
+    Section {
+        label: "People",
+        icon: "M8 2a2.75 2.75 0 1 0 0 5.5A2.75 2.75 0 0 0 8 2zM2.5 14c0-5.3 11-5.3 11 0",
+        tabs: &[
+            tab("People", "people", &[SEE_PEOPLE, ("list", "identity/entity/name/")]),
+            tab("Machines", "machines", &[SEE_PEOPLE]),
+            tab("Groups", "groups", &[("list", "identity/group/name/")]),
+        ],
+        others: &["person", "group"],
+    },
+    Section {
+        label: "Engines",
+        icon: "M3 4c0-2.7 10-2.7 10 0v8c0 2.7-10 2.7-10 0zM3 4c0 2.7 10 2.7 10 0M3 8c0 2.7 10 2.7 10 0",
+        tabs: &[tab("Engines", "engines", &[SEE_MOUNTS])],
+        others: &[],
+    },
+    Section {
+        label: "Rotations",
+        icon: "M13 9a5 5 0 1 1-1.5-4.5L13 6M13 2.5V6H9.5",
+        tabs: &[tab("Rotations", "rotations", &[])],
+        others: &["rotation"],
+    },
+    Section {
+        label: "Grants and leases",
+        icon: "M8 2a6 6 0 1 0 0 12A6 6 0 0 0 8 2zM8 5v3l2 2",
+        tabs: &[tab("Grants", "grants", &[]), tab("Leases", "leases", &[])],
+        others: &["grant", "lease"],
+    },
+    Section {
+        label: "Approvals",
+        icon: "M2.5 2.5h11v11h-11zM5 8l2 2 4-4",
+        tabs: &[tab("Inbox", "approvals", &[]), tab("Break-glass", "break-glass", &[])],
+        others: &["approval", "break-glass"],
+    },
+    Section {
+        label: "Incidents",
+        icon: "M8 2l6.5 11.5h-13zM8 6.5v3M8 11v.5",
+        tabs: &[tab("Incidents", "incidents", &[("read", "sys/incidents"), ("update", "sys/incidents")])],
+        others: &["incident"],
+    },
+    Section {
+        label: "Access",
+        icon: "M8 2l5 2v4c0 3-2 5-5 6-3-1-5-3-5-6V4z",
+        tabs: &[
+            tab("Give access", "access", &[("update", "sys/access/allow"), ("read", "sys/access/entries")]),
+            tab("Policies", "policies", &[("list", "sys/policies/acl/")]),
+            tab("Rules", "rules", &[SEE_RULES]),
+            tab("Who can", "who-can", &[SEE_RULES]),
+            tab("Why denied", "explain", &[SEE_RULES]),
+            tab("Login methods", "auth-methods", &[("read", "sys/auth")]),
+        ],
+        others: &["policy", "rule", "auth-"],
+    },
+    Section {
+        label: "Reports",
+        icon: "M3 14V9M8 14V3M13 14V6",
+        tabs: &[tab("Reports", "reports", &[])],
+        others: &["report"],
+    },
+    Section {
+        label: "Audit",
+        icon: "M3 2h10v12H3zM6 5.5h4M6 8h4M6 10.5h2",
+        tabs: &[tab("Audit", "audit", &[("update", "sys/audit-search"), ("read", "sys/audit-chain")])],
+        others: &["audit"],
+    },
+];

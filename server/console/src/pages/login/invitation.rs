@@ -1,0 +1,71 @@
+//! Accepts a person's invitation. The token is in the link's fragment, and only choosing a password uses it up.
+
+use askama::Template;
+use keyward_api::mfa::{self, Status};
+use keyward_api::team::{Invitee, PASSWORD_CHARS_MIN};
+use serde_json::json;
+
+use super::attempt::{Attempt, Choice, Method};
+use super::credentials::{self, suffix};
+use crate::call::{Call, Failure};
+use crate::context::Context;
+use crate::reply::{Outcome, Page, Reply};
+use crate::view::Link;
+
+const PATH: &str = "sys/invitation";
+
+#[derive(Template)]
+#[template(path = "login/invitation.html")]
+struct Invitation {
+    /// `None` until the script has sent the token.
+    name: Option<String>,
+}
+
+#[derive(Template)]
+#[template(path = "login/welcome.html")]
+struct Welcome;
+
+pub(super) fn show() -> Outcome {
+    Ok(Page::new("You are invited", &Invitation { name: None })?.reply())
+}
+
+pub(super) async fn check(context: &Context) -> Outcome {
+    let invitee = send(context, Call::get(PATH)).await?;
+    Reply::fragment(&Invitation { name: Some(invitee.name) })
+}
+
+pub(super) async fn accept(context: &Context) -> Outcome {
+    let password = context.param("password");
+    if password != context.param("repeated") {
+        return Err(Failure::invalid("The two passwords differ."));
+    }
+    let invitee = send(context, Call::post(PATH).body(json!({ "password": password }))).await?;
+    let choice = Choice::new(Method::Userpass, &invitee.mount, "").in_tenant(suffix(context.typed("token")));
+    let attempt = Attempt::new(choice, "welcome");
+    // The invitation is used up, so a failed login must not lead back to it.
+    let by_hand = Reply::done(attempt.again(), format!("Your password is set. Log in as {}.", invitee.name));
+    Ok(credentials::password(context, attempt, &invitee.name).await.unwrap_or(by_hand))
+}
+
+/// Offers a second factor, unless the login has required one.
+pub(super) async fn welcome(context: &Context) -> Outcome {
+    let status: Status = context.data(Call::get(mfa::STATUS)).await?;
+    if !status.factors.is_empty() {
+        return Ok(Reply::done(Link::to("today"), ""));
+    }
+    Ok(Page::new("Add a second factor", &Welcome)?.reply())
+}
+
+async fn send(context: &Context, call: Call) -> Result<Invitee, Failure> {
+    let token = context.typed("token");
+    if token.is_empty() {
+        return Err(Failure::invalid("The link is incomplete: the part after # is missing."));
+    }
+    match context.send_as(Some(token), call.in_tenant(suffix(token))?).await {
+        Err(failure) if failure.is_denied() => {
+            Err(Failure::invalid("This invitation was used or replaced, has expired, or is incomplete.")
+                .with_hint("If you have not chosen a password with it, tell the sender."))
+        }
+        response => Ok(keyward_api::parse(&response?["data"])?),
+    }
+}

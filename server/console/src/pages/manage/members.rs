@@ -1,0 +1,191 @@
+//! Adding people and machines, and changing their groups.
+
+use keyward_api::Hidden;
+use keyward_api::team::MemberResult;
+use serde_json::{Map, Value, json};
+
+use super::Kind;
+use super::field::{Field, Input, OTHERS};
+use super::form::{Form, Submission, Verb};
+use crate::call::Failure;
+use crate::context::Context;
+use crate::pages::access::listing::texts;
+use crate::pages::team::{MACHINES, PEOPLE, directory};
+use crate::reply::Outcome;
+use crate::view::Link;
+
+const GROUPS: Field = Field::new("groups", "Groups", Input::List)
+    .hint("Such as developers. Separate several by commas. A new name creates the group.")
+    .suggests("identity/group/name");
+const ADMIN: Field =
+    Field::new("admin", "Administrator", Input::Flag).hint("May add people, and give anybody access to any secret.");
+const BRANCH: Field = Field::text("branch", "Branch").initial("main").required();
+const ISSUER: Field = Field::text("issuer", "Issuer URL").hint("Only if you host it yourself.");
+
+const ADD: Form = Form {
+    verb: Verb::Post,
+    path: MACHINES,
+    done: "{name} is added.",
+    handler: Some(|context, submission| Box::pin(add(context, submission))),
+    ..Form::NEW
+};
+const CHANGE: Form = Form {
+    label: "Change groups",
+    fields: &[GROUPS],
+    handler: Some(|context, submission| Box::pin(change(context, submission))),
+    ..Form::EDIT
+};
+const MEMBER: Kind = Kind {
+    allows_slashes: true,
+    directory_prefix: Some(""),
+    page: |target| directory::page_of(&target.name),
+    ..Kind::DEFAULT
+};
+
+pub(super) const KINDS: &[Kind] = &[
+    Kind {
+        id: "person",
+        title: "People",
+        folder: PEOPLE,
+        tab: "people",
+        list: |_| Link::to("people"),
+        forms: &[
+            Form {
+                label: "Add a person",
+                path: PEOPLE,
+                advice: "You get a link to send, with which they choose a password and a second factor.",
+                fields: &[
+                    GROUPS,
+                    ADMIN,
+                    Field::text("sso", "Name in single sign-on")
+                        .hint("Usually their e-mail address. They then log in there, and need no link."),
+                    OTHERS,
+                ],
+                command: "people add {name}",
+                ..ADD
+            },
+            Form { fields: &[GROUPS, ADMIN], ..CHANGE },
+            Form {
+                id: "invite",
+                label: "Invite again",
+                path: "{object}/invite",
+                advice: "The earlier link stops working.",
+                done: "The invitation is replaced.",
+                handler: Some(|context, submission| Box::pin(send(context, submission, None))),
+                ..Form::ACTION
+            },
+        ],
+        ..MEMBER
+    },
+    Kind {
+        id: "machine",
+        title: "Machines",
+        folder: MACHINES,
+        tab: "machines",
+        list: |_| Link::to("machines"),
+        forms: &[
+            Form {
+                label: "Add a machine",
+                advice: "For any program or CI system. You get its credentials, and the lines with which it logs in.",
+                fields: &[GROUPS, OTHERS],
+                command: "machine add {name}",
+                ..ADD
+            },
+            Form {
+                id: "kubernetes",
+                label: "Add a pod",
+                fields: &[
+                    Field::text("kubernetes", "Namespace and service account").hint("Such as shop/web.").required(),
+                    Field::text("issuer", "URL of the API server").hint("Only for the first pod of a cluster."),
+                    Field::new("issuer_ca", "Its CA certificate", Input::Lines),
+                    GROUPS,
+                    OTHERS,
+                ],
+                command: "machine add -kubernetes=NAMESPACE/ACCOUNT {name}",
+                ..ADD
+            },
+            Form {
+                id: "gitlab",
+                label: "Add a GitLab job",
+                fields: &[
+                    Field::text("gitlab", "Project").hint("Such as acme/shop.").required(),
+                    Field::text("id", "Its number").hint("The project ID under Settings, General.").required(),
+                    BRANCH,
+                    ISSUER,
+                    GROUPS,
+                    OTHERS,
+                ],
+                command: "machine add -gitlab=GROUP/PROJECT {name}",
+                ..ADD
+            },
+            Form {
+                id: "github",
+                label: "Add a GitHub job",
+                fields: &[
+                    Field::text("github", "Repository").hint("Such as acme/shop.").required(),
+                    Field::text("id", "Its number")
+                        .hint(
+                            "Unlike the name, it never passes to a stranger. To see it: gh api repos/acme/shop -q .id",
+                        )
+                        .required(),
+                    BRANCH,
+                    ISSUER,
+                    GROUPS,
+                    OTHERS,
+                ],
+                command: "machine add -github=OWNER/REPOSITORY {name}",
+                ..ADD
+            },
+            CHANGE,
+        ],
+        ..MEMBER
+    },
+];
+
+async fn add(context: &Context, mut submission: Submission) -> Outcome {
+    submission.body["name"] = submission.target.name.as_str().into();
+    if submission.target.kind.folder == MACHINES && submission.body["address"].is_null() {
+        submission.body["address"] = context.param("console").trim_end_matches("/ui/").into();
+    }
+    let again = submission.target.named("").link("form").with("do", context.param("do"));
+    send(context, submission, Some(again)).await
+}
+
+/// Sends only the difference, so that another administrator's change since the form was opened stays.
+async fn change(context: &Context, mut submission: Submission) -> Outcome {
+    let before = groups_in(context.param("was.groups"))?;
+    let after = groups_in(context.param("groups"))?;
+    submission.take("groups");
+    submission.body["join"] = json!(Vec::from_iter(after.iter().filter(|name| !before.contains(name))));
+    submission.body["leave"] = json!(Vec::from_iter(before.iter().filter(|name| !after.contains(name))));
+    send(context, submission, None).await
+}
+
+fn groups_in(typed: &str) -> Result<Vec<String>, Failure> {
+    let mut body = Map::new();
+    GROUPS.write(typed, "", &mut body).map_err(Failure::invalid)?;
+    Ok(texts(&Value::Object(body)["groups"]))
+}
+
+async fn send(context: &Context, submission: Submission, again: Option<Link>) -> Outcome {
+    let response = submission.send(context).await?;
+    let result: MemberResult = keyward_api::parse(&response["data"])?;
+    let mut receipt = submission.receipt(&response);
+    receipt.warnings.extend(result.notes);
+    receipt.again = again;
+    if result.invitation.is_some() {
+        receipt.notice.push_str(" Send them this link. It works once, and a chat's preview does not use it up.");
+        receipt.link_page = "invitation";
+        receipt.link_end = result.member.invited_until;
+        receipt.wrapping_token = result.invitation;
+        return receipt.reply();
+    }
+    for (label, value) in [
+        ("Role id", result.role_id.map(Hidden::new)),
+        ("Secret id, which is shown only once", result.secret_id),
+        ("To log in", result.instructions.map(Hidden::new)),
+    ] {
+        receipt.values.extend(value.map(|value| (label.to_owned(), value)));
+    }
+    receipt.reply()
+}

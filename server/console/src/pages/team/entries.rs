@@ -1,0 +1,102 @@
+//! Giving access to a folder, secret or role, and removing it.
+
+use askama::Template;
+use http::StatusCode;
+use keyward_api::directory::Party;
+use keyward_api::team::{Entries, EntryChange, EntryResult, Level};
+use serde_json::json;
+
+use super::{ALLOW, ENTRIES, directory};
+use crate::call::{Call, Failure};
+use crate::context::Context;
+use crate::pages::access::Denied;
+use crate::pages::browse::link_to;
+use crate::pages::manage::form::{Receipt, SUGGESTIONS_MAX};
+use crate::pages::secret::needs;
+use crate::reply::{Outcome, Page, Reply};
+use crate::view::{Command, Link, Time};
+
+const REMOVE: &str = "sys/access/remove";
+
+#[derive(Template)]
+#[template(path = "team/give.html")]
+struct Give<'a> {
+    who: &'a str,
+    path: &'a str,
+    parties: Vec<Party>,
+    entries: Link,
+    action: Link,
+}
+
+#[derive(Template)]
+#[template(path = "team/entries.html")]
+struct List {
+    found: Entries,
+    /// `None` if the person may not remove an entry.
+    action: Option<Link>,
+}
+
+pub(super) async fn page(context: &Context) -> Outcome {
+    let path = context.typed("path");
+    let view = Give {
+        who: context.typed("who"),
+        path,
+        parties: directory::suggest(context, "", SUGGESTIONS_MAX).await,
+        entries: with_selection(context, "access-entries"),
+        action: with_selection(context, "access-allow"),
+    };
+    let mut page = Page::new("Give access", &view)?;
+    if !path.is_empty() {
+        page = page.below(path.trim_end_matches('/'), link_to(path));
+    }
+    Ok(page.command(Command::new("access allow NAME read").arg(if path.is_empty() { "PATH" } else { path })).reply())
+}
+
+pub(super) async fn list(context: &Context) -> Outcome {
+    let [may_list, may_remove] = context.permits([("read", ENTRIES), ("update", REMOVE)]).await;
+    if !may_list {
+        return Reply::fragment(&Denied { what: "the given access", capability: "read", path: ENTRIES });
+    }
+    let call = Call::get(ENTRIES).query("who", context.typed("who")).query("path", context.typed("path"));
+    let found = context.data(call).await?;
+    Reply::fragment(&List { found, action: may_remove.then(|| with_selection(context, "access-remove")) })
+}
+
+pub(super) async fn allow(context: &Context) -> Outcome {
+    change(context, ALLOW, "Given").await
+}
+
+pub(super) async fn remove(context: &Context) -> Outcome {
+    change(context, REMOVE, "Removed").await
+}
+
+async fn change(context: &Context, route: &str, verb: &str) -> Outcome {
+    let optional = |name: &str| Some(context.typed(name).to_owned()).filter(|text| !text.is_empty());
+    let request = EntryChange {
+        who: context.typed("holder").to_owned(),
+        level: Level::named(context.param("level")).ok_or_else(|| Failure::invalid("Choose read, write or use."))?,
+        path: context.param("place").to_owned(),
+        until: optional("until"),
+        reason: optional("reason"),
+    };
+    let sent = context.data::<EntryResult>(Call::post(route).body(json!(request))).await;
+    let EntryResult { entry, pending, notes } = sent.map_err(|failure| needs(failure, "update", route))?;
+    if pending.is_some() {
+        let failure = Failure::new(StatusCode::CONFLICT, "Nothing has changed yet: a second person must approve this.");
+        return Err(failure.with_hint("The request waits under Approvals. Once it is approved, repeat this."));
+    }
+    let next = match context.param("from") {
+        "person" => directory::page_of(context.typed("who")),
+        _ => with_selection(context, "access"),
+    };
+    // Other policies and rules decide too, so this does not say that the holder can or cannot read.
+    let notice = format!("{verb}: {} access to {} for {}.", entry.level.name(), entry.path, entry.who);
+    let mut receipt = Receipt::new(notice, next);
+    receipt.warnings = notes;
+    receipt.reply()
+}
+
+/// A link that keeps the name and path with which the page was opened.
+fn with_selection(context: &Context, page: &str) -> Link {
+    ["who", "path", "from"].into_iter().fold(Link::to(page), |link, name| link.with(name, context.typed(name)))
+}

@@ -1,0 +1,121 @@
+//! The lists of people and of machines.
+
+use askama::Template;
+use keyward_api::directory::{Kind, Matches, Party};
+use keyward_api::team::{Member, Members};
+use keyward_model::Timestamp;
+
+use super::directory::{self, ENTITIES, SEARCH, page_of};
+use super::{MACHINES, PEOPLE};
+use crate::call::{Call, Failure};
+use crate::context::Context;
+use crate::pages::access::listing::{Listing, Named, ROWS};
+use crate::pages::manage::Target;
+use crate::reply::{Outcome, Page};
+use crate::view::{Command, Link};
+
+#[derive(Template)]
+#[template(path = "team/members.html")]
+struct List<'a> {
+    page: &'a str,
+    filter: &'a str,
+    rows: Vec<Row>,
+    next: Option<Link>,
+}
+
+struct Row {
+    name: String,
+    link: Link,
+    badges: Vec<Badge>,
+    groups: Vec<Named>,
+    logins: String,
+}
+
+/// A tone and a text.
+pub(super) type Badge = (&'static str, &'static str);
+
+impl Row {
+    fn of_member(member: Member, now: Timestamp) -> Self {
+        Self {
+            link: page_of(member.id.as_ref().unwrap_or(&member.name)),
+            badges: badges(&member, now),
+            groups: groups(&member.groups),
+            logins: member.logins.iter().map(|mount| method(mount)).collect::<Vec<_>>().join(", "),
+            name: member.name,
+        }
+    }
+
+    fn of_party(party: Party) -> Self {
+        Self {
+            link: page_of(&party.reference),
+            badges: Vec::from_iter(party.disabled.then_some(("bad", "blocked"))),
+            groups: groups(&party.groups),
+            logins: party
+                .logins
+                .iter()
+                .filter_map(|login| login.split(' ').next())
+                .map(method)
+                .collect::<Vec<_>>()
+                .join(", "),
+            name: party.name,
+        }
+    }
+}
+
+pub(super) async fn people(context: &Context) -> Outcome {
+    let page = Page::new("People", &list(context, Kind::Person, PEOPLE).await?)?;
+    let page = Target::new("sso", "", "")?.offer(context, page.command(Command::new("people list"))).await;
+    Ok(Target::new("person", "", "")?.offer(context, page).await.reply())
+}
+
+pub(super) async fn machines(context: &Context) -> Outcome {
+    let page = Page::new("Machines", &list(context, Kind::Machine, MACHINES).await?)?;
+    Ok(Target::new("machine", "", "")?.offer(context, page.command(Command::new("machine list"))).await.reply())
+}
+
+pub(super) fn badges(member: &Member, now: Timestamp) -> Vec<Badge> {
+    let end = member.invited_until.as_deref().and_then(Timestamp::parse_rfc3339);
+    let invitation = end.map(|end| if now < end { ("warn", "invited") } else { ("bad", "invitation expired") });
+    let all =
+        [member.admin.then_some(("info", "administrator")), member.blocked.then_some(("bad", "blocked")), invitation];
+    all.into_iter().flatten().collect()
+}
+
+/// The words for the login method at a path.
+pub(super) fn method(mount: &str) -> &str {
+    match mount {
+        "userpass" => "password",
+        "oidc" => "single sign-on",
+        other => other,
+    }
+}
+
+fn groups(names: &[String]) -> Vec<Named> {
+    names.iter().map(|name| Named::on("group", name)).collect()
+}
+
+async fn list<'a>(context: &'a Context, kind: Kind, path: &str) -> Result<List<'a>, Failure> {
+    let filter = context.typed("q");
+    let after = context.param("after");
+    let mut list = List { page: &context.path, filter, rows: Vec::new(), next: None };
+    let [may_list, may_search] = context.permits([("read", path), ("read", SEARCH)]).await;
+    if may_list && filter.is_empty() {
+        let found: Members = context.data(Call::get(path).query("after", after)).await?;
+        list.rows = found.members.into_iter().map(|member| Row::of_member(member, context.now())).collect();
+        list.next = found.next.map(|after| context.link_with("after", &after));
+    } else if may_search || kind == Kind::Machine {
+        let call = Call::get(SEARCH).query("kind", kind.name()).query("q", filter);
+        let found: Matches = context.data(call.query("after", after).query("limit", ROWS)).await?;
+        list.rows = found.parties.into_iter().map(Row::of_party).collect();
+        list.next = found.next.map(|after| context.link_with("after", &after));
+    } else {
+        let found = Listing::read(context, ENTITIES).await?;
+        let entities = found.details(context, ENTITIES).await?;
+        for (name, entity) in found.names.into_iter().zip(&entities) {
+            let unread = || Row::of_member(Member { name, ..Member::default() }, context.now());
+            list.rows.push(directory::from_entity(entity).map_or_else(unread, Row::of_party));
+        }
+        list.next = found.next;
+    }
+    Ok(list)
+}

@@ -1,0 +1,110 @@
+//! The page of a person or machine, and the secrets that they can reach.
+
+use askama::Template;
+use keyward_api::directory::{Access, Kind};
+use keyward_api::team::Member;
+use serde_json::Value;
+
+use super::members::{self, Badge};
+use super::{ALLOW, MACHINES, PEOPLE, directory};
+use crate::call::Call;
+use crate::context::Context;
+use crate::pages::access::listing::{self, Named, text};
+use crate::pages::access::{Denied, groups};
+use crate::pages::manage::{Target, people};
+use crate::pages::secret::optional;
+use crate::reply::{Outcome, Page, Reply};
+use crate::view::{Command, Link, Time};
+
+const REACH: &str = "sys/directory/access";
+
+#[derive(Template)]
+#[template(path = "team/person.html")]
+struct Person<'a> {
+    reference: &'a str,
+    badges: Vec<Badge>,
+    /// Lists of related objects, with their labels.
+    related: Vec<(&'static str, Vec<Named>)>,
+    metadata: Vec<(String, String)>,
+    /// The actions that are needed less often.
+    links: Vec<(&'static str, Link)>,
+}
+
+#[derive(Template)]
+#[template(path = "team/reach.html")]
+struct Reach {
+    access: Access,
+}
+
+pub(super) async fn page(context: &Context) -> Outcome {
+    let party = directory::resolve(context, context.param("name")).await?;
+    let (title, tab, folder) = match party.kind {
+        Kind::Group => return Ok(Reply::done(Link::to("group").with("name", &party.name), "")),
+        Kind::Person => ("People", "people", PEOPLE),
+        Kind::Machine => ("Machines", "machines", MACHINES),
+    };
+    let path = format!("{folder}/{}", party.reference);
+    let [may_read, may_change, may_give] =
+        context.permits([("read", &path), ("update", &path), ("update", ALLOW)]).await;
+    let mut member = Member { blocked: party.disabled, ..Member::default() };
+    let mut entity = Value::Null;
+    if let Some(id) = &party.id {
+        entity = listing::optional(context, "identity/entity/id", id).await?;
+        if may_read {
+            member = optional(context.data::<Member>(Call::get(&path)).await)?.unwrap_or(member);
+        }
+    }
+    let mut view = Person {
+        reference: &party.reference,
+        badges: members::badges(&member, context.now()),
+        related: vec![
+            ("Groups", groups::by_ids(context, &entity["direct_group_ids"]).await?),
+            ("Inherited groups", groups::by_ids(context, &entity["inherited_group_ids"]).await?),
+            ("Own policies", listing::policies(&entity)),
+            ("Logs in with", party.logins.iter().filter_map(|name| login(name)).collect()),
+        ],
+        metadata: listing::settings(&entity["metadata"]),
+        links: vec![("Test a request", Link::to("explain").with("principal", &party.reference))],
+    };
+    view.metadata.retain(|(key, _)| key != "keyward_kind");
+    if let Some(id) = entity["id"].as_str() {
+        let mut forms = Target::new("entity", "", &text(&entity["name"]))?.buttons(context).await;
+        if party.kind == Kind::Person {
+            view.related.push(("Second factor", vec![Named::plain(people::factors(context, id).await)]));
+        } else {
+            forms.retain(|(label, _)| *label != people::RESET_LABEL);
+        }
+        view.links.extend(forms);
+    }
+    let form =
+        |id: &str| Link::to("form").with("kind", party.kind.name()).with("do", id).with("name", &party.reference);
+    let mut page = Page::new(party.name.as_str(), &view)?.within(tab).below(title, Link::to(tab));
+    for (is_offered, label, link) in [
+        (may_change && member.invited_until.is_some(), "Invite again", form("invite")),
+        (may_change, "Change groups", form("edit")),
+        (may_give, "Give access", Link::to("access").with("who", &party.name)),
+    ] {
+        if is_offered {
+            page = page.action(label, link);
+        }
+    }
+    Ok(page.command(Command::new("access show").arg(&party.name)).reply())
+}
+
+pub(super) async fn reach(context: &Context) -> Outcome {
+    if context.permits([("read", REACH)]).await == [false] {
+        return Reply::fragment(&Denied { what: "this", capability: "read", path: REACH });
+    }
+    let access = context.data(Call::get(REACH).query("name", context.param("name"))).await?;
+    Reply::fragment(&Reach { access })
+}
+
+/// Links a login, such as `userpass user ann`, to its settings.
+fn login(text: &str) -> Option<Named> {
+    let (mount, rest) = text.split_once(' ')?;
+    let (noun, name) = rest.split_once(' ')?;
+    // A user of single sign-on has no settings of their own.
+    let has_settings = noun == "role" || mount == "userpass";
+    let page = if has_settings { Link::to("auth-account").with("name", name) } else { Link::to("auth-method") };
+    Some(Named { name: format!("{}, as {name}", members::method(mount)), link: Some(page.with("mount", mount)) })
+}

@@ -1,0 +1,105 @@
+//! The first steps, which an administrator sees until the team is set up.
+
+use askama::Template;
+use keyward_api::team::{Entries, Members};
+
+use super::start;
+use crate::call::{Call, Failure};
+use crate::context::Context;
+use crate::cookies::Cookie;
+use crate::pages::access::listing;
+use crate::pages::team::{ENTRIES, MACHINES, PEOPLE};
+use crate::reply::{Outcome, Reply};
+use crate::view::Link;
+
+/// Holds the tenant whose steps this browser hides.
+const HIDDEN: Cookie = Cookie { name: "keyward-steps", same_site: "Strict" };
+const HIDDEN_S: i64 = 365 * 86_400;
+
+#[derive(Template)]
+#[template(path = "today/steps.html")]
+struct Steps {
+    steps: [Step; 5],
+}
+
+struct Step {
+    is_done: bool,
+    label: &'static str,
+    advice: &'static str,
+    link: Link,
+}
+
+pub(super) async fn are_offered(context: &Context) -> bool {
+    let rights = [("update", PEOPLE), ("read", PEOPLE), ("read", MACHINES), ("read", ENTRIES)];
+    HIDDEN.read::<String>(context).as_deref() != Some(context.tenant()) && context.permits(rights).await == [true; 4]
+}
+
+pub(super) fn hide(context: &Context) -> Outcome {
+    HIDDEN.set_lasting(context, &context.tenant(), HIDDEN_S)?;
+    Ok(Reply::done(Link::to("today"), ""))
+}
+
+pub(super) async fn fragment(context: &Context) -> Outcome {
+    match find(context).await {
+        Ok(steps) if steps.iter().any(|step| !step.is_done) => Reply::fragment(&Steps { steps }),
+        Err(failure) if !failure.is_denied() => Err(failure),
+        _ => Ok(Reply::Fragment(String::new())),
+    }
+}
+
+async fn find(context: &Context) -> Result<[Step; 5], Failure> {
+    let start = start::find(context).await;
+    let people: Members = context.data(Call::get(PEOPLE)).await?;
+    let machines: Members = context.data(Call::get(MACHINES)).await?;
+    let has_access = has_access(context).await?;
+    let has_own_login = context.session.as_ref().is_some_and(|session| session.is_own_token);
+    let add_person = Link::to("form").with("kind", "person").with("do", "new");
+    Ok([
+        Step {
+            is_done: !start.is_empty,
+            label: "Store a secret",
+            advice: "Use a folder for each environment, as in secret/dev/shop.",
+            link: start
+                .first_mount
+                .map_or(Link::to("mounts#enable"), |mount| Link::to("secret-new").with("path", mount)),
+        },
+        Step {
+            is_done: has_own_login || people.members.iter().any(|person| person.admin),
+            label: "Add yourself as an administrator",
+            advice: "Then nobody needs the root token for daily work.",
+            link: add_person.clone(),
+        },
+        Step {
+            is_done: people.members.len() > 1,
+            label: "Add your colleagues",
+            advice: "Put them into groups, such as developers.",
+            link: add_person,
+        },
+        Step {
+            is_done: !machines.members.is_empty(),
+            label: "Add a CI job or another machine",
+            advice: "You get the lines with which it logs in.",
+            link: Link::to("machines"),
+        },
+        Step {
+            is_done: has_access,
+            label: "Give access",
+            advice: "Say who may read or write each folder, and until when.",
+            link: Link::to("access"),
+        },
+    ])
+}
+
+/// A team that writes its own policies needs no entries.
+async fn has_access(context: &Context) -> Result<bool, Failure> {
+    let policies = listing::names(context, "sys/policies/acl", "", None).await?;
+    let is_provided = |name: &String| {
+        matches!(name.as_str(), "default" | "root" | "response-wrapping")
+            || name.contains("admin")
+            || name.starts_with("own-password")
+    };
+    if !policies.iter().all(is_provided) {
+        return Ok(true);
+    }
+    Ok(!context.data::<Entries>(Call::get(ENTRIES)).await?.entries.is_empty())
+}
