@@ -190,6 +190,34 @@ export class Visitor {
     if (excess > 0) this.faults.push(`${this.link}: ${excess} px wider than the window`);
   }
 
+  /** Follows a link to a form, and fills in its fields by their names. */
+  async fill(link, values) {
+    if (link) await this.follow(link);
+    for (const [name, value] of Object.entries(values)) {
+      const field = this.main.locator(`[name="${name}"]:not([type=hidden])`);
+      if (name === 'others') await this.main.getByText('Advanced', { exact: true }).click();
+      if (typeof value === 'boolean') await field.setChecked(value);
+      else await (name === 'type' ? field.selectOption(value) : field.fill(value));
+    }
+  }
+
+  /** The value with this label in the result of a form. */
+  shown(label) {
+    return this.main.locator(`[data-once]:has(h2:text-is("${label}")) code`).textContent();
+  }
+
+  /** Checks the accessibility and width of the open page. One that repeats a template is checked only in the long mode. */
+  async inspect(name, always = false) {
+    const { KEYWARD_LONG, KEYWARD_WALK_SCREENSHOTS } = process.env;
+    if (!always && !KEYWARD_LONG && !KEYWARD_WALK_SCREENSHOTS) return;
+    await this.checkAccessibility();
+    for (const [device, size] of Object.entries({ phone: PHONE, desktop: DESKTOP })) {
+      await this.page.setViewportSize(size);
+      await this.checkWidth();
+      if (KEYWARD_WALK_SCREENSHOTS) await this.page.screenshot({ path: join(KEYWARD_WALK_SCREENSHOTS, `${name}-${device}.png`), fullPage: true });
+    }
+  }
+
   /** Writes docs/images/console-NAME.png if KEYWARD_SCREENSHOTS is set. */
   async screenshot(name, options) {
     if (process.env.KEYWARD_SCREENSHOTS) await this.page.screenshot({ path: join(IMAGES, `console-${name}.png`), ...options });

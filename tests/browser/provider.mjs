@@ -6,8 +6,8 @@ import { createServer } from 'node:http';
 
 const encode = (value) => Buffer.from(JSON.stringify(value)).toString('base64url');
 
-/** Starts the provider. Returns `issuer`, the `site` that browsers visit, and `stop()`. */
-export async function startProvider(subject) {
+/** Starts the provider, which adds the claims of `email` for that scope. Returns `issuer`, the `site` that browsers visit, and `stop()`. */
+export async function startProvider(subject, email = {}) {
   const { publicKey, privateKey } = generateKeyPairSync('rsa', { modulusLength: 2048 });
   const server = createServer();
   await once(server.listen(0, '127.0.0.1'), 'listening');
@@ -32,6 +32,7 @@ export async function startProvider(subject) {
     '/token': () => {
       const now = Math.floor(Date.now() / 1000);
       const claims = { iss: issuer, sub: subject, aud: authorization.client_id, nonce: authorization.nonce, iat: now, exp: now + 300 };
+      if (authorization.scope.split(' ').includes('email')) Object.assign(claims, email);
       const signed = `${encode({ alg: 'RS256', kid: 'key' })}.${encode(claims)}`;
       const signature = sign('sha256', Buffer.from(signed), privateKey).toString('base64url');
       return { token_type: 'Bearer', access_token: 'unused', id_token: `${signed}.${signature}` };

@@ -1,48 +1,26 @@
-// Sets up a team in the browser alone, on an empty server. The API only checks the results. The tests run in order.
+// Sets up logins, engines and secrets in the browser alone, on an empty server. The API only checks the results. The tests run in order.
 
 import assert from 'node:assert/strict';
 import { generateKeyPairSync, sign } from 'node:crypto';
-import { join } from 'node:path';
 import { after, afterEach, before, it } from 'node:test';
 
 import { client } from './api.mjs';
-import { DESKTOP, PHONE, Visitor, launch } from './browser.mjs';
+import { Visitor, launch } from './browser.mjs';
 import { startServer } from './server.mjs';
 import { totp } from './totp.mjs';
 
 /** The settings of a connection to a running PostgreSQL. */
 const DATABASE = JSON.parse(process.env.DATABASE);
-const { KEYWARD_LONG, KEYWARD_WALK_SCREENSHOTS } = process.env;
+const { KEYWARD_LONG } = process.env;
 const SHOP = 'secret?path=secret/shop/dev';
 
 let browser, server, root, anonymous, admin, guest;
 
 const stored = async (name) => (await root.get(`secret/data/${name}`)).data.data;
 const mayRead = async ({ auth }) => (await client(server.address, auth.client_token).status('GET', 'secret/data/shop/dev')) === 200;
-const shown = (visitor, label) => visitor.main.locator(`[data-once]:has(h2:text-is("${label}")) code`).textContent();
+const inspect = (name, { visitor = admin, always = false } = {}) => visitor.inspect(name, always);
+const fill = (link, values, visitor = admin) => visitor.fill(link, values);
 const review = () => admin.press('Review changes');
-
-/** Checks the accessibility and width of the open page. One that repeats a template is checked only in the long mode. */
-async function inspect(name, { visitor = admin, always = false } = {}) {
-  if (!always && !KEYWARD_LONG && !KEYWARD_WALK_SCREENSHOTS) return;
-  await visitor.checkAccessibility();
-  for (const [device, size] of Object.entries({ phone: PHONE, desktop: DESKTOP })) {
-    await visitor.page.setViewportSize(size);
-    await visitor.checkWidth();
-    if (KEYWARD_WALK_SCREENSHOTS) await visitor.page.screenshot({ path: join(KEYWARD_WALK_SCREENSHOTS, `${name}-${device}.png`), fullPage: true });
-  }
-}
-
-/** Follows a link to a form, and fills in its fields by their names. */
-async function fill(link, values, visitor = admin) {
-  if (link) await visitor.follow(link);
-  for (const [name, value] of Object.entries(values)) {
-    const field = visitor.main.locator(`[name="${name}"]`);
-    if (name === 'others') await visitor.main.getByText('Advanced', { exact: true }).click();
-    if (typeof value === 'boolean') await field.setChecked(value);
-    else await (name === 'type' ? field.selectOption(value) : field.fill(value));
-  }
-}
 
 /** Waits for a step that the server may finish after its response. */
 async function reloadUntil(condition) {
@@ -133,7 +111,7 @@ it('adds a colleague, who changes her password and loses her phone', async () =>
   await guest.press('Confirm');
   await admin.follow(/^ann$/);
   await admin.shows('recovery codes left: 10');
-  await inspect('entity');
+  await inspect('user');
   await admin.follow('Reset second factor');
   await admin.submit('Reset second factor');
   assert.deepEqual((await root.get(factors)).data.factors, []);
@@ -151,7 +129,7 @@ it('lets a CI job log in with an AppRole or a signed token', async () => {
   await admin.follow('New secret id');
   await admin.press('New secret id');
   await inspect('secret-id', { always: true });
-  assert(await mayRead(await anonymous.post('auth/approle/login', { role_id: await shown(admin, 'Role id'), secret_id: await shown(admin, 'Secret id') })));
+  assert(await mayRead(await anonymous.post('auth/approle/login', { role_id: await admin.shown('Role id'), secret_id: await admin.shown('Secret id') })));
 
   const { publicKey, privateKey } = generateKeyPairSync('ed25519');
   await addMethod('jwt');
@@ -190,7 +168,7 @@ it('connects a database, and gets an account of a role', async () => {
   await admin.submit('Create');
   await admin.follow('Get credentials');
   await admin.press('Get credentials');
-  assert.match(await shown(admin, 'User name'), /^v-.*job/);
+  assert.match(await admin.shown('User name'), /^v-.*job/);
   await inspect('credentials');
   if (!KEYWARD_LONG) return;
 
@@ -199,12 +177,12 @@ it('connects a database, and gets an account of a role', async () => {
   await admin.submit('Create');
   await fill('Edit', { rotation_period: '48h' });
   await admin.submit('Save');
-  await admin.shows('48h');
+  await admin.shows('2 days');
   await admin.follow('Rotate');
   await admin.submit('Rotate');
   await admin.follow('Get credentials');
   await admin.press('Get credentials');
-  assert.equal(await shown(admin, 'Password'), (await root.get('database/static-creds/web')).data.password);
+  assert.equal(await admin.shown('Password'), (await root.get('database/static-creds/web')).data.password);
 });
 
 it('rotates a secret, and compares its versions', async () => {
@@ -265,7 +243,7 @@ it('shares a secret by a link that only its button uses up', async () => {
   await fill('Share once', { key: 'PEM' });
   await admin.press('Share once');
   await inspect('share');
-  await guest.open(await shown(admin, 'Link'));
+  await guest.open(await admin.shown('Link'));
   await inspect('shared', { visitor: guest, always: true });
   await guest.page.reload();
   await guest.press('Open it');
@@ -289,7 +267,7 @@ it('adds an egress rule, a transit key, a certificate and a tenant', async () =>
   await inspect('transit-key');
   await fill('Encrypt', { plaintext: 'card' });
   await admin.press('Encrypt');
-  assert.equal((await root.post('transit/decrypt/orders', { ciphertext: await shown(admin, 'Ciphertext') })).data.plaintext, btoa('card'));
+  assert.equal((await root.post('transit/decrypt/orders', { ciphertext: await admin.shown('Ciphertext') })).data.plaintext, btoa('card'));
 
   await addEngine('pki');
   await fill('New root', { common_name: 'Example Root', not_after: '2100-01-01T00:00:00Z' });
@@ -304,7 +282,7 @@ it('adds an egress rule, a transit key, a certificate and a tenant', async () =>
   assert.deepEqual((await root.get('pki/roles/web')).data.allowed_domains, ['example.test']);
   await fill('Issue', { common_name: 'localhost' });
   await admin.press('Issue');
-  const serial = await shown(admin, 'Serial number');
+  const serial = await admin.shown('Serial number');
   await admin.open(`object?kind=pki-certificate&mount=pki&name=${serial}`);
   await inspect('pki-certificate');
   await fill('Revoke', {});
@@ -316,9 +294,9 @@ it('adds an egress rule, a transit key, a certificate and a tenant', async () =>
   await admin.press('Create');
   await inspect('invitation');
   await guest.page.goto('about:blank');
-  await guest.open(await shown(admin, 'Link'));
+  await guest.open(await admin.shown('Link'));
   await guest.press('Open it');
-  await fill('Continue', { token: await shown(guest, 'Token') }, guest);
+  await fill('Continue', { token: await guest.shown('Token') }, guest);
   await guest.submit('Log in');
   await guest.page.getByRole('banner').getByText('bank').first().waitFor();
 });

@@ -18,6 +18,11 @@ fn a_team_is_set_up_in_the_browser_alone() {
     run("browser/team.test.mjs", &[("DATABASE", database.config().to_string())]);
 }
 
+#[test]
+fn people_get_access_without_a_policy() {
+    run("browser/people.test.mjs", &[]);
+}
+
 fn run(script: &str, variables: &[(&str, String)]) {
     let Some((node, packages)) = prerequisite::require("browser", node_and_packages()) else { return };
     let mut command = Command::new(node);

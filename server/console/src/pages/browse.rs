@@ -5,7 +5,7 @@ mod folder;
 mod listing;
 pub(super) mod mounts;
 mod open;
-mod places;
+pub(super) mod places;
 mod principals;
 mod search;
 

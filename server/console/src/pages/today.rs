@@ -5,13 +5,14 @@ mod certificates;
 mod denials;
 mod health;
 mod rotations;
-mod start;
 mod steps;
 
 use askama::Template;
 
 use crate::call::Failure;
 use crate::context::Context;
+use crate::pages::browse::mounts::Mounts;
+use crate::pages::browse::places;
 use crate::reply::{Outcome, Page, Reply};
 use crate::routes::Route;
 use crate::view::{Command, Count, Link, Time};
@@ -37,6 +38,8 @@ pub(super) const ROUTES: &[Route] = &[
 
 /// Items that one part shows.
 const ITEMS_MAX: usize = 8;
+/// Folders and secrets that the page shows.
+const PLACES_MAX: usize = 12;
 
 /// One subject of the page.
 #[derive(Template)]
@@ -101,7 +104,8 @@ impl Part {
 #[template(path = "today/page.html")]
 struct Today {
     approvals: Part,
-    start: start::Start,
+    /// `None` if the mounts could not be read.
+    places: Option<Vec<(String, Link)>>,
     has_steps: bool,
     /// Whether the person can see anything of the cluster.
     has_cluster: bool,
@@ -118,7 +122,11 @@ async fn page(context: &Context) -> Outcome {
         ("read", "sys/audit-sinks"),
     ];
     let has_cluster = context.tenant().is_empty() && context.permits(rights).await.contains(&true);
-    let view = Today { approvals, start: start::find(context).await, has_steps, has_cluster };
+    let places = match Mounts::read(context).await {
+        Ok(mounts) => Some(places::outermost(context, &mounts).await),
+        Err(_) => None,
+    };
+    let view = Today { approvals, places, has_steps, has_cluster };
     let commands = ["approvals list", "rotate overdue", "report denied -since=1d"].into_iter();
     let commands = commands.chain(view.has_cluster.then_some("doctor")).map(Command::new);
     Ok(commands.fold(Page::new("Today", &view)?, Page::command).reply())

@@ -9,6 +9,9 @@ use crate::call::{Call, Failure};
 use crate::context::Context;
 use crate::view::Command;
 
+/// A server with more KV mounts does not count as empty.
+const EMPTY_MOUNTS_MAX: usize = 3;
+
 /// A KV mount.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Mount {
@@ -73,6 +76,24 @@ impl Mounts {
         let mut mounts: Vec<_> = all.filter_map(|(path, info)| Mount::from_json(path, info)).collect();
         mounts.order_by(|a, b| a.path.cmp(&b.path));
         Ok(Self(mounts))
+    }
+
+    pub(crate) fn first_path(&self) -> Option<&str> {
+        self.0.first().map(|mount| mount.path.as_str())
+    }
+
+    /// Whether they are known to have no secret.
+    pub(crate) async fn are_empty(&self, context: &Context) -> bool {
+        for mount in self.0.iter().take(EMPTY_MOUNTS_MAX) {
+            let root = mount.route("metadata", "");
+            let may_list = mount.provider.is_empty() && context.permits([("list", &root)]).await == [true];
+            if !may_list
+                || !context.send(Call::list(&root).query("limit", 1)).await.is_err_and(|error| error.is_absent())
+            {
+                return false;
+            }
+        }
+        self.0.len() <= EMPTY_MOUNTS_MAX
     }
 
     /// Adds the mount of a folder. The list lacks the mounts in which only rules permit something.

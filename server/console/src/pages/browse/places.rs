@@ -38,6 +38,20 @@ impl PolicyPath {
     }
 }
 
+/// The outermost places of all mounts, with their pages; a mount itself if none is known in it.
+pub(crate) async fn outermost(context: &Context, mounts: &Mounts) -> Vec<(String, Link)> {
+    let places = below(context, mounts, "").await;
+    let mut shown: Vec<(String, Link)> = Vec::new();
+    for place in &places {
+        if !shown.last().is_some_and(|(outer, _)| outer.ends_with('/') && place.path.starts_with(outer.as_str())) {
+            shown.push((place.path.clone(), place.link()));
+        }
+    }
+    let others = mounts.0.iter().filter(|mount| !places.iter().any(|place| place.path.starts_with(&mount.path)));
+    shown.extend(others.map(|mount| (mount.path.clone(), link_to(&mount.path))));
+    shown
+}
+
 /// The places below a folder, or below all mounts if it is empty. Failures only shorten the list.
 pub(super) async fn below(context: &Context, mounts: &Mounts, folder: &str) -> Vec<PolicyPath> {
     let mut acl = Value::Null;

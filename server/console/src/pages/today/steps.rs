@@ -3,11 +3,11 @@
 use askama::Template;
 use keyward_api::team::{Entries, Members};
 
-use super::start;
 use crate::call::{Call, Failure};
 use crate::context::Context;
 use crate::cookies::Cookie;
 use crate::pages::access::listing;
+use crate::pages::browse::mounts::Mounts;
 use crate::pages::team::{ENTRIES, MACHINES, PEOPLE};
 use crate::reply::{Outcome, Reply};
 use crate::view::Link;
@@ -48,7 +48,8 @@ pub(super) async fn fragment(context: &Context) -> Outcome {
 }
 
 async fn find(context: &Context) -> Result<[Step; 5], Failure> {
-    let start = start::find(context).await;
+    let mounts = Mounts::read(context).await?;
+    let is_empty = mounts.are_empty(context).await;
     let people: Members = context.data(Call::get(PEOPLE)).await?;
     let machines: Members = context.data(Call::get(MACHINES)).await?;
     let has_access = has_access(context).await?;
@@ -56,11 +57,11 @@ async fn find(context: &Context) -> Result<[Step; 5], Failure> {
     let add_person = Link::to("form").with("kind", "person").with("do", "new");
     Ok([
         Step {
-            is_done: !start.is_empty,
+            is_done: !is_empty,
             label: "Store a secret",
             advice: "Use a folder for each environment, as in secret/dev/shop.",
-            link: start
-                .first_mount
+            link: mounts
+                .first_path()
                 .map_or(Link::to("mounts#enable"), |mount| Link::to("secret-new").with("path", mount)),
         },
         Step {
