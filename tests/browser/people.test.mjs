@@ -100,6 +100,9 @@ it('adds a CI job and another machine', async () => {
 });
 
 it('gives access to folders and secrets, which ends the first steps', async () => {
+  await admin.open('secrets');
+  await admin.follow('Give access');
+  await give('write', { holder: 'maria', place: 'secret/' });
   await admin.open('secrets?path=secret/dev/');
   await admin.follow('Give access');
   await give('write', { holder: 'developers' });

@@ -102,7 +102,6 @@ pub(super) async fn list(context: &Context) -> Outcome {
         page = page.action("Identity token keys", Target::new("identity-token-key", "", "")?.home());
         page = page.action("Identity token roles", Target::new("identity-token-role", "", "")?.home());
     }
-    page = Target::new("sso", "", "")?.offer(context, page).await;
     Ok(Target::new("method", "", "")?.offer(context, page).await.reply())
 }
 

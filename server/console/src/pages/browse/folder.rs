@@ -53,7 +53,8 @@ pub(super) async fn page(context: &Context) -> Outcome {
     // The name of a mount may have several segments.
     if path.is_empty() || mounts.0.iter().any(|mount| mount.path != path && mount.path.starts_with(&path)) {
         let top = Top { mounts: &mounts.0, places: places::below(context, &mounts, "").await, path: "" };
-        return Ok(Page::new("Secrets", &top)?.command(mounts::command(context).await).reply());
+        let page = Page::new("Secrets", &top)?;
+        return Ok(offer_access(context, page, "").await.command(mounts::command(context).await).reply());
     }
     if mounts.find(&path).is_none() {
         mounts.add(context, &path).await;
@@ -88,12 +89,15 @@ pub(super) async fn page(context: &Context) -> Outcome {
     for (label, path) in trail {
         page = page.below(label, link_to(path));
     }
-    if context.permits([("update", ALLOW)]).await == [true] {
-        page = page.action("Give access", Link::to("access").with("path", &path));
-    }
+    page = offer_access(context, page, &path).await;
     // A policy may permit only some names, so the button does not depend on a guess.
     page = page.action("New secret", Link::to("secret-new").with("path", &path));
     Ok(page.command(Command::new("kv list").arg(&path)).reply())
+}
+
+async fn offer_access(context: &Context, page: Page, path: &str) -> Page {
+    let [may_give] = context.permits([("update", ALLOW)]).await;
+    if may_give { page.action("Give access", Link::to("access").with("path", path)) } else { page }
 }
 
 /// The rows of a page, folders first.

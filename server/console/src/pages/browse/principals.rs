@@ -1,16 +1,14 @@
-//! The search for principals, in the directory and in the reports.
+//! The search for principals, among those that the reports have counted.
 
 use std::collections::BTreeMap;
 
 use askama::Template;
-use keyward_api::directory::Party;
 use keyward_api::reports::{Denials, PrincipalReads, Report};
 use keyward_model::OrderBy as _;
 
 use crate::call::Call;
 use crate::context::Context;
 use crate::pages::reports::{SEARCHED_ROWS_MAX, explain_link, fetch, principal_link};
-use crate::pages::team::directory;
 use crate::reply::{Outcome, Reply};
 use crate::view::{Count, Link, Time};
 
@@ -23,7 +21,6 @@ const DENIALS_SHOWN: usize = 3;
 #[template(path = "browse/principals.html")]
 struct Results<'a> {
     query: &'a str,
-    parties: Vec<Party>,
     principals: Vec<Principal<'a>>,
     /// More principals may match.
     is_partial: bool,
@@ -40,7 +37,6 @@ struct Principal<'a> {
 
 pub(super) async fn results(context: &Context) -> Outcome {
     let query = context.param("q");
-    let parties = directory::suggest(context, query, PRINCIPALS_MAX).await;
     let call = |name: &str| Call::get("sys/reports").segment(name).query("limit", SEARCHED_ROWS_MAX);
     let denied: Report<Denials> = fetch(context, call("denied")).await?;
     let reads: Report<PrincipalReads> = fetch(context, call("reads").query("by", "principal")).await?;
@@ -62,7 +58,7 @@ pub(super) async fn results(context: &Context) -> Outcome {
         principal.denied.order_by(|a, b| b.last_denied.cmp(&a.last_denied));
         principal.denied.truncate(DENIALS_SHOWN);
     }
-    Reply::fragment(&Results { query, parties, principals, is_partial })
+    Reply::fragment(&Results { query, principals, is_partial })
 }
 
 impl Principal<'_> {

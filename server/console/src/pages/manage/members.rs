@@ -17,8 +17,8 @@ use crate::view::Link;
 const GROUPS: Field = Field::new("groups", "Groups", Input::List)
     .hint("Such as developers. Separate several by commas. A new name creates the group.")
     .suggests("identity/group/name");
-const ADMIN: Field =
-    Field::new("admin", "Administrator", Input::Flag).hint("May add people, and give anybody access to any secret.");
+const ADMIN: Field = Field::new("admin", "Administrator", Input::Flag)
+    .hint("May add people, and give anybody access, including themselves.");
 const BRANCH: Field = Field::text("branch", "Branch").initial("main").required();
 const ISSUER: Field = Field::text("issuer", "Issuer URL").hint("Only if you host it yourself.");
 
@@ -171,7 +171,7 @@ async fn send(context: &Context, submission: Submission, again: Option<Link>) ->
     let response = submission.send(context).await?;
     let result: MemberResult = keyward_api::parse(&response["data"])?;
     let mut receipt = submission.receipt(&response);
-    receipt.warnings.extend(result.notes);
+    receipt.notes = result.notes;
     receipt.again = again;
     if result.invitation.is_some() {
         receipt.notice.push_str(" Send them this link. It works once, and a chat's preview does not use it up.");

@@ -12,6 +12,8 @@ use crate::view::{Link, Time};
 pub(in crate::pages) struct Receipt {
     pub(super) notice: String,
     pub(in crate::pages) warnings: Vec<String>,
+    /// The side effects.
+    pub(super) notes: Vec<String>,
     /// Labels and values. They may be impossible to get again, so they stay until the page is left.
     pub(in crate::pages) values: Vec<(String, Hidden)>,
     /// A wrapping token, which is shown as a link.
@@ -29,6 +31,7 @@ impl Receipt {
         Self {
             notice,
             warnings: Vec::new(),
+            notes: Vec::new(),
             values: Vec::new(),
             wrapping_token: None,
             link_page: "shared",
@@ -40,7 +43,8 @@ impl Receipt {
 
     /// Opens the next page at once, unless there is something to read or copy.
     pub(in crate::pages) fn reply(self) -> Outcome {
-        if self.values.is_empty() && self.warnings.is_empty() && self.wrapping_token.is_none() {
+        let has_remarks = !self.warnings.is_empty() || !self.notes.is_empty();
+        if !has_remarks && self.values.is_empty() && self.wrapping_token.is_none() {
             return Ok(Reply::done(self.next, self.notice));
         }
         Reply::fragment(&self)

@@ -23,15 +23,6 @@ pub(crate) fn page_of(name: impl std::fmt::Display) -> Link {
     Link::to("person").with("name", name)
 }
 
-/// The first parties whose names contain `part`. They are only an aid, so a failure gives none.
-pub(crate) async fn suggest(context: &Context, part: &str, limit: usize) -> Vec<Party> {
-    if !may_search(context).await {
-        return Vec::new();
-    }
-    let call = Call::get(SEARCH).query("q", part).query("limit", limit);
-    context.data::<Matches>(call).await.unwrap_or_default().parties
-}
-
 /// The one party that a name means.
 pub(crate) async fn resolve(context: &Context, name: &str) -> Result<Party, Failure> {
     if name.is_empty() {

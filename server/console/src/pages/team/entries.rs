@@ -2,7 +2,7 @@
 
 use askama::Template;
 use http::StatusCode;
-use keyward_api::directory::Party;
+use keyward_api::directory::{Matches, Party};
 use keyward_api::team::{Entries, EntryChange, EntryResult, Level};
 use serde_json::json;
 
@@ -38,10 +38,14 @@ struct List {
 
 pub(super) async fn page(context: &Context) -> Outcome {
     let path = context.typed("path");
+    let mut known = Matches::default();
+    if directory::may_search(context).await {
+        known = context.data(Call::get(directory::SEARCH).query("limit", SUGGESTIONS_MAX)).await?;
+    }
     let view = Give {
         who: context.typed("who"),
         path,
-        parties: directory::suggest(context, "", SUGGESTIONS_MAX).await,
+        parties: known.parties,
         entries: with_selection(context, "access-entries"),
         action: with_selection(context, "access-allow"),
     };

@@ -1,6 +1,7 @@
 //! The first steps, which an administrator sees until the team is set up.
 
 use askama::Template;
+use keyward_api::mounts::MountTable;
 use keyward_api::team::{Entries, Members};
 
 use crate::call::{Call, Failure};
@@ -19,7 +20,7 @@ const HIDDEN_S: i64 = 365 * 86_400;
 #[derive(Template)]
 #[template(path = "today/steps.html")]
 struct Steps {
-    steps: [Step; 5],
+    steps: Vec<Step>,
 }
 
 struct Step {
@@ -47,7 +48,7 @@ pub(super) async fn fragment(context: &Context) -> Outcome {
     }
 }
 
-async fn find(context: &Context) -> Result<[Step; 5], Failure> {
+async fn find(context: &Context) -> Result<Vec<Step>, Failure> {
     let mounts = Mounts::read(context).await?;
     let is_empty = mounts.are_empty(context).await;
     let people: Members = context.data(Call::get(PEOPLE)).await?;
@@ -55,7 +56,7 @@ async fn find(context: &Context) -> Result<[Step; 5], Failure> {
     let has_access = has_access(context).await?;
     let has_own_login = context.session.as_ref().is_some_and(|session| session.is_own_token);
     let add_person = Link::to("form").with("kind", "person").with("do", "new");
-    Ok([
+    let mut steps = vec![
         Step {
             is_done: !is_empty,
             label: "Store a secret",
@@ -85,19 +86,25 @@ async fn find(context: &Context) -> Result<[Step; 5], Failure> {
         Step {
             is_done: has_access,
             label: "Give access",
-            advice: "Say who may read or write each folder, and until when.",
+            advice: "Say who may read or write each folder. Administrators need this too.",
             link: Link::to("access"),
         },
-    ])
+    ];
+    // An administrator without access to any mount cannot tell whether it has a secret.
+    if mounts.first_path().is_none() {
+        let all: MountTable = context.data(Call::get("sys/mounts")).await?;
+        if all.0.iter().any(|(_, mount)| mount.kind.as_deref() == Some("kv")) {
+            steps.remove(0);
+        }
+    }
+    Ok(steps)
 }
 
 /// A team that writes its own policies needs no entries.
 async fn has_access(context: &Context) -> Result<bool, Failure> {
     let policies = listing::names(context, "sys/policies/acl", "", None).await?;
     let is_provided = |name: &String| {
-        matches!(name.as_str(), "default" | "root" | "response-wrapping")
-            || name.contains("admin")
-            || name.starts_with("own-password")
+        matches!(name.as_str(), "default" | "root" | "keyward-admin") || name.starts_with("own-password")
     };
     if !policies.iter().all(is_provided) {
         return Ok(true);
