@@ -159,7 +159,7 @@ pub(crate) async fn discover(run: &Run<'_>, record: &mut Record) -> Result<(), R
     let origins = changes::origin_filter(run, record)?;
     let is_token = record.principal.name.starts_with("token ") && !record.principal.name.starts_with("token role ");
     let is_credential = is_token || record.principal.login_path.is_none();
-let callers = Callers { origins, names, is_credential, is_named: !record.principal.names.is_empty() };
+    let callers = Callers { origins, names, is_credential, is_named: !record.principal.names.is_empty() };
     let reads_since =
         async |since| match inquire(run, since, async |inquiry| inquiry.reads(&callers, until).await).await {
             Ok(found) => Ok(found),
