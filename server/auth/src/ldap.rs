@@ -22,7 +22,6 @@ use keyward_core::tables::engine::{Login, LoginForm};
 use keyward_policy::Operation;
 use keyward_wire::fields::Field;
 
-pub use self::accounts::aliases_of_login;
 #[doc(hidden)]
 pub use self::syntax::fuzz;
 use crate::entries::{self, login_endpoint, reads, writes};
@@ -47,7 +46,7 @@ pub static ENGINE: Engine = Engine {
         metadata_key: None,
         names: accounts::names,
         find: accounts::holder,
-        aliases: aliases_of_login,
+        aliases: accounts::aliases_of_login,
         obstacle: None,
     }),
     min_format: formats::LDAP,

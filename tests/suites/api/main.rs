@@ -17,4 +17,5 @@ mod parameters;
 mod rules;
 mod system;
 mod team;
+mod true_answers;
 mod warnings;

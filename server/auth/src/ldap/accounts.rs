@@ -159,7 +159,7 @@ pub(super) fn names(worker: &Worker, mount: &Mount) -> Result<Vec<String>, Refus
 ///
 /// # Errors
 /// The server is sealed, or a row cannot be read.
-pub fn aliases_of_login(worker: &Worker, mount: &Mount, name: &str) -> Result<Vec<String>, Refusal> {
+pub(super) fn aliases_of_login(worker: &Worker, mount: &Mount, name: &str) -> Result<Vec<String>, Refusal> {
     let (name, mut aliases) = (name.to_lowercase(), Vec::new());
     if mount.kind == super::KIND {
         for row in mappings::names(worker, mount, FOLDER)? {

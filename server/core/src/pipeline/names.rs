@@ -165,7 +165,7 @@ fn add_logins(worker: &Worker, text: &str, found: &mut Vec<Party>) -> Result<(),
                 None => login.alias.is_none() && known.logins.iter().any(has_role),
             };
             if !found.iter().any(is_same) {
-                found.push(party);
+                found.push(Party { found_by: Some(login), ..party });
             }
         }
     }
@@ -188,7 +188,7 @@ fn logins_at(worker: &Worker, mount: &Arc<Mount>, user: &str, role: &str) -> Res
     let mut state = Applied::of(worker)?;
     for name in names {
         if let Some(alias) = rows::alias_at(&mut state, &AliasName::at(mount, &name))? {
-            logins.insert(0, Login::of_alias(worker, mount, &alias)?);
+            logins.insert(0, Login { role: None, ..Login::of_alias(worker, mount, &alias)? });
         }
     }
     Ok(logins)

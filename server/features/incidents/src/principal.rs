@@ -17,6 +17,7 @@ use keyward_core::identity::token::{self, Session};
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::endpoint::Engine;
 use keyward_core::pipeline::login::is_valid_name;
+use keyward_core::pipeline::names::{self, Login, Party};
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::blocks::Block;
 use keyward_core::tables::mounts::Mount;
@@ -130,47 +131,58 @@ pub(crate) fn counted_name(mount: &Mount, noun: &str, name: &str) -> String {
 }
 
 fn add_named(context: &Context<'_>, text: &str, found: &mut Vec<Principal>) -> Result<(), Refusal> {
-    let (worker, tables, mut state) = (context.worker, context.worker.tables()?, Applied::of(context.worker)?);
+    let worker = context.worker;
     if text.starts_with("accessor:") {
         return Ok(());
     }
-    let name = text.strip_prefix("entity:").unwrap_or(text);
-    let by_id = Id::from_uuid(name).map(|id| subjects::resolve_entity(&mut state, id)).transpose()?.flatten();
-    if let Some(entity) = by_id.or(subjects::entity_named(&mut state, name)?) {
-        found.push(of_entity(worker, &entity)?);
-        // Nobody can make this form ambiguous by choosing their own name.
-        if name != text {
-            return Ok(());
+    let parties = names::find(worker, text)?;
+    // Nobody can make these forms ambiguous by choosing their own name.
+    let is_exact = !parties.is_empty() && (text.starts_with("entity:") || text.starts_with("id:"));
+    let is_subject = !is_exact && add_subjects(worker, text, found)?;
+    for party in &parties {
+        match &party.found_by {
+            None => add_entity(context, text, party, found)?,
+            Some(Login { mount, role: Some(role), .. }) => found.extend(of_role(context, mount, role)?),
+            Some(Login { mount, alias: Some(alias), .. }) if !is_subject => {
+                let Some(mut user) = of_user(worker, mount, alias)? else { continue };
+                // A directory's alias may be the login name of another, and a candidate needs a name of its own.
+                if let Some(id) = user.entity
+                    && names::find(worker, &user.name)?.len() > 1
+                {
+                    user.name = format!("entity:{id}");
+                }
+                found.push(user);
+            }
+            Some(_) => {}
         }
     }
-    let subjects_found = add_subjects(worker, text, found)?;
-    for mount in tables.mounts.iter().filter(|mount| mount.is_auth()) {
-        let role = text.strip_prefix(&counted_name(mount, "role", "")).unwrap_or(text);
-        if is_valid_name(role) {
-            found.extend(of_role(context, mount, role)?);
-        }
-        let user = text.strip_prefix(&counted_name(mount, "user", ""));
-        if user.is_some() || !subjects_found {
-            add_users(worker, mount, user.unwrap_or(text), found)?;
-        }
+    let role = text.strip_prefix("token role ").unwrap_or(text);
+    if let Some(mount) = worker.tables()?.mounts.get("auth/token/").filter(|_| is_valid_name(role)) {
+        found.extend(of_role(context, mount, role)?);
     }
     Ok(())
 }
 
-/// A directory may give a user an alias that is not the name with which they log in.
-fn add_users(worker: &Worker, mount: &Mount, name: &str, found: &mut Vec<Principal>) -> Result<(), Refusal> {
-    let (named, aliases) = (of_user(worker, mount, name)?, keyward_auth::ldap::aliases_of_login(worker, mount, name)?);
-    if aliases.iter().all(|alias| alias.to_lowercase() == name.to_lowercase()) {
-        found.extend(named);
-    } else if let Some(named) = named
-        && let Some(entity) = named.entity
-    {
-        // As a candidate, it needs a name that means nobody else.
-        found.push(Principal { name: format!("entity:{}", entity.to_uuid()), ..named });
+/// A role with the name of its entity is a part of a machine that was added as one, and otherwise another reading.
+fn add_entity(context: &Context<'_>, text: &str, party: &Party, found: &mut Vec<Principal>) -> Result<(), Refusal> {
+    let Some(id) = party.id else { return Ok(()) };
+    let Some(entity) = subjects::entity(&mut Applied::of(context.worker)?, id)? else { return Ok(()) };
+    let mut principal = of_entity(context.worker, &entity)?;
+    let mut roles = Vec::new();
+    for login in &party.logins {
+        if let Some(role) = login.role.as_ref().filter(|role| role.eq_ignore_ascii_case(&entity.name)) {
+            roles.extend(of_role(context, &login.mount, role)?);
+        }
     }
-    for alias in aliases {
-        found.extend(of_user(worker, mount, &alias)?);
+    if entity.metadata.get(names::KIND_KEY).is_some_and(|kind| kind == "machine") {
+        for role in roles.drain(..) {
+            if role.missing_right(context)?.is_none() {
+                principal.block.ids.extend(role.block.ids);
+            }
+        }
     }
+    found.push(principal);
+    found.extend(roles.into_iter().filter(|_| text.eq_ignore_ascii_case(&entity.name)));
     Ok(())
 }
 

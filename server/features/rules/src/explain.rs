@@ -288,12 +288,21 @@ fn missing(
     if outcome != Outcome::NotPermitted {
         return Ok(None);
     }
-    Ok(context.worker.rights(subject_session)?.missing_rule(&AclRequest {
-        operation,
-        path,
-        parameters: None,
-        wrap_ttl: None,
-    }))
+    let rights = context.worker.rights(subject_session)?;
+    let request = |operation| AclRequest { operation, path, parameters: None, wrap_ttl: None };
+    let Some(line) = rights.missing_rule(&request(operation)) else { return Ok(None) };
+    // An exact path takes the place of a wider one, so it repeats what that gives without limits or an end.
+    let is_kept = |other: &Operation| {
+        rights.acl(&request(*other)).allowed
+            && !rights.reads_parameters(*other, path)
+            && rights.policies().valid_until().is_none()
+    };
+    let others = [Operation::Create, Operation::Read, Operation::Update, Operation::Patch, Operation::Delete];
+    let mut line = line.trim_end_matches("] }").to_owned();
+    for name in others.into_iter().filter(is_kept).filter_map(Operation::capability) {
+        line += &format!(", \"{name}\"");
+    }
+    Ok(Some(line + "] }"))
 }
 
 /// Explains a denial that this node has cached. The ACL details reflect the current policies.

@@ -31,6 +31,8 @@ pub struct Party {
     pub logins: Vec<Login>,
     /// The login that was asked for, if the text named an auth method.
     pub named_login: Option<Login>,
+    /// The login that has the text as its name, with a role only if that is the role's name.
+    pub found_by: Option<Login>,
     /// Whether its entity is disabled.
     pub disabled: bool,
 }
@@ -130,7 +132,7 @@ impl Party {
     }
 
     fn new(kind: Kind, name: String, id: Option<Id>, logins: Vec<Login>) -> Self {
-        Self { kind, name, id, logins, named_login: None, disabled: false }
+        Self { kind, name, id, logins, named_login: None, found_by: None, disabled: false }
     }
 }
 

@@ -7,8 +7,10 @@ use keyward_api::reports::Summary;
 use keyward_core::audit::origins::{OriginFilter, of_all_epochs};
 use keyward_core::error::Refusal;
 use keyward_core::identity::origins;
-use keyward_core::identity::subjects::rows::{self, StateView};
+use keyward_core::identity::subjects::rows;
 use keyward_core::pipeline::certificates::Requester;
+use keyward_core::pipeline::names;
+use keyward_core::rows::Applied;
 use keyward_model::Id;
 use keyward_model::text::pasted;
 use keyward_policy::Operation;
@@ -202,21 +204,32 @@ fn token(selection: &Selection<'_>, accessor: &str) -> Result<Option<String>, Re
     Ok(worker.session_by_accessor(accessor)?.map(|session| Subject::of(worker, &session).name().to_owned()))
 }
 
-/// The subjects of the entity with this id or name, by its aliases.
+/// The subjects of the entity that the text means, by its aliases.
 fn entity(selection: &Selection<'_>, text: &str) -> Result<Option<Resolved>, Refusal> {
-    let (worker, id) = (selection.worker, Id::from_uuid(text));
-    let route =
-        id.map_or_else(|| format!("identity/entity/name/{text}"), |id| format!("identity/entity/id/{}", id.to_uuid()));
-    if !selection.caller.rights()?.allows(Operation::Read, &route) {
-        return Ok(None);
+    let worker = selection.worker;
+    let rights = selection.caller.rights()?;
+    let tables = worker.tables()?;
+    let view = &mut Applied::of(worker)?;
+    let mut readings = Vec::new();
+    let mut entities = Vec::new();
+    for party in names::find(worker, text)? {
+        // The counts know a single login by its own name, also after it was deleted.
+        let is_counted_name = party.found_by.as_ref().is_some_and(|login| {
+            let is_single = party.logins.len() == 1 || party.named_login.is_some() || login.role.is_some();
+            is_single && !text.contains([':', '('])
+        });
+        let Some(id) = party.id.filter(|_| !is_counted_name) else { continue };
+        let Some(entity) = rows::entity(view, id)? else { continue };
+        let route = if text.ends_with(&id.to_uuid()) { format!("id/{id}") } else { format!("name/{}", entity.name) };
+        if rights.allows(Operation::Read, &format!("identity/entity/{route}")) {
+            readings.push(party);
+            entities.push(entity);
+        }
     }
-    let (keys, tables) = (worker.app.barrier.keyring()?, worker.tables()?);
-    let view = &mut StateView { keyring: &keys, reader: worker.reader() };
-    let entity = match id {
-        Some(id) => rows::resolve_entity(view, id)?,
-        None => rows::entity_named(view, text)?,
-    };
-    let Some(entity) = entity else { return Ok(None) };
+    if readings.len() > 1 {
+        return Err(Refusal::malformed(names::ambiguity(&readings)));
+    }
+    let Some(entity) = entities.pop() else { return Ok(None) };
     let mut resolved = Resolved { entity: Some(entity.id), ..Resolved::default() };
     resolved.origins.extend(entity.merged.iter().copied().chain([entity.id]));
     for alias in rows::aliases_of(view, entity.id)? {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use keyward_api::directory::{Access, Right};
 use keyward_cedar::{Action, Attributes, Name, RuleScope};
+use keyward_core::audit::origins::{OriginFilter, of_all_epochs};
 use keyward_core::authorization::decision::assessment::Assessment;
 use keyward_core::authorization::decision::explain::ExplainDepth;
 use keyward_core::error::Refusal;
@@ -19,7 +20,7 @@ use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::Mount;
 use keyward_model::{Id, Timestamp};
 use keyward_policy::{Destination, Operation, overlap};
-use keyward_usage::{Query, Subjects, TEXTS_MAX};
+use keyward_usage::{Callers, Query, Subjects};
 use keyward_wire::response::ApiResponse;
 use serde_json::json;
 use tokio::task::yield_now;
@@ -104,20 +105,26 @@ impl<'a> Survey<'a> {
     }
 
     async fn count_reads(&mut self, context: &Context<'_>, party: &Party) -> Result<(), Refusal> {
-        let counted: Vec<String> = party.logins.iter().map(Login::name).take(TEXTS_MAX).collect();
-        if counted.is_empty() {
-            return Ok(());
-        }
+        let Some(entity) = party.id.filter(|_| party.kind != Kind::Group) else { return Ok(()) };
         if context.rights()?.is_denied(Operation::Read, "sys/reports/reads") {
             self.gaps.insert("last reads are left out, since a policy denies you sys/reports/reads".into());
             return Ok(());
         }
-        let query = Query { since: Timestamp(0), within: None, subjects: Subjects::Containing(counted.clone()) };
+        let merged = rows::entity(&mut Applied::of(self.worker)?, entity)?.map(|it| it.merged).unwrap_or_default();
+        let any = of_all_epochs(&*context.keys()?, &[vec![entity], merged].concat());
+        let callers = Callers {
+            origins: OriginFilter { any, except: Vec::new() },
+            names: party.logins.iter().map(Login::name).collect(),
+            is_credential: false,
+            is_named: true,
+        };
+        let query = Query { since: Timestamp(0), within: None, subjects: Subjects::Origins(callers) };
         let found = keyward_usage::reads(self.worker, query).await?;
         self.gaps.extend(found.coverage.warnings(Timestamp(0)));
         for secret in found.rows {
-            let own = secret.readers.iter().filter(|reader| counted.iter().any(|name| **name == *reader.subject));
-            if let Some((name, last)) = secret.name.as_ref().zip(own.map(|reader| reader.last_read).max()) {
+            if let Some((name, last)) =
+                secret.name.as_ref().zip(secret.readers.iter().map(|reader| reader.last_read).max())
+            {
                 self.reads.push((name.mount, name.path().to_owned(), last));
             }
         }
@@ -195,7 +202,11 @@ impl<'a> Survey<'a> {
         if question.is_outgoing_call() {
             question = question.with_destination(Destination::UNSPECIFIED);
         }
-        let others = question.on_other_routes(&*self.worker.tables()?);
+        let mut others = question.on_other_routes(&*self.worker.tables()?);
+        if action == Action::Write && mount.has_secrets() {
+            let with = |operation| AccessRequest { acl: (operation, question.acl.1.clone()), ..question.clone() };
+            others.extend([Operation::Create, Operation::Patch].map(with));
+        }
         // The example of a folder does not exist, and would count as critical.
         let attributes = (path != place).then_some(Attributes::DEFAULT);
         let assess = |at: Timestamp| {
