@@ -1,5 +1,7 @@
 //! `access`: gives, lists and removes the access of people, machines and groups.
 
+mod show;
+
 use clap::{Args, Subcommand};
 use keyward_api::team::{Entries, Entry, EntryChange, EntryResult, Level};
 use keyward_model::text::printable;
@@ -34,6 +36,11 @@ pub(crate) enum Command {
         #[arg(long)]
         path: Option<String>,
     },
+    /// Show what a person, machine or group can reach, why, until when, and when they last read it
+    Show {
+        /// A person, machine or group
+        who: String,
+    },
     #[command(flatten)]
     Grant(grant::access::Command),
 }
@@ -62,6 +69,7 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
         Command::Allow { entry, until } => change(session, ("allow", "allowed"), entry, until.clone()),
         Command::Remove(entry) => change(session, ("remove", "removed"), entry, None),
         Command::List { who, path } => list(session, who.as_deref(), path.as_deref()),
+        Command::Show { who } => show::run(session, who),
         Command::Grant(command) => grant::access::run(session, command),
     }
 }
