@@ -321,3 +321,27 @@ it('contains a stolen token, and closes the incident once the secret is replaced
   await admin.submit('Close incident');
   await admin.shows('The incident is closed');
 });
+
+it('only blocks a token, keeps what it made, and confirms that and its change', async () => {
+  await root.put('sys/policies/acl/maker', { policy: 'path "*" { capabilities = ["create", "update", "sudo"] }' });
+  const { auth } = await root.post('auth/token/create', { policies: ['maker'] });
+  const maker = client(server.address, auth.client_token);
+  const service = await maker.post('auth/token/create-orphan', { display_name: 'service' });
+  await maker.put('sys/policies/acl/left-behind', { policy: '# nothing' });
+  await admin.open('incidents');
+  await admin.main.locator('[name="kind"]').selectOption('block');
+  await fill(null, { target: auth.accessor });
+  await admin.press('Show the plan');
+  await admin.main.locator('[name="choice"]').selectOption({ label: 'Keep' });
+  await admin.confirm('Carry out');
+  await inspect('incident-choices', { always: true });
+  await admin.confirm('End its items');
+  await admin.field(/token-service/).check();
+  await admin.field('Reason for the decision').fill('only the service has it');
+  await admin.confirm('Confirm items');
+  await admin.field(/left-behind/).check();
+  await admin.field('Result of the review').fill('harmless');
+  await admin.submit('Confirm changes');
+  await reloadUntil(async () => (await admin.main.locator('[name="force"]').count()) === 0);
+  assert.equal(await client(server.address, service.auth.client_token).status('GET', 'auth/token/lookup-self'), 200);
+});

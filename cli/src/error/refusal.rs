@@ -173,6 +173,10 @@ fn explain_denied(refusal: &Refusal, server_message: &str) -> (String, Vec<Strin
             vec!["if it is an accessor: `keyward token lookup -accessor ACCESSOR`".into()],
         );
     }
+    // The token is valid, and the missing right is on another path.
+    if server_message.starts_with("permission denied: this needs `") {
+        return (server_message.to_owned(), Vec::new());
+    }
     if refusal.is_about_token() {
         // Without a client token, `unwrap` authenticates with the wrapping token.
         let is_wrapping = refusal.path == "sys/wrapping/unwrap" && origin.is_none();

@@ -99,6 +99,7 @@ pub(super) fn lines(incident: &Incident, in_full: bool) -> Vec<String> {
         let next = match incident.verdict {
             Verdict::Clean => "close",
             _ if items.iter().any(|item| item.state == ItemState::Refused) => "retry",
+            _ if incident.next.iter().any(|next| next.step == "retry") => "retry",
             _ if summary.block_only => "contain",
             _ if totals.automatic > 0 => "rotate",
             _ => "status",

@@ -110,7 +110,7 @@ fn merge(record: &mut Record, holdings: Vec<Holding>, now: &str) -> Remainder {
         }
         counts[index] += 1;
         let item = &mut items[index];
-        item.created = shared.filter(|_| id.is_some()).map(|it| time(it.created));
+        item.created = shared.filter(|_| id.is_some()).and_then(|it| it.created).map(time);
         item.id = id;
         (item.count, item.shared) = (item.count.max(counts[index]), item.shared || is_shared);
         (item.expires, item.detail) = (item.expires.take().max(expires.map(time)), detail.or(item.detail.take()));

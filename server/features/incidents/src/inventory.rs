@@ -93,6 +93,8 @@ struct Scan<'a> {
     whole: Block,
     /// The ids of the row keys of the tokens that end.
     tokens: HashSet<Id>,
+    /// The serial numbers, in hex, of the certificates that end with a lease and so cannot be kept.
+    leased: HashSet<String>,
     /// The last expiry of the wrapped responses whose creator is not known.
     wrapped_until: Option<Timestamp>,
     now: Timestamp,
@@ -123,6 +125,7 @@ pub(crate) async fn take(worker: &Worker, record: &Record, scope: Scope) -> Resu
         block,
         whole,
         tokens: HashSet::new(),
+        leased: HashSet::new(),
         wrapped_until: None,
         now,
         found: Inventory::default(),
@@ -314,6 +317,9 @@ impl Scan<'_> {
             for lease in leases {
                 let mount =
                     tables.mounts.iter().find(|mount| mount.id == lease.mount && Certificates::of(mount).is_none());
+                if mount.is_none() {
+                    self.leased.extend(lease.data::<String>().ok());
+                }
                 let expires = lease.irrevocable_until(worker);
                 let noun = if expires.is_some() { "credential" } else { "account" };
                 let kind = mount
@@ -374,7 +380,8 @@ impl Scan<'_> {
                     None => (End::Expiry, Some(certificate.not_after)),
                 };
                 let is_shared = certificate.kind != keyward_core::pipeline::certificates::Kind::User;
-                let shared = expires.is_none().then(|| SharedItem::certificate(&certificate));
+                let can_be_kept = expires.is_none() && !self.leased.contains(&certificate.serial.replace(':', ""));
+                let shared = can_be_kept.then(|| SharedItem::certificate(&certificate));
                 if self.block.issued_before.is_none() || known.contains(name.as_str()) {
                     self.found.holdings.push(Holding {
                         is_shared,
@@ -423,7 +430,7 @@ impl Scan<'_> {
                     let name = format!("{}{path}", mount.path);
                     let is_shared = kind != SCHEDULE || self.record.progress.successor.is_none();
                     let end = if is_shared { End::Block } else { End::HandOver(Arc::clone(mount), path) };
-                    let shared = (kind == SCHEDULE).then(|| SharedItem::schedule(&name, author.issued()));
+                    let shared = (kind == SCHEDULE).then(|| SharedItem::schedule(&name));
                     self.found.holdings.push(Holding { is_shared, shared, ..Holding::new(kind, &name, end) });
                 }
             }

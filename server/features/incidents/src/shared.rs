@@ -21,7 +21,7 @@ pub(crate) const SCHEDULE_NEEDS_SUCCESSOR: &str = "a schedule acts in a person's
 
 pub(crate) struct SharedItem {
     pub(crate) id: Id,
-    pub(crate) created: Timestamp,
+    pub(crate) created: Option<Timestamp>,
     form: Form,
 }
 
@@ -48,16 +48,16 @@ pub(crate) enum Choice {
 impl SharedItem {
     /// `id` is among the origins of everything that stems from the credential.
     pub(crate) fn credential(id: Id, name: String, origins: &[Id], created: Timestamp) -> Self {
-        Self { id, created, form: Form::Credential { name, origins: origins.to_vec() } }
+        Self { id, created: Some(created), form: Form::Credential { name, origins: origins.to_vec() } }
     }
 
     pub(crate) fn certificate(certificate: &Certificate) -> Self {
-        let created = certificate.requester.as_ref().and_then(|it| it.at).unwrap_or(certificate.not_before);
+        let created = certificate.requester.as_ref().and_then(|it| it.at).or(Some(certificate.not_before));
         Self { id: origins::of_accessor(&certificate.serial), created, form: Form::Certificate(certificate.key_holder) }
     }
 
-    pub(crate) fn schedule(path: &str, created: Timestamp) -> Self {
-        Self { id: origins::of_accessor(path), created, form: Form::Schedule }
+    pub(crate) fn schedule(path: &str) -> Self {
+        Self { id: origins::of_accessor(path), created: None, form: Form::Schedule }
     }
 
     pub(crate) const fn is_credential(&self) -> bool {
@@ -74,7 +74,7 @@ impl SharedItem {
             return *choice != Choice::End;
         }
         let has_successor = record.progress.successor.is_some();
-        let is_earlier = record.since.is_some_and(|since| self.created < since);
+        let is_earlier = self.created.zip(record.since).is_some_and(|(created, since)| created < since);
         match self.form {
             Form::Certificate(KeyHolder::ThisServer) => true,
             Form::Certificate(KeyHolder::Requester) => false,
@@ -137,7 +137,7 @@ pub(crate) fn apply(worker: &Worker, record: &mut Record, holdings: &mut Vec<Hol
                 if !is_kept && !listed.contains(&id) && (listed.len() >= SHARED_MAX || shared.stems_from(&all)) {
                     continue;
                 }
-                if is_kept && worker.blocks(origins, shared.created)? {
+                if is_kept && worker.blocks(origins, shared.created.unwrap_or_default())? {
                     holding.detail = Some("another incident blocks it".into());
                 }
                 holding.name.clone_from(name);

@@ -37,7 +37,7 @@ pub(crate) fn name_in_audit(context: &Context<'_>, record: &Record) {
 pub(crate) fn check_caller(context: &Context<'_>, record: &Record) -> Result<(), Refusal> {
     let origins = context.worker.origins(context.session()?)?;
     if origins.iter().any(|id| record.principal.block.ids.contains(id)) {
-        let text = "permission denied: this token stems from the incident's principal, so somebody else must do this";
+        let text = "this token stems from the incident's principal, so somebody else must do this";
         return Err(Refusal::Forbidden(text.into()));
     }
     Ok(())
@@ -84,7 +84,7 @@ impl<'a> Update<'a> {
         } else {
             return Ok(self);
         };
-        Err(Refusal::Forbidden(format!("permission denied: {cause}; ask whoever opened the incident").into()))
+        Err(Refusal::Forbidden(format!("this step is for whoever opened the incident, because {cause}").into()))
     }
 
     /// The text of a step in the timeline.

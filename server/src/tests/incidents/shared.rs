@@ -155,6 +155,24 @@ fn a_certificate_is_revoked_according_to_the_holder_of_its_key() {
 }
 
 #[test]
+fn a_plan_does_not_promise_to_keep_a_certificate_that_ends_with_its_lease() {
+    with_alice(async |root, alice, _| {
+        Box::pin(add_authority(&root, false)).await;
+        person(root.worker, "bob", &["all"], &[], false).await;
+        root.post(
+            "pki/roles/web",
+            json!({ "allow_any_name": true, "key_type": "ec", "ttl": "1h", "generate_lease": true }),
+        )
+        .await;
+        alice.post("pki/issue/web", json!({ "common_name": "a.test" })).await;
+        let plan = root
+            .post("sys/incidents/plan", json!({ "principal": "alice", "offboard": true, "successor": "bob" }))
+            .await;
+        assert_eq!(pairs(&plan["data"]["items"], "kind", "state"), "certificate pending, lease pending, token pending");
+    });
+}
+
+#[test]
 fn nothing_that_stems_from_the_principal_settles_its_incident() {
     with_alice(async |root, alice, clock| {
         person(root.worker, "bob", &["all"], &[], false).await;
