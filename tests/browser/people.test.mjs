@@ -109,13 +109,16 @@ it('gives access to folders and secrets, which ends the first steps', async () =
   await admin.open('secret?path=secret/staging/shop');
   await admin.follow('Give access');
   await admin.fill(null, { holder: 'karl' });
-  assert.match(await admin.refused('Give access'), /karl/);
+  assert.match(await admin.refused('Give access'), /no person, machine or group has this name/);
   await give('read', { holder: 'carl', until: `${END_YEAR}-03-31` });
   await admin.open('access');
   await give('read', { holder: 'developers', place: 'secret/staging/' });
   await give('write', { holder: 'ops', place: 'secret/prod/' });
   await give('read', { holder: 'deploy', place: 'secret/prod/shop' });
   await admin.inspect('give-access', true);
+  await admin.open('secret?path=secret/staging/shop');
+  await admin.shows(/Who can read it.*carl/s);
+  await admin.inspect('secret-of-an-administrator');
   assert.deepEqual(await readable(deploy), ['prod']);
   await admin.open('today');
   assert.doesNotMatch(await admin.text(), /First steps/);
@@ -147,7 +150,7 @@ it('shows a developer her folders, and no section for administrators', async () 
   assert.deepEqual(sections, ['Today', 'Secrets', 'Rotations', 'Grants and leases', 'Approvals', 'Reports']);
   await guest.follow(/^dev/);
   await guest.follow(/^shop$/);
-  assert.doesNotMatch(await guest.text(), /Give access/);
+  assert.doesNotMatch(await guest.text(), /Give access|you need/);
   await guest.inspect('secret-of-a-developer');
   await guest.follow('Edit');
   await guest.field('Action for password').selectOption('Change');
@@ -168,8 +171,8 @@ it('invites a contractor again, shows what he can reach, and changes that', asyn
   const carl = await logIn('carl');
   assert.deepEqual(await readable(carl), ['staging']);
   await admin.follow('Continue');
-  await admin.shows(/Can reach\s+secret\/staging\/shop/, `until ${END_YEAR}`);
-  assert.doesNotMatch(await admin.text(), /[0-9a-f]{8}-|entity_|auth_userpass/);
+  await admin.shows(/Can reach\s+secret\/staging\/shop/, `until ${END_YEAR}-03-31`);
+  assert.doesNotMatch(await admin.text(), /[0-9a-f]{8}|entity_|auth_userpass/);
   await admin.screenshot('person', { clip: { x: 0, y: 0, width: 1280, height: 480 } });
   await admin.inspect('person');
   await admin.confirm(/^Remove/);

@@ -87,6 +87,11 @@ impl Time {
     pub(crate) fn exact(text: &str) -> Self {
         Self { at: Timestamp::parse_rfc3339(text), is_relative: false }
     }
+
+    /// Shows the last second before an end, so that one at midnight has the date of its last day.
+    pub(crate) fn until(text: &str) -> Self {
+        Self { at: Timestamp::parse_rfc3339(text).map(|end| end.plus_seconds(-1)), is_relative: false }
+    }
 }
 
 impl Display for Time {
@@ -139,6 +144,16 @@ pub(crate) fn plain(text: impl AsRef<str>) -> String {
         _ => word.to_owned(),
     };
     text.as_ref().split(' ').map(plain_word).collect::<Vec<_>>().join(" ")
+}
+
+/// The reason for a right, without the generated name of an entry's rule.
+pub(crate) fn reason(text: impl AsRef<str>) -> String {
+    let text = text.as_ref();
+    let name = text.strip_prefix("rule ").unwrap_or(text);
+    match name.strip_prefix("access-").and_then(|rest| rest.split_at_checked(16)) {
+        Some((hash, rest)) if hex::decode(hash).is_ok() => format!("given access{rest}"),
+        _ => plain(text),
+    }
 }
 
 /// A whole number with commas between thousands.

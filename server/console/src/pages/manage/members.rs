@@ -53,7 +53,7 @@ pub(super) const KINDS: &[Kind] = &[
             Form {
                 label: "Add a person",
                 path: PEOPLE,
-                advice: "You get a link to send, with which they choose a password and a second factor.",
+                advice: "You get a link to send, with which they choose a password and a second factor. If it is for you, open it yourself.",
                 fields: &[
                     GROUPS,
                     ADMIN,

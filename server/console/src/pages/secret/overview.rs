@@ -89,6 +89,9 @@ impl Details {
 struct Overview<'a> {
     place: &'a SecretAddress,
     may: &'a Rights,
+    may_audit: bool,
+    sees_rules: bool,
+    sees_egress: bool,
     /// `None` without metadata.
     details: Option<Details>,
     /// The error of the metadata request, unless it was a denial.
@@ -155,11 +158,27 @@ pub(super) async fn page(context: &Context) -> Outcome {
     let older = entries.last().filter(|_| has_older).map(|last| context.link_with("before", &last.number.to_string()));
 
     let details = metadata.as_ref().map(|metadata| Details::new(metadata, &native));
-    let view = Overview { place: &place, may: &may, details, failure, entries, older, current, chosen, unreadable };
+    let egress = format!("sys/egress/{}", place.path);
+    let wanted =
+        [("update", ALLOW), ("update", "sys/audit-search"), ("read", "sys/authz/policies"), ("read", egress.as_str())];
+    let [may_give, may_audit, sees_rules, sees_egress] = context.permits(wanted).await;
+    let view = Overview {
+        place: &place,
+        may: &may,
+        may_audit,
+        sees_rules,
+        sees_egress,
+        details,
+        failure,
+        entries,
+        older,
+        current,
+        chosen,
+        unreadable,
+    };
     let version = chosen.map(|version| version.to_string()).unwrap_or_default();
     let mut page = place.trail(Page::new(place.path.as_str(), &view)?);
     page = page.command(Command::new("kv get").flag("version", version).arg(&place.path));
-    let [may_give, may_audit] = context.permits([("update", ALLOW), ("update", "sys/audit-search")]).await;
     if metadata.is_some() {
         page = page.command(Command::new("kv metadata get").arg(&place.path));
     }

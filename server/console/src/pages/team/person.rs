@@ -66,7 +66,7 @@ pub(super) async fn page(context: &Context) -> Outcome {
         metadata: listing::settings(&entity["metadata"]),
         links: vec![("Test a request", Link::to("explain").with("principal", &party.reference))],
     };
-    view.metadata.retain(|(key, _)| key != "keyward_kind");
+    view.metadata.retain(|(key, value)| key != "kind" || value != party.kind.name());
     if let Some(id) = entity["id"].as_str() {
         let mut forms = Target::new("entity", "", &text(&entity["name"]))?.buttons(context).await;
         if party.kind == Kind::Person {
@@ -78,17 +78,21 @@ pub(super) async fn page(context: &Context) -> Outcome {
     }
     let form =
         |id: &str| Link::to("form").with("kind", party.kind.name()).with("do", id).with("name", &party.reference);
+    // The shown name may also be another's, who must not get the access.
+    let is_unique =
+        directory::resolve(context, &party.name).await.is_ok_and(|found| found.reference == party.reference);
+    let who = if is_unique { &party.name } else { &party.reference };
     let mut page = Page::new(party.name.as_str(), &view)?.within(tab).below(title, Link::to(tab));
     for (is_offered, label, link) in [
         (may_change && member.invited_until.is_some(), "Invite again", form("invite")),
         (may_change, "Change groups", form("edit")),
-        (may_give, "Give access", Link::to("access").with("who", &party.name)),
+        (may_give, "Give access", Link::to("access").with("who", who)),
     ] {
         if is_offered {
             page = page.action(label, link);
         }
     }
-    Ok(page.command(Command::new("access show").arg(&party.name)).reply())
+    Ok(page.command(Command::new("access show").arg(who)).reply())
 }
 
 pub(super) async fn reach(context: &Context) -> Outcome {
