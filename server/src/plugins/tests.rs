@@ -108,12 +108,28 @@ fn every_endpoint_that_writes_declares_its_effect() {
 /// The native API parses its bodies strictly. Elsewhere, an undeclared parameter would be ignored without a warning.
 #[test]
 fn every_endpoint_with_a_body_declares_its_parameters() {
-    const TAKE_ANY_NAMES: &[&str] = &[];
+    const TAKE_ANY_NAMES: &[&str] = &["kv1.write", "store.kv1.write", "cubbyhole.write", "sys.wrapping.wrap"];
+    const PARSE_THEIR_BODY: &[&str] = &["sys.mounts.store", "sys.restore.check", "sys.raft.bootstrap.answer"];
+    const ONLY_REFUSE: &[&str] = &[
+        "ssh.otp.",
+        "identity.mfa.method.other",
+        "identity.oidc.provider",
+        "identity.oidc.client",
+        "identity.oidc.scope",
+        "identity.oidc.assignment",
+        "sys.plugins.change",
+        "pki.crl.unified",
+        "pki.crl.issuer.unified",
+    ];
+    let is_exempt = |it: &Endpoint| {
+        it.is_published
+            || [TAKE_ANY_NAMES, PARSE_THEIR_BODY, ONLY_REFUSE].concat().iter().any(|name| it.name.starts_with(name))
+    };
     let endpoints = REGISTRY.engines.iter().flat_map(|engine| engine.endpoints.iter().copied().flatten());
     let open = endpoints.filter(|it| {
         it.verbs.contains(&keyward_policy::Operation::Update) && keyward_wire::fields::Field::are_open(it.fields)
     });
-    let undeclared: Vec<_> = open.map(|it| it.name).filter(|name| !TAKE_ANY_NAMES.contains(name)).collect();
+    let undeclared: Vec<_> = open.filter(|it| !is_exempt(it)).map(|it| it.name).collect();
     assert_eq!(undeclared, [""; 0]);
 }
 

@@ -80,6 +80,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "sys.tenants.suspend",
         pattern: "tenants/*/suspend",
+        fields: &[],
         effect: Effect::Neutral,
         verb: "suspend",
         handler: Handler::Async(|context, name| Box::pin(set_status(context, name, Status::Suspended))),
@@ -88,6 +89,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "sys.tenants.resume",
         pattern: "tenants/*/resume",
+        fields: &[],
         effect: Effect::Widens(Safeguard::Approval),
         verb: "resume",
         handler: Handler::Async(|context, name| Box::pin(set_status(context, name, Status::Active))),
@@ -96,6 +98,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "sys.tenants.revoke-leases",
         pattern: "tenants/*/revoke-leases",
+        fields: &[],
         effect: Effect::Neutral,
         verb: "revoke_leases",
         handler: Handler::Async(|context, name| Box::pin(revoke_leases(context, name))),

@@ -91,6 +91,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "sys.resume",
         pattern: "resume",
+        fields: &[],
         effect: Effect::Neutral,
         verb: "resume",
         audit: AuditSpec::config("resume"),

@@ -70,6 +70,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "sys.cluster.rotate-ca",
         pattern: "cluster/rotate-ca",
+        fields: &[],
         effect: Effect::Neutral,
         verb: "rotate",
         audit: AuditSpec::config("node authority"),
@@ -79,6 +80,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "sys.cluster.formats",
         pattern: "cluster/formats",
+        fields: &[],
         effect: Effect::Neutral,
         audit: AuditSpec::config("format"),
         handler: Handler::Async(|context, _| Box::pin(formats::upgrade(context))),

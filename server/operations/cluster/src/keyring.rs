@@ -25,10 +25,11 @@ pub static ENDPOINTS: &[Endpoint] = &[
         handler: Handler::Sync(status),
         ..READ
     },
-    Endpoint { name: "sys.rotate", pattern: "rotate", effect: Effect::Neutral, verb: "rotate", ..ROTATE },
+    Endpoint { name: "sys.rotate", pattern: "rotate", fields: &[], effect: Effect::Neutral, verb: "rotate", ..ROTATE },
     Endpoint {
         name: "sys.rotate.keyring",
         pattern: "rotate/keyring",
+        fields: &[],
         effect: Effect::Neutral,
         verb: "rotate",
         ..ROTATE
