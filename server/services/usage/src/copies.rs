@@ -1,7 +1,7 @@
 //! Keeps copies of the other members' files, so that their counts outlast them. The copy of a removed member spreads to
 //! all nodes, also to those that join later.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::io;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -74,8 +74,8 @@ struct List {
 pub(crate) struct Copies {
     /// By member, the revision that its copy has. Locked while that copy is written.
     revisions: Mutex<HashMap<u64, Arc<tokio::sync::Mutex<Option<Revision>>>>>,
-    /// The members that have answered for a removed one, with its number.
-    asked: Mutex<HashSet<(u64, u64)>>,
+    /// By member, the number of removals at which its copies of removed members were last compared.
+    compared: Mutex<HashMap<u64, usize>>,
     /// Locked during every use of the files of a copy.
     pub(crate) files: Mutex<()>,
     /// The end of this node's hand-over in nanoseconds, or 0.
@@ -101,6 +101,8 @@ pub(crate) async fn take_over(worker: &Worker, member: u64) {
     let has_index = sources(worker).is_ok_and(|sources| sources.contains(&member));
     // The first pass leaves little for the second, which has a time limit.
     if has_index && copy(worker, member, member, false).await.is_some() {
+        // It may have the only complete copy of a member that left just before it.
+        copy_removed(worker, member).await;
         copy(worker, member, member, true).await;
     }
 }
@@ -113,22 +115,27 @@ fn sources(worker: &Worker) -> Result<Vec<u64>, Refusal> {
 }
 
 async fn copy_all(worker: &Worker) -> Result<(), Refusal> {
-    let removals = &rows::removals(worker.reader())?;
-    let asked = &worker.app.state::<Copies>().asked;
     let copying = sources(worker)?.into_iter().map(|source| async move {
         if !worker.app.is_replica() {
             copy(worker, source, source, false).await;
         }
-        for &(removed, _) in removals {
-            if !lock(asked).contains(&(source, removed)) {
-                copy(worker, source, removed, false).await?;
-                lock(asked).insert((source, removed));
-            }
-        }
-        Some(())
+        copy_removed(worker, source).await;
     });
     join_all(copying).await;
     Ok(())
+}
+
+/// Takes the better copies of removed members from `source`, once after each removal.
+async fn copy_removed(worker: &Worker, source: u64) -> Option<()> {
+    let removals = rows::removals(worker.reader()).ok()?;
+    let compared = &worker.app.state::<Copies>().compared;
+    if lock(compared).get(&source) != Some(&removals.len()) {
+        for &(removed, _) in &removals {
+            copy(worker, source, removed, false).await?;
+        }
+        lock(compared).insert(source, removals.len());
+    }
+    Some(())
 }
 
 /// Updates the copy of the index of `owner` from `source`; `None` after a failure.

@@ -16,7 +16,7 @@ use crate::{entry, file, tenants};
 
 /// Changes become a new snapshot when they are larger than this and than the last one. So a snapshot costs no more
 /// than the changes before it.
-const CHANGES_BYTES_MIN: u64 = 1 << 20;
+const CHANGES_BYTES_MIN: u64 = 16 << 20;
 
 pub(crate) struct Index {
     pub(crate) counter: Counter,
