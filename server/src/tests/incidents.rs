@@ -511,6 +511,30 @@ fn credentials_without_a_row_count_until_their_expiry_although_their_role_or_tok
 }
 
 #[test]
+fn an_unstored_certificate_counts_only_for_its_holder_and_also_before_the_period() {
+    with_alice(async |root, alice, clock| {
+        Box::pin(add_authority(&root, true)).await;
+        person(root.worker, "bob", &["all"], &[], false).await;
+        alice.post("pki/issue/web", json!({ "common_name": "a.test", "ttl": "240h" })).await;
+        clock.advance(3 * 86_400);
+        for (name, verdict) in [("alice", "exposed"), ("bob", "clean")] {
+            let incident = root.status(&root.open(json!({ "principal": name, "since": "1h" })).await).await;
+            assert_eq!(incident["verdict"], verdict, "{incident}");
+        }
+    });
+}
+
+#[test]
+fn a_blocked_token_role_issues_no_token_that_would_reopen_its_incident() {
+    with_alice(async |root, _, _| {
+        root.post("auth/token/roles/ci", json!({ "allowed_policies": "all" })).await;
+        let path = root.open(json!({ "principal": "token role ci" })).await;
+        root.fails("auth/token/create/ci", json!({}), "blocks this role").await;
+        assert_eq!(root.status(&path).await["verdict"], "clean");
+    });
+}
+
+#[test]
 fn a_wrapped_response_without_a_creator_is_a_gap_until_it_expires() {
     with_alice(async |root, _, clock| {
         let params = wrapping::WrapParams {

@@ -28,7 +28,7 @@ pub(super) const ACTS: &[Act] = &[
     Act { name: "intermediate", reach: Tenant, caller: Person, run: intermediate },
     Act { name: "identity token", reach: Tenant, caller: Person, run: identity_token },
     Act { name: "SSH certificate", reach: Tenant, caller: Derived, run: ssh_certificate },
-    Act { name: "unstored certificate", reach: Tenant, caller: Derived, run: unstored_certificate },
+    Act { name: "unstored certificate", reach: Cluster, caller: Derived, run: unstored_certificate },
     Act { name: "database account", reach: Tenant, caller: Derived, run: database_account },
     Act { name: "static password", reach: Tenant, caller: Derived, run: static_password },
     Act { name: "ACME", reach: Cluster, caller: Derived, run: acme_keys },

@@ -56,6 +56,8 @@ pub struct History {
     pub(super) join_tokens: Vec<String>,
     pub(super) values: Values,
     pub(super) plan: Value,
+    /// The secrets that the incident listed only after the operator had ended what the plan handed over.
+    pub(super) added_to_plan: BTreeSet<String>,
     /// The path of the incident, once its opening was acknowledged.
     pub(super) incident: Option<String>,
     /// The act that ends it. They take turns, so that few histories have all.
@@ -103,6 +105,7 @@ impl History {
             join_tokens: Vec::new(),
             values: Values::default(),
             plan: Value::Null,
+            added_to_plan: BTreeSet::new(),
             incident: None,
             last_act,
             events: Vec::new(),

@@ -47,6 +47,9 @@ impl History {
         let mut refusal = String::new();
         loop {
             let incident = Request::get(&self.team.admin, path).send(api)?["data"].take();
+            if self.plot == Plot::Dismissal && self.plan["items"].to_string().contains("handed_over") {
+                self.added_to_plan = &paths_of(&incident) - &paths_of(&self.plan);
+            }
             if incident["verdict"] == "clean" {
                 return Ok(true);
             }
@@ -136,6 +139,10 @@ impl History {
         }
         requests
     }
+}
+
+fn paths_of(incident: &Value) -> BTreeSet<String> {
+    list(&incident["secrets"]).iter().map(|secret| text(&secret["path"]).replace("-kv/", "-kv/data/")).collect()
 }
 
 /// The reasons that an incident gives for not being clean.

@@ -18,7 +18,7 @@ pub enum Reach {
     Mounts,
     /// All that a tenant has.
     Tenant,
-    /// Also those of the tenant `default`.
+    /// Also those of the tenant `default`, and certificates whose only record would leave with a replaced node.
     Cluster,
 }
 
@@ -103,6 +103,8 @@ impl Team {
             // A repeated request finds its own mount.
             Request::post(&self.admin, self.path(pattern), json!({ "type": kind })).attempt(api)?;
         }
+        // The attempts with ended secret ids would lock the shared role.
+        self.set(api, "sys/auth/~-machines/tune", json!({ "user_lockout_config": { "lockout_disable": true } }))?;
         self.set(api, "sys/policies/acl/~", json!({ "policy": POLICY }))?;
         self.set(api, "~-pki/root/generate/internal", json!({ "common_name": "Root", "key_type": "ec" }))?;
         self.set(api, "~-pki/roles/web", json!({ "allow_any_name": true, "key_type": "ec", "ttl": "240h" }))?;
@@ -112,14 +114,19 @@ impl Team {
     fn add_signers(&self, api: &mut dyn Api) -> Outcome {
         let ssh = json!({ "key_type": "ca", "allow_user_certificates": true, "allowed_users": "ops",
             "default_user": "ops", "ttl": BRIEF_S });
-        let unstored = json!({ "allow_any_name": true, "key_type": "ec", "ttl": BRIEF_S, "no_store": true });
+        if self.reach == Reach::Cluster {
+            let unstored = json!({ "allow_any_name": true, "key_type": "ec", "ttl": BRIEF_S, "no_store": true });
+            self.set(api, "~-pki/roles/unstored", unstored)?;
+        }
         for (pattern, body) in [
             ("sys/mounts/~-ssh", json!({ "type": "ssh" })),
             ("~-ssh/config/ca", json!({ "key_type": "ed25519" })),
             ("~-ssh/roles/ops", ssh),
-            ("identity/oidc/key/~", json!({ "algorithm": "EdDSA", "allowed_client_ids": "*" })),
+            (
+                "identity/oidc/key/~",
+                json!({ "algorithm": "EdDSA", "allowed_client_ids": "*", "verification_ttl": BRIEF_S }),
+            ),
             ("identity/oidc/role/~", json!({ "key": self.name, "ttl": BRIEF_S })),
-            ("~-pki/roles/unstored", unstored),
             ("~-pki/config/cluster", json!({ "path": acme::url(&self.path("~-pki")) })),
             ("~-pki/config/acme", json!({ "enabled": true, "eab_policy": "always-required" })),
         ] {

@@ -33,8 +33,8 @@ pub(super) struct Values {
     paths: Vec<String>,
     /// The secrets of KV version 2 that certainly exist, with their first data.
     sources: Vec<(String, Value)>,
-    /// The wrapping tokens of the colleague's links, with their data.
-    links: Vec<(String, Value)>,
+    /// The wrapping tokens of the colleague's links, with their paths and data.
+    links: Vec<(String, String, Value)>,
 }
 
 impl Values {
@@ -88,12 +88,14 @@ impl History {
             }
         }
         let is_named = list(&self.plan["items"]).iter().any(|item| item["kind"] == "share link");
-        for (token, data) in std::mem::take(&mut self.values.links) {
+        for (token, path, data) in std::mem::take(&mut self.values.links) {
             self.count("share link");
             let opens = Request::post(&token, "sys/wrapping/unwrap", json!({})).attempt(api)?.is_some();
             match (self.values.is_known(&data), opens) {
                 (true, true) => self.wrong("a share link has a value that the principal knows", ""),
-                (false, false) if !is_named => self.wrong("another's share link no longer works", ""),
+                (false, false) if !is_named && !self.added_to_plan.contains(&path) => {
+                    self.wrong("another's share link no longer works", "")
+                }
                 _ => {}
             }
         }
@@ -125,7 +127,7 @@ impl History {
     pub(super) fn try_untouched_values(&mut self, api: &mut dyn Api) -> Outcome {
         let plan = self.plan.to_string();
         for (path, first) in self.values.sources.clone() {
-            let is_named = plan.contains(&path.replace("/data/", "/"));
+            let is_named = plan.contains(&path.replace("/data/", "/")) || self.added_to_plan.contains(&path);
             let read = Request::get(&self.team.colleague, format!("{path}?version=1"));
             if !is_named && !self.values.is_known(&first) && read.attempt(api)?.is_none() {
                 self.wrong("a secret that the plan did not name can no longer be read", &path);
@@ -219,12 +221,13 @@ fn roll_back(history: &mut History, api: &mut dyn Api, token: &str) -> Outcome {
 }
 
 fn share(history: &mut History, api: &mut dyn Api, token: &str) -> Outcome {
-    let read = Request::get(token, history.any_secret(api)?);
+    let path = history.any_secret(api)?;
+    let read = Request::get(token, &path);
     let data = read.send(api)?["data"]["data"].take();
     let request =
         if history.rng.below(2) == 0 { read } else { Request::post(token, "sys/wrapping/wrap", data.clone()) };
     let wrapped = request.with("X-Vault-Wrap-TTL", "24h").send(api)?;
-    history.values.links.push((text(&wrapped["wrap_info"]["token"]), data));
+    history.values.links.push((text(&wrapped["wrap_info"]["token"]), path, data));
     Ok(())
 }
 

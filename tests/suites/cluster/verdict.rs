@@ -20,6 +20,8 @@ const TEAM_MAX: usize = 64;
 const ACTS: usize = 3;
 /// A cluster has addresses for only so many new nodes.
 const REPLACEMENTS_MAX: usize = 4;
+/// A cluster answers only a few failed attempts to join.
+const JOINS_MAX: usize = 4;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Fault {
@@ -109,7 +111,8 @@ impl Trial {
         if fault == Fault::Crash {
             return;
         }
-        let old = self.any_node();
+        // Join tokens have the addresses of the first members, so one of these stays.
+        let old = std::iter::repeat_with(|| self.any_node()).find(|node| *node != 2).unwrap();
         if fault == Fault::Loss {
             self.cluster.kill(old);
         }
@@ -162,12 +165,12 @@ impl Trial {
 
     /// This comes last, because a token that works changes the cluster.
     fn try_join_tokens(&mut self) {
-        for (history, token) in std::mem::take(&mut self.report.join_tokens) {
+        for (history, token) in std::mem::take(&mut self.report.join_tokens).into_iter().take(JOINS_MAX) {
             *self.report.tried.entry("join token").or_default() += 1;
             let node = self.cluster.add();
             match self.cluster.join(node, &token) {
                 Ok(()) => return self.report.add("the principal's join token still works", &history, String::new()),
-                Err(output) => eprintln!("the join token of {history}: {}", output.trim().lines().last().unwrap_or("")),
+                Err(output) => assert!(output.contains("the join token is not known"), "{output}"),
             }
             std::fs::remove_dir_all(self.cluster.nodes.pop().unwrap().data).ok();
         }
@@ -176,7 +179,7 @@ impl Trial {
 
 #[test]
 fn clean_means_clean() {
-    let default = if suite::long() { 500 } else { History::CYCLE + 2 };
+    let default = if suite::long() { 500 } else { History::CYCLE + 4 };
     let count = std::env::var("KEYWARD_HISTORIES").map_or(default, |count| count.parse::<usize>().unwrap());
     let mut trial = Trial {
         cluster: Cluster::start_with(3, tenant::MAY_CALL_LOOPBACK),
@@ -185,13 +188,15 @@ fn clean_means_clean() {
         tenant: None,
         report: Report::default(),
     };
-    let with_all_records = count - (count / 10).min(TEAM_MAX);
-    for (turn, first) in (0..with_all_records).step_by(TEAM_MAX).enumerate() {
-        let fault = if turn % 3 == 0 && turn / 3 < REPLACEMENTS_MAX { Fault::Replacement } else { Fault::Crash };
-        trial.run_team(first..with_all_records.min(first + TEAM_MAX), fault);
+    let tenth = (count / 10).min(TEAM_MAX);
+    let most = count - 2 * tenth;
+    for (turn, first) in (0..most).step_by(TEAM_MAX).enumerate() {
+        let fault = if turn % 2 == 1 && turn / 2 < REPLACEMENTS_MAX { Fault::Replacement } else { Fault::Crash };
+        trial.run_team(first..most.min(first + TEAM_MAX), fault);
     }
-    if with_all_records < count {
-        trial.run_team(with_all_records..count, Fault::Loss);
+    if tenth > 0 {
+        trial.run_team(most..most + tenth, Fault::Replacement);
+        trial.run_team(most + tenth..count, Fault::Loss);
     }
     trial.try_join_tokens();
     eprintln!("{count} histories; {}", trial.report);

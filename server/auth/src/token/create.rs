@@ -15,6 +15,7 @@ use keyward_core::identity::token::issue::TokenParams;
 use keyward_core::identity::token::ttl::{SECOND, TtlLimits};
 use keyward_core::identity::token::{Token, TokenKind, batch, issue, ttl};
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::subject::is_blocked;
 use keyward_model::Secret;
 use keyward_model::event::EventKind;
 use keyward_state::Draft;
@@ -158,6 +159,9 @@ pub(super) async fn create(context: &Context<'_>, parentage: Parentage<'_>) -> R
     // Otherwise the thief of an unbound token could bind a child to a key of their own.
     if template.binding.is_some() && !sudo && context.worker.unbound_class_limit(parent).is_some() {
         return Err(Refusal::malformed("root or sudo privileges required to create a bound token with an unbound one"));
+    }
+    if template.role.is_some() && is_blocked(context.worker, &template)? {
+        return Err(Refusal::Forbidden("permission denied: an incident blocks this role".into()));
     }
     let has_creators = context.worker.tables()?.format >= formats::APPROVALS;
     context.update_audit(|audit| audit.set(EventKind::TokenIssued, "create", "token"));

@@ -362,9 +362,6 @@ impl Scan<'_> {
 
     async fn certificates(&mut self, mount: &Mount) -> Result<(), Refusal> {
         let (worker, Some(declared)) = (self.worker, Certificates::of(mount)) else { return Ok(()) };
-        if !(declared.unrecorded_roles)(worker, mount.id)?.is_empty() {
-            self.found.gaps.push(format!("some roles of `{}` do not store their certificates", mount.path));
-        }
         // Validity is backdated, so after a lift only the certificates that were found before count.
         let known: HashSet<&str> = self.record.lists.items.iter().map(|item| item.name.as_str()).collect();
         declared

@@ -3,6 +3,7 @@
 use keyward_api::incidents::{Item, ItemState};
 use keyward_auth::identity::oidc;
 use keyward_core::error::Refusal;
+use keyward_core::pipeline::certificates::Certificates;
 use keyward_model::Timestamp;
 use keyward_model::event::EventKind;
 use serde_json::Value;
@@ -18,8 +19,25 @@ const CREDENTIAL_LIFE_MIN_S: i64 = 900;
 
 /// The time from which a credential may still work, even if that is before the period.
 pub(crate) fn since(run: &Run<'_>, record: &Record) -> Result<Timestamp, Refusal> {
+    if unstored_mount(run)?.is_some() {
+        // A request can choose any expiry.
+        return Ok(Timestamp(0));
+    }
     let life_s = oidc::longest_ttl_s(run.worker)?.unwrap_or_default().max(CREDENTIAL_LIFE_S);
     Ok(record.opened.plus_seconds(-life_s).max(Timestamp(0)))
+}
+
+/// The path of a mount with a role whose certificates only the audit log knows.
+pub(crate) fn unstored_mount(run: &Run<'_>) -> Result<Option<String>, Refusal> {
+    let tables = run.worker.tables()?;
+    for mount in tables.mounts.iter() {
+        if let Some(declared) = Certificates::of(mount)
+            && !(declared.unrecorded_roles)(run.worker, mount.id)?.is_empty()
+        {
+            return Ok(Some(mount.path.clone()));
+        }
+    }
+    Ok(None)
 }
 
 /// Whether the record is that of an identity token, or of a certificate that is not stored.

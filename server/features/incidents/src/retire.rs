@@ -93,7 +93,8 @@ fn leftovers(record: &Record) -> Vec<Leftover> {
         }
     }
     for (accessor, path) in &record.lists.findings.links {
-        if record.summary.kind != Kind::Offboarding || !unreplaced.contains(path.as_str()) {
+        let can_wait = record.summary.kind == Kind::Offboarding && unreplaced.contains(path.as_str());
+        if !can_wait || record.summary.id.is_empty() {
             left.push(Leftover {
                 item: item("share link", format!("to the value of {path}"), "revoke tokens"),
                 route: REVOKE_PATH.into(),

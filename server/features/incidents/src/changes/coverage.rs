@@ -10,6 +10,7 @@ use keyward_peers::rows;
 use serde_json::{Value, json};
 
 use super::{SEARCH_PATH, exists, time_in};
+use crate::issued;
 use crate::record::{Record, time};
 use crate::run::Run;
 
@@ -24,6 +25,13 @@ pub(super) async fn check(run: &Run<'_>, record: &mut Record, page: &Value) -> R
         search.gap = Some(format!("changes may be missing: node `{name}` could not search the whole period"));
     }
     let removed = time_in(&page["member_removed"]).filter(|removed| Some(*removed) > record.principal.created);
+    let is_purged = members("beginnings").any(|it| time_in(&it["time"]) > record.principal.created);
+    if (is_purged || removed.is_some())
+        && let Some(mount) = issued::unstored_mount(run)?
+    {
+        let gap = format!("some roles of `{mount}` do not store their certificates, and audit records are gone");
+        search.gap.get_or_insert(gap);
+    }
     let Some(removed) = removed.filter(|_| page["next"].is_null()) else { return Ok(()) };
     search.lost_until = oidc::longest_ttl_s(run.worker)?.map(|life_s| removed.plus_seconds(life_s));
     if Some(removed) <= start {
