@@ -52,6 +52,16 @@ fn random_faults_break_no_guarantee() {
 }
 
 #[test]
+fn crashes_cause_no_wrong_verdict_of_an_incident() {
+    let faults =
+        names(if suite::long() { &["kill", "partition", "power-loss", "clock", "membership"] } else { &["kill"] });
+    let choice = Choice { faults, workloads: names(&["incidents", "audit", "canary"]), ..Choice::default() };
+    let options = options("incidents", Duration::ZERO);
+    let summary = run::run(1, Duration::from_secs(if suite::long() { 45 } else { 5 }), &choice, &options).unwrap();
+    assert_eq!(summary.verdict, Verdict::Passed, "see {}", options.folder.display());
+}
+
+#[test]
 fn only_a_build_with_the_feature_has_planted_bugs() {
     assert_eq!(planted::check_binary(Bug::ALL).is_ok(), keyward_planted::IS_ENABLED);
     let start = |bug: &str| {
