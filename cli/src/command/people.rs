@@ -30,8 +30,9 @@ pub(crate) enum Command {
         #[arg(long, value_delimiter = ',')]
         group: Vec<String>,
         /// Make the person an administrator
-        #[arg(long)]
-        admin: bool,
+        // As a plain switch, it would make `args::normalise` drop the `-admin=false` of `change`.
+        #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+        admin: Option<bool>,
         /// The person's name at your identity provider or directory, in place of an invitation
         #[arg(long, value_name = "LOGIN")]
         sso: Option<String>,
@@ -81,7 +82,7 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
             let person = NewPerson {
                 name: name.clone(),
                 groups: group.clone(),
-                admin: *admin,
+                admin: admin.unwrap_or(false),
                 sso: sso.clone(),
                 mount: mount.clone(),
             };

@@ -23,7 +23,7 @@ for client, key in (("gh", "full_name"), ("glab", "path_with_namespace")):
 
 
 class Team(unittest.TestCase):
-    server = Node()
+    server = Node(sections='[tenants]\ndestinations = ["127.0.0.1"]')
 
     def setUp(self):
         self.node = self.server
@@ -96,6 +96,8 @@ class Team(unittest.TestCase):
             self.shell(line, VAULT_TOKEN=tokens["olga"])
         self.assertEqual(self.reaches(tokens["carl"]), [])
         self.assertEqual(self.reaches(tokens["ben"], "POST"), SECRETS)
+        self.shell("keyward people change olga -admin=false")
+        self.shell("keyward people list", status=2, VAULT_TOKEN=tokens["olga"])
 
     def test_two_branches_of_a_gitlab_project_are_two_machines(self):
         self.node = self.server.tenant("lab")
@@ -130,6 +132,7 @@ class Team(unittest.TestCase):
         self.node = self.server.tenant("failure")
         self.issuer.pages.clear()
         self.shell("keyward machine add job -github=acme/shop", status=2)
+        self.assertTrue(self.issuer.requests)
         self.assertEqual(list(self.node.root.sys.list_auth_methods()["data"]), ["token/"])
 
     def test_single_sign_on_before_the_first_login(self):

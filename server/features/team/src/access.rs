@@ -59,6 +59,8 @@ pub(crate) async fn allow(context: &Context<'_>) -> Result<ApiResponse, Refusal>
     let rule = Rule::new(members::ensure_entity(&steps, &party).await?, &target, until);
     let entry = rule.entry(worker, &rule.document_name(context)?)?;
     let mut entry = entry.ok_or_else(|| Refusal::internal("a new rule is no entry"))?;
+    // The new entity of an AppRole has only a generated name until its first login.
+    entry.who.clone_from(&party.name);
     let earlier: Vec<_> = all.entries.iter().filter(|other| is_named(other, &entry.principal, &wanted)).collect();
     if let Some(first) = earlier.first() {
         entry.document.clone_from(&first.document);

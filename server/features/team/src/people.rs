@@ -74,10 +74,28 @@ async fn add_with_invitation(
     let path = format!("{}users/{name}", mount.path);
     steps.require(Operation::Create, &path)?;
     let entity = members::create_entity(steps, Kind::Person, name, &mount, name).await?;
-    let user = json!({ "password": unknown_password(steps.context), "token_ttl": "8h", "token_max_ttl": "24h" });
+    let policies = Vec::from_iter(own_password_policy(steps, &mount).await?);
+    let password = unknown_password(steps.context);
+    let user = json!({ "password": password, "token_policies": policies, "token_ttl": "8h", "token_max_ttl": "24h" });
     steps.create(&path, &user).await?;
     rights.apply(steps, entity).await?;
     invite(steps, &mount, name, entity).await
+}
+
+/// The policy that lets users change their password, under the name that the console gives it too.
+async fn own_password_policy(steps: &mut Steps<'_>, mount: &Mount) -> Result<Option<String>, Refusal> {
+    let accessor = &mount.accessor;
+    let name = format!("own-password-{}", accessor.rsplit('_').next().unwrap_or_default());
+    if !steps.context.worker.tables()?.policies.contains_key(name.as_str()) {
+        let path = json!(format!("{}users/{{{{identity.entity.aliases.{accessor}.name}}}}/password", mount.path));
+        let rule = "  capabilities = [\"update\"]\n  allowed_parameters = { \"password\" = [] }";
+        let policy = json!({ "policy": format!("path {path} {{\n{rule}\n}}\n") });
+        if steps.post(&format!("sys/policies/acl/{name}"), &policy).await.is_err() {
+            steps.notes.push(format!("this person cannot change their password: the policy `{name}` was not written"));
+            return Ok(None);
+        }
+    }
+    Ok(Some(name))
 }
 
 async fn invite(steps: &Steps<'_>, mount: &Mount, user: &str, entity: Id) -> Result<MemberResult, Refusal> {

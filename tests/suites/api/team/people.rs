@@ -5,7 +5,7 @@ use keyward_tests::server::Server;
 use keyward_tests::tenant;
 use serde_json::json;
 
-use super::{PASSWORD, accept, administrator, data, entry, invite, machine, refused};
+use super::{PASSWORD, accept, administrator, data, entry, invite, log_in, machine, refused};
 
 #[test]
 fn an_invitation_works_once_and_only_the_newest_does() {
@@ -36,6 +36,18 @@ fn only_the_invitation_sets_the_password() {
     accept(&mut root.with_token(similar["auth"]["client_token"].as_str().unwrap())).expect(403);
     root.post("auth/userpass/users/ann/password", &json!({ "password": PASSWORD })).expect(204);
     accept(&mut invitation).expect(403);
+}
+
+#[test]
+fn an_invited_person_changes_only_their_own_password() {
+    let server = Server::dev();
+    let mut root = server.client();
+    invite(&mut root, &json!({ "name": "ben" }));
+    accept(&mut invite(&mut root, &json!({ "name": "ann" }))).expect(200);
+    let password = json!({ "password": PASSWORD });
+    let mut ann = log_in(&root, "auth/userpass/login/ann", &password);
+    ann.post("auth/userpass/users/ann/password", &password).expect(204);
+    ann.post("auth/userpass/users/ben/password", &password).expect(403);
 }
 
 #[test]
@@ -119,7 +131,7 @@ fn an_entry_waits_for_an_approver_whom_its_author_did_not_invite() {
     let entries = ["a", "b"].map(|name| (name, entry("olga", "read", &format!("secret/{name}"))));
     let drafts = entries.each_ref().map(|(_, entry)| data(olga.post("sys/access/allow", entry))["pending"].take());
     for ((name, entry), draft) in entries.iter().zip(&drafts) {
-        // The first activation returns the second draft, which this submits again.
+        // The first activation makes the second draft outdated, which this submits again.
         assert_eq!(data(olga.post("sys/access/allow", entry))["pending"], *draft);
         let refusal = approve(&mut invited, draft.as_str().unwrap()).text();
         assert!(refusal.contains("not independent"), "{refusal}");

@@ -26,9 +26,10 @@ async fn attempt(steps: &mut Steps<'_>, changes: &Value, reason: &str) -> Result
     let mut path = DRAFTS.to_owned();
     if let Some(draft) = earlier {
         let id = text(&draft["id"])?;
+        let is_current = draft["base_version"] == steps.get("policies/active").await?["version"];
         match text(&draft["state"])? {
-            "approved" => return activate(steps, id).await,
-            "in_review" if draft["approvals_needed"] != 0 => return Ok(Some(id.to_owned())),
+            "approved" if is_current => return activate(steps, id).await,
+            "in_review" if is_current && draft["approvals_needed"] != 0 => return Ok(Some(id.to_owned())),
             // Another change came first. An edit bases the draft on the active rules.
             _ => path = format!("{DRAFTS}/{id}"),
         }
