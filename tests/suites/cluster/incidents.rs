@@ -207,6 +207,8 @@ fn a_write_is_found_after_its_node_was_removed() {
     let lacks_changes = |plan: &Value| plan["gaps"].to_string().contains("all nodes of that time were removed");
     remove("node2");
     assert!(!lacks_changes(&plan(&json!("ageless"))), "the first node has all records");
+    post(&cluster, 0, "sys/step-down", &json!({}));
+    cluster.wait("the other node leads", || cluster.leader_among(&[0, 1]).filter(|leader| *leader == 1));
     remove("node0");
     cluster.wait("the oldest records are missed", || lacks_changes(&plan(&json!("ageless"))).then_some(()));
     let found = plan(&writer);
