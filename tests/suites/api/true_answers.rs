@@ -100,7 +100,10 @@ fn reviews_of_random_changes_match_real_requests() {
             assert_eq!(row.contains(r#"ok">read"#), can_read && !could_read, "{after}{row}");
             assert_eq!(row.contains(r#"bad">read"#), could_read && !can_read, "{after}{row}");
         }
-        if capabilities.contains("deny") && can_read {
+        let is_exception = pattern == "secret/+/prod/*" && before.contains("secret/data/prod/*");
+        if capabilities.contains("deny") && is_exception {
+            assert!(row.contains("except on the narrower paths"), "{after}{row}");
+        } else if capabilities.contains("deny") && can_read {
             assert!(review.contains("does not deny"), "{after}{review}");
             write_policy(
                 root,

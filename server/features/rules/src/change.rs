@@ -52,7 +52,7 @@ pub(super) async fn activate(context: &Context<'_>, id: &str) -> Result<ApiRespo
             return Err(changed_meanwhile());
         }
         if review.needed > 0 && review.content.mounts != checked.mounts() {
-            let text = "the draft names other secrets or people than when it was approved: write it again";
+            let text = "the mounts or people that the draft names have changed since its approval: write it again";
             return Err(Refusal::explained(Problem::APPROVAL_STALE, text));
         }
         context.update_audit(|audit| review.audit(audit));

@@ -5,7 +5,7 @@ use keyward_cedar::{Bindings, Compiled, Document, ID_PREFIX, Mention, Name, Rule
 use keyward_core::error::Refusal;
 use keyward_core::formats;
 use keyward_core::identity::subjects::rows;
-use keyward_core::pipeline::names::{self, Party};
+use keyward_core::pipeline::names::{self, Login, Party};
 use keyward_core::pipeline::subject;
 use keyward_core::rows::Applied;
 use keyward_core::runtime::worker::Worker;
@@ -62,7 +62,8 @@ pub(crate) async fn bind(worker: &Worker, document: &Document) -> Result<Reading
             match names::find(worker, given)?.as_slice() {
                 [party @ Party { id: Some(id), .. }] => {
                     readings.bindings.insert(given.to_owned(), *id);
-                    readings.shown.push((given.to_owned(), party.describe()));
+                    let logins: Vec<_> = party.logins.iter().map(Login::name).collect();
+                    readings.shown.push((given.to_owned(), format!("{} ({})", party.reference(), logins.join(", "))));
                 }
                 several @ [_, _, ..] if policy["effect"] == "allow" => {
                     readings.errors.push(format!("`{given}`: {}", names::ambiguity(several)));

@@ -5,6 +5,7 @@ use super::*;
 #[test]
 fn a_rule_that_matches_nothing_gets_the_right_spelling() {
     on_a_node(async |worker, _| {
+        root(worker, 200, "POST", "identity/group", json!({ "name": "ops" })).await;
         for (path, kind) in [("old", "kv"), ("team/kv", "kv-v2"), ("database", "database"), ("transit", "transit")] {
             root(worker, 204, "POST", &format!("sys/mounts/{path}"), json!({ "type": kind })).await;
         }

@@ -62,9 +62,16 @@ pub(super) fn compare(old_policy: &Policy, new_policy: &Policy, now: Timestamp) 
                 .collect::<BTreeSet<_>>()
         });
         let is_overruled = overruled.iter().any(|(denied, _)| denied.trim_start_matches('/') == path);
+        let is_open = |other: &String| {
+            overlap::intersection(path, other)
+                .is_some_and(|it| acls[1].capabilities(&overlap::example(&it)) != ["deny"])
+        };
         let remark = match (old.denies(), new.denies()) {
             (_, true) if !has.is_empty() => "Not denied: another path takes precedence",
             (_, true) if is_overruled => "Denied only in part: another path takes precedence",
+            (false, true) if after.keys().any(is_open) => {
+                "Denied, except on the narrower paths that this policy allows"
+            }
             (false, true) => "Now denied, except where another path takes precedence",
             (true, false) => "No longer denied",
             _ if !before.contains_key(path) && has.is_empty() => "It gives nothing, and takes the place of wider paths",

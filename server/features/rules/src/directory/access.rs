@@ -165,7 +165,11 @@ impl<'a> Survey<'a> {
                     continue;
                 }
                 let action = actions[index].name().to_owned();
-                match rows.iter_mut().find(|(known, _)| *known == finding) {
+                // `use` is lost with `read`, and has no cause of its own.
+                let has_no_cause = *finding == Finding::default();
+                let fits =
+                    |known: &Finding| known == finding || (has_no_cause && !known.allowed && known.needs.is_none());
+                match rows.iter_mut().find(|(known, _)| fits(known)) {
                     Some((_, known)) => known.push(action),
                     None => rows.push((finding, vec![action])),
                 }
@@ -227,7 +231,13 @@ impl<'a> Survey<'a> {
             Finding { allowed: decision.is_allowed, why: self.why(session, &decision)?, ..Finding::default() };
         if decision.needs_proof || (has_conditions && !decision.is_allowed) {
             let explained = self.worker.explain_decision(session, None, &question, ExplainDepth::Brief)?;
-            finding.needs = explained.rules.map(|rules| rules.needs.join(" and ")).filter(|needs| !needs.is_empty());
+            if let Some(rules) = explained.rules.filter(|rules| !rules.needs.is_empty() && !explained.acl_denies) {
+                finding.needs = Some(rules.needs.join(" and "));
+                if let Some(nearest) = rules.near_misses.first().filter(|_| !decision.is_allowed) {
+                    let permit = Assessment { policy: None, rules: vec![Arc::clone(&nearest.id)], ..decision.clone() };
+                    finding.why = self.why(session, &permit)?;
+                }
+            }
         }
         // Another policy or rule may take over when one ends.
         for _ in 0..ENDS_MAX {
