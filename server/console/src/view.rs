@@ -151,7 +151,7 @@ pub(crate) fn reason(text: impl AsRef<str>) -> String {
     let text = text.as_ref();
     let name = text.strip_prefix("rule ").unwrap_or(text);
     match name.strip_prefix("access-").and_then(|rest| rest.split_at_checked(16)) {
-        Some((hash, rest)) if hex::decode(hash).is_ok() => format!("given access{rest}"),
+        Some((hash, rest)) if hex::decode(hash).is_ok() => format!("given access{}", rest.trim_start_matches("#0")),
         _ => plain(text),
     }
 }

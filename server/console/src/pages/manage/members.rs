@@ -64,13 +64,14 @@ pub(super) const KINDS: &[Kind] = &[
                 command: "people add {name}",
                 ..ADD
             },
-            Form { fields: &[GROUPS, ADMIN], ..CHANGE },
+            Form { fields: &[GROUPS, ADMIN], command: "people change -join=GROUP NAME", ..CHANGE },
             Form {
                 id: "invite",
                 label: "Invite again",
                 path: "{object}/invite",
                 advice: "The earlier link stops working.",
                 done: "The invitation is replaced.",
+                command: "people invite NAME",
                 handler: Some(|context, submission| Box::pin(send(context, submission, None))),
                 ..Form::ACTION
             },
@@ -136,7 +137,7 @@ pub(super) const KINDS: &[Kind] = &[
                 command: "machine add -github=OWNER/REPOSITORY {name}",
                 ..ADD
             },
-            CHANGE,
+            Form { command: "machine change -join=GROUP NAME", ..CHANGE },
         ],
         ..MEMBER
     },
