@@ -210,7 +210,7 @@ fn a_write_is_found_after_its_node_was_removed() {
     post(&cluster, 0, "sys/step-down", &json!({}));
     cluster.wait("the other node leads", || cluster.leader_among(&[0, 1]).filter(|leader| *leader == 1));
     remove("node0");
-    cluster.wait("the oldest records are missed", || lacks_changes(&plan(&json!("ageless"))).then_some(()));
+    assert!(!lacks_changes(&plan(&json!("ageless"))), "a node that joined early has replayed the whole log");
     let found = plan(&writer);
     assert!(found["secrets"][0]["path"] == "secret/app/stripe" && !lacks_changes(&found), "{found}");
 }
