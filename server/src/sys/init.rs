@@ -84,6 +84,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
     },
     Endpoint {
         name: "sys.seal",
+        fields: &[],
         verb: "seal",
         audit: AuditSpec::config("node"),
         pattern: "seal",

@@ -118,6 +118,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
     // A sealed node has nothing to protect. Otherwise the handler requires an operator.
     Endpoint {
         name: "sys.step-down",
+        fields: &[],
         audit: AuditSpec::config("leader"),
         pattern: "step-down",
         effect: Effect::Neutral,
