@@ -23,9 +23,13 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), Cl
     let client = session.client()?;
     // Keyward is asked first, because it would take Vault's request for an ordinary read.
     let result = match client.get("sys/internal/specs/openapi", &[("help_for", path)]) {
-        Ok(Some(response)) if response.body.get("help").is_some() => Ok(Some(response)),
-        Ok(_) | Err(Error::Refused(_)) => client.get(path, &[("help", "1")]),
-        failed => failed,
+        Ok(Some(response))
+            if response.body.get("help").is_some() || response.body["info"]["title"] == "Keyward API" =>
+        {
+            Ok(Some(response))
+        }
+        Ok(Some(_)) | Err(Error::Refused(_)) => client.get(path, &[("help", "1")]),
+        other => other,
     };
     let response = match result {
         Err(Error::Refused(refusal)) if !is_about_help(&refusal) => return Err(CliError::Refused(refusal)),

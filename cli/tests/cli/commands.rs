@@ -857,3 +857,12 @@ fn undelete_is_not_suggested_for_an_expired_version() {
     let run = server.run(&["kv", "get", "secret/a"], "");
     assert!(run.err.contains("an expired version cannot") && !run.err.contains("undelete"), "{}", run.err);
 }
+
+#[test]
+fn path_help_never_reads_the_path_on_keyward() {
+    for (status, body) in [(404, json!({"errors": []})), (200, json!({"info": {"title": "Keyward API"}}))] {
+        let server = Responder::start().otherwise(status, body);
+        server.run(&["path-help", "db/creds/a"], "").expect(2);
+        assert_eq!(server.count("GET /v1/db/"), 0);
+    }
+}
