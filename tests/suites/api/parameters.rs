@@ -73,3 +73,18 @@ fn path_help_shows_the_parameters_of_visible_mounts() {
     assert_eq!(String::from_utf8_lossy(&output.stdout).matches("token_period (duration)").count(), 1, "{output:?}");
     server.client().without_token().get("sys/internal/specs/openapi?help_for=secret/data/a").expect(404);
 }
+
+#[test]
+fn nested_and_camel_case_names_are_not_ignored_silently() {
+    let server = Server::dev();
+    let mut root = server.client();
+    root.post("sys/auth/u", &json!({ "type": "userpass" })).expect(204);
+    root.post("sys/auth/u/tune", &json!({ "user_lockout_config": { "lockout_treshold": "2" } })).expect(400);
+    root.post("auth/token/roles/a", &json!({ "tokenExplicitMaxTtl": "1h" })).expect(400);
+    let mount = json!({ "type": "transit", "config": { "options": { "regions": "eu" } } });
+    root.post("sys/mounts/t", &mount).expect_warning("options");
+    let item = json!({ "plaintext": "YQ==", "asociated_data": "YQ==" });
+    root.post("t/encrypt/a", &json!({ "batch_input": [item] })).expect(400);
+    let written = root.post("secret/data/a", &json!({ "data": {}, "options": { "CAS": 7 } })).expect(200);
+    assert!(written.header("keyward-warning").unwrap().contains("CAS"));
+}

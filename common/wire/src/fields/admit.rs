@@ -3,7 +3,7 @@
 use super::schema::{Field, Support, Type};
 use super::{FieldError, Input, Params, Source, coerce};
 use crate::gotext::quote;
-use crate::json::Kind;
+use crate::json::{Kind, Raw};
 use crate::response::{ApiResponse, ResponseBody};
 
 impl Params<'_> {
@@ -16,7 +16,11 @@ impl Params<'_> {
             return Ok(());
         }
         let fault = self.find_by_name(&|name, input| match Field::named(fields, name) {
-            Some(field) => self.type_error(field).map(|error| error.to_string()).or_else(|| self.refusal(field)),
+            Some(field) => self
+                .type_error(field)
+                .map(|error| error.to_string())
+                .or_else(|| self.refusal(field))
+                .or_else(|| misspelt_member(field, input)),
             None => misspelling(name, input, fields).or_else(|| no_others(fields)),
         });
         let Some(fault) = fault else { return Ok(()) };
@@ -36,7 +40,10 @@ impl Params<'_> {
     /// Adds the warnings for all parameters that had no effect.
     pub fn warn(&self, fields: &[Field], response: &mut ApiResponse) {
         let is_used = |field: &&Field| !field.is_captured() && !matches!(field.support, Support::Harmless(_));
-        let unused = |name: &str, _: Input<'_>| Field::named(fields, name).filter(is_used).is_none().then(String::new);
+        let unused = |name: &str, input: Input<'_>| match Field::named(fields, name).filter(is_used) {
+            Some(field) => ignored_member(field, input),
+            None => Some(String::new()),
+        };
         if Field::are_open(fields) || self.find_by_name(&unused).is_none() {
             return;
         }
@@ -54,7 +61,9 @@ impl Params<'_> {
         }
         warnings.into_iter().for_each(|warning| response.warn(warning));
         // Vault lacks these warnings, so they stay out of the body.
-        for warning in Field::flatten(fields).into_iter().filter_map(|field| self.lack_of_effect(field)) {
+        let of_field =
+            |field: &Field| self.lack_of_effect(field).or_else(|| ignored_member(field, self.get(field.name)?));
+        for warning in Field::flatten(fields).into_iter().filter_map(of_field) {
             response.warn_in_header(&warning);
         }
     }
@@ -178,6 +187,30 @@ fn misspelling(unknown: &str, input: Input<'_>, fields: &[Field]) -> Option<Stri
     Some(format!("unknown parameter {}: did you mean \"{}\"?", quote(unknown), meant.name))
 }
 
+fn misspelt_member(field: &Field, input: Input<'_>) -> Option<String> {
+    let Input::Json(raw) = input else { return None };
+    let in_object = |object: Raw<'_>| {
+        let mut unknown = object.members().filter(|(name, _)| Field::named(field.members, name).is_none());
+        unknown.find_map(|(name, value)| misspelling(&name, Input::Json(value), field.members))
+    };
+    match raw.kind() {
+        _ if field.members.is_empty() => None,
+        Kind::Object => in_object(raw),
+        Kind::Array => raw.elements().filter(|item| item.kind() == Kind::Object).find_map(in_object),
+        _ => None,
+    }
+}
+
+/// The warning for the first unknown member of a map.
+fn ignored_member(field: &Field, input: Input<'_>) -> Option<String> {
+    let Input::Json(raw) = input else { return None };
+    if field.members.is_empty() || raw.kind() != Kind::Object {
+        return None;
+    }
+    let (name, _) = raw.members().find(|(name, _)| Field::named(field.members, name).is_none())?;
+    Some(format!("the unknown name {} in `{}` has no effect", quote(&name), field.name))
+}
+
 /// The message does not repeat the unknown name, which may be a secret in the wrong place.
 fn no_others(fields: &[Field]) -> Option<String> {
     fields.last().filter(|last| matches!(last.kind, Type::NoOthers))?;
@@ -186,6 +219,10 @@ fn no_others(fields: &[Field]) -> Option<String> {
 }
 
 fn is_near(declared: &str, given: &str) -> bool {
+    let letters = declared.bytes().filter(|byte| *byte != b'_');
+    if letters.eq(given.bytes().map(|byte| byte.to_ascii_lowercase())) {
+        return true; // camel case
+    }
     // Two edits turn a short name into another word, such as `max_ttl` into `min_ttl`.
     let edits_max = if declared.len() < 8 { 1 } else { 2 };
     declared.len().abs_diff(given.len()) <= edits_max

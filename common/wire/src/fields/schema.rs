@@ -34,6 +34,7 @@ pub struct Field {
     pub(super) restricts: bool,
     pub(super) is_checked: bool,
     ignores_case: bool,
+    pub(super) members: &'static [Self],
 }
 
 /// A parameter's level of support.
@@ -88,6 +89,7 @@ impl Field {
             restricts: false,
             is_checked: true,
             ignores_case: false,
+            members: &[],
         }
     }
 
@@ -204,6 +206,11 @@ impl Field {
     /// For a parameter that the handler finds in upper or lower case.
     pub const fn in_any_case(self) -> Self {
         Self { ignores_case: true, ..self }
+    }
+
+    /// Declares all members of a map, or the restrictions in a list of objects. The handler checks their types.
+    pub const fn with_members(self, members: &'static [Self]) -> Self {
+        Self { members, ..self }
     }
 
     /// The parameter's name.

@@ -24,6 +24,7 @@ pub(crate) const NOT_FOUND: &str = "encryption key not found";
 const DEFAULT_HASH: &str = "sha2-256";
 
 const BATCH: Field = Field::objects("batch_input");
+const CIPHER_BATCH: Field = BATCH.with_members(&[ASSOCIATED_DATA]);
 const NONCE: Field = Field::text("nonce").refused("the server chooses it").checked_by_handler();
 const CONTEXT: Field = Field::text("context");
 const VERSION: Field = Field::int("key_version");
@@ -35,7 +36,7 @@ const INPUT: Field = Field::text("input");
 const PATH_ALGORITHM: Field = Field::captured("urlalgorithm");
 
 pub(crate) const ENCRYPT: &[Field] = &[
-    BATCH,
+    CIPHER_BATCH,
     PADDING,
     NAME,
     Field::text("plaintext"),
@@ -49,7 +50,7 @@ pub(crate) const ENCRYPT: &[Field] = &[
     Field::text("iv").harmless(OTHER_TYPE),
 ];
 pub(crate) const DECRYPT: &[Field] = &[
-    BATCH,
+    CIPHER_BATCH,
     PADDING,
     NAME,
     CIPHERTEXT,
@@ -59,7 +60,7 @@ pub(crate) const DECRYPT: &[Field] = &[
     NONCE.harmless("the ciphertext contains it"),
 ];
 pub(crate) const REWRAP: &[Field] = &[
-    BATCH,
+    CIPHER_BATCH,
     NAME,
     CIPHERTEXT,
     CONTEXT,

@@ -87,6 +87,9 @@ pub(super) fn check_names(params: &Params<'_>) -> Result<Vec<String>, Refusal> {
             None => {}
         }
     }
+    if config.is_set("options") && !params.is_set("options") {
+        warnings.push("`options` has no effect inside `config`: give it beside `config`".to_owned());
+    }
     if config.is_set("user_lockout_config") {
         warnings.push("`user_lockout_config` has no effect on a new mount: tune the mount to set it".to_owned());
     }

@@ -36,7 +36,13 @@ const SETTINGS: &[Field] = &[
     Field::texts("allowed_response_headers").harmless(FIXED_HEADERS),
     Field::text("token_type"),
     Field::text("plugin_version"),
-    Field::map("user_lockout_config").restricts(),
+    Field::map("user_lockout_config").restricts().with_members(LOCKOUT),
+];
+const LOCKOUT: &[Field] = &[
+    Field::text("lockout_threshold").restricts().in_any_case(),
+    Field::text("lockout_duration").restricts().in_any_case(),
+    Field::text("lockout_counter_reset_duration").restricts().in_any_case(),
+    Field::bool("lockout_disable").in_any_case(),
 ];
 pub(super) const FIELDS: &[Field] = &[
     Field::group(SETTINGS),

@@ -243,7 +243,9 @@ pub(in crate::engines) const OTHER: Endpoint = Endpoint {
 const PATH: Field = Field::captured("path");
 /// Selects the version to read by alias. A Keyward extension.
 const ALIAS: Field = Field::text("alias");
-pub(in crate::engines) const DATA: &[Field] = &[PATH, Field::int("version"), Field::map("options"), Field::map("data")];
+pub(in crate::engines) const DATA: &[Field] =
+    &[PATH, Field::int("version"), Field::map("options").with_members(WRITE_OPTIONS), Field::map("data")];
+const WRITE_OPTIONS: &[Field] = &[Field::int("cas")];
 pub(in crate::engines) const DATA_READ: &[Field] = &[Field::group(DATA), ALIAS];
 pub(in crate::engines) const SUBKEYS: &[Field] = &[PATH, Field::int("version"), Field::int("depth"), ALIAS];
 pub(in crate::engines) const VERSIONS: &[Field] = &[PATH, Field::ints("versions")];
