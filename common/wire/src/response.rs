@@ -153,7 +153,8 @@ impl ApiResponse {
         }
     }
 
-    pub(crate) fn warn_in_header(&mut self, warning: &str) {
+    /// Adds a warning that must not change Vault's body.
+    pub fn warn_in_header(&mut self, warning: &str) {
         if let Some((_, value)) = self.headers.iter_mut().find(|(name, _)| *name == warnings::HEADER) {
             warnings::append(value, warning);
         } else {

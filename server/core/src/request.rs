@@ -144,6 +144,8 @@ pub struct Request {
     pub(crate) is_relative: bool,
     /// The raw query. On the Vault API, empty for methods whose parameters are in the body.
     pub query: String,
+    /// It came with a query, although its parameters are in the body.
+    pub(crate) has_ignored_query: bool,
     /// The query flag, `list` or `scan`, that selected the operation. It is not a parameter.
     list_flag: Option<&'static str>,
     /// The body, not parsed. Empty where the verb has none.
@@ -214,6 +216,7 @@ pub struct Head {
     head: bool,
     path: String,
     query: String,
+    has_ignored_query: bool,
     list_flag: Option<&'static str>,
     has_body: bool,
     patch: bool,
@@ -292,7 +295,8 @@ impl Head {
         let list_flag = if list { Some("list") } else { scan.then_some("scan") };
         let patch = operation == Operation::Patch;
         let json = Limits::DEFAULT;
-        Ok(Self { api: Api::Vault, operation, head, path, query, list_flag, has_body, patch, json })
+        let has_ignored_query = has_body && uri.query().is_some_and(|query| !query.is_empty());
+        Ok(Self { api: Api::Vault, operation, head, path, query, has_ignored_query, list_flag, has_body, patch, json })
     }
 
     /// The native API has no list flags, redirects or normalisation: path and query are passed on unchanged.
@@ -311,6 +315,7 @@ impl Head {
             head: *method == Method::HEAD,
             path: uri.path().strip_prefix("/v1/").map_or_else(|| authzen::path(uri.path()), str::to_owned),
             query: uri.query().unwrap_or_default().to_owned(),
+            has_ignored_query: false,
             list_flag: None,
             has_body,
             patch: false,
@@ -336,6 +341,7 @@ impl Head {
             head: *method == Method::HEAD,
             path: uri.path().trim_start_matches('/').to_owned(),
             query: uri.query().unwrap_or_default().to_owned(),
+            has_ignored_query: false,
             list_flag: None,
             has_body,
             patch: false,
@@ -388,6 +394,7 @@ impl Head {
             path: self.path,
             is_relative: false,
             query: self.query,
+            has_ignored_query: self.has_ignored_query,
             list_flag: self.list_flag,
             body,
             upload: None,

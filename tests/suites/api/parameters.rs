@@ -88,3 +88,13 @@ fn nested_and_camel_case_names_are_not_ignored_silently() {
     let written = root.post("secret/data/a", &json!({ "data": {}, "options": { "CAS": 7 } })).expect(200);
     assert!(written.header("keyward-warning").unwrap().contains("CAS"));
 }
+
+#[test]
+fn a_wrapped_request_and_the_query_of_a_write_get_warnings() {
+    let server = Server::dev();
+    let mut root = server.client();
+    root.post("auth/token/roles/a?token_num_uses=1", &json!({})).expect_warning("query");
+    let body = json!({ "policy": "default" });
+    let wrapped = root.call_with("POST", "auth/token/create", &[("X-Vault-Wrap-TTL", "60")], Some(&body)).expect(200);
+    assert!(wrapped.header("keyward-warning").unwrap().contains("[policy]"));
+}

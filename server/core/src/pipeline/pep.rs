@@ -466,10 +466,13 @@ async fn execute(
         result => result?,
     };
     params.warn(route.endpoint.fields, &mut response);
-    let response = match request.wrap_ttl {
+    let mut response = match request.wrap_ttl {
         Some(_) => Box::pin(wrapping::wrap_if_requested(&context, response)).await?,
         None => response,
     };
+    if request.has_ignored_query && request.upload.is_none() {
+        response.warn_in_header("the query has no effect: a write takes its parameters from the body");
+    }
     Ok(Undisclosed { response, receipt: context.into_receipt() })
 }
 

@@ -102,7 +102,14 @@ pub async fn wrap_if_requested(context: &Context<'_>, mut response: ApiResponse)
         (audit_context.kind, audit_context.engine) = (EventKind::WrapIssued, Some("wrapping"))
     });
     let origin = context.permit.mount().and_then(|mount| Origin::of(mount));
-    issue(context, WrapParams { status: response.status, body, path, ttl_nanos, wrapped_accessor, origin }, None).await
+    let mut wrapped =
+        issue(context, WrapParams { status: response.status, body, path, ttl_nanos, wrapped_accessor, origin }, None)
+            .await?;
+    // The sender of the parameters never sees the wrapped body.
+    let mut warned = ApiResponse::no_content();
+    context.params.warn(context.permit.route().endpoint.fields, &mut warned);
+    wrapped.headers.append(&mut warned.headers);
+    Ok(wrapped)
 }
 
 /// The requested wrapping TTL in nanoseconds.
