@@ -1,6 +1,8 @@
 //! `sys/internal/specs/openapi`: an OpenAPI document for the mounts visible to the caller, generated from the endpoint
 //! table.
 
+use std::collections::BTreeSet;
+
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::endpoint::{AuditSpec, Endpoint, Engine, Guard, Handler, SYS_READ};
@@ -68,6 +70,11 @@ fn help(mount: &Mount, path: &str) -> Option<Value> {
             }
         }
     }
+    if path.is_empty() {
+        let all: BTreeSet<_> =
+            endpoints(mount).map(|endpoint| format!("{}{}\n", mount.path, endpoint.pattern)).collect();
+        text.extend(all);
+    }
     Some(json!({ "help": (!text.is_empty()).then_some(text), "openapi": document_of(&paths) }))
 }
 
@@ -95,7 +102,8 @@ fn describe(paths: &mut Value, mount: &Mount, endpoint: &Endpoint, verb: Operati
         Operation::Delete => "delete",
         Operation::Scan | Operation::Help => return,
     };
-    let mut path = format!("{}{}", mount.path, endpoint.pattern.replace("**", "*").replace('*', "{path}"));
+    let (pattern, captures) = template(endpoint);
+    let mut path = format!("{}{pattern}", mount.path);
     let tag = match mount.path.as_str() {
         "sys/" => "system",
         "identity/" => "identity",
@@ -125,9 +133,8 @@ fn describe(paths: &mut Value, mount: &Mount, endpoint: &Endpoint, verb: Operati
     if item.get(method).is_some() {
         return;
     }
-    if endpoint.pattern.contains('*') {
-        item["parameters"] =
-            json!([{ "name": "path", "in": "path", "required": true, "schema": { "type": "string" } }]);
+    if !captures.is_empty() {
+        item["parameters"] = captures.into();
     }
     if matches!(endpoint.guard, Guard::Login | Guard::Public | Guard::Anonymous) {
         operation["security"] = json!([{}, { "token": [] }]); // the handler decides whether it needs one
@@ -142,6 +149,18 @@ fn describe(paths: &mut Value, mount: &Mount, endpoint: &Endpoint, verb: Operati
         }
     }
     item[method] = operation;
+}
+
+/// The path of an endpoint with a distinct name for each wildcard, and the parameters of those names.
+fn template(endpoint: &Endpoint) -> (String, Vec<Value>) {
+    let mut path = endpoint.pattern.replace("**", "*");
+    let mut captures = Vec::new();
+    while path.contains('*') {
+        let name = if captures.is_empty() { "path".to_owned() } else { format!("path{}", captures.len() + 1) };
+        path = path.replacen('*', &format!("{{{name}}}"), 1);
+        captures.push(json!({ "name": name, "in": "path", "required": true, "schema": { "type": "string" } }));
+    }
+    (path, captures)
 }
 
 /// The parameters of one verb. As in Vault, a read also declares those of its path's write, only to check their types.

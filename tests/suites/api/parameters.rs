@@ -98,3 +98,13 @@ fn a_wrapped_request_and_the_query_of_a_write_get_warnings() {
     let wrapped = root.call_with("POST", "auth/token/create", &[("X-Vault-Wrap-TTL", "60")], Some(&body)).expect(200);
     assert!(wrapped.header("keyward-warning").unwrap().contains("[policy]"));
 }
+
+#[test]
+fn a_mount_lists_its_paths_and_each_wildcard_has_its_own_name() {
+    let server = Server::dev();
+    let mut root = server.client();
+    root.post("sys/mounts/pki", &json!({ "type": "pki" })).expect(204);
+    let help = |path: &str| server.client().get(&format!("sys/internal/specs/openapi?help_for={path}")).text();
+    assert!(help("pki").contains("pki/roles/"));
+    assert!(help("pki/issuer/a/issue/b").contains("/pki/issuer/{path}/issue/{path2}"));
+}
