@@ -40,6 +40,11 @@ pub(crate) enum CliError {
 }
 
 impl CliError {
+    /// A response lacks the field `name`, or has it in another type.
+    pub(crate) fn missing_field(name: &str) -> Self {
+        Self::Unexpected(format!("it has no valid `{name}`"))
+    }
+
     /// A file that could not be read or written.
     pub(crate) fn file(path: &Path, what: &str, error: &io::Error) -> Self {
         keyward_sdk::Error::file(path, what, error).into()

@@ -157,7 +157,7 @@ fn queue(session: &mut Session, limit: &str) -> Result<(), CliError> {
         let (ended, next_try) = (time("ended").unwrap_or_default(), time("next_try").unwrap_or_else(|| "now".into()));
         vec![cell(&lease["lease_id"]), ended, cell(&lease["attempts"]), next_try, cell(&lease["error"])]
     };
-    let rows: Vec<_> = leases.as_array().into_iter().flatten().map(row).collect();
+    let rows: Vec<_> = leases.as_array().ok_or_else(|| CliError::missing_field("leases"))?.iter().map(row).collect();
     let headers = ["Lease ID", "Ended", "Attempts", "Next Try", "Cause"];
     print_rows(session, leases, &headers, &rows, "no lease waits for its revocation")
 }

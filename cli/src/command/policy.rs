@@ -66,7 +66,7 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
             if session.output.wrapped(&body)? {
                 return Ok(());
             }
-            let keys = body["data"]["keys"].as_array().cloned().unwrap_or_default();
+            let keys = body["data"]["keys"].as_array().cloned().ok_or_else(|| CliError::missing_field("keys"))?;
             if session.output.format() == crate::output::Format::Table {
                 let names: String = keys.iter().map(|name| crate::output::cell(name) + "\n").collect();
                 return session.output.text(&names);
@@ -86,7 +86,7 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
             }
             let policy = response.parse_data::<AclPolicy>()?.policy;
             if session.output.format() == crate::output::Format::Table && session.output.field().is_none() {
-                let text = policy.as_deref().unwrap_or_default();
+                let text = policy.as_deref().ok_or_else(|| CliError::missing_field("policy"))?;
                 let end = if text.ends_with('\n') { "" } else { "\n" };
                 return session.output.text(&format!("{text}{end}"));
             }

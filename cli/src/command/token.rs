@@ -274,7 +274,11 @@ fn capabilities(session: &mut Session, arguments: &Capabilities) -> Result<(), C
         return Ok(());
     }
     let found = [&response["data"][path], &response["data"]["capabilities"], &response[path]];
-    let capabilities = found.into_iter().find(|value| value.is_array()).cloned().unwrap_or_else(|| json!([]));
+    let capabilities = found
+        .into_iter()
+        .find(|value| value.is_array())
+        .cloned()
+        .ok_or_else(|| CliError::missing_field("capabilities"))?;
     if session.output.format() != Format::Table {
         return session.output.document(&capabilities);
     }

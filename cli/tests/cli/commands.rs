@@ -866,3 +866,14 @@ fn path_help_never_reads_the_path_on_keyward() {
         assert_eq!(server.count("GET /v1/db/"), 0);
     }
 }
+
+#[test]
+fn a_malformed_response_is_not_read_as_empty_or_false() {
+    let server = Responder::start().otherwise(200, envelope(&json!({"keys": "a"})));
+    for command in ["list a", "lease list", "policy list", "policy read a", "token capabilities a", "authz policy list"]
+    {
+        let run = server.run(&command.split(' ').collect::<Vec<_>>(), "").expect(2);
+        assert!(run.err.contains("unexpected response"), "{command}: {}", run.err);
+    }
+    server.run(&["operator", "init", "-status"], "").expect(1);
+}

@@ -284,7 +284,13 @@ impl Client {
         body: Option<&Value>,
     ) -> Result<Option<Response>, Error> {
         self.with_step_up(|| match method {
-            Method::Get | Method::List => self.try_send(method, path, query, body, None),
+            Method::Get => self.try_send(method, path, query, body, None),
+            Method::List => match self.try_send(method, path, query, body, None)? {
+                Some(response) if !matches!(response.body["data"]["keys"], Value::Null | Value::Array(_)) => {
+                    Err(Error::Unexpected("`keys` is not a list".into()))
+                }
+                response => Ok(response),
+            },
             _ => retry::write(self.retries_max, |id| self.try_send(method, path, query, body, id)),
         })
     }

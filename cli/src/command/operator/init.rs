@@ -51,10 +51,15 @@ fn status(session: &mut Session) -> Result<(), CliError> {
             return Err(CliError::Quiet(1));
         }
     };
-    let status: Option<InitStatus> = response.map(|response| response.parse()).transpose()?;
+    let status: Option<InitStatus> = response.and_then(|response| response.parse().ok());
     match status.and_then(|status| status.initialized) {
         Some(true) => session.output.print_status("the server is initialised"),
-        _ => {
+        None => {
+            // Exit code 2 would make a script initialise the server.
+            session.output.hint(CliError::missing_field("initialized").explain().trim_end());
+            Err(CliError::Quiet(1))
+        }
+        Some(false) => {
             session.output.print_status("the server is not initialised")?;
             Err(CliError::Quiet(2))
         }

@@ -51,7 +51,8 @@ pub(super) fn list(session: &mut Session, arguments: &List) -> Result<(), CliErr
     let response = session.client()?.plain().get(path, &[])?.map_or(Value::Null, |response| response.body);
     let rendered = |value: &Value| if value.is_null() { "-".to_owned() } else { cell(value) };
     let row = |one: &Value| columns.iter().map(|(_, name)| rendered(&one[*name])).collect();
-    let rows: Vec<Vec<String>> = response[member].as_array().into_iter().flatten().map(row).collect();
+    let rows: Vec<Vec<String>> =
+        response[member].as_array().ok_or_else(|| CliError::missing_field(member))?.iter().map(row).collect();
     let is_table = session.output.format() == Format::Table && session.output.field().is_none();
     if rows.is_empty() && is_table {
         session.output.hint(match member {
