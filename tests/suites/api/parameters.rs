@@ -85,6 +85,8 @@ fn nested_and_camel_case_names_are_not_ignored_silently() {
     root.post("sys/mounts/t", &mount).expect_warning("options");
     let item = json!({ "plaintext": "YQ==", "asociated_data": "YQ==" });
     root.post("t/encrypt/a", &json!({ "batch_input": [item] })).expect(400);
+    let beside = json!({ "associated_data": "YQ==", "batch_input": [{ "plaintext": "YQ==" }] });
+    assert!(root.post("t/encrypt/a", &beside).expect(200).header("keyward-warning").is_some());
     let written = root.post("secret/data/a", &json!({ "data": {}, "options": { "CAS": 7 } })).expect(200);
     assert!(written.header("keyward-warning").unwrap().contains("CAS"));
 }

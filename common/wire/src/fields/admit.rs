@@ -41,7 +41,7 @@ impl Params<'_> {
     pub fn warn(&self, fields: &[Field], response: &mut ApiResponse) {
         let is_used = |field: &&Field| !field.is_captured() && !matches!(field.support, Support::Harmless(_));
         let unused = |name: &str, input: Input<'_>| match Field::named(fields, name).filter(is_used) {
-            Some(field) => ignored_member(field, input),
+            Some(field) => ignored_member(self, field, input),
             None => Some(String::new()),
         };
         if Field::are_open(fields) || self.find_by_name(&unused).is_none() {
@@ -62,7 +62,7 @@ impl Params<'_> {
         warnings.into_iter().for_each(|warning| response.warn(warning));
         // Vault lacks these warnings, so they stay out of the body.
         let of_field =
-            |field: &Field| self.lack_of_effect(field).or_else(|| ignored_member(field, self.get(field.name)?));
+            |field: &Field| self.lack_of_effect(field).or_else(|| ignored_member(self, field, self.get(field.name)?));
         for warning in Field::flatten(fields).into_iter().filter_map(of_field) {
             response.warn_in_header(&warning);
         }
@@ -201,9 +201,13 @@ fn misspelt_member(field: &Field, input: Input<'_>) -> Option<String> {
     }
 }
 
-/// The warning for the first unknown member of a map.
-fn ignored_member(field: &Field, input: Input<'_>) -> Option<String> {
+/// The warning for the first unknown member of a map, or for a restriction beside its list.
+fn ignored_member(params: &Params<'_>, field: &Field, input: Input<'_>) -> Option<String> {
     let Input::Json(raw) = input else { return None };
+    if raw.kind() == Kind::Array {
+        let beside = field.members.iter().find(|member| params.is_set(member.name))?;
+        return Some(format!("`{}` has no effect beside `{}`: give it in each item", beside.name, field.name));
+    }
     if field.members.is_empty() || raw.kind() != Kind::Object {
         return None;
     }
