@@ -876,4 +876,6 @@ fn a_malformed_response_is_not_read_as_empty_or_false() {
         assert!(run.err.contains("unexpected response"), "{command}: {}", run.err);
     }
     server.run(&["operator", "init", "-status"], "").expect(1);
+    server.run(&["operator", "members"], "").expect(2);
+    kv().otherwise(200, envelope(&json!({}))).run(&["kv", "get", "secret/app/db"], "").expect(2);
 }

@@ -227,6 +227,9 @@ pub(super) fn written(session: &mut Session, location: &SecretPath, body: &Value
 /// Prints the line below a value: its version, creation time and deletion state.
 fn describe(session: &mut Session, location: &SecretPath, data: &SecretVersion) -> Result<(), CliError> {
     let metadata = &data.metadata;
+    if data.data.is_none() && metadata.version.is_none() {
+        return Err(CliError::missing_field("data"));
+    }
     let version = metadata.version.unwrap_or_default();
     let created = metadata.created_time.as_deref().unwrap_or("an unknown time");
     let deleted = metadata.deletion_time.as_str();

@@ -112,6 +112,7 @@ pub(crate) fn members(session: &mut Session) -> Result<(), CliError> {
     let Some((data, document)) = super::read_data(&session.client()?.plain(), "sys/cluster/members")? else {
         return Err(CliError::Absent("this server does not report cluster members".into(), None));
     };
+    document.get("members").ok_or_else(|| CliError::missing_field("members"))?;
     session.output.rows(&document, HEADERS, &rows(&data))?;
     warn_of_problems(session, &data);
     formats::hint_at_upgrade(&mut session.output, &data);

@@ -64,9 +64,10 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
 
 /// Shows the members in the shape that scripts for `vault` read.
 fn list_peers(session: &mut Session) -> Result<(), CliError> {
-    let Some((data, _)) = super::read_data::<Members>(&session.client()?, "sys/cluster/members")? else {
+    let Some((data, document)) = super::read_data::<Members>(&session.client()?, "sys/cluster/members")? else {
         return Err(CliError::Absent("this server does not report cluster members".into(), None));
     };
+    document.get("members").ok_or_else(|| CliError::missing_field("members"))?;
     let row = |member: &Member| {
         let state = if member.leader { "leader" } else { "follower" };
         vec![cell_of(&node_id(member)), cell_of(&member.node_address), state.to_owned(), member.is_voter().to_string()]
