@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use foldhash::fast::RandomState;
 use futures_util::future::LocalBoxFuture;
 use keyward_audit::Batch;
 use keyward_crypto::Keyring;
@@ -85,7 +86,7 @@ pub fn open(keyring: &Keyring, sealed: &[u8]) -> Option<SecretBytes> {
 /// The entries of one thread that are not written yet.
 pub(crate) struct PendingCounts {
     app: Arc<App>,
-    by_request: RefCell<HashMap<Id, Entries>>,
+    by_request: RefCell<HashMap<Id, Entries, RandomState>>,
     /// The entries of the latest records of the batch, and the index of the last of these.
     carried: RefCell<Option<(Entries, usize)>>,
     has_timer: Cell<bool>,
@@ -196,6 +197,8 @@ impl Entries {
         if self.bytes[..self.caller_len] != new.bytes[..new.caller_len] {
             self.caller_len = 0;
         }
+        // Each growth copies and wipes the buffer.
+        self.bytes.reserve(CARRIED_BYTES_MAX.saturating_sub(self.bytes.len()));
         self.bytes.extend_from_slice(&new.bytes[self.caller_len..]);
     }
 

@@ -15,6 +15,9 @@ use crate::key::{SecretKey, Version};
 use crate::query::Kind;
 use crate::read::{Flags, Read, ReadKind};
 
+/// Enough for the entries of most reads.
+const USUAL_BYTES: usize = 256;
+
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Entry<'a> {
     /// Encoded as a zero.
@@ -39,6 +42,19 @@ pub(crate) enum Entry<'a> {
     Denial(Denied, Timestamp),
 }
 
+/// Encodes a caller and its read. Also returns the length of the caller.
+pub(crate) fn encode(caller: &Entry<'_>, read: &Entry<'_>) -> Option<(Vec<u8>, usize)> {
+    // A slice is filled faster than a vector, which may grow with every byte.
+    let encode_within = |len| {
+        let mut bytes = vec![0; len];
+        let caller_len = postcard::to_slice(caller, &mut bytes).ok()?.len();
+        let read_len = postcard::to_slice(read, &mut bytes[caller_len..]).ok()?.len();
+        bytes.truncate(caller_len + read_len);
+        Some((bytes, caller_len))
+    };
+    encode_within(USUAL_BYTES).or_else(|| encode_within(postcard::to_stdvec(&(caller, read)).ok()?.len()))
+}
+
 /// Counts the entries of one ciphertext; `None` if they are malformed.
 pub(crate) fn count_all(mut entries: &[u8], counter: &Counter) -> Option<()> {
     let mut caller = None;
@@ -59,4 +75,20 @@ pub(crate) fn count_all(mut entries: &[u8], counter: &Counter) -> Option<()> {
         }
     }
     Some(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn entries_of_any_length_are_encoded() {
+        for len in 0..2 * USUAL_BYTES {
+            let name = &"n".repeat(len);
+            let origins = Cow::Owned(vec![OriginRef(1)]);
+            let caller = Entry::Caller { name, origins, descent: Descent::Unknown, mount: (Id::ZERO, "secret/") };
+            let one = postcard::to_stdvec(&caller).unwrap();
+            assert_eq!(encode(&caller, &caller), Some((one.repeat(2), one.len())));
+        }
+    }
 }

@@ -16,7 +16,7 @@ use keyward_core::tables::mounts::Mount;
 use crate::Subject;
 use crate::callers::Descent;
 use crate::denied::Denied;
-use crate::entry::Entry;
+use crate::entry::{self, Entry};
 use crate::key::{SecretKey, Version};
 use crate::query::{ANONYMOUS, Kind, Name, Target};
 use crate::read::{Flags, ReadKind};
@@ -26,8 +26,6 @@ use crate::{indexer, node};
 const SENSITIVE_FROM: u8 = 3;
 /// A denial of a longer path is counted for its kind of route, because any caller can make paths up.
 const DENIED_PATH_BYTES_MAX: usize = 1024;
-/// Enough for the entries of most reads, so that their buffer does not grow.
-const ENTRIES_BYTES: usize = 256;
 
 /// A value that a caller obtained.
 #[derive(Clone, Copy)]
@@ -115,9 +113,8 @@ fn count_read(worker: &Worker, session: &Session, audit: &AuditContext, obtained
             descent: Descent::of(&session.token),
             mount: (obtained.mount.id, &obtained.mount.path),
         };
-        let entries = postcard::to_extend(&caller, Vec::with_capacity(ENTRIES_BYTES)).ok()?;
-        let caller_len = entries.len();
-        worker.add_counts(audit, postcard::to_extend(&read, entries).ok()?, caller_len).ok()
+        let (entries, caller_len) = entry::encode(&caller, &read)?;
+        worker.add_counts(audit, entries, caller_len).ok()
     };
     // The keys were dropped after the value was read.
     if add().is_none() {
