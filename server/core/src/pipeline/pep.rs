@@ -211,8 +211,15 @@ async fn finish(
     confirm_leadership(worker, audit).await?;
     use_counts::count(worker, request, permit, audit);
     let (receipt, response) = record(worker, request, effect, audit, permit).await?;
-    worker.counts.settle(request.id).await?;
-    Ok(respond(response, receipt))
+    match worker.counts.settle(request.id).await {
+        // The index cannot be written, so a further record carries the counts.
+        Err(Refusal::AuditUnavailable) => {
+            let recorded = worker.record(&audit.borrow(), EventOutcome::Success, None);
+            let receipt = recorded.await?;
+            worker.counts.settle(request.id).await.map(|()| respond(response, receipt))
+        }
+        settled => settled.map(|()| respond(response, receipt)),
+    }
 }
 
 /// Step 1. Looks up the token by its keyed hash. A token that is expired, used up or bound to other addresses is

@@ -40,6 +40,8 @@ const WAIT: Duration = Duration::from_secs(1);
 pub struct CountsIndex {
     /// Makes a ciphertext durable that no record carries. Blocks.
     pub store: fn(&App, &str) -> io::Result<()>,
+    /// Notes that a count of this moment is missing.
+    pub add_loss: fn(&App),
     /// Indexes the audit log, and returns `seq` of the last record that retention may remove. Blocks.
     pub catch_up: fn(&App) -> u64,
     /// Takes over the index of the member with this number, which is about to be removed.
@@ -59,6 +61,7 @@ impl NodeState for CountsIndex {
     fn new(_: &App) -> Self {
         Self {
             store: |_, _| Ok(()),
+            add_loss: |_| {},
             catch_up: |_| u64::MAX,
             take_over: |_, _| Box::pin(async {}),
             is_handed_over: |_| false,
@@ -90,8 +93,11 @@ pub(crate) struct PendingCounts {
     /// The entries of the latest records of the batch, and the index of the last of these.
     carried: RefCell<Option<(Entries, usize)>>,
     has_timer: Cell<bool>,
+    /// Locked while settling entries are written.
+    storing: tokio::sync::Mutex<()>,
 }
 
+#[derive(Clone)]
 struct Entries {
     /// Held so that a seal cannot lose a read that is being answered.
     keys: Arc<Keys>,
@@ -99,19 +105,27 @@ struct Entries {
     /// The length of the caller with which `bytes` begin; 0 if another caller follows.
     caller_len: usize,
     has_waited: bool,
+    /// Whether the request waits for them to be stored.
+    is_settling: bool,
 }
 
 impl PendingCounts {
     pub(crate) fn new(app: Arc<App>) -> Rc<Self> {
-        Rc::new(Self { app, by_request: RefCell::default(), carried: RefCell::default(), has_timer: Cell::new(false) })
+        Rc::new(Self {
+            app,
+            by_request: RefCell::default(),
+            carried: RefCell::default(),
+            has_timer: Cell::new(false),
+            storing: tokio::sync::Mutex::new(()),
+        })
     }
 
     pub(crate) fn add(self: &Rc<Self>, request: Id, keys: Arc<Keys>, bytes: Vec<u8>, caller_len: usize) {
-        let new = Entries { keys, bytes, caller_len, has_waited: false };
+        let new = Entries { keys, bytes, caller_len, has_waited: false, is_settling: false };
         let mut by_request = self.by_request.borrow_mut();
         match by_request.get_mut(&request) {
             Some(known) if known.is_of_same_tenant(&new) => known.append(&new),
-            Some(_) => drop(new.store(&self.app)),
+            Some(_) => new.store_or_lose(&self.app),
             None => drop(by_request.insert(request, new)),
         }
         if !self.has_timer.replace(true) {
@@ -120,13 +134,35 @@ impl PendingCounts {
     }
 
     /// Stores the entries of a request whose record was part of a command, was left out by sampling, or had no room.
-    pub(crate) async fn settle(&self, request: Id) -> Result<(), Refusal> {
-        let Some(entries) = self.by_request.borrow_mut().remove(&request) else { return Ok(()) };
-        let app = Arc::clone(&self.app);
-        match tokio::task::spawn_blocking(move || entries.store(&app)).await {
-            Ok(Ok(())) => self.check_not_handed_over(),
+    /// After [`Refusal::AuditUnavailable`], the next record of the request can still carry them.
+    pub(crate) async fn settle(self: &Rc<Self>, request: Id) -> Result<(), Refusal> {
+        match self.by_request.borrow_mut().get_mut(&request) {
+            Some(entries) => entries.is_settling = true,
+            None => return Ok(()),
+        }
+        // Other requests depend on the task, so it must outlive this one.
+        match tokio::task::spawn_local(Rc::clone(self).store_settling(request)).await {
+            Ok(true) => self.check_not_handed_over(),
             _ => Err(Refusal::AuditUnavailable),
         }
+    }
+
+    /// Returns whether the entries are stored. All waiting requests of a tenant share one ciphertext and one flush.
+    async fn store_settling(self: Rc<Self>, request: Id) -> bool {
+        let _turn = self.storing.lock().await;
+        let Some(own) = self.by_request.borrow_mut().remove(&request) else { return true };
+        let is_waiting = |_: &Id, other: &mut Entries| other.is_settling && other.is_of_same_tenant(&own);
+        let others: Vec<_> = self.by_request.borrow_mut().extract_if(is_waiting).collect();
+        let mut all = own.clone();
+        others.iter().for_each(|(_, other)| all.append(other));
+        let app = Arc::clone(&self.app);
+        let is_stored = matches!(tokio::task::spawn_blocking(move || all.store(&app)).await, Ok(Ok(())));
+        if !is_stored {
+            for (request, entries) in others.into_iter().chain([(request, own)]) {
+                self.add(request, entries.keys, entries.bytes, entries.caller_len);
+            }
+        }
+        is_stored
     }
 }
 
@@ -169,7 +205,7 @@ impl std::fmt::Debug for PendingCounts {
 
 impl Drop for PendingCounts {
     fn drop(&mut self) {
-        self.by_request.take().into_values().for_each(|entries| drop(entries.store(&self.app)));
+        self.by_request.take().into_values().for_each(|entries| entries.store_or_lose(&self.app));
     }
 }
 
@@ -178,9 +214,10 @@ async fn store_abandoned(pending: Weak<PendingCounts>) {
         tokio::time::sleep(WAIT).await;
         let Some(pending) = pending.upgrade() else { return };
         let mut by_request = pending.by_request.borrow_mut();
-        for (_, entries) in by_request.extract_if(|_, entries| std::mem::replace(&mut entries.has_waited, true)) {
+        let is_due = |_: &Id, it: &mut Entries| !it.is_settling && std::mem::replace(&mut it.has_waited, true);
+        for (_, entries) in by_request.extract_if(is_due) {
             let app = Arc::clone(&pending.app);
-            tokio::task::spawn_blocking(move || entries.store(&app));
+            tokio::task::spawn_blocking(move || entries.store_or_lose(&app));
         }
         if by_request.is_empty() {
             return pending.has_timer.set(false);
@@ -210,7 +247,12 @@ impl Entries {
         if self.keys.tenant.is_default() { text } else { format!("{}.{text}", self.keys.tenant.id().to_uuid()) }
     }
 
-    /// The index notes a failure as a loss.
+    fn store_or_lose(self, app: &App) {
+        if self.store(app).is_err() {
+            (app.state::<CountsIndex>().add_loss)(app);
+        }
+    }
+
     fn store(self, app: &App) -> io::Result<()> {
         (app.state::<CountsIndex>().store)(app, &self.seal(app))
     }

@@ -213,7 +213,6 @@ pub(crate) fn store(app: &App, member: &str) -> io::Result<()> {
     let appended = app.state::<Indexer>().append(tenant, &line);
     appended.and_then(|file| if is_flushing(app) { file.sync_data() } else { Ok(()) }).inspect_err(|error| {
         tracing::error!(error = %error, "cannot write the read counts of a request");
-        add_loss(app);
     })
 }
 

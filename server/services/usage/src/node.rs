@@ -87,6 +87,7 @@ pub fn start(app: &App) -> io::Result<()> {
     DecisionObserver(decisions::note).install(app);
     CountsIndex {
         store: indexer::store,
+        add_loss: indexer::add_loss,
         catch_up: indexer::release_records,
         take_over: |worker, member| Box::pin(copies::take_over(worker, member)),
         is_handed_over: copies::is_handed_over,
