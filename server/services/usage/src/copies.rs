@@ -225,8 +225,6 @@ fn answer(app: &App, owner: u64, question: &Question) -> io::Result<Vec<u8>> {
             let folder = Folder::of(&root, tenant);
             let update = folder.read_after(known)?;
             drop(writes);
-            // After a power cut, the copy must still be the start of the file.
-            folder.flush()?;
             postcard::to_stdvec(&update)
         }
     };

@@ -1,9 +1,11 @@
 //! The files of one tenant's index: a snapshot, and the ciphertexts that came after it. Nothing here needs a key.
 //!
 //! The file of changes is named after its snapshot, so one rename replaces both, and no change is counted twice.
+//! A third file has their flushed end. Anything lost before it is replaced by zeros, which every reader takes for a gap.
 
 use std::fs::{self, File};
 use std::io::{self, Read as _, Seek as _, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use keyward_model::Id;
@@ -17,6 +19,8 @@ pub(crate) const SNAPSHOT: &str = "counts";
 /// The name of the snapshot after a stop that left no changes. Older releases take only that for complete.
 pub(crate) const FINAL_SNAPSHOT: &str = "counts.final";
 const CHANGES: &str = "changes.";
+/// Replaces the zeros that a power cut left after the flushed end.
+const TORN: u8 = b' ';
 
 #[derive(Debug)]
 pub(crate) struct Folder(pub(crate) PathBuf);
@@ -50,7 +54,7 @@ pub(crate) fn push_line(changes: &mut Vec<u8>, sealed: &str) {
 pub(crate) fn lines(changes: &[u8]) -> impl Iterator<Item = &[u8]> {
     memchr::memchr_iter(b'\n', changes).filter_map(|start| {
         let line = &changes[start + 1..];
-        let end = memchr::memchr3(b';', b'\n', 0, line)?;
+        let end = memchr::memchr3(b';', b'\n', TORN, line)?;
         (line[end] == b';').then(|| &line[..end])
     })
 }
@@ -86,8 +90,9 @@ impl Folder {
         Ok(Mark { snapshot, changes_len })
     }
 
+    /// Flushes first, so that even after a power cut the reader has the start of the file.
     pub(crate) fn read_after(&self, known: Mark) -> io::Result<Update> {
-        let end = self.end()?;
+        let end = self.flush()?;
         let mut update = Update { snapshot: None, changes: Vec::new(), end };
         if let Some(mut file) = self.snapshot()?.filter(|_| known.snapshot != end.snapshot) {
             file.read_to_end(update.snapshot.insert(Vec::new()))?;
@@ -99,24 +104,39 @@ impl Folder {
         Ok(update)
     }
 
-    /// Whether there are changes of a snapshot, but no snapshot.
-    pub(crate) fn lacks_snapshot(&self) -> io::Result<bool> {
-        Ok(self.snapshot()?.is_none() && !self.other_changes(0)?.is_empty())
-    }
-
     /// Appends to the changes, and returns their file, which is not flushed.
     pub(crate) fn append(&self, changes: &[u8]) -> io::Result<File> {
-        let end = self.end()?;
-        if end.changes_len == 0 {
-            self.create()?;
-            files::write_private(&self.changes(end.snapshot), b"")?;
-        }
-        let mut file = File::options().append(true).open(self.changes(end.snapshot))?;
+        let mut file = self.open_changes(self.checked_end()?)?;
         file.write_all(changes).map(|()| file)
     }
 
-    pub(crate) fn flush(&self) -> io::Result<()> {
-        if_present(File::open(self.changes(self.end()?.snapshot)))?.map_or(Ok(()), |file| file.sync_data())
+    /// Returns the flushed end.
+    pub(crate) fn flush(&self) -> io::Result<Mark> {
+        let end = self.checked_end()?;
+        if end != self.flushed() {
+            if_present(File::open(self.changes(end.snapshot)))?.map_or(Ok(()), |file| file.sync_data())?;
+            self.note_flushed(end);
+        }
+        Ok(end)
+    }
+
+    /// Keeps the traces of a power cut from counting as damage. Must come before any other use after a start.
+    pub(crate) fn mark_torn(&self) -> io::Result<()> {
+        let end = self.end()?;
+        let flushed = self.flushed();
+        let from = if flushed.snapshot == end.snapshot { flushed.changes_len } else { 0 };
+        if from >= end.changes_len {
+            return Ok(());
+        }
+        let mut changes = fs::read(self.changes(end.snapshot))?;
+        let Some(rest) = changes.get_mut(from as usize..).filter(|rest| rest.contains(&0)) else { return Ok(()) };
+        rest.iter_mut().filter(|byte| **byte == 0).for_each(|byte| *byte = TORN);
+        files::write_private(&self.changes(end.snapshot), &changes)
+    }
+
+    pub(crate) fn remove(&self) -> io::Result<()> {
+        if_present(fs::remove_file(self.flushed_path()))?;
+        fs::remove_dir_all(&self.0)
     }
 
     /// Replaces both files, and returns the mark of a reader that has only the snapshot.
@@ -126,7 +146,9 @@ impl Folder {
         files::write_private(&self.changes(snapshot), changes)?;
         let written = files::write_private(&self.0.join(SNAPSHOT), sealed);
         self.other_changes(self.end()?.snapshot)?.iter().try_for_each(fs::remove_file)?;
-        written.map(|()| Mark { snapshot, changes_len: HEADER.len() as u64 })
+        written?;
+        self.note_flushed(Mark { snapshot, changes_len: changes.len() as u64 });
+        Ok(Mark { snapshot, changes_len: HEADER.len() as u64 })
     }
 
     /// Adds the content of another node's folder to this copy, which ends at `known`.
@@ -137,7 +159,59 @@ impl Folder {
         if update.end.snapshot != known.snapshot || update.end.changes_len < known.changes_len {
             return Err(io::Error::other("the member has lost a part of its files"));
         }
-        if update.changes.is_empty() { Ok(()) } else { self.append(&update.changes)?.sync_data() }
+        if !update.changes.is_empty() {
+            self.open_changes(known)?.write_all(&update.changes)?;
+        }
+        self.flush().map(drop)
+    }
+
+    /// The end, after zeros were added for anything that was flushed and is gone.
+    fn checked_end(&self) -> io::Result<Mark> {
+        let mut end = self.end()?;
+        let flushed = self.flushed();
+        // Another snapshot is a later one, or one of an older release.
+        let is_whole =
+            if end.snapshot == flushed.snapshot { end.changes_len >= flushed.changes_len } else { end.snapshot != 0 };
+        if is_whole {
+            return Ok(end);
+        }
+        let file = self.open_changes(end)?;
+        // One more, for readers that are at the old end.
+        end.changes_len = end.changes_len.max(flushed.changes_len) + 1;
+        file.set_len(end.changes_len)?;
+        file.sync_data()?;
+        self.note_flushed(end);
+        Ok(end)
+    }
+
+    /// May be earlier than the true one.
+    fn flushed(&self) -> Mark {
+        match postcard::from_bytes::<[Mark; 2]>(&fs::read(self.flushed_path()).unwrap_or_default()) {
+            Ok([mark, again]) if mark == again => mark,
+            _ => Mark::default(),
+        }
+    }
+
+    /// The mark is written twice, which reveals damage. A failure only leaves an earlier one.
+    fn note_flushed(&self, end: Mark) {
+        let file = File::options().write(true).create(true).truncate(false).mode(0o600).open(self.flushed_path());
+        drop(file.and_then(|mut file| file.write_all(&postcard::to_stdvec(&[end; 2]).unwrap_or_default())));
+    }
+
+    /// That of a tenant is outside `tenants/`, so that it outlasts the folder.
+    fn flushed_path(&self) -> PathBuf {
+        match self.0.parent().filter(|parent| parent.ends_with("tenants") && !self.0.ends_with("usage")) {
+            Some(tenants) => tenants.with_file_name("flushed").with_extension(self.0.file_name().unwrap_or_default()),
+            None => self.0.join("flushed"),
+        }
+    }
+
+    fn open_changes(&self, end: Mark) -> io::Result<File> {
+        if end.changes_len == 0 {
+            self.create()?;
+            files::write_private(&self.changes(end.snapshot), b"")?;
+        }
+        File::options().append(true).open(self.changes(end.snapshot))
     }
 
     fn create(&self) -> io::Result<()> {

@@ -34,11 +34,11 @@ impl Index {
 
     /// Counts the content of files. Anything unreadable is a loss until `now`.
     pub(crate) fn add(&mut self, update: Update, keyring: &Keyring, now: Timestamp) {
-        let mut is_whole = true;
+        let mut is_whole = memchr::memchr(0, &update.changes).is_none();
         if let Some(sealed) = update.snapshot {
             self.snapshot_len = sealed.len() as u64;
             let loaded = file::load(sealed, keyring, &self.counter);
-            is_whole = loaded.is_ok_and(|has_changes| !has_changes || update.changes.starts_with(HEADER));
+            is_whole &= loaded.is_ok_and(|has_changes| !has_changes || update.changes.starts_with(HEADER));
         }
         for sealed in folder::lines(&update.changes) {
             if sealed.last_chunk().is_none_or(|end| self.counted.insert(*end)) {
@@ -60,9 +60,6 @@ impl Index {
         let is_first = self.mark == Mark::default();
         let writes = lock(&indexer.writes);
         let update = folder.read_after(self.mark)?;
-        if is_first && !self.is_damaged && folder.lacks_snapshot()? {
-            self.note_damage(app.barrier.now());
-        }
         drop(writes);
         if is_first || update.snapshot.is_some() {
             // A write of a snapshot can fail after its rename.

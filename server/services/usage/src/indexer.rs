@@ -92,6 +92,10 @@ impl Indexer {
             // A later run that counts then knows of the gap.
             return if_present(fs::remove_file(self.root.join(POSITION))).map(drop);
         }
+        for tenant in folder::tenants(&self.root).unwrap_or_default() {
+            // A failure becomes a gap.
+            drop(Folder::of(&self.root, tenant).mark_torn());
+        }
         let journal = app.journal();
         let history = History { since: app.started, is_from_start: !app.is_initialised(), ..History::default() };
         let mut position = Position::load(&self.root).unwrap_or(Position { history, ..Position::default() });

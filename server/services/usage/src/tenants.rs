@@ -1,8 +1,8 @@
 //! The files and losses of each tenant.
 
 use std::collections::BTreeSet;
+use std::io;
 use std::path::PathBuf;
-use std::{fs, io};
 
 use keyward_core::runtime::app::App;
 use keyward_model::{Id, Timestamp};
@@ -43,7 +43,7 @@ pub fn remove_deleted(app: &App) -> io::Result<()> {
         folders.extend(folder::tenants(&root)?.into_iter().map(|tenant| (tenant, Folder::of(&root, tenant))));
     }
     let ids = BTreeSet::from_iter(existing(app, folders.iter().map(|(tenant, _)| *tenant).collect())?);
-    folders.iter().filter(|(tenant, _)| !ids.contains(tenant)).try_for_each(|(_, folder)| fs::remove_dir_all(&folder.0))
+    folders.iter().filter(|(tenant, _)| !ids.contains(tenant)).try_for_each(|(_, folder)| folder.remove())
 }
 
 /// Those of `tenants` that this node's state has.

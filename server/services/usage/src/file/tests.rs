@@ -44,14 +44,38 @@ fn damaged_or_deleted_changes_are_a_gap_and_torn_ones_are_not() {
     let snapshot = seal(&Counter::default(), Timestamp(1), &keyring, &entropy).unwrap();
     let cases: [(&[u8], bool); 4] = [(HEADER, false), (b"#\nAB\nCD\0\0EF;", false), (b"#\nABCD;", true), (b"", true)];
     for (changes, is_gap) in cases {
-        folder.replace(&snapshot, changes).unwrap();
-        let mut index = Index::new(Counter::default());
-        index.add(folder.read_after(Mark::default()).unwrap(), &keyring, Timestamp(2));
-        assert_eq!(lock(&index.counter.history).lost_until().is_some(), is_gap, "{changes:?}");
+        folder.replace(&snapshot, b"").unwrap();
+        folder.append(changes).unwrap();
+        assert_eq!(has_gap_after_start(&folder, &keyring), is_gap, "{changes:?}");
     }
-    assert!(!folder.lacks_snapshot().unwrap());
+    folder.replace(&snapshot, HEADER).unwrap();
+    assert!(!has_gap_after_start(&folder, &keyring));
     fs::remove_file(folder.0.join(folder::SNAPSHOT)).unwrap();
-    assert!(folder.lacks_snapshot().unwrap());
+    assert!(has_gap_after_start(&folder, &keyring));
+}
+
+#[test]
+fn the_loss_of_flushed_changes_is_a_lasting_gap() {
+    let keyring = Keyring::generate(Id([7; 16]), Timestamp(0), &SeededEntropy::new(1));
+    for left in [Some("\nA"), Some("\nA\0C"), None] {
+        let root = tempfile::tempdir().unwrap();
+        let folder = Folder::of(root.path(), Id([3; 16]));
+        folder.append(b"\nABC").unwrap();
+        assert!(!has_gap_after_start(&folder, &keyring));
+        match left {
+            Some(left) => fs::write(folder.0.join("changes.0"), left).unwrap(),
+            None => fs::remove_dir_all(root.path().join("tenants")).unwrap(),
+        }
+        folder.append(b"\nDEFGH").unwrap();
+        assert!(has_gap_after_start(&folder, &keyring), "{left:?}");
+    }
+}
+
+fn has_gap_after_start(folder: &Folder, keyring: &Keyring) -> bool {
+    folder.mark_torn().unwrap();
+    let mut index = Index::new(Counter::default());
+    index.add(folder.read_after(Mark::default()).unwrap(), keyring, Timestamp(2));
+    lock(&index.counter.history).lost_until().is_some()
 }
 
 #[test]
