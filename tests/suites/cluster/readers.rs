@@ -131,3 +131,27 @@ fn crashes_and_retention_neither_lose_nor_repeat_the_reads_of_a_tenant() {
         assert_eq!(summary(&found["data"]), json!([reads, false, [], false]));
     }
 }
+
+#[test]
+fn wrapped_reads_are_counted_once_even_if_the_index_cannot_be_written() {
+    let cluster = Cluster::start_with(1, "");
+    let mut root = cluster.client(0);
+    root.post("sys/mounts/kv", &json!({ "type": "kv-v2" })).expect(204);
+    root.post("kv/data/db", &json!({ "data": { "a": "b" } })).expect(200);
+    let read_concurrently = || {
+        std::thread::scope(|scope| {
+            for mut reader in [0; 8].map(|_| cluster.client(0)) {
+                scope.spawn(move || {
+                    reader.call_with("GET", "kv/data/db", &[("X-Vault-Wrap-TTL", "60")], None).expect(200);
+                });
+            }
+        });
+    };
+    // A link to itself cannot be opened, not even by root.
+    let obstacle = cluster.nodes[0].data.join("usage/counts");
+    std::os::unix::fs::symlink(&obstacle, &obstacle).unwrap();
+    read_concurrently();
+    std::fs::remove_file(obstacle).unwrap();
+    read_concurrently();
+    assert_eq!(summary(&root.get("sys/readers/kv/db").expect(200).json()["data"]), json!([16, false, [], false]));
+}
