@@ -119,6 +119,11 @@ impl History {
         Some(self.token.as_str()).filter(|token| !token.is_empty())
     }
 
+    /// A random choice that follows from its seed.
+    pub fn toss(&mut self) -> bool {
+        self.rng.below(2) == 0
+    }
+
     /// Lets one random thing happen.
     pub fn act(&mut self, api: &mut dyn Api) {
         let acts = if self.rng.below(4) == 0 { credentials::ACTS } else { values::ACTS };

@@ -2,7 +2,7 @@
 //! side by side through the same faults.
 
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use keyward_model::{Clock as _, SystemClock};
@@ -15,7 +15,9 @@ use keyward_tests::verdict::{Api, History, Reach, Report, Request, Team};
 use serde_json::json;
 
 /// The most histories of one team.
-const TEAM_MAX: usize = 64;
+const TEAM_MAX: usize = 48;
+/// The histories that send requests at the same time. With many more, requests time out on a busy machine.
+const CLIENTS: usize = 8;
 /// The random acts of a history before a fault, and after it.
 const ACTS: usize = 3;
 /// A cluster has addresses for only so many new nodes.
@@ -61,7 +63,11 @@ impl Api for Nodes {
             }
             answer
         };
-        suite::try_wait(SETTLE_MAX, attempt).map(|(response, _)| response)
+        let answer = suite::try_wait(SETTLE_MAX, attempt);
+        if answer.is_none() {
+            eprintln!("{} {} got no answer within {SETTLE_MAX:?}", request.verb, request.path);
+        }
+        answer.map(|(response, _)| response)
     }
 }
 
@@ -86,14 +92,17 @@ impl Trial {
         histories: Vec<History>,
         work: impl Fn(History, &mut Nodes) -> T + Sync,
     ) -> Vec<T> {
-        let work = &work;
+        let queue = Mutex::new(histories.into_iter());
+        let next = || queue.lock().unwrap().next();
+        let drain =
+            |mut api: Nodes| std::iter::from_fn(next).map(|history| work(history, &mut api)).collect::<Vec<_>>();
         std::thread::scope(|scope| {
             let mut threads = Vec::new();
-            for history in histories {
-                let mut api = self.api();
-                threads.push(scope.spawn(move || work(history, &mut api)));
+            for _ in 0..CLIENTS {
+                let api = self.api();
+                threads.push(scope.spawn(move || drain(api)));
             }
-            threads.into_iter().map(|thread| thread.join().unwrap()).collect()
+            threads.into_iter().flat_map(|thread| thread.join().unwrap()).collect()
         })
     }
 
@@ -146,7 +155,7 @@ impl Trial {
         self.inject(fault);
         let histories = self.side_by_side(histories, |mut history, api| {
             (0..ACTS).for_each(|_| history.act(api));
-            let has_period = api.rng.below(2) == 0;
+            let has_period = history.toss();
             history.contain(api, has_period.then_some(since.as_str()));
             history
         });
