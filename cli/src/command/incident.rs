@@ -304,8 +304,11 @@ fn open(session: &mut Session, mut request: api::Open, common: &Common) -> Resul
             return Err(CliError::Usage("nothing was changed".into()));
         }
     }
-    let incident = decode(&client.post(PATH, &json!(request))?)?;
+    let incident: Incident = decode(&client.post(PATH, &json!(request))?)?;
     describe::print(session, &incident, false)?;
+    if incident.summary.block_only && !request.block_only {
+        return Err(CliError::Quiet(EXIT_EXPOSED));
+    }
     check_steps(&incident)
 }
 

@@ -14,6 +14,7 @@ use keyward_policy::Operation;
 
 use crate::inventory::each_token;
 use crate::record::Record;
+use crate::shared::SHARED_MAX;
 
 /// The reasons for a confirmation. If the caller is an administrator who stays, it reads no other token.
 pub(crate) async fn of(context: &Context<'_>, block: &Block) -> Result<Vec<String>, Refusal> {
@@ -61,7 +62,12 @@ pub(crate) async fn of(context: &Context<'_>, block: &Block) -> Result<Vec<Strin
 
 /// The consequences that need no confirmation, since a script must be able to contain an approver.
 pub(crate) fn warnings(worker: &Worker, record: &Record) -> Result<Vec<String>, Refusal> {
-    Ok(keyward_approvals::shortage_without(worker, &record.principal.block.ids)?.into_iter().collect())
+    let block = &record.principal.block;
+    let rest =
+        if record.summary.block_only { "blocked, and only `keyward incident contain` ends anything" } else { "ended" };
+    let limit = (block.spared.len() >= SHARED_MAX)
+        .then(|| format!("only {SHARED_MAX} credentials can be kept: others are {rest}"));
+    Ok(keyward_approvals::shortage_without(worker, &block.ids)?.into_iter().chain(limit).collect())
 }
 
 fn is_administrator(worker: &Worker, session: &Session) -> Result<bool, Refusal> {

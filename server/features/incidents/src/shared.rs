@@ -6,6 +6,7 @@ use std::collections::HashSet;
 
 use keyward_api::incidents::ItemState;
 use keyward_core::error::Refusal;
+use keyward_core::formats;
 use keyward_core::identity::origins;
 use keyward_core::pipeline::certificates::{Certificate, KeyHolder};
 use keyward_core::runtime::worker::Worker;
@@ -108,6 +109,7 @@ pub(crate) async fn spare(worker: &Worker, record: &mut Record) -> Result<(), Re
         unused.remove(&id);
         match shared.form {
             _ if !shared.is_wanted(record, &id) => {}
+            Form::Credential { .. } if record.progress.choices.contains_key(&id) => spared.insert(0, shared.id),
             Form::Credential { .. } => spared.push(shared.id),
             Form::Schedule if !has_successor => return Err(Refusal::malformed(SCHEDULE_NEEDS_SUCCESSOR)),
             Form::Schedule | Form::Certificate(_) => {}
@@ -115,6 +117,11 @@ pub(crate) async fn spare(worker: &Worker, record: &mut Record) -> Result<(), Re
     }
     if let Some(id) = unused.keys().next() {
         return Err(unknown(id));
+    }
+    if spared.len() > SHARED_MAX && !has_successor {
+        // A refusal would leave a thief unblocked. Earlier formats have no block without loss.
+        spared.truncate(SHARED_MAX);
+        record.summary.block_only |= worker.tables()?.format >= formats::EVIDENCE;
     }
     record.principal.block.spared = spared;
     check_limit(record)
@@ -166,7 +173,7 @@ pub(crate) fn check_limit(record: &Record) -> Result<(), Refusal> {
     }
     Err(Refusal::malformed(format!(
         "nothing was changed, because an incident can keep or name at most {SHARED_MAX} items: \
-         to block all without loss, give `block_only` and neither `since` nor `successor`"
+         to block all without loss, give `block_only` and no `successor`"
     )))
 }
 

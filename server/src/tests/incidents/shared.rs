@@ -219,3 +219,20 @@ fn unblocking_needs_an_approval_and_a_plan_counts_the_approvers() {
         assert!(carol.works().await);
     });
 }
+
+#[test]
+fn too_many_earlier_credentials_do_not_prevent_the_block() {
+    with_alice(async |root, alice, clock| {
+        for _ in 0..1001 {
+            alice.secret_id().await;
+            clock.advance(1);
+        }
+        clock.advance(7200);
+        let incident = root.post(PATH, json!({ "principal": "alice", "since": "1h" })).await["data"].take();
+        assert!(!alice.works().await && incident["warnings"].to_string().contains("only 1000"));
+        assert_eq!(
+            pairs(&incident["items"], "kind", "state"),
+            "secret id handed_over, secret id pending, token pending"
+        );
+    });
+}
