@@ -2,6 +2,7 @@
 
 mod copies;
 mod evidence;
+mod logins;
 mod shared;
 
 use std::cell::RefCell;

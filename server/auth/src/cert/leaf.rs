@@ -100,14 +100,17 @@ impl<'a> Leaf<'a> {
                 _ => {}
             }
         }
-        let hex = |id: &[u8]| id.iter().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().join(":");
         BTreeMap::from([
             ("common_name".to_owned(), self.common_name.clone()),
             ("serial_number".to_owned(), self.certificate.parsed.serial.to_string()),
-            ("subject_key_id".to_owned(), hex(subject)),
-            ("authority_key_id".to_owned(), hex(authority)),
+            ("subject_key_id".to_owned(), colon_hex(subject)),
+            ("authority_key_id".to_owned(), colon_hex(authority)),
         ])
     }
+}
+
+pub(super) fn colon_hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().join(":")
 }
 
 #[cfg(test)]

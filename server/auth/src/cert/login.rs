@@ -4,9 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use keyward_core::error::Refusal;
+use keyward_core::identity::origins;
 use keyward_core::identity::subjects::asserted::IssuerClaims;
 use keyward_core::identity::subjects::rows::entity_at;
 use keyward_core::identity::token::Token;
+use keyward_core::pipeline::certificates::Certificates;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::login::{Claim, LoginIdentity, Settings, causes};
 use keyward_core::tables::mounts::Mount;
@@ -17,6 +19,7 @@ use keyward_state::Draft;
 use super::chain::PresentedChain;
 use super::config::{self, Config};
 use super::crl::RevocationLists;
+use super::leaf::colon_hex;
 use super::role::Role;
 use super::svid;
 use crate::entries;
@@ -36,6 +39,14 @@ pub(super) async fn login<'a>(context: &'a Context<'a>) -> Result<Claim<'a>, Ref
     let (name, role) = select_role(context, &presented).await?;
     entries::check_source(context, &name, &role.token)?;
     let leaf = &presented.leaf;
+    let serial = leaf.certificate.parsed.serial.to_bytes_be();
+    for issuer in worker.tables()?.mounts.iter().filter(|issuer| issuer.closed.is_none()) {
+        if let Some(declared) = Certificates::of(issuer)
+            && (declared.is_revoked)(worker, issuer.id, &serial, leaf.certificate.parsed.public_key().raw)?
+        {
+            return Err(causes::reject(context, INVALID_CERTIFICATE, &format!("it is revoked by {}", issuer.path)));
+        }
+    }
     for uri in svid::uris(&leaf.certificate) {
         if let Some(cause) = svid_obstacle(worker, uri, svid::issued(&leaf.certificate))? {
             return Err(causes::reject(context, INVALID_CERTIFICATE, &format!("the SVID is refused: {cause}")));
@@ -76,7 +87,8 @@ pub(super) async fn login<'a>(context: &'a Context<'a>) -> Result<Claim<'a>, Ref
             who.alias.clone_from(former);
         }
         Ok(who)
-    }))
+    })
+    .with_lineage(vec![origins::of_accessor(&colon_hex(&serial))]))
 }
 
 /// Selects the role named in the request, or else the first match: roles that pin this certificate first, then in name

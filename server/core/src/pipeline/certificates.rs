@@ -35,6 +35,8 @@ pub struct Certificates {
     pub unrecorded_roles: fn(&Worker, Id) -> Result<Vec<String>, Refusal>,
     /// The request that revokes one; `None` if it stays valid until its end.
     pub revocation: fn(&Certificate) -> Option<Revocation>,
+    /// Whether the mount has revoked a certificate.
+    pub is_revoked: IsRevoked,
     /// Lists the valid credentials that callers made, and that get certificates without a token.
     pub enrolments: fn(&Worker, Id) -> Result<Vec<Enrolment>, Refusal>,
 }
@@ -56,6 +58,8 @@ pub struct Enrolment {
 
 /// Reads the first page of a mount, or the one after a [`Page::next`].
 pub type ReadPage = fn(&Worker, Id, Option<&[u8]>) -> Result<Page, Refusal>;
+/// Takes the big-endian serial number and the encoded public key, since a signature has several valid encodings.
+pub type IsRevoked = fn(&Worker, Id, &[u8], &[u8]) -> Result<bool, Refusal>;
 /// Decodes the body of a row; `None` leaves it out.
 pub type DecodeRow<'a> = dyn FnMut(&[u8]) -> Result<Option<Certificate>, Refusal> + 'a;
 

@@ -42,6 +42,7 @@ pub(crate) const CERTIFICATES: Certificates = Certificates {
     unrecorded_roles: |_, _| Ok(Vec::new()),
     // No host asks this server about a certificate.
     revocation: |_| None,
+    is_revoked: |_, _, _, _| Ok(false),
     enrolments: |_, _| Ok(Vec::new()),
 };
 

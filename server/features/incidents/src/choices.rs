@@ -42,12 +42,19 @@ pub(crate) async fn keep(context: &Context<'_>, id: &str) -> Result<Incident, Re
         return Err(Refusal::malformed(shared::SCHEDULE_NEEDS_SUCCESSOR));
     }
     let block = &mut update.record.principal.block;
-    let unblocked: Vec<Id> = credentials.iter().copied().filter(|id| !block.spared.contains(id)).collect();
+    let mut unblocked: Vec<Id> = credentials.iter().copied().filter(|id| !block.spared.contains(id)).collect();
     block.spared.extend(&unblocked);
+    for certificate in &update.record.principal.certificates {
+        let item_id = Some(shared::item_id(context.worker, *certificate)?);
+        if items.iter().any(|item| item.id == item_id) {
+            unblocked.extend(block.ids.extract_if(.., |blocked| *blocked == *certificate));
+        }
+    }
     let mut step = format!("kept shared items ({})", items.len());
     if let Some(successor) = &successor {
         block.holders.retain(|(credential, _)| !credentials.contains(credential));
         block.holders.extend(credentials.iter().map(|credential| (*credential, successor.entity)));
+        update.record.progress.holders.extend(items.iter().filter_map(|it| Some((it.id.clone()?, successor.entity))));
         step = format!("{step} for {}", successor.name);
     }
     shared::check_limit(&update.record)?;

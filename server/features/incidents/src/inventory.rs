@@ -22,11 +22,11 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::task::yield_now;
 
-use crate::declared;
 use crate::principal::{REVOKE_PATH, counted_name};
 use crate::record::{self, Record};
 use crate::removed::RemovedMounts;
 use crate::shared::SharedItem;
+use crate::{certificates, declared};
 
 /// The rows that are read before other requests of the thread get a turn.
 const PAGE_ROWS: usize = 256;
@@ -364,31 +364,27 @@ impl Scan<'_> {
         let (worker, Some(declared)) = (self.worker, Certificates::of(mount)) else { return Ok(()) };
         // Validity is backdated, so after a lift only the certificates that were found before count.
         let known: HashSet<&str> = self.record.lists.items.iter().map(|item| item.name.as_str()).collect();
-        declared
-            .each(worker, mount.id, &mut |certificate| {
-                let ids = certificate.requester.as_ref().map_or(&[][..], |requester| &requester.origins);
-                if !certificate.is_live(self.now) || !self.block.covers(ids, Timestamp(0)) {
-                    return;
-                }
-                let subject = certificate.names.first().map_or("", String::as_str);
-                let name = format!("{subject} ({}{})", mount.path, certificate.serial);
-                let (end, expires) = match (declared.revocation)(&certificate) {
-                    Some(request) => (End::post(format!("{}{}", mount.path, request.path), request.body), None),
-                    None => (End::Expiry, Some(certificate.not_after)),
-                };
-                let is_shared = certificate.kind != keyward_core::pipeline::certificates::Kind::User;
-                let can_be_kept = expires.is_none() && !self.leased.contains(&certificate.serial.replace(':', ""));
-                let shared = can_be_kept.then(|| SharedItem::certificate(&certificate));
-                if self.block.issued_before.is_none() || known.contains(name.as_str()) {
-                    self.found.holdings.push(Holding {
-                        is_shared,
-                        expires,
-                        shared,
-                        ..Holding::new("certificate", &name, end)
-                    });
-                }
-            })
-            .await
+        let found = certificates::of_principal(worker, self.record, declared, mount.id, Some(self.now)).await?;
+        for certificate in found.into_iter().filter(|it| !it.is_revoked) {
+            let subject = certificate.names.first().map_or("", String::as_str);
+            let name = format!("{subject} ({}{})", mount.path, certificate.serial);
+            let (end, expires) = match (declared.revocation)(&certificate) {
+                Some(request) => (End::post(format!("{}{}", mount.path, request.path), request.body), None),
+                None => (End::Expiry, Some(certificate.not_after)),
+            };
+            let is_shared = certificate.kind != keyward_core::pipeline::certificates::Kind::User;
+            let can_be_kept = expires.is_none() && !self.leased.contains(&certificate.serial.replace(':', ""));
+            let shared = can_be_kept.then(|| SharedItem::certificate(&certificate));
+            if self.block.issued_before.is_none() || known.contains(name.as_str()) {
+                self.found.holdings.push(Holding {
+                    is_shared,
+                    expires,
+                    shared,
+                    ..Holding::new("certificate", &name, end)
+                });
+            }
+        }
+        Ok(())
     }
 
     fn requests(&mut self) -> Result<(), Refusal> {

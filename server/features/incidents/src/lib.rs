@@ -7,13 +7,14 @@
 //! | `endpoints`, `input`, `open`, `update`, `view` | the routes, their parameters, the first and later steps, the responses |
 //! | `record`, `run` | the stored form; the caller of the steps, and the workflow that continues them |
 //! | `principal`, `lockout` | the meaning of a name; blocks that need a confirmation |
-//! | `inventory`, `removed`, `replicas`, `contain` | the things that a principal holds or made, and their end |
+//! | `inventory`, `certificates`, `removed`, `replicas`, `contain` | the things that a principal holds or made, and their end |
 //! | `declared`, `sessions` | further credentials that endpoints declare; the sessions of replaced passwords |
 //! | `changes`, `issued` | its changes, writes and unstored credentials, from the audit log |
 //! | `shared`, `choices`, `successor`, `review` | the things that others may hold, and the decisions of a person |
 //! | `secrets`, `rotate` | the exposed values, and their replacement |
 //! | `copies`, `retire` | the other places of these values, and their end |
 
+mod certificates;
 mod changes;
 mod choices;
 mod contain;

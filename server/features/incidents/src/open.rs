@@ -24,7 +24,7 @@ use crate::secrets::{self, ExposedVersion};
 use crate::shared::{self, Choice};
 use crate::successor::{self, Successor};
 use crate::update::{check_caller, name_in_audit};
-use crate::{contain, input, lockout, retire, review, rotate, view};
+use crate::{certificates, contain, input, lockout, retire, review, rotate, view};
 
 pub(crate) const FIELDS: &[Field] = &[
     Field::text("principal"),
@@ -178,13 +178,17 @@ pub(crate) async fn begin(
     (record.progress.responder, record.progress.is_containing) = (Some(Author::of(context)?), true);
     record.progress.search = Search::new(record.has_principal());
     record.summary.blocked |= blocks;
-    if ended.iter().any(|id| record.principal.block.spared.contains(id)) {
+    let ends_kept = ended.iter().any(|id| record.principal.block.spared.contains(id));
+    record.principal.block.spared.retain(|id| !ended.contains(id));
+    let may_grow = !is_new && record.summary.blocked && record.principal.missing_right(context)?.is_none();
+    let has_grown = may_grow && Box::pin(certificates::block_logins(run.worker, record)).await?;
+    if ends_kept || has_grown {
         review::reopen_changes(record);
         run.save_lists(record).await?;
     }
     let item_block = Id::random(run.worker.app.barrier.entropy());
-    if !ended.is_empty() {
-        record.principal.block.spared.retain(|id| !ended.contains(id));
+    let blocks_items = has_grown || !ended.is_empty();
+    if blocks_items {
         record.progress.item_block = Some(item_block);
         record.progress.is_distributed = false;
         // They worked until now, so their reads count too.
@@ -200,10 +204,10 @@ pub(crate) async fn begin(
     }
     name_in_audit(context, record);
     let decide = |draft: &mut Draft<'_>| {
-        if !ended.is_empty() {
+        if blocks_items {
             Block { ids: ended.to_vec(), ..Block::default() }.put(draft, item_block)?;
         }
-        if blocks || !ended.is_empty() {
+        if blocks || blocks_items {
             record.progress.blocked_at = Some(draft.now());
             record.principal.block.put(draft, record.id)?;
         }
@@ -223,7 +227,8 @@ fn is_same(known: &Record, new: &Record) -> bool {
     let (one, other) = (&known.principal.block, &new.principal.block);
     known.is_open()
         && known.summary.kind == new.summary.kind
-        && (&one.ids, one.successor, one.issued_before) == (&other.ids, other.successor, None)
+        && known.principal.own_ids().eq(new.principal.own_ids())
+        && (one.successor, one.issued_before) == (other.successor, None)
         && (new.has_principal() || known.summary.target == new.summary.target)
 }
 
@@ -284,6 +289,7 @@ async fn prepare(context: &Context<'_>, run: &Run<'_>) -> Result<Record, Refusal
         record.principal.block.successor = Some(successor.entity);
         record.progress.successor = Some(successor.author);
     }
+    certificates::find_predecessors(run.worker, &mut record)?;
     shared::spare(run.worker, &mut record).await?;
     Ok(record)
 }

@@ -40,6 +40,9 @@ pub(crate) struct Principal {
     pub(crate) name: String,
     /// The first of its ids identifies it.
     pub(crate) block: Block,
+    /// The ids in the block that are those of its certificates.
+    #[serde(default)]
+    pub(crate) certificates: Vec<Id>,
     pub(crate) entity: Option<Id>,
     /// The path on which `update` lets a caller stop its logins; `None` for a token.
     pub(crate) login_path: Option<String>,
@@ -366,6 +369,11 @@ fn account_path(mount: &Mount, noun: &str, name: &str) -> String {
 impl Principal {
     fn new(name: String, ids: Vec<Id>) -> Self {
         Self { name, block: Block { ids, ..Block::default() }, ..Self::default() }
+    }
+
+    /// The ids in the block that do not depend on what is kept.
+    pub(crate) fn own_ids(&self) -> impl Iterator<Item = &Id> {
+        self.block.ids.iter().filter(|id| !self.certificates.contains(id))
     }
 
     /// Forgets the time of its creation if it acted earlier, as an account does whose entity was deleted and made again.

@@ -83,6 +83,12 @@ pub(crate) struct Progress {
     pub(crate) successor: Option<Author>,
     /// The decisions about shared items, by their ids.
     pub(crate) choices: BTreeMap<String, Choice>,
+    /// The entities that took over single items, by the items' ids.
+    pub(crate) holders: BTreeMap<String, Id>,
+    /// The incidents in which the principal took over items.
+    pub(crate) predecessors: Vec<Id>,
+    /// Whether the block may lack certificates that have logged in.
+    pub(crate) lacks_logins: bool,
     /// The id of the newest block of single items, which replicas need too.
     pub(crate) item_block: Option<Id>,
     /// The entity, or else the token, that opened it. Earlier releases did not store it.
@@ -114,7 +120,7 @@ impl Record {
     pub(crate) fn load(worker: &Worker, id: Id) -> Result<Self, Refusal> {
         let lists = Lists {
             findings: Findings::default(),
-            items: read_parts(worker, id, b'i')?,
+            items: items(worker, id)?,
             secrets: read_parts(worker, id, b's')?,
             changes: read_parts(worker, id, b'c')?,
             confirmed: read_parts(worker, id, b'k')?,
@@ -229,6 +235,10 @@ impl Record {
 pub(crate) fn open_ids(worker: &Worker) -> Result<Vec<(Id, Option<Timestamp>)>, Refusal> {
     let rows = read_rows(worker, works::OPEN_INCIDENTS, None, usize::MAX)?;
     rows.iter().map(|(key, body)| Ok((Id(key.last_chunk().copied().unwrap_or_default()), decode(body)?))).collect()
+}
+
+pub(crate) fn items(worker: &Worker, id: Id) -> Result<Vec<Item>, Refusal> {
+    read_parts(worker, id, b'i')
 }
 
 pub(crate) fn name(id: Id) -> String {

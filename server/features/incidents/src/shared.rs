@@ -1,6 +1,6 @@
 //! Shared items: the principal made them, but a service or another person may hold them.
 //!
-//! A credential is kept if the block spares it. No block affects a certificate, which is kept by not revoking it.
+//! A credential is kept if the block spares it. A certificate is kept by neither revoking nor blocking it.
 
 use std::collections::HashSet;
 
@@ -13,6 +13,7 @@ use keyward_core::runtime::worker::Worker;
 use keyward_model::{Id, Timestamp};
 use serde::{Deserialize, Serialize};
 
+use crate::certificates;
 use crate::inventory::{self, End, Holding, SCHEDULE};
 use crate::record::Record;
 
@@ -70,7 +71,7 @@ impl SharedItem {
         origins.iter().any(|id| *id != self.id && others.contains(id))
     }
 
-    fn is_wanted(&self, record: &Record, item_id: &str) -> bool {
+    pub(crate) fn is_wanted(&self, record: &Record, item_id: &str) -> bool {
         if let Some(choice) = record.progress.choices.get(item_id) {
             return *choice != Choice::End;
         }
@@ -93,11 +94,21 @@ pub(crate) fn item_id(worker: &Worker, id: Id) -> Result<String, Refusal> {
 
 /// Finds the credentials that a new block spares. It comes before the block, or their services would stop meanwhile.
 pub(crate) async fn spare(worker: &Worker, record: &mut Record) -> Result<(), Refusal> {
+    let mut unused = spare_credentials(worker, record).await?;
+    if Box::pin(certificates::block_logins(worker, record)).await? {
+        // Those logins may have made further shared items.
+        unused = spare_credentials(worker, record).await?;
+    }
+    unused.map_or_else(|| check_limit(record), |id| Err(unknown(&id)))
+}
+
+/// Returns a choice that names no item.
+async fn spare_credentials(worker: &Worker, record: &mut Record) -> Result<Option<String>, Refusal> {
     record.principal.block.spared.clear();
     let has_choices = !record.progress.choices.is_empty();
     let has_successor = record.progress.successor.is_some();
     if !has_choices && !has_successor && record.since.is_none() {
-        return Ok(());
+        return Ok(None);
     }
     let scope = if has_choices { inventory::Scope::All } else { inventory::Scope::Credentials };
     let holdings = Box::pin(inventory::take(worker, record, scope)).await?.holdings;
@@ -115,16 +126,13 @@ pub(crate) async fn spare(worker: &Worker, record: &mut Record) -> Result<(), Re
             Form::Schedule | Form::Certificate(_) => {}
         }
     }
-    if let Some(id) = unused.keys().next() {
-        return Err(unknown(id));
-    }
     if spared.len() > SHARED_MAX && !has_successor {
         // A refusal would leave a thief unblocked. Earlier formats have no block without loss.
         spared.truncate(SHARED_MAX);
         record.summary.block_only |= worker.tables()?.format >= formats::EVIDENCE;
     }
     record.principal.block.spared = spared;
-    check_limit(record)
+    Ok(unused.into_keys().next())
 }
 
 /// Applies the choices to an inventory, and gives each shared item a name of its own.

@@ -4,12 +4,13 @@ use keyward_approvals::changes::{self, Change};
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::runtime::queue::RowLock;
+use keyward_model::Id;
 use keyward_notifications::{Notification, enqueue};
 use keyward_state::Draft;
 
 use crate::record::{self, Record};
 use crate::run::Run;
-use crate::{input, review};
+use crate::{input, review, shared};
 
 pub(crate) struct Update<'a> {
     context: &'a Context<'a>,
@@ -36,11 +37,17 @@ pub(crate) fn name_in_audit(context: &Context<'_>, record: &Record) {
 /// Refuses a caller that stems from the principal, even if the block spares it or was lifted.
 pub(crate) fn check_caller(context: &Context<'_>, record: &Record) -> Result<(), Refusal> {
     let origins = context.worker.origins(context.session()?)?;
-    if origins.iter().any(|id| record.principal.block.ids.contains(id)) {
+    if origins.iter().any(|id| record.principal.block.ids.contains(id)) || stems_from_item(context, record, &origins)? {
         let text = "this token stems from the incident's principal, so somebody else must do this";
         return Err(Refusal::Forbidden(text.into()));
     }
     Ok(())
+}
+
+/// Whether one of the origins is a shared item. A login with a kept certificate has no other link to the principal.
+fn stems_from_item(context: &Context<'_>, record: &Record, origins: &[Id]) -> Result<bool, Refusal> {
+    let ids = origins.iter().map(|id| shared::item_id(context.worker, *id)).collect::<Result<Vec<_>, _>>()?;
+    Ok(record.lists.items.iter().filter_map(|item| item.id.as_ref()).any(|id| ids.contains(id)))
 }
 
 impl<'a> Update<'a> {

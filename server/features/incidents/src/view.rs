@@ -165,6 +165,9 @@ fn gaps(record: &Record, now: Timestamp) -> Vec<String> {
     let mut gaps = record.progress.count_gaps.clone();
     gaps.extend_from_slice(&record.progress.item_gaps);
     gaps.extend(changes::gaps(record, now));
+    if record.progress.lacks_logins {
+        gaps.push("too many of its certificates have logged in to block them all: contain their `cert` roles".into());
+    }
     if record.lists.secrets.iter().any(|secret| !secret.is_visible) {
         gaps.push("secrets are left out: this token may not see them, or the remote decision point is down".into());
     }

@@ -19,8 +19,14 @@ pub(crate) static DECLARATION: Certificates = Certificates {
     page,
     unrecorded_roles: |worker, mount| roles(worker, mount, &|name, role| role.no_store.then_some(name)),
     revocation: |found| Some(Revocation { path: "revoke".into(), body: json!({ "serial_number": found.serial }) }),
+    is_revoked,
     enrolments: crate::acme::enrolments,
 };
+
+fn is_revoked(worker: &Worker, mount: Id, serial: &[u8], key: &[u8]) -> Result<bool, Refusal> {
+    let Some(found) = stored::find(worker, mount, serial)? else { return Ok(false) };
+    Ok(found.revoked.is_some() && stored::parse(&found.der)?.public_key().raw == key)
+}
 
 fn issuers(worker: &Worker, mount: Id) -> Result<Vec<Certificate>, Refusal> {
     let authority = Authority::find(worker, mount)?;

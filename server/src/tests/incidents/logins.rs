@@ -1,0 +1,56 @@
+//! Logins with the certificates and accounts that a principal made.
+
+use std::rc::Rc;
+
+use keyward_node::tls::client::ClientCertificate;
+use rustls_pki_types::CertificateDer;
+use serde_json::{Value, json};
+
+use super::{Client, add_authority, pairs, with_alice};
+use crate::testing::people::person;
+use crate::testing::{execute_request, request_with};
+
+/// A certificate that Alice requests, and that may log in.
+async fn certificate(root: &Client<'_>, alice: &Client<'_>) -> CertificateDer<'static> {
+    Box::pin(add_authority(root, false)).await;
+    let issued: Value = alice.post("pki/issue/web", json!({ "common_name": "a.test" })).await["data"].take();
+    root.post("sys/auth/cert", json!({ "type": "cert" })).await;
+    root.post("auth/cert/certs/job", json!({ "certificate": issued["issuing_ca"], "token_policies": "all" })).await;
+    x509_parser::pem::parse_x509_pem(issued["certificate"].as_str().unwrap().as_bytes()).unwrap().1.contents.into()
+}
+
+async fn present<'a>(root: &Client<'a>, certificate: &CertificateDer<'static>) -> Option<Client<'a>> {
+    let mut request = request_with(root.worker, &[], "POST", "auth/cert/login", "{}");
+    request.certificate = ClientCertificate::new(std::slice::from_ref(certificate)).map(Rc::new);
+    let (_, login) = Box::pin(execute_request(root.worker, request)).await;
+    Some(Client { token: login["auth"]["client_token"].as_str()?.into(), worker: root.worker })
+}
+
+#[test]
+fn logins_with_a_certificate_end_with_its_requester_and_their_reads_count() {
+    with_alice(async |root, alice, clock| {
+        let issued = Box::pin(certificate(&root, &alice)).await;
+        let thief = present(&root, &issued).await.unwrap();
+        thief.read("a").await;
+        let path = root.open(json!({ "principal": "alice" })).await;
+        assert_eq!(pairs(&root.status(&path).await["secrets"], "path", "state"), "secret/prod/a needs_owner");
+        assert_eq!(root.open(json!({ "principal": "alice" })).await, path);
+        root.post(&format!("{path}/lift"), json!({})).await;
+        clock.advance(10);
+        assert!(!thief.works().await && present(&root, &issued).await.is_none());
+    });
+}
+
+#[test]
+fn a_handed_over_certificate_settles_nothing_and_ends_with_the_successor() {
+    with_alice(async |root, alice, _| {
+        person(root.worker, "bob", &["all"], &[], false).await;
+        let issued = Box::pin(certificate(&root, &alice)).await;
+        let path = root.open(json!({ "principal": "alice", "offboard": true, "successor": "bob" })).await;
+        let service = present(&root, &issued).await.unwrap();
+        service.fails(&format!("{path}/lift"), json!({}), "stems from").await;
+        let incident = root.status(&root.open(json!({ "principal": "bob" })).await).await;
+        assert_eq!(pairs(&incident["items"], "kind", "state"), "certificate ended, token ended");
+        assert!(!service.works().await);
+    });
+}
