@@ -1,6 +1,9 @@
 //! A request that changes an incident, and the callers who may send one.
 
+use keyward_approvals::administration::Target;
 use keyward_approvals::changes::{self, Change};
+use keyward_approvals::person::Person;
+use keyward_approvals::{Applied, independence};
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::runtime::queue::RowLock;
@@ -84,14 +87,37 @@ impl<'a> Update<'a> {
         if is_opener || is_successor {
             return Ok(self);
         }
-        let cause = if review::changed_accounts(worker, &self.record)?.iter().any(|id| origins.contains(id)) {
+        let changed = review::changed_accounts(worker, &self.record)?;
+        let cause = if changed.iter().any(|id| origins.contains(id)) {
             "the principal changed your user or role, and nobody has confirmed that"
+        } else if self.is_administered(&changed)? {
+            "the principal may control a caller who changed your login: see `keyward approvals list -all -kind=identity`"
         } else if progress.search.is_running && progress.responder.is_some() && self.record.is_open() {
             "the search for the principal's changes is still running"
         } else {
             return Ok(self);
         };
         Err(Refusal::Forbidden(format!("this step is for whoever opened the incident, because {cause}").into()))
+    }
+
+    /// Whether identity notes lead to the caller from a `changed` account, a shared item or the principal.
+    fn is_administered(&self, changed: &[Id]) -> Result<bool, Refusal> {
+        let caller = Person::of(self.context)?;
+        let notes = independence::notes_leading_to(&mut Applied::of(self.context.worker)?, &caller)?;
+        let is_reviewed = review::unreviewed(&self.record).is_empty();
+        for note in notes {
+            let actor = note.actor.origins();
+            // The principal's own changes of accounts are confirmed one by one.
+            let is_pending = !is_reviewed && !matches!(note.target, Target::Account { .. });
+            if actor
+                .iter()
+                .any(|id| changed.contains(id) || (is_pending && self.record.principal.block.ids.contains(id)))
+                || stems_from_item(self.context, &self.record, &actor)?
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// The text of a step in the timeline.

@@ -75,6 +75,16 @@ pub(crate) fn given(
     Ok(direct.or_else(shared).map(|found| Dependence::Administered(Box::new(found.note.clone()))))
 }
 
+/// The notes whose actors could be acting as a person, also through a chain of notes.
+///
+/// # Errors
+/// A row cannot be read.
+pub fn notes_leading_to(state: &mut impl State, person: &Person) -> Result<Vec<Note>, Refusal> {
+    let notes = administration::in_force(state)?;
+    let identities = Identities::of(state, person)?;
+    Ok(administrators(state, &notes, &identities)?.iter().map(|found| found.note.clone()).collect())
+}
+
 /// Whether two callers are one person, whatever either has administered.
 ///
 /// # Errors

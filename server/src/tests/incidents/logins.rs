@@ -7,7 +7,7 @@ use rustls_pki_types::CertificateDer;
 use serde_json::{Value, json};
 
 use super::{Client, add_authority, pairs, with_alice};
-use crate::testing::people::person;
+use crate::testing::people::{PASSWORD, log_in, person};
 use crate::testing::{execute_request, request_with};
 
 /// A certificate that Alice requests, and that may log in.
@@ -24,6 +24,13 @@ async fn present<'a>(root: &Client<'a>, certificate: &CertificateDer<'static>) -
     request.certificate = ClientCertificate::new(std::slice::from_ref(certificate)).map(Rc::new);
     let (_, login) = Box::pin(execute_request(root.worker, request)).await;
     Some(Client { token: login["auth"]["client_token"].as_str()?.into(), worker: root.worker })
+}
+
+async fn new_user<'a>(creator: &Client<'a>, name: &str) -> Client<'a> {
+    creator
+        .post(&format!("auth/userpass/users/{name}"), json!({ "password": PASSWORD, "token_policies": "all" }))
+        .await;
+    Client { token: Box::pin(log_in(creator.worker, "userpass", name)).await.token, worker: creator.worker }
 }
 
 #[test]
@@ -52,5 +59,21 @@ fn a_handed_over_certificate_settles_nothing_and_ends_with_the_successor() {
         let incident = root.status(&root.open(json!({ "principal": "bob" })).await).await;
         assert_eq!(pairs(&incident["items"], "kind", "state"), "certificate ended, token ended");
         assert!(!service.works().await);
+    });
+}
+
+#[test]
+fn a_user_from_a_created_user_or_a_kept_token_settles_nothing() {
+    with_alice(async |root, alice, _| {
+        person(root.worker, "bob", &["all"], &[], false).await;
+        let service = alice.token("auth/token/create-orphan", json!({})).await;
+        let eve = new_user(&alice, "eve").await;
+        let path = root.open(json!({ "principal": "alice", "offboard": true, "successor": "bob" })).await;
+        root.status(&path).await;
+        let lift = format!("{path}/lift");
+        let fay = new_user(&eve, "fay").await;
+        new_user(&fay, "gus").await.fails(&lift, json!({}), "changed your login").await;
+        new_user(&service, "hal").await.fails(&lift, json!({}), "changed your login").await;
+        new_user(&root, "ida").await.post(&lift, json!({})).await;
     });
 }
