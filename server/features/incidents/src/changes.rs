@@ -126,12 +126,12 @@ pub(crate) fn texts(origins: &[OriginRef]) -> Vec<String> {
 pub(crate) async fn exists(
     run: &Run<'_>,
     mut query: Value,
-    is_wanted: fn(&Value) -> bool,
+    is_wanted: impl Fn(&Value) -> bool,
 ) -> Result<Option<bool>, Refusal> {
     let began = Instant::now();
     while began.elapsed() < BRIEF_SEARCH {
         let mut page = run.post("", SEARCH_PATH, &query).await?.1["data"].take();
-        if records(&page).any(is_wanted) {
+        if records(&page).any(&is_wanted) {
             return Ok(Some(true));
         }
         if page["next"].is_null() {

@@ -159,6 +159,9 @@ async fn confirm(context: &Context<'_>, id: &str) -> Result<Incident, Refusal> {
     if !ids.is_empty() {
         update.record.require_block_right(context)?;
         review::confirm(&mut update.record, &ids, view::sees_changes(&update.run)?)?;
+        for change in update.record.lists.changes.iter().filter(|change| ids.contains(&change.record_id)) {
+            Box::pin(review::check_deleted(&update.run, &update.record, change)).await?;
+        }
     }
     for path in &paths {
         let mut versions =

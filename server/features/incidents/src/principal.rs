@@ -190,7 +190,7 @@ fn add_entity(context: &Context<'_>, text: &str, party: &Party, found: &mut Vec<
 }
 
 /// The users and roles that the text could have meant before they were deleted.
-fn deleted_accounts(worker: &Worker, text: &str) -> Result<Vec<Principal>, Refusal> {
+pub(crate) fn deleted_accounts(worker: &Worker, text: &str) -> Result<Vec<Principal>, Refusal> {
     let (tables, mut all) = (worker.tables()?, Vec::new());
     for mount in tables.mounts.iter().filter(|mount| mount.is_auth()) {
         for noun in ["role", "user"].into_iter().filter(|noun| *noun == "role" || mount.admits_people()) {

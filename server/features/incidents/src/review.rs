@@ -3,14 +3,19 @@
 use std::collections::{BTreeSet, HashSet};
 
 use keyward_api::incidents::{Change, Incident, Item, ItemState, NextStep, SecretState, Step, Verdict};
+use keyward_core::audit::origins::{of_all_epochs, of_record};
 use keyward_core::error::Refusal;
 use keyward_core::identity::origins;
+use keyward_core::pipeline::endpoint::Engine;
 use keyward_core::runtime::worker::Worker;
-use keyward_model::Id;
+use keyward_model::{Id, Timestamp};
+use serde_json::{Value, json};
 
 use crate::inventory::SCHEDULE;
-use crate::record::Record;
+use crate::record::{self, Record};
+use crate::run::Run;
 use crate::shared::{self, Choice};
+use crate::{changes, principal};
 
 /// The most items, changes and secrets, each, whose steps a response has.
 const STEPS_MAX: usize = 200;
@@ -65,6 +70,40 @@ pub(crate) fn confirm(record: &mut Record, ids: &BTreeSet<String>, sees_changes:
     Ok(())
 }
 
+/// Refuses the change of an account that was used and then deleted, until an incident about that account is closed.
+/// Deleting it has ended none of its tokens, and its reads and changes are not the principal's.
+pub(crate) async fn check_deleted(run: &Run<'_>, record: &Record, change: &Change) -> Result<(), Refusal> {
+    let worker = run.worker;
+    let tables = worker.tables()?;
+    let Some((mount, path)) = tables.mounts.resolve(&change.name) else { return Ok(()) };
+    let Some(accounts) = Engine::of(mount).and_then(|engine| engine.accounts) else { return Ok(()) };
+    let Some((_, name)) = path.split_once('/').filter(|_| change.verb != "delete") else { return Ok(()) };
+    let shown = principal::counted_name(mount, accounts.noun, name);
+    let mut candidates = principal::deleted_accounts(worker, &shown)?.into_iter();
+    let found = candidates.find(|it| it.name == shown && it.login_path.as_ref() == Some(&change.name));
+    let Some(ids) = found.map(|account| account.block.ids) else { return Ok(()) };
+    let is_about_it = |incident: &Record| ids.iter().any(|id| incident.principal.block.ids.contains(id));
+    if is_about_it(record) || (accounts.find)(worker, mount, name)?.is_some() {
+        return Ok(());
+    }
+    let mut is_settled = worker.blocks(&ids, Timestamp(0))?;
+    // Only later incidents are awaited, so that two cannot wait for each other.
+    for (id, _) in record::open_ids(worker)?.into_iter().filter(|(id, _)| id.0 > record.id.0) {
+        is_settled &= !is_about_it(&Record::head(worker, id)?);
+    }
+    let references = of_all_epochs(&*worker.app.barrier.keyring()?, &ids);
+    let query = json!({ "origins": changes::texts(&references), "since": record.summary.since });
+    let own = changes::origin_filter(run, record)?.any;
+    let is_untraced = |found: &Value| !of_record(found).iter().any(|origin| own.contains(origin));
+    if is_settled || changes::exists(run, query, is_untraced).await? == Some(false) {
+        return Ok(());
+    }
+    Err(Refusal::malformed(format!(
+        "nothing was confirmed, because `{shown}` may have been used before it was deleted, and its tokens outlast it: \
+         first open an incident about that principal, and close it"
+    )))
+}
+
 /// Withdraws the confirmations of changes, because a credential that was kept may have repeated them.
 pub(crate) fn reopen_changes(record: &mut Record) {
     let changes: HashSet<&String> = record.lists.changes.iter().map(|change| &change.record_id).collect();
@@ -103,7 +142,12 @@ pub(crate) fn next_steps(record: &Record, shown: &Incident) -> Vec<NextStep> {
         add(id, "confirm", &confirming(id), naming(id), "if the principal cannot use it");
     }
     for id in shown.unreviewed.iter().take(STEPS_MAX) {
-        add(id, "confirm", &confirming(id), naming(id), "once it is undone or found harmless");
+        let text = if shown.changes.iter().any(|it| it.record_id == *id && it.name.starts_with("auth/")) {
+            "once it is found harmless, or undone and its user or role is contained too"
+        } else {
+            "once it is undone or found harmless"
+        };
+        add(id, "confirm", &confirming(id), naming(id), text);
     }
     let exposed = || record.lists.secrets.iter().filter(|it| it.is_visible && it.shown.state.is_exposed());
     let mut paths: BTreeSet<&str> = exposed().map(|it| it.shown.path.as_str()).collect();

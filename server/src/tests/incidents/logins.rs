@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::{Client, add_authority, pairs, with_alice};
 use crate::testing::people::{PASSWORD, log_in, person};
-use crate::testing::{execute_request, request_with};
+use crate::testing::{execute_request, request_with, send_request};
 
 /// A certificate that Alice requests, and that may log in.
 async fn certificate(root: &Client<'_>, alice: &Client<'_>) -> CertificateDer<'static> {
@@ -75,5 +75,24 @@ fn a_user_from_a_created_user_or_a_kept_token_settles_nothing() {
         new_user(&fay, "gus").await.fails(&lift, json!({}), "changed your login").await;
         new_user(&service, "hal").await.fails(&lift, json!({}), "changed your login").await;
         new_user(&root, "ida").await.post(&lift, json!({})).await;
+    });
+}
+
+#[test]
+fn a_deleted_user_who_has_logged_in_needs_an_incident() {
+    with_alice(async |root, alice, clock| {
+        let eve = new_user(&alice, "eve").await;
+        let path = root.open(json!({ "principal": "alice" })).await;
+        Box::pin(send_request(root.worker, "root", "DELETE", "auth/userpass/users/eve", "")).await;
+        let confirm = format!("{path}/confirm");
+        let body = json!({ "items": root.status(&path).await["unreviewed"], "reason": "deleted" });
+        root.fails(&confirm, body.clone(), "`userpass user eve`").await;
+        clock.advance(10);
+        let second = root.open(json!({ "principal": "userpass user eve" })).await;
+        root.fails(&confirm, body.clone(), "close it").await;
+        root.status(&second).await;
+        root.post(&format!("{second}/close"), json!({})).await;
+        root.post(&confirm, body).await;
+        assert!(!eve.works().await);
     });
 }
