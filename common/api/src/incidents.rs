@@ -332,6 +332,9 @@ pub struct Origins {
     pub except: Vec<String>,
     /// Whether all records of the period are known to have origins.
     pub complete: bool,
+    /// The time before which the principal did not exist, if that is known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub created: Option<String>,
 }
 
 /// A parameter of `sys/audit-search`.

@@ -115,7 +115,8 @@ pub(crate) fn shown_origins(run: &Run<'_>, record: &Record) -> Result<Option<Ori
     let OriginFilter { any, except } = origin_filter(run, record)?;
     let search = &record.progress.search;
     let complete = !search.is_running && !search.lacks_node && search.gap.is_none() && !has_older_records(record);
-    Ok(search.began.map(|_| Origins { any: texts(&any), except: texts(&except), complete }))
+    let created = record.principal.created.map(time);
+    Ok(search.began.map(|_| Origins { any: texts(&any), except: texts(&except), complete, created }))
 }
 
 pub(crate) fn texts(origins: &[OriginRef]) -> Vec<String> {

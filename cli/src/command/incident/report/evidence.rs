@@ -37,6 +37,8 @@ pub(super) struct Evidence {
     pub(super) proofs: BTreeMap<String, RecordProof>,
     pub(super) keys: BTreeSet<String>,
     pub(super) gaps: BTreeSet<String>,
+    /// Records that were lost before this time cannot be the principal's.
+    start: Option<Timestamp>,
 }
 
 pub(super) struct RecordProof {
@@ -47,6 +49,7 @@ pub(super) struct RecordProof {
 impl Evidence {
     pub(super) fn collect(session: &Session, incident: &Incident, limit: usize) -> Self {
         let mut evidence = Self { gaps: incident.gaps.iter().cloned().collect(), ..Self::default() };
+        evidence.start = incident.origins.as_ref().and_then(|it| Timestamp::parse_rfc3339(it.created.as_deref()?));
         if incident.totals.exposed > incident.secrets.len() as u64 {
             evidence.gaps.insert("not all exposed secrets are listed: see `keyward report exposure`".to_owned());
         }
@@ -156,15 +159,18 @@ impl Evidence {
             let page = &response.body["data"];
             let records = page["records"].as_array().ok_or_else(|| CliError::Unexpected("it has no records".into()))?;
             count += records.iter().filter(|hit| found(hit["record"].clone())).count();
+            let start = self.start;
+            let matters = |time: &str| Timestamp::parse_rfc3339(time).is_none_or(|time| Some(time) > start);
             for (list, problem) in [
                 ("missing", "could not be searched"),
                 ("damaged", "has damaged records"),
                 ("beginnings", "no longer has the oldest records of the period"),
             ] {
                 let members = page[list].as_array().into_iter().flatten();
+                let members = members.filter(|member| list != "beginnings" || matters(text(&member["time"])));
                 self.gaps.extend(members.map(|member| format!("node `{}` {problem}", text(&member["name"]))));
             }
-            let removed = page["member_removed"].as_str();
+            let removed = page["member_removed"].as_str().filter(|time| matters(time));
             self.gaps.extend(removed.map(|time| format!("a member was removed at {time}, and its records with it")));
             if page["next"].is_null() || count >= limit {
                 return Ok(page["next"].is_null());
