@@ -61,7 +61,8 @@ pub(crate) async fn of_principal(
         let page = (declared.page)(worker, mount, after.as_deref())?;
         for certificate in page.certificates.into_iter().filter(|it| Some(it.not_after) > since) {
             if certificate.requester.as_ref().is_some_and(|it| block.covers(&it.origins, Timestamp(0)))
-                || taken_over.contains(&shared::item_id(worker, origins::of_accessor(&certificate.serial))?)
+                || (!taken_over.is_empty()
+                    && taken_over.contains(&shared::item_id(worker, origins::of_accessor(&certificate.serial))?))
             {
                 found.push(certificate);
             }
