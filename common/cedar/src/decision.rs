@@ -21,6 +21,8 @@ pub struct Decision {
     pub obligations: Vec<Obligation>,
     /// The names that a listing may show, if only `listParents` permits it.
     pub only_names: Option<Arc<[Arc<str>]>>,
+    /// Whether every permitting rule has `keepRetention`.
+    pub keeps_retention: bool,
     /// The number of rules and guards that the index could not exclude.
     pub candidates: u64,
     /// For a request without an address or a channel: those for which the decision may be more restrictive.
@@ -38,6 +40,7 @@ impl Decision {
             terms: Terms::default(),
             obligations: Vec::new(),
             only_names: None,
+            keeps_retention: false,
             candidates: 0,
             origins: None,
         }

@@ -108,7 +108,7 @@ pub struct Compiled {
     resolved_resources: Vec<ResolvedResource>,
     has_default_ids: bool,
     waives_approval: bool,
-    lists_parents: bool,
+    has_entry_members: bool,
 }
 
 impl Compiled {
@@ -147,7 +147,7 @@ pub(crate) struct Draft {
     pub(crate) resolved_resources: Vec<ResolvedResource>,
     pub(crate) has_default_ids: bool,
     pub(crate) waives_approval: bool,
-    pub(crate) lists_parents: bool,
+    pub(crate) has_entry_members: bool,
 }
 
 impl Draft {
@@ -202,7 +202,7 @@ impl Compiled {
                 resolved_resources: draft.resolved_resources,
                 has_default_ids: draft.has_default_ids,
                 waives_approval: draft.waives_approval,
-                lists_parents: draft.lists_parents,
+                has_entry_members: draft.has_entry_members,
             })
         } else {
             draft.errors.order_by_key(|fault| (fault.line, fault.column));
@@ -236,9 +236,9 @@ impl Compiled {
         self.waives_approval
     }
 
-    /// Whether a JSON policy has `listParents`, which older releases cannot read.
-    pub fn lists_parents(&self) -> bool {
-        self.lists_parents
+    /// Whether a JSON policy has `listParents` or `keepRetention`, which older releases cannot read.
+    pub fn has_entry_members(&self) -> bool {
+        self.has_entry_members
     }
 
     /// The conditions, actions and obligations that no request can meet. A change must add none; a stored document

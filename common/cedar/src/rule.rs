@@ -34,6 +34,8 @@ pub(crate) struct Rule {
     pub(crate) obligations: Vec<Obligation>,
     /// For a permit that `listParents` adds: the name that the listing shows.
     pub(crate) only_name: Option<Arc<str>>,
+    /// It permits no change of how many versions a secret retains, or for how long.
+    pub(crate) keeps_retention: bool,
     /// A set with only this policy. Cedar evaluates sets, and does not report matching permits if another rule forbids.
     policy_set: PolicySet,
     dependencies: OnceLock<Dependencies>,
@@ -70,6 +72,7 @@ impl Rule {
             terms,
             obligations,
             only_name: None,
+            keeps_retention: false,
             policy_set: PolicySet::from_policies([policy]).ok()?,
             dependencies: OnceLock::new(),
             qualifiers: OnceLock::new(),

@@ -193,6 +193,7 @@ impl RuleSet {
         obligations.dedup();
         let is_limited = !permits.is_empty() && permits.iter().all(|rule| rule.only_name.is_some());
         let only_names = is_limited.then(|| permits.iter().filter_map(|rule| rule.only_name.clone()).collect());
+        let keeps_retention = !permits.is_empty() && permits.iter().all(|rule| rule.keeps_retention);
         permits.append(&mut forbids);
         Decision {
             effect,
@@ -202,6 +203,7 @@ impl RuleSet {
             terms,
             obligations,
             only_names,
+            keeps_retention,
             candidates,
             origins: None,
         }

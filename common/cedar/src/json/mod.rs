@@ -45,6 +45,7 @@ const MEMBERS: &[&str] = &[
     "obligations",
     "description",
     "listParents",
+    "keepRetention",
 ];
 /// Maximum number of Cedar policies that one JSON policy may expand to.
 const PRODUCT_MAX: usize = 1000;
@@ -84,7 +85,7 @@ pub(crate) fn read(
         let is_valid = reader.errors.is_empty();
         draft.errors.append(&mut reader.errors);
         let mut validated = HashSet::new();
-        for Pair { policy, shape, only_name } in policy.into_iter().flatten().filter(|_| is_valid) {
+        for Pair { policy, shape, only_name, keeps_retention } in policy.into_iter().flatten().filter(|_| is_valid) {
             let origin = PolicyOrigin { source, start: node.at };
             let (line, column) = source.position(node.at);
             if validated.insert(shape) {
@@ -92,6 +93,7 @@ pub(crate) fn read(
             }
             if let Some(mut rule) = finish(builtin, policy, &origin, &mut draft) {
                 rule.only_name = only_name;
+                rule.keeps_retention = keeps_retention;
                 origin.lint(&rule, compile_context, &mut draft.warnings);
                 draft.rules.push(LocatedRule { rule: Arc::new(rule), line, column });
             }
@@ -122,6 +124,7 @@ struct Pair {
     policy: Policy,
     shape: Shape,
     only_name: Option<Arc<str>>,
+    keeps_retention: bool,
 }
 
 /// The part of a pair that Cedar's validator looks at. Validation takes most of the time, and pairs of one policy with the same
@@ -238,9 +241,10 @@ fn policy(
             reader.error::<()>(*at, format!("`{given}` can never apply to `{other}`"));
         }
     }
+    let keeps_retention = keeps_retention(reader, find(members, "keepRetention"), denies, draft)?;
     let mut parents = Vec::new();
     if let Some(node) = find(members, "listParents") {
-        draft.lists_parents = true;
+        draft.has_entry_members = true;
         if reader.boolean(node, "listParents")? {
             let found = resources.iter().map(|resource| parents::of(compile_context.tenant, resource));
             let Some(found) = found.collect::<Option<Vec<_>>>().filter(|_| !denies && !reads_secret) else {
@@ -282,10 +286,19 @@ fn policy(
         let template = template.with_annotations(annotations).try_with_clauses(clauses).ok()?;
         let policy = Policy::from_pst(pst::Policy::Static(template.try_into().ok()?)).ok()?;
         let shape = Shape::of(builtin, &policy, resource.key.clone());
-        Some(Pair { policy, shape, only_name: resource.only_name.clone() })
+        Some(Pair { policy, shape, only_name: resource.only_name.clone(), keeps_retention })
     });
     let policies: Option<Vec<_>> = policies.collect();
     policies.or_else(|| reader.error(node.at, "this policy cannot be converted to Cedar"))
+}
+
+fn keeps_retention(reader: &mut Reader<'_>, node: Option<&Node>, denies: bool, draft: &mut Draft) -> Option<bool> {
+    let Some(node) = node else { return Some(false) };
+    draft.has_entry_members = true;
+    if denies {
+        return reader.error(node.at, "`keepRetention` needs an `allow`");
+    }
+    reader.boolean(node, "keepRetention")
 }
 
 /// Reads every item, so that all errors are reported. Returns `None` if any item fails.

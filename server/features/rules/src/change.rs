@@ -107,7 +107,7 @@ pub(super) fn apply(
             other => other,
         })?;
     }
-    if checked.lists_parents() {
+    if checked.has_entry_members() {
         formats::require(draft, formats::PEOPLE)?;
     }
     let version = change::apply(draft, checked.base.version, &checked.edits, info)?;

@@ -281,9 +281,9 @@ impl CheckedChange {
         self.documents.values().filter_map(|(_, loaded)| loaded.rules.as_ref()).any(|rules| rules.waives_approval())
     }
 
-    /// Whether a JSON policy of the change has `listParents`.
-    pub(super) fn lists_parents(&self) -> bool {
-        self.documents.values().filter_map(|(_, loaded)| loaded.rules.as_ref()).any(|rules| rules.lists_parents())
+    /// Whether a JSON policy of the change has `listParents` or `keepRetention`.
+    pub(super) fn has_entry_members(&self) -> bool {
+        self.documents.values().filter_map(|(_, loaded)| loaded.rules.as_ref()).any(|rules| rules.has_entry_members())
     }
 
     /// The mounts that the short names in the documents were resolved to, with their schemes, and likewise the

@@ -131,3 +131,29 @@ fn administrators_at_once_lose_no_entry_and_no_member() {
     assert_eq!(data(root.get("sys/access/entries"))["entries"].as_array().unwrap().len(), 6);
     assert_eq!(data(root.get("identity/group/name/crew"))["member_entity_ids"].as_array().unwrap().len(), 6);
 }
+
+#[test]
+fn an_entry_cannot_change_how_long_versions_are_kept() {
+    let server = Server::dev();
+    let mut root = server.client();
+    let mut job = machine(&mut root, "job");
+    root.post("sys/access/allow", &entry("job", "write", "secret/")).expect(200);
+    job.post("secret/metadata/a", &json!({ "max_versions": 0, "cas_required": true })).expect(204);
+    let fewer = json!({ "max_versions": 1 });
+    refused(job.post("secret/metadata/a", &fewer), 403, "max_versions");
+    job.post("secret/metadata/a", &json!({ "delete_version_after": "1s" })).expect(403);
+
+    // Rights add up.
+    root.post("identity/entity/name/job", &json!({ "policies": ["more"] })).expect(204);
+    for (capability, status) in [("create", 403), ("update", 204)] {
+        let policy = format!(r#"path "secret/metadata/a" {{ capabilities = ["{capability}"] }}"#);
+        root.put("sys/policies/acl/more", &json!({ "policy": policy })).expect(204);
+        job.post("secret/metadata/a", &fewer).expect(status);
+    }
+    job.post("secret/metadata/b", &fewer).expect(403);
+    let rule = json!({ "effect": "allow", "principal": "group:crew", "actions": ["secrets:write"], "resources": ["secret/b"] });
+    let draft =
+        root.post("policies/drafts", &json!({ "changes": [{ "name": "plain", "text": rule.to_string() }] })).json();
+    root.post(&format!("policies/drafts/{}/activate", draft["id"].as_str().unwrap()), &json!({})).expect(200);
+    job.post("secret/metadata/b", &fewer).expect(204);
+}

@@ -701,13 +701,26 @@ impl<'a, O: SecretOperation> Authorization<'a, O> {
 }
 
 impl Authorization<'_, Change> {
-    /// Checks the scope for a change of `max_versions` or `delete_version_after`, by which versions are lost. Policies
-    /// and rules see such a change as a write.
+    /// Checks a change of `max_versions` or `delete_version_after`, by which versions are lost. Policies, and rules
+    /// without `keepRetention`, see such a change as a write.
     ///
     /// # Errors
-    /// `INSUFFICIENT_SCOPE`.
-    pub fn check_retention_scope(&self) -> Result<(), Refusal> {
-        let Some(Authorizer { worker, session, request, .. }) = self.authorizer else { return Ok(()) };
+    /// `ACCESS_DENIED` or `INSUFFICIENT_SCOPE`.
+    pub fn check_retention(&self, exists: bool) -> Result<(), Refusal> {
+        let Some(authorizer) = self.authorizer else { return Ok(()) };
+        let Authorizer { worker, session, request, .. } = authorizer;
+        let decide = || authorizer.decide(self.resource(), &self.operation, None);
+        let access = request.consultation().with_mode(Mode::Local, decide)?;
+        let is_permitted = if access.rules.is_some_and(|rules| rules.keeps_retention) {
+            self.terms.by_acl && (!exists || access.route.verb != Operation::Create)
+        } else {
+            // The rule that permitted the request may have ended since.
+            self.terms.by_acl || access.outcome == Outcome::Allowed
+        };
+        if !is_permitted {
+            let text = "changing `max_versions` or `delete_version_after` needs a policy for the secret's metadata";
+            return Err(Refusal::Forbidden(text.into()));
+        }
         worker.check_scope_of(session, request, &AccessRequest::for_secret(&self.mount, &self.path, Action::Administer))
     }
 

@@ -48,7 +48,7 @@ impl SecretStore {
         if let Change::ForwardMetadata(settings, _) = authorization.operation()
             && ["max_versions", "delete_version_after"].iter().any(|name| Raw::trusted(settings).get(name).is_some())
         {
-            authorization.check_retention_scope()?;
+            authorization.check_retention(true)?;
         }
         Self::check_existence(authorization).await?;
         Box::pin(approval::consume(authorization, &*provider)).await?;

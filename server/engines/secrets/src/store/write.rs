@@ -350,7 +350,7 @@ impl Writer<'_> {
     ) -> Result<ChangeOutcome, ChangeError> {
         let retention = |record: &SecretRecord| (record.max_versions, record.delete_version_after);
         let current = self.current(draft)?;
-        let before = current.as_ref().map(|(_, record)| retention(record)).unwrap_or_default();
+        let before = current.as_ref().map(|(_, record)| retention(record));
         let (key, record) = match current {
             None if verb == Verb::Patch => return Err(ChangeError::Missing),
             None => {
@@ -364,8 +364,8 @@ impl Writer<'_> {
                 (key, record)
             }
         };
-        if retention(&record) != before {
-            self.authorization.check_retention_scope()?;
+        if retention(&record) != before.unwrap_or_default() {
+            self.authorization.check_retention(before.is_some())?;
         }
         save(draft, &key, record, Vec::new())
     }

@@ -26,6 +26,8 @@ pub(super) struct Rule {
     actions: Vec<String>,
     resources: Vec<String>,
     list_parents: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    keep_retention: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     conditions: Option<Conditions>,
 }
@@ -45,6 +47,7 @@ impl Rule {
             actions: target.actions.iter().map(|action| (*action).to_owned()).collect(),
             resources: vec![escaped(&target.path) + wildcard],
             list_parents: !target.mount.has_resources(),
+            keep_retention: target.actions.contains(&"secrets:write"),
             conditions: until.map(|end| Conditions { not_after: end.rfc3339() }),
         }
     }
@@ -79,7 +82,8 @@ impl Rule {
     fn parts(&self) -> Option<(Id, Level, String)> {
         let ("allow", [resource]) = (self.effect.as_str(), self.resources.as_slice()) else { return None };
         let id = Id::from_uuid(self.principal.strip_prefix("id:")?)?;
-        Some((id, target::level_of(&self.actions)?, unescape(&target::normalise(resource))?))
+        let level = target::level_of(&self.actions).filter(|level| self.keep_retention == (*level == Level::Write))?;
+        Some((id, level, unescape(&target::normalise(resource))?))
     }
 }
 
