@@ -62,19 +62,18 @@ pub(crate) async fn allow(context: &Context<'_>) -> Result<ApiResponse, Refusal>
     // The new entity of an AppRole has only a generated name until its first login.
     entry.who.clone_from(&party.name);
     let earlier: Vec<_> = all.entries.iter().filter(|other| is_named(other, &entry.principal, &wanted)).collect();
-    if let Some(first) = earlier.first() {
-        entry.document.clone_from(&first.document);
-        if let Some(end) = first.until.as_ref().filter(|_| first.until != entry.until) {
-            steps.notes.push(format!("this replaces the earlier end, {end}"));
-        }
-    } else if worker.tables()?.rules.documents.contains_key(&entry.document) {
+    if let Some(end) = earlier.iter().find_map(|other| other.until.as_ref().filter(|_| other.until != entry.until)) {
+        steps.notes.push(format!("this replaces the earlier end, {end}"));
+    }
+    // The name differs after a merge of entities, or if the mount now needs other actions.
+    let outdated: Vec<_> = earlier.iter().filter(|other| other.document != entry.document).collect();
+    if outdated.len() == earlier.len() && worker.tables()?.rules.documents.contains_key(&entry.document) {
         return Err(Refusal::malformed(rule::edited(&entry.document)));
     }
     let mut pending = None;
-    if !matches!(earlier.as_slice(), [only] if only.until == entry.until) {
+    if !outdated.is_empty() || !matches!(earlier.as_slice(), [only] if only.until == entry.until) {
         let mut changes = vec![json!({ "name": entry.document, "language": "json", "text": rule.text()? })];
-        // After a merge of entities there can be several.
-        changes.extend(earlier.iter().skip(1).map(|other| json!({ "name": other.document, "remove": true })));
+        changes.extend(outdated.iter().map(|other| json!({ "name": other.document, "remove": true })));
         pending = draft::apply(&mut steps, &changes.into(), &reason("allow", &entry, &wanted)).await?;
     }
     if pending.is_none() && target.is_allowed(&steps, &entry.principal).await == Some(false) {

@@ -157,3 +157,16 @@ fn an_entry_cannot_change_how_long_versions_are_kept() {
     root.post(&format!("policies/drafts/{}/activate", draft["id"].as_str().unwrap()), &json!({})).expect(200);
     job.post("secret/metadata/b", &fewer).expect(204);
 }
+
+#[test]
+fn allowing_again_follows_the_version_of_the_mount() {
+    let server = Server::dev();
+    let mut root = server.client();
+    let mut job = machine(&mut root, "job");
+    for (kind, status) in [("kv-v2", 204), ("kv", 403)] {
+        root.delete("sys/mounts/app").expect(204);
+        root.post("sys/mounts/app", &json!({ "type": kind })).expect(204);
+        root.post("sys/access/allow", &entry("job", "write", "app/")).expect(200);
+        job.delete("app/data/a").expect(status);
+    }
+}
