@@ -77,6 +77,7 @@ fn ambiguous_input_changes_nothing() {
         ("until", "2001-01-01", "has passed"),
         ("path", "secret/dev", "is a folder"),
         ("path", "secret/+/a", "without a pattern"),
+        ("path", "secret/data/dev/a", "write `secret/dev/a`"),
         ("path", "dev/a", "secrets engine"),
     ] {
         let mut request = entry("crew", "read", "secret/dev/");

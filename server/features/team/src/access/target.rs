@@ -59,14 +59,12 @@ impl Target {
     pub(super) async fn check_name(&self, steps: &mut Steps<'_>) -> Result<(), Refusal> {
         let path = &self.path;
         let (folder, name) = path.split_at(path.rfind('/').map_or(0, |at| at + 1));
+        self.check_api_path(steps).await?;
         if self.mount.has_resources() || name.is_empty() {
             return Ok(());
         }
         let route = folder.replacen('/', if self.mount.has_uris() { "/metadata/" } else { "/" }, 1);
-        let mut names = Vec::new();
-        if steps.require(Operation::List, &route).is_ok() {
-            names = steps.list(&route).await.unwrap_or_default();
-        }
+        let names = visible_names(steps, &route).await;
         let is_secret = names.iter().any(|listed| listed == name);
         let is_folder = names.contains(&format!("{name}/"));
         if is_folder && !is_secret {
@@ -74,6 +72,21 @@ impl Target {
         }
         if is_folder || !is_secret {
             steps.notes.push(format!("`{path}` means one secret; a folder is written `{path}/`"));
+        }
+        Ok(())
+    }
+
+    /// Refuses `secret/data/…`, unless the caller sees a folder of that name.
+    async fn check_api_path(&self, steps: &Steps<'_>) -> Result<(), Refusal> {
+        let mount = &self.mount.path;
+        let below = self.path.split_once('/').and_then(|(_, below)| below.split_once('/'));
+        if let Some((first @ ("data" | "metadata"), rest)) = below
+            && self.mount.has_uris()
+            && !visible_names(steps, &format!("{mount}metadata/")).await.contains(&format!("{first}/"))
+        {
+            return Err(Refusal::malformed(format!(
+                "write `{mount}{rest}` in place of its API path; a folder named `{first}` must be one that you can list"
+            )));
         }
         Ok(())
     }
@@ -107,6 +120,13 @@ pub(super) fn level_of(actions: &[String]) -> Option<Level> {
         (LEASE, Level::Use),
     ];
     levels.into_iter().find(|(known, _)| actions == *known).map(|(_, level)| level)
+}
+
+async fn visible_names(steps: &Steps<'_>, route: &str) -> Vec<String> {
+    if steps.require(Operation::List, route).is_err() {
+        return Vec::new();
+    }
+    steps.list(route).await.unwrap_or_default()
 }
 
 /// Only a resource that exists is accepted: other names, and the whole mount, can stand for routes without a role.
