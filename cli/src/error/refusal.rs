@@ -173,8 +173,9 @@ fn explain_denied(refusal: &Refusal, server_message: &str) -> (String, Vec<Strin
             vec!["if it is an accessor: `keyward token lookup -accessor ACCESSOR`".into()],
         );
     }
-    // The token is valid, and the missing right is on another path.
-    if server_message.starts_with("permission denied: this needs `") {
+    // The token is valid, and the server names the cause.
+    let has_cause = refusal.is_about_token() && server_message.starts_with("permission denied: ");
+    if has_cause || server_message.starts_with("permission denied: this needs `") {
         return (server_message.to_owned(), Vec::new());
     }
     if refusal.is_about_token() {
@@ -306,6 +307,8 @@ mod tests {
         assert!(text.contains(r#"capabilities = ["create", "update"]"#), "{text}");
         let text = refused(403, "GET", "secret/data/app", "permission denied", sent());
         assert!(text.contains("unknown, expired or revoked"), "{text}");
+        let text = refused(403, "PUT", "auth/token/create/a", "permission denied: it is blocked", sent());
+        assert!(text.contains("it is blocked"), "{text}");
         let text = refused(403, "GET", "secret/data/app", "permission denied", TokenSent::No);
         assert!(text.contains("keyward login"), "{text}");
         let text = refused(403, "GET", "sys/internal/ui/mounts/secret/app", "permission denied", TokenSent::No);

@@ -141,6 +141,7 @@ pub(crate) fn items(list: &Value) -> &[Value] {
     list.as_array().map(Vec::as_slice).unwrap_or_default()
 }
 
+/// Clients take a text with "permission denied" for a token that has ended.
 pub(crate) fn denied(path: &str) -> Refusal {
-    Refusal::Forbidden(format!("permission denied: this also needs the right to `{path}`").into())
+    Refusal::Forbidden(format!("this also needs the right to `{path}`").into())
 }
