@@ -7,6 +7,7 @@ use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::pep::delegate::Delegate;
 use keyward_core::pipeline::subject::auth_mount_name;
+use keyward_core::request::access::AccessRequest;
 use keyward_core::runtime::queue::RowLock;
 use keyward_core::tables::mounts::Mount;
 use keyward_model::secret_uri;
@@ -120,9 +121,17 @@ impl<'a> Steps<'a> {
         let cause = self.context.request.id.to_uuid();
         match self.caller.send(self.context.worker, (method, &target), body, &cause).await {
             Ok((_, response)) => Ok(response),
-            Err(Refusal::Denied) => Err(denied(path)),
+            Err(Refusal::Denied) => Err(self.missing_condition(path)?.unwrap_or_else(|| denied(path))),
             Err(refusal) => Err(refusal),
         }
+    }
+
+    /// The second factor or ticket that a denied write lacks, such as that of a secret id in strict mode.
+    fn missing_condition(&self, path: &str) -> Result<Option<Refusal>, Refusal> {
+        let worker = self.context.worker;
+        let tables = worker.tables()?;
+        let Some(question) = AccessRequest::from_path(&tables.mounts, Operation::Update, path) else { return Ok(None) };
+        worker.missing_condition(self.caller.session(), &self.caller.local_request(), &question, false)
     }
 }
 

@@ -141,3 +141,18 @@ fn an_entry_waits_for_an_approver_whom_its_author_did_not_invite() {
         olga.get(&format!("secret/data/{name}")).expect(404);
     }
 }
+
+#[test]
+fn a_step_asks_for_the_second_factor_that_it_lacks() {
+    let server = Server::dev();
+    let mut root = server.client();
+    let mut olga = administrator(&mut root, "olga");
+    let rule = json!({
+        "effect": "deny", "principal": "user:olga", "actions": ["secrets:issue-lease"], "resources": ["*"],
+        "conditions": { "mfa": false },
+    });
+    let draft =
+        root.post("policies/drafts", &json!({ "changes": [{ "name": "mfa", "text": rule.to_string() }] })).json();
+    root.post(&format!("policies/drafts/{}/activate", draft["id"].as_str().unwrap()), &json!({})).expect(200);
+    refused(olga.post("sys/machines", &json!({ "name": "job", "address": "unused" })), 403, "second factor");
+}
