@@ -126,6 +126,7 @@ fn an_entry_waits_for_an_approver_whom_its_author_did_not_invite() {
     let mut invited = administrator(&mut olga, "ann");
     let approve = |approver: &mut Client, id: &str| {
         let shown = data(approver.get(&format!("sys/approvals/{id}")));
+        assert!(!shown.to_string().contains("://access-"), "{shown}");
         approver.post(&format!("sys/approvals/{id}/approve"), &json!({ "sha256": shown["sha256"] }))
     };
     let entries = ["a", "b"].map(|name| (name, entry("olga", "read", &format!("secret/{name}"))));

@@ -123,7 +123,10 @@ fn describe(review: &Review) -> Request {
     let content = &review.content;
     let mut details = vec![Detail::new("base_version", version_name(content.base_version))];
     details.extend(review.authors.iter().skip(1).map(|editor| Detail::new("editor", &editor.name)));
-    details.extend(content.mounts.iter().map(|(mount, scheme)| Detail::new("mount", format!("{scheme}://{mount}/"))));
+    details.extend(content.mounts.iter().map(|(name, meaning)| match name.split_once(' ') {
+        Some((_document, given)) => Detail::new("principal", format!("{given} is {meaning}")),
+        None => Detail::new("mount", format!("{meaning}://{name}/")),
+    }));
     if content.is_sensitive {
         let why = "it concerns `destroy`, break-glass, rules or the audit log, or allows something on a whole mount";
         details.push(Detail::new("sensitive", why));
