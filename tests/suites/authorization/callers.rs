@@ -146,6 +146,7 @@ pub(crate) fn kinds() -> Vec<Kind> {
         ("revoked", all().rule(Permit, ACTIONS, "", None), Credential::Revoked),
         ("expired", all().rule(Permit, ACTIONS, "", None), Credential::Expired),
         ("disabled entity", all().rule(Permit, ACTIONS, "", None), Credential::DisabledEntity),
+        ("entry", none().rule(Permit, ACTIONS, "prod/inner/", Some(Condition::Entry)), Credential::Token),
     ];
     let all = tokens.into_iter().map(|(name, policy)| (name, policy, Credential::Token)).chain(others);
     all.map(|(name, policy, credential)| Kind { name: name.to_owned(), policy, credential }).collect()

@@ -69,6 +69,7 @@ fn exercised() -> Names {
     let mut names = Names::new();
     names.extend(crate::ssh::requests().iter().filter_map(|request| endpoint_of(request, ("ssh", "ssh"))));
     names.extend(crate::incidents::requests("id").iter().filter_map(|request| endpoint_of(request, ("", ""))));
+    names.extend(crate::team::requests().iter().filter_map(|request| endpoint_of(request, ("", ""))));
     for route in routes::all() {
         let following = match route.check {
             Check::Read(_, Steps::Unwrap) => Some("sys/wrapping/unwrap"),

@@ -42,6 +42,8 @@ mod ssh;
 
 mod console;
 
+mod team;
+
 mod tenants;
 
 mod replicas;

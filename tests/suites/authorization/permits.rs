@@ -267,7 +267,7 @@ impl Oracle<'_> {
 
     pub(crate) fn has_rule(&self, effect: Effect, action: &str, target: &Target, selector: Selector) -> bool {
         let holds = |rule: &Rule| match (rule.condition, selector) {
-            (None | Some(Condition::SinceLongAgo), _) => true,
+            (None | Some(Condition::SinceLongAgo | Condition::Entry), _) => true,
             (Some(Condition::UntilLongAgo), _) => false,
             (Some(Condition::Destination(is_called)), _) => is_called,
             (Some(Condition::SenderBinding), _) => self.caller.kind.credential == Credential::ProvenToken,
@@ -280,9 +280,11 @@ impl Oracle<'_> {
             }
         };
         self.caller.kind.policy.rules.iter().any(|rule| {
+            let lists_parent =
+                action == "list" && rule.condition == Some(Condition::Entry) && rule.folder.starts_with(&target.path);
             rule.effect == effect
                 && rule.actions.contains(&action)
-                && target.path.starts_with(rule.folder)
+                && (target.path.starts_with(rule.folder) || lists_parent)
                 && holds(rule)
         })
     }

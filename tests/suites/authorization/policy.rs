@@ -82,6 +82,8 @@ pub(crate) enum Condition {
     SenderBinding,
     SinceLongAgo,
     UntilLongAgo,
+    /// Always holds, and the rule has `listParents` and `keepRetention`, like an entry.
+    Entry,
 }
 
 /// The version that a read names.
@@ -213,6 +215,10 @@ impl Policy {
                 "actions": rule.actions.iter().map(|action| format!("secrets:{action}")).collect::<Vec<_>>(),
                 "resources": resources,
             });
+            if rule.condition == Some(Condition::Entry) {
+                document["listParents"] = json!(true);
+                document["keepRetention"] = json!(true);
+            }
             if let Some(condition) = rule.condition {
                 document["conditions"] = condition.render();
             }
@@ -268,7 +274,7 @@ impl Condition {
             }
             Self::VersionPinned => json!({ "versionPinned": true }),
             Self::SenderBinding => json!({ "senderBinding": "dpop" }),
-            Self::SinceLongAgo => json!({ "notBefore": LONG_AGO }),
+            Self::SinceLongAgo | Self::Entry => json!({ "notBefore": LONG_AGO }),
             Self::UntilLongAgo => json!({ "notAfter": LONG_AGO }),
         }
     }

@@ -6,7 +6,7 @@ use super::{Check, Listing, Mounts, OWN_KV2, Route, Scope, UNVERSIONED, VERSIONE
 use crate::fixture::{KV1, KV2, MOUNTS, STORE_KV1, STORE_KV2, TEAM, Target};
 use crate::http::Request;
 use crate::oracle::{Oracle, Verdict};
-use crate::policy::{Constraint, Selector};
+use crate::policy::{Constraint, Effect, Selector};
 
 type Parts = Vec<(&'static str, Verdict)>;
 
@@ -41,6 +41,18 @@ pub(super) fn routes() -> Vec<Route> {
     let search_everywhere = listing(&[""], Scope::AllMounts, metadata, found);
     vec![
         route("LIST", MOUNTS, vault("LIST", "metadata"), listing(LEAVES, Scope::Folder, metadata, plain_list)),
+        route(
+            "LIST of a parent",
+            MOUNTS,
+            vault("LIST", "metadata"),
+            listing(&["prod/"], Scope::Folder, metadata, plain_list),
+        ),
+        route(
+            "native list of a parent",
+            OWN_KV2,
+            native,
+            listing(&["prod/"], Scope::Folder, metadata, listed_with_ids),
+        ),
         route("GET ?list=true", OWN_KV2, by_query, listing(LEAVES, Scope::Folder, metadata, listed)),
         route("SCAN", &[KV2, KV1], vault("SCAN", "metadata"), listing(TOPS, Scope::Subtree, metadata, scanned))
             .unsupported_on(&[STORE_KV2, STORE_KV1]),
@@ -83,7 +95,10 @@ fn route(
 }
 
 fn plain_list(oracle: &Oracle<'_>, folder: &Target, secret: &Target) -> Parts {
+    let by_rule = |target: &Target| oracle.has_rule(Effect::Permit, "list", target, Selector::Current);
     let verdict = match oracle.by_policy(folder, ("metadata", "list"), "list", Selector::Current) {
+        // Only `listParents` permits a folder and not the names in it.
+        _ if by_rule(folder) && !by_rule(secret) => Verdict::Refused,
         Verdict::Allowed if oracle.constraint(folder, "metadata") != Some(Constraint::ListFilter) => Verdict::Allowed,
         verdict => Verdict::of(verdict != Verdict::Refused && oracle.is_listed(secret)),
     };

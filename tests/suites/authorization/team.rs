@@ -1,0 +1,70 @@
+//! The routes for people, machines and entries do only what the caller could do by their steps.
+
+use keyward_tests::server::Server;
+use serde_json::{Value, json};
+
+use crate::http::Request;
+
+const ROUTES: &str = "sys/people* sys/machines* sys/access/*";
+const RULES: &str = "sys/authz/policies";
+const DIRECTORY: &str = "sys/directory/search";
+const IDENTITY: &str = "identity/*";
+const LOGINS: &str = "auth/*";
+/// No right replaces it.
+const INVITATION: &str = "invitation";
+
+/// A request for each endpoint, with the rights that it needs.
+fn calls(round: usize) -> Vec<(&'static str, Value, Vec<&'static str>)> {
+    let entry = json!({ "who": "job", "level": "read", "path": "secret/folder" });
+    let join = json!({ "join": ["crew"] });
+    let machine = json!({ "name": format!("job{round}"), "address": "unused" });
+    vec![
+        ("sys/people", Value::Null, vec![ROUTES, DIRECTORY]),
+        ("sys/people", json!({ "name": format!("ann{round}") }), vec![ROUTES, IDENTITY, LOGINS]),
+        ("sys/people/ann", Value::Null, vec![ROUTES]),
+        ("sys/people/ann", join.clone(), vec![ROUTES, IDENTITY]),
+        ("sys/people/ann/invite", json!({}), vec![ROUTES, LOGINS]),
+        ("sys/machines", Value::Null, vec![ROUTES, DIRECTORY]),
+        ("sys/machines", machine, vec![ROUTES, IDENTITY, LOGINS]),
+        ("sys/machines/job", Value::Null, vec![ROUTES]),
+        ("sys/machines/job", join, vec![ROUTES, IDENTITY]),
+        ("sys/access/entries", Value::Null, vec![ROUTES, RULES]),
+        // A refusal would tell a caller who cannot list that this is a folder.
+        ("sys/access/allow", entry.clone(), vec![ROUTES, RULES]),
+        ("sys/access/remove", entry, vec![ROUTES, RULES]),
+        ("sys/invitation", Value::Null, vec![INVITATION]),
+        ("sys/invitation", json!({ "password": "a-password-of-my-own" }), vec![INVITATION]),
+    ]
+}
+
+pub(crate) fn requests() -> Vec<Request> {
+    let calls = calls(0).into_iter();
+    calls.map(|(path, body, _)| if body.is_null() { Request::get(path) } else { Request::post(path, &body) }).collect()
+}
+
+#[test]
+fn each_team_route_needs_the_rights_of_its_steps() {
+    let server = Server::dev();
+    let mut root = server.client();
+    root.post("secret/data/folder/secret-marker", &json!({ "data": { "key": "secret-marker" } })).expect(200);
+    root.post("sys/people", &json!({ "name": "ann" })).expect(200);
+    root.post("sys/machines", &json!({ "name": "job", "address": "unused" })).expect(200);
+    root.post("sys/access/allow", &json!({ "who": "ann", "level": "read", "path": "secret/rule-marker" })).expect(200);
+    let made = root.post("auth/token/create", &json!({ "policies": ["caller"] })).expect(200).json();
+    let mut caller = root.with_token(made["auth"]["client_token"].as_str().unwrap());
+    let all = [ROUTES, RULES, DIRECTORY, IDENTITY, LOGINS];
+    for (round, lacking) in all.into_iter().enumerate() {
+        let held: Vec<_> = all.into_iter().filter(|right| *right != lacking).collect();
+        let paths = held.iter().flat_map(|right| right.split(' '));
+        let blocks: Vec<_> = paths.map(|path| format!(r#"path "{path}" {{ policy = "sudo" }}"#)).collect();
+        root.put("sys/policies/acl/caller", &json!({ "policy": blocks.join("\n") })).expect(204);
+        for (path, body, needs) in calls(round) {
+            let response = if body.is_null() { caller.get(path) } else { caller.post(path, &body) };
+            let text = response.text();
+            let status = if needs.iter().all(|right| held.contains(right)) { 200 } else { 403 };
+            assert_eq!(response.status, status, "{path} without {lacking}: {text}");
+            assert!(!text.contains("secret-marker"), "{path}: {text}");
+            assert!(lacking != RULES || !text.contains("rule-marker"), "{path}: {text}");
+        }
+    }
+}
