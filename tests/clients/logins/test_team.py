@@ -149,9 +149,18 @@ class Team(unittest.TestCase):
         self.assertIn("belongs to `bob`", self.shell("keyward people add eve -sso=Bob@acme.example", status=2))
         self.assertIn("already has a login", self.shell("keyward people invite bob", status=2))
 
-        url = self.node.write("auth/oidc/oidc/auth_url", role="staff", redirect_uri=back)["data"]["auth_url"]
-        query = dict(urllib.parse.parse_qsl(urllib.parse.urlsplit(url).query))
-        signed = self.issuer.sign(nonce=query["nonce"], email="bob@acme.example")
-        self.issuer.pages |= {"/token": {"id_token": signed, "access_token": "a"}, "/userinfo": {"sub": "job"}}
-        answer = self.node.call("GET", "auth/oidc/oidc/callback", params={"state": query["state"], "code": "c"})
-        self.assertEqual(self.reaches(answer.json()["auth"]["client_token"], secrets=["app"]), ["app"])
+        def log_in(email, verified=None, userinfo=None):
+            url = self.node.write("auth/oidc/oidc/auth_url", role="staff", redirect_uri=back)["data"]["auth_url"]
+            query = dict(urllib.parse.parse_qsl(urllib.parse.urlsplit(url).query))
+            signed = self.issuer.sign(nonce=query["nonce"], email=email, email_verified=verified)
+            self.issuer.pages["/token"] = {"id_token": signed, "access_token": "a"}
+            self.issuer.pages["/userinfo"] = {"sub": "job"} | (userinfo or {})
+            answer = self.node.call("GET", "auth/oidc/oidc/callback", params={"state": query["state"], "code": "c"})
+            return self.reaches(answer.json()["auth"]["client_token"], secrets=["app"]) if answer.ok else None
+
+        self.assertEqual(log_in("bob@acme.example"), ["app"])
+        self.assertIsNone(log_in("bob@acme.example", False))
+        self.assertEqual(log_in("Bob@Acme.example", "true"), ["app"])
+        self.assertIsNone(log_in("Bob@Acme.example"))
+        for _ in range(2):
+            self.assertEqual(log_in("not-added@acme.example", False), [])

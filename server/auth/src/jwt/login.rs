@@ -5,8 +5,12 @@ use std::sync::Arc;
 
 use keyward_core::error::Refusal;
 use keyward_core::identity::subjects::asserted::IssuerClaims;
+use keyward_core::identity::subjects::records::AliasName;
+use keyward_core::identity::subjects::rows as subjects;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::login::{Claim, LoginIdentity, Settings, causes};
+use keyward_core::pipeline::names::KIND_KEY;
+use keyward_core::rows::Applied;
 use keyward_core::tables::parsed::Parsed;
 use serde_json::Value;
 
@@ -77,7 +81,16 @@ pub(super) fn authorize<'a>(
     claims: &Claims,
 ) -> Result<Claim<'a>, Refusal> {
     let checked = check_bounds(context, &role, claims).and_then(|()| identity_from_claims(name, &role, claims));
-    let (alias, asserted) = checked.map_err(|cause| refuse(context, name, &cause))?;
+    let (mut alias, asserted) = checked.map_err(|cause| refuse(context, name, &cause))?;
+    if matches!(role.user_claim.as_str(), "email" | "/email")
+        && let Some(is_verified) = email_verified(claims)
+        && let Some(added) = added_address(context, &alias)?
+    {
+        if !is_verified {
+            return Err(refuse(context, name, "the provider has not verified this person's e-mail address"));
+        }
+        alias = added;
+    }
     if let Some(cause) = jwt_obstacle(context.worker, claims)? {
         return Err(refuse(context, name, &format!("the token is refused: {cause}")));
     }
@@ -102,6 +115,20 @@ pub(super) fn authorize<'a>(
         let metadata = who.asserted.as_ref().map(|asserted| asserted.metadata.clone()).unwrap_or_default();
         Ok(LoginIdentity { metadata, settings: role.token.clone(), ..who.clone() })
     }))
+}
+
+/// The address in the letter case that `people add` was given. `None` for any other alias: only its role decides.
+fn added_address(context: &Context<'_>, address: &str) -> Result<Option<String>, Refusal> {
+    let state = &mut Applied::of(context.worker)?;
+    let Some(alias) = subjects::alias_at(state, &AliasName::at(context.mount()?, address))? else { return Ok(None) };
+    let kind = subjects::entity(state, alias.entity)?.and_then(|mut entity| entity.metadata.remove(KIND_KEY));
+    Ok((kind.as_deref() == Some("person")).then_some(alias.place.name))
+}
+
+/// Some providers send this claim as a string, and some not at all.
+fn email_verified(claims: &Claims) -> Option<bool> {
+    let flag = claims.named("email_verified")?;
+    flag.as_bool().or_else(|| flag.as_str()?.parse().ok())
 }
 
 fn check_bounds(context: &Context<'_>, role: &Role, claims: &Claims) -> Result<(), String> {
@@ -156,7 +183,7 @@ fn identity_from_claims(name: &str, role: &Role, claims: &Claims) -> Result<(Str
 
 /// Only an address is taken, so that a name which a person chooses at the provider cannot pass for a colleague's login.
 fn email(claims: &Claims) -> Option<String> {
-    if claims.named("email_verified").is_some_and(|flag| *flag == false || *flag == "false") {
+    if email_verified(claims) == Some(false) {
         return None;
     }
     let is_address =
