@@ -164,3 +164,5 @@ class Team(unittest.TestCase):
         self.assertIsNone(log_in("Bob@Acme.example"))
         for _ in range(2):
             self.assertEqual(log_in("not-added@acme.example", False), [])
+        for address, reached in (("bob@acme.example", ["app"]), ("eve@acme.example", None)):
+            self.assertEqual(log_in("bob@acme.example", userinfo={"email": address, "email_verified": True}), reached)

@@ -121,6 +121,13 @@ async fn claims(
                 if let (Value::Object(more), false) = (&mut more, role.second_factor.is_empty()) {
                     more.retain(|name, _| !["amr", "acr", "auth_time"].contains(&name.as_str()));
                 }
+                // The ID token's address is the one that counts, and the flag of another does not verify it.
+                let addresses = claims.named("email").and_then(Value::as_str).zip(more["email"].as_str());
+                if addresses.is_some_and(|(own, other)| !own.eq_ignore_ascii_case(other))
+                    && let Some(flag) = more.get_mut("email_verified")
+                {
+                    *flag = Value::Bool(false);
+                }
                 claims.add_missing(more);
             }
             Ok(_) => return Err("the UserInfo endpoint returned a different subject than the ID token".into()),
