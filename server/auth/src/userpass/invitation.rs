@@ -12,6 +12,7 @@ use keyward_core::identity::origins;
 use keyward_core::identity::subjects::rows as subjects;
 use keyward_core::identity::token::{self, Token, TokenKind};
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::login::Logins;
 use keyward_core::pipeline::subject::auth_mount_name;
 use keyward_core::rows::folder::Folder;
 use keyward_core::rows::{Applied, Rows};
@@ -123,7 +124,10 @@ pub async fn accept(context: &Context<'_>, password: &PasswordHash) -> Result<In
         user::put(draft, mount.id, &name, &user)?;
         token::revoke_one(draft, &key)
     };
-    context.write(decide).await.map(|()| invitee)
+    context.write(decide).await?;
+    // Attempts from before there was a password must not lock out the first login.
+    context.worker.app.state::<Logins>().failures.unlock(&*context.keys()?, mount.id, &name);
+    Ok(invitee)
 }
 
 /// The mount and the user that the token names. Anybody can give a token such metadata: see [`invited_user`].

@@ -27,6 +27,19 @@ fn an_invitation_works_once_and_only_the_newest_does() {
 }
 
 #[test]
+fn accepting_an_invitation_ends_a_lock() {
+    let server = Server::dev();
+    let mut root = server.client();
+    let mut invitation = invite(&mut root, &json!({ "name": "ann" }));
+    let password = json!({ "password": PASSWORD });
+    for status in [400, 400, 400, 400, 400, 403] {
+        root.post("auth/userpass/login/ann", &password).expect(status);
+    }
+    accept(&mut invitation).expect(200);
+    root.post("auth/userpass/login/ann", &password).expect(200);
+}
+
+#[test]
 fn only_the_invitation_sets_the_password() {
     let server = Server::dev();
     let mut root = server.client();
