@@ -128,6 +128,15 @@ class Team(unittest.TestCase):
         self.assertEqual(self.reaches(log_in(), secrets=["app"]), ["app"])
         self.assertEqual([log_in(namespace="x"), log_in(name="x"), log_in(audience="x")], [None] * 3)
 
+    def test_a_binding_that_no_token_matches_is_refused(self):
+        for flags in (
+            "-id=42 -github=github.com/acme/shop",
+            "-id=42 -gitlab=acme/shop.git",
+            "-id=42 -github=acme/shop -branch=refs/tags/v1",
+            "-kubernetes=Shop/web",
+        ):
+            self.assertIn("must be", self.shell(f"keyward machine add never {flags}", status=2))
+
     def test_an_issuer_that_fails_leaves_nothing_behind(self):
         self.node = self.server.tenant("failure")
         self.issuer.pages.clear()

@@ -103,6 +103,9 @@ async fn add_pod(steps: &mut Steps<'_>, machine: &NewMachine, alias: &str) -> Re
         alias.split_once('/').ok_or_else(|| Refusal::malformed("`kubernetes` must be NAMESPACE/SERVICE_ACCOUNT"))?;
     check_word("kubernetes", namespace, "-")?;
     check_word("kubernetes", account, "-.")?;
+    if alias.contains(char::is_uppercase) {
+        return Err(Refusal::malformed("`kubernetes` must be in lower case, like the names in a cluster"));
+    }
     let mount = match steps.method(&["kubernetes"], machine.mount.as_deref())? {
         Some(_) if machine.issuer.is_some() || machine.issuer_ca.is_some() => {
             return Err(Refusal::malformed(

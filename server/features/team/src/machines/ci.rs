@@ -30,9 +30,17 @@ pub(super) async fn add(
     let branch = machine.branch.as_deref().unwrap_or("main");
     let branch = branch.strip_prefix("refs/heads/").unwrap_or(branch);
     check_word("branch", branch, "-._/")?;
+    if branch.starts_with("refs/") {
+        return Err(Refusal::malformed("`branch` must be a branch: for tags, write a role yourself"));
+    }
     check_word(field, project, "-._/")?;
-    if !project.contains('/') || project.split('/').any(str::is_empty) {
-        return Err(Refusal::malformed(format!("`{field}` must be OWNER/NAME")));
+    let is_url = matches!(project.rsplit_once('.'), Some((_, "git")))
+        || match system {
+            System::GitHub => project.split('/').count() > 2,
+            System::GitLab => project.starts_with("gitlab.com/"),
+        };
+    if is_url || !project.contains('/') || project.split('/').any(str::is_empty) {
+        return Err(Refusal::malformed(format!("`{field}` must be OWNER/NAME, without a host or `.git`")));
     }
     let Some(id) = machine.id.as_ref().and_then(|id| id.parse::<u64>().ok()).map(|id| id.to_string()) else {
         return Err(Refusal::malformed(format!(
