@@ -107,7 +107,7 @@ fn look_up_project(machine: &mut NewMachine) -> Result<(), CliError> {
         }
         (None, None) => return Ok(()),
     };
-    let host = machine.issuer.as_deref().map_or(host, |url| url.split('/').nth(2).unwrap_or(url));
+    let host = machine.issuer.as_deref().map_or(host, host_of_issuer);
     let arguments = ["api", &format!("--hostname={host}"), &route];
     let output = process::Command::new(program).args(arguments).stdin(Stdio::null()).output();
     let answer: Value = output.ok().and_then(|it| serde_json::from_slice(&it.stdout).ok()).unwrap_or_default();
@@ -121,4 +121,24 @@ fn look_up_project(machine: &mut NewMachine) -> Result<(), CliError> {
     name.clone_into(project);
     machine.id = Some(id.to_string());
     Ok(())
+}
+
+/// GitHub's cloud issues the tokens of an enterprise at another host than that of its API.
+fn host_of_issuer(url: &str) -> &str {
+    match url.split('/').nth(2).unwrap_or(url).trim_start_matches("token.actions.") {
+        "githubusercontent.com" => "github.com",
+        host => host,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_issuer_leads_to_the_host_of_its_api() {
+        assert_eq!(host_of_issuer("https://token.actions.githubusercontent.com/acme"), "github.com");
+        assert_eq!(host_of_issuer("https://token.actions.acme.ghe.com"), "acme.ghe.com");
+        assert_eq!(host_of_issuer("https://git.example/_services/token"), "git.example");
+    }
 }
