@@ -7,6 +7,7 @@ import re
 import unittest
 import urllib.parse
 
+import requests
 from harness import CA, FOLDER, KEYWARD, Issuer, Node, program
 
 GUIDE = (pathlib.Path(__file__).resolve().parents[3] / "docs/guides/team.md").read_text()
@@ -143,6 +144,21 @@ class Team(unittest.TestCase):
         self.shell("keyward machine add job -github=acme/shop", status=2)
         self.assertTrue(self.issuer.requests)
         self.assertEqual(list(self.node.root.sys.list_auth_methods()["data"]), ["token/"])
+
+    def test_the_form_for_single_sign_on(self):
+        console = f"{self.node.url}/ui/"
+        browser = requests.Session()
+
+        def post(page, csrf, form):
+            return browser.post(console + page, form, headers={"X-Keyward-CSRF": csrf}, verify=CA.files[0])
+
+        post("login", "none", {"method": "token", "token": self.node.root.token})
+        csrf = browser.get(f"{console}session", verify=CA.files[0]).json()[1]
+        form = {"kind": "sso", "do": "new", "console": console, "client_id": "keyward", "client_secret": "secret"}
+        form |= {"user_claim": "email", "token_ttl": "8h", "issuer": self.issuer.url, "issuer_ca": CA.pem}
+        entra = {"issuer": f"{self.issuer.url}/login.microsoftonline.com/v2.0"}
+        self.assertIn("Nobody could log in", post("form", csrf, form | entra).text)
+        self.assertEqual(post("form", csrf, form).status_code, 204)
 
     def test_single_sign_on_before_the_first_login(self):
         self.node = self.server.tenant("sso")

@@ -16,6 +16,7 @@ use crate::view::Link;
 const CONSOLE_CALLBACK: &str = "vault/auth/oidc/oidc/callback";
 const COMMAND_CALLBACK: &str = "http://localhost:8250/oidc/callback";
 const ROLE: &str = "people";
+const ENTRA_HOSTS: [&str; 2] = ["/login.microsoftonline.", "/sts.windows.net/"];
 const USER_CLAIMS: &[(&str, &str)] = &[
     ("email", "Their verified e-mail address"),
     ("preferred_username", "Their user name"),
@@ -46,6 +47,7 @@ pub(super) const KINDS: &[Kind] = &[Kind {
             SCOPES.initial("email, profile"),
             GROUPS_CLAIM,
             Field::new("token_ttl", "A login lasts", Input::Duration).initial("8 hours").required(),
+            Field::new("issuer_ca", "CA certificate", Input::Lines).hint("Only if the provider has a private CA."),
         ],
         done: "Single sign-on is on the login page. You can add people before their first login.",
         handler: Some(|context, submission| Box::pin(set_up(context, submission))),
@@ -60,6 +62,11 @@ async fn set_up(context: &Context, mut submission: Submission) -> Outcome {
     if !console.ends_with("/ui/") {
         return Err(Failure::invalid("The browser did not send the console's address. Load the page again."));
     }
+    let issuer = listing::text(&submission.take("issuer"));
+    if submission.body["user_claim"] == "email" && ENTRA_HOSTS.iter().any(|host| issuer.contains(*host)) {
+        let failure = Failure::invalid("Nobody could log in: Microsoft Entra ID reports no verified address.");
+        return Err(failure.with_hint("Under “People are known by”, choose their user name."));
+    }
     let methods: Value = context.data(Call::get("sys/auth")).await?;
     let method = &methods["oidc/"];
     if method.is_null() {
@@ -69,7 +76,8 @@ async fn set_up(context: &Context, mut submission: Submission) -> Outcome {
         return Err(failure.with_hint("Change it, or add another provider, under Access, Login methods."));
     }
     let config = json!({
-        "oidc_discovery_url": listing::text(&submission.take("issuer")).trim_end_matches("/.well-known/openid-configuration"),
+        "oidc_discovery_url": issuer.trim_end_matches("/.well-known/openid-configuration"),
+        "oidc_discovery_ca_pem": listing::text(&submission.take("issuer_ca")),
         "oidc_client_id": submission.take("client_id"),
         "oidc_client_secret": submission.take("client_secret"),
         "default_role": ROLE,
