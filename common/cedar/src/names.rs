@@ -111,6 +111,16 @@ impl Compiled {
         let prefix = format!("{tenant}|");
         let mut all = BTreeSet::new();
         for located in &self.rules {
+            let scope = &located.rule.scope.principal;
+            if let Some(id) = scope.entity.as_ref().and_then(id_of)
+                && let Some(stated) = &scope.kind
+            {
+                let kind = if stated.basename() == "User" { PrincipalKind::User } else { PrincipalKind::Workload };
+                let bound = self.bindings().iter().filter(|(_, own)| **own == id);
+                for name in bound.filter_map(|(given, _)| given.strip_prefix(kind.name())?.strip_prefix(':')) {
+                    all.insert(Grantee { rule: located.rule.name().to_owned(), kind, name: name.to_owned() });
+                }
+            }
             for entity in &located.rule.names.favoured {
                 let kind = match entity.type_name().basename() {
                     "User" => PrincipalKind::User,

@@ -211,6 +211,9 @@ impl Scope {
     pub(crate) fn describe_principals(&self, tenant: &str) -> String {
         let word = |kind: &EntityTypeName| kind.basename().to_lowercase();
         match (&self.principal.entity, &self.principal.kind) {
+            (Some(entity), Some(kind)) if crate::names::id_of(entity).is_some() => {
+                format!("{} {}", word(kind), entity.id().unescaped())
+            }
             (Some(entity), _) => {
                 let id: &str = entity.id().as_ref();
                 let name = id.strip_prefix(tenant).and_then(|rest| rest.strip_prefix('|')).unwrap_or(id);

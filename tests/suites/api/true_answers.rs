@@ -141,6 +141,9 @@ fn a_permit_reaches_only_the_person_whom_it_meant() {
     write_rules(root, &permit);
     let leaver = Member::user(root, "ann", "default");
     assert!(!may(&mut leaver.log_in(root), "read", "prod/db"), "a stored permit began to match");
+    assert!(write_rules(root, &json!([permit, rule("deny", "policy:none")])).contains(&leaver.entity));
+    assert!(!may(&mut leaver.log_in(root), "read", "prod/db"), "an edit of another rule made it match");
+    write_rules(root, &rule("deny", "policy:none"));
     write_rules(root, &permit);
     assert!(may(&mut leaver.log_in(root), "read", "prod/db"));
 
@@ -188,6 +191,26 @@ fn a_right_ends_with_its_last_source_and_a_dropped_end_is_reported() {
     assert!(right["last_used"].is_string(), "{right}");
 }
 
+#[test]
+fn rules_stay_with_an_entity_whose_name_is_taken_over() {
+    let server = Server::dev();
+    let root = &mut server.client();
+    team::prepare(root);
+    let first = Member::user(root, "first", "default");
+    let second = Member::user(root, "second", "default");
+    rename(root, &first, "ann");
+    let mut denial = rule("deny", "user:ann");
+    denial["resources"] = json!(["secret/prod/shop"]);
+    write_rules(root, &json!([rule("allow", "user:ann"), denial]));
+    rename(root, &first, "anna");
+    rename(root, &second, "ann");
+    let mut anna = first.log_in(root);
+    assert!(may(&mut anna, "read", "prod/db") && !may(&mut anna, "read", "prod/shop"));
+    assert!(unmatched(root).contains("still means anna"));
+    root.delete(&format!("identity/entity/id/{}", first.entity)).expect(204);
+    assert!(!may(&mut second.log_in(root), "read", "prod/db"));
+}
+
 fn generator() -> SeededRng {
     let explores = suite::long() || std::env::var_os("KEYWARD_SEED").is_some();
     if explores { SeededRng::from_env("true answers") } else { SeededRng::seeded(1) }
@@ -203,6 +226,10 @@ fn may(client: &mut Client, action: &str, secret: &str) -> bool {
         if action == "read" { client.get(&path) } else { client.post(&path, &json!({ "data": { "k": "v" } })) };
     assert!(matches!(response.status, 200 | 403), "{}", response.text());
     response.status == 200
+}
+
+fn rename(root: &mut Client, member: &Member, name: &str) {
+    assert!(root.post(&format!("identity/entity/id/{}", member.entity), &json!({ "name": name })).status < 300);
 }
 
 fn unmatched(root: &mut Client) -> String {

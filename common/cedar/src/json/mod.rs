@@ -210,6 +210,7 @@ fn policy(
     let principals = all(principals.and_then(|node| reader.texts(node, "principals")), |given| {
         scope::principal(reader, compile_context, given, denies)
     });
+    let named_count = principals.as_ref().map_or(0, Vec::len);
     let principals = principals.map(|named| scope::with_bound(named, &draft.bindings, denies));
     let resolved_resources = &mut draft.resolved_resources;
     let resources = all(resources.and_then(|node| reader.texts(node, "resources")), |given| {
@@ -254,7 +255,7 @@ fn policy(
             parents.extend(found.into_iter().flatten());
         }
     }
-    if principals.len() * (resources.len() + parents.len()) > PRODUCT_MAX {
+    if named_count * (resources.len() + parents.len()) > PRODUCT_MAX {
         return reader.error(
             node.at,
             format!("more than {PRODUCT_MAX} pairs of principals and resources: use groups or folders"),

@@ -82,12 +82,15 @@ pub(super) fn principal(
     }
 }
 
-/// Appends a scope for each principal that is bound to an entity, so that the other rules keep their numbers.
+/// A permit for a bound name matches only its entity. A denial matches both, and its other rules keep their numbers.
 pub(super) fn with_bound(mut named: Vec<PrincipalScope>, bindings: &Bindings, forbids: bool) -> Vec<PrincipalScope> {
     let bind = |principal: &PrincipalScope| {
         let kinds = if forbids { ALL_PRINCIPAL_KINDS } else { principal.kinds };
         by_id(&principal.given, *bindings.get(&principal.given)?, kinds)
     };
+    if !forbids {
+        return named.into_iter().map(|principal| bind(&principal).unwrap_or(principal)).collect();
+    }
     let bound: Vec<_> = named.iter().filter(|it| !it.given.starts_with(ID_PREFIX)).filter_map(bind).collect();
     named.extend(bound);
     named

@@ -1,5 +1,7 @@
 //! The names in rules: binds them to entities when a document is written, and finds those that match nobody.
 
+use std::collections::BTreeSet;
+
 use keyward_auth::external::{issuers, registered_sessions};
 use keyward_cedar::{Bindings, Compiled, Document, ID_PREFIX, Mention, Name, RuleDiagnostic};
 use keyward_core::error::Refusal;
@@ -39,7 +41,7 @@ pub async fn unmatched_names(worker: &Worker) -> Result<Vec<String>, Refusal> {
     Ok(all)
 }
 
-/// Binds each user and workload of a JSON document that is not the name of an entity.
+/// Binds each user and workload of a JSON document to the entity that it means.
 pub(crate) async fn bind(worker: &Worker, document: &Document) -> Result<Readings, Refusal> {
     let tables = worker.tables()?;
     let mut readings = Readings::default();
@@ -47,6 +49,14 @@ pub(crate) async fn bind(worker: &Worker, document: &Document) -> Result<Reading
         return Ok(readings);
     }
     let earlier = tables.rules.bindings(&document.name);
+    let stored = tables.rules.documents.get(&document.name).and_then(|loaded| loaded.rules.as_ref());
+    let mentions = stored.map(|rules| rules.mentions(tables.rules.tenant.name())).unwrap_or_default();
+    let mut unbound = BTreeSet::new();
+    for mention in mentions.iter().filter(|mention| !mention.restricts) {
+        if let Name::Caller(kind, name) = &mention.name {
+            unbound.insert(format!("{}:{name}", kind.name()));
+        }
+    }
     let policies: Value = serde_json::from_str(document.text.trim_start_matches('\u{feff}')).unwrap_or_default();
     for policy in items(&policies) {
         for given in items(&policy["principal"]).iter().chain(items(&policy["principals"])).filter_map(Value::as_str) {
@@ -56,7 +66,15 @@ pub(crate) async fn bind(worker: &Worker, document: &Document) -> Result<Reading
             if let Some(id) = earlier.get(given) {
                 readings.bindings.insert(given.to_owned(), *id);
             }
-            if readings.bindings.contains_key(given) || is_own_name(worker, name)? {
+            if readings.bindings.contains_key(given) || is_external(worker, name)? {
+                continue;
+            }
+            if let Some(entity) = rows::entity_named(&mut Applied::of(worker)?, name)? {
+                readings.bindings.insert(given.to_owned(), entity.id);
+                continue;
+            }
+            // A stored permit that matches nobody may have been a leaver's.
+            if name.starts_with("token:") || unbound.contains(given) {
                 continue;
             }
             match names::find(worker, given)?.as_slice() {
@@ -98,12 +116,20 @@ pub(crate) fn is_external(worker: &Worker, name: &str) -> Result<bool, Refusal> 
 
 fn fault(worker: &Worker, mention: &Mention, bindings: &Bindings) -> Result<Option<String>, Refusal> {
     let (name, given) = match &mention.name {
-        Name::Id(id) if names::of_id(worker, *id)?.is_some() => return Ok(None),
         Name::Id(id) => {
             let bound = bindings.iter().find(|(given, own)| *own == id && !given.starts_with(ID_PREFIX));
+            if let Some(party) = names::of_id(worker, *id)? {
+                let Some((_, name)) = bound.and_then(|(given, _)| given.split_once(':')) else { return Ok(None) };
+                let namesake = rows::entity_named(&mut Applied::of(worker)?, name)?;
+                let is_taken = !mention.restricts && namesake.is_some_and(|entity| Some(entity.id) != party.id);
+                return Ok(is_taken
+                    .then(|| format!("`{name}` still means {}, not the entity that now has this name", party.name)));
+            }
             return Ok(Some(match bound {
                 Some((given, _)) => {
-                    format!("`{given}` meant somebody who was deleted, and gives nobody else their rights")
+                    format!(
+                        "`{given}` meant somebody who was deleted, and gives nobody else their rights: name a successor by `id:`"
+                    )
                 }
                 None => format!("`{ID_PREFIX}{id}` matches nobody: no entity or group has this id"),
             }));
@@ -134,6 +160,7 @@ fn fault(worker: &Worker, mention: &Mention, bindings: &Bindings) -> Result<Opti
         }
     }
     Ok(Some(match parties.first() {
+        Some(_) if parties.len() > 1 => format!("`{given}` matches nobody, and {}", names::ambiguity(&parties)),
         Some(party) if party.id.is_some() => {
             format!("`{given}` matches nobody: in a JSON rule, write {}", party.describe())
         }

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
 use keyward_auth::external::issuers;
-use keyward_cedar::{Action, Name};
+use keyward_cedar::{Action, ID_PREFIX, Name};
 use keyward_core::authorization::decision::assessment::Assessment;
 use keyward_core::error::Refusal;
 use keyward_core::identity::token::{self, LoginOrigin, Token, TokenKind};
@@ -227,6 +227,11 @@ impl Search<'_> {
             let may_apply = is_undecided || self.used_rules.contains(&rule.id);
             let subject = match rule.names.as_slice() {
                 [Name::Id(id)] if rule.principals.ends_with(&id.to_uuid()) => match names::of_id(self.worker, *id)? {
+                    Some(party)
+                        if may_apply && party.kind != names::Kind::Group && !rule.principals.starts_with("group ") =>
+                    {
+                        rule.principals.replace(&format!("{ID_PREFIX}{id}"), &party.name)
+                    }
                     Some(party) if is_undecided || (may_apply && party.kind == names::Kind::Group) => {
                         format!("{} {}", party.kind.name(), party.name)
                     }
