@@ -211,6 +211,27 @@ fn rules_stay_with_an_entity_whose_name_is_taken_over() {
     assert!(!may(&mut second.log_in(root), "read", "prod/db"));
 }
 
+#[test]
+fn create_and_patch_count_as_write_within_the_scopes_of_a_login() {
+    let server = Server::dev();
+    let root = &mut server.client();
+    team::prepare(root);
+    Member::user(root, "ann", "p");
+    for (capability, scope, is_allowed) in
+        [("create", "secrets.write", true), ("patch", "secrets.write", true), ("update", "secrets.use", false)]
+    {
+        write_policy(root, "p", &stanza("secret/data/prod/*", &format!("{capability:?}")));
+        root.post("auth/userpass/users/ann", &json!({ "token_scopes": [scope] })).expect(204);
+        let mut question = json!({ "uri": "keyward+kv2://secret/prod/db", "action": "write" });
+        let who = root.post("policies/who-can", &question).expect(200).text();
+        assert_eq!(who.contains("user ann"), is_allowed, "{capability}: {who}");
+        question["subject"] = json!("ann");
+        let explained = root.post("policies/explain", &question).expect(200).json();
+        assert_eq!(explained["decision"] == "allow", is_allowed, "{explained}");
+        assert_eq!(is_shown(&rights_of(root, "ann"), "write", "prod/db"), is_allowed, "{capability}");
+    }
+}
+
 fn generator() -> SeededRng {
     let explores = suite::long() || std::env::var_os("KEYWARD_SEED").is_some();
     if explores { SeededRng::from_env("true answers") } else { SeededRng::seeded(1) }

@@ -92,6 +92,10 @@ fn lines(response: &Explanation) -> Vec<String> {
     lines.extend(
         response.other_route.as_deref().map(printable).or_else(|| acl(&response.acl, is_allowed, is_forbidden)),
     );
+    let capability = &response.acl.capability;
+    if is_allowed && response.determining.is_empty() && matches!(capability.as_str(), "create" | "patch") {
+        lines.push(format!("it has `{capability}`, but replacing an existing secret needs `update`"));
+    }
     lines.extend(skipped(&response.acl));
     for rule in &response.near_misses {
         let wants =

@@ -103,7 +103,12 @@ impl AccessRequest<'_> {
     /// out, such as one with a version.
     pub fn on_other_routes(&self, tables: &Tables) -> Vec<Self> {
         let folder = format!("{}/", self.mount);
-        let Some(resources) = tables.mounts.get(&folder).and_then(|mount| mount.resources()) else { return Vec::new() };
+        let Some(mount) = tables.mounts.get(&folder) else { return Vec::new() };
+        if self.action == Action::Write && mount.has_secrets() {
+            let verbs = [Operation::Create].into_iter().chain(mount.has_uris().then_some(Operation::Patch));
+            return verbs.map(|verb| Self { acl: (verb, self.acl.1.clone()), ..self.clone() }).collect();
+        }
+        let Some(resources) = mount.resources() else { return Vec::new() };
         let routes = resources.routes(self.action);
         let name = &*self.path;
         let mut paths: BTreeSet<_> = routes.iter().map(|route| route.path(&self.mount, name)).collect();

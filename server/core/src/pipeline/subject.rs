@@ -108,6 +108,7 @@ pub fn login_token(worker: &Worker, mount: &Mount, holder: Account) -> Token {
         login: Some(LoginOrigin { mount: mount.id, alias: holder.alias }),
         meta: Some(holder.metadata),
         source_cluster: holder.source_cluster,
+        scopes: holder.settings.scopes,
         ..token(worker, policies)
     }
 }

@@ -74,10 +74,15 @@ pub(super) fn explain(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
         "action": action.name(),
         "uri": uri.to_string(),
     });
-    let is_blocked = subject::is_blocked(context.worker, &subject_session.token)?;
-    if is_blocked && !is_own {
+    let rights = context.worker.rights(&subject_session)?;
+    let obstacle = if !is_own && subject::is_blocked(context.worker, &subject_session.token)? {
+        Some("an incident blocks this login: see `keyward incident list`")
+    } else {
+        (!rights.scopes_cover(action)).then_some("the scopes of the token do not cover this action")
+    };
+    if let Some(obstacle) = obstacle {
         response["decision"] = json!("deny");
-        response["hint"] = json!("an incident blocks this login: see `keyward incident list`");
+        response["hint"] = json!(obstacle);
         response["other_route"] = response["hint"].clone();
         return Ok(ApiResponse::bare(200, &response));
     }
@@ -103,7 +108,6 @@ pub(super) fn explain(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
         response["other_route"] = json!(cause);
     }
     let (operation, path) = (question.acl.0, &*question.acl.1);
-    let rights = context.worker.rights(&subject_session)?;
     let by_read = is_allowed && action == Action::Use && !rights.names_use(&question);
     let reads = if by_read { rights.reads_allowing_use(&question, request)? } else { Vec::new() };
     let deciding = &reads.first().unwrap_or(&question).acl;

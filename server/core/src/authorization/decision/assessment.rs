@@ -67,7 +67,7 @@ impl Worker {
             let best = if has_factor { given.with_second_factor() } else { given };
             decided = evaluator.simulate_in(&acl, &best.with_ticket(), question, attributes.cloned())?;
         }
-        let is_allowed = decided.0 == Outcome::Allowed;
+        let is_allowed = decided.0 == Outcome::Allowed && rights.scopes_cover(question.action);
         let rules = decided.1.filter(|rules| rules.effect.denies() != is_allowed);
         Ok(Assessment {
             is_allowed,

@@ -206,11 +206,7 @@ impl<'a> Survey<'a> {
         if question.is_outgoing_call() {
             question = question.with_destination(Destination::UNSPECIFIED);
         }
-        let mut others = question.on_other_routes(&*self.worker.tables()?);
-        if action == Action::Write && mount.has_secrets() {
-            let with = |operation| AccessRequest { acl: (operation, question.acl.1.clone()), ..question.clone() };
-            others.extend([Operation::Create, Operation::Patch].map(with));
-        }
+        let others = question.on_other_routes(&*self.worker.tables()?);
         // The example of a folder does not exist, and would count as critical.
         let attributes = (path != place).then_some(Attributes::DEFAULT);
         let assess = |at: Timestamp| {
