@@ -232,6 +232,28 @@ fn create_and_patch_count_as_write_within_the_scopes_of_a_login() {
     }
 }
 
+#[test]
+fn authzen_knows_the_same_names_and_blocks() {
+    let server = Server::dev();
+    let root = &mut server.client();
+    team::prepare(root);
+    write_policy(root, "p", &stanza("secret/*", r#""read""#));
+    let ann = Member::user(root, "ann", "p");
+    let ask = |root: &mut Client, id: &str| {
+        let resource = json!({ "type": "secret", "id": "keyward+kv2://secret/prod/db" });
+        let question =
+            json!({ "subject": { "type": "user", "id": id }, "action": { "name": "read" }, "resource": resource });
+        let headers = [("Content-Type", "application/json")];
+        let response = root.send("POST", "/access/v1/evaluation", &headers, Some(question.to_string().as_bytes()));
+        response.unwrap().expect(200).json()["decision"] == true
+    };
+    let by_id = format!("id:{}", ann.entity);
+    let names = ["ann", "ann (userpass)", by_id.as_str()];
+    assert_eq!(names.map(|name| ask(root, name)), [true; 3]);
+    assert!(root.post("sys/incidents", &json!({ "principal": "ann", "block_only": true })).status < 300);
+    assert_eq!(names.map(|name| ask(root, name)), [false; 3]);
+}
+
 fn generator() -> SeededRng {
     let explores = suite::long() || std::env::var_os("KEYWARD_SEED").is_some();
     if explores { SeededRng::from_env("true answers") } else { SeededRng::seeded(1) }

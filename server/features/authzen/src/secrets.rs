@@ -116,6 +116,11 @@ impl<'a> Secrets<'a> {
     fn decide_with<'q>(&self, question: &Question<'q>, action: Action, facts: &Facts<'q>) -> Result<Answer, Stop> {
         let logins = subjects::logins(self.context.worker, question.subject)?;
         let target = self.target(question.resource)?;
+        for login in logins.iter() {
+            if login.is_blocked(self.context.worker)? {
+                return Err(Denial::NoPermit.into());
+            }
+        }
         let (mount, uri) = match (&target, action) {
             (Target::Uri(mount, uri), _) => (*mount, uri),
             (Target::PolicySet, _) if action.is_about_rules() => return self.by_acl(&logins, action, facts),

@@ -6,6 +6,7 @@
 //! | the name of an entity | one through each of its aliases, and each workload that is registered under the name |
 //! | a SPIFFE ID, or a workload's name in rules | its registration |
 //! | `<name>` or `<mount>/<name>` of a user or role | a login as that user or role |
+//! | any other [name](names) of one entity | those of the entity |
 
 use std::collections::HashMap;
 use std::sync::{Arc, PoisonError, RwLock};
@@ -19,6 +20,7 @@ use keyward_core::identity::subjects::rows::{self, StateView};
 use keyward_core::identity::token::{LoginOrigin, Session, Token, TokenKind};
 use keyward_core::pipeline::endpoint::Engine;
 use keyward_core::pipeline::login::{Account, is_valid_name};
+use keyward_core::pipeline::{names, subject};
 use keyward_core::runtime::app::App;
 use keyward_core::runtime::shared_limit::Share;
 use keyward_core::runtime::state::NodeState;
@@ -70,6 +72,14 @@ impl NodeState for Cache {
 }
 
 impl Login {
+    /// Whether an incident blocks it. A cached login counts as made now.
+    pub(super) fn is_blocked(&self, worker: &Worker) -> Result<bool, Refusal> {
+        if self.is_token || worker.tables()?.blocks.is_none() {
+            return Ok(false);
+        }
+        subject::is_blocked(worker, &Token { created: worker.app.barrier.now(), ..self.session.token.clone() })
+    }
+
     /// Checks the limits that the token puts on the sender of a request.
     pub(super) fn check_sender(&self, facts: &Facts<'_>) -> Result<(), Denial> {
         let token = &self.session.token;
@@ -130,7 +140,14 @@ fn find(worker: &Worker, kind: PrincipalKind, id: &str) -> Result<Vec<Login>, St
                 sessions.extend(tokens.into_iter().map(session));
             }
             None if sessions.is_empty() => {
-                sessions.extend(of_accounts(worker, &mut view, id)?.into_iter().map(session))
+                let mut tokens = of_accounts(worker, &mut view, id)?;
+                if tokens.is_empty()
+                    && let [party] = names::find(worker, id)?.as_slice()
+                    && let Some(entity) = party.id.filter(|_| party.kind != names::Kind::Group)
+                {
+                    tokens = of_entity(worker, &mut view, entity)?;
+                }
+                sessions.extend(tokens.into_iter().map(session));
             }
             None => {}
         }
