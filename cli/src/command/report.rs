@@ -16,6 +16,7 @@ use self::columns::Row;
 pub(crate) use self::print::escaped;
 use crate::command::Session;
 use crate::error::CliError;
+use crate::output::Format;
 
 /// The exit code of `unread` and `exposure` if they are incomplete. Errors have 1 and 2.
 const INCOMPLETE: u8 = 3;
@@ -205,6 +206,13 @@ fn show<R: Row>(session: &mut Session, request: &Request<'_>) -> Result<(), CliE
     if request.name == "certificates" && summary.checked == 0 && (prefix.is_some() || !summary.notes.is_empty()) {
         let hint = "check the path; the report needs `list` on MOUNT/certs/";
         return Err(CliError::Absent("found no certificate to check".into(), Some(hint.into())));
+    }
+    if !is_csv && session.output.format() == Format::Table && session.output.field().is_none() {
+        for principal in report.rows.iter_mut().flat_map(R::principals_mut) {
+            if let Some(name) = summary.names.get(principal.as_str()) {
+                *principal = format!("{name} ({principal})");
+            }
+        }
     }
     print::report(&mut session.output, &report, is_csv)?;
     let feeds_a_decision = ["unread", "exposure"].contains(&request.name);

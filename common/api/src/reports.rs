@@ -15,6 +15,8 @@
 //!
 //! Members are required, so that no other response reads as an empty report. Times are RFC 3339, in UTC.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use crate::schedules::RotationStatus;
@@ -81,6 +83,9 @@ pub struct Summary {
     /// For `exposure`: the names under which the principal's reads are counted.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub principals: Vec<String>,
+    /// The names of the people whose logins in the rows are called otherwise, by principal.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub names: BTreeMap<String, String>,
 }
 
 /// The reads of one secret.

@@ -254,6 +254,23 @@ fn authzen_knows_the_same_names_and_blocks() {
     assert_eq!(names.map(|name| ask(root, name)), [false; 3]);
 }
 
+#[test]
+fn reports_name_people_for_those_who_may_look_them_up() {
+    let server = Server::dev();
+    let root = &mut server.client();
+    team::prepare(root);
+    write_policy(root, "p", &stanza("secret/*", r#""read", "list""#));
+    let member = Member::user(root, "00u8f", "p");
+    rename(root, &member, "gina");
+    let mut gina = member.log_in(root);
+    assert!(may(&mut gina, "read", "prod/db") && !may(&mut gina, "write", "prod/db"));
+    for report in ["reads", "reads?by=principal", "denied"] {
+        let path = format!("sys/reports/{report}");
+        assert!(root.get(&path).expect(200).text().contains(r#""userpass user 00u8f":"gina""#), "{report}");
+        assert!(!gina.get(&path).expect(200).text().contains("gina"), "{report}");
+    }
+}
+
 fn generator() -> SeededRng {
     let explores = suite::long() || std::env::var_os("KEYWARD_SEED").is_some();
     if explores { SeededRng::from_env("true answers") } else { SeededRng::seeded(1) }

@@ -21,6 +21,11 @@ pub(super) trait Row: Serialize + DeserializeOwned + 'static {
     fn conclusion(_: &[Self]) -> Option<String> {
         None
     }
+
+    /// The principals that it shows.
+    fn principals_mut(&mut self) -> &mut [String] {
+        &mut []
+    }
 }
 
 /// The name in JSON and CSV, the heading in a table, and the value.
@@ -63,6 +68,10 @@ impl Row for SecretReads {
         ("principals", "Principals", |row| Cell::Number(row.principals)),
         ("top_principals", "Most read by", |row| Cell::Name(row.top_principals.join(", ").into())),
     ];
+
+    fn principals_mut(&mut self) -> &mut [String] {
+        &mut self.top_principals
+    }
 }
 
 impl Row for PrincipalReads {
@@ -72,6 +81,10 @@ impl Row for PrincipalReads {
         ("secrets", "Secrets", |row| Cell::Number(row.secrets)),
         ("last_read", "Last read", |row| Cell::Word(&row.last_read)),
     ];
+
+    fn principals_mut(&mut self) -> &mut [String] {
+        std::slice::from_mut(&mut self.principal)
+    }
 }
 
 impl Row for Denials {
@@ -84,6 +97,10 @@ impl Row for Denials {
         ("denials", "Denials", |row| Cell::Number(row.denials)),
         ("last_denied", "Last denied", |row| Cell::Word(&row.last_denied)),
     ];
+
+    fn principals_mut(&mut self) -> &mut [String] {
+        std::slice::from_mut(&mut self.principal)
+    }
 }
 
 impl Row for UnreadSecret {

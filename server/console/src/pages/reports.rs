@@ -137,10 +137,11 @@ async fn show<R: Row>(context: &Context, query: &Query<'_>) -> Outcome {
             let searched = Count(rows.len() as u64);
             warnings.push(format!("only the first {searched} rows were searched for the principal; name a folder"));
         }
-        retain_principal(&mut rows, query.principal);
+        retain_principal(&mut rows, query.principal, &summary);
         total = rows.len() as u64;
     }
-    let links = Links { query, mounts: &mounts };
+    let links = Links { query, mounts: &mounts, names: &summary.names };
+    let charts = if skip == 0 && rows.len() > 1 { R::charts(&rows) } else { Vec::new() };
     let shown: Vec<_> = rows.iter().skip(skip).take(PAGE_ROWS).map(|row| row.cells(&links)).collect();
     let end = skip + shown.len();
     let page = |skip: usize| query.link("reports").with("skip", skip);
@@ -149,7 +150,7 @@ async fn show<R: Row>(context: &Context, query: &Query<'_>) -> Outcome {
         warnings,
         period: (summary.since.as_deref().map(Time::exact), Time::exact(&summary.generated_at)),
         summary: &summary,
-        charts: if skip == 0 && rows.len() > 1 { R::charts(&rows) } else { Vec::new() },
+        charts: charts.into_iter().map(|chart| chart.with_names(&links)).collect(),
         charted: ((rows.len() as u64) < total).then_some(Count(rows.len() as u64)),
         columns: R::COLUMNS,
         range: format!("{}–{} of {}", Count(skip as u64 + 1), Count(end as u64), Count(total)),
@@ -160,8 +161,9 @@ async fn show<R: Row>(context: &Context, query: &Query<'_>) -> Outcome {
 }
 
 /// Keeps the rows of the principal with this name, or else of those whose names contain it.
-fn retain_principal<R: Row>(rows: &mut Vec<R>, name: &str) {
-    let is_named = |row: &R| row.principal() == name || person(row.principal()) == name;
+fn retain_principal<R: Row>(rows: &mut Vec<R>, name: &str, summary: &Summary) {
+    let is_theirs = |row: &R| summary.names.get(row.principal()).is_some_and(|own| own == name);
+    let is_named = |row: &R| is_theirs(row) || row.principal() == name || person(row.principal()) == name;
     let (is_exact, part) = (rows.iter().any(is_named), name.to_lowercase());
     rows.retain(|row| if is_exact { is_named(row) } else { row.principal().to_lowercase().contains(&part) });
 }
@@ -187,7 +189,7 @@ mod tests {
     fn a_whole_name_selects_one_principal() {
         for (name, count) in [("token-ci", 1), ("CI", 2), ("web", 0)] {
             let mut rows = vec![denial("token-ci"), denial("token-ci-2")];
-            retain_principal(&mut rows, name);
+            retain_principal(&mut rows, name, &Summary::default());
             assert_eq!(rows.len(), count, "{name}");
         }
     }

@@ -44,6 +44,7 @@ pub(crate) async fn report(selection: &Selection<'_>, is_shadow: bool) -> Result
     let secrets: std::collections::HashSet<_> = rows.iter().filter_map(|row| row.secret.as_deref()).collect();
     selection.checked.set(secrets.len() as u64);
     let mut head = Head::new(selection).with_numbers(&coverage);
+    head.name_people(rows.iter().map(|row| &row.principal).collect()).await?;
     if dropped > 0 {
         head.summary
             .gaps

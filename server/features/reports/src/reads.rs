@@ -41,6 +41,7 @@ pub(crate) async fn by_secret(selection: &Selection<'_>) -> Result<Encoded, Refu
     })
     .await?;
     let mut head = Head::new(selection).with_numbers(&coverage);
+    head.name_people(rows.iter().flat_map(|row| &row.top_principals).collect()).await?;
     head.summary.notes.extend(dropped(others));
     head.encode(rows, |a, b| b.reads.cmp(&a.reads).then_with(|| a.secret.cmp(&b.secret))).await
 }
@@ -62,8 +63,9 @@ pub(crate) async fn by_principal(selection: &Selection<'_>) -> Result<Encoded, R
         secrets,
         last_read: time(last_read),
     };
-    let rows: Vec<_> = off_thread(move || sums.into_iter().map(row).collect()).await?;
+    let rows: Vec<PrincipalReads> = off_thread(move || sums.into_iter().map(row).collect()).await?;
     let mut head = Head::new(selection).with_numbers(&coverage);
+    head.name_people(rows.iter().map(|row| &row.principal).collect()).await?;
     head.summary.gaps.extend(dropped(others));
     head.encode(rows, |a, b| b.reads.cmp(&a.reads).then_with(|| a.principal.cmp(&b.principal))).await
 }

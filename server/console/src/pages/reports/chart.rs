@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 
 use keyward_model::OrderBy as _;
 
-use crate::view::{Count, person};
+use super::rows::Links;
+use crate::view::Count;
 
 /// Bars in a chart.
 const BARS_MAX: usize = 6;
@@ -18,6 +19,7 @@ pub(super) struct Chart {
     pub(super) others: usize,
     /// The class of the bars.
     pub(super) tone: &'static str,
+    has_people: bool,
 }
 
 impl Chart {
@@ -30,12 +32,18 @@ impl Chart {
         let mut sums: Vec<_> = sums.into_iter().collect();
         sums.order_by_key(|(_, sum)| Reverse(*sum));
         let bars = sums.iter().take(BARS_MAX).map(|(label, sum)| ((*label).to_owned(), Count(*sum))).collect();
-        Self { title, bars, others: sums.len().saturating_sub(BARS_MAX), tone: "info" }
+        Self { title, bars, others: sums.len().saturating_sub(BARS_MAX), tone: "info", has_people: false }
     }
 
-    pub(super) fn of_people(mut self) -> Self {
-        for (label, _) in &mut self.bars {
-            *label = person(label.as_str());
+    pub(super) fn of_people(self) -> Self {
+        Self { has_people: true, ..self }
+    }
+
+    pub(super) fn with_names(mut self, links: &Links<'_>) -> Self {
+        if self.has_people {
+            for (label, _) in &mut self.bars {
+                *label = links.name(label);
+            }
         }
         self
     }

@@ -1,5 +1,7 @@
 //! The columns and charts of each report.
 
+use std::collections::BTreeMap;
+
 use keyward_api::break_glass::{self, Outcome, Rotation, State};
 use keyward_api::reports::{
     CertificateStatus, Denials, Exposure, ExposureStatus, IssuedCertificate, OwnerRotations, PrincipalReads, SecretAge,
@@ -37,6 +39,7 @@ pub(super) trait Row: DeserializeOwned + Send {
 pub(super) struct Links<'a> {
     pub(super) query: &'a Query<'a>,
     pub(super) mounts: &'a Mounts,
+    pub(super) names: &'a BTreeMap<String, String>,
 }
 
 impl Links<'_> {
@@ -45,8 +48,12 @@ impl Links<'_> {
         Cell::styled("mono", path).link(self.mounts.find(path).map(|_| link_to(path)))
     }
 
+    pub(super) fn name(&self, principal: &str) -> String {
+        self.names.get(principal).cloned().unwrap_or_else(|| person(principal))
+    }
+
     fn principal(&self, name: &str) -> Cell {
-        Cell::text(person(name)).link(is_known(name).then(|| self.query.exposure(name).link("reports")))
+        Cell::text(self.name(name)).link(is_known(name).then(|| self.query.exposure(name).link("reports")))
     }
 }
 
@@ -88,7 +95,7 @@ impl Row for SecretReads {
 
     fn cells(&self, links: &Links<'_>) -> Vec<Cell> {
         let secret = links.secret(&self.secret);
-        let first = self.top_principals.first().map(person).unwrap_or_default();
+        let first = self.top_principals.first().map(|first| links.name(first)).unwrap_or_default();
         let readers = if self.principals > 1 { format!("{first} and {} more", self.principals - 1) } else { first };
         vec![
             if self.deleted { secret.link(None).note("Removed since") } else { secret },
@@ -124,7 +131,7 @@ impl Row for Denials {
 
     fn cells(&self, links: &Links<'_>) -> Vec<Cell> {
         vec![
-            Cell::text(person(&self.principal)),
+            Cell::text(links.name(&self.principal)),
             self.secret.as_ref().map_or_else(|| Cell::text(target(self)), |secret| links.secret(secret)),
             Cell::text(words(&self.action)),
             Cell::styled("muted", words(&self.reason)),
