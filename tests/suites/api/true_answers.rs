@@ -216,7 +216,11 @@ fn create_and_patch_count_as_write_within_the_scopes_of_a_login() {
     let server = Server::dev();
     let root = &mut server.client();
     team::prepare(root);
-    Member::user(root, "ann", "p");
+    let mut ann = Member::user(root, "ann", "p").log_in(root);
+    let question = json!({ "uri": "keyward+kv2://secret/new", "action": "write", "subject": "ann" });
+    let explained = root.post("policies/explain", &question).expect(200).json();
+    write_policy(root, "p", explained["needs"].as_str().unwrap());
+    assert!(may(&mut ann, "write", "new"), "{explained}");
     for (capability, scope, is_allowed) in
         [("create", "secrets.write", true), ("patch", "secrets.write", true), ("update", "secrets.use", false)]
     {
@@ -243,7 +247,8 @@ fn authzen_knows_the_same_names_and_blocks() {
         let resource = json!({ "type": "secret", "id": "keyward+kv2://secret/prod/db" });
         let question =
             json!({ "subject": { "type": "user", "id": id }, "action": { "name": "read" }, "resource": resource });
-        let headers = [("Content-Type", "application/json")];
+        let bearer = format!("Bearer {}", root.token());
+        let headers = [("Content-Type", "application/json"), ("Authorization", bearer.as_str())];
         let response = root.send("POST", "/access/v1/evaluation", &headers, Some(question.to_string().as_bytes()));
         response.unwrap().expect(200).json()["decision"] == true
     };

@@ -113,7 +113,11 @@ pub(super) fn explain(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let deciding = &reads.first().unwrap_or(&question).acl;
     response["acl"] = acl(context, &subject_session, deciding.0, &deciding.1)?;
     if action != Action::BreakGlass {
-        response["needs"] = json!(missing(context, &subject_session, why.outcome, operation, path)?);
+        let needs = missing(context, &subject_session, why.outcome, operation, path)?;
+        // The secret may not exist yet, and the answer must not tell.
+        let may_create = action == Action::Write && !uri.is_resource();
+        let with_create = |line: String| line.replace(r#"= ["update""#, r#"= ["create", "update""#);
+        response["needs"] = json!(if may_create { needs.map(with_create) } else { needs });
     }
     Ok(ApiResponse::bare(200, &response))
 }
