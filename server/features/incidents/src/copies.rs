@@ -8,6 +8,7 @@ use std::sync::Arc;
 use keyward_api::reports::ExposureStatus as Status;
 use keyward_core::authorization::secret::Authorizer;
 use keyward_core::error::Refusal;
+use keyward_core::formats;
 use keyward_core::identity::token::TokenKind;
 use keyward_core::pipeline::wrapping;
 use keyward_core::runtime::enforcement;
@@ -23,6 +24,9 @@ use crate::inventory::each_token;
 use crate::record::Record;
 use crate::run::{Run, cause};
 use crate::secrets::{BATCH, ExposedVersion};
+
+const UNMARKED: &str = "a rollback can bring an exposed value back, and only `retry` or `close` disables replaced versions: \
+    to change that, run `keyward operator formats -upgrade`, then `keyward incident retry`";
 
 /// The stored part of the search, for one exposed version.
 #[derive(Default, Serialize, Deserialize)]
@@ -71,6 +75,11 @@ pub(crate) async fn search(run: &Run<'_>, record: &mut Record) -> Result<(), Ref
     }
     if record.is_open() {
         add_copies(&found, &mut record.lists.secrets);
+    }
+    if run.worker.tables()?.format < formats::EVIDENCE
+        && found.secrets.values().flatten().any(|it| it.version.is_some())
+    {
+        found.notes.insert(UNMARKED.into());
     }
     record.lists.findings = found;
     Ok(())

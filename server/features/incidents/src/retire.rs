@@ -6,6 +6,7 @@ use keyward_api::incidents::{Item, ItemState, Kind, SecretState};
 use keyward_api::reports::ExposureStatus as Status;
 use keyward_core::authorization::secret::{Change, Lifecycle};
 use keyward_core::error::Refusal;
+use keyward_core::formats;
 use keyward_kv::Disable;
 use keyward_secrets::store::SecretStore;
 use keyward_secrets::store::leaked::Mark;
@@ -107,6 +108,10 @@ fn leftovers(record: &Record) -> Vec<Leftover> {
 
 async fn mark(run: &Run<'_>, record: &Record) -> Result<(), Refusal> {
     let tables = run.worker.tables()?;
+    // A mark would put the format in use, and that is the operator's decision.
+    if tables.format < formats::EVIDENCE {
+        return Ok(());
+    }
     let request = run.caller.local_request();
     let audit = run.audit(record, "update");
     let caller = run.caller.authorizer(run.worker, &request, &audit);

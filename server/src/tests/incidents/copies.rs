@@ -1,10 +1,15 @@
 //! A leaked value in other secrets, older versions and share links.
 
+use std::cell::RefCell;
+
+use keyward_core::tables::mounts::background_audit_context;
+use keyward_model::Table;
+use keyward_state::Columns;
 use serde_json::{Value, json};
 
 use super::{Client, pairs, with_alice};
 use crate::testing::people::policy;
-use crate::testing::{execute_request, request_with, send_request};
+use crate::testing::{activate_rules, execute_request, request_with, send_request};
 use crate::tests::notifications::{Receiver, deliver};
 
 const LEAKED: &str = "sk-7Hq2xP9w";
@@ -139,5 +144,24 @@ fn ordinary_values_can_be_confirmed() {
         assert_eq!(root.post(&format!("{path}/confirm"), harmless).await["data"]["verdict"], "clean");
         root.write("bucket", "second").await;
         assert_eq!(root.read("bucket?version=1").await, LEAKED);
+    });
+}
+
+#[test]
+fn an_incident_and_a_rule_about_a_user_keep_the_earlier_format() {
+    with_alice(async |root, alice, _| {
+        let worker = root.worker;
+        let audit = RefCell::new(background_audit_context(worker));
+        let row = br#"{"name":"default","format":13}"#;
+        worker.write(&audit, |draft| Ok(draft.put(Table::Tenants, &[0; 16], Columns::default(), row)?)).await.unwrap();
+        let rule = json!({ "effect": "deny", "principal": "user:alice", "actions": ["secrets:read"],
+            "resources": ["keyward+kv2://secret/other/*"] });
+        Box::pin(activate_rules(worker, &rule.to_string())).await;
+        let path = leak(&root, &alice).await;
+        assert!(root.status(&path).await["notes"].to_string().contains("formats -upgrade"));
+        root.write("source", "second").await;
+        assert_eq!(root.post(&format!("{path}/close"), json!({})).await["data"]["verdict"], "clean");
+        assert!(root.read("source?version=1").await.is_null());
+        assert_eq!(worker.tables().unwrap().format, 13);
     });
 }
