@@ -25,6 +25,8 @@ use crate::record::Record;
 use crate::run::{Run, cause};
 use crate::secrets::{BATCH, ExposedVersion};
 
+const UNCOMPARED: &str = "earlier share links are not compared with values of KV version 1: \
+    revoke those values where they were issued before you confirm them";
 const UNMARKED: &str = "a rollback can bring an exposed value back, and only `retry` or `close` disables replaced versions: \
     to change that, run `keyward operator formats -upgrade`, then `keyward incident retry`";
 
@@ -34,6 +36,8 @@ pub(crate) struct Trace {
     /// For a copy, the parts that it shares with exposed values.
     pub(crate) value: Option<Fingerprints>,
     written: Option<Timestamp>,
+    /// The time at which the incident first had `value`. It stands in for `written` in KV version 1.
+    seen: Option<Timestamp>,
     /// The path of the exposed secret, if the principal knows this version only from there.
     pub(crate) copy_of: Option<String>,
 }
@@ -58,7 +62,7 @@ pub(crate) struct Findings {
     /// The exposed values that the caller may know, by path.
     values: HashMap<String, Vec<Fingerprints>>,
     /// For each distinctive part of them: its secret, and the first time at which it is known to have been stored.
-    parts: HashMap<u64, (String, Option<Timestamp>)>,
+    parts: HashMap<u64, (String, Timestamp)>,
 }
 
 /// Searches, and adds the copies to the secrets of the incident. A closed one only learns which the caller may see.
@@ -93,7 +97,7 @@ fn add_copies(found: &Findings, secrets: &mut Vec<ExposedVersion>) {
             if !known.contains(&(path.clone(), copy.number())) {
                 let mut secret = ExposedVersion::new(path.clone(), copy.number(), None, copy.status);
                 secret.trace =
-                    Trace { value: Some(copy.value.clone()), written: None, copy_of: Some(copy.source.clone()) };
+                    Trace { value: Some(copy.value.clone()), copy_of: Some(copy.source.clone()), ..Trace::default() };
                 secrets.push(secret);
             }
         }
@@ -139,7 +143,7 @@ impl Findings {
                 let Some(mut contents) = contents else { continue };
                 // No policy decides about a mount that is gone.
                 contents.shows_former |= is_root && !contents.is_guarded;
-                self.add_source(secret, &contents);
+                self.add_source(secret, &contents, worker.app.barrier.effective_now());
             }
         }
         if !record.is_open() {
@@ -154,7 +158,7 @@ impl Findings {
             self.compare_mount(caller, mount).await?;
         }
         // A link does not say which secret it is from, so the caller must be able to read all.
-        if self.gap.is_none() { self.find_links(caller).await } else { Ok(()) }
+        if self.gap.is_none() { self.find_links(caller, &record.lists.secrets).await } else { Ok(()) }
     }
 
     async fn examine(&mut self, caller: Authorizer<'_>, paths: &[String]) -> Result<Vec<Option<Contents>>, Refusal> {
@@ -181,7 +185,7 @@ impl Findings {
         self.gap = Some("copies may be missing: ask with a token that may read and undelete every KV secret".into());
     }
 
-    fn add_source(&mut self, secret: &mut ExposedVersion, contents: &Contents) {
+    fn add_source(&mut self, secret: &mut ExposedVersion, contents: &Contents, now: Timestamp) {
         let ExposedVersion { shown, trace, is_written, .. } = secret;
         if trace.copy_of.is_some() && (*is_written || shown.last_read.is_some()) {
             // It was found as a copy first, but the principal knows all of it.
@@ -192,6 +196,7 @@ impl Findings {
         }
         self.secrets.entry(shown.path.clone()).or_default();
         if trace.copy_of.is_some() {
+            trace.seen.get_or_insert(now);
             return;
         }
         let stored = contents.versions.iter().find(|it| it.version.map(|(_, number)| number) == shown.version);
@@ -200,6 +205,8 @@ impl Findings {
             trace.written = stored.created;
         }
         let Some(value) = &trace.value else { return };
+        let seen = *trace.seen.get_or_insert(now);
+        let stored_by = trace.written.unwrap_or(seen);
         if !contents.shows_former && stored.is_none_or(|stored| stored.created != trace.written) {
             return self.lacks_right();
         }
@@ -207,7 +214,8 @@ impl Findings {
             self.notes.insert("an exposed secret has so many values that copies of single ones may be missing".into());
         }
         for part in &value.distinctive {
-            self.parts.entry(*part).or_insert_with(|| (shown.path.clone(), trace.written));
+            let (_, first) = self.parts.entry(*part).or_insert_with(|| (shown.path.clone(), stored_by));
+            *first = stored_by.min(*first);
         }
         self.values.entry(shown.path.clone()).or_default().push(value.clone());
     }
@@ -243,7 +251,7 @@ impl Findings {
         let mut source = path.to_owned();
         for digest in digests {
             let Some((origin, first)) = self.parts.get_mut(&digest) else { continue };
-            *first = (*first).min(content.created.or(*first));
+            *first = (*first).min(content.created.unwrap_or(*first));
             value.all.insert(digest);
             value.distinctive.insert(digest);
             if !own.iter().any(|value| value.distinctive.contains(&digest)) {
@@ -256,7 +264,9 @@ impl Findings {
         }
     }
 
-    async fn find_links(&mut self, caller: Authorizer<'_>) -> Result<(), Refusal> {
+    async fn find_links(&mut self, caller: Authorizer<'_>, secrets: &[ExposedVersion]) -> Result<(), Refusal> {
+        let unversioned = secrets.iter().filter(|it| it.shown.version.is_none() && self.shows(it));
+        let seen: HashMap<_, _> = unversioned.filter_map(|it| Some((it.shown.path.as_str(), it.trace.seen?))).collect();
         let worker = caller.worker();
         each_token(worker, &mut |session| {
             if session.token.kind != TokenKind::Wrapping {
@@ -271,8 +281,12 @@ impl Findings {
             let digests = leaked::digests(data.text().as_bytes());
             // A value that was stored after the link was made could be a guess at its content.
             let mut parts = digests.iter().filter_map(|digest| self.parts.get(digest));
-            if let Some((path, _)) = parts.find(|(_, first)| *first <= Some(wrapped.created)) {
+            if let Some((path, _)) = parts.find(|(_, first)| *first <= wrapped.created) {
                 self.links.push((session.token.accessor.clone(), path.clone()));
+            } else if seen.get(wrapped.path.as_str()).is_some_and(|at| wrapped.created <= *at) {
+                self.links.push((session.token.accessor.clone(), wrapped.path));
+            } else if wrapped.path == "sys/wrapping/wrap" && seen.values().any(|at| wrapped.created < *at) {
+                self.notes.insert(UNCOMPARED.into());
             }
             Ok(())
         })

@@ -165,3 +165,34 @@ fn an_incident_and_a_rule_about_a_user_keep_the_earlier_format() {
         assert_eq!(worker.tables().unwrap().format, 13);
     });
 }
+
+#[test]
+fn an_unversioned_value_tests_no_guess_at_a_link() {
+    with_alice(async |root, alice, clock| {
+        root.post("sys/mounts/plain", json!({ "type": "kv" })).await;
+        root.post("plain/guess", json!({ "value": "sk-former" })).await;
+        let headers = [("x-vault-token", "root"), ("x-vault-wrap-ttl", "1h")];
+        let request = request_with(root.worker, &headers, "GET", "plain/guess", "");
+        let read = Box::pin(execute_request(root.worker, request)).await.1["wrap_info"]["token"].take();
+        let earlier = share(&root, LEAKED).await;
+        alice.post("plain/guess", Value::Null).await;
+        clock.advance(1);
+        let mut plans = Vec::new();
+        for guess in ["sk-wrong", LEAKED] {
+            root.post("plain/guess", json!({ "value": guess })).await;
+            let plan = root.post("sys/incidents/plan", json!({ "principal": "alice" })).await["data"].take();
+            plans.push(json!([plan["items"], plan["notes"]]));
+        }
+        assert_eq!(plans[0], plans[1]);
+        let path = root.open(json!({ "principal": "alice" })).await;
+        assert!(root.status(&path).await["notes"].to_string().contains("not compared"));
+        let later = share(&root, LEAKED).await;
+        clock.advance(1);
+        root.post(&format!("{path}/retry"), json!({})).await;
+        root.status(&path).await;
+        for link in [later, json!({ "token": read })] {
+            root.fails("sys/wrapping/unwrap", link, "not valid").await;
+        }
+        root.post("sys/wrapping/unwrap", earlier).await;
+    });
+}
