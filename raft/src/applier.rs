@@ -428,6 +428,11 @@ impl Applier {
         // Entries that conflict with the snapshot were truncated earlier. Flush so that a restart cannot find them with
         // the new state.
         self.log.flush_now().map_err(ApplyError::Io)?;
+        // A restore skips no entries. Only its snapshot ends with the membership of a single node.
+        let members = &meta.last_membership;
+        if members.nodes().count() != 1 || *members.log_id() != meta.last_log_id {
+            self.observer.before_replace(&store).map_err(ApplyError::Io)?;
+        }
         self.writer = None;
         store.install(&received)?;
         let writer = store.writer()?;

@@ -27,6 +27,14 @@ pub trait Observer: Send + Sync {
         Ok(())
     }
 
+    /// Called before a snapshot from the leader replaces the state.
+    ///
+    /// # Errors
+    /// The node must stop instead.
+    fn before_replace(&self, _store: &Store) -> io::Result<()> {
+        Ok(())
+    }
+
     /// Called after a snapshot from the leader has replaced the state. Readers of `store` see it from their next lookup
     /// on, and anything cached from the old state is invalid. Called on the same thread as [`Observer::applied`], which
     /// continues with the entries after the snapshot.

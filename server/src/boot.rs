@@ -210,6 +210,7 @@ pub fn start(mut config: Config, dev: Option<&Dev>) -> Result<Running, BootError
     let store_options = keyward_storage::Options::default();
     let store = Store::open(&config.data.join("state"), &store_options)?;
     keyward_backup::restore::staging::clean(&store);
+    keyward_core::audit::skipped::end(&store);
     let (generations, keys) = (Arc::new(Generations::default()), Arc::new(KeySlot::default()));
     *generations.idempotency_counts() = IdempotencyCounts::load(&store.reader()?)?;
     generations.record_time(store.reader()?.newest()?);

@@ -9,5 +9,6 @@ pub mod references;
 pub(crate) mod refusal_counts;
 pub mod remote;
 pub mod rollups;
+pub mod skipped;
 pub mod token_name;
 pub mod write_recorder;

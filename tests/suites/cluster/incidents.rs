@@ -214,3 +214,36 @@ fn a_write_is_found_after_its_node_was_removed() {
     let found = plan(&writer);
     assert!(found["secrets"][0]["path"] == "secret/app/stripe" && !lacks_changes(&found), "{found}");
 }
+
+#[test]
+fn writes_that_the_remaining_node_skipped_are_a_gap() {
+    let mut cluster = Cluster::start(1);
+    let token = |cluster: &Cluster| post(cluster, 0, "auth/token/create", &json!({}))["auth"]["client_token"].take();
+    let earlier = token(&cluster);
+    // A restore empties the log, so the next node needs a snapshot.
+    let mut root = cluster.client(0);
+    let backup = root.get("sys/storage/raft/snapshot").expect(200).body;
+    let headers = [("X-Vault-Token", cluster.root.as_str())];
+    root.send("POST", "/v1/sys/storage/raft/snapshot", &headers, Some(&backup)).unwrap().expect(204);
+    for _ in 0..2 {
+        let node = cluster.add();
+        cluster.join(node, &cluster.join_token(0, &json!({}))).unwrap();
+    }
+    cluster.settle();
+    cluster.await_applied(&[0, 1, 2]);
+    let later = token(&cluster);
+    let has_gap = |principal: &Value| {
+        let attempt = || {
+            let plan = post(&cluster, 1, "sys/incidents/plan", &json!({ "principal": principal }));
+            let gaps = plan["data"]["gaps"].to_string();
+            (!gaps.contains("did not answer") && !gaps.contains("goes on")).then_some(gaps)
+        };
+        cluster.wait("the search ends", attempt).0.contains("only removed nodes recorded")
+    };
+    assert!(!has_gap(&earlier), "the first node has all records");
+    post(&cluster, 0, "sys/step-down", &json!({}));
+    cluster.wait("another node leads", || cluster.leader_among(&[0, 1, 2]).filter(|leader| *leader != 0));
+    post(&cluster, 1, "sys/storage/raft/remove-peer", &json!({ "server_id": "node0" }));
+    cluster.wait("the skipped records are missed", || has_gap(&earlier).then_some(()));
+    assert!(!has_gap(&later));
+}

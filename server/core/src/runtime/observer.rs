@@ -13,6 +13,7 @@ use keyward_state::tenant::directory;
 use keyward_state::{Generations, seal};
 use keyward_storage::{Position, Reader, Scope, Store};
 
+use crate::audit::skipped;
 use crate::audit::write_recorder::WriteRecorder;
 use crate::error::Refusal;
 use crate::formats;
@@ -150,6 +151,10 @@ impl keyward_raft::Observer for ApplyObserver {
         }
     }
 
+    fn before_replace(&self, store: &Store) -> io::Result<()> {
+        skipped::begin(store)
+    }
+
     fn replaced(&self, store: &Store) {
         self.generations.advance();
         let read = |reader: Reader| -> Result<(), Refusal> {
@@ -168,6 +173,7 @@ impl keyward_raft::Observer for ApplyObserver {
         let applied = store.reader().and_then(|reader| reader.meta()).ok().and_then(|meta| meta.applied);
         self.observed.events.skip_to(applied.map_or(0, |at| at.index));
         self.generations.invalidate_all();
+        skipped::end(store);
     }
 
     fn failed(&self, error: &str) {

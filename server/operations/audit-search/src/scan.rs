@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use keyward_audit::segment::Content;
 use keyward_audit::{follow, journal};
+use keyward_core::audit::skipped::Span;
 use keyward_model::event::EventKind;
 use keyward_model::{OrderBy as _, Timestamp};
 use memchr::{memchr, memrchr};
@@ -58,6 +59,9 @@ pub(crate) struct Answer {
     /// False from a release that ignores the filters about origins.
     #[serde(default)]
     pub(crate) knows_origins: bool,
+    /// For the first page: the log entries of which the member has no records.
+    #[serde(default)]
+    pub(crate) unrecorded: Vec<Span>,
 }
 
 /// The files of a member at one moment.

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_util::future::join_all;
+use keyward_core::audit::skipped;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::runtime::node_call::{NodeCall, NodeResponse};
@@ -70,6 +71,8 @@ pub(crate) async fn respond(context: &Context<'_>) -> Result<ApiResponse, Refusa
             }
         }
     }
+    let lost = skipped::lost_until(answers.iter().map(|(_, answer)| answer.unrecorded.as_slice()));
+    let lost = lost.filter(|until| cursor.missing.is_empty() && filter.since <= Some(*until));
     let page = merge(answers, limit, cursor.writes);
     let missing = cursor.missing.iter().map(|(member, cause)| json!({ "name": name(*member), "cause": cause }));
     let missing: Vec<_> = missing.collect();
@@ -89,6 +92,7 @@ pub(crate) async fn respond(context: &Context<'_>) -> Result<ApiResponse, Refusa
         "damaged": damaged,
         "beginnings": beginnings,
         "older": older.filter(|_| filter.with_older).map(Timestamp::rfc3339),
+        "writes_lost_until": lost.map(Timestamp::rfc3339),
         "member_removed": removed.map(Timestamp::rfc3339),
     })))
 }
@@ -110,9 +114,11 @@ async fn search_own(worker: &Worker, query: Query) -> Result<Answer, Cause> {
     let app = &worker.app;
     let (_, path, end) = app.journal().tail();
     let files = Files { dir: app.config.data.join("audit"), stream: app.journal().stream().into(), tail: (path, end) };
+    let store = app.store.clone();
     let search = move || {
         let started = Instant::now();
-        scan(&files, &query, || started.elapsed() >= SEARCH_TIME_MAX)
+        let unrecorded = if query.before.is_none() { skipped::unrecorded(&store)? } else { Vec::new() };
+        scan(&files, &query, || started.elapsed() >= SEARCH_TIME_MAX).map(|answer| Answer { unrecorded, ..answer })
     };
     members::read_files(app, search).await
 }

@@ -1,7 +1,7 @@
 //! Whether the nodes still have all audit records of the period.
 //!
-//! Every member records each command from the time at which it joined. Other records are only on the node that served
-//! the request.
+//! Every member records each command unless it gets it as part of a snapshot. Other records are only on the node that
+//! served the request.
 
 use keyward_auth::identity::oidc;
 use keyward_core::error::Refusal;
@@ -24,6 +24,9 @@ pub(super) async fn check(run: &Run<'_>, record: &mut Record, page: &Value) -> R
     if let Some(name) = flawed.next().map(|member| member["name"].as_str().unwrap_or_default()) {
         search.gap = Some(format!("changes may be missing: node `{name}` could not search the whole period"));
     }
+    if let Some(until) = time_in(&page["writes_lost_until"]).filter(|until| Some(*until) >= start) {
+        search.gap = Some(format!("changes until {} may be missing: only removed nodes recorded them", time(until)));
+    }
     let removed = time_in(&page["member_removed"]).filter(|removed| Some(*removed) > record.principal.created);
     let is_purged = members("beginnings").any(|it| time_in(&it["time"]) > record.principal.created);
     if (is_purged || removed.is_some())
@@ -40,7 +43,9 @@ pub(super) async fn check(run: &Run<'_>, record: &mut Record, page: &Value) -> R
     if run.worker.tables()?.mounts.iter().any(|mount| mount.has_secrets() && !mount.is_local()) {
         search.gap = Some("its writes to other stores may be missing, because a node was removed".into());
     }
-    if let Some(joined) = commands_begin(run, start).await? {
+    if search.gap.is_none()
+        && let Some(joined) = commands_begin(run, start).await?
+    {
         search.gap =
             Some(format!("changes before {} may be missing: all nodes of that time were removed", time(joined)));
     }
