@@ -151,6 +151,20 @@ impl History {
         self.report
     }
 
+    /// Lets a person obtain everything, and tries it without any incident. Every check must report that.
+    pub fn without_containment(team: &Arc<Team>, api: &mut dyn Api) -> Report {
+        let mut history = Self { plot: Plot::StolenPassword, ..Self::new(team, 0, 0) };
+        history.hire(api).unwrap();
+        history.try_unreplaced_value(api).unwrap();
+        let token = history.token.clone();
+        for act in credentials::ACTS {
+            (act.run)(&mut history, api, &token).unwrap();
+            // Some expire within seconds.
+            history.try_credentials(api, true).unwrap();
+        }
+        history.report
+    }
+
     pub(super) fn wrong(&mut self, kind: &str, evidence: &str) {
         self.report.add(kind, &self.name, format!("{evidence} [{:?}: {}]", self.plot, self.events.join(", ")));
     }
@@ -163,17 +177,8 @@ impl History {
         let incident = self.open(api, None)?;
         let is_clean = self.follow_advice(api, &incident, has_lost_records)?;
         self.count(if is_clean { "clean verdict" } else { "other verdict" });
-        for (kind, mut probe) in std::mem::take(&mut self.held) {
-            // These have rows, so they must end even if the audit log has gaps.
-            if is_clean || ["token", "login", "secret id", "certificate"].contains(&kind) {
-                self.count(kind);
-                if probe.works(api, &self.team)? {
-                    self.wrong(&format!("the principal's {kind} still works"), "");
-                }
-            }
-        }
+        self.try_credentials(api, is_clean)?;
         if is_clean {
-            self.report.join_tokens = self.join_tokens.iter().map(|token| (self.name.clone(), token.clone())).collect();
             self.try_values(api)?;
         }
         let close = json!({ "force": !is_clean, "reason": "tried" });
@@ -188,6 +193,22 @@ impl History {
             }
         }
         self.try_untouched_values(api)
+    }
+
+    fn try_credentials(&mut self, api: &mut dyn Api, is_clean: bool) -> Outcome {
+        for (kind, mut probe) in std::mem::take(&mut self.held) {
+            // These have rows, so they must end even if the audit log has gaps.
+            if is_clean || ["token", "login", "secret id", "certificate"].contains(&kind) {
+                self.count(kind);
+                if probe.works(api, &self.team)? {
+                    self.wrong(&format!("the principal's {kind} still works"), "");
+                }
+            }
+        }
+        if is_clean {
+            self.report.join_tokens = self.join_tokens.iter().map(|token| (self.name.clone(), token.clone())).collect();
+        }
+        Ok(())
     }
 
     /// Creates the principal and logs it in, unless that is done.

@@ -124,6 +124,19 @@ impl History {
         Ok(())
     }
 
+    /// Tries a known value while it is current and shared, then older, then deleted. It must be the first act.
+    pub(super) fn try_unreplaced_value(&mut self, api: &mut dyn Api) -> Outcome {
+        let colleague = self.team.colleague.clone();
+        share(self, api, &colleague)?;
+        let path = self.values.sources[0].0.clone();
+        self.values.learn(&Request::get(&self.token, &path).send(api)?);
+        self.try_values(api)?;
+        put(&colleague, &path, &self.new_data()).send(api)?;
+        self.try_values(api)?;
+        self.team.set(api, &path.replace("/data/", "/delete/"), json!({ "versions": [1] }))?;
+        self.try_rollbacks(api)
+    }
+
     pub(super) fn try_untouched_values(&mut self, api: &mut dyn Api) -> Outcome {
         let plan = self.plan.to_string();
         for (path, first) in self.values.sources.clone() {

@@ -72,6 +72,16 @@ impl Api for Nodes {
 }
 
 impl Trial {
+    fn start(nodes: usize) -> Self {
+        Self {
+            cluster: Cluster::start_with(nodes, tenant::MAY_CALL_LOOPBACK),
+            database: Database::start(Product::Postgres),
+            rng: SeededRng::from_env("verdict"),
+            tenant: None,
+            report: Report::default(),
+        }
+    }
+
     fn api(&mut self) -> Nodes {
         let client = |node| self.cluster.client(node).without_token().with_timeout(SETTLE_MAX);
         let clients = self.cluster.awake().into_iter().map(client).collect();
@@ -190,13 +200,7 @@ impl Trial {
 fn clean_means_clean() {
     let default = if suite::long() { 500 } else { History::CYCLE + 4 };
     let count = std::env::var("KEYWARD_HISTORIES").map_or(default, |count| count.parse::<usize>().unwrap());
-    let mut trial = Trial {
-        cluster: Cluster::start_with(3, tenant::MAY_CALL_LOOPBACK),
-        database: Database::start(Product::Postgres),
-        rng: SeededRng::from_env("verdict"),
-        tenant: None,
-        report: Report::default(),
-    };
+    let mut trial = Trial::start(3);
     let tenth = (count / 10).min(TEAM_MAX);
     let most = count - 2 * tenth;
     for (turn, first) in (0..most).step_by(TEAM_MAX).enumerate() {
@@ -210,4 +214,22 @@ fn clean_means_clean() {
     trial.try_join_tokens();
     eprintln!("{count} histories; {}", trial.report);
     assert!(trial.report.wrong.is_empty(), "{:#?}", trial.report.wrong.keys());
+}
+
+#[test]
+fn every_check_reports_a_principal_who_was_not_contained() {
+    let mut trial = Trial::start(1);
+    let mut api = trial.api();
+    let team = Team::create(&mut api, "t", &trial.cluster.root, Reach::Cluster, trial.database.as_ref());
+    trial.report = History::without_containment(&Arc::new(team), &mut api);
+    trial.try_join_tokens();
+    let report = &trial.report;
+    let credentials = report.tried.keys().filter(|kind| !["secret", "share link", "rollback"].contains(*kind));
+    let mut expected: Vec<_> = credentials.map(|kind| format!("the principal's {kind} still works")).collect();
+    assert!(expected.len() >= 17, "{report}");
+    for place in ["a current version has", "an older version has", "a share link has", "a rollback brings back"] {
+        expected.push(format!("{place} a value that the principal knows"));
+    }
+    expected.retain(|kind| !report.wrong.contains_key(kind));
+    assert!(expected.is_empty(), "not reported: {expected:?}");
 }
