@@ -40,16 +40,14 @@ pub(super) fn secret_ids(worker: &Worker, text: &str) -> Result<Vec<Principal>, 
 pub(super) async fn ended(context: &Context<'_>, text: &str) -> Result<Option<Principal>, Refusal> {
     let keys = context.keys()?;
     let stated = text.strip_prefix("accessor:").filter(|it| !it.is_empty());
-    // A derived accessor is newer than all records without origins.
-    let derived = |accessor: String| Principal { gaps: Vec::new(), ..of_accessor(&accessor) };
     let candidate = if let Some(accessor) = stated {
         Some(of_accessor(accessor))
     } else if text.starts_with("s.") {
-        Some(derived(accessor::of_token(&keys, &token::key_of(&keys, text))))
+        Some(of_accessor(&accessor::of_token(&keys, &token::key_of(&keys, text))))
     } else if batch::has_prefix(text) {
         Some(of_hash(&TokenAuditId::of(text)))
     } else if Id::from_uuid(text).is_some() {
-        Some(derived(accessor::of_secret_id(&keys, text)))
+        Some(of_accessor(&accessor::of_secret_id(&keys, text)))
     } else {
         deleted_accounts(context.worker, text)?.into_iter().find(|account| account.name == text)
     };
