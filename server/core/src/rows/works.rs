@@ -60,6 +60,8 @@ prefixes! { LITERAL:
     SCHEDULE_RUNNING = b"~running/";
     /// Rotation schedules.
     SCHEDULES = b"~schedule/";
+    /// The one row with the holders of leases whose accounts or sessions may remain.
+    UNVERIFIED_LEASES = b"~unverified-leases";
 }
 
 // The prefix of these rows is the keyed hash of a mount's or source's id and the label.

@@ -18,7 +18,7 @@ use crate::backend::{self, RevokeError};
 use crate::changes::Changes;
 use crate::lease::Lease;
 use crate::node::Node;
-use crate::{audit, rows};
+use crate::{audit, rows, unverified};
 
 /// The longest call of a backend. Backends have shorter timeouts of their own.
 pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(60);
@@ -102,6 +102,7 @@ fn settle_some(
     force: bool,
 ) -> Result<usize, Refusal> {
     let (mut changes, mut records, mut done) = (Changes::default(), Vec::new(), 0);
+    let mut unverified_origins = Vec::new();
     for attempt in attempts {
         if !draft.has_capacity(LEASE_BYTES) {
             break;
@@ -135,6 +136,9 @@ fn settle_some(
                     Ok(warning) => warning.is_some().then_some("sessions may remain"),
                     Err(_) => Some("lease removed by force"),
                 };
+                if !matches!(result, Ok(None)) {
+                    unverified_origins.extend_from_slice(&lease.origins());
+                }
                 record(EventKind::LeaseRevoked, &lease, object);
             }
         }
@@ -146,6 +150,7 @@ fn settle_some(
         });
         changes.set_outage(draft, first.lease, outage)?;
     }
+    unverified::remember(draft, &unverified_origins)?;
     changes.finish(draft)?;
     let mut records = records.into_iter();
     if let Some(first) = records.next() {

@@ -20,6 +20,7 @@ mod revoke;
 pub mod roles;
 pub mod rows;
 pub mod status;
+pub mod unverified;
 pub mod username;
 
 pub use backend::{Backend, Limits, Revocation, RevokeError, install, is_irrevocable};

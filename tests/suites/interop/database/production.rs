@@ -275,5 +275,12 @@ impl<'a> Fixture<'a> {
         assert_says(self.root.post("db/config/main", &config), 204, "lacks PROCESS");
         let account = issue(&mut self.root, "member");
         assert_says(revoke(&mut self.root, &account), 204, "lacks PROCESS");
+
+        let made = self.root.post("auth/token/create", &json!({})).json();
+        let token = made["auth"]["client_token"].as_str().unwrap();
+        let account = issue(&mut self.root.with_token(token), "member");
+        assert_says(revoke(&mut self.root, &account), 204, "lacks PROCESS");
+        let incident = self.root.post("sys/incidents", &json!({ "principal": token })).expect(200).json();
+        assert!(incident["data"]["gaps"].to_string().contains("sessions may remain"), "{incident}");
     }
 }
