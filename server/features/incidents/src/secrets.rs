@@ -281,7 +281,7 @@ const fn advice(status: Status) -> &'static str {
         Status::PartlyChanged => "some keys kept their values: replace them, or confirm that they are not secret",
         Status::Copied => "the principal copied it: replace the copy, then confirm",
         Status::Deleted => {
-            "it is deleted or disabled, but may work elsewhere: store a new value, or revoke it there and confirm"
+            "it is deleted or disabled, but may work elsewhere: store a new value, or end it and its sessions and confirm"
         }
         Status::Replaced | Status::Patched => {
             "the values were not compared: ask with a token that may read both, or look for copies and confirm"

@@ -33,8 +33,44 @@ fn check(product: Product) {
     let single = json!({ "db_name": "main", "username": "single", "rotation_period": "720h" });
     root.post("db/static-roles/single", &single).expect(204);
     its_own_rotation_ends_them(root, &database, "single");
+    a_password_that_a_session_has_set_needs_another_rotation(root, &database, product);
     root.post("db/static-roles/second", &role("second", "720h")).expect(204);
     after_another_rotation_a_retry_ends_only_those_of_the_leaked_user(root, &database);
+    root.post("db/static-roles/third", &role("third", "720h")).expect(204);
+    the_idle_user_loses_a_password_that_its_session_has_set(root, &database, product);
+}
+
+const fn set_own_password(product: Product) -> &'static str {
+    if matches!(product, Product::Postgres) {
+        "SET ROLE NONE; ALTER ROLE SESSION_USER PASSWORD 'chosen'"
+    } else {
+        "SET PASSWORD = PASSWORD('chosen')"
+    }
+}
+
+fn a_password_that_a_session_has_set_needs_another_rotation(root: &mut Client, database: &Database, product: Product) {
+    let (leaked, token) = read_with_new_token(root, "single");
+    let mut session = database.login(&leaked.name, &leaked.password).unwrap();
+    root.post("db/rotate-role/single", &json!({})).expect(204);
+    session.query(set_own_password(product)).unwrap();
+    let incident = contain(root, &token);
+    let status = root.post(&format!("{incident}/retry"), &json!({})).expect(200).json();
+    assert_eq!(status["data"]["verdict"], "exposed");
+    root.post("db/rotate-role/single", &json!({})).expect(204);
+    root.post(&format!("{incident}/retry"), &json!({})).expect(200);
+    wait_until_clean(root, &incident);
+}
+
+fn the_idle_user_loses_a_password_that_its_session_has_set(root: &mut Client, database: &Database, product: Product) {
+    let (leaked, token) = read_with_new_token(root, "third");
+    let mut session = database.login(&leaked.name, &leaked.password).unwrap();
+    let rotation = start(root, "third", json!({ "auto_promote": true }));
+    wait_for_state(root, &rotation, "promoted");
+    step(root, &rotation, "complete", "completed");
+    session.query(set_own_password(product)).unwrap();
+    let incident = contain(root, &token);
+    wait_until_clean(root, &incident);
+    assert!(!Account { password: "chosen".into(), ..leaked }.works(database));
 }
 
 fn its_own_rotation_ends_them(root: &mut Client, database: &Database, name: &str) {
@@ -65,11 +101,19 @@ fn after_another_rotation_a_retry_ends_only_those_of_the_leaked_user(root: &mut 
 
 /// Contains a token that has read a role. Returns the account and the path of the incident.
 fn leak(root: &mut Client, name: &str) -> (Account, String) {
+    let (account, token) = read_with_new_token(root, name);
+    (account, contain(root, &token))
+}
+
+fn read_with_new_token(root: &mut Client, name: &str) -> (Account, String) {
     let made = root.post("auth/token/create", &json!({ "display_name": name })).json();
     let token = made["auth"]["client_token"].as_str().unwrap();
-    let account = Account::read(&mut root.with_token(token), name);
+    (Account::read(&mut root.with_token(token), name), token.to_owned())
+}
+
+fn contain(root: &mut Client, token: &str) -> String {
     let incident = root.post("sys/incidents", &json!({ "principal": token })).expect(200).json();
-    (account, format!("sys/incidents/{}", incident["data"]["summary"]["id"].as_str().unwrap()))
+    format!("sys/incidents/{}", incident["data"]["summary"]["id"].as_str().unwrap())
 }
 
 fn wait_until_clean(root: &mut Client, incident: &str) {

@@ -10,7 +10,6 @@ use keyward_core::runtime::due::{Due, TenantRows};
 use keyward_core::runtime::job::{Job, RunsOn};
 use keyward_core::runtime::queue::{Items, Key, Outcome, RowDue, Work};
 use keyward_core::runtime::worker::Worker;
-use keyward_model::event::EventKind;
 use keyward_model::{Id, Row, Table};
 use keyward_state::draft::open;
 
@@ -66,12 +65,7 @@ async fn run(worker: &Worker, key: &[u8]) -> Result<Outcome, Refusal> {
 
 async fn work(worker: &Worker, mount: Id, name: &str) -> Result<(), Halt> {
     let audit = RefCell::new(AuditContext::for_server(&worker.app.barrier));
-    let tables = worker.tables()?;
-    let Some(found) = tables.mounts.iter().find(|found| found.id == mount) else { return Ok(()) };
-    let keys = worker.app.barrier.keyring().map_err(Refusal::from)?;
-    audit.borrow_mut().set(EventKind::SysConfig, "rotate", crate::KIND);
-    audit.borrow_mut().set_secret(found.references(&keys, name, None));
-    let Some(mut locked) = Locked::open(worker, mount, name, &audit).await? else { return Ok(()) };
+    let Some(mut locked) = Locked::for_server(worker, mount, name, &audit).await? else { return Ok(()) };
     let now = locked.now();
     let result = match locked.role.task(now).filter(|(_, at)| *at <= now) {
         Some((Task::Delete, _)) => locked.delete().await,

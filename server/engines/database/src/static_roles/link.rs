@@ -1,12 +1,16 @@
 //! A static role's way to its database.
 
+use std::cell::RefCell;
+
 use keyward_api::Hidden;
+use keyward_core::audit::record::AuditContext;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::credential::SessionQuery;
 use keyward_core::runtime::worker::Worker;
 use keyward_model::Id;
-use keyward_sql::Database;
+use keyward_sql::{Database, ErrorKind};
 
+use super::locked::Locked;
 use super::settings::Settings;
 use super::state::STATIC_ROLES;
 use crate::connection::{CONNECTIONS, Connection};
@@ -68,6 +72,25 @@ pub(super) async fn sessions(worker: &Worker, query: SessionQuery<'_>) -> Result
     let mut count = 0;
     for user in role.settings.users().filter(|user| successor.is_none_or(|current| current.username != **user)) {
         count += database.all_sessions(user, query.ends).await.map_err(pool::refusal)?;
+        // A session can give its user a password of its own, also after the rotation.
+        if let Some(current) = role.current.as_ref().filter(|current| current.username == **user) {
+            match database.login(user, &current.password.0).await {
+                Err(error) if error.kind == ErrorKind::LoginRefused => return Err(password_in_doubt(user)),
+                Err(error) if error.kind != ErrorKind::LoginBarred => return Err(pool::refusal(error)),
+                _ => {}
+            }
+        } else if query.ends {
+            let audit = RefCell::new(AuditContext::for_server(&worker.app.barrier));
+            let Some(mut locked) = Locked::for_server(worker, query.mount, query.name, &audit).await? else { continue };
+            let reset = Box::pin(locked.reset_idle_user(&database)).await;
+            reset.map_err(|halt| halt.into_refusal("cannot replace the password of the idle user"))?;
+        }
     }
     Ok(count)
+}
+
+fn password_in_doubt(user: &str) -> Refusal {
+    Refusal::malformed(format!(
+        "the password of {user:?} is refused, so a session may have changed it: rotate the role again, then retry"
+    ))
 }

@@ -89,6 +89,21 @@ impl<'a> Locked<'a> {
         Ok(found.map(|role| Self::new(worker, mount, StaticRole::clone(&role), audit, lock)))
     }
 
+    /// Like [`Locked::open`], and makes `audit` the record of a rotation of this role.
+    pub(super) async fn for_server(
+        worker: &'a Worker,
+        mount: Id,
+        name: &str,
+        audit: &'a RefCell<AuditContext>,
+    ) -> Result<Option<Self>, Refusal> {
+        let tables = worker.tables()?;
+        let Some(found) = tables.mounts.iter().find(|found| found.id == mount) else { return Ok(None) };
+        let keys = worker.app.barrier.keyring()?;
+        audit.borrow_mut().set(EventKind::SysConfig, "rotate", crate::KIND);
+        audit.borrow_mut().set_secret(found.references(&keys, name, None));
+        Self::open(worker, mount, name, audit).await
+    }
+
     pub(super) fn new(
         worker: &'a Worker,
         mount: Id,

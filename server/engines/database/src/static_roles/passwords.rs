@@ -130,6 +130,29 @@ impl Locked<'_> {
         Ok(is_kept.then_some("the old password still works: the role's rotation_statements do not replace it"))
     }
 
+    /// Replaces a password that a session of the idle user may have set. Its sessions must have been ended.
+    pub(super) async fn reset_idle_user(&mut self, database: &Database) -> Result<(), Halt> {
+        let Some(current) = self.role.current.clone() else { return Ok(()) };
+        if let Some(old) = &self.role.old {
+            return test_login(database, &old.credential).await;
+        }
+        if self.role.next.is_some() {
+            return Err(Halt::Wait("a rotation is under way".into()));
+        }
+        let unknown = Credential {
+            version: NO_VERSION,
+            username: self.role.next_user().to_owned(),
+            password: link::generate_password(self.worker, self.mount, &self.role.settings)?,
+            ..current
+        };
+        let before = self.send(database, &unknown).await?;
+        self.settle(NO_VERSION, &before).await?;
+        match database.all_sessions(&unknown.username, false).await? {
+            0 => Ok(()),
+            _ => Err(Halt::Wait("it has connected again meanwhile".into())),
+        }
+    }
+
     /// Records an attempt and makes it. After a success the caller records that, with the role that is returned.
     async fn send(&mut self, database: &Database, credential: &Credential) -> Result<StaticRole, Halt> {
         let Credential { version, username, password, .. } = credential;
