@@ -38,7 +38,9 @@ impl Fingerprints {
             }
             found.all.insert(digest(text.as_bytes()));
             found.distinctive.extend(inner);
-            if is_among(noun, &SECRET_KEYS) || is_distinctive(text.as_bytes()) {
+            found.distinctive.extend(private_keys(text).map(digest));
+            let noun = noun.to_ascii_lowercase();
+            if SECRET_KEYS.iter().any(|word| noun.ends_with(word)) || is_distinctive(text.as_bytes()) {
                 found.distinctive.insert(digest(text.as_bytes()));
             }
         });
@@ -67,6 +69,10 @@ pub fn digests(json: &[u8]) -> HashSet<u64> {
     each_text(parse(json), "", DEPTH_MAX, &mut |_, text| {
         let words = text.as_bytes().split(|byte| b":@/=;&?,\"' \t\r\n".contains(byte));
         let parts = words.chain(text.split_whitespace().map(str::as_bytes)).chain(settings(text));
+        // A value may itself contain the separators of words.
+        let enclosed = text.split(['"', '\'', '<', '>', '{', '}', '[', ']', '(', ')']);
+        let rests = text.lines().filter_map(|line| Some(line.split_once(['=', ':'])?.1.trim()));
+        let parts = parts.chain(enclosed.chain(rests).map(str::as_bytes)).chain(private_keys(text));
         found.extend(parts.filter(|part| (EMBEDDED_BYTES_MIN..text.len()).contains(&part.len())).map(digest));
         found.insert(digest(text.as_bytes()));
     });
@@ -93,6 +99,14 @@ fn settings(text: &str) -> impl Iterator<Item = &[u8]> {
     rests.filter_map(leading_value).scan(SETTINGS_BYTES_MAX, |budget, value| {
         *budget = budget.checked_sub(value.len())?;
         Some(value)
+    })
+}
+
+/// The bodies of private keys in PEM.
+fn private_keys(text: &str) -> impl Iterator<Item = &[u8]> {
+    text.split("PRIVATE KEY-----").filter_map(|part| {
+        let (body, rest) = part.split_once("-----")?;
+        rest.starts_with("END").then_some(body.trim().as_bytes()).filter(|body| is_distinctive(body))
     })
 }
 
@@ -127,6 +141,17 @@ mod tests {
             assert!(!is_copy(alone, &copy.replace("hunter2", "hunter22")), "{copy}");
         }
         assert!(is_copy(r#"{"DB_PASSWORD":"word"}"#, r#"{"other":"word"}"#));
+    }
+
+    #[test]
+    fn a_value_with_separators_is_found_in_a_file() {
+        for text in [r"A=1\nB=p@ss;W0rd&9\n", "b: 'p@ss;W0rd&9'", "<b>p@ss;W0rd&9</b>", "Pwd={p@ss;W0rd&9};a=1"] {
+            assert!(is_copy(r#"{"value":"p@ss;W0rd&9"}"#, &format!(r#"{{"file":"{text}"}}"#)), "{text}");
+        }
+        let key = r#"{"pem":"-----BEGIN TEST PRIVATE KEY-----\nMIIE\nvQIB\n-----END TEST PRIVATE KEY-----"}"#;
+        let bundle = key.replace("-----BEGIN", r"certificate\n-----BEGIN");
+        assert!(is_copy(key, &bundle) && is_copy(&bundle, key) && !is_copy(key, &bundle.replace("vQIB", "vQIC")));
+        assert!(is_copy(r#"{"dbPassword":"word"}"#, r#"{"other":"word"}"#));
     }
 
     #[test]
