@@ -116,6 +116,7 @@ async fn mark(run: &Run<'_>, record: &Record) -> Result<(), Refusal> {
     let audit = run.audit(record, "update");
     let caller = run.caller.authorizer(run.worker, &request, &audit);
     let mut marks = Vec::new();
+    let mut result = Ok(());
     for (path, all) in occurrences(record) {
         let Some((mount, below)) = tables.mounts.resolve(path).filter(|(mount, _)| mount.has_uris()) else { continue };
         let mut mark = Mark {
@@ -126,7 +127,11 @@ async fn mark(run: &Run<'_>, record: &Record) -> Result<(), Refusal> {
         mark.values.dedup();
         let number = mark.versions.last().map_or(1, |(_, number)| *number);
         let disable = Change::Lifecycle(Lifecycle::Disable(number, Disable::Ordinary));
-        marks.extend(caller.try_authorize(mount, below, disable)?.map(|allowed| (allowed, mark)));
+        match caller.try_authorize(mount, below, disable)? {
+            Some(allowed) => marks.push((allowed, mark)),
+            None if mark.versions.is_empty() => {}
+            None => result = Err(Refusal::Forbidden(format!("this token may not disable versions of {path}").into())),
+        }
     }
     for batch in marks.chunks(MARKS_MAX) {
         let decide = |draft: &mut Draft<'_>| {
@@ -135,5 +140,5 @@ async fn mark(run: &Run<'_>, record: &Record) -> Result<(), Refusal> {
         };
         run.worker.write(&audit, decide).await?;
     }
-    Ok(())
+    result
 }

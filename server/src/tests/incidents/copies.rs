@@ -85,6 +85,18 @@ fn native_ways_back_are_refused_with_the_cause() {
 }
 
 #[test]
+fn a_caller_who_cannot_prevent_a_rollback_is_told_so() {
+    with_alice(async |root, _, _| {
+        root.write("source", LEAKED).await;
+        let rights = r#"path "sys/incidents*" { capabilities = ["read", "update"] }
+                        path "secret/*" { capabilities = ["read", "list"] }"#;
+        let caller = with_rights(&root, rights).await;
+        let opened = caller.post("sys/incidents", json!({ "secret": "secret/prod/source" })).await;
+        assert!(opened["data"]["notes"].to_string().contains("may not disable"), "{opened}");
+    });
+}
+
+#[test]
 fn the_replacing_write_disables_the_leaked_version() {
     with_alice(async |root, alice, _| {
         let path = leak(&root, &alice).await;
