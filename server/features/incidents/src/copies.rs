@@ -47,7 +47,7 @@ pub(crate) struct Occurrence {
     pub(crate) version: Option<(Id, u64)>,
     pub(crate) status: Status,
     pub(crate) value: Fingerprints,
-    source: String,
+    pub(crate) source: String,
 }
 
 /// The result of one caller's search.

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use keyward_api::incidents::{Item, ItemState, Kind, SecretState};
+use keyward_api::incidents::{Item, ItemState, SecretState};
 use keyward_api::reports::ExposureStatus as Status;
 use keyward_core::authorization::secret::{Change, Lifecycle};
 use keyward_core::error::Refusal;
@@ -71,7 +71,20 @@ fn occurrences(record: &Record) -> BTreeMap<&str, Vec<&Occurrence>> {
             all.retain(|it| !it.value.all.is_subset(&harmless.all));
         }
     }
+    // The owner of a copy may have stored a guess, and must not see it confirmed while the value is in use.
+    if !record.summary.id.is_empty() {
+        let unreplaced = unreplaced(record);
+        by_path.retain(|path, all| {
+            let is_exposed_itself = all.iter().any(|it| it.source == *path);
+            is_exposed_itself || !all.iter().any(|it| unreplaced.contains(it.source.as_str()))
+        });
+    }
     by_path
+}
+
+fn unreplaced(record: &Record) -> HashSet<&str> {
+    let served = record.lists.secrets.iter().filter(|it| it.is_served() && it.shown.state.is_exposed());
+    served.map(|it| it.shown.path.as_str()).collect()
 }
 
 fn leftovers(record: &Record) -> Vec<Leftover> {
@@ -80,8 +93,7 @@ fn leftovers(record: &Record) -> Vec<Leftover> {
         let detail = Some(format!("it has an exposed value: run `keyward incident retry` with the right to {right}"));
         if record.summary.id.is_empty() { item } else { Item { state: ItemState::Refused, detail, ..item } }
     };
-    let served = record.lists.secrets.iter().filter(|it| it.is_served() && it.shown.state.is_exposed());
-    let unreplaced: HashSet<_> = served.map(|it| it.shown.path.as_str()).collect();
+    let unreplaced = unreplaced(record);
     let mut left = Vec::new();
     // Readers of an older version keep it until there is a safe one.
     for (path, all) in occurrences(record).into_iter().filter(|(path, _)| !unreplaced.contains(path)) {
@@ -94,7 +106,8 @@ fn leftovers(record: &Record) -> Vec<Leftover> {
         }
     }
     for (accessor, path) in &record.lists.findings.links {
-        let can_wait = record.summary.kind == Kind::Offboarding && unreplaced.contains(path.as_str());
+        // A link may hold a guess, too. In the incident of a secret, it may be the leak itself.
+        let can_wait = record.has_principal() && unreplaced.contains(path.as_str());
         if !can_wait || record.summary.id.is_empty() {
             left.push(Leftover {
                 item: item("share link", format!("to the value of {path}"), "revoke tokens"),

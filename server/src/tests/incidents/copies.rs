@@ -130,6 +130,21 @@ fn a_caller_who_may_not_read_the_value_cannot_test_a_guess() {
 }
 
 #[test]
+fn a_stored_guess_is_not_confirmed_while_the_value_is_in_use() {
+    with_alice(async |root, alice, _| {
+        root.write("guess", LEAKED).await;
+        root.write("guess", "sk-wrong").await;
+        let link = share(&root, LEAKED).await;
+        let path = leak(&root, &alice).await;
+        assert_eq!(root.read("guess?version=1").await, LEAKED);
+        root.post("sys/wrapping/lookup", link).await;
+        root.write("source", "second").await;
+        assert_eq!(root.post(&format!("{path}/close"), json!({})).await["data"]["verdict"], "clean");
+        assert!(root.read("guess?version=1").await.is_null());
+    });
+}
+
+#[test]
 fn only_a_link_that_was_made_from_the_stored_value_is_revoked() {
     with_alice(async |root, alice, clock| {
         let earlier = share(&root, LEAKED).await;
@@ -137,7 +152,9 @@ fn only_a_link_that_was_made_from_the_stored_value_is_revoked() {
         root.write("original", LEAKED).await;
         let link = share(&root, LEAKED).await;
         clock.advance(1);
-        leak(&root, &alice).await;
+        let path = leak(&root, &alice).await;
+        root.write("source", "second").await;
+        root.post(&format!("{path}/retry"), json!({})).await;
         root.fails("sys/wrapping/unwrap", link, "not valid").await;
         root.post("sys/wrapping/unwrap", earlier).await;
     });
