@@ -121,7 +121,7 @@ pub(crate) async fn of(run: &Run<'_>, record: &Record) -> Result<Incident, Refus
     let is_exposed = summary.block_only
         || !unreviewed.is_empty()
         || items.iter().any(Item::is_exposed)
-        || lists.secrets.iter().any(|it| it.shown.state.is_exposed());
+        || counted_secrets(record).any(|it| it.shown.state.is_exposed());
     let verdict = match (is_exposed, gaps.is_empty()) {
         (true, _) => Verdict::Exposed,
         (false, false) => Verdict::Incomplete,
@@ -161,6 +161,12 @@ pub(crate) fn sees_changes(run: &Run<'_>) -> Result<bool, Refusal> {
     Ok([SEARCH_PATH, RESOLVE_PATH].iter().all(|path| rights.allows(Operation::Update, path)))
 }
 
+/// A copy that another caller has found would confirm a guess, so it does not count where a gap already covers it.
+fn counted_secrets(record: &Record) -> impl Iterator<Item = &ExposedVersion> {
+    let counts_all = record.is_open() && record.lists.findings.gap.is_none();
+    record.lists.secrets.iter().filter(move |it| counts_all || it.is_visible || it.trace.copy_of.is_none())
+}
+
 fn gaps(record: &Record, now: Timestamp) -> Vec<String> {
     let mut gaps = record.progress.count_gaps.clone();
     gaps.extend_from_slice(&record.progress.item_gaps);
@@ -168,7 +174,7 @@ fn gaps(record: &Record, now: Timestamp) -> Vec<String> {
     if record.progress.lacks_logins {
         gaps.push("too many of its certificates have logged in to block them all: contain their `cert` roles".into());
     }
-    if record.lists.secrets.iter().any(|secret| !secret.is_visible) {
+    if counted_secrets(record).any(|secret| !secret.is_visible) {
         gaps.push("secrets are left out: this token may not see them, or the remote decision point is down".into());
     }
     gaps

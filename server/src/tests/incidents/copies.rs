@@ -130,6 +130,21 @@ fn a_caller_who_may_not_read_the_value_cannot_test_a_guess() {
 }
 
 #[test]
+fn a_hidden_copy_does_not_show_in_the_verdict() {
+    with_alice(async |root, alice, _| {
+        root.write("hidden", LEAKED).await;
+        let path = leak(&root, &alice).await;
+        root.write("source", "second").await;
+        let rights = r#"path "sys/incidents*" { capabilities = ["read"] }
+                        path "secret/+/prod/source" { capabilities = ["read", "list", "update"] }
+                        path "secret/metadata/*" { capabilities = ["read", "list"] }"#;
+        let status = with_rights(&root, rights).await.status(&path).await;
+        assert!(status["verdict"] == "incomplete" && !status["gaps"].to_string().contains("left out"), "{status}");
+        assert_eq!(root.status(&path).await["verdict"], "exposed");
+    });
+}
+
+#[test]
 fn a_stored_guess_is_not_confirmed_while_the_value_is_in_use() {
     with_alice(async |root, alice, _| {
         root.write("guess", LEAKED).await;
