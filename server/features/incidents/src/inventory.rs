@@ -151,7 +151,7 @@ pub(crate) async fn take(worker: &Worker, record: &Record, scope: Scope) -> Resu
     scan.grants().await?;
     scan.leases().await?;
     let unverified = keyward_leases::unverified::last_end(worker, &block.ids)?;
-    if let Some(at) = unverified.filter(|at| Some(*at) >= record.evidence_since()).map(crate::record::time) {
+    if let Some(at) = unverified.filter(|at| Some(*at) >= record.evidence_since()).map(record::time) {
         scan.found.gaps.push(format!(
             "a leased account or its sessions may remain: at {at}, a lease was removed by force, or revoked by a \
              database admin without PROCESS"
