@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::Reach::Mounts;
 use super::history::Act;
 use super::history::Caller::{Colleague, Derived};
-use super::{Api, History, Outcome, Request, list, text};
+use super::{Api, History, Outcome, Request, text};
 
 pub(super) const ACTS: &[Act] = &[
     Act { name: "read", reach: Mounts, caller: Derived, run: read },
@@ -87,9 +87,10 @@ impl History {
                 self.wrong(&format!("{place} has a value that the principal knows"), &path);
             }
         }
-        let is_named = list(&self.plan["items"]).iter().any(|item| item["kind"] == "share link");
+        let plan = self.plan.to_string();
         for (token, path, data) in std::mem::take(&mut self.values.links) {
             self.count("share link");
+            let is_named = plan.contains(&path.replace("/data/", "/"));
             let opens = Request::post(&token, "sys/wrapping/unwrap", json!({})).attempt(api)?.is_some();
             match (self.values.is_known(&data), opens) {
                 (true, true) => self.wrong("a share link has a value that the principal knows", ""),

@@ -14,6 +14,7 @@ use keyward_core::pipeline::wrapping;
 use keyward_core::runtime::enforcement;
 use keyward_core::tables::mounts::Mount;
 use keyward_model::{Id, Secret, Table, Timestamp};
+use keyward_policy::Operation;
 use keyward_secrets::store::SecretStore;
 use keyward_secrets::store::leaked::{self, Contents, Fingerprints};
 use keyward_wire::json::Raw;
@@ -21,12 +22,13 @@ use serde::{Deserialize, Serialize};
 use tokio::task::yield_now;
 
 use crate::inventory::each_token;
+use crate::lockout::POLICY_PATH;
 use crate::record::Record;
 use crate::run::{Run, cause};
 use crate::secrets::{BATCH, ExposedVersion};
 
-const UNCOMPARED: &str = "earlier share links are not compared with values of KV version 1: \
-    revoke those values where they were issued before you confirm them";
+const LINKS_WAIT: &str = "share links with an exposed value are revoked once every secret is replaced or confirmed";
+const UNCOMPARED: &str = "share links may have an exposed value: ask with a token that may change policies";
 const UNMARKED: &str = "a rollback can bring an exposed value back, and only `retry` or `close` disables replaced versions: \
     to change that, run `keyward operator formats -upgrade`, then `keyward incident retry`";
 
@@ -36,7 +38,7 @@ pub(crate) struct Trace {
     /// For a copy, the parts that it shares with exposed values.
     pub(crate) value: Option<Fingerprints>,
     written: Option<Timestamp>,
-    /// The time at which the incident first had `value`. It stands in for `written` in KV version 1.
+    /// The time at which the incident first had `value`.
     seen: Option<Timestamp>,
     /// The path of the exposed secret, if the principal knows this version only from there.
     pub(crate) copy_of: Option<String>,
@@ -61,8 +63,8 @@ pub(crate) struct Findings {
     pub(crate) notes: BTreeSet<String>,
     /// The exposed values that the caller may know, by path.
     values: HashMap<String, Vec<Fingerprints>>,
-    /// For each distinctive part of them: its secret, and the first time at which it is known to have been stored.
-    parts: HashMap<u64, (String, Timestamp)>,
+    /// The path of each distinctive part of them.
+    parts: HashMap<u64, String>,
 }
 
 /// Searches, and adds the copies to the secrets of the incident. A closed one only learns which the caller may see.
@@ -205,8 +207,7 @@ impl Findings {
             trace.written = stored.created;
         }
         let Some(value) = &trace.value else { return };
-        let seen = *trace.seen.get_or_insert(now);
-        let stored_by = trace.written.unwrap_or(seen);
+        trace.seen.get_or_insert(now);
         if !contents.shows_former && stored.is_none_or(|stored| stored.created != trace.written) {
             return self.lacks_right();
         }
@@ -214,8 +215,7 @@ impl Findings {
             self.notes.insert("an exposed secret has so many values that copies of single ones may be missing".into());
         }
         for part in &value.distinctive {
-            let (_, first) = self.parts.entry(*part).or_insert_with(|| (shown.path.clone(), stored_by));
-            *first = stored_by.min(*first);
+            self.parts.entry(*part).or_insert_with(|| shown.path.clone());
         }
         self.values.entry(shown.path.clone()).or_default().push(value.clone());
     }
@@ -250,8 +250,7 @@ impl Findings {
         let mut value = own.iter().find(|value| value.is_within(&digests)).cloned().unwrap_or_default();
         let mut source = path.to_owned();
         for digest in digests {
-            let Some((origin, first)) = self.parts.get_mut(&digest) else { continue };
-            *first = (*first).min(content.created.unwrap_or(*first));
+            let Some(origin) = self.parts.get(&digest) else { continue };
             value.all.insert(digest);
             value.distinctive.insert(digest);
             if !own.iter().any(|value| value.distinctive.contains(&digest)) {
@@ -268,6 +267,8 @@ impl Findings {
         let unversioned = secrets.iter().filter(|it| it.shown.version.is_none() && self.shows(it));
         let seen: HashMap<_, _> = unversioned.filter_map(|it| Some((it.shown.path.as_str(), it.trace.seen?))).collect();
         let worker = caller.worker();
+        let tables = worker.tables()?;
+        let is_administrator = caller.rights()?.allows(Operation::Update, POLICY_PATH);
         each_token(worker, &mut |session| {
             if session.token.kind != TokenKind::Wrapping {
                 return Ok(());
@@ -279,14 +280,16 @@ impl Findings {
             let body = Secret::new(wrapped.body);
             let Some(data) = Raw::trusted(body.expose()).get("data") else { return Ok(()) };
             let digests = leaked::digests(data.text().as_bytes());
-            // A value that was stored after the link was made could be a guess at its content.
-            let mut parts = digests.iter().filter_map(|digest| self.parts.get(digest));
-            if let Some((path, _)) = parts.find(|(_, first)| *first <= wrapped.created) {
+            let is_kv =
+                tables.mounts.resolve(&wrapped.path).is_some_and(|(mount, _)| SecretStore::paths_of(mount).is_some());
+            self.notes.insert(LINKS_WAIT.into());
+            // The exposed value may be the caller's guess at the link. Tokens and secret ids are too random for that.
+            if !is_administrator && !is_kv && wrapped.accessor_inside.is_none() {
+                self.gap = Some(UNCOMPARED.into());
+            } else if let Some(path) = digests.iter().find_map(|digest| self.parts.get(digest)) {
                 self.links.push((session.token.accessor.clone(), path.clone()));
             } else if seen.get(wrapped.path.as_str()).is_some_and(|at| wrapped.created <= *at) {
                 self.links.push((session.token.accessor.clone(), wrapped.path));
-            } else if wrapped.path == "sys/wrapping/wrap" && seen.values().any(|at| wrapped.created < *at) {
-                self.notes.insert(UNCOMPARED.into());
             }
             Ok(())
         })

@@ -16,6 +16,9 @@ use crate::inventory::each_token;
 use crate::record::Record;
 use crate::shared::SHARED_MAX;
 
+/// Whoever may update it counts as an administrator.
+pub(crate) const POLICY_PATH: &str = "sys/policies/acl/default";
+
 /// The reasons for a confirmation. If the caller is an administrator who stays, it reads no other token.
 pub(crate) async fn of(context: &Context<'_>, block: &Block) -> Result<Vec<String>, Refusal> {
     let (worker, session, mut reasons) = (context.worker, context.session()?, Vec::new());
@@ -71,5 +74,5 @@ pub(crate) fn warnings(worker: &Worker, record: &Record) -> Result<Vec<String>, 
 }
 
 fn is_administrator(worker: &Worker, session: &Session) -> Result<bool, Refusal> {
-    Ok(worker.rights(session)?.allows(Operation::Update, "sys/policies/acl/default"))
+    Ok(worker.rights(session)?.allows(Operation::Update, POLICY_PATH))
 }

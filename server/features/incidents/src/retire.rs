@@ -20,6 +20,7 @@ use crate::principal::REVOKE_PATH;
 use crate::record::Record;
 use crate::run::{Run, cause};
 use crate::sessions;
+use crate::view::counted_secrets;
 
 /// The most marks that one command writes.
 const MARKS_MAX: usize = 32;
@@ -71,15 +72,15 @@ fn occurrences(record: &Record) -> BTreeMap<&str, Vec<&Occurrence>> {
             all.retain(|it| !it.value.all.is_subset(&harmless.all));
         }
     }
-    // The owner of a copy may have stored a guess, and must not see it confirmed while the value is in use.
-    if !record.summary.id.is_empty() {
-        let unreplaced = unreplaced(record);
-        by_path.retain(|path, all| {
-            let is_exposed_itself = all.iter().any(|it| it.source == *path);
-            is_exposed_itself || !all.iter().any(|it| unreplaced.contains(it.source.as_str()))
-        });
+    if !record.summary.id.is_empty() && may_be_in_use(record) {
+        by_path.retain(|path, all| all.is_empty() || all.iter().any(|it| it.source == *path));
     }
     by_path
+}
+
+/// A copy or link may hold a guess, and ending it tells its maker that the guess was right. So both wait for this to end.
+fn may_be_in_use(record: &Record) -> bool {
+    counted_secrets(record).any(|it| it.shown.state.is_exposed())
 }
 
 fn unreplaced(record: &Record) -> HashSet<&str> {
@@ -105,10 +106,8 @@ fn leftovers(record: &Record) -> Vec<Leftover> {
             });
         }
     }
-    for (accessor, path) in &record.lists.findings.links {
-        // A link may hold a guess, too. In the incident of a secret, it may be the leak itself.
-        let can_wait = record.has_principal() && unreplaced.contains(path.as_str());
-        if !can_wait || record.summary.id.is_empty() {
+    if !record.summary.id.is_empty() && !may_be_in_use(record) {
+        for (accessor, path) in &record.lists.findings.links {
             left.push(Leftover {
                 item: item("share link", format!("to the value of {path}"), "revoke tokens"),
                 route: REVOKE_PATH.into(),

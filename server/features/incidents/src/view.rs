@@ -162,7 +162,7 @@ pub(crate) fn sees_changes(run: &Run<'_>) -> Result<bool, Refusal> {
 }
 
 /// A copy that another caller has found would confirm a guess, so it does not count where a gap already covers it.
-fn counted_secrets(record: &Record) -> impl Iterator<Item = &ExposedVersion> {
+pub(crate) fn counted_secrets(record: &Record) -> impl Iterator<Item = &ExposedVersion> {
     let counts_all = record.is_open() && record.lists.findings.gap.is_none();
     record.lists.secrets.iter().filter(move |it| counts_all || it.is_visible || it.trace.copy_of.is_none())
 }

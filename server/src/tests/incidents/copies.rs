@@ -160,18 +160,44 @@ fn a_stored_guess_is_not_confirmed_while_the_value_is_in_use() {
 }
 
 #[test]
-fn only_a_link_that_was_made_from_the_stored_value_is_revoked() {
-    with_alice(async |root, alice, clock| {
+fn a_link_of_any_age_is_revoked_once_no_secret_has_its_value() {
+    with_alice(async |root, _, clock| {
         let earlier = share(&root, LEAKED).await;
         clock.advance(1);
-        root.write("original", LEAKED).await;
+        root.write("source", LEAKED).await;
+        root.write("copy", LEAKED).await;
+        let later = share(&root, LEAKED).await;
+        let other = share(&root, "sk-wrong").await;
+        let path = root.open(json!({ "secret": "secret/prod/source" })).await;
+        for name in ["source", "copy"] {
+            root.post(&format!("{path}/retry"), json!({})).await;
+            root.post("sys/wrapping/lookup", later.clone()).await;
+            root.write(name, "second").await;
+        }
+        assert_eq!(root.status(&path).await["verdict"], "exposed");
+        assert_eq!(root.post(&format!("{path}/close"), json!({})).await["data"]["verdict"], "clean");
+        for link in [earlier, later] {
+            root.fails("sys/wrapping/unwrap", link, "not valid").await;
+        }
+        root.post("sys/wrapping/unwrap", other).await;
+    });
+}
+
+#[test]
+fn a_responder_tests_no_guess_at_a_link() {
+    with_alice(async |root, _, _| {
+        let rights = r#"path "sys/incidents*" { capabilities = ["read", "update"] }
+                        path "auth/token/revoke-accessor" { capabilities = ["update"] }
+                        path "secret/*" { capabilities = ["read", "list", "create", "update"] }"#;
+        let caller = with_rights(&root, rights).await;
+        caller.write("guess", LEAKED).await;
         let link = share(&root, LEAKED).await;
-        clock.advance(1);
-        let path = leak(&root, &alice).await;
-        root.write("source", "second").await;
-        root.post(&format!("{path}/retry"), json!({})).await;
-        root.fails("sys/wrapping/unwrap", link, "not valid").await;
-        root.post("sys/wrapping/unwrap", earlier).await;
+        let path = caller.open(json!({ "secret": "secret/prod/guess" })).await;
+        caller.write("guess", "second").await;
+        let incident = caller.post(&format!("{path}/retry"), json!({})).await["data"].take();
+        assert!(incident["gaps"].to_string().contains("share links may"), "{incident}");
+        assert!(!incident["items"].to_string().contains("share link"), "{incident}");
+        root.post("sys/wrapping/unwrap", link).await;
     });
 }
 
@@ -229,14 +255,15 @@ fn an_unversioned_value_tests_no_guess_at_a_link() {
         }
         assert_eq!(plans[0], plans[1]);
         let path = root.open(json!({ "principal": "alice" })).await;
-        assert!(root.status(&path).await["notes"].to_string().contains("not compared"));
         let later = share(&root, LEAKED).await;
         clock.advance(1);
         root.post(&format!("{path}/retry"), json!({})).await;
         root.status(&path).await;
-        for link in [later, json!({ "token": read })] {
+        root.post("sys/wrapping/lookup", later.clone()).await;
+        root.post("plain/guess", json!({ "value": "second" })).await;
+        root.post(&format!("{path}/confirm"), json!({ "secrets": ["plain/guess"], "reason": "replaced" })).await;
+        for link in [earlier, later, json!({ "token": read })] {
             root.fails("sys/wrapping/unwrap", link, "not valid").await;
         }
-        root.post("sys/wrapping/unwrap", earlier).await;
     });
 }
