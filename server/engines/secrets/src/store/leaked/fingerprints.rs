@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeSet, HashSet};
 
+use keyward_model::Secret;
 use keyward_wire::json::{Kind, Raw};
 use serde::{Deserialize, Serialize};
 
@@ -38,7 +39,7 @@ impl Fingerprints {
             }
             found.all.insert(digest(text.as_bytes()));
             found.distinctive.extend(inner);
-            found.distinctive.extend(private_keys(text).map(digest));
+            found.distinctive.extend(private_keys(text));
             let noun = noun.to_ascii_lowercase();
             if SECRET_KEYS.iter().any(|word| noun.ends_with(word)) || is_distinctive(text.as_bytes()) {
                 found.distinctive.insert(digest(text.as_bytes()));
@@ -72,7 +73,8 @@ pub fn digests(json: &[u8]) -> HashSet<u64> {
         // A value may itself contain the separators of words.
         let enclosed = text.split(['"', '\'', '<', '>', '{', '}', '[', ']', '(', ')']);
         let rests = text.lines().filter_map(|line| Some(line.split_once(['=', ':'])?.1.trim()));
-        let parts = parts.chain(enclosed.chain(rests).map(str::as_bytes)).chain(private_keys(text));
+        let parts = parts.chain(enclosed.chain(rests).map(str::as_bytes));
+        found.extend(private_keys(text));
         found.extend(parts.filter(|part| (EMBEDDED_BYTES_MIN..text.len()).contains(&part.len())).map(digest));
         found.insert(digest(text.as_bytes()));
     });
@@ -93,20 +95,32 @@ fn each_text(value: Raw<'_>, key: &str, depth: usize, visit: &mut dyn FnMut(&str
     }
 }
 
-/// The values after `=` or `:`. They can overlap, so their total size is limited.
+/// The passwords of URLs, and the values after `=` or `:`. They can overlap, so their total size is limited.
 fn settings(text: &str) -> impl Iterator<Item = &[u8]> {
     let rests = text.lines().flat_map(|line| line.match_indices(['=', ':']).filter_map(|(at, _)| line.get(at + 1..)));
-    rests.filter_map(leading_value).scan(SETTINGS_BYTES_MAX, |budget, value| {
+    let values = rests.filter_map(leading_value).filter(|value| !value.starts_with(b"-----BEGIN"));
+    text.split("://").skip(1).filter_map(url_password).chain(values).scan(SETTINGS_BYTES_MAX, |budget, value| {
         *budget = budget.checked_sub(value.len())?;
         Some(value)
     })
 }
 
-/// The bodies of private keys in PEM.
-fn private_keys(text: &str) -> impl Iterator<Item = &[u8]> {
+/// The password in a URL without its scheme. It may contain an `@`.
+fn url_password(url: &str) -> Option<&[u8]> {
+    let authority = url.split(['/', '"', '\'', ' ', '\t', '\n']).next()?;
+    let (account, _) = authority.rsplit_once('@')?;
+    Some(account.split_once(':')?.1.as_bytes())
+}
+
+/// Digests of the bodies of private keys in PEM, without line breaks, indentation and the escapes of JSON.
+fn private_keys(text: &str) -> impl Iterator<Item = u64> {
     text.split("PRIVATE KEY-----").filter_map(|part| {
         let (body, rest) = part.split_once("-----")?;
-        rest.starts_with("END").then_some(body.trim().as_bytes()).filter(|body| is_distinctive(body))
+        let lines = body.split(r"\n").flat_map(|line| line.split(r"\r"));
+        let mut bytes: Vec<u8> = Vec::with_capacity(body.len());
+        bytes.extend(lines.flat_map(str::bytes).filter(|byte| !byte.is_ascii_whitespace() && *byte != b'\\'));
+        let body = Secret::new(bytes);
+        (rest.starts_with("END") && is_distinctive(body.expose())).then(|| digest(body.expose()))
     })
 }
 
@@ -152,6 +166,17 @@ mod tests {
         let bundle = key.replace("-----BEGIN", r"certificate\n-----BEGIN");
         assert!(is_copy(key, &bundle) && is_copy(&bundle, key) && !is_copy(key, &bundle.replace("vQIB", "vQIC")));
         assert!(is_copy(r#"{"dbPassword":"word"}"#, r#"{"other":"word"}"#));
+    }
+
+    #[test]
+    fn an_escaped_key_and_a_password_with_an_at_sign_are_found() {
+        let pem = r"-----BEGIN TEST PRIVATE KEY-----\nMIIE\nvQIB\n-----END TEST PRIVATE KEY-----\n";
+        let file = format!(r#"{{\"private_key\": \"{}\"}}"#, pem.replace('\\', r"\\"));
+        for texts in [[pem, file.as_str()], ["p@ssW0rd@vQIB", "postgres://app:p@ssW0rd@vQIB@db/app"]] {
+            let [alone, inside] = texts.map(|text| format!(r#"{{"value":"{text}"}}"#));
+            assert!(is_copy(&alone, &inside) && is_copy(&inside, &alone), "{inside}");
+            assert!(!is_copy(&inside, &alone.replace("vQIB", "vQIC")), "{inside}");
+        }
     }
 
     #[test]
