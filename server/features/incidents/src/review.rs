@@ -40,6 +40,25 @@ pub(crate) fn changed_accounts(worker: &Worker, record: &Record) -> Result<Vec<I
     Ok(ids)
 }
 
+/// Names the users and roles that the principal may be able to log in as. A confirmation does not remove it.
+pub(crate) fn uncounted_note(record: &Record) -> Option<String> {
+    let changes = record.lists.changes.iter().filter(|it| may_give_login(it));
+    let names: BTreeSet<&str> = changes.map(|it| it.name.as_str()).collect();
+    let shown: Vec<&str> = names.iter().copied().take(STEPS_MAX).collect();
+    let rest = if names.len() > shown.len() { ", and more" } else { "" };
+    (!shown.is_empty()).then(|| {
+        format!(
+            "requests of users and roles that it made or changed are not counted, so contain those that it may have used: {}{rest}",
+            shown.join(", ")
+        )
+    })
+}
+
+/// Only the name decides, because the auth mount may be gone.
+fn may_give_login(change: &Change) -> bool {
+    change.name.starts_with("auth/") && change.verb != "delete" && needs_review(change)
+}
+
 /// An item as a response has it.
 pub(crate) fn describe(record: &Record, item: &Item) -> Item {
     let mut shown = item.clone();
@@ -142,8 +161,8 @@ pub(crate) fn next_steps(record: &Record, shown: &Incident) -> Vec<NextStep> {
         add(id, "confirm", &confirming(id), naming(id), "if the principal cannot use it");
     }
     for id in shown.unreviewed.iter().take(STEPS_MAX) {
-        let text = if shown.changes.iter().any(|it| it.record_id == *id && it.name.starts_with("auth/")) {
-            "once it is found harmless, or undone and its user or role is contained too"
+        let text = if shown.changes.iter().any(|it| it.record_id == *id && may_give_login(it)) {
+            "once you trust or have contained its user or role, whose requests are not counted"
         } else {
             "once it is undone or found harmless"
         };

@@ -146,6 +146,7 @@ pub(crate) async fn of(run: &Run<'_>, record: &Record) -> Result<Incident, Refus
         notes: notes(record)
             .into_iter()
             .chain(lists.findings.notes.iter().cloned())
+            .chain(review::uncounted_note(record).filter(|_| sees_changes))
             .chain(declared::notes(run.worker, record))
             .collect(),
         unreviewed: unreviewed.iter().filter(|_| sees_changes).map(|change| change.record_id.clone()).collect(),

@@ -96,3 +96,22 @@ fn a_deleted_user_who_has_logged_in_needs_an_incident() {
         assert!(!eve.works().await);
     });
 }
+
+#[test]
+fn the_operator_is_told_that_a_created_user_is_not_counted() {
+    for is_removed in [false, true] {
+        with_alice(async |root, alice, _| {
+            root.post("sys/auth/side", json!({ "type": "userpass" })).await;
+            alice.post("auth/side/users/eve", json!({ "password": PASSWORD, "token_policies": "all" })).await;
+            root.token("auth/side/login/eve", json!({ "password": PASSWORD })).await.read("a").await;
+            if is_removed {
+                Box::pin(send_request(root.worker, "root", "DELETE", "sys/auth/side", "")).await;
+            }
+            let path = root.open(json!({ "principal": "alice" })).await;
+            assert!(root.status(&path).await["next"].to_string().contains("not counted"));
+            root.confirm_all(&path).await;
+            let notes = root.status(&path).await["notes"].to_string();
+            assert!(notes.contains("not counted") && notes.contains("auth/side/users/eve"), "{notes}");
+        });
+    }
+}
