@@ -40,6 +40,14 @@ pub(crate) fn changed_accounts(worker: &Worker, record: &Record) -> Result<Vec<I
     Ok(ids)
 }
 
+/// Whether a change or kept item from `limit` or earlier is not confirmed.
+pub(crate) fn has_unconfirmed_from(record: &Record, limit: Timestamp) -> bool {
+    let lists = &record.lists;
+    let is_old = |at: Option<&str>| at.and_then(Timestamp::parse_rfc3339).unwrap_or(record.opened) <= limit;
+    let mut kept = lists.items.iter().filter(|it| kept_id(it).is_some_and(|id| !lists.confirmed.contains(id)));
+    kept.any(|it| is_old(it.created.as_deref())) || unreviewed(record).iter().any(|it| is_old(Some(it.at.as_str())))
+}
+
 /// Names the users and roles that the principal may be able to log in as. A confirmation does not remove it.
 pub(crate) fn uncounted_note(record: &Record) -> Option<String> {
     let changes = record.lists.changes.iter().filter(|it| may_give_login(it));

@@ -1,6 +1,6 @@
 //! A request that changes an incident, and the callers who may send one.
 
-use keyward_approvals::administration::Target;
+use keyward_approvals::administration::{NOTE_S, Target};
 use keyward_approvals::changes::{self, Change};
 use keyward_approvals::person::Person;
 use keyward_approvals::{Applied, independence};
@@ -88,10 +88,13 @@ impl<'a> Update<'a> {
             return Ok(self);
         }
         let changed = review::changed_accounts(worker, &self.record)?;
+        let is_root = self.context.session()?.token.is_root();
         let cause = if changed.iter().any(|id| origins.contains(id)) {
             "the principal changed your user or role, and nobody has confirmed that"
         } else if self.is_administered(&changed)? {
             "the principal may control a caller who changed your login: see `keyward approvals list -all -kind=identity`"
+        } else if !is_root && review::has_unconfirmed_from(&self.record, self.run.now().plus_seconds(-NOTE_S)) {
+            "an unconfirmed change or kept item is too old to tell whether your login stems from it"
         } else if progress.search.is_running && progress.responder.is_some() && self.record.is_open() {
             "the search for the principal's changes is still running"
         } else {

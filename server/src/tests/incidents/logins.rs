@@ -115,3 +115,19 @@ fn the_operator_is_told_that_a_created_user_is_not_counted() {
         });
     }
 }
+
+#[test]
+fn a_user_from_a_created_user_settles_nothing_after_the_notes_have_ended() {
+    with_alice(async |root, alice, clock| {
+        let eve = new_user(&alice, "eve").await;
+        new_user(&eve, "fay").await;
+        let path = root.open(json!({ "principal": "alice" })).await;
+        root.status(&path).await;
+        clock.advance(8 * 86_400);
+        let fay = root.token("auth/userpass/login/fay", json!({ "password": PASSWORD })).await;
+        let lift = format!("{path}/lift");
+        fay.fails(&lift, json!({}), "too old").await;
+        root.confirm_all(&path).await;
+        fay.post(&lift, json!({})).await;
+    });
+}
