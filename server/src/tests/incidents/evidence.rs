@@ -1,9 +1,11 @@
 //! The attribution of reads, writes and changes by origin.
 
+use std::cell::RefCell;
 use std::sync::Arc;
 
 use keyward_core::audit::record::AuditContext;
 use keyward_core::audit::token_name::TokenAuditId;
+use keyward_core::runtime::pause::Restored;
 use keyward_model::event::{EventKind, EventOutcome};
 use serde_json::{Value, json};
 
@@ -142,5 +144,22 @@ fn one_search_finds_the_requests_of_an_origin_and_the_writes_of_others() {
         query["either"] = json!(true);
         assert_eq!(events(query).await, "read success, write success");
         root.fails("sys/audit-search", json!({ "origins": ["alice"] }), "auth.origins").await;
+    });
+}
+
+#[test]
+fn a_restore_is_a_gap_in_the_changes_of_earlier_principals() {
+    with_alice(async |root, _, clock| {
+        clock.advance(10);
+        let audit = RefCell::new(AuditContext::for_server(&root.worker.app.barrier));
+        let now = root.worker.app.barrier.now();
+        let restored = Restored { at: now, backup: now, paused: false, revoked_until_s: None };
+        root.worker.write(&audit, |draft| restored.put(draft)).await.unwrap();
+        clock.advance(7200);
+        let later = root.token("auth/token/create", json!({})).await;
+        for (principal, has_gap) in [("alice", true), (later.token.as_str(), false)] {
+            let gaps = contain(&root, principal).await["gaps"].to_string();
+            assert_eq!(gaps.contains("its writes, changes and credentials"), has_gap, "{gaps}");
+        }
     });
 }

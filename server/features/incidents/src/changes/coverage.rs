@@ -5,6 +5,7 @@
 
 use keyward_auth::identity::oidc;
 use keyward_core::error::Refusal;
+use keyward_core::runtime::pause::Restored;
 use keyward_model::Timestamp;
 use keyward_peers::rows;
 use serde_json::{Value, json};
@@ -27,9 +28,15 @@ pub(super) async fn check(run: &Run<'_>, record: &mut Record, page: &Value) -> R
     if let Some(until) = time_in(&page["writes_lost_until"]).filter(|until| Some(*until) >= start) {
         search.gap = Some(format!("changes until {} may be missing: only removed nodes recorded them", time(until)));
     }
+    let restored = Restored::load(run.worker.reader())?.map(|restored| restored.at);
+    if let Some(at) = restored.filter(|at| Some(*at) >= start).map(time) {
+        search.gap = Some(format!(
+            "its writes, changes and credentials from before the restore at {at} may be missing: a backup has no audit log"
+        ));
+    }
     let removed = time_in(&page["member_removed"]).filter(|removed| Some(*removed) > record.principal.created);
     let is_purged = members("beginnings").any(|it| time_in(&it["time"]) > record.principal.created);
-    if (is_purged || removed.is_some())
+    if (is_purged || removed.is_some() || restored > record.principal.created)
         && let Some(mount) = issued::unstored_mount(run)?
     {
         let gap = format!("some roles of `{mount}` do not store their certificates, and audit records are gone");
