@@ -51,7 +51,10 @@ pub(crate) async fn survey(run: &Run<'_>, record: &mut Record) -> Result<(), Ref
             continue;
         }
         match role.count(run, false).await {
-            Ok(count) => item.count = count,
+            Ok(count) => {
+                item.count = count;
+                item.detail.get_or_insert_with(|| "it is open, or may have set the password of an idle user".into());
+            }
             Err(refusal) => item.detail = Some(cause(&refusal)?),
         }
         if item.count == 0 {

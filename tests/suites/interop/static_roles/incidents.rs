@@ -36,8 +36,10 @@ fn check(product: Product) {
     a_password_that_a_session_has_set_needs_another_rotation(root, &database, product);
     root.post("db/static-roles/second", &role("second", "720h")).expect(204);
     after_another_rotation_a_retry_ends_only_those_of_the_leaked_user(root, &database);
-    root.post("db/static-roles/third", &role("third", "720h")).expect(204);
-    the_idle_user_loses_a_password_that_its_session_has_set(root, &database, product);
+    for (name, disconnects) in [("third", false), ("fourth", true)] {
+        root.post(&format!("db/static-roles/{name}"), &role(name, "720h")).expect(204);
+        the_idle_user_loses_a_password_that_its_session_has_set(root, &database, product, name, disconnects);
+    }
 }
 
 const fn set_own_password(product: Product) -> &'static str {
@@ -61,13 +63,22 @@ fn a_password_that_a_session_has_set_needs_another_rotation(root: &mut Client, d
     wait_until_clean(root, &incident);
 }
 
-fn the_idle_user_loses_a_password_that_its_session_has_set(root: &mut Client, database: &Database, product: Product) {
-    let (leaked, token) = read_with_new_token(root, "third");
+fn the_idle_user_loses_a_password_that_its_session_has_set(
+    root: &mut Client,
+    database: &Database,
+    product: Product,
+    name: &str,
+    disconnects: bool,
+) {
+    let (leaked, token) = read_with_new_token(root, name);
     let mut session = database.login(&leaked.name, &leaked.password).unwrap();
-    let rotation = start(root, "third", json!({ "auto_promote": true }));
+    let rotation = start(root, name, json!({ "auto_promote": true }));
     wait_for_state(root, &rotation, "promoted");
     step(root, &rotation, "complete", "completed");
     session.query(set_own_password(product)).unwrap();
+    if disconnects {
+        drop(session);
+    }
     let incident = contain(root, &token);
     wait_until_clean(root, &incident);
     assert!(!Account { password: "chosen".into(), ..leaked }.works(database));

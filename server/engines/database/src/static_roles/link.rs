@@ -84,6 +84,9 @@ pub(super) async fn sessions(worker: &Worker, query: SessionQuery<'_>) -> Result
             let Some(mut locked) = Locked::for_server(worker, query.mount, query.name, &audit).await? else { continue };
             let reset = Box::pin(locked.reset_idle_user(&database)).await;
             reset.map_err(|halt| halt.into_refusal("cannot replace the password of the idle user"))?;
+        } else {
+            // No test shows whether a session that has closed has set the idle user's password.
+            count = count.max(1);
         }
     }
     Ok(count)
