@@ -17,7 +17,7 @@ use crate::principal::DENY_PATH;
 use crate::record::{self, Record, time};
 use crate::run::Run;
 use crate::update::{BlockWrite, Update};
-use crate::{input, open, retire, review, rotate, secrets, view};
+use crate::{input, open, retire, review, rotate, secrets, sessions, view};
 
 /// The incidents on one page.
 const PAGE_INCIDENTS: usize = 100;
@@ -158,7 +158,8 @@ async fn confirm(context: &Context<'_>, id: &str) -> Result<Incident, Refusal> {
     view::refresh(&update.run, &mut update.record).await?;
     if !ids.is_empty() {
         update.record.require_block_right(context)?;
-        review::confirm(&mut update.record, &ids, view::sees_changes(&update.run)?)?;
+        let others = sessions::confirm(&mut update.record, &ids);
+        review::confirm(&mut update.record, &others, view::sees_changes(&update.run)?)?;
         for change in update.record.lists.changes.iter().filter(|change| ids.contains(&change.record_id)) {
             Box::pin(review::check_deleted(&update.run, &update.record, change)).await?;
         }

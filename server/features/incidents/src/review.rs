@@ -149,7 +149,9 @@ pub(crate) fn next_steps(record: &Record, shown: &Incident) -> Vec<NextStep> {
         let command = format!("keyward incident {step} {arguments}");
         steps.push(NextStep { about: about.into(), text: text.into(), step: step.into(), body, command });
     };
-    let is_left = |item: &Item| matches!(item.state, ItemState::Pending | ItemState::Refused) && !item.suspended;
+    let is_left = |item: &Item| {
+        matches!(item.state, ItemState::Pending | ItemState::Refused) && !item.suspended && !item.needs_confirmation
+    };
     for (applies, step, text) in [
         (shown.items.iter().any(is_left), "retry", "with the rights to end what is left"),
         (shown.summary.block_only && shown.summary.blocked, "contain", "unless the alarm was false"),
@@ -163,7 +165,7 @@ pub(crate) fn next_steps(record: &Record, shown: &Incident) -> Vec<NextStep> {
     let naming = |id: &str| Step { items: vec![id.to_owned()], ..Step::default() };
     let confirming = |id: &str| format!("-reason=TEXT -item={id} {incident}");
     for id in shown.items.iter().filter(|it| it.needs_confirmation).filter_map(|it| it.id.as_deref()).take(STEPS_MAX) {
-        if shown.summary.blocked {
+        if shown.summary.blocked && record.lists.items.iter().any(|item| item.id.as_deref() == Some(id)) {
             add(id, "end", &format!("{incident} {id}"), naming(id), "once nothing depends on it");
         }
         add(id, "confirm", &confirming(id), naming(id), "if the principal cannot use it");

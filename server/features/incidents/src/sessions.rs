@@ -1,9 +1,10 @@
 //! Ends the sessions that an exposed password has opened in another system, once it can open no more.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use keyward_api::incidents::{Item, ItemState};
+use keyward_api::reports::ExposureStatus;
 use keyward_core::authorization::resources::RoleOperation;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::credential::{Ending, SessionQuery, Sessions};
@@ -16,6 +17,9 @@ use keyward_model::event::EventOutcome;
 use crate::contain;
 use crate::record::{Record, time};
 use crate::run::{Run, cause};
+
+const ROLE_DELETED: &str = "its role was deleted, so Keyward cannot see or end sessions: in the database, end them and \
+                            drop the users or change their passwords, then confirm this item";
 
 /// A resource with sessions, of which the incident lists versions.
 struct Role {
@@ -40,14 +44,22 @@ pub(crate) async fn survey(run: &Run<'_>, record: &mut Record) -> Result<(), Ref
     let is_plan = record.summary.id.is_empty();
     for role in roles(run, record)? {
         let secret = &mut record.lists.secrets[role.index];
-        if role.is_exposed && !is_plan {
-            secret.sessions = None;
-            continue;
-        }
         let kind = format!("{} session", role.mount.type_name());
         let new = Item { shared: true, ..contain::item(kind, secret.shown.path.clone()) };
-        let item = secret.sessions.get_or_insert_with(|| Box::new(new));
-        if is_plan || run.is_over() || !secret.is_visible || !item.state.is_exposed() {
+        let item = secret.sessions.get_or_insert_with(|| Box::new(new.clone()));
+        if is_plan || item.needs_confirmation || secret.shown.exposure == ExposureStatus::Deleted {
+            continue;
+        }
+        if role.is_exposed {
+            // It is not shown yet, but must outlast the removal of the mount.
+            **item = Item { count: 0, ..new };
+            continue;
+        }
+        if !item.state.is_exposed() {
+            continue;
+        }
+        item.count = item.count.max(1);
+        if run.is_over() || !secret.is_visible {
             continue;
         }
         match role.count(run, false).await {
@@ -61,14 +73,40 @@ pub(crate) async fn survey(run: &Run<'_>, record: &mut Record) -> Result<(), Ref
             item.state = ItemState::Ended;
         }
     }
+    for (index, secret) in record.lists.secrets.iter_mut().enumerate() {
+        if secret.shown.exposure == ExposureStatus::Deleted
+            && let Some(item) = secret.sessions.as_deref_mut().filter(|item| item.state.is_exposed())
+        {
+            item.id = (!is_plan).then(|| format!("it_{index:016x}"));
+            item.count = item.count.max(1);
+            item.needs_confirmation = true;
+            item.detail = Some(ROLE_DELETED.into());
+        }
+    }
     Ok(())
+}
+
+/// Takes the sessions of deleted roles among `ids` as ended by a person, in memory. Returns the other ids.
+pub(crate) fn confirm(record: &mut Record, ids: &BTreeSet<String>) -> BTreeSet<String> {
+    let mut others = ids.clone();
+    let visible = record.lists.secrets.iter_mut().filter(|secret| secret.is_visible);
+    for item in visible.filter_map(|secret| secret.sessions.as_deref_mut()) {
+        if item.id.as_ref().is_some_and(|id| others.remove(id)) {
+            item.state = ItemState::Ended;
+            item.needs_confirmation = false;
+            item.detail = Some("its role was deleted, and a person has confirmed its end".into());
+        }
+    }
+    others
 }
 
 /// Ends the sessions that [`survey`] has found.
 pub(crate) async fn end(run: &Run<'_>, record: &mut Record) -> Result<(), Refusal> {
     for role in roles(run, record)? {
         let open = record.lists.secrets[role.index].sessions.clone().filter(|item| item.state.is_exposed());
-        let Some(mut item) = open.filter(|_| !run.is_over()) else { continue };
+        let Some(mut item) = open.filter(|item| item.count > 0 && !item.needs_confirmation && !run.is_over()) else {
+            continue;
+        };
         match Box::pin(role.end(run, record)).await {
             Ok(request) => {
                 item.state = ItemState::Ended;
@@ -99,7 +137,7 @@ fn roles(run: &Run<'_>, record: &mut Record) -> Result<Vec<Role>, Refusal> {
     }
     for (index, secret) in record.lists.secrets.iter_mut().enumerate() {
         let is_superseded = roles.get(&secret.shown.path).is_some_and(|role| role.index != index);
-        secret.sessions.take_if(|item| is_superseded && item.state.is_exposed());
+        secret.sessions.take_if(|item| is_superseded && item.state.is_exposed() && !item.needs_confirmation);
     }
     Ok(roles.into_values().collect())
 }

@@ -34,6 +34,7 @@ fn check(product: Product) {
     root.post("db/static-roles/single", &single).expect(204);
     its_own_rotation_ends_them(root, &database, "single");
     a_password_that_a_session_has_set_needs_another_rotation(root, &database, product);
+    the_sessions_of_a_deleted_role_need_their_own_confirmation(root, &database);
     root.post("db/static-roles/second", &role("second", "720h")).expect(204);
     after_another_rotation_a_retry_ends_only_those_of_the_leaked_user(root, &database);
     for (name, disconnects) in [("third", false), ("fourth", true)] {
@@ -82,6 +83,21 @@ fn the_idle_user_loses_a_password_that_its_session_has_set(
     let incident = contain(root, &token);
     wait_until_clean(root, &incident);
     assert!(!Account { password: "chosen".into(), ..leaked }.works(database));
+}
+
+fn the_sessions_of_a_deleted_role_need_their_own_confirmation(root: &mut Client, database: &Database) {
+    let (leaked, incident) = leak(root, "single");
+    let mut session = database.login(&leaked.name, &leaked.password).unwrap();
+    root.delete("db/static-roles/single").expect(204);
+    let confirm = format!("{incident}/confirm");
+    let body = json!({ "secrets": ["db/static-roles/single"], "reason": "deleted" });
+    let status = root.post(&confirm, &body).expect(200).json();
+    session.query("SELECT 1").unwrap();
+    assert_eq!(status["data"]["verdict"], "exposed", "{status}");
+    drop(session);
+    let body = json!({ "items": status["data"]["next"][0]["body"]["items"], "reason": "ended by hand" });
+    root.post(&confirm, &body).expect(200);
+    wait_until_clean(root, &incident);
 }
 
 fn its_own_rotation_ends_them(root: &mut Client, database: &Database, name: &str) {
