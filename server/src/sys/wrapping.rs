@@ -160,6 +160,28 @@ fn content(context: &Context<'_>, key: &[u8; 32]) -> Result<Wrapped, Refusal> {
     decode(opened.body.expose())
 }
 
+/// Names the source of a response that may change hands in the audit record, where incidents look for it.
+fn audit_receipt(context: &Context<'_>, key: &[u8; 32], path: &str) -> Result<(), Refusal> {
+    let caller = context.session()?;
+    let is_anonymous = caller.key == *key;
+    let is_exempt = if is_anonymous {
+        // Machines and new tenants get their first credential in this way.
+        path.starts_with("sys/tenants/") || (path.starts_with("auth/") && path.ends_with("secret-id"))
+    } else {
+        let lineage = context.worker.lineage(caller)?;
+        context.worker.session_by_key(key)?.is_some_and(|wrapping| wrapping.token.lineage == lineage)
+    };
+    if !is_exempt {
+        context.name_object(path, "");
+        context.update_audit(|audit| {
+            audit.action = Some(if is_anonymous { "open_link" } else { "unwrap" });
+            audit.object = Some("wrapped response");
+            audit.verb = audit.action;
+        });
+    }
+    Ok(())
+}
+
 fn lookup(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
     let key = token::key_of(&*context.keys()?, target_token(context)?.expose());
     let wrapped = content(context, &key)?;
@@ -177,6 +199,7 @@ async fn unwrap(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let keys = context.keys()?;
     let key = token::key_of(&keys, target_token(context)?.expose());
     let found = content(context, &key)?;
+    audit_receipt(context, &key, &found.path)?;
     let Some(ttl_nanos) = requested_ttl(context) else {
         found.check_region(context.worker, context.request)?;
         if is_active(Bug::UnwrapCheckThenDelete) {
@@ -208,6 +231,7 @@ async fn rewrap(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     context.update_audit(|audit_context| audit_context.set(EventKind::WrapIssued, "", "wrapping"));
     let key = token::key_of(&*context.keys()?, target_token(context)?.expose());
     let wrapped = content(context, &key)?;
+    audit_receipt(context, &key, &wrapped.path)?;
     let nanos = requested_ttl(context).map_or(wrapped.ttl_nanos, |requested| requested.min(wrapped.ttl_nanos));
     let sealing = WrapParams {
         origin: wrapped.find_origin(context.worker)?,

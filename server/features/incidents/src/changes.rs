@@ -78,8 +78,11 @@ pub(crate) async fn advance(run: &Run<'_>, record: &mut Record) -> Result<(), Re
     }
     let filter = origin_filter(run, record)?;
     let mut query = json!({ "with_older": true, "except": ROUTINE, "limit": PAGE_RECORDS });
-    if filter.any.len() <= ORIGINS_MAX {
+    // A member of an earlier release cannot search with `either`.
+    if (1..=ORIGINS_MAX).contains(&filter.any.len()) && !declared::has_older_member(run.worker)? {
         query["origins"] = json!(texts(&filter.any));
+        query["actions"] = json!([list::OPEN_LINK]);
+        query["either"] = json!(true);
     }
     if let Some(since) = record.progress.search.late_since.or(record.since.min(Some(issued::since(run, record)?))) {
         query["since"] = json!(time(since));
@@ -229,6 +232,8 @@ async fn read_page(
             issued::add(run, record, found);
             declared::mention(run.worker, record, found);
             own.extend(is_in_period(record, found).then_some(found));
+        } else if found["action"] == list::OPEN_LINK {
+            list::add_opened_link(record, found);
         }
     }
     if record.principal.created != created {

@@ -19,10 +19,7 @@ use crate::record::{Record, time};
 /// The principal's unused credentials that the block alone ends.
 pub(crate) async fn holdings(worker: &Worker, block: &Block) -> Result<Vec<Holding>, Refusal> {
     let now = worker.app.barrier.effective_now();
-    let members = keyward_peers::rows::nodes(worker.for_default().reader())?;
-    let has_older_member = members
-        .iter()
-        .any(|(number, row)| *number != worker.app.cluster.number() && row.supported_format() < formats::EVIDENCE);
+    let has_older_member = has_older_member(worker)?;
     let endings: BTreeMap<_, _> = all(worker).map(|(_, credential)| (credential.noun, credential.ending)).collect();
     let mut holdings = Vec::new();
     for (noun, ending) in endings {
@@ -39,6 +36,13 @@ pub(crate) async fn holdings(worker: &Worker, block: &Block) -> Result<Vec<Holdi
         }
     }
     Ok(holdings)
+}
+
+pub(crate) fn has_older_member(worker: &Worker) -> Result<bool, Refusal> {
+    let members = keyward_peers::rows::nodes(worker.for_default().reader())?;
+    Ok(members
+        .iter()
+        .any(|(number, row)| *number != worker.app.cluster.number() && row.supported_format() < formats::EVIDENCE))
 }
 
 /// Keeps the time of an audit record of something that cannot be taken back.

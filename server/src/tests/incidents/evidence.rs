@@ -10,7 +10,7 @@ use keyward_model::event::{EventKind, EventOutcome};
 use serde_json::{Value, json};
 
 use super::{ALL, Client, PATH, pairs, with_alice};
-use crate::testing::{records, send_request};
+use crate::testing::{execute_request, records, request_with, send_request};
 
 async fn contain(root: &Client<'_>, principal: &str) -> Value {
     root.status(&root.open(json!({ "principal": principal })).await).await
@@ -161,5 +161,46 @@ fn a_restore_is_a_gap_in_the_changes_of_earlier_principals() {
             let gaps = contain(&root, principal).await["gaps"].to_string();
             assert_eq!(gaps.contains("its writes, changes and credentials"), has_gap, "{gaps}");
         }
+    });
+}
+
+async fn wrap<'a>(sender: &Client<'a>, path: &str) -> Client<'a> {
+    let headers = [("x-vault-token", sender.token.as_str()), ("x-vault-wrap-ttl", "1h")];
+    let request = request_with(sender.worker, &headers, "POST", path, "{}");
+    let response = Box::pin(execute_request(sender.worker, request)).await.1;
+    Client { worker: sender.worker, token: response["wrap_info"]["token"].as_str().unwrap().into() }
+}
+
+#[test]
+fn the_links_of_others_that_it_may_have_opened_need_a_review() {
+    with_alice(async |root, alice, clock| {
+        for route in ["sys/wrapping/unwrap", "sys/wrapping/rewrap"] {
+            let link = wrap(&root, "sys/wrapping/wrap").await;
+            alice.post(route, json!({ "token": link.token })).await;
+            wrap(&root, "sys/wrapping/wrap").await.post("sys/wrapping/unwrap", json!({})).await;
+        }
+        clock.advance(1);
+        let path = root.open(json!({ "principal": "alice" })).await;
+        let changes = root.status(&path).await["changes"].to_string();
+        assert_eq!(changes.matches("somebody else wrapped").count(), 2, "{changes}");
+        assert_eq!(changes.matches("without a login").count(), 1, "{changes}");
+        assert_eq!(root.status(&path).await["verdict"], "exposed");
+        root.confirm_all(&path).await;
+        assert_eq!(root.status(&path).await["verdict"], "clean");
+    });
+}
+
+#[test]
+fn its_own_links_and_secret_ids_need_no_review() {
+    with_alice(async |root, _, clock| {
+        let job = root.token("auth/approle/login", root.secret_id().await).await;
+        for (sender, path) in [(&root, "auth/approle/role/web/secret-id"), (&job, "sys/wrapping/wrap")] {
+            let link = wrap(sender, path).await;
+            job.post("sys/wrapping/unwrap", json!({ "token": link.token })).await;
+            wrap(sender, path).await.post("sys/wrapping/unwrap", json!({})).await;
+        }
+        clock.advance(1);
+        let incident = contain(&root, "web").await;
+        assert_eq!(incident["verdict"], "clean", "{incident}");
     });
 }

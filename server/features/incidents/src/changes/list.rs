@@ -4,11 +4,12 @@ use std::collections::{BTreeSet, HashMap};
 
 use keyward_api::incidents::Change;
 use keyward_api::reports::ExposureStatus;
+use keyward_core::audit::origins::predates_origins;
 use keyward_core::audit::references::{self, OBJECTS};
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::registry::Registry;
 use keyward_model::event::EventKind;
-use keyward_model::secret_uri;
+use keyward_model::{Timestamp, secret_uri};
 use serde_json::{Value, json};
 
 use super::{RESOLVE_PATH, time_in};
@@ -40,6 +41,10 @@ const VERSIONS_MAX: usize = 100_000;
 const RESOLVED_MAX: usize = 256;
 /// The object of a write whose secret has no known path, so that only a person can judge its value.
 const UNNAMED_SECRET: &str = "deleted, moved or external secret";
+/// The action of an unwrapping without a login. Its record has the origins of the sender.
+pub(super) const OPEN_LINK: &str = "open_link";
+/// The object of the principal's unwrapping. The content is gone, so only a person can judge it.
+const RECEIVED: &str = "value or credential that somebody else wrapped";
 
 /// The URIs behind references; `None` for those that the server cannot name.
 pub(super) struct Names(HashMap<String, Option<String>>);
@@ -77,7 +82,7 @@ impl Names {
 }
 
 pub(super) async fn add(run: &Run<'_>, record: &mut Record, own: &[&Value], names: &mut Names) -> Result<(), Refusal> {
-    let changes: Vec<&Value> = own.iter().copied().filter(|found| is_change(found)).collect();
+    let changes: Vec<&Value> = own.iter().copied().filter(|found| is_change(found) || is_receipt(found)).collect();
     match names.resolve(run, &record.summary.id, &changes).await {
         Ok(()) => {}
         Err(refusal) if is_temporary(&refusal) => return Err(refusal),
@@ -94,6 +99,15 @@ pub(super) async fn add(run: &Run<'_>, record: &mut Record, own: &[&Value], name
             is_any(found, &[EventKind::KeyExported]) && engine.is_some_and(|engine| engine.certificates.is_some());
         let uri = names.0.get(reference(found)).and_then(Option::as_deref);
         let mut change = describe(found, uri);
+        if is_receipt(found) {
+            // The secret ids of a role end with its block.
+            let role = change.name.strip_suffix("/secret-id");
+            if role.is_some() && role == record.principal.login_path.as_deref() {
+                continue;
+            }
+            change.verb = "unwrap".into();
+            change.object = RECEIVED.into();
+        }
         // A schedule generates its values, and its author does not see them.
         if is_any(found, &[EventKind::VersionCreated]) && found["channel"] != "system" {
             match uri.and_then(|uri| secret_uri::unescape(uri.split_once("://")?.1)) {
@@ -111,6 +125,29 @@ pub(super) async fn add(run: &Run<'_>, record: &mut Record, own: &[&Value], name
     }
     add_versions(record, written);
     Ok(())
+}
+
+/// Adds one entry for all links of others that were opened in the principal's time, since no record says by whom.
+pub(super) fn add_opened_link(record: &mut Record, found: &Value) {
+    let at = time_in(&found["ts"]);
+    if at.map(Timestamp::seconds) >= record.evidence_since().map(Timestamp::seconds)
+        && record.progress.blocked_at.is_none_or(|blocked| at <= Some(blocked))
+    {
+        let change = Change {
+            verb: "open".into(),
+            object: "share links of others".into(),
+            name: format!(
+                "(without a login, so perhaps by the principal: see `keyward audit search -action={OPEN_LINK}`)"
+            ),
+            ..describe(found, None)
+        };
+        add_change(record, change);
+    }
+}
+
+/// Earlier releases did not record whose response was unwrapped.
+fn is_receipt(found: &Value) -> bool {
+    found["action"] == "unwrap" || (is_any(found, &[EventKind::WrapConsumed]) && predates_origins(found))
 }
 
 pub(super) fn is_change(found: &Value) -> bool {
@@ -151,9 +188,11 @@ fn describe(found: &Value, uri: Option<&str>) -> Change {
 
 fn add_change(record: &mut Record, change: Change) {
     let changes = &mut record.lists.changes;
+    // All share links have one path.
+    let is_link = change.name.starts_with("sys/wrapping/");
     let is_same = |other: &Change| {
         other.record_id == change.record_id
-            || (other.name == change.name && other.verb == change.verb && other.object == change.object)
+            || (!is_link && other.name == change.name && other.verb == change.verb && other.object == change.object)
     };
     match changes.iter().position(is_same) {
         // An earlier caller may have lacked the right to see its name.
