@@ -7,19 +7,22 @@ use std::sync::Arc;
 
 use keyward_api::Hidden;
 use keyward_api::team::{Invitee, PASSWORD_CHARS_MIN};
+use keyward_approvals::administration::{Administrator, Target};
 use keyward_core::error::Refusal;
 use keyward_core::identity::origins;
-use keyward_core::identity::subjects::rows as subjects;
+use keyward_core::identity::subjects::records::{Alias, AliasName, Entity};
+use keyward_core::identity::subjects::{change, rows as subjects};
 use keyward_core::identity::token::{self, Token, TokenKind};
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::login::Logins;
+use keyward_core::pipeline::login::{Logins, Settings};
+use keyward_core::pipeline::names::{KIND_KEY, Kind};
 use keyward_core::pipeline::subject::auth_mount_name;
 use keyward_core::rows::folder::Folder;
 use keyward_core::rows::{Applied, Rows};
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::{self, Mount};
 use keyward_crypto::PasswordHash;
-use keyward_model::{Id, Timestamp};
+use keyward_model::{Id, SecretBytes, Timestamp};
 use keyward_state::Draft;
 use serde::{Deserialize, Serialize};
 
@@ -36,6 +39,8 @@ pub(super) struct Invitation {
     accessor: String,
     entity: Id,
     expires: Timestamp,
+    /// The entity that issued it.
+    inviter: Option<Id>,
 }
 
 /// Issues the invitation of a user. It checks no right: the caller must just have set that user's password.
@@ -43,11 +48,74 @@ pub(super) struct Invitation {
 /// # Errors
 /// The user is gone, or the write fails.
 pub async fn issue(context: &Context<'_>, mount: &Mount, name: &str, entity: Id) -> Result<Hidden, Refusal> {
+    issue_for(context, mount, name, entity, |draft| user::get(draft, mount.id, name)?.ok_or(Refusal::Absent)).await
+}
+
+/// Creates a user, an entity and their alias in one command with the invitation. It checks no right.
+///
+/// # Errors
+/// One of the three exists, or the write fails.
+pub async fn issue_to_new(
+    context: &Context<'_>,
+    mount: &Mount,
+    name: &str,
+    settings: &Settings,
+) -> Result<(Id, Hidden), Refusal> {
+    let barrier = &context.worker.app.barrier;
+    let unknown = SecretBytes::new(Id::random(barrier.entropy()).to_uuid().into_bytes());
+    let password = user::hash_password(context, unknown).await?;
+    let mut entity = Entity::new(name.to_owned(), barrier.now(), barrier.entropy());
+    entity.metadata.insert(KIND_KEY.to_owned(), Kind::Person.name().to_owned());
+    let administrator = Administrator::of(context)?;
+    let create = |draft: &mut Draft<'_>| {
+        if user::get(draft, mount.id, name)?.is_some() {
+            return Err(Refusal::malformed(format!("`{name}` is already the name of a user")));
+        }
+        // Both refuse a name that is in use.
+        change::put_entity(draft, &entity)?;
+        let alias = Alias::new(entity.id, AliasName::at(mount, name), draft.now(), draft.entropy());
+        change::put_alias(draft, &alias)?;
+        administrator.note(draft, Target::Entity(entity.id), format_args!("added `{name}`"))?;
+        let mut user = User::new(&password);
+        user.token.clone_from(settings);
+        Ok(user)
+    };
+    Ok((entity.id, issue_for(context, mount, name, entity.id, create).await?))
+}
+
+/// Replaces the caller's own invitation, which they could have used themselves. It checks no right.
+///
+/// # Errors
+/// The user has a password, somebody else issued the last invitation, or the write fails.
+pub async fn replace_own(context: &Context<'_>, mount: &Mount, name: &str, entity: Id) -> Result<Hidden, Refusal> {
+    let caller = context.session()?.token.entity;
+    let find = |draft: &mut Draft<'_>| {
+        let user = user::get(draft, mount.id, name)?.ok_or(Refusal::Absent)?;
+        if caller.is_some() && user.invitation.as_ref().is_some_and(|it| it.inviter == caller && it.entity == entity) {
+            return Ok(user);
+        }
+        Err(Refusal::Forbidden("you can replace only your own invitations: ask an administrator".into()))
+    };
+    issue_for(context, mount, name, entity, find).await
+}
+
+async fn issue_for(
+    context: &Context<'_>,
+    mount: &Mount,
+    name: &str,
+    entity: Id,
+    invitee: impl Fn(&mut Draft<'_>) -> Result<User, Refusal>,
+) -> Result<Hidden, Refusal> {
+    let inviter = context.session()?.token.entity;
+    let administrator = Administrator::of(context)?;
     // A block of the inviter ends it, and so does one of the user.
     let mut lineage = context.worker.lineage(context.session()?)?;
     lineage.extend([entity, origins::of_alias(mount.id, name)]);
     let decide = |draft: &mut Draft<'_>| {
-        let mut user = user::get(draft, mount.id, name)?.ok_or(Refusal::Absent)?;
+        mounts::ensure_unchanged(draft, mount)?;
+        let mut user = invitee(draft)?;
+        let target = Target::Account { mount: mount.id, alias: name.to_owned() };
+        administrator.note(draft, target, format_args!("invited `{name}` at `{}`", mount.path))?;
         let now = draft.now();
         let expires = now.rounded_to_second().plus_seconds(USER_INVITATION_TTL_S);
         let stored = Token {
@@ -66,7 +134,7 @@ pub async fn issue(context: &Context<'_>, mount: &Mount, name: &str, entity: Id)
         let text = token::generate_in(draft);
         let key = token::key_of(draft.keyring(), text.expose());
         token::put(draft, &key, &stored, b"")?;
-        user.invitation = Some(Invitation { accessor: stored.accessor, entity, expires });
+        user.invitation = Some(Invitation { accessor: stored.accessor, entity, expires, inviter });
         user::put(draft, mount.id, name, &user)?;
         Ok(Hidden(text))
     };

@@ -127,10 +127,13 @@ pub(super) async fn hash_from_params(context: &Context<'_>) -> Result<Option<Pas
         (Some(password), None) if password.expose().len() > PASSWORD_BYTES_MAX => {
             Err(Refusal::malformed(format!("a password has {PASSWORD_BYTES_MAX} bytes at most")))
         }
-        (Some(password), None) => {
-            let app = std::sync::Arc::clone(&context.worker.app);
-            let permit = app.state::<Logins>().hash_limiter.acquire(context.request.source).await?;
-            hash_limiter::run(&permit, move || PasswordHash::of(&password, app.barrier.entropy())).await.map(Some)
-        }
+        (Some(password), None) => hash_password(context, password).await.map(Some),
     }
+}
+
+/// Hashes a password, within the limit on concurrent hashes.
+pub(super) async fn hash_password(context: &Context<'_>, password: SecretBytes) -> Result<PasswordHash, Refusal> {
+    let app = std::sync::Arc::clone(&context.worker.app);
+    let permit = app.state::<Logins>().hash_limiter.acquire(context.request.source).await?;
+    hash_limiter::run(&permit, move || PasswordHash::of(&password, app.barrier.entropy())).await
 }

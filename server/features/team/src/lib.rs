@@ -1,6 +1,7 @@
 //! People, machines and their access, as a layer over users, roles, entities, groups and JSON rules.
 //!
 //! It stores nothing of its own and decides no access: each change is made by ordinary requests of the caller.
+//! Only an inviter's invitation is written directly, because no ordinary right is limited to new people.
 
 mod access;
 mod machines;

@@ -33,7 +33,7 @@ pub(crate) const CHANGE_FIELDS: &[Field] =
 
 /// The longest name of a new person, machine or group.
 const MEMBER_NAME_BYTES_MAX: usize = 64;
-const ALIAS_PATH: &str = "identity/entity-alias";
+pub(crate) const ALIAS_PATH: &str = "identity/entity-alias";
 
 pub(crate) async fn list(context: &Context<'_>, kind: Kind) -> Result<ApiResponse, Refusal> {
     let mut target = format!("sys/directory/search?kind={}", kind.name());
@@ -82,12 +82,18 @@ pub(crate) fn resolve(worker: &Worker, kind: Kind, name: &str) -> Result<Party, 
 /// Checks that a new member can have this name, and that the caller may create its entity.
 pub(crate) fn check_new(steps: &Steps<'_>, name: &str, groups: &[String]) -> Result<(), Refusal> {
     steps.require(Operation::Update, ALIAS_PATH)?;
+    check_new_name(steps, name, groups)?;
+    steps.require(Operation::Update, &format!("identity/entity/name/{name}"))
+}
+
+/// Checks the name of a new member, and puts it into the audit record.
+pub(crate) fn check_new_name(steps: &Steps<'_>, name: &str, groups: &[String]) -> Result<(), Refusal> {
     check_free_name(steps.context.worker, name)?;
     if groups.iter().any(|group| group == name) {
         return Err(Refusal::malformed("a group needs another name than its member"));
     }
     steps.context.name_object(&format!("{}/{name}", steps.context.request.path), "");
-    steps.require(Operation::Update, &format!("identity/entity/name/{name}"))
+    Ok(())
 }
 
 /// Creates the entity as which `alias` logs in at `mount`.
@@ -98,7 +104,14 @@ pub(crate) async fn create_entity(
     mount: &Mount,
     alias: &str,
 ) -> Result<Id, Refusal> {
-    let worker = steps.context.worker;
+    check_free_login(steps.context.worker, name, mount, alias)?;
+    let entity = json!({ "metadata": { KIND_KEY: kind.name() } });
+    let created = steps.create(&format!("identity/entity/name/{name}"), &entity).await?;
+    let id = text(&created["data"]["id"])?;
+    put_alias(steps, &json!({ "name": alias, "mount_accessor": mount.accessor, "canonical_id": id })).await
+}
+
+pub(crate) fn check_free_login(worker: &Worker, name: &str, mount: &Mount, alias: &str) -> Result<(), Refusal> {
     // Writing an alias that exists would take it from its owner.
     if let Some(owner) = subjects::entity_at(&mut Applied::of(worker)?, mount.id, alias)? {
         let owner = names::of_id(worker, owner)?.map(|party| party.name).unwrap_or_default();
@@ -107,10 +120,7 @@ pub(crate) async fn create_entity(
     if worker.blocks(&[origins::of_alias(mount.id, alias), origins::of_role(mount.id, name)], Timestamp::MAX)? {
         return Err(Refusal::malformed("an incident blocks this login: choose another name, or lift the block"));
     }
-    let entity = json!({ "metadata": { KIND_KEY: kind.name() } });
-    let created = steps.create(&format!("identity/entity/name/{name}"), &entity).await?;
-    let id = text(&created["data"]["id"])?;
-    put_alias(steps, &json!({ "name": alias, "mount_accessor": mount.accessor, "canonical_id": id })).await
+    Ok(())
 }
 
 /// The id of a party. A user or AppRole that has never logged in gets the entity that its first login would create.

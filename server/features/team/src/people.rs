@@ -4,6 +4,7 @@ use keyward_api::team::{MemberChange, MemberResult, NewPerson};
 use keyward_auth::userpass::invitation;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::login::Settings;
 use keyward_core::pipeline::names::Kind;
 use keyward_core::pipeline::subject::auth_mount_name;
 use keyward_core::tables::mounts::Mount;
@@ -26,14 +27,26 @@ pub(crate) const FIELDS: &[Field] = &[
     Field::NO_OTHERS,
 ];
 
+const LOGIN_TTL_S: i64 = 8 * 3600;
+const LOGIN_MAX_TTL_S: i64 = 24 * 3600;
+
 pub(crate) async fn add(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let person: NewPerson = body(context)?;
     let mut steps = Steps::begin(context).await?;
-    members::check_new(&steps, &person.name, &person.groups)?;
+    let is_inviter = person.sso.is_none()
+        && !person.admin
+        && steps.require(Operation::Update, members::ALIAS_PATH).is_err()
+        && steps.require(Operation::Create, &format!("identity/entity/name/{}", person.name)).is_ok();
+    if is_inviter {
+        members::check_new_name(&steps, &person.name, &person.groups)?;
+    } else {
+        members::check_new(&steps, &person.name, &person.groups)?;
+    }
     let wanted = MemberChange { join: person.groups.clone(), leave: Vec::new(), admin: person.admin.then_some(true) };
     let rights = RightsChange::prepare(&mut steps, None, &wanted).await?;
     let result = match &person.sso {
         Some(login) => add_for_provider(&mut steps, &person, login, &rights).await,
+        None if is_inviter => add_as_inviter(&mut steps, &person, &rights).await,
         None => add_with_invitation(&mut steps, &person, &rights).await,
     };
     respond(&steps.finish(result).await?)
@@ -51,9 +64,17 @@ pub(crate) async fn invite_again(context: &Context<'_>, name: &str) -> Result<Ap
         return Err(Refusal::malformed(format!("`{name}` already has a login, which an invitation cannot replace")));
     };
     let user = login.alias.as_deref().unwrap_or_default();
-    // This needs the right to set the password, and leaves the note that keeps the two from approving each other.
+    let path = format!("{}users/{user}/password", login.mount.path);
+    if !member.admin
+        && steps.require(Operation::Update, &path).is_err()
+        && steps.require(Operation::Create, &path).is_ok()
+    {
+        let token = invitation::replace_own(context, &login.mount, user, entity).await?;
+        return respond(&MemberResult { invitation: Some(token), ..members::result(&steps, entity)? });
+    }
+    // This needs the right to set the password.
     let password = json!({ "password": unknown_password(context) });
-    steps.post(&format!("{}users/{user}/password", login.mount.path), &password).await?;
+    steps.post(&path, &password).await?;
     respond(&invite(&steps, &login.mount, user, entity).await?)
 }
 
@@ -76,10 +97,36 @@ async fn add_with_invitation(
     let entity = members::create_entity(steps, Kind::Person, name, &mount, name).await?;
     let policies = Vec::from_iter(own_password_policy(steps, &mount).await?);
     let password = unknown_password(steps.context);
-    let user = json!({ "password": password, "token_policies": policies, "token_ttl": "8h", "token_max_ttl": "24h" });
+    let user = json!({
+        "password": password,
+        "token_policies": policies,
+        "token_ttl": LOGIN_TTL_S,
+        "token_max_ttl": LOGIN_MAX_TTL_S,
+    });
     steps.create(&path, &user).await?;
     rights.apply(steps, entity).await?;
     invite(steps, &mount, name, entity).await
+}
+
+/// An inviter has `create` on the entity and the password. Their own routes need `update`, so it permits only this.
+async fn add_as_inviter(
+    steps: &mut Steps<'_>,
+    person: &NewPerson,
+    rights: &RightsChange,
+) -> Result<MemberResult, Refusal> {
+    let name = &person.name;
+    let mount = steps.shared_method("userpass", person.mount.as_deref()).await?;
+    let path = format!("{}users/{name}", mount.path);
+    steps.require(Operation::Create, &format!("{path}/password"))?;
+    steps.require_not_denied(&path)?;
+    steps.require_not_denied(members::ALIAS_PATH)?;
+    members::check_free_login(steps.context.worker, name, &mount, name)?;
+    let policies = Vec::from_iter(own_password_policy(steps, &mount).await?);
+    let settings = Settings { policies, ttl_s: LOGIN_TTL_S, max_ttl_s: LOGIN_MAX_TTL_S, ..Settings::default() };
+    let (entity, token) = invitation::issue_to_new(steps.context, &mount, name, &settings).await?;
+    steps.created.extend([format!("identity/entity/name/{name}"), path]);
+    rights.apply(steps, entity).await?;
+    Ok(MemberResult { invitation: Some(token), ..members::result(steps, entity)? })
 }
 
 /// The policy that lets users change their password, under the name that the console gives it too.

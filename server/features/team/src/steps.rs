@@ -11,7 +11,7 @@ use keyward_core::request::access::AccessRequest;
 use keyward_core::runtime::queue::RowLock;
 use keyward_core::tables::mounts::Mount;
 use keyward_model::secret_uri;
-use keyward_policy::Operation;
+use keyward_policy::{AclRequest, Operation};
 use serde_json::{Value, json};
 
 /// One change. Those of a tenant run one after another, so that none overwrites another's member or takes its name.
@@ -21,7 +21,7 @@ pub(crate) struct Steps<'a> {
     pub(crate) notes: Vec<String>,
     caller: Delegate,
     /// The paths to delete if a later step fails.
-    created: Vec<String>,
+    pub(crate) created: Vec<String>,
     _lock: RowLock,
 }
 
@@ -34,6 +34,13 @@ impl<'a> Steps<'a> {
     /// Refuses before the first step what a later one would be denied. That step is still decided by itself.
     pub(crate) fn require(&self, operation: Operation, path: &str) -> Result<(), Refusal> {
         if self.context.rights()?.allows(operation, path) { Ok(()) } else { Err(denied(path)) }
+    }
+
+    /// Applies a `deny` to a write that is made without a step.
+    pub(crate) fn require_not_denied(&self, path: &str) -> Result<(), Refusal> {
+        let request = AclRequest { operation: Operation::Update, path, parameters: None, wrap_ttl: None };
+        let is_denied = self.context.rights()?.decide(&request).denied;
+        if is_denied { Err(denied(path)) } else { Ok(()) }
     }
 
     pub(crate) async fn get(&self, path: &str) -> Result<Value, Refusal> {
