@@ -170,3 +170,31 @@ fn a_step_asks_for_the_second_factor_that_it_lacks() {
     root.post(&format!("policies/drafts/{}/activate", draft["id"].as_str().unwrap()), &json!({})).expect(200);
     refused(olga.post("sys/machines", &json!({ "name": "job", "address": "unused" })), 403, "second factor");
 }
+
+#[test]
+fn a_name_that_a_permit_still_has_is_refused() {
+    let server = Server::dev();
+    let mut root = server.client();
+    let in_cedar =
+        |principal: &str| format!(r#"@id("left") permit ({principal}, action == Keyward::Action::"read", resource);"#);
+    let in_json = |principal: &str| {
+        json!({ "effect": "allow", "principal": principal, "actions": ["secrets:read"], "resources": ["secret/a"] })
+            .to_string()
+    };
+    for (name, text) in [
+        ("ann", in_cedar(r#"principal == Keyward::User::"default|ann""#)),
+        ("ops", in_cedar(r#"principal in Keyward::Group::"default|ops""#)),
+        ("ben", in_json("user:ben")),
+        ("crew", in_json("group:crew")),
+    ] {
+        let draft = root.post("policies/drafts", &json!({ "changes": [{ "name": "left", "text": text }] })).json();
+        root.post(&format!("policies/drafts/{}/activate", draft["id"].as_str().unwrap()), &json!({})).expect(200);
+        for (path, body) in [
+            ("sys/people", json!({ "name": name })),
+            ("sys/people", json!({ "name": "new", "groups": [name] })),
+            ("sys/machines", json!({ "name": name, "address": "unused" })),
+        ] {
+            refused(root.post(path, &body), 400, "already give access");
+        }
+    }
+}
