@@ -3,8 +3,8 @@
 use clap::{Args, Subcommand};
 use keyward_api::Hidden;
 use keyward_api::team::{Acceptance, Invitee, Member, MemberChange, MemberResult, Members, NewPerson, invitation_link};
-use keyward_model::Secret;
 use keyward_model::text::{pasted, printable};
+use keyward_model::{Clock as _, Secret, SystemClock, Timestamp};
 use keyward_sdk::{Client, Error};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -197,6 +197,9 @@ fn accept(session: &mut Session, link: Option<&str>) -> Result<(), CliError> {
 fn status(member: &Member) -> String {
     let state = match &member.invited_until {
         _ if member.blocked => "blocked".to_owned(),
+        Some(end) if Timestamp::parse_rfc3339(end).is_some_and(|end| end <= SystemClock.now()) => {
+            "invitation ended".to_owned()
+        }
         Some(end) => format!("invited until {}", printable(end)),
         None => "active".to_owned(),
     };

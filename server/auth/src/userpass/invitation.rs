@@ -141,7 +141,8 @@ async fn issue_for(
     context.write(decide).await
 }
 
-/// The end of a user's invitation, unless a password was set since.
+/// The end of a user's invitation, unless a password was set since. One that was revoked or blocked counts as ended
+/// from its start.
 ///
 /// # Errors
 /// The row cannot be read.
@@ -149,7 +150,14 @@ pub fn pending_until(worker: &Worker, mount: &Mount, name: &str) -> Result<Optio
     if mount.kind != ENGINE.kind {
         return Ok(None);
     }
-    Ok(user::find(worker, mount.id, name)?.and_then(|user| user.invitation).map(|invitation| invitation.expires))
+    let Some(invitation) = user::find(worker, mount.id, name)?.and_then(|user| user.invitation) else {
+        return Ok(None);
+    };
+    let now = worker.app.barrier.effective_now();
+    if now < invitation.expires && worker.session_by_accessor(&invitation.accessor)?.is_none() {
+        return Ok(Some(invitation.expires.plus_seconds(-USER_INVITATION_TTL_S).min(now)));
+    }
+    Ok(Some(invitation.expires))
 }
 
 /// The account that the request's token invites to.

@@ -60,6 +60,16 @@ pub(crate) async fn invite_again(context: &Context<'_>, name: &str) -> Result<Ap
     if member.blocked {
         return Err(Refusal::malformed(format!("`{name}` is blocked, and cannot be invited")));
     }
+    let has_no_login = match party.logins.as_slice() {
+        [login] => login.mount.type_name() == "userpass" && login.account(context.worker)?.is_none(),
+        logins => logins.is_empty(),
+    };
+    if has_no_login && let Some(id) = party.id {
+        return Err(Refusal::malformed(format!(
+            "`{name}` has no login any more: delete `identity/entity/id/{}`, and add the person again",
+            id.to_uuid()
+        )));
+    }
     let (Some(entity), [login], Some(_)) = (party.id, party.logins.as_slice(), member.invited_until) else {
         return Err(Refusal::malformed(format!("`{name}` already has a login, which an invitation cannot replace")));
     };

@@ -198,3 +198,16 @@ fn a_name_that_a_permit_still_has_is_refused() {
         }
     }
 }
+
+#[test]
+fn a_revoked_invitation_and_a_deleted_user_are_reported() {
+    let server = Server::dev();
+    let mut root = server.client();
+    let added = data(root.post("sys/people", &json!({ "name": "ann" })));
+    root.post("auth/token/revoke", &json!({ "token": added["invitation"] })).expect(204);
+    let shown = data(root.get("sys/people/ann"));
+    assert!(shown["invited_until"].as_str().unwrap() < added["member"]["invited_until"].as_str().unwrap());
+    root.post("sys/people/ann/invite", &json!({})).expect(200);
+    root.delete("auth/userpass/users/ann").expect(204);
+    refused(root.post("sys/people/ann/invite", &json!({})), 400, "has no login");
+}

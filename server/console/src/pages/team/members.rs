@@ -75,7 +75,7 @@ pub(super) async fn machines(context: &Context) -> Outcome {
 
 pub(super) fn badges(member: &Member, now: Timestamp) -> Vec<Badge> {
     let end = member.invited_until.as_deref().and_then(Timestamp::parse_rfc3339);
-    let invitation = end.map(|end| if now < end { ("warn", "invited") } else { ("bad", "invitation expired") });
+    let invitation = end.map(|end| if now < end { ("warn", "invited") } else { ("bad", "invitation ended") });
     let all =
         [member.admin.then_some(("info", "administrator")), member.blocked.then_some(("bad", "blocked")), invitation];
     all.into_iter().flatten().collect()
