@@ -64,6 +64,7 @@ class Team(unittest.TestCase):
         job = {"aud": self.node.url, "repository_id": "42", "repository": "Acme/shop"}
         job |= {"ref": "refs/heads/main", "event_name": "push"}
         self.assertIn(f"jwtGithubAudience: {self.node.url}\n", printed["deploy"])
+        self.assertIn('role: "deploy"\n', printed["deploy"])
         tokens["deploy"] = self.log_in("github-deploy/login", role="deploy", jwt=self.issuer.sign(**job))
         for claim in job:
             other = self.issuer.sign(**job | {claim: "other"})

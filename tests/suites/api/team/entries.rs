@@ -78,6 +78,8 @@ fn ambiguous_input_changes_nothing() {
         ("path", "secret/dev", "is a folder"),
         ("path", "secret/+/a", "without a pattern"),
         ("path", "secret/data/dev/a", "write `secret/dev/a`"),
+        ("path", "secret/büro/", "all of `secret/`"),
+        ("path", "secret/dev/büro/a", "all of `secret/dev/`"),
         ("path", "dev/a", "secrets engine"),
     ] {
         let mut request = entry("crew", "read", "secret/dev/");

@@ -7,6 +7,7 @@ use keyward_core::error::Refusal;
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::Mount;
 use keyward_core::tables::resources::Resources;
+use keyward_model::secret_uri;
 use keyward_policy::Operation;
 use serde_json::json;
 
@@ -60,6 +61,7 @@ impl Target {
         let path = &self.path;
         let (folder, name) = path.split_at(path.rfind('/').map_or(0, |at| at + 1));
         self.check_api_path(steps).await?;
+        self.check_nameable()?;
         if self.mount.has_resources() || name.is_empty() {
             return Ok(());
         }
@@ -74,6 +76,23 @@ impl Target {
             steps.notes.push(format!("`{path}` means one secret; a folder is written `{path}/`"));
         }
         Ok(())
+    }
+
+    /// Refuses a path that has no URI, and names the nearest folder that has one.
+    fn check_nameable(&self) -> Result<(), Refusal> {
+        let (mount, below) = self.path.split_once('/').unwrap_or_default();
+        let name = below.trim_end_matches('/');
+        if self.mount.has_resources() || name.is_empty() {
+            return Ok(());
+        }
+        let Err(cause) = secret_uri::parse_path(&escaped(name)) else { return Ok(()) };
+        let mut folders = name.rmatch_indices('/').map(|(at, _)| at);
+        let end = folders.find(|at| secret_uri::parse_path(&escaped(&name[..*at])).is_ok());
+        let parent = end.map_or("", |at| &name[..=at]);
+        let cause = if name.is_ascii() { cause.to_string() } else { "it has a character outside ASCII".to_owned() };
+        Err(Refusal::malformed(format!(
+            "no entry can name this path ({cause}): rename it, write an ACL policy, or allow all of `{mount}/{parent}`"
+        )))
     }
 
     /// Refuses `secret/data/…`, unless the caller sees a folder of that name.

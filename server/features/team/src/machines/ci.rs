@@ -85,8 +85,8 @@ steps:
     with:
       url: {address}{}
       method: jwt
-      path: {path}
-      role: {name}
+      path: \"{path}\"
+      role: \"{name}\"
       jwtGithubAudience: {address}
       secrets: secret/data/PATH KEY | VARIABLE
 ",
