@@ -48,7 +48,7 @@ impl Target {
         let actions = match (mount.resources(), level) {
             (Some(resources), _) => resource_actions(worker, &mount, resources, name, level)?,
             (None, Level::Read) => READ,
-            (None, Level::Write) if mount.scheme().ends_with("+kv2") => WRITE,
+            (None, Level::Write) if mount.has_uris() && mount.scheme().ends_with("+kv2") => WRITE,
             (None, Level::Write) => WRITE_UNVERSIONED,
             (None, Level::Use) if mount.has_egress_rules() => USE,
             (None, Level::Use) => return Err(Refusal::malformed("these secrets cannot be used without `read`")),
