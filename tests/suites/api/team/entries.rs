@@ -169,6 +169,7 @@ fn allowing_again_follows_the_version_of_the_mount() {
     for (kind, status) in [("kv-v2", 204), ("kv", 403)] {
         root.delete("sys/mounts/app").expect(204);
         root.post("sys/mounts/app", &json!({ "type": kind })).expect(204);
+        assert_eq!(root.get("sys/access/entries").text().contains("permanently"), kind == "kv");
         root.post("sys/access/allow", &entry("job", "write", "app/")).expect(200);
         job.delete("app/data/a").expect(status);
     }
