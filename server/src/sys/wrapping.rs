@@ -8,7 +8,9 @@ use keyward_core::identity::token::TokenKind;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::credential;
 use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Guard, Handler, SYS_QUERY, SYS_WRITE, ScopeRule};
-use keyward_core::pipeline::wrapping::{WrapParams, Wrapped, decode, invalid_token_error, issue, requested_ttl};
+use keyward_core::pipeline::wrapping::{
+    WrapParams, Wrapped, audit_receipt, decode, invalid_token_error, issue, requested_ttl,
+};
 use keyward_core::request::Request;
 use keyward_core::runtime::worker::Worker;
 use keyward_model::event::EventKind;
@@ -158,28 +160,6 @@ fn content(context: &Context<'_>, key: &[u8; 32]) -> Result<Wrapped, Refusal> {
     let opened =
         context.worker.app.barrier.read(context.reader(), Table::Wrapped, key)?.ok_or_else(invalid_token_error)?;
     decode(opened.body.expose())
-}
-
-/// Names the source of a response that may change hands in the audit record, where incidents look for it.
-fn audit_receipt(context: &Context<'_>, key: &[u8; 32], path: &str) -> Result<(), Refusal> {
-    let caller = context.session()?;
-    let is_anonymous = caller.key == *key;
-    let is_exempt = if is_anonymous {
-        // Machines and new tenants get their first credential in this way.
-        path.starts_with("sys/tenants/") || (path.starts_with("auth/") && path.ends_with("secret-id"))
-    } else {
-        let lineage = context.worker.lineage(caller)?;
-        context.worker.session_by_key(key)?.is_some_and(|wrapping| wrapping.token.lineage == lineage)
-    };
-    if !is_exempt {
-        context.name_object(path, "");
-        context.update_audit(|audit| {
-            audit.action = Some(if is_anonymous { "open_link" } else { "unwrap" });
-            audit.object = Some("wrapped response");
-            audit.verb = audit.action;
-        });
-    }
-    Ok(())
 }
 
 fn lookup(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {

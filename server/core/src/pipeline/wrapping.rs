@@ -238,6 +238,28 @@ pub fn check_legacy_region(worker: &Worker, request: &Request) -> Result<(), Ref
     }
 }
 
+/// Names the source of a response that may change hands in the audit record, where incidents look for it.
+///
+/// # Errors
+/// A token cannot be read.
+pub fn audit_receipt(context: &Context<'_>, key: &[u8; 32], path: &str) -> Result<(), Refusal> {
+    let caller = context.session()?;
+    let is_anonymous = caller.key == *key;
+    if !is_anonymous {
+        let lineage = context.worker.lineage(caller)?;
+        if context.worker.session_by_key(key)?.is_some_and(|wrapping| wrapping.token.lineage == lineage) {
+            return Ok(());
+        }
+    }
+    context.name_object(path, "");
+    context.update_audit(|audit| {
+        audit.action = Some(if is_anonymous { "open_link" } else { "unwrap" });
+        audit.object = Some("wrapped response");
+        audit.verb = audit.action;
+    });
+    Ok(())
+}
+
 /// Handles `GET cubbyhole/response` with a wrapping token: returns the wrapped response as a string, for old clients.
 /// The PEP has consumed the token's only use and revokes it afterwards.
 ///
@@ -246,6 +268,7 @@ pub fn check_legacy_region(worker: &Worker, request: &Request) -> Result<(), Ref
 pub async fn legacy_unwrap(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     context.update_audit(|audit_context| audit_context.set(EventKind::WrapConsumed, "", "wrapping"));
     let key = context.session()?.key;
+    audit_receipt(context, &key, &context.session()?.token.path)?;
     let wrapped = context
         .write(|draft: &mut Draft<'_>| {
             let opened = draft.get(Table::Wrapped, &key)?.ok_or(Refusal::Absent)?;

@@ -197,10 +197,30 @@ fn its_own_links_and_secret_ids_need_no_review() {
         for (sender, path) in [(&root, "auth/approle/role/web/secret-id"), (&job, "sys/wrapping/wrap")] {
             let link = wrap(sender, path).await;
             job.post("sys/wrapping/unwrap", json!({ "token": link.token })).await;
-            wrap(sender, path).await.post("sys/wrapping/unwrap", json!({})).await;
         }
+        wrap(&job, "sys/wrapping/wrap").await.post("sys/wrapping/unwrap", json!({})).await;
         clock.advance(1);
         let incident = contain(&root, "web").await;
         assert_eq!(incident["verdict"], "clean", "{incident}");
     });
+}
+
+#[test]
+fn every_opening_without_a_login_needs_a_review_also_after_the_block() {
+    for (source, route, body) in [
+        ("sys/wrapping/wrap", "cubbyhole/response", Value::Null),
+        ("auth/approle/role/web/secret-id", "sys/wrapping/unwrap", json!({})),
+    ] {
+        with_alice(async |root, _, clock| {
+            let link = wrap(&root, source).await;
+            let path = root.open(json!({ "principal": "alice" })).await;
+            clock.advance(10);
+            link.post(route, body.clone()).await;
+            clock.advance(1);
+            root.post(&format!("{path}/retry"), json!({})).await;
+            assert_eq!(root.status(&path).await["verdict"], "exposed", "{route}");
+            root.confirm_all(&path).await;
+            assert_eq!(root.status(&path).await["verdict"], "clean", "{route}");
+        });
+    }
 }

@@ -127,15 +127,13 @@ pub(super) async fn add(run: &Run<'_>, record: &mut Record, own: &[&Value], name
     Ok(())
 }
 
-/// Adds one entry for all links of others that were opened in the principal's time, since no record says by whom.
+/// Adds one entry for all links of others that were opened since the principal's time began, as no record says by whom.
 pub(super) fn add_opened_link(record: &mut Record, found: &Value) {
     let at = time_in(&found["ts"]);
-    if at.map(Timestamp::seconds) >= record.evidence_since().map(Timestamp::seconds)
-        && record.progress.blocked_at.is_none_or(|blocked| at <= Some(blocked))
-    {
+    if at.map(Timestamp::seconds) >= record.evidence_since().map(Timestamp::seconds) {
         let change = Change {
             verb: "open".into(),
-            object: "share links of others".into(),
+            object: "share links or wrapped credentials of others".into(),
             name: format!(
                 "(without a login, so perhaps by the principal: see `keyward audit search -action={OPEN_LINK}`)"
             ),
