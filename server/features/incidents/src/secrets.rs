@@ -7,7 +7,7 @@ use keyward_api::reports::ExposureStatus as Status;
 use keyward_core::audit::caller_name::Subject;
 use keyward_core::error::Refusal;
 use keyward_core::runtime::enforcement;
-use keyward_model::Timestamp;
+use keyward_model::{Id, Timestamp};
 use keyward_reports::{Callers, Inquiry, ValueState, VersionRead};
 use keyward_rotation::schedules::unattended::Unattended;
 use serde::{Deserialize, Serialize};
@@ -40,6 +40,15 @@ pub(crate) struct ExposedVersion {
     /// The sessions that it and the earlier versions may have opened.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) sessions: Option<Box<Item>>,
+    /// The sessions of a role that is gone, which only a person can end.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) orphaned_sessions: Option<Box<Item>>,
+    /// The id of the first role that the incident found at its path.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    role: Option<Id>,
+    /// Whether its source was deleted, even if another one has the path now.
+    #[serde(default)]
+    pub(crate) was_deleted: bool,
     /// The current version, once this run has assessed it.
     #[serde(skip)]
     pub(crate) current: Option<u64>,
@@ -72,6 +81,9 @@ impl ExposedVersion {
             order: None,
             trace: Trace::default(),
             sessions: None,
+            orphaned_sessions: None,
+            role: None,
+            was_deleted: false,
             current: None,
             is_visible: false,
         }
@@ -94,6 +106,8 @@ impl ExposedVersion {
 
     /// Takes over a new state. Returns whether the way to replace it must be determined.
     fn update(&mut self, value: ValueState, now: Timestamp) -> bool {
+        self.role = self.role.or(value.role);
+        self.was_deleted |= value.role.is_some() && value.role != self.role;
         let is_uncompared = matches!(value.status, Status::Replaced | Status::Patched | Status::Unknown);
         let was_replaced = self.shown.state == SecretState::Replaced;
         let is_replaced = value.status == Status::Rotated
@@ -185,17 +199,23 @@ pub(crate) async fn discover(run: &Run<'_>, record: &mut Record) -> Result<(), R
     reads
         .sort_unstable_by(|one, other| (&one.row.secret, one.row.version).cmp(&(&other.row.secret, other.row.version)));
     for VersionRead { row, is_copied } in reads {
+        let was_deleted = row.status == Status::Deleted;
         let key = (row.secret, row.version);
         if let Some(index) = known.get(&key) {
             let secret = &mut secrets[*index];
             secret.is_copied |= is_copied;
+            secret.was_deleted |= was_deleted;
             secret.shown.reads = secret.shown.reads.max(row.reads);
             secret.shown.last_read.get_or_insert(row.last_read);
             continue;
         }
         known.insert(key.clone(), secrets.len());
-        let mut secret =
-            ExposedVersion { is_copied, is_visible: true, ..ExposedVersion::new(key.0, key.1, row.owner, row.status) };
+        let mut secret = ExposedVersion {
+            is_copied,
+            was_deleted,
+            is_visible: true,
+            ..ExposedVersion::new(key.0, key.1, row.owner, row.status)
+        };
         (secret.shown.reads, secret.shown.last_read) = (row.reads, Some(row.last_read));
         secrets.push(secret);
     }
@@ -215,6 +235,7 @@ pub(crate) async fn assess(run: &Run<'_>, record: &mut Record) -> Result<(), Ref
                         status: shown.exposure,
                         owner: shown.owner.clone(),
                         id: None,
+                        role: None,
                         current: shown.version,
                         changed: None,
                     })

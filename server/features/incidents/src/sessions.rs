@@ -35,7 +35,8 @@ struct Role {
 /// The items of the roles that have or had sessions.
 pub(crate) fn items(record: &Record) -> impl Iterator<Item = Item> {
     let visible = record.lists.secrets.iter().filter(|secret| secret.is_visible);
-    visible.filter_map(|secret| secret.sessions.as_deref()).filter(|item| item.count > 0).cloned()
+    let all = visible.flat_map(|secret| [secret.sessions.as_deref(), secret.orphaned_sessions.as_deref()]);
+    all.flatten().filter(|item| item.count > 0).cloned()
 }
 
 /// Brings the items of assessed secrets up to date, in memory. Sessions that cannot be counted are taken as open.
@@ -47,7 +48,7 @@ pub(crate) async fn survey(run: &Run<'_>, record: &mut Record) -> Result<(), Ref
         let kind = format!("{} session", role.mount.type_name());
         let new = Item { shared: true, ..contain::item(kind, secret.shown.path.clone()) };
         let item = secret.sessions.get_or_insert_with(|| Box::new(new.clone()));
-        if is_plan || item.needs_confirmation || secret.shown.exposure == ExposureStatus::Deleted {
+        if is_plan || secret.shown.exposure == ExposureStatus::Deleted {
             continue;
         }
         if role.is_exposed {
@@ -74,13 +75,19 @@ pub(crate) async fn survey(run: &Run<'_>, record: &mut Record) -> Result<(), Ref
         }
     }
     for (index, secret) in record.lists.secrets.iter_mut().enumerate() {
-        if secret.shown.exposure == ExposureStatus::Deleted
-            && let Some(item) = secret.sessions.as_deref_mut().filter(|item| item.state.is_exposed())
-        {
+        let is_deleted = secret.shown.exposure == ExposureStatus::Deleted;
+        let was_open = secret.sessions.take_if(|item| is_deleted && item.state.is_exposed()).is_some();
+        // Only the name decides, because the mount may be gone.
+        if was_open || (secret.was_deleted && secret.shown.path.contains("/static-roles/")) {
+            let new = Item {
+                shared: true,
+                count: 1,
+                needs_confirmation: true,
+                detail: Some(ROLE_DELETED.into()),
+                ..contain::item("database session".into(), secret.shown.path.clone())
+            };
+            let item = secret.orphaned_sessions.get_or_insert_with(|| Box::new(new));
             item.id = (!is_plan).then(|| format!("it_{index:016x}"));
-            item.count = item.count.max(1);
-            item.needs_confirmation = true;
-            item.detail = Some(ROLE_DELETED.into());
         }
     }
     Ok(())
@@ -90,7 +97,7 @@ pub(crate) async fn survey(run: &Run<'_>, record: &mut Record) -> Result<(), Ref
 pub(crate) fn confirm(record: &mut Record, ids: &BTreeSet<String>) -> BTreeSet<String> {
     let mut others = ids.clone();
     let visible = record.lists.secrets.iter_mut().filter(|secret| secret.is_visible);
-    for item in visible.filter_map(|secret| secret.sessions.as_deref_mut()) {
+    for item in visible.filter_map(|secret| secret.orphaned_sessions.as_deref_mut()) {
         if item.id.as_ref().is_some_and(|id| others.remove(id)) {
             item.state = ItemState::Ended;
             item.needs_confirmation = false;
@@ -104,7 +111,7 @@ pub(crate) fn confirm(record: &mut Record, ids: &BTreeSet<String>) -> BTreeSet<S
 pub(crate) async fn end(run: &Run<'_>, record: &mut Record) -> Result<(), Refusal> {
     for role in roles(run, record)? {
         let open = record.lists.secrets[role.index].sessions.clone().filter(|item| item.state.is_exposed());
-        let Some(mut item) = open.filter(|item| item.count > 0 && !item.needs_confirmation && !run.is_over()) else {
+        let Some(mut item) = open.filter(|item| item.count > 0 && !run.is_over()) else {
             continue;
         };
         match Box::pin(role.end(run, record)).await {
@@ -137,7 +144,7 @@ fn roles(run: &Run<'_>, record: &mut Record) -> Result<Vec<Role>, Refusal> {
     }
     for (index, secret) in record.lists.secrets.iter_mut().enumerate() {
         let is_superseded = roles.get(&secret.shown.path).is_some_and(|role| role.index != index);
-        secret.sessions.take_if(|item| is_superseded && item.state.is_exposed() && !item.needs_confirmation);
+        secret.sessions.take_if(|item| is_superseded && item.state.is_exposed());
     }
     Ok(roles.into_values().collect())
 }

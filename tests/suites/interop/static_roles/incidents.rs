@@ -41,6 +41,38 @@ fn check(product: Product) {
         root.post(&format!("db/static-roles/{name}"), &role(name, "720h")).expect(204);
         the_idle_user_loses_a_password_that_its_session_has_set(root, &database, product, name, disconnects);
     }
+    sessions_outlast_a_new_role_of_the_same_name_and_the_mount(root, &database, product);
+}
+
+fn sessions_outlast_a_new_role_of_the_same_name_and_the_mount(
+    root: &mut Client,
+    database: &Database,
+    product: Product,
+) {
+    let names_sessions = |root: &mut Client, incident: &str| {
+        let status = root.get(incident).expect(200).json();
+        assert!(status["data"]["items"].to_string().contains("cannot see or end sessions"), "{status}");
+    };
+    let create = |root: &mut Client, user: &str| {
+        database.sql(&format!("CREATE USER {user}"));
+        if matches!(product, Product::MariaDb) {
+            database.sql(&format!("GRANT SELECT ON *.* TO {user}"));
+        }
+        let body = json!({ "db_name": "main", "username": user, "rotation_period": "720h" });
+        root.post("db/static-roles/reused", &body).expect(204);
+    };
+    create(root, "reused_one");
+    let (_, earlier) = leak(root, "reused");
+    let (_, token) = read_with_new_token(root, "reused");
+    root.delete("db/static-roles/reused").expect(204);
+    create(root, "reused_two");
+    for incident in [earlier, contain(root, &token)] {
+        names_sessions(root, &incident);
+    }
+    let (_, token) = read_with_new_token(root, "reused");
+    root.delete("sys/mounts/db").expect(204);
+    let incident = contain(root, &token);
+    names_sessions(root, &incident);
 }
 
 const fn set_own_password(product: Product) -> &'static str {

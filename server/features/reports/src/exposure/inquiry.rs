@@ -60,6 +60,8 @@ pub struct ValueState {
     pub owner: Option<String>,
     /// The id of a KV secret with versions.
     pub id: Option<Id>,
+    /// The id of a role, which tells it from a deleted one of the same name.
+    pub role: Option<Id>,
     /// The current version.
     pub current: Option<u64>,
     /// The time at which that was made.
@@ -156,7 +158,7 @@ impl<'a> Inquiry<'a> {
             return Ok(None);
         }
         let (selection, tables) = (&self.selection, self.selection.worker.tables()?);
-        let bare = |status| ValueState { status, owner: None, id: None, current: None, changed: None };
+        let bare = |status| ValueState { status, owner: None, id: None, role: None, current: None, changed: None };
         let Some((mount, path)) = tables.mounts.resolve(name) else { return Ok(Some(bare(ExposureStatus::Deleted))) };
         if let Some(resources) = mount.resources().filter(|_| mount.is_local()) {
             let standings = match self.standings.entry(mount.id) {
@@ -166,6 +168,7 @@ impl<'a> Inquiry<'a> {
             let role =
                 standings.iter().find(|(own, _)| path.strip_prefix(resources.folder(false)) == Some(own.as_str()));
             return Ok(Some(role.map_or(bare(ExposureStatus::Deleted), |(_, role)| ValueState {
+                role: role.id,
                 current: role.current,
                 changed: role.rotated,
                 ..bare(status::of_role(role, version))
@@ -180,7 +183,14 @@ impl<'a> Inquiry<'a> {
             status = compare::one(selection, &Replaced::new(stored, &record), version)?.unwrap_or(status);
         }
         let (owner, changed) = (stored.owner().map(str::to_owned), created(stored, current));
-        Ok(Some(ValueState { status, owner, id: Some(record.id), current: (current > 0).then_some(current), changed }))
+        Ok(Some(ValueState {
+            status,
+            owner,
+            id: Some(record.id),
+            role: None,
+            current: (current > 0).then_some(current),
+            changed,
+        }))
     }
 }
 
