@@ -49,6 +49,8 @@ pub(crate) struct Occurrence {
     pub(crate) version: Option<(Id, u64)>,
     pub(crate) status: Status,
     pub(crate) value: Fingerprints,
+    /// The parts of `value` that were exposed at this path. The others may be guesses.
+    pub(crate) own_value: Fingerprints,
     pub(crate) source: String,
 }
 
@@ -248,17 +250,21 @@ impl Findings {
         let digests = content.digests();
         let own = self.values.get(path).map_or(&[][..], Vec::as_slice);
         let mut value = own.iter().find(|value| value.is_within(&digests)).cloned().unwrap_or_default();
+        let mut own_value = value.clone();
         let mut source = path.to_owned();
         for digest in digests {
             let Some(origin) = self.parts.get(&digest) else { continue };
             value.all.insert(digest);
             value.distinctive.insert(digest);
-            if !own.iter().any(|value| value.distinctive.contains(&digest)) {
+            if own.iter().any(|value| value.distinctive.contains(&digest)) {
+                own_value.all.insert(digest);
+                own_value.distinctive.insert(digest);
+            } else {
                 source.clone_from(origin);
             }
         }
         if !value.all.is_empty() {
-            let occurrence = Occurrence { version: content.version, status: content.status, value, source };
+            let occurrence = Occurrence { version: content.version, status: content.status, value, own_value, source };
             self.secrets.entry(path.to_owned()).or_default().push(occurrence);
         }
     }

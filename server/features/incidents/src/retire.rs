@@ -73,7 +73,12 @@ fn occurrences(record: &Record) -> BTreeMap<&str, Vec<&Occurrence>> {
         }
     }
     if !record.summary.id.is_empty() && may_be_in_use(record) {
-        by_path.retain(|path, all| all.is_empty() || all.iter().any(|it| it.source == *path));
+        by_path.retain(|_, all| {
+            // An empty list removes the mark.
+            let is_harmless = all.is_empty();
+            all.retain(|it| !it.own_value.all.is_empty());
+            is_harmless || !all.is_empty()
+        });
     }
     by_path
 }
@@ -127,6 +132,7 @@ async fn mark(run: &Run<'_>, record: &Record) -> Result<(), Refusal> {
     let request = run.caller.local_request();
     let audit = run.audit(record, "update");
     let caller = run.caller.authorizer(run.worker, &request, &audit);
+    let is_in_use = may_be_in_use(record);
     let mut marks = Vec::new();
     let mut result = Ok(());
     for (path, all) in occurrences(record) {
@@ -134,7 +140,7 @@ async fn mark(run: &Run<'_>, record: &Record) -> Result<(), Refusal> {
         let mut mark = Mark {
             incident: record.summary.id.clone(),
             versions: all.iter().filter_map(|it| it.version).collect(),
-            values: all.iter().map(|it| it.value.clone()).collect(),
+            values: all.iter().map(|it| if is_in_use { it.own_value.clone() } else { it.value.clone() }).collect(),
         };
         mark.values.dedup();
         let number = mark.versions.last().map_or(1, |(_, number)| *number);

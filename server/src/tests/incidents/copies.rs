@@ -267,3 +267,20 @@ fn an_unversioned_value_tests_no_guess_at_a_link() {
         }
     });
 }
+
+#[test]
+fn a_guess_in_an_exposed_secret_is_not_confirmed_while_the_value_is_in_use() {
+    with_alice(async |root, alice, _| {
+        root.write("guess", LEAKED).await;
+        root.write("guess", "sk-known").await;
+        alice.read("guess").await;
+        let path = leak(&root, &alice).await;
+        root.write("guess", "sk-fresh").await;
+        root.post(&format!("{path}/retry"), json!({})).await;
+        assert_eq!(root.read("guess?version=1").await, LEAKED);
+        assert!(root.read("guess?version=2").await.is_null());
+        root.write("source", "second").await;
+        assert_eq!(root.post(&format!("{path}/close"), json!({})).await["data"]["verdict"], "clean");
+        assert!(root.read("guess?version=1").await.is_null());
+    });
+}
