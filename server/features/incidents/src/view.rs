@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use crate::changes::{RESOLVE_PATH, SEARCH_PATH};
 use crate::inventory::{EGRESS_LIST, SCHEDULE};
-use crate::principal::REVOKE_PATH;
+use crate::principal::{DENY_PATH, REVOKE_PATH};
 use crate::record::{Record, time};
 use crate::run::{Run, cause, escaped};
 use crate::secrets::ExposedVersion;
@@ -203,6 +203,26 @@ fn notes(record: &Record) -> Vec<String> {
         (
             record.summary.block_only && record.is_open(),
             "`keyward incident lift` undoes this block; certificates and leased accounts still work elsewhere",
+        ),
+        (
+            record.has_principal(),
+            "links that others sent to it open without a login, also after the block: ask the senders to revoke them",
+        ),
+        (
+            has_older,
+            "links opened and `cert` logins before 0.18, and secret ids made before 0.17, may not be traced to it",
+        ),
+        (
+            record.lists.items.iter().any(|item| item.kind == "certificate"),
+            "a revoked certificate still works in systems that do not check the revocation list",
+        ),
+        (
+            principal.login_path.as_deref() == Some(DENY_PATH),
+            "tokens from its logins at a `jwt` mount are not blocked: contain their entity or role",
+        ),
+        (
+            record.lists.secrets.iter().any(|secret| secret.is_visible),
+            "copies are not found if encoded or outside KV, nor those of short or lost values or of static roles",
         ),
         (record.lists.secrets.len() > SECRETS_MAX, "not all versions are listed: see `keyward report exposure`"),
     ];

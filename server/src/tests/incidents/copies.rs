@@ -284,3 +284,11 @@ fn a_guess_in_an_exposed_secret_is_not_confirmed_while_the_value_is_in_use() {
         assert!(root.read("guess?version=1").await.is_null());
     });
 }
+
+#[test]
+fn the_notes_name_the_limits_of_the_search() {
+    with_alice(async |root, alice, _| {
+        let notes = root.status(&leak(&root, &alice).await).await["notes"].to_string();
+        assert!(notes.contains("if encoded") && notes.contains("ask the senders"), "{notes}");
+    });
+}
