@@ -181,8 +181,7 @@ impl History {
         if is_clean {
             self.try_values(api)?;
         }
-        let close = json!({ "force": !is_clean, "reason": "tried" });
-        self.team.set(api, &format!("{incident}/close"), close)?;
+        self.close(api, &incident, is_clean)?;
         if is_clean {
             self.try_rollbacks(api)?;
         }

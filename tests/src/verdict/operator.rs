@@ -80,6 +80,21 @@ impl History {
         }
     }
 
+    /// Another history may have opened a link since the verdict. Nothing else may need a new review.
+    pub(super) fn close(&self, api: &mut dyn Api, path: &str, is_clean: bool) -> Outcome {
+        let route = format!("{path}/close");
+        let body = json!({ "force": !is_clean, "reason": "tried" });
+        if self.team.set(api, &route, body.clone()).is_ok() {
+            return Ok(());
+        }
+        let incident = Request::get(&self.team.admin, path).send(api)?["data"].take();
+        for change in list(&incident["changes"]).iter().filter(|it| text(&it["name"]).contains("without a login")) {
+            let confirmation = json!({ "items": [change["record_id"]], "reason": "reviewed" });
+            self.team.set(api, &format!("{path}/confirm"), confirmation)?;
+        }
+        self.team.set(api, &route, body).map(drop)
+    }
+
     fn advised_steps(&self, path: &str, incident: &Value) -> Vec<Request> {
         let admin = &self.team.admin;
         let mut requests = Vec::new();
