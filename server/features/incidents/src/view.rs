@@ -130,6 +130,7 @@ pub(crate) async fn of(run: &Run<'_>, record: &Record) -> Result<Incident, Refus
     let part = |is_exposed: bool| {
         lists.secrets.iter().filter(move |it| it.is_visible && it.shown.state.is_exposed() == is_exposed)
     };
+    let has_cert_mount = run.worker.tables()?.mounts.iter().any(|mount| mount.type_name() == "cert");
     let mut shown = Incident {
         summary,
         verdict: progress.verdict.unwrap_or(verdict),
@@ -143,7 +144,7 @@ pub(crate) async fn of(run: &Run<'_>, record: &Record) -> Result<Incident, Refus
         origins: changes::shown_origins(run, record)?,
         lockouts: Vec::new(),
         gaps,
-        notes: notes(record)
+        notes: notes(record, has_cert_mount)
             .into_iter()
             .chain(lists.findings.notes.iter().cloned())
             .chain(review::uncounted_note(record).filter(|_| sees_changes))
@@ -181,7 +182,7 @@ fn gaps(record: &Record, now: Timestamp) -> Vec<String> {
     gaps
 }
 
-fn notes(record: &Record) -> Vec<String> {
+fn notes(record: &Record, has_cert_mount: bool) -> Vec<String> {
     let principal = &record.principal;
     let (is_token, is_plan) = (record.has_principal() && principal.login_path.is_none(), record.summary.id.is_empty());
     let has_older = record.has_principal() && changes::has_older_records(record);
@@ -223,6 +224,10 @@ fn notes(record: &Record) -> Vec<String> {
         (
             record.lists.secrets.iter().any(|secret| secret.is_visible),
             "copies are not found if encoded or outside KV, nor those of short or lost values or of static roles",
+        ),
+        (
+            has_cert_mount && record.has_principal(),
+            "logins with a certificate that is not stored here are not traced: contain their `cert` role",
         ),
         (record.lists.secrets.len() > SECRETS_MAX, "not all versions are listed: see `keyward report exposure`"),
     ];
