@@ -267,6 +267,7 @@ impl Oracle<'_> {
 
     pub(crate) fn has_rule(&self, effect: Effect, action: &str, target: &Target, selector: Selector) -> bool {
         let holds = |rule: &Rule| match (rule.condition, selector) {
+            (Some(Condition::Entry), _) if action == "delete" => target.mount.is_versioned(),
             (None | Some(Condition::SinceLongAgo | Condition::Entry), _) => true,
             (Some(Condition::UntilLongAgo), _) => false,
             (Some(Condition::Destination(is_called)), _) => is_called,

@@ -450,12 +450,25 @@ impl RuleEvaluator<'_> {
         // Only a rule permits emergency access, even for the root token.
         let by_acl = acl.allowed && question.action != Action::BreakGlass;
         // A rule permits the action on every route, so it must not lead around a `deny` on the usual one.
-        let by_rule = || decision.effect == Effect::Permit && self.denied_route(question).is_none();
+        let by_rule = || {
+            decision.effect == Effect::Permit
+                && self.denied_route(question).is_none()
+                && !(decision.keeps_retention && self.deletes_permanently(question))
+        };
         // A secret id carries ACL policies, which the author of a rule must not be able to give out.
         if !by_acl && (question.is_for_credential(self.mounts) || !by_rule()) {
             return Outcome::NotPermitted;
         }
         if obligations::can_be_met(&decision.obligations, question) { Outcome::Allowed } else { Outcome::Unfulfillable }
+    }
+
+    /// Whether it is a deletion in KV version 1, here or in an external store.
+    fn deletes_permanently(&self, question: &AccessRequest<'_>) -> bool {
+        if question.action != Action::Delete {
+            return false;
+        }
+        let mount = self.mounts.get(&[&*question.mount, "/"].concat());
+        mount.is_some_and(|it| it.has_secrets() && (!it.has_uris() || it.scheme().ends_with("+kv1")))
     }
 
     /// Calls `query` with the rule set and the Cedar request, if rules apply.

@@ -169,8 +169,22 @@ fn allowing_again_follows_the_version_of_the_mount() {
     for (kind, status) in [("kv-v2", 204), ("kv", 403)] {
         root.delete("sys/mounts/app").expect(204);
         root.post("sys/mounts/app", &json!({ "type": kind })).expect(204);
-        assert_eq!(root.get("sys/access/entries").text().contains("permanently"), kind == "kv");
         root.post("sys/access/allow", &entry("job", "write", "app/")).expect(200);
         job.delete("app/data/a").expect(status);
     }
+}
+
+#[test]
+fn an_entry_from_version_2_deletes_nothing_in_version_1() {
+    let server = Server::dev();
+    let mut root = server.client();
+    let mut job = machine(&mut root, "job");
+    root.post("sys/mounts/app", &json!({ "type": "kv-v2" })).expect(204);
+    root.post("sys/access/allow", &entry("job", "write", "app/")).expect(200);
+    root.delete("sys/mounts/app").expect(204);
+    root.post("sys/mounts/app", &json!({ "type": "kv" })).expect(204);
+    job.post("app/a", &json!({ "key": "value" })).expect(204);
+    job.delete("app/a").expect(403);
+    assert_eq!(data(root.get("sys/directory/access?name=job"))["rights"][0]["actions"], json!(["read", "write"]));
+    root.delete("app/a").expect(204);
 }

@@ -17,7 +17,6 @@ use crate::steps::escaped;
 /// The start of the name of an entry's document. The rest is a hash of [`HASH_BYTES`].
 const PREFIX: &str = "access-";
 const HASH_BYTES: usize = 8;
-const DELETE: &str = "secrets:delete";
 
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
@@ -100,20 +99,8 @@ pub(super) async fn entries(context: &Context<'_>) -> Result<Entries, Refusal> {
         }
         let stored = rows::text(&mut StateView { keyring: &keys, reader: context.reader() }, &document.location)?;
         let rule = serde_json::from_str::<Rule>(&stored.document.text).ok();
-        let deletes = rule.as_ref().is_some_and(|rule| rule.actions.iter().any(|action| action == DELETE));
         match rule.map(|rule| rule.entry(context.worker, name)).transpose()?.flatten() {
-            Some(entry) => {
-                if deletes
-                    && Target::of(context.worker, &entry.path, entry.level)
-                        .is_ok_and(|now| !now.actions.contains(&DELETE))
-                {
-                    found.notes.push(format!(
-                        "`{}` can delete `{}` permanently, since its mount has no versions now: allow the entry again",
-                        entry.who, entry.path
-                    ));
-                }
-                found.entries.push(entry);
-            }
+            Some(entry) => found.entries.push(entry),
             None => found.notes.push(edited(name)),
         }
         tokio::task::coop::consume_budget().await;
