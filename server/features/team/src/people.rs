@@ -79,6 +79,7 @@ pub(crate) async fn invite_again(context: &Context<'_>, name: &str) -> Result<Ap
         && steps.require(Operation::Update, &path).is_err()
         && steps.require(Operation::Create, &path).is_ok()
     {
+        context.name_object(&format!("{}users/{user}", login.mount.path), "");
         let token = invitation::replace_own(context, &login.mount, user, entity).await?;
         return respond(&MemberResult { invitation: Some(token), ..members::result(&steps, entity)? });
     }
@@ -133,6 +134,8 @@ async fn add_as_inviter(
     members::check_free_login(steps.context.worker, name, &mount, name)?;
     let policies = Vec::from_iter(own_password_policy(steps, &mount).await?);
     let settings = Settings { policies, ttl_s: LOGIN_TTL_S, max_ttl_s: LOGIN_MAX_TTL_S, ..Settings::default() };
+    // No step records the user, and an incident about the inviter finds accounts by their paths.
+    steps.context.name_object(&path, "");
     let (entity, token) = invitation::issue_to_new(steps.context, &mount, name, &settings).await?;
     steps.created.extend([format!("identity/entity/name/{name}"), path]);
     rights.apply(steps, entity).await?;

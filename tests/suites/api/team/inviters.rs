@@ -1,7 +1,10 @@
 //! The inviter's policy of the reference.
 
+use std::time::Duration;
+
 use keyward_tests::client::Client;
 use keyward_tests::server::Server;
+use keyward_tests::suite;
 use serde_json::json;
 
 use super::{PASSWORD, accept, data, entry, invite, log_in, refused};
@@ -88,4 +91,17 @@ fn an_inviter_makes_no_second_approver() {
     let shown = data(ann.get(&path));
     let refusal = ann.post(&format!("{path}/approve"), &json!({ "sha256": shown["sha256"] })).text();
     assert!(refusal.contains("not independent"), "{refusal}");
+}
+
+#[test]
+fn an_incident_names_the_users_of_an_inviter() {
+    let server = Server::dev();
+    let mut root = server.client();
+    let mut ida = inviter(&mut root, "");
+    invite(&mut ida, &json!({ "name": "ann" }));
+    ida.post("sys/people/ann/invite", &json!({})).expect(200);
+    suite::wait_for("both changes of the user", Duration::from_secs(30), || {
+        let plan = data(root.post("sys/incidents/plan", &json!({ "principal": "ida", "allow_lockout": true })));
+        (plan["changes"].to_string().matches("auth/userpass/users/ann").count() == 2).then_some(())
+    });
 }
