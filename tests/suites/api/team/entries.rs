@@ -188,3 +188,15 @@ fn an_entry_from_version_2_deletes_nothing_in_version_1() {
     assert_eq!(data(root.get("sys/directory/access?name=job"))["rights"][0]["actions"], json!(["read", "write"]));
     root.delete("app/a").expect(204);
 }
+
+#[test]
+fn a_readable_folder_is_shown_with_its_exceptions() {
+    let server = Server::dev();
+    let mut root = server.client();
+    machine(&mut root, "job");
+    for (path, is_folder) in [("secret/a", false), ("secret/dev/", true)] {
+        root.post("sys/access/allow", &entry("job", "read", path)).expect(200);
+        let gaps = data(root.get("sys/directory/access?name=job"))["gaps"].to_string();
+        assert_eq!(gaps.contains("egressOnly"), is_folder, "{gaps}");
+    }
+}

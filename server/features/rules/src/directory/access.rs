@@ -30,6 +30,11 @@ use super::places::{self, PLACES_MAX};
 /// The most ends of policies and rules that are tried for the end of one right.
 const ENDS_MAX: usize = 64;
 
+const UNKNOWN_ROLE: &str =
+    "the user or role of a login is unknown, as before a first single sign-on, so its policies are left out";
+const FOLDER_EXCEPTIONS: &str =
+    "in a readable folder, a secret's `egressOnly` or class can still forbid a read: see `keyward authz explain`";
+
 /// The logins of a party, with the policies and rules that concern them.
 struct Survey<'a> {
     worker: &'a Worker,
@@ -82,7 +87,7 @@ impl<'a> Survey<'a> {
                 continue;
             }
             if session.token.login.is_none() && party.kind != Kind::Group {
-                survey.gaps.insert("the user or role of a login is unknown, so its policies are left out".into());
+                survey.gaps.insert(UNKNOWN_ROLE.into());
             }
             let rights = worker.rights(&session)?;
             if rights.allows(Operation::Update, &overlap::example("sys/policies/acl/*")) {
@@ -149,7 +154,7 @@ impl<'a> Survey<'a> {
             decided.insert(place, actions.iter().map(decide).collect::<Result<_, _>>()?);
             yield_now().await;
         }
-        let mut rights = Vec::new();
+        let mut rights: Vec<Right> = Vec::new();
         for (place, findings) in &decided {
             let wider: Vec<_> =
                 decided.iter().filter(|(other, _)| *other != place && overlap::contains(other, place)).collect();
@@ -177,6 +182,10 @@ impl<'a> Survey<'a> {
             rights
                 .extend(rows.into_iter().map(|(finding, actions)| self.right(mount, place, finding.clone(), actions)));
             yield_now().await;
+        }
+        let mut folders = rights.iter().filter(|it| it.path.ends_with(['/', '*']) || it.path.contains('+'));
+        if mount.has_uris() && folders.any(|it| it.allowed && it.actions.iter().any(|action| action == "read")) {
+            self.gaps.insert(FOLDER_EXCEPTIONS.into());
         }
         Ok(rights)
     }
