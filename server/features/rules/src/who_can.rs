@@ -13,6 +13,7 @@ use keyward_auth::external::issuers;
 use keyward_cedar::{Action, ID_PREFIX, Name};
 use keyward_core::authorization::decision::assessment::Assessment;
 use keyward_core::error::Refusal;
+use keyward_core::identity::subjects::rows;
 use keyward_core::identity::token::{self, LoginOrigin, Token, TokenKind};
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::names::{self, Directory, Member, Party};
@@ -20,6 +21,7 @@ use keyward_core::pipeline::subject;
 use keyward_core::request::access::AccessRequest;
 use keyward_core::request::input;
 use keyward_core::request::input::Members;
+use keyward_core::rows::Applied;
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::Tables;
 use keyward_model::{Id, Table};
@@ -137,12 +139,20 @@ impl Search<'_> {
     async fn accounts(&mut self) -> Result<(), Refusal> {
         let worker = self.worker;
         let tables = self.tables;
+        let directory = self.directory;
+        let aliases = directory.members.values().flat_map(|member| &member.aliases);
+        let owners: HashMap<_, _> = aliases.map(|it| ((it.place.mount, it.place.name.as_str()), it.entity)).collect();
         for mount in tables.mounts.iter() {
             let Some(accounts) = names::accounts(mount) else { continue };
             for name in (accounts.names)(worker, mount)? {
                 self.pause().await;
                 let Some(account) = (accounts.find)(worker, mount, &name)? else { continue };
-                let mut token = subject::login_session(worker, mount, account)?.token.clone();
+                let mut entity = owners.get(&(mount.id, account.alias.as_str())).copied();
+                if entity.is_none() {
+                    // The alias may have another spelling.
+                    entity = rows::entity_at(&mut Applied::of(worker)?, mount.id, &account.alias)?;
+                }
+                let mut token = Token { entity, ..subject::login_token(worker, mount, account) };
                 let key = accounts.metadata_key.unwrap_or("username");
                 token.meta.get_or_insert_default().insert(key.to_owned(), name.clone());
                 self.add(&token, 0)?;
@@ -303,7 +313,9 @@ impl Search<'_> {
     /// evicted entry already has a full page before it, and entries are only ever added.
     fn put(&mut self, rank: u8, line: Entry) {
         let key = format!("{rank}{}\n{}\n{}", line.subject, line.by, line.rule.as_deref().unwrap_or_default());
-        if self.after.as_ref().is_some_and(|after| key <= *after) {
+        let is_beyond =
+            self.lines.len() > self.limit && self.lines.last_key_value().is_some_and(|(last, _)| key > *last);
+        if is_beyond || self.after.as_ref().is_some_and(|after| key <= *after) {
             return;
         }
         if let Some(known) = self.lines.get_mut(&key) {
