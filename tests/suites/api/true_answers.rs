@@ -221,6 +221,8 @@ fn create_and_patch_count_as_write_within_the_scopes_of_a_login() {
     let explained = root.post("policies/explain", &question).expect(200).json();
     write_policy(root, "p", explained["needs"].as_str().unwrap());
     assert!(may(&mut ann, "write", "new"), "{explained}");
+    // This token has no scopes, so it would rightly keep her listed.
+    ann.post("auth/token/revoke-self", &json!({})).expect(204);
     for (capability, scope, is_allowed) in
         [("create", "secrets.write", true), ("patch", "secrets.write", true), ("update", "secrets.use", false)]
     {

@@ -8,8 +8,6 @@ use keyward_state::keys::Keys;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::tables::blocks::Block;
-
 /// The callers whom a block covers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OriginFilter {
@@ -20,11 +18,6 @@ pub struct OriginFilter {
 }
 
 impl OriginFilter {
-    /// The filter of a block. Whether it was lifted does not matter.
-    pub fn of(keys: &Keys, block: &Block) -> Self {
-        Self { any: of_all_epochs(keys, &block.ids), except: of_all_epochs(keys, &block.spared) }
-    }
-
     /// Whether it covers a caller with these origins.
     pub fn matches(&self, origins: &[OriginRef]) -> bool {
         origins.iter().any(|origin| self.any.contains(origin))

@@ -211,14 +211,27 @@ async fn finish(
     confirm_leadership(worker, audit).await?;
     use_counts::count(worker, request, permit, audit);
     let (receipt, response) = record(worker, request, effect, audit, permit).await?;
+    if worker.counts.has_pending(request.id) {
+        return Box::pin(after_counts(worker, request, audit, respond(response, receipt))).await;
+    }
+    Ok(respond(response, receipt))
+}
+
+/// Holds a response back until the counts that its record did not carry are durable.
+async fn after_counts(
+    worker: &Worker,
+    request: &Request,
+    audit: &RefCell<AuditContext>,
+    response: ApiResponse,
+) -> Result<ApiResponse, Refusal> {
     match worker.counts.settle(request.id).await {
         // The index cannot be written, so a further record carries the counts.
         Err(Refusal::AuditUnavailable) => {
             let recorded = worker.record(&audit.borrow(), EventOutcome::Success, None);
-            let receipt = recorded.await?;
-            worker.counts.settle(request.id).await.map(|()| respond(response, receipt))
+            let _receipt = recorded.await?;
+            worker.counts.settle(request.id).await.map(|()| response)
         }
-        settled => settled.map(|()| respond(response, receipt)),
+        settled => settled.map(|()| response),
     }
 }
 

@@ -133,6 +133,11 @@ impl PendingCounts {
         }
     }
 
+    /// Whether a request has entries that no record has carried.
+    pub(crate) fn has_pending(&self, request: Id) -> bool {
+        self.by_request.borrow().contains_key(&request)
+    }
+
     /// Stores the entries of a request whose record was part of a command, was left out by sampling, or had no room.
     /// After [`Refusal::AuditUnavailable`], the next record of the request can still carry them.
     pub(crate) async fn settle(self: &Rc<Self>, request: Id) -> Result<(), Refusal> {

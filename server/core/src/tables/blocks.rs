@@ -7,10 +7,12 @@ use keyward_crypto::Keyring;
 use keyward_model::{Id, Table, Timestamp};
 use keyward_state::draft::open;
 use keyward_state::error::storage;
+use keyward_state::keys::Keys;
 use keyward_state::{Columns, Draft};
 use keyward_storage::Reader;
 use serde::{Deserialize, Serialize};
 
+use crate::audit::origins::{OriginFilter, of_all_epochs};
 use crate::error::Refusal;
 use crate::formats;
 
@@ -65,6 +67,13 @@ impl Block {
         let version = Id::random(draft.entropy());
         draft.put(Table::Tenants, VERSION, Columns::default(), &version.0)?;
         Ok(draft.put(Table::Tenants, &Self::key(incident), Columns::default(), &body)?)
+    }
+}
+
+impl OriginFilter {
+    /// The filter of a block. Whether it was lifted does not matter.
+    pub fn of(keys: &Keys, block: &Block) -> Self {
+        Self { any: of_all_epochs(keys, &block.ids), except: of_all_epochs(keys, &block.spared) }
     }
 }
 
