@@ -22,17 +22,21 @@ pub(super) async fn check(run: &Run<'_>, record: &mut Record, page: &Value) -> R
     search.lacks_node |= !page["missing"][0].is_null();
     let members = |list: &str| page[list].as_array().into_iter().flatten();
     let mut flawed = members("beginnings").filter(|it| time_in(&it["time"]) > start).chain(members("damaged"));
+    let mut losses = Vec::new();
     if let Some(name) = flawed.next().map(|member| member["name"].as_str().unwrap_or_default()) {
-        search.gap = Some(format!("changes may be missing: node `{name}` could not search the whole period"));
+        losses.push(format!("changes may be missing: node `{name}` could not search the whole period"));
     }
     if let Some(until) = time_in(&page["writes_lost_until"]).filter(|until| Some(*until) >= start) {
-        search.gap = Some(format!("changes until {} may be missing: only removed nodes recorded them", time(until)));
+        losses.push(format!("changes until {} may be missing: only removed nodes recorded them", time(until)));
     }
     let restored = Restored::load(run.worker.reader())?.map(|restored| restored.at);
     if let Some(at) = restored.filter(|at| Some(*at) >= start).map(time) {
-        search.gap = Some(format!(
+        losses.push(format!(
             "its writes, changes and credentials from before the restore at {at} may be missing: a backup has no audit log"
         ));
+    }
+    if !losses.is_empty() {
+        search.gap = Some(losses.join("; "));
     }
     let removed = time_in(&page["member_removed"]).filter(|removed| Some(*removed) > record.principal.created);
     let is_purged = members("beginnings").any(|it| time_in(&it["time"]) > record.principal.created);
