@@ -229,6 +229,14 @@ fn notes(record: &Record, has_cert_mount: bool) -> Vec<String> {
             has_cert_mount && record.has_principal(),
             "logins with a certificate that is not stored here are not traced: contain their `cert` role",
         ),
+        (
+            record.lists.secrets.iter().any(|secret| secret.is_visible && secret.shown.path.contains("/static-roles/")),
+            "database sessions end only on the hosts that the connection of a static role has now",
+        ),
+        (
+            principal.login_path.is_some(),
+            "if data was imported from Vault, its reads there and the secret ids that it made there are not known",
+        ),
         (record.lists.secrets.len() > SECRETS_MAX, "not all versions are listed: see `keyward report exposure`"),
     ];
     notes.into_iter().filter(|(applies, _)| *applies).map(|(_, text)| text.to_owned()).collect()
