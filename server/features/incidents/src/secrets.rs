@@ -199,7 +199,9 @@ pub(crate) async fn discover(run: &Run<'_>, record: &mut Record) -> Result<(), R
     reads
         .sort_unstable_by(|one, other| (&one.row.secret, one.row.version).cmp(&(&other.row.secret, other.row.version)));
     for VersionRead { row, is_copied } in reads {
-        let was_deleted = row.status == Status::Deleted;
+        // A role in another store has no row here, and is not deleted for that.
+        let is_external = run.worker.tables()?.mounts.resolve(&row.secret).is_some_and(|(mount, _)| !mount.is_local());
+        let was_deleted = row.status == Status::Deleted && !is_external;
         let key = (row.secret, row.version);
         if let Some(index) = known.get(&key) {
             let secret = &mut secrets[*index];
