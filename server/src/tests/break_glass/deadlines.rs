@@ -1,5 +1,6 @@
 //! Deadlines, the rotation that follows a read, and the removal of old accesses.
 
+use keyward_core::runtime::worker::Worker;
 use keyward_model::Table;
 use keyward_rotation::controller;
 use keyward_rotation::schedules;
@@ -7,6 +8,15 @@ use serde_json::{Value, json};
 
 use super::{Caller, DB, HOUR, Team, uri, with_team};
 use crate::testing::people::{as_root, person, policy};
+
+async fn run_schedules(worker: &Worker) {
+    for _ in 0..3 {
+        schedules::step(worker).await.unwrap();
+        for task in controller::WORK.turn(worker).unwrap() {
+            task.await.unwrap();
+        }
+    }
+}
 
 #[test]
 fn the_window_starts_at_the_first_read_and_the_job_records_each_deadline() {
@@ -53,24 +63,16 @@ fn a_secret_that_was_read_is_rotated_by_its_schedule_or_listed() {
             let access = root.get(&format!("break-glass/{id}")).await;
             json!([0, 1, 2].map(|index| &access["secrets"][index]["rotation"]))
         };
-        let run_schedules = async || {
-            for _ in 0..3 {
-                schedules::step(worker).await.unwrap();
-                for task in controller::WORK.turn(worker).unwrap() {
-                    task.await.unwrap();
-                }
-            }
-        };
-        run_schedules().await;
+        run_schedules(worker).await;
         assert_eq!((late().await.as_str(), rotations().await), ("", json!([null, null, null])));
 
         alice.step(&id, "close").await;
         assert_eq!(late().await, "secret/prod/payments/db due");
-        run_schedules().await;
+        run_schedules(worker).await;
         assert_eq!(rotations().await, json!(["due", "done", null]));
         root.step(&id, "review").await;
         team.clock.advance(24 * HOUR + 1);
-        run_schedules().await;
+        run_schedules(worker).await;
         assert_eq!(late().await, "secret/prod/payments/db overdue");
         assert_eq!(root.get("secret/data/prod/payments/db").await["data"]["metadata"]["version"], 1);
         let rows = async || root.get("sys/reports/break-glass?since=1h").await["data"]["rows"].take();
@@ -107,15 +109,43 @@ fn an_unverified_change_ends_the_deadline_but_is_never_done() {
         policy(worker, "job", r#"path "secret/data/*" { capabilities = ["update"] }"#).await;
         let token = person(worker, "job", &["job"], &[], false).await.token;
         let job = Caller(worker, &token);
-        for (writer, password, expected) in
-            [(job, "hunter2", "unknown"), (job, "other", "unknown"), (root, "new", "done")]
-        {
+        for (writer, password, expected, status) in [
+            (job, "hunter2", "unknown", "due"),
+            (job, "other", "unknown", "due"),
+            (root, "hunter2", "unknown", "due"),
+            (root, "new", "done", "ok"),
+        ] {
             let data = json!({ "data": { "password": password, "user": "app" } });
             assert_eq!(writer.send("POST", "secret/data/prod/payments/db", &data).await.0, 200);
             assert_eq!(root.get(&format!("break-glass/{id}")).await["secrets"][0]["rotation"], expected);
             assert_eq!(root.get("rotations/overdue").await["overdue"], json!([]));
             let report = root.get("sys/reports/break-glass?since=1h").await;
             assert_eq!(report["data"]["rows"][0]["rotation"].as_str(), (expected != "done").then_some(expected));
+            let secret = root.get(&format!("rotations/schedule?uri={}", DB.replace('+', "%2B"))).await["secret"].take();
+            assert_eq!(secret["rotation_status"], status);
+            assert_eq!(secret["error"].to_string().contains("break-glass"), status == "due", "{secret}");
+        }
+    });
+}
+
+#[test]
+fn a_schedule_rotates_an_exposed_secret_once_despite_an_unverified_change() {
+    with_team(async |team| {
+        let Team { worker, alice, root, .. } = *team;
+        let schedule = json!({ "uri": DB, "interval": "P30D", "keys": ["password"] });
+        as_root(worker, "PUT", "rotations/schedule", schedule).await;
+        let id = team.approved(json!({})).await;
+        assert_eq!(alice.read(&id, DB).await, "read");
+        alice.step(&id, "close").await;
+        policy(worker, "job", r#"path "secret/data/*" { capabilities = ["update"] }"#).await;
+        let token = person(worker, "job", &["job"], &[], false).await.token;
+        let data = json!({ "data": { "password": "hunter2", "user": "app" } });
+        assert_eq!(Caller(worker, &token).send("POST", "secret/data/prod/payments/db", &data).await.0, 200);
+        for _ in 0..3 {
+            run_schedules(worker).await;
+            assert_eq!(root.get("secret/metadata/prod/payments/db").await["data"]["current_version"], 3);
+            assert_eq!(root.get(&format!("break-glass/{id}")).await["secrets"][0]["rotation"], "done");
+            team.clock.advance(25 * HOUR);
         }
     });
 }

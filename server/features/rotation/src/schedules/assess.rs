@@ -34,6 +34,10 @@ const DENIED: &str = "the author of its schedule may not rotate or pause it: set
 /// The cause that is shown for a secret whose current version was read in an emergency.
 const EXPOSED: &str = "its current version was read with break-glass: rotate it";
 
+/// The cause that is shown instead of [`EXPOSED`] after an unverified change.
+const MAYBE_EXPOSED: &str = "it may still have a value that was read with break-glass, because its writer may not \
+                             read it: generate a new value, or write one as somebody who may read it";
+
 /// The cause that is shown for a secret that is due while its last rotation is still in its overlap.
 const DELAYED: &str = "the next rotation waits until the last one is complete: see `keyward rotate status`";
 
@@ -286,11 +290,13 @@ impl<'a> Assessor<'a> {
         let expires = changed.plus_seconds(max_age_s);
         let deadline = overdue_from.plus_seconds(max_age_s).plus_seconds(grace_s.min(max_age_s / 10));
         let exposures = if self.has_exposed && stored.exposure {
-            exposed::since(worker, operator(mount.id), path, record.id)?
+            exposed::remaining(worker, operator(mount.id), path, record.id)?
         } else {
             Vec::new()
         };
-        let exposed_at = exposures.iter().copied().min();
+        let may_be_exposed = !exposures.is_empty();
+        // An unverified change ends the deadline, since a job that may only write could otherwise never meet it.
+        let exposed_at = exposures.iter().filter(|exposure| exposure.is_certain).map(|exposure| exposure.since).min();
         let deadline = exposed_at.map_or(deadline, |at| deadline.min(at.plus_seconds(exposed::ROTATE_WITHIN_S)));
 
         let (mut entry, mut attempt, mut due) = (None, None, None);
@@ -313,7 +319,7 @@ impl<'a> Assessor<'a> {
             let promoted =
                 rotation.as_ref().filter(|last| last.from != version).and_then(|last| last.entered(State::Promoted));
             let answered = promoted.max(attempt.as_ref().map(|last| last.started));
-            if let Some(at) = exposures.into_iter().filter(|at| answered < Some(*at)).min() {
+            if let Some(at) = exposures.iter().map(|exposure| exposure.since).filter(|at| answered < Some(*at)).min() {
                 due = Some(due.map_or(at, |due| due.min(at)));
             }
         }
@@ -333,13 +339,14 @@ impl<'a> Assessor<'a> {
             Some(State::Preparing | State::Ready | State::Canary) => RotationStatus::InProgress,
             _ if is_denied || failure.is_some() || state == Some(State::Failed) => RotationStatus::Failed,
             _ if is_overdue => RotationStatus::Overdue,
-            _ if now >= expires || exposed_at.is_some() || due.is_some_and(|due| now >= due) => RotationStatus::Due,
+            _ if now >= expires || may_be_exposed || due.is_some_and(|due| now >= due) => RotationStatus::Due,
             _ => RotationStatus::Ok,
         };
         let error = (is_denied.then(|| departure.map_or_else(|| DENIED.to_owned(), rows::stopped)).or(failure))
             .or_else(|| is_stuck.then(|| "its rotation is past its deadline".to_owned()))
             .or_else(|| rotation?.error.filter(|_| state == Some(State::Failed)))
             .or_else(|| exposed_at.map(|_| EXPOSED.to_owned()))
+            .or_else(|| may_be_exposed.then(|| MAYBE_EXPOSED.to_owned()))
             .or_else(|| {
                 (has_rotation && state.is_none() && due.is_some_and(|due| now >= due)).then(|| DELAYED.to_owned())
             });

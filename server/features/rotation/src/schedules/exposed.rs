@@ -35,6 +35,14 @@ struct Exposed {
     keys: BTreeMap<u64, Vec<String>>,
 }
 
+/// An exposed version of which a secret may keep a credential.
+pub(super) struct Exposure {
+    /// The time since which the secret is due.
+    pub(super) since: Timestamp,
+    /// False after an unverified change, which may or may not have repeated the credential.
+    pub(super) is_certain: bool,
+}
+
 /// Makes a secret due for rotation from the time `since`, for as long as it keeps a credential of `versions`, or their
 /// key `only`. The caller has required format 9.
 ///
@@ -84,24 +92,23 @@ pub(super) fn any(worker: &Worker) -> Result<bool, Refusal> {
     Ok(worker.reader().has_child(Table::Works, works::EXPOSED).map_err(storage)?)
 }
 
-/// The times since which a secret is due, one for each exposed version of which it keeps a credential.
-pub(super) fn since(
+pub(super) fn remaining(
     worker: &Worker,
     operator: OperatorAuthorization,
     path: &str,
     secret: Id,
-) -> Result<Vec<Timestamp>, Refusal> {
+) -> Result<Vec<Exposure>, Refusal> {
     let row = EXPOSED.find(worker, &key(&*worker.app.barrier.keyring()?, operator.mount(), path))?;
     let Some(row) = row.filter(|row| row.secret == secret) else { return Ok(Vec::new()) };
-    let mut times = Vec::new();
+    let mut exposures = Vec::new();
     for (number, since) in row.versions {
         let only = row.keys.get(&number).map_or(&[][..], Vec::as_slice);
-        // An unverified change ends the deadline, since a job that may only write could otherwise never meet it.
-        if SecretStore::keeps_a_credential(worker, operator, path, number, only, since)? == Some(true) {
-            times.push(since);
+        let is_kept = SecretStore::keeps_a_credential(worker, operator, path, number, only, since)?;
+        if is_kept != Some(false) {
+            exposures.push(Exposure { since, is_certain: is_kept.is_some() });
         }
     }
-    Ok(times)
+    Ok(exposures)
 }
 
 fn key(keyring: &Keyring, mount: Id, path: &str) -> Vec<u8> {
