@@ -18,7 +18,7 @@ const RUNS_MAX: usize = 1024;
 /// The number of pinned versions that keep a time for each key.
 const EXACT_PINS_MAX: usize = 10;
 /// The most versions with another value after which a restored value keeps its age. It bounds the work of a write.
-pub const UNDONE_VERSIONS_MAX: usize = 2;
+const UNDONE_VERSIONS_MAX: usize = 2;
 
 /// The period in which a key got its value. It is a single time, unless versions were erased without a saved result.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -119,6 +119,11 @@ impl KeyState {
     /// Whether a version has a blind value, so that the changes of the next one must be pinned.
     pub fn has_blind_value(&self) -> bool {
         self.pinned.values().flatten().any(|(_, change)| change.blind_version > 0)
+    }
+
+    /// The change of the key at `position` among the [`members`] of a version, if its value is blind.
+    pub fn blind_change(&self, version: u64, position: usize) -> Option<KeyChange> {
+        self.saved_at(version, position).filter(|change| change.blind_version > 0)
     }
 
     fn saved_at(&self, version: u64, position: usize) -> Option<KeyChange> {

@@ -284,3 +284,24 @@ fn a_rollback_does_not_tell_whether_the_undone_guesses_were_right() {
         });
     }
 }
+
+#[test]
+fn a_rollback_past_newer_values_does_not_tell_whether_a_guess_was_right() {
+    for (guess, restored) in [("old-value", "old-value"), ("wrong", "old-value"), ("wrong", "wrong")] {
+        for newer_values in [1, 4] {
+            with_secret(async |root, clock| {
+                let token = root.token("writer", &[("data/app", "update")]).await;
+                clock.advance(60);
+                Caller(root.0, &token).write("app", json!({ "key": guess, "level": 0 })).await;
+                let guessed = root.keys().await;
+                for value in 0..newer_values {
+                    clock.advance(60);
+                    root.write("app", json!({ "key": value, "level": 0 })).await;
+                    assert_ne!(root.keys().await, guessed);
+                }
+                root.write("app", json!({ "key": restored, "level": 0 })).await;
+                assert_eq!(root.keys().await, guessed, "{guess} {restored} {newer_values}");
+            });
+        }
+    }
+}

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use keyward_core::authorization::secret::{Authorization, Read, Reason, SecretOperation, VersionSelector};
 use keyward_core::formats;
 use keyward_kv::SecretRecord;
-use keyward_kv::keys::{KeyChange, UNDONE_VERSIONS_MAX, is_kept, members};
+use keyward_kv::keys::{KeyChange, is_kept, members};
 use keyward_model::Timestamp;
 use keyward_state::Draft;
 
@@ -106,14 +106,17 @@ fn verified_changes(draft: &mut Draft<'_>, record: &SecretRecord, value: &[u8]) 
 /// One key of a new value during the walk through the earlier versions.
 #[derive(Clone, Default)]
 struct Search {
+    /// The key's change in the newest version that has the same value.
     change: Option<KeyChange>,
-    /// The change of the key's last value, if that is blind.
+    /// The key's newest blind change.
     blind: Option<KeyChange>,
-    /// The number of versions that had another value, apart from blind ones.
-    undone: usize,
+    is_done: bool,
 }
 
 /// The change of each key of `value`: now, unless it keeps the value of version `base` or restores an earlier one.
+///
+/// Every restored value gets the key's newest blind change, if there is one. After a right guess, restoring the guess
+/// and restoring the original are the same write, so they must look alike after a wrong one too.
 fn changes_since(
     draft: &mut Draft<'_>,
     record: &SecretRecord,
@@ -124,38 +127,28 @@ fn changes_since(
     let keys = members(value);
     let now = KeyChange::at(draft.now());
     let mut searches = vec![Search::default(); keys.len()];
-    let is_open = |search: &Search| search.change.is_none() && search.undone <= UNDONE_VERSIONS_MAX;
     for version in record.stored_before(base + 1) {
-        if !searches.iter().any(is_open) {
+        if searches.iter().all(|search| search.is_done) {
             break;
         }
         // A damaged value must stay replaceable.
         let Ok(opened) = rows::open_in(draft, record, version) else { continue };
         let former: Vec<_> = members(opened.expose()).into_iter().collect();
         // A reader's write of a secret with one key is meant for that key, whatever its value.
-        let is_single = may_read && keys.len() == 1 && former.len() == 1 && version.number == base;
+        let is_single = may_read && keys.len() == 1 && former.len() == 1;
         let mut known = Vec::new();
-        for ((name, value), search) in keys.iter().zip(&mut searches).filter(|(_, search)| is_open(search)) {
+        for ((name, value), search) in keys.iter().zip(&mut searches).filter(|(_, search)| !search.is_done) {
             let Ok(at) = former.binary_search_by(|(other, _)| other.cmp(name)) else { continue };
-            if known.is_empty() {
-                known = record.key_changes(version, opened.expose(), &mut |it| rows::open_in(draft, record, it).ok());
+            search.blind = search.blind.or_else(|| record.keys.blind_change(version.number, at));
+            if search.change.is_none() && is_kept(Some(value), Some(&former[at].1)) {
+                if known.is_empty() {
+                    known =
+                        record.key_changes(version, opened.expose(), &mut |it| rows::open_in(draft, record, it).ok());
+                }
+                search.change = Some(if is_single && version.number == base { now } else { known[at] });
             }
-            let is_blind = known[at].blind_version > 0;
-            if is_blind && search.undone > 0 {
-                continue;
-            }
-            if is_blind {
-                search.blind.get_or_insert(known[at]);
-            }
-            if is_single && !is_blind {
-                search.change = Some(now);
-            } else if is_kept(Some(value), Some(&former[at].1)) {
-                // Undoing a blind value must look like keeping it, because the two are the same if it was a right guess.
-                search.change = search.blind.or(Some(known[at]));
-            } else if !is_blind {
-                search.undone += 1;
-            }
+            search.is_done = search.change.is_some() && (version.number == base || search.blind.is_some());
         }
     }
-    searches.iter().map(|search| search.change.unwrap_or(now)).collect()
+    searches.iter().map(|search| search.change.map_or(now, |change| search.blind.unwrap_or(change))).collect()
 }
