@@ -53,7 +53,7 @@ pub use self::copy::{History, is_kv1};
 pub use self::disabled::DISABLED_VERSIONS;
 pub use self::emergency::HeldValue;
 pub(crate) use self::external::SEND_MAX;
-pub use self::keys::KeyAge;
+pub use self::keys::{ExposedVersion, KeyAge};
 pub use self::lifecycle::require_format;
 pub use self::maintenance::{Authors, ImportedRecord, MountWalk, Origin};
 pub use self::migrated::{Baseline, Removed};

@@ -11,6 +11,7 @@ use keyward_model::event::Ulid;
 use keyward_model::secret_uri::unescape;
 use keyward_model::text::pasted;
 use keyward_model::{Id, Timestamp};
+use keyward_secrets::store::leaked::KeyDigests;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
@@ -56,6 +57,9 @@ pub struct Secret {
     pub key: Option<String>,
     /// One entry for each read.
     pub(crate) reads: Vec<ReadVersion>,
+    /// The credentials that were read.
+    #[serde(default)]
+    pub(crate) digests: KeyDigests,
 }
 
 /// The version that a read returned.

@@ -13,7 +13,7 @@ use keyward_core::tables::mounts::Mount;
 use keyward_kv::SecretRecord;
 use keyward_model::Timestamp;
 use keyward_rotation::schedules::exposed::{self, ROTATE_WITHIN_S};
-use keyward_secrets::store::SecretStore;
+use keyward_secrets::store::{ExposedVersion, SecretStore};
 use keyward_state::Draft;
 
 use crate::emergency::{Emergency, Secret};
@@ -27,7 +27,15 @@ pub(crate) fn require_rotations(draft: &mut Draft<'_>, emergency: &Emergency) ->
         let Some(id) = secret.reads.last().and_then(|read| read.secret) else { continue };
         let reads = secret.reads.iter().filter(|read| read.secret == Some(id));
         let versions: Vec<_> = reads.filter_map(|read| read.number).collect();
-        exposed::add(draft, (secret.mount, &secret.path), id, &versions, secret.key.as_deref(), closed)?;
+        exposed::add(
+            draft,
+            (secret.mount, &secret.path),
+            id,
+            &versions,
+            secret.key.as_deref(),
+            &secret.digests,
+            closed,
+        )?;
     }
     Ok(())
 }
@@ -64,14 +72,9 @@ pub(crate) fn status(worker: &Worker, emergency: &Emergency, secret: &Secret) ->
     if rotation == Some(Rotation::Done) {
         let operator = OperatorAuthorization::assume(mount.id);
         for number in secret.reads.iter().filter(|read| read.secret == Some(record.id)).filter_map(|read| read.number) {
-            match SecretStore::keeps_a_credential(
-                worker,
-                operator,
-                &secret.path,
-                number,
-                secret.key.as_slice(),
-                ended.at,
-            )? {
+            let version =
+                ExposedVersion { number, only: secret.key.as_slice(), seen: ended.at, digests: &secret.digests };
+            match SecretStore::keeps_a_credential(worker, operator, &secret.path, version)? {
                 Some(true) => return Ok(by_current_version(worker, emergency, secret, number)),
                 Some(false) => {}
                 None => rotation = Some(Rotation::Unknown),

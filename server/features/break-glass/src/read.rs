@@ -64,11 +64,13 @@ pub async fn read(
     let (_, _, authorization) = attempt.decide(&mut Applied::of(worker)?)?;
     let held = SecretStore::hold(&authorization).await?;
     let version = ReadVersion { secret: held.secret(), number: held.version().map(|version| version.number) };
+    let digests = held.digests();
     let decide = |draft: &mut Draft<'_>| {
         // An external store may have taken seconds, in which the access was closed or the rules were changed.
         let (mut emergency, index, _) = attempt.decide(draft)?;
         let secret = emergency.secrets.get_mut(index).ok_or_else(|| Refusal::internal("a secret is gone"))?;
         secret.reads.push(version);
+        secret.digests.add(&digests);
         let secret = secret.clone();
         Notice::Read.write(draft, context.audit(), &emergency, Some(&secret))?;
         let uses_remaining = emergency.uses_max - secret.uses();

@@ -16,6 +16,7 @@ use keyward_core::tables::mounts::Mount;
 use keyward_model::event::{EventKind, Ulid};
 use keyward_model::secret_uri::unescape;
 use keyward_model::{SecretUri, Timestamp};
+use keyward_secrets::store::leaked::KeyDigests;
 use keyward_state::Draft;
 
 use crate::emergency::{Emergency, Secret, one_line};
@@ -179,7 +180,14 @@ fn find_secret(context: &Context<'_>, uri: &SecretUri) -> Result<Secret, Refusal
             format!("there is no secret `{}`", uri.base()).into(),
         ));
     }
-    Ok(Secret { uri: uri.to_string(), mount: mount.id, path, key: uri.key().and_then(unescape), reads: Vec::new() })
+    Ok(Secret {
+        uri: uri.to_string(),
+        mount: mount.id,
+        path,
+        key: uri.key().and_then(unescape),
+        reads: Vec::new(),
+        digests: KeyDigests::default(),
+    })
 }
 
 fn mount_of(context: &Context<'_>, uri: &SecretUri) -> Result<Arc<Mount>, Refusal> {

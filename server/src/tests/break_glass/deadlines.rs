@@ -151,6 +151,26 @@ fn a_schedule_rotates_an_exposed_secret_once_despite_an_unverified_change() {
 }
 
 #[test]
+fn an_exposed_value_is_recognised_after_its_version_is_erased() {
+    for read in [DB.to_owned(), format!("{DB}#password")] {
+        with_team(async |team| {
+            let Team { worker, alice, root, .. } = *team;
+            as_root(worker, "POST", "secret/metadata/prod/payments/db", json!({ "max_versions": 1 })).await;
+            let id = team.approved(json!({ "uri": read })).await;
+            assert_eq!(alice.read(&id, &read).await, "read");
+            alice.step(&id, "close").await;
+            for (password, expected) in [("a", "done"), ("b", "done"), ("hunter2", "overdue"), ("c", "done")] {
+                team.clock.advance(25 * HOUR);
+                as_root(worker, "POST", "secret/data/prod/payments/db", json!({ "data": { "password": password } }))
+                    .await;
+                assert_eq!(root.get(&format!("break-glass/{id}")).await["secrets"][0]["rotation"], expected);
+                assert_eq!(root.get("rotations/overdue").await["overdue"] == json!([]), expected == "done");
+            }
+        });
+    }
+}
+
+#[test]
 fn old_accesses_are_removed_and_withdrawn_requests_displace_no_other() {
     with_team(async |team| {
         let Team { worker, alice, bob, root, .. } = *team;

@@ -8,6 +8,7 @@ use keyward_model::Id;
 use keyward_providers::kv::{self, Value};
 use keyward_usage::ValueRead;
 
+use super::leaked::KeyDigests;
 use super::read::{common_version, external_version, local_version, only_key};
 use super::{FoundVersion, SecretStore, VersionValue, external};
 
@@ -66,6 +67,12 @@ impl HeldValue<'_> {
     /// The version; `None` in a store without versions.
     pub fn version(&self) -> Option<&kv::Version> {
         self.value.version.as_ref()
+    }
+
+    /// The digests of its credentials; none in an external store.
+    pub fn digests(&self) -> KeyDigests {
+        let key = self.authorization.operation().key.as_deref();
+        self.secret.map(|_| KeyDigests::of(self.value.data.expose(), key)).unwrap_or_default()
     }
 
     /// Counts the read, and returns the value.

@@ -21,7 +21,7 @@ use keyward_providers::kv::RequestedVersion;
 use keyward_state::Draft;
 use keyward_wire::json::Raw;
 
-use super::leaked::Secrecy;
+use super::leaked::{KeyDigests, Secrecy};
 use super::{SecretStore, external, rows};
 
 /// One key of a current version.
@@ -37,6 +37,19 @@ pub struct KeyAge {
     pub is_empty: bool,
     /// Whether it looks like a credential.
     pub secrecy: Secrecy,
+}
+
+/// A version that was read in an emergency.
+#[derive(Clone, Copy, Debug)]
+pub struct ExposedVersion<'a> {
+    /// Its number.
+    pub number: u64,
+    /// The keys that were read; none if it was read whole.
+    pub only: &'a [String],
+    /// It was last read before this.
+    pub seen: Timestamp,
+    /// They recognise its credentials after it is erased. Older releases stored none.
+    pub digests: &'a KeyDigests,
 }
 
 /// The operation of reading the names of the current keys, on either route that shows them.
@@ -60,8 +73,8 @@ impl SecretStore {
         if may_compare(worker)? { ages(worker, operator.mount(), path, None, viewer) } else { Ok(Vec::new()) }
     }
 
-    /// Whether the current version still has a credential of version `number`, or one of its keys `only` if any are
-    /// given. That version was last read before `seen`. `None` if a writer who may not read can have sent it again.
+    /// Whether the current version still has a credential that was exposed. `None` if a writer who may not read can
+    /// have sent it again.
     ///
     /// # Errors
     /// Sealed, or a row cannot be read.
@@ -69,10 +82,9 @@ impl SecretStore {
         worker: &Worker,
         operator: OperatorAuthorization,
         path: &str,
-        number: u64,
-        only: &[String],
-        seen: Timestamp,
+        exposed: ExposedVersion<'_>,
     ) -> Result<Option<bool>, Refusal> {
+        let ExposedVersion { number, only, seen, digests } = exposed;
         let keyring = worker.app.barrier.keyring()?;
         let found = rows::find(worker, &keyring, operator.mount(), path, SecretRecord::decode_unattributed)?;
         let Some(found) = found else { return Ok(Some(false)) };
@@ -90,9 +102,9 @@ impl SecretStore {
         let keys = Self::key_ages(worker, operator, path, None)?;
         let blind = keys.iter().filter(|key| key.change.blind_version > number);
         let blind: BTreeSet<_> = blind.map(|key| key.name.as_str()).collect();
+        let mut current = members(current.expose());
+        current.retain(|name, _| !blind.contains(&**name));
         if let Some(earlier) = open(number) {
-            let mut current = members(current.expose());
-            current.retain(|name, _| !blind.contains(&**name));
             if shares_a_credential(earlier.expose(), &current, only) {
                 return Ok(Some(true));
             }
@@ -100,7 +112,10 @@ impl SecretStore {
             resent.retain(|name, _| blind.contains(&**name));
             return Ok((!shares_a_credential(earlier.expose(), &resent, only)).then_some(false));
         }
-        // The version is erased, so the ages decide.
+        // The version is erased. The ages decide about the keys that have no digest.
+        if current.iter().any(|(name, value)| digests.contains(name, *value)) {
+            return Ok(Some(true));
+        }
         let later = found.record.versions.iter().find(|version| version.number > number);
         let is_old = |at: Timestamp| at <= seen && later.is_none_or(|version| at < version.created);
         let kept: Vec<_> =

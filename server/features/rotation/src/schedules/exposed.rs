@@ -10,7 +10,8 @@ use keyward_core::rows::{Records, works};
 use keyward_core::runtime::worker::Worker;
 use keyward_crypto::Keyring;
 use keyward_model::{Id, Table, Timestamp};
-use keyward_secrets::store::SecretStore;
+use keyward_secrets::store::leaked::KeyDigests;
+use keyward_secrets::store::{ExposedVersion, SecretStore};
 use keyward_state::Draft;
 use keyward_state::error::storage;
 use serde::{Deserialize, Serialize};
@@ -33,6 +34,9 @@ struct Exposed {
     /// The keys that were read, for each version that was not read whole.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     keys: BTreeMap<u64, Vec<String>>,
+    /// The credentials that were read, for each version.
+    #[serde(default)]
+    digests: BTreeMap<u64, KeyDigests>,
 }
 
 /// An exposed version of which a secret may keep a credential.
@@ -54,12 +58,14 @@ pub fn add(
     secret: Id,
     versions: &[u64],
     only: Option<&str>,
+    credentials: &KeyDigests,
     since: Timestamp,
 ) -> Result<(), Refusal> {
     let key = key(draft.keyring(), mount, path);
     let row = EXPOSED.get(draft, &key)?.filter(|row| row.secret == secret);
-    let (mut all, mut keys) = row.map(|row| (row.versions, row.keys)).unwrap_or_default();
+    let (mut all, mut keys, mut digests) = row.map(|row| (row.versions, row.keys, row.digests)).unwrap_or_default();
     for version in versions {
+        digests.entry(*version).or_default().add(credentials);
         let mut names = keys.remove(version).unwrap_or_default();
         let was_read_whole = names.is_empty() && all.iter().any(|(number, _)| number == version);
         if let Some(only) = only.filter(|_| !was_read_whole) {
@@ -74,7 +80,8 @@ pub fn add(
     all.dedup_by_key(|(version, _)| *version);
     all.drain(..all.len().saturating_sub(VERSIONS_MAX));
     keys.retain(|version, _| all.iter().any(|(number, _)| number == version));
-    EXPOSED.put(draft, &key, &Exposed { secret, versions: all, keys })
+    digests.retain(|version, _| all.iter().any(|(number, _)| number == version));
+    EXPOSED.put(draft, &key, &Exposed { secret, versions: all, keys, digests })
 }
 
 /// Forgets the versions of a secret that became due at or before `until`.
@@ -85,6 +92,7 @@ pub fn forget(draft: &mut Draft<'_>, (mount, path): (Id, &str), until: Timestamp
     let key = key(draft.keyring(), mount, path);
     let Some(mut row) = EXPOSED.get(draft, &key)? else { return Ok(()) };
     row.versions.retain(|(_, since)| *since > until);
+    row.digests.retain(|version, _| row.versions.iter().any(|(number, _)| number == version));
     if row.versions.is_empty() { EXPOSED.remove(draft, &key) } else { EXPOSED.put(draft, &key, &row) }
 }
 
@@ -99,11 +107,12 @@ pub(super) fn remaining(
     secret: Id,
 ) -> Result<Vec<Exposure>, Refusal> {
     let row = EXPOSED.find(worker, &key(&*worker.app.barrier.keyring()?, operator.mount(), path))?;
-    let Some(row) = row.filter(|row| row.secret == secret) else { return Ok(Vec::new()) };
+    let Some(mut row) = row.filter(|row| row.secret == secret) else { return Ok(Vec::new()) };
     let mut exposures = Vec::new();
     for (number, since) in row.versions {
         let only = row.keys.get(&number).map_or(&[][..], Vec::as_slice);
-        let is_kept = SecretStore::keeps_a_credential(worker, operator, path, number, only, since)?;
+        let version = ExposedVersion { number, only, seen: since, digests: row.digests.entry(number).or_default() };
+        let is_kept = SecretStore::keeps_a_credential(worker, operator, path, version)?;
         if is_kept != Some(false) {
             exposures.push(Exposure { since, is_certain: is_kept.is_some() });
         }

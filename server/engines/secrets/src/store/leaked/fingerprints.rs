@@ -4,6 +4,7 @@ use std::collections::{BTreeSet, HashSet};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD_NO_PAD, URL_SAFE_NO_PAD};
+use keyward_kv::keys::members;
 use keyward_model::Secret;
 use keyward_wire::json::{Kind, Raw};
 use serde::{Deserialize, Serialize};
@@ -29,6 +30,10 @@ pub struct Fingerprints {
     /// Whether parts were left out at the limit.
     pub is_partial: bool,
 }
+
+/// One digest for each credential of a value, with the name of its key. Stored only where [`Fingerprints`] may be.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub struct KeyDigests(BTreeSet<u64>);
 
 /// How likely a key is to hold a credential.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -95,6 +100,45 @@ impl std::fmt::Debug for Fingerprints {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Fingerprints").finish_non_exhaustive()
     }
+}
+
+impl KeyDigests {
+    /// `json` is a whole value, or that of the key `only`.
+    pub(in crate::store) fn of(json: &[u8], only: Option<&str>) -> Self {
+        if let Some(name) = only {
+            return Self(key_digest(name, parse(json)).into_iter().collect());
+        }
+        let mut keys = members(json);
+        let highest = keys.iter().map(|(name, value)| Secrecy::of(name, *value)).max();
+        keys.retain(|name, value| Some(Secrecy::of(name, *value)) == highest);
+        Self(keys.iter().filter_map(|(name, value)| key_digest(name, *value)).take(DIGESTS_MAX).collect())
+    }
+
+    /// Adds the digests of `other`, up to the limit.
+    pub fn add(&mut self, other: &Self) {
+        for digest in &other.0 {
+            if self.0.len() < DIGESTS_MAX {
+                self.0.insert(*digest);
+            }
+        }
+    }
+
+    pub(in crate::store) fn contains(&self, name: &str, value: Raw<'_>) -> bool {
+        key_digest(name, value).is_some_and(|digest| self.0.contains(&digest))
+    }
+}
+
+impl std::fmt::Debug for KeyDigests {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("KeyDigests").finish_non_exhaustive()
+    }
+}
+
+/// A sum, so that the order of nested keys does not matter. `None` for a value without a text or a number.
+fn key_digest(name: &str, value: Raw<'_>) -> Option<u64> {
+    let mut parts = Vec::new();
+    each_text(value, name, DEPTH_MAX, &mut |_, text| parts.push(digest(text.as_bytes())));
+    Some(parts.into_iter().reduce(u64::wrapping_add)?.wrapping_add(digest(name.as_bytes())))
 }
 
 /// Digests of every part of valid JSON that may be a copy: its texts, and the settings and words in them, also decoded.
