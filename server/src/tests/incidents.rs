@@ -472,6 +472,24 @@ fn a_value_that_was_put_below_a_scheduled_folder_needs_its_owner() {
     });
 }
 
+#[test]
+fn reads_and_links_count_although_the_clock_went_back_before_the_block() {
+    with_alice(async |root, alice, clock| {
+        clock.advance(600);
+        root.write("vendor", "issued").await;
+        assert_eq!(alice.read("vendor").await, "issued");
+        let headers = [("x-vault-token", "root"), ("x-vault-wrap-ttl", "1h")];
+        let link = request_with(root.worker, &headers, "POST", "sys/wrapping/wrap", r#"{"a":"b"}"#);
+        assert_eq!(execute_request(root.worker, link).await.0, 200);
+        clock.advance(-600);
+        person(root.worker, "bob", &["all"], &[], false).await;
+        let of_bob = root.status(&root.open(json!({ "principal": "bob" })).await).await;
+        assert!(pairs(&of_bob["items"], "kind", "state").contains("link"), "{of_bob}");
+        let incident = root.status(&root.open(json!({ "principal": "alice" })).await).await;
+        assert_eq!(pairs(&incident["secrets"], "path", "state"), "secret/prod/vendor needs_owner");
+    });
+}
+
 /// Mounts `pki` with the role `web`.
 async fn add_authority(root: &Client<'_>, no_store: bool) {
     root.post("sys/mounts/pki", json!({ "type": "pki" })).await;

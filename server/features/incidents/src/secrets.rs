@@ -190,13 +190,15 @@ pub(crate) async fn discover(run: &Run<'_>, record: &mut Record) -> Result<(), R
     let mut names: Vec<String> = names.map(|name| Subject::named(name).name().to_owned()).collect();
     names.sort_unstable();
     names.dedup();
-    let until = record.progress.blocked_at.unwrap_or(Timestamp::MAX);
+    let blocked = record.progress.blocked_at.unwrap_or(Timestamp::MAX);
+    // A clock can go back, so times exclude versions only after a lift, when the principal may read again.
+    let until = record.principal.block.issued_before.map_or(Timestamp::MAX, |_| blocked);
     let origins = changes::origin_filter(run, record)?;
     let is_token = record.principal.name.starts_with("token ") && !record.principal.name.starts_with("token role ");
     let is_credential = is_token || record.principal.login_path.is_none();
     let callers = Callers { origins, names, is_credential, is_named: !record.principal.names.is_empty() };
     let reads_since =
-        async |since| match inquire(run, since, async |inquiry| inquiry.reads(&callers, until).await).await {
+        async |since| match inquire(run, since, async |inquiry| inquiry.reads(&callers, blocked, until).await).await {
             Ok(found) => Ok(found),
             Err(refusal) => cause(&refusal).map(|cause| (Vec::new(), vec![format!("{READS_UNKNOWN}: {cause}")])),
         };

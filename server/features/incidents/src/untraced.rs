@@ -50,7 +50,9 @@ pub(crate) fn of_token(worker: &Worker, record: &Record, session: &Session) -> R
     if token.kind != TokenKind::Wrapping {
         return Ok(None);
     }
-    let is_before_block = record.progress.blocked_at.is_none_or(|blocked| token.created <= blocked);
+    let is_from_wrong_clock = token.created > worker.app.barrier.effective_now();
+    let is_before_block =
+        is_from_wrong_clock || record.progress.blocked_at.is_none_or(|blocked| token.created <= blocked);
     let is_gap = token.lineage.is_empty() && has_creator(&token.path);
     let may_be_held = record.has_principal() && is_before_block && !is_gap;
     let may_be_copy = !record.lists.secrets.is_empty()

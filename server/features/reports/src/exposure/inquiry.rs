@@ -89,16 +89,22 @@ impl<'a> Inquiry<'a> {
     }
 
     /// The stored versions that these callers have seen, and the reasons why there may be more. Versions that were made
-    /// after `until` are left out, since others may read under the same name.
+    /// after `until` are left out.
     ///
     /// # Errors
     /// The node is sealed, or a row cannot be read.
-    pub async fn reads(&self, callers: &Callers, until: Timestamp) -> Result<(Vec<VersionRead>, Vec<String>), Refusal> {
+    pub async fn reads(
+        &self,
+        callers: &Callers,
+        blocked: Timestamp,
+        until: Timestamp,
+    ) -> Result<(Vec<VersionRead>, Vec<String>), Refusal> {
         let (selection, mut walk) = (&self.selection, Walk::new(&self.selection));
         let query = selection.query(Subjects::Origins(callers.clone()));
         let (mut counts, mut coverage) = counted::fetch(&mut walk, query).await?;
-        // A loss that began after the block has none of its reads.
-        coverage.gaps.retain(|gap| gap.from.is_none_or(|from| from.plus_seconds(-BLOCK_DELAY_S) <= until));
+        // A loss that began after the block has none of its reads. A time in the future is from a wrong clock.
+        let is_after_block = |from: Timestamp| from.plus_seconds(-BLOCK_DELAY_S) > blocked && from <= selection.now;
+        coverage.gaps.retain(|gap| !gap.from.is_some_and(is_after_block));
         let mut has_dropped = false;
         counts.retain(|_, secret| {
             has_dropped |= secret.dropped_until.is_some();
