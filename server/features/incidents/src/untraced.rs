@@ -50,9 +50,10 @@ pub(crate) fn of_token(worker: &Worker, record: &Record, session: &Session) -> R
     if token.kind != TokenKind::Wrapping {
         return Ok(None);
     }
-    let is_from_wrong_clock = token.created > worker.app.barrier.effective_now();
-    let is_before_block =
-        is_from_wrong_clock || record.progress.blocked_at.is_none_or(|blocked| token.created <= blocked);
+    let now = worker.app.barrier.effective_now();
+    // If only the link is dated in the future, the clock may have gone back before the block.
+    let precedes = |blocked| token.created <= blocked || (blocked..token.created).contains(&now);
+    let is_before_block = record.progress.blocked_at.is_none_or(precedes);
     let is_gap = token.lineage.is_empty() && has_creator(&token.path);
     let may_be_held = record.has_principal() && is_before_block && !is_gap;
     let may_be_copy = !record.lists.secrets.is_empty()
