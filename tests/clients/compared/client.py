@@ -135,11 +135,17 @@ def with_grpcio():
 
 
 def with_websockets():
+    import ssl
+
     from websockets import ConnectionClosed, InvalidStatus
     from websockets.sync.client import connect
 
     url = BASE.replace("http", "ws", 1)
     options = {"additional_headers": BEARER, "max_size": None, "open_timeout": None, "ping_interval": None}
+    if url.startswith("wss:"):
+        # Two threads of this client share the connection, and can lose the request while TLS 1.3's tickets arrive.
+        options["ssl"] = ssl.create_default_context()
+        options["ssl"].maximum_version = ssl.TLSVersion.TLSv1_2
     with connect(url + "/socket", subprotocols=["chat"], **options) as socket:
         yield socket.response.status_code, socket.response.headers.raw_items(), ""
         for message in ["", "Zoë", UPLOAD * 300, ["in ", "fragments"], "key", "close"]:
