@@ -7,8 +7,8 @@ use keyward_tests::replay::{Answer, Step, each_difference};
 use serde::Deserialize;
 use serde_json::Value;
 
-/// Members whose seconds count down.
-const REMAINING: [&str; 2] = [".ttl", ".lease_duration"];
+/// Members whose seconds depend on the moment of a call, which the servers get one after the other.
+const TIMED: [&str; 3] = [".ttl", ".lease_duration", ".last_renewal_time"];
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -81,7 +81,7 @@ pub(super) fn request_line(step: &Step) -> String {
     format!("{caller}{wrap} {} {}{body}", step.method, step.path)
 }
 
-/// One line for each difference. A remaining lifetime may differ by `age`, the time since the sequence began.
+/// One line for each difference. The [`TIMED`] members may differ by `age`, the time since the sequence began.
 pub(super) fn differences(vault: &Answer, keyward: &Answer, age: Duration) -> Vec<String> {
     if vault.status != keyward.status {
         return vec![format!("status: Vault {}, Keyward {}", show(vault), show(keyward))];
@@ -93,7 +93,7 @@ pub(super) fn differences(vault: &Answer, keyward: &Answer, age: Duration) -> Ve
         let ids = [ids_lacking(place, "Vault", vault, keyward), ids_lacking(place, "Keyward", keyward, vault)].concat();
         if !ids.is_empty() {
             lines.extend(ids);
-        } else if !(REMAINING.iter().any(|name| place.ends_with(name)) && seconds.is_some_and(is_close)) {
+        } else if !(TIMED.iter().any(|name| place.ends_with(name)) && seconds.is_some_and(is_close)) {
             let show = |value: Option<&Value>| value.map_or("nothing".to_owned(), Value::to_string);
             lines.push(format!("{place}: Vault {}, Keyward {}", show(vault), show(keyward)));
         }
@@ -187,6 +187,8 @@ mod tests {
             count(json!({"ttl": 600, "ids": ["${a}", "${b}"]}), json!({"ttl": 598, "ids": ["${b}", "${a}"]})),
             0
         );
+        assert_eq!(count(json!({"last_renewal_time": 1000}), json!({"last_renewal_time": 1001})), 0);
+        assert_eq!(count(json!({"last_renewal_time": 1000}), json!({"last_renewal_time": 1010})), 1);
         assert_eq!(count(json!({"ttl": 600, "num_uses": 2}), json!({"ttl": 590, "num_uses": 1})), 2);
         assert_eq!(count(json!({"ttl": 1, "keys": ["a", "b"]}), json!({"ttl": 0, "keys": ["b", "a"]})), 3);
         assert_eq!(count(json!({"entity_id": "${a}"}), json!({"entity_id": "${b}", "more": null})), 2);
