@@ -43,6 +43,7 @@ mod restore;
 mod rotation;
 mod rows;
 mod search;
+mod unmarked;
 mod visibility;
 mod walk;
 mod watch;

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 
 use super::{Caller, DB, HOUR, Team, uri, with_team};
 use crate::testing::people::{as_root, person, policy};
+use crate::testing::upgrade;
 
 async fn run_schedules(worker: &Worker) {
     for _ in 0..3 {
@@ -126,6 +127,36 @@ fn an_unverified_change_ends_the_deadline_but_is_never_done() {
             assert_eq!(secret["error"].to_string().contains("break-glass"), status == "due", "{secret}");
         }
     });
+}
+
+#[test]
+fn an_access_does_not_tell_whether_a_write_before_the_upgrade_repeated_its_value() {
+    for guess in ["hunter2", "wrong"] {
+        with_team(async |team| {
+            let Team { worker, alice, root, .. } = *team;
+            let id = team.approved(json!({})).await;
+            assert_eq!(alice.read(&id, DB).await, "read");
+            alice.step(&id, "close").await;
+            // An older format marks no value, like a write of this reader.
+            policy(worker, "job", r#"path "secret/data/*" { capabilities = ["read", "update"] }"#).await;
+            let token = person(worker, "job", &["job"], &[], false).await.token;
+            let write = async |password: &str| {
+                let data = json!({ "data": { "password": password, "user": "app" } });
+                assert_eq!(Caller(worker, &token).send("POST", "secret/data/prod/payments/db", &data).await.0, 200);
+            };
+            let rotation = async || root.get(&format!("break-glass/{id}")).await["secrets"][0]["rotation"].take();
+            write(guess).await;
+            team.clock.advance(60);
+            upgrade(worker).await;
+            assert_eq!(rotation().await, "unknown");
+            for password in ["a", "b", "c"] {
+                write(password).await;
+                assert_eq!(rotation().await, "done");
+            }
+            write(guess).await;
+            assert_eq!(rotation().await, "unknown");
+        });
+    }
 }
 
 #[test]

@@ -1,15 +1,10 @@
 //! Secrets with several keys: their ages, and edits during a rotation.
 
-use std::cell::RefCell;
-
-use keyward_core::audit::record::AuditContext;
-use keyward_core::formats;
-use keyward_model::Table;
 use keyward_rotation::schedules;
 use serde_json::{Value, json};
 
 use super::{Caller, DAY_S, URI, with_secret};
-use crate::testing::records;
+use crate::testing::{records, upgrade};
 
 impl Caller<'_> {
     async fn set_level(self, level: i64) {
@@ -18,14 +13,10 @@ impl Caller<'_> {
         self.write("app", data).await;
     }
 
-    /// Makes the existing versions date from before the format that marks blind values.
-    async fn upgrade(self) {
-        let audit = RefCell::new(AuditContext::for_server(&self.0.app.barrier));
-        let written = self.0.write(&audit, |draft| {
-            draft.remove(Table::Tenants, &[0; 16])?;
-            formats::require(draft, formats::VARIABLES)
-        });
-        written.await.unwrap();
+    /// Stores what an older format stores for any writer but root. Today only a reader's value is not marked.
+    async fn write_unmarked(self, value: Value) {
+        let token = self.token("editor", &[("data/app", "read"), ("data/app", "update")]).await;
+        Caller(self.0, &token).write("app", value).await;
     }
 
     async fn keys(self) -> Value {
@@ -241,15 +232,22 @@ fn a_key_that_a_writer_drops_and_adds_is_unverified_and_keeps_its_schedule() {
 
 #[test]
 fn a_writer_does_not_learn_whether_a_write_before_the_upgrade_repeated_a_value() {
-    for (guess, status) in [("old-value", "overdue"), ("wrong", "ok")] {
+    for (guess, status, right) in [
+        ("old-value", "overdue", r#"capabilities = ["patch"]"#),
+        ("old-value", "overdue", r#"capabilities = ["update"]"#),
+        ("old-value", "overdue", "capabilities = [\"update\"]\nrequired_parameters = [\"options\"]"),
+        ("wrong", "ok", r#"capabilities = ["patch"]"#),
+    ] {
         with_secret(async |root, clock| {
             clock.advance(200 * DAY_S);
-            root.write("app", json!({ "key": guess, "level": 0 })).await;
+            let token = root.token("writer", &[("subkeys/app", "read")]).await;
+            let policy =
+                format!(r#"path "secret/*" {{ capabilities = ["read"] }} path "secret/data/app" {{ {right} }}"#);
+            root.ok("POST", "sys/policies/acl/writer", json!({ "policy": policy })).await;
+            root.write_unmarked(json!({ "key": guess, "level": 0 })).await;
             let written = root.keys().await[1]["changed"].take();
             clock.advance(DAY_S);
-            root.upgrade().await;
-            let token =
-                root.token("writer", &[("subkeys/app", "read"), ("metadata/app", "read"), ("data/app", "patch")]).await;
+            upgrade(root.0).await;
             let auditor = root.token("auditor", &[("metadata/app", "read")]).await;
             let writer = Caller(root.0, &token);
             assert_eq!(writer.keys().await[0]["changed"], written);
@@ -264,6 +262,41 @@ fn a_writer_does_not_learn_whether_a_write_before_the_upgrade_repeated_a_value()
             root.write("app", json!({ "key": "new-value", "level": 0 })).await;
             assert_eq!(writer.keys().await[0]["exact"], true);
             assert_eq!(writer.get(schedule).await["secret"]["rotation_status"], "ok");
+        });
+    }
+}
+
+#[test]
+fn metrics_and_schedules_do_not_tell_whether_a_write_before_the_upgrade_repeated_a_value() {
+    // Whether root writes, the value, the counts of overdue and of maybe overdue secrets, and whether it rotates at once.
+    for (is_root, value, counts, is_rotated) in [
+        (false, json!({ "key": "old-value", "level": 0 }), (0, 1), false),
+        (false, json!({ "key": "wrong", "level": 0 }), (0, 1), false),
+        (false, json!({ "key": "old-value" }), (0, 0), false),
+        (false, json!({ "key": "wrong" }), (0, 0), false),
+        (true, json!({ "key": "old-value", "level": 0 }), (1, 0), true),
+        (true, json!({ "key": "new-value", "level": 0 }), (0, 0), false),
+    ] {
+        with_secret(async |root, clock| {
+            clock.advance(200 * DAY_S);
+            if is_root {
+                root.write("app", value.clone()).await;
+            } else {
+                root.write_unmarked(value.clone()).await;
+            }
+            clock.advance(DAY_S);
+            upgrade(root.0).await;
+            schedules::step(root.0).await.unwrap();
+            let census = schedules::census(&root.0.app);
+            assert_eq!((census.overdue[2], census.maybe_overdue), counts, "{value}");
+
+            root.ok("PUT", "rotations/schedule", json!({ "uri": URI, "interval": "30d", "keys": ["key"] })).await;
+            clock.advance(5 * DAY_S);
+            schedules::step(root.0).await.unwrap();
+            assert_eq!(root.read("").await != value, is_rotated, "{value}");
+            clock.advance(25 * DAY_S);
+            schedules::step(root.0).await.unwrap();
+            assert_ne!(root.read("").await, value);
         });
     }
 }

@@ -36,11 +36,17 @@ impl<'a> Caller<'a> {
 /// Identifies a token's client. Tokens without an entity are distinguished by a digest of their policies, so that
 /// metadata does not reveal policy names.
 pub fn client(token: &Token) -> Client {
-    if let Some(entity) = token.entity {
-        return Client::Entity(entity);
-    }
+    token.entity.map_or_else(|| client_with(token.policies.iter().map(String::as_str)), Client::Entity)
+}
+
+/// The client of root tokens.
+pub(super) fn root_client() -> Client {
+    client_with(["root"])
+}
+
+fn client_with<'a>(policies: impl IntoIterator<Item = &'a str>) -> Client {
     let mut digest = Sha256::new();
-    for policy in &token.policies {
+    for policy in policies {
         digest.update(policy.len().to_le_bytes());
         digest.update(policy);
     }

@@ -66,8 +66,8 @@ impl SecretStore {
         let keys = worker.app.barrier.keyring().ok()?;
         let found = rows::find(worker, &keys, operator.mount(), path, SecretRecord::decode_unattributed).ok()??;
         let ages = Self::key_ages(worker, operator, path, None).ok()?;
-        let is_blind =
-            ages.iter().any(|age| age.change.blind_version > number && key.is_none_or(|key| key == age.name));
+        let mut read = ages.iter().filter(|age| key.is_none_or(|key| key == age.name));
+        let is_blind = read.any(|age| age.change.blind_version > number || age.is_unmarked_after(number));
         if found.record.id != id || is_blind {
             return None;
         }

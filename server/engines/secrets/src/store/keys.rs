@@ -14,14 +14,15 @@ use keyward_core::formats;
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::Mount;
 use keyward_kv::keys::{KeyChange, is_kept, members};
-use keyward_kv::{Resolution, SecretRecord, Selector, Status};
-use keyward_model::{Id, SecretBytes, Timestamp};
+use keyward_kv::{Resolution, SecretRecord, Selector, Status, Version};
+use keyward_model::{Id, Timestamp};
 use keyward_policy::Operation;
 use keyward_providers::kv::RequestedVersion;
 use keyward_state::Draft;
 use keyward_wire::json::Raw;
 
 use super::leaked::{KeyDigests, Secrecy};
+use super::unmarked::{self, UnmarkedWrite};
 use super::{SecretStore, external, rows};
 
 /// One key of a current version.
@@ -33,6 +34,8 @@ pub struct KeyAge {
     pub change: KeyChange,
     /// Whether that is a period because the caller may not learn the time.
     pub is_concealed: bool,
+    /// The secret's last write that can be a guess without being marked as blind.
+    unmarked: Option<UnmarkedWrite>,
     /// Whether its value is null or the empty string.
     pub is_empty: bool,
     /// Whether it looks like a credential.
@@ -58,9 +61,23 @@ struct ReadNames(&'static [KvRoute]);
 const READ_NAMES: [ReadNames; 2] =
     [ReadNames(&[KvRoute::new(Operation::Read, "subkeys")]), ReadNames(&[KvRoute::new(Operation::Read, "data")])];
 
+impl KeyAge {
+    /// The change from which a schedule counts. Writers see its rotations, so it must not confirm a guess.
+    pub fn scheduled_from(&self) -> KeyChange {
+        let not_before_guess = |time: Timestamp| self.unmarked.map_or(time, |write| time.max(write.time));
+        let [earliest, latest] = [self.change.verified(), self.change.latest].map(not_before_guess);
+        KeyChange { earliest, latest, ..self.change }
+    }
+
+    /// Whether its value can be from an unmarked write after version `number`.
+    pub(super) fn is_unmarked_after(&self, number: u64) -> bool {
+        self.unmarked.is_some_and(|write| write.version > number && self.change.earliest <= write.time)
+    }
+}
+
 impl SecretStore {
-    /// The keys of the current version; none if it is damaged, or the data format has no ages. Ages that are shown
-    /// need their `viewer`.
+    /// The keys of the current version; none if it is damaged, or the data format has no ages. Without a `viewer`,
+    /// they are those that every caller may learn.
     ///
     /// # Errors
     /// Sealed, or a row cannot be read.
@@ -100,9 +117,22 @@ impl SecretStore {
         };
         let Some(current) = open(found.record.current_number()) else { return Ok(Some(true)) };
         let keys = Self::key_ages(worker, operator, path, None)?;
-        let blind = keys.iter().filter(|key| key.change.blind_version > number);
-        let blind: BTreeSet<_> = blind.map(|key| key.name.as_str()).collect();
         let mut current = members(current.expose());
+        let blind = keys.iter().filter(|key| key.change.blind_version > number);
+        let mut blind: BTreeSet<_> = blind.map(|key| key.name.as_str()).collect();
+        // Only a read after the upgrade has digests.
+        let may_precede_upgrade = found.record.version(number).is_some() || digests.is_empty();
+        let unmarked = keys.first().and_then(|key| key.unmarked);
+        if let Some(write) = unmarked.filter(|write| may_precede_upgrade && write.version > number) {
+            blind.extend(keys.iter().filter(|key| key.is_unmarked_after(number)).map(|key| key.name.as_str()));
+            // A rollback can have a new age. Restoring the guess and restoring the original must look alike.
+            let versions = found.record.stored_before(write.version + 1).take_while(|it| it.number >= number);
+            for former in versions.filter_map(|version| open(version.number)) {
+                let former = members(former.expose());
+                let names = keys.iter().map(|key| key.name.as_str());
+                blind.extend(names.filter(|name| is_kept(former.get(*name), current.get(*name))));
+            }
+        }
         current.retain(|name, _| !blind.contains(&**name));
         if let Some(earlier) = open(number) {
             if shares_a_credential(earlier.expose(), &current, only) {
@@ -118,8 +148,8 @@ impl SecretStore {
         }
         let later = found.record.versions.iter().find(|version| version.number > number);
         let is_old = |at: Timestamp| at <= seen && later.is_none_or(|version| at < version.created);
-        let kept: Vec<_> =
-            keys.iter().map(|key| (key.name.as_str(), key.secrecy, is_old(key.change.earliest))).collect();
+        let stays = |key: &KeyAge| !blind.contains(key.name.as_str()) && is_old(key.change.earliest);
+        let kept: Vec<_> = keys.iter().map(|key| (key.name.as_str(), key.secrecy, stays(key))).collect();
         if a_credential_stays(&kept, only) {
             return Ok(Some(true));
         }
@@ -234,47 +264,50 @@ fn ages(
     viewer: Option<(Authorizer<'_>, &Mount)>,
 ) -> Result<Vec<KeyAge>, Refusal> {
     let keyring = worker.app.barrier.keyring()?;
-    let found = rows::find(worker, &keyring, mount, path, SecretRecord::decode_unattributed)?;
+    let found = rows::find(worker, &keyring, mount, path, SecretRecord::decode)?;
     let Some(found) = found else { return Ok(Vec::new()) };
     let current = found.record.version(number.unwrap_or(found.record.current_number()));
     let Some(current) = current.filter(|version| version.status == Status::Current) else { return Ok(Vec::new()) };
     let Ok(value) = found.open(&keyring, current) else { return Ok(Vec::new()) };
     let compares = may_compare(worker)?;
-    let changes = found.record.key_changes(current, value.expose(), &mut |version| {
-        if compares { found.open(&keyring, version).ok() } else { None }
-    });
+    let mut open = |version: &Version| if compares { found.open(&keyring, version).ok() } else { None };
+    let changes = found.record.key_changes(current, value.expose(), &mut open);
     let ages = members(value.expose()).into_iter().zip(changes).map(|((name, value), change)| KeyAge {
         is_empty: matches!(value.text(), "null" | "\"\""),
         secrecy: Secrecy::of(&name, value),
         name: name.into_owned(),
         change,
         is_concealed: false,
+        unmarked: None,
     });
     let mut ages: Vec<_> = ages.collect();
     let record = &found.record;
     let upgraded = worker.tables()?.variables_since.filter(|upgraded| record.created < *upgraded);
-    let Some(((caller, mount), upgraded)) = viewer.zip(upgraded) else { return Ok(ages) };
-    let Some(written) = last_unmarked_write(record, upgraded) else { return Ok(ages) };
-    let may_read = rows::check_reason(&record.attributes, Reason::Disclose).is_ok()
-        && caller.could_read(mount, path, &ReadVariant::default(), None).unwrap_or(false);
-    // Only a writer knows a guess, and a token that only watches deadlines must see the true ones.
-    let write = Change::SetKey { key: String::new(), value: SecretBytes::new(Vec::new()), cas: None };
-    if may_read || !caller.permits_locally(mount, path, &write)? {
-        return Ok(ages);
-    }
+    let Some(upgraded) = upgraded else { return Ok(ages) };
+    let is_readable = rows::check_reason(&record.attributes, Reason::Disclose).is_ok();
+    let root_may_read = is_readable && !worker.needs_remote_permit();
+    let Some(write) = unmarked::last_write(record, upgraded, root_may_read) else { return Ok(ages) };
+    let write = UnmarkedWrite { time: write.time.min(current.created), ..write };
+    let is_single =
+        matches!(ages.as_slice(), [only] if unmarked::follows_single_key(record, current, &only.name, open));
+    let conceals = match viewer {
+        _ if is_single => false,
+        None => true,
+        // Only a writer knows a guess, and a token that only watches deadlines must see the true ones.
+        Some((caller, mount)) => {
+            let may_read =
+                is_readable && caller.could_read(mount, path, &ReadVariant::default(), None).unwrap_or(false);
+            !may_read && unmarked::may_guess(caller, mount, path, &ages)?
+        }
+    };
     for age in &mut ages {
-        age.is_concealed = age.change.earliest < upgraded;
-        age.change.conceal(record.created, written.min(current.created), upgraded);
+        age.unmarked = Some(write);
+        if conceals {
+            age.is_concealed = age.change.earliest < upgraded;
+            age.change.conceal(record.created, write.time, upgraded);
+        }
     }
     Ok(ages)
-}
-
-/// The latest possible time of the last write before `upgraded`; `None` if at most one version is that old, so that no
-/// guess can be among them.
-fn last_unmarked_write(record: &SecretRecord, upgraded: Timestamp) -> Option<Timestamp> {
-    let first_marked = record.versions.iter().find(|version| version.created >= upgraded);
-    let last = first_marked.map_or(record.newest, |version| version.number - 1);
-    (last > 1).then(|| record.version(last).map_or(upgraded, |version| version.created))
 }
 
 impl SecretOperation for ReadNames {

@@ -84,6 +84,8 @@ pub(super) struct Assessment {
     pub(super) has_rotation: bool,
     /// It is past its deadline, or its rotation is.
     pub(super) is_overdue: bool,
+    /// It is not, but would be if a concealed age were the greatest possible one.
+    pub(super) may_be_overdue: bool,
     /// Its schedule has no retry left, or may not rotate it.
     pub(super) is_given_up: bool,
     /// It has reached its maximum age.
@@ -286,9 +288,10 @@ impl<'a> Assessor<'a> {
         let OldestKeys { scheduled, credential: oldest, overdue_from, is_unverified } =
             OldestKeys::of(keys, named, current.created, rotation.as_ref());
         let changed = oldest.as_ref().map_or(current.created, |key| key.change.earliest);
-        // A short maximum age would mean little with the grace period of a long one.
         let expires = changed.plus_seconds(max_age_s);
-        let deadline = overdue_from.plus_seconds(max_age_s).plus_seconds(grace_s.min(max_age_s / 10));
+        // A short maximum age would mean little with the grace period of a long one.
+        let grace_s = grace_s.min(max_age_s / 10);
+        let deadline = overdue_from.plus_seconds(max_age_s).plus_seconds(grace_s);
         let exposures = if self.has_exposed && stored.exposure {
             exposed::remaining(worker, operator(mount.id), path, record.id)?
         } else {
@@ -361,6 +364,7 @@ impl<'a> Assessor<'a> {
             status,
             has_rotation,
             is_overdue,
+            may_be_overdue: !is_overdue && now > expires.plus_seconds(grace_s),
             is_given_up,
             is_stale: now >= expires,
             is_exposed: exposed_at.is_some(),

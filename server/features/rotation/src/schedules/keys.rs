@@ -30,15 +30,14 @@ impl OldestKeys {
                 key.change.earliest = key.change.earliest.max(promoted).min(key.change.latest);
             }
         }
-        let verified = |key: &KeyAge| KeyChange { earliest: key.change.verified(), ..key.change };
-        let own = keys.iter().filter(|key| scheduled.contains(&key.name)).map(verified);
+        let own = keys.iter().filter(|key| scheduled.contains(&key.name)).map(KeyAge::scheduled_from);
         let own = own.min_by_key(|change| change.earliest);
         // A setting that never changes must not make its secret overdue for good.
         let has_credential = own.is_some() || keys.iter().any(|key| key.secrecy == Secrecy::Credential);
         let least = if has_credential { Secrecy::Credential } else { Secrecy::Unknown };
         keys.retain(|key| key.secrecy >= least || scheduled.contains(&key.name));
         let is_unverified = keys.iter().any(|key| key.change.unverified_since.is_some());
-        let older = keys.iter().map(verified).filter(|change| change.earliest < written);
+        let older = keys.iter().map(KeyAge::scheduled_from).filter(|change| change.earliest < written);
         let change = own.or_else(|| older.min_by_key(|change| change.earliest));
         keys.retain(|key| key.change.earliest < written);
         let times = keys.iter().map(|key| if key.is_concealed { key.change.latest } else { key.change.earliest });

@@ -126,6 +126,10 @@ impl KeyDigests {
     pub(in crate::store) fn contains(&self, name: &str, value: Raw<'_>) -> bool {
         key_digest(name, value).is_some_and(|digest| self.0.contains(&digest))
     }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
 }
 
 impl std::fmt::Debug for KeyDigests {
