@@ -396,7 +396,8 @@ async fn slow_learner_does_not_hold_a_log_that_is_over_its_limit() {
     cluster.running[&2].disk.release();
     let last = cluster.write().await;
     cluster.assert_converged(last).await;
-    assert_eq!(cluster.running[&2].observer.replaced.load(Ordering::SeqCst), 1, "the log did not wait for it");
+    // If a transfer starts before the last write, the log can pass its limit again, and a second one follows.
+    assert_ne!(cluster.running[&2].observer.replaced.load(Ordering::SeqCst), 0, "the log waited for it");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
