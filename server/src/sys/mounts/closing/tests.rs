@@ -62,7 +62,8 @@ fn interrupted_upgrade_is_resumed() {
         assert_eq!(Closing::of(&mount(worker)).step(worker, &facts).await.unwrap(), StepResult::Continue);
         assert_eq!(count(worker), [600 - LEAVES_PER_COMMAND as u64, 256, 256, 28]);
         // A new runner has only the stored rows, as after a restart.
-        Runner::new(&WORKFLOW).turn(worker).await.unwrap();
+        let mut runner = Runner::new(&WORKFLOW);
+        while runner.round(worker).await.unwrap() == StepResult::Continue {}
         assert_eq!(count(worker), [0, 600, 600, 28]);
         for number in [0, 1, 255, 256, 599] {
             let path = format!("m/data/f{}/g{}/{number}", number % 7, number % 3);
