@@ -397,7 +397,8 @@ async fn slow_learner_does_not_hold_a_log_that_is_over_its_limit() {
     let last = cluster.write().await;
     cluster.assert_converged(last).await;
     // If a transfer starts before the last write, the log can pass its limit again, and a second one follows.
-    assert_ne!(cluster.running[&2].observer.replaced.load(Ordering::SeqCst), 0, "the log waited for it");
+    let snapshots = cluster.running[&2].observer.replaced.load(Ordering::SeqCst);
+    assert!((1..=2).contains(&snapshots), "it installed {snapshots} snapshots");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
