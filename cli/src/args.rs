@@ -247,7 +247,7 @@ pub(crate) enum Command {
     /// Run a server with fixed responses, as the baseline for `bench`
     #[command(hide = true)]
     BenchResponder(bench::responder::Arguments),
-    /// Print the current token or the trusted CA certificate
+    /// Print the project's variables, the current token or the trusted CA certificate
     #[command(subcommand)]
     Print(print::Command),
     /// Show the server's help for an API path
@@ -265,6 +265,7 @@ const READS: &[&str] = &[
     "check",
     "diff",
     "doctor",
+    "env",
     "erasure",
     "explain",
     "export",

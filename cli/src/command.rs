@@ -114,6 +114,7 @@ pub(crate) fn run(session: &mut Session, command: Command) -> Result<(), CliErro
             | Command::Read(_)
             | Command::Kv(kv::Command::Get(_) | kv::Command::Put(_) | kv::Command::Patch(_))
     );
+    session.choose_auto_login(&command)?;
     let purpose = purpose(&command);
     if let Some(purpose) = purpose {
         let project = project::server(session, None);
@@ -145,8 +146,11 @@ fn dispatch(session: &mut Session, command: Command) -> Result<(), CliError> {
     if session.is_csv() && !matches!(command, Command::Report(_)) {
         return Err(CliError::Usage("only `keyward report` has the format csv: use table, json or yaml".into()));
     }
-    if session.is_env() && !matches!(command, Command::Kv(kv::Command::Get(_))) {
-        return Err(CliError::Usage("only `keyward kv get` has the format env: use table, json or yaml".into()));
+    if session.is_env() && !matches!(command, Command::Kv(kv::Command::Get(_)) | Command::Print(print::Command::Env(_)))
+    {
+        return Err(CliError::Usage(
+            "only `keyward kv get` and `print env` have the format env: use table, json or yaml".into(),
+        ));
     }
     if matches!(command, Command::Status(_)) {
         session.note_other_node();

@@ -88,12 +88,22 @@ impl Environment {
             return None;
         }
 
-        let variable = self.program.prefixes().iter().find_map(|prefix| {
-            let origin = format!("{prefix}{name}");
-            let value = self.variables.get(&origin).map(|value| pasted(value)).filter(|value| !value.is_empty())?;
-            Some(Setting { value: value.to_owned(), origin })
-        });
-        variable.or_else(|| self.fallbacks.get(name).cloned())
+        for prefix in self.program.prefixes() {
+            if let Some(found) = self.exactly(&format!("{prefix}{name}")) {
+                return Some(found);
+            }
+            // The two are one setting, so a leftover `VAULT_CACERT` does not override `KEYWARD_CACERT_BYTES`.
+            if name == "CACERT" && self.exactly(&format!("{prefix}CACERT_BYTES")).is_some() {
+                break;
+            }
+        }
+        self.fallbacks.get(name).cloned()
+    }
+
+    /// Like [`Environment::find`], for a name with its prefix.
+    pub(crate) fn exactly(&self, name: &str) -> Option<Setting> {
+        let value = pasted(self.variables.get(name)?);
+        (!value.is_empty()).then(|| Setting { value: value.to_owned(), origin: name.to_owned() })
     }
 
     /// Sets the value that [`Environment::find`] returns when no variable is set.

@@ -18,6 +18,8 @@ use crate::program::Program;
 pub(crate) const PROJECT_FILE: &str = "keyward.env";
 /// The personal overrides.
 pub(crate) const LOCAL_FILE: &str = "keyward.local.env";
+/// Chooses the environment unless a flag does.
+pub(crate) const ENVIRONMENT_VARIABLE: &str = "KEYWARD_ENVIRONMENT";
 /// The mode bits of a directory like `/tmp`: sticky, and writable by everyone.
 const SHARED: u32 = 0o1002;
 
@@ -43,8 +45,12 @@ impl Files {
         self.each(|text| project.read_settings(text))?;
         project.choose(environment).map_err(CliError::Usage)?;
         // The variable may be set for another project, so it leaves one without environments alone.
-        let variable = session.env.find("ENVIRONMENT").filter(|found| found.origin == "KEYWARD_ENVIRONMENT");
-        if let Some(found) = variable.filter(|_| environment.is_none() && project.environment.is_some()) {
+        let has_environments =
+            project.environment.is_some() || self.0.iter().any(|(_, text)| Project::needs_environment(text));
+        if environment.is_none()
+            && has_environments
+            && let Some(found) = session.env.exactly(ENVIRONMENT_VARIABLE)
+        {
             project.choose(Some(&found.value)).map_err(CliError::Usage)?;
         }
         Ok(project)
@@ -70,10 +76,15 @@ pub(crate) fn server(session: &Session, environment: Option<&str>) -> Result<Opt
     if session.env.program() != Program::Keyward || session.named_address().is_some() {
         return Ok(None);
     }
-    let mut names = find().unwrap_or_default();
-    names.retain(|name| Path::new(name).is_file());
-    let Ok(files) = Files::read(&names) else { return Ok(None) };
+    let Some(files) = nearest() else { return Ok(None) };
     Ok(files.settings(session, environment)?.server().map(str::to_owned))
+}
+
+/// The project's files, if there are any and they can be read.
+pub(crate) fn nearest() -> Option<Files> {
+    let mut names = find().ok()?;
+    names.retain(|name| Path::new(name).is_file());
+    Files::read(&names).ok().filter(|files| !files.0.is_empty())
 }
 
 /// The project file in the current directory or in the nearest one above it, and the overrides beside it.

@@ -7,6 +7,7 @@ mod lookup;
 
 use clap::ArgMatches;
 use keyward_api::mounts::MOUNT_LOOKUP;
+use keyward_model::secret_uri::Pointer;
 
 use self::lookup::Lookup;
 use crate::command::{Session, trim};
@@ -68,11 +69,14 @@ const AFTER_FAILURE: &[Row] = &[
     (&["access request"], "name", Kind::Secret),
     (&["egress allow", "watch"], "name", Kind::Mount),
     (&["setup"], "secrets", Kind::Secret),
-    (&["run"], "uses", Kind::Mapping),
     (&["exec http", "exec sql"], "secret", Kind::Mapping),
     (&["auth tune"], "path", Kind::AuthMount),
     (&["read"], "path", Kind::Route),
 ];
+
+/// These commands take `SECRET#KEY`.
+const WITH_KEYS: [&str; 6] =
+    ["kv get", "grant create", "access request", "authz who-can", "authz explain", "rotate start"];
 
 /// The names on a command line.
 #[derive(Debug, Default)]
@@ -105,8 +109,19 @@ impl Names {
                 Kind::Lease if values("prefix") == ["true"] => Kind::LeasePrefix,
                 _ => kind,
             };
-            for value in values(id) {
-                names.add(kind, &mount, &value);
+            let given = values(id);
+            for value in &given {
+                if !WITH_KEYS.contains(&command) || kind == Kind::PolicyList {
+                    names.add(kind, &mount, value);
+                    continue;
+                }
+
+                let pointer = Pointer::split(value);
+                names.add(kind, &mount, pointer.name);
+                // Each key is looked for in all secrets.
+                if given.len() == 1 {
+                    names.keys.extend(pointer.key.map(str::to_owned));
+                }
             }
         }
         names
@@ -128,7 +143,7 @@ impl Names {
                 }
             }
             Kind::Mapping => {
-                let name = value.split(['#', '?']).next().unwrap_or_default();
+                let name = Pointer::split(value).name;
                 self.add(Kind::Secret, mount, name.split_once('=').map_or(name, |(_, name)| name));
             }
             // URIs, and the ids of decisions, rotations and audit references.
@@ -179,6 +194,11 @@ pub(crate) fn explained(
         false => error.explain().trim_start_matches("error: ").replace("\n  ", "\n"),
     };
     Err(CliError::Absent(causes.join("\n  "), Some(details)))
+}
+
+/// Whether the caller may read the secret of `path#key`, but none that has this whole text as its name.
+pub(crate) fn reads_only_pointer(session: &Session, text: &str) -> bool {
+    Lookup::start(session).and_then(|lookup| lookup.reads_only_pointer(text)) == Some(true)
 }
 
 fn missing(session: &Session) -> Vec<String> {

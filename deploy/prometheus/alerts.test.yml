@@ -264,6 +264,32 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'keyward_backup_unrestorable{job="keyward", instance="node1"}', values: 0x10 1x10}
+    alert_rule_test:
+      - {alertname: KeywardBackupUnrestorable, eval_time: 12m, exp_alerts: []}
+      - alertname: KeywardBackupUnrestorable
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {job: keyward, severity: critical}
+            exp_annotations:
+              summary: a restore of keyward would not bring everything back; keyward status shows why
+              runbook: docs/operate/backup.md#when-a-backup-fails
+
+  - interval: 1m
+    input_series:
+      - {series: 'keyward_backup_unverified{job="keyward", instance="node1"}', values: 0x10 1x35}
+    alert_rule_test:
+      - {alertname: KeywardBackupUnverified, eval_time: 12m, exp_alerts: []}
+      - alertname: KeywardBackupUnverified
+        eval_time: 45m
+        exp_alerts:
+          - exp_labels: {job: keyward, severity: warning}
+            exp_annotations:
+              summary: the backups of keyward are not verified; keyward status shows why
+              runbook: docs/operate/backup.md#when-a-backup-fails
+
+  - interval: 1m
+    input_series:
       - {series: 'keyward_backup_overdue{job="keyward", instance="node1"}', values: 0x10 1x10}
     alert_rule_test:
       - {alertname: KeywardBackupOverdue, eval_time: 10m, exp_alerts: []}
@@ -914,16 +940,3 @@ tests:
             exp_annotations:
               summary: the disk of node1 will be full within a week
               runbook: docs/operate/incidents.md#a-disk-is-full
-
-  - interval: 1m
-    input_series:
-      - {series: 'keyward_rotation_maybe_overdue{job="keyward", instance="node1"}', values: 0x10 2x70}
-    alert_rule_test:
-      - {alertname: KeywardRotationMaybeOverdue, eval_time: 1h, exp_alerts: []}
-      - alertname: KeywardRotationMaybeOverdue
-        eval_time: 1h15m
-        exp_alerts:
-          - exp_labels: {job: keyward, severity: warning}
-            exp_annotations:
-              summary: keyward may have overdue secrets; `keyward rotate overdue` lists those that are
-              runbook: docs/reference/secrets.md#writes-of-older-releases

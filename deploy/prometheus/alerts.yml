@@ -212,6 +212,22 @@ groups:
           summary: "the loss of all nodes of {{ $labels.job }} would cost the writes of {{ $value }} seconds"
           runbook: docs/operate/backup.md#when-a-backup-fails
 
+      - alert: KeywardBackupUnrestorable
+        expr: max by (job) (keyward_backup_unrestorable) == 1
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "a restore of {{ $labels.job }} would not bring everything back; keyward status shows why"
+          runbook: docs/operate/backup.md#when-a-backup-fails
+
+      - alert: KeywardBackupUnverified
+        expr: max by (job) (keyward_backup_unverified) == 1
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "the backups of {{ $labels.job }} are not verified; keyward status shows why"
+          runbook: docs/operate/backup.md#when-a-backup-fails
+
       - alert: KeywardBackupNeedsOldKeys
         expr: max by (job) (keyward_backup_needs_old_keys) == 1
         for: 5m
@@ -282,14 +298,6 @@ groups:
         annotations:
           summary: "{{ $labels.job }} has had overdue secrets for a day"
           runbook: docs/reference/rotation.md#deadlines
-
-      - alert: KeywardRotationMaybeOverdue
-        expr: max by (job) (keyward_rotation_maybe_overdue) > 0
-        for: 1h
-        labels: {severity: warning}
-        annotations:
-          summary: "{{ $labels.job }} may have overdue secrets; `keyward rotate overdue` lists those that are"
-          runbook: docs/reference/secrets.md#writes-of-older-releases
 
       - alert: KeywardRotationFailed
         expr: sum by (job) (increase(keyward_rotation_failures_total{classification=~"3|4"}[1h])) > 0

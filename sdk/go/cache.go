@@ -245,7 +245,12 @@ func (c *cache) maintain() time.Duration {
 	now, wait := c.client.now(), forever
 	for _, e := range c.entries {
 		if !e.inUse() && now.since(e.lastRead()) >= idleMax {
-			c.remove(e)
+			// The application may still use the version that it got, so reports go on naming it.
+			if e.returned.Load() == 0 {
+				c.remove(e)
+			} else if e.value.Load() != nil {
+				c.setValue(e, nil)
+			}
 			continue
 		}
 		if v := e.value.Load(); v != nil && v.bound > 0 && now.since(v.sent) >= v.bound {

@@ -200,7 +200,7 @@ func TestInvalidateSharesOneRequestAndKeepsTheEntry(t *testing.T) {
 	})
 }
 
-func TestEntriesAreBoundedAndDroppedWhenIdle(t *testing.T) {
+func TestEntriesAreBoundedAndOnlyReportedWhenIdle(t *testing.T) {
 	scenario(t, func(f *fake) {
 		for i := range entriesMax + 10 {
 			_, err := f.client.Get(f.Context(), fmt.Sprint("secret/", i))
@@ -213,7 +213,11 @@ func TestEntriesAreBoundedAndDroppedWhenIdle(t *testing.T) {
 		equal(f, len(f.sent(readPath)), entriesMax+10+backgroundMax)
 		f.wall.Add(int64(time.Hour))
 		time.Sleep(6 * time.Second)
-		equal(f, len(f.client.cache.holds()), 0)
+		equal(f, len(f.client.cache.holds()), entriesMax)
+
+		reads := len(f.sent(readPath))
+		time.Sleep(20 * time.Second)
+		equal(f, len(f.sent(readPath)), reads)
 	})
 }
 

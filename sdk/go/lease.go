@@ -32,15 +32,17 @@ type Lease struct {
 	pause       deadline // after a failure
 }
 
-// An account's members, except the first three, are guarded by the lease's mutex.
+// An account's members, except the first four, are guarded by the lease's mutex.
 type account struct {
 	id     string
 	secret Secret
-	holder *token // the server revokes the account when this token ends
+	holder *token        // the server revokes the account when this token ends
+	ttl    time.Duration // with which it was issued
 
 	end, due  deadline
 	renewable bool
 	isRevoked bool
+	doubted   time.Time // when a caller first saw that its token has expired
 }
 
 type replacement struct {
@@ -95,6 +97,7 @@ func (c *Client) Lease(ctx context.Context, role string) (*Lease, error) {
 // Credentials returns the current account; the method is a [CredentialsFunc].
 // In an outage it does so until the account expires. After that, or after a revocation, it waits for a new one.
 func (l *Lease) Credentials(ctx context.Context) (username, password string, err error) {
+	l.awaitSuccessor(ctx)
 	for range readsMin {
 		secret, r, err := l.current()
 		if err != nil {
@@ -146,16 +149,38 @@ func (c *Client) wasRevoked(id string) bool {
 	return slices.Contains(c.revokedIDs, id)
 }
 
+// awaitSuccessor waits briefly for a replacement if the account's token has expired. Only a running server drops
+// such an account, so without an answer it is served again.
+func (l *Lease) awaitSuccessor(ctx context.Context) {
+	l.mu.Lock()
+	a := l.account
+	isHeld, _ := l.client.session.state(a.holder)
+	if !isHeld && a.doubted.IsZero() {
+		a.doubted = time.Now()
+	}
+	limit := a.doubted.Add(staleWait)
+	if isHeld || l.life.Err() != nil || time.Now().After(limit) || !l.pause.reached(l.client.now()) {
+		l.mu.Unlock()
+		return
+	}
+	r := l.replace()
+	l.mu.Unlock()
+
+	ctx, cancel := context.WithDeadline(ctx, limit)
+	defer cancel()
+	l.client.await(ctx, r.done)
+}
+
 // current returns a live account, or the replacement to wait for.
 func (l *Lease) current() (Secret, *replacement, *Error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	now := l.client.now()
-	isHeld, _ := l.client.session.state(l.account.holder)
+	isRefused := l.client.session.snapshot(l.account.holder).rejected
 	switch a := l.account; {
 	case l.life.Err() != nil:
 		return Secret{}, nil, configError("the lease is closed")
-	case isHeld && !a.isRevoked && !a.end.reached(now):
+	case !isRefused && !a.isRevoked && !a.end.reached(now):
 		return a.secret, nil, nil
 	case l.replacement == nil && !l.pause.reached(now) && !l.failure.transient():
 		return Secret{}, nil, l.failure
@@ -179,6 +204,8 @@ func (l *Lease) replace() *replacement {
 		defer l.mu.Unlock()
 		if r.err, l.replacement = err, nil; err == nil {
 			l.account, a.isRevoked = a, l.client.wasRevoked(a.id)
+		} else if isHeld, _ := l.client.session.state(l.account.holder); !isHeld && !err.transient() {
+			l.account.end = deadline{}
 		}
 		l.noteResult(err)
 		l.changed.notify()
@@ -202,6 +229,7 @@ func (l *Lease) issue(ctx context.Context) (*account, *Error) {
 		return nil, err
 	}
 	a := &account{id: response.ID, secret: Secret{content: response.content(reference{base: l.uri})}, holder: done.token}
+	a.ttl = seconds(response.TTL)
 	l.schedule(a, &response.leaseResponse, done.sent)
 	return a, nil
 }
@@ -211,6 +239,10 @@ func (l *Lease) schedule(a *account, r *leaseResponse, sent instant) {
 	a.end = deadline{sent, max(seconds(r.TTL), accountTTLMin)}
 	a.due = l.client.renewal(a.end)
 	a.renewable = r.Renewable && (r.MaxExpiresAt.IsZero() || r.MaxExpiresAt.After(r.ExpiresAt))
+	if !a.renewable {
+		// The last term can be short, and connections need time to leave the account.
+		a.due.after = max(0, min(a.due.after, a.end.after-a.ttl/3))
+	}
 }
 
 func (l *Lease) noteResult(err *Error) {

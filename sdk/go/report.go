@@ -86,6 +86,10 @@ func (c *cache) holds() []held {
 	c.mu.Lock()
 	holds := make([]held, 0, len(c.entries))
 	for _, e := range c.entries {
+		// A verifier accepts the old version, but does not need it.
+		if e.ref.alias() == "previous-or-current" {
+			continue
+		}
 		if v := e.value.Load(); v != nil && v.content.version > 0 {
 			holds = append(holds, held{e.ref.base, int64(v.content.version)})
 		}

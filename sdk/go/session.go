@@ -103,6 +103,12 @@ func (s *session) state(t *token) (alive, current bool) {
 	return t.usable(s.client.now()), t == s.current
 }
 
+func (s *session) snapshot(t *token) token {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return *t
+}
+
 func (s *session) latest() *token {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -359,5 +365,9 @@ func (s *session) renew(t *token) *Error {
 		isCutShort = isCutShort && (ttl-t.end.left(done.sent)).Abs() < endTolerance
 	}
 	s.schedule(t, deadline{done.sent, ttl}, response.Auth.Renewable && !isCutShort)
+	if isCutShort {
+		// Connections need the remaining time to leave the accounts that end with this token.
+		t.due = deadline{}
+	}
 	return nil
 }

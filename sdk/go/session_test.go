@@ -24,7 +24,7 @@ func TestTokenIsRenewedThroughAFailureAndReplacedBeforeItsEnd(t *testing.T) {
 		equal(f, len(f.sent(renewPath)), 0)
 		time.Sleep(2 * time.Second)
 		equal(f, len(f.sent(renewPath)), 2)
-		time.Sleep(25 * time.Second)
+		time.Sleep(19 * time.Second)
 		equal(f, len(f.sent(loginPath)), 1)
 		time.Sleep(time.Second)
 		equal(f, len(f.sent(loginPath)), 2)

@@ -135,6 +135,7 @@ func (s *stream) apply(event serverEvent, t *token) {
 	var change struct {
 		Type, URI, Alias string
 		Version          int
+		Revalidate       bool
 		LeaseID          string `json:"lease_id"`
 	}
 	if event.data != "" && json.Unmarshal([]byte(event.data), &change) != nil {
@@ -155,10 +156,12 @@ func (s *stream) apply(event serverEvent, t *token) {
 		cache.purge(func(ref reference) bool { return ofSecret(ref) && follows(ref.alias(), change.Alias) })
 	case "version_created":
 		cache.expire(func(ref reference) bool { return ofSecret(ref) && ref.alias() != "" })
-	case "rights_changed":
-		cache.purge(func(ref reference) bool { return change.URI == "" || ofSecret(ref) })
-	case "policy_activated":
-		cache.purge(everything)
+	case "rights_changed", "policy_activated":
+		if change.Revalidate {
+			cache.expire(everything)
+		} else {
+			cache.purge(func(ref reference) bool { return change.URI == "" || ofSecret(ref) })
+		}
 	case "token_revoked":
 		s.client.session.reject(t, &Error{Kind: ErrUnauthenticated, message: "the token was revoked"})
 		cache.purge(everything)
@@ -174,7 +177,7 @@ func (s *stream) apply(event serverEvent, t *token) {
 
 // follows reports whether alias changes when moved does. An event without an alias may mean any.
 func follows(alias, moved string) bool {
-	if alias == "next-or-current" && (moved == "next" || moved == "current") {
+	if (alias == "next-or-current" || alias == "previous-or-current") && (moved == "current" || alias == moved+"-or-current") {
 		return true
 	}
 	return alias != "" && (moved == "" || alias == moved || alias == "previous" && moved == "current")

@@ -106,6 +106,7 @@ pub static REGISTRY: Registry = Registry {
         hand_over::CONFIRM,
         keyward_cluster::key_services::members::ASK,
         status::REPORT_BACKUP,
+        keyward_backup::verdict::VERIFY,
         keyward_backup::destructions::erasure::LOG_AGE,
         keyward_usage::READERS,
         keyward_usage::READS,

@@ -65,6 +65,7 @@ pub static ENGINE: Engine = Engine {
         notifications::ENDPOINTS,
         keyward_grants::access::ENDPOINTS,
         keyward_rotation::hooks::ENDPOINTS,
+        keyward_secrets::store::credentials::ENDPOINTS,
         keyward_execute::rules::ENDPOINTS,
         catalog::ENDPOINTS,
         engines::ENDPOINTS,

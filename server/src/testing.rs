@@ -3,7 +3,6 @@
 mod credentials;
 pub(crate) mod people;
 
-use std::cell::RefCell;
 use std::io::BufRead as _;
 use std::net::{IpAddr, Ipv4Addr};
 use std::rc::Rc;
@@ -11,9 +10,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, header};
-use keyward_core::audit::record::AuditContext;
 use keyward_core::audit::write_recorder::WriteRecorder;
-use keyward_core::formats;
 use keyward_core::pipeline::pep;
 use keyward_core::pipeline::registry::Registry;
 use keyward_core::pipeline::route::Route;
@@ -196,14 +193,4 @@ fn written_part(path: std::path::PathBuf) -> String {
     std::io::BufReader::new(std::fs::File::open(path).unwrap()).read_until(0, &mut bytes).unwrap();
     bytes.pop_if(|last| *last == 0);
     String::from_utf8(bytes).unwrap()
-}
-
-/// Makes the existing versions date from before the format that marks blind values.
-pub(crate) async fn upgrade(worker: &Worker) {
-    let audit = RefCell::new(AuditContext::for_server(&worker.app.barrier));
-    let written = worker.write(&audit, |draft| {
-        draft.remove(Table::Tenants, &[0; 16])?;
-        formats::require(draft, formats::VARIABLES)
-    });
-    written.await.unwrap();
 }

@@ -264,6 +264,21 @@ describe('secrets', () => {
     assert.deepEqual((await stored(name)).data, { ...value, port: 6432, pem: 'one\r\nthree\r\n', note: 'written meanwhile' });
   });
 
+  it('of a long list have buttons only in the row in use', async (t) => {
+    const data = Object.fromEntries(Array.from({ length: 44 }, (_, number) => [`NAME_${number}`, 'value']));
+    await root.post('secret/data/dev/long', { data });
+    const visitor = await visit(t);
+    await visitor.useToken(server.rootToken);
+    await visitor.open(link('secret', { path: 'secret/dev/long' }));
+    const buttons = visitor.main.locator('.masked .actions > *');
+    const shown = () => buttons.evaluateAll((all) => all.filter((one) => one.checkVisibility({ opacityProperty: true })).map((one) => one.textContent));
+    assert.deepEqual(await shown(), []);
+
+    await visitor.main.getByRole('rowheader', { name: 'NAME_10' }).click();
+    assert.deepEqual(await shown(), ['Reveal NAME_10', 'Copy NAME_10', 'Edit NAME_10', 'Rotate NAME_10']);
+    await visitor.inspect('many-variables');
+  });
+
   it('reach the browser only on Reveal and Copy, which are recorded', async (t) => {
     const [name, value, other] = ['dev/shop/canary', 'revealed-7f3a9c1e', 'hidden-52d8b604'];
     await write(name, { password: value, key: other });
@@ -380,7 +395,7 @@ describe('login', () => {
     // Each code works once, and the server accepts that of the next period.
     await visitor.field(/^Code/).fill(totp(key, 1));
     await visitor.submit('Log in');
-    assert.equal(visitor.link, 'today');
+    assert.equal(visitor.link, 'secrets');
     await visitor.page.getByRole('banner').getByText('support-agent').waitFor();
   });
 
@@ -395,6 +410,10 @@ describe('login', () => {
     const visitor = await visit(t);
     visitor.sites.push(`${provider.site}/`);
     await visitor.open('policies');
+    assert.deepEqual(await visitor.main.locator('.tabs a').allInnerTexts(), ['Password', 'Token']);
+    await visitor.inspect('login');
+    assert.match(await visitor.text(), /keyward login -method=userpass username=NAME 'https?:\S+\/ui\/login/);
+    await visitor.follow('Other login methods');
     await visitor.follow('Single sign-on');
     await visitor.submit('Continue to the provider');
     await visitor.main.getByRole('link', { name: 'Agree' }).click();

@@ -154,7 +154,8 @@ it('keeps an invitation through a preview and a typing error, and takes it once'
   await guest.field(/^Code/).fill(totp(await guest.page.locator('#key').innerText(), 1));
   await guest.press('Confirm');
   await guest.follow('Done');
-  await guest.inspect('today-of-a-developer');
+  assert.match(guest.link, /^secrets/);
+  await guest.inspect('first-page-of-a-developer');
   await openInvitation(guest, invitations.ann);
   await guest.shows('was used');
 });

@@ -133,7 +133,7 @@ const times = (count, action) => Promise.all(Array.from({ length: count }, actio
 /** Creates policies, users, bots, groups and rules. Returns the token of a login for each user and bot. */
 async function addPrincipals(root, anonymous) {
   await each(Object.entries(POLICIES), ([name, paths]) => root.put(`sys/policies/acl/${name}`, { policy: paths.join('\n') }));
-  await root.post('sys/auth/userpass', { type: 'userpass', description: 'Staff' });
+  await root.post('sys/auth/userpass', { type: 'userpass', description: 'Staff', config: { listing_visibility: 'unauth' } });
   await root.post('sys/auth/approle', { type: 'approle', description: 'Services and pipelines' });
   const tokens = {};
   const entities = {};

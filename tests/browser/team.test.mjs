@@ -313,7 +313,7 @@ it('contains a stolen token, and closes the incident once the secret is replaced
   await inspect('incident-plan');
   await admin.confirm('Carry out');
   assert.equal(await read(), 403);
-  await admin.shows('needs its owner');
+  await admin.shows('needs its owner', 'secret/leaked#key');
   await inspect('incident', { always: true });
   await root.post('secret/data/leaked', { data: { key: 'second' } });
   await reloadUntil(async () => (await admin.main.locator('[name="force"]').count()) === 0);

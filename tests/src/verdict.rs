@@ -3,6 +3,7 @@
 //! A [`History`] lets a principal and a colleague act at random, contains the principal, and follows the advice.
 //!
 //! - After `clean`, nothing that the principal had works, and no value that it knew is served or can be rolled back to.
+//! - No setting is listed, and no secret that the principal has not touched.
 //! - The colleague and the services still work, except for what the plan named.
 //! - `clean` is reached without force, unless audit records were lost.
 

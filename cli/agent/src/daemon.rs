@@ -61,7 +61,7 @@ impl Agent {
                 spawn(&state, events::listen);
                 spawn(&state, send_reports);
             }
-            spawn(&state, move |state| token::run(state, auth, &login_client, &inboxes.token_checks));
+            spawn(&state, move |state| token::run(state, auth, &login_client, &inboxes.token_checks, &mut |_| {}));
             spawn(&state, move |state| template::run(state, &config.templates, &inboxes.changes));
         }
         let ended = runtime.block_on(event_loop(

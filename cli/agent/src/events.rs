@@ -35,9 +35,13 @@ pub(super) fn listen(state: &State) {
                 for event in stream {
                     backoff.reset();
                     let change = event.change().as_ref().and_then(Change::of);
+                    let keeps_rights = event.change().is_some_and(|change| change.revalidate);
                     last = event.id.or(last);
                     if let Some(change) = change {
-                        state.with_cache(|cache| cache.invalidate(&change));
+                        state.with_cache(|cache| match change {
+                            Change::All => cache.revalidate(keeps_rights),
+                            _ => cache.invalidate(&change),
+                        });
                         state.notify_change(change);
                     }
                     if state.is_replaced_within(&token, Duration::ZERO) {
@@ -49,12 +53,12 @@ pub(super) fn listen(state: &State) {
                 state.request_token_check();
             }
             Err(Error::Refused(refusal)) if refusal.status == 401 || refusal.is_about_token() => {
-                state.request_token_check()
+                state.request_token_check();
             }
             Err(Error::Refused(refusal)) if refusal.status < 500 => {
                 if last.take().is_some() {
                     // The event ID may be the cause of the rejection. Events after it are lost.
-                    state.with_cache(|cache| cache.invalidate(&Change::All));
+                    state.with_cache(|cache| cache.revalidate(false));
                     continue;
                 }
                 if !std::mem::replace(&mut has_warned, true) {

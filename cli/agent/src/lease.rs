@@ -55,6 +55,12 @@ impl HeldLease {
         self.check_at = Duration::ZERO;
     }
 
+    /// Gives up the lease, because it ends with a token that was replaced.
+    pub(crate) const fn abandon(&mut self) {
+        self.renewable = false;
+        self.due = Duration::ZERO;
+    }
+
     /// The time until the lease expires.
     pub(crate) fn remaining(&self) -> Duration {
         self.expires_at.saturating_sub(now())
@@ -102,7 +108,7 @@ impl HeldLease {
     }
 
     /// Unlike a renewal, this causes no write and no call to the database.
-    fn is_live(&self, client: &Client) -> Result<bool, Error> {
+    pub(crate) fn is_live(&self, client: &Client) -> Result<bool, Error> {
         match client.put("sys/leases/lookup", &json!({ "lease_id": self.id })) {
             Ok(response) => Ok(response.body["data"]["ttl"].as_u64() != Some(0)),
             Err(Error::Refused(refusal)) if refusal.status == 400 => Ok(false),

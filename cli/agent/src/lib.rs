@@ -20,6 +20,7 @@ mod reporting;
 mod state;
 mod template;
 mod token;
+mod withdrawal;
 
 pub use keyward_sdk::Error;
 

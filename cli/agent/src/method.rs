@@ -1,5 +1,7 @@
 //! Auto-auth methods. Credentials are reread from their files for each login.
 
+mod variables;
+
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io};
@@ -11,6 +13,7 @@ use keyward_model::text::pasted;
 use keyward_model::{Secret, SystemClock};
 use keyward_sdk::{Client, Error, files};
 
+pub(crate) use self::variables::LOGIN_VARIABLES;
 use super::config::Block;
 use crate::describe;
 

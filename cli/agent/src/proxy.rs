@@ -1,7 +1,8 @@
 //! The API proxy: forwards requests to the server, with the auto-auth token if so configured.
 //!
 //! `listener` accepts connections, `request` handles one request, `redact` removes the auto-auth token from responses,
-//! `cache` stores responses for use during an outage, and `recheck` evicts those that are no longer authorised.
+//! `cache` stores responses for use during an outage, `recheck` evicts those that are no longer authorised, and
+//! `revalidate` reads them again when rights have changed.
 
 mod listener;
 
@@ -12,6 +13,8 @@ mod redact;
 mod cache;
 
 mod recheck;
+
+mod revalidate;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -94,8 +97,10 @@ pub(super) fn start(
     // The agent's client certificate can log in, so it is presented only if the auto-auth token is shared too.
     let client = if settings.token_use == AutoAuthTokenUse::Never { client.anonymous()? } else { client.plain() };
     if state.cache.is_some() {
-        let client = client.plain();
-        spawn(state, move |state| recheck::run(state, &client));
+        for task in [recheck::run, revalidate::run] {
+            let client = client.plain();
+            spawn(state, move |state| task(state, &client));
+        }
     }
     let proxy = Arc::new(Proxy { state: Arc::clone(state), client, token_use: settings.token_use });
     let _entered = runtime.enter();

@@ -12,6 +12,7 @@ use keyward_sdk::{Client, Error};
 use serde_json::Value;
 
 use crate::state::lock;
+use crate::token::has_token_ended;
 
 const REPORT_EVERY: Duration = Duration::from_secs(60);
 /// A report without news is left out for this long, since each has an audit record. The server counts one for 17 minutes.
@@ -30,6 +31,11 @@ pub(crate) fn version(path: &str, response: &Value) -> Option<u64> {
     data["metadata"]["version"]
         .as_u64()
         .or_else(|| data["version"].as_u64().filter(|_| path.contains("/static-creds/")))
+}
+
+/// Whether a read with this alias, or this query, is one that no rotation waits for.
+pub(crate) fn is_optional(selector: &str) -> bool {
+    selector.split(['=', '&', '#']).any(|part| part == secret_uri::PREVIOUS_OR_CURRENT)
 }
 
 /// The input of the next report.
@@ -152,7 +158,7 @@ impl Sender {
 /// Delays the report after one that has failed.
 pub(crate) fn pause_after(error: &Error) {
     tracing::debug!("cannot report the versions in use: {error}");
-    if !(error.is_transient() || error.is_invalid_token()) {
+    if !(error.is_transient() || has_token_ended(error)) {
         pause(REJECTED_DELAY);
     }
 }

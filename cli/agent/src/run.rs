@@ -1,9 +1,10 @@
 //! Starts a program with secrets in its environment or in files.
 //!
 //! `mapping` selects the secrets, `source` reads them and holds their leases, `values` names them, `files` holds them in
-//! memory, `changes` watches for new versions, `signals` catches signals, and `supervisor` manages the child process.
+//! memory, `changes` watches for new versions, `signals` catches signals, and `supervisor` manages the `program`.
 //! `project` parses a project's files, and `composition` adds their values and expands references.
 //! `proxy` lets the program use secrets that it does not get; `holder` then holds its files.
+//! `login` gets and replaces the token of a machine.
 //! `fetch` sends the reads, and `companion` reports the versions of a program that needs no supervisor.
 
 mod changes;
@@ -12,9 +13,12 @@ mod composition;
 mod fetch;
 mod files;
 mod holder;
+mod login;
 mod mapping;
+mod program;
 mod project;
 mod proxy;
+mod resolve;
 mod signals;
 mod source;
 mod supervisor;
@@ -26,21 +30,26 @@ use std::process::Command;
 use std::sync::{Arc, Mutex, mpsc};
 use std::time::Duration;
 
+use keyward_model::Secret;
 use keyward_sdk::{Client, Error};
 use rustix::process::Signal;
 
 pub use self::companion::Companion;
-pub use self::composition::Composition;
+pub use self::composition::{Composition, OVERRIDES_VARIABLE};
 pub use self::holder::hold_files;
+pub use self::login::{IssuedToken, Login};
 pub use self::mapping::{Mapping, is_variable, without_overridden};
 pub use self::project::{ENVIRONMENT_MARK, Project};
 use self::proxy::Proxy;
 pub use self::proxy::{BaseUrl, Format, Use, Uses, find_user};
+pub use self::resolve::{Variable, resolve};
 use self::source::Source;
 use self::supervisor::Event;
 use self::values::Values;
 pub use self::values::is_reserved;
-use crate::state::lock;
+use crate::describe;
+use crate::method::LOGIN_VARIABLES;
+use crate::state::{State, Token, lock};
 
 /// Variables that the program does not inherit, because the token may give access to more than the mapped secrets.
 pub(crate) const TOKEN_VARIABLES: [&str; 3] = ["KEYWARD_TOKEN", "BAO_TOKEN", "VAULT_TOKEN"];
@@ -59,6 +68,8 @@ pub struct Options {
     pub kill_after: Duration,
     /// Whether the program inherits the variables that hold the token.
     pub keep_token: bool,
+    /// Whether the token comes from a [`Login`], whose variables are then as confidential as a token.
+    pub has_login: bool,
     /// Whether to revoke the leases when the program has ended.
     pub revoke: bool,
     /// The purpose of the reads.
@@ -97,6 +108,7 @@ pub trait Reporter {
 /// A secret cannot be read or used, so the program is not started; or it cannot be supervised.
 pub fn run(
     client: Client,
+    login: Option<Login>,
     mappings: Vec<Mapping>,
     options: &Options,
     reporter: &mut dyn Reporter,
@@ -107,37 +119,57 @@ pub fn run(
     // The proxy and the threads have their own retries.
     let reader = client.plain();
     let client = client.with_patience(None);
-    let proxy = options.uses.as_ref().map(|uses| Proxy::start(&client, uses, sender.clone(), reporter)).transpose()?;
+    let (state, inboxes) = State::new(None, describe::line);
+    let proxy =
+        options.uses.as_ref().map(|uses| Proxy::start(&client, uses, &state, sender.clone(), reporter)).transpose()?;
     let has_files = mappings.iter().any(Mapping::is_file);
     let source = Arc::new(Mutex::new(Source::new(reader, mappings, options.composition.clone())));
     lock(&source).purpose.clone_from(&options.purpose);
     let values = lock(&source).read();
     reporter.release_terminal();
     let exit = values.and_then(|values| {
+        values.warnings.iter().for_each(|warning| reporter.report(warning));
         let has_leases = lock(&source).has_leases();
         let versions = lock(&source).versions.clone();
         let has_versions = !versions.is_empty();
-        if !watches && !has_files && !has_leases && proxy.is_none() {
-            if has_versions && let Err(error) = Companion::start(&client, versions) {
+        let needs_token = watches || has_leases || proxy.is_some();
+        let is_plain = !needs_token && !has_files;
+
+        if is_plain && has_versions && program::would_inherit_companion(&options.program) {
+            keyward_platform::hide_process()
+                .map_err(|error| Error::Local(format!("cannot hide the token: {error}")))?;
+        } else if is_plain {
+            if has_versions && let Err(error) = Companion::start(&client, login.map(|login| login.issued), versions) {
                 reporter.report(&format!("{}: cannot start a process: {error}", changes::NOT_REPORTED));
             }
             return Ok(Exit::NotStarted(options.command(&values).exec()));
         }
         signals::catch(sender.clone()).map_err(|error| Error::Local(format!("cannot handle signals: {error}")))?;
-        if watches || has_leases || proxy.is_some() {
-            changes::keep_token(client.plain(), Arc::clone(&source), proxy.is_some(), sender.clone());
-        } else if has_versions {
-            changes::keep_token_for_reports(client.plain());
-        }
-        if has_leases && !watches {
-            changes::keep_leases(Arc::clone(&source), sender.clone());
-        }
-        let _reports = if watches {
-            Some(changes::watch(client, secrets, Arc::clone(&source), sender))
+
+        if let Some(login) = login {
+            let source = Arc::clone(&source);
+            let adopt = move |token: &Secret<String>| lock(&source).replace_token(token);
+            login.keep(&state, inboxes.token_checks, proxy.is_some(), sender.clone(), adopt);
         } else {
-            has_versions.then(|| changes::Reports::start(client, move || versions.clone(), sender))
-        };
-        supervisor::run(reporter, options, proxy.as_ref(), values, &events)
+            drop(inboxes.token_checks);
+            state.set_token(Some(Token::of_client(client.plain())));
+            if needs_token {
+                changes::renew_fixed_token(client.plain(), Arc::clone(&source), proxy.is_some(), sender.clone());
+            } else if has_versions {
+                changes::renew_for_reports(client.plain());
+            }
+        }
+
+        if watches {
+            changes::watch(&state, inboxes.changes, secrets, Arc::clone(&source), sender.clone());
+        } else if has_leases {
+            changes::keep_leases(Arc::clone(&source), options.has_login, sender.clone());
+        }
+        let source = Arc::clone(&source);
+        let held = move || lock(&source).versions.clone();
+        let _reports = (watches || has_versions).then(|| changes::Reports::start(client, state, held, sender));
+
+        supervisor::run(reporter, options, proxy.as_ref(), is_plain, values, &events)
     });
     // A program often ends right after a request that the proxy refused.
     for event in events.try_iter() {
@@ -167,6 +199,14 @@ impl Options {
         for name in TOKEN_VARIABLES.iter().filter(|_| !self.keep_token) {
             program.env_remove(name);
         }
+        if self.has_login && !self.keep_token {
+            for name in LOGIN_VARIABLES.concat().into_iter().chain(["AUTH_MOUNT", "AUTO_LOGIN"]) {
+                for prefix in ["KEYWARD_", "BAO_", "VAULT_"] {
+                    program.env_remove(format!("{prefix}{name}"));
+                }
+            }
+        }
+
         program.args(&self.arguments).envs(values.variables.iter().map(|(name, value)| (name, value.as_str())));
         program
     }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -69,6 +69,11 @@ pub(super) struct Token {
 }
 
 impl Token {
+    /// The fixed token of `run`, which only its client knows.
+    pub(super) fn of_client(client: Client) -> Arc<Self> {
+        Arc::new(Self { secret: Secret::new(String::new()), client, has_use_limit: false, listening: false.into() })
+    }
+
     pub(super) fn is_listening(&self) -> bool {
         self.listening.load(Ordering::Relaxed)
     }
@@ -172,9 +177,9 @@ impl State {
         self.logged_in.notify_all();
     }
 
-    /// Requests a check of the token, after the server rejected a request.
-    pub(super) fn request_token_check(&self) {
-        self.wake_token.try_send(()).ok();
+    /// Requests a check of the token, after the server rejected a request. Returns whether a login can follow.
+    pub(super) fn request_token_check(&self) -> bool {
+        self.wake_token.try_send(()) != Err(TrySendError::Disconnected(()))
     }
 
     /// Notifies the templates to reread the affected secrets.

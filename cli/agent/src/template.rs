@@ -107,7 +107,7 @@ pub(super) fn run(state: &State, templates: &Templates, changes: &Receiver<()>) 
     }
 }
 
-/// Updates one file. On error the file is left unchanged.
+/// Updates one file. On error it is left unchanged, except for the neighbours of a withdrawn value.
 fn update<'a>(
     state: &State,
     template: &'a Template,
@@ -118,16 +118,23 @@ fn update<'a>(
     let rendered = render::render(template, &|call: &Call| secrets.borrow_mut().get(call, &template.destination));
     let versions = secrets.borrow_mut().take_versions();
     let written = rendered.and_then(|files| write(&files).map_err(|error| describe::line(&error)));
+    let withdrawn = secrets.borrow_mut().withdrawn.take().map(|why| format!("secret: {why}"));
+    let is_replaced = written == Ok(true);
+
     let mut files = lock(&state.files);
     let status = files.entry(name.clone()).or_default();
-    let earlier = std::mem::replace(&mut status.error, written.as_ref().err().cloned());
-    let is_replaced = written.map_err(|why| {
-        let failure = format!("{name} is not updated: {why}");
-        if earlier.as_ref() != Some(&why) {
+    let earlier = std::mem::replace(&mut status.error, withdrawn.or(written.err()));
+    let extent = if is_replaced { "only partly" } else { "not" };
+    let failure = status.error.as_ref().map(|why| format!("{name} is {extent} updated: {why}"));
+    if let Some(failure) = &failure {
+        if is_replaced || earlier != status.error {
             tracing::error!("{failure}");
         }
-        failure
-    })?;
+        if !is_replaced {
+            return Err(failure.clone());
+        }
+    }
+
     status.checked = Some(SystemClock.now().rfc3339());
     status.secrets = versions.iter().cloned().collect();
     let held = versions.iter().filter_map(|(path, version)| Some((path.clone(), (*version)?))).collect();
@@ -142,7 +149,7 @@ fn update<'a>(
     } else if earlier.is_some() {
         tracing::info!("{name} is current again");
     }
-    Ok(())
+    failure.map_or(Ok(()), Err)
 }
 
 /// Returns whether any file had to be replaced.

@@ -1,4 +1,4 @@
-//! Maintains the auto-auth token: renews it, and logs in again before it expires or when it is revoked.
+//! Maintains the token of the agent or of `run`: renews it, and logs in again before it expires or when it is revoked.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -21,12 +21,17 @@ use super::state::{Change, Progress, State, Token};
 
 const BACKOFF_MIN: Duration = Duration::from_secs(1);
 const BACKOFF_MAX: Duration = Duration::from_secs(60);
+/// Shorter, because a program whose leases have ended with its token fails until the next login.
+const RUN_BACKOFF_MAX: Duration = Duration::from_secs(10);
 /// Interval of routine checks for revocation.
 const CHECK_EVERY: Duration = Duration::from_secs(60);
 /// Minimum interval between requests about the token.
 const REQUEST_INTERVAL_MIN: Duration = Duration::from_millis(250);
 /// A token that is revoked sooner than this counts as a failed login.
 const EARLY_REVOCATION: Duration = Duration::from_secs(10);
+
+/// Learns of each new token, and of each failed login, before the other components do.
+pub(super) type OnLogin<'a> = &'a mut dyn FnMut(Result<&Token, &Error>);
 
 /// The block `auto_auth`.
 pub(super) struct AutoAuth {
@@ -36,9 +41,27 @@ pub(super) struct AutoAuth {
     backoff: Backoff,
     exit_on_err: bool,
     exit_after_auth: bool,
+    /// A login that was made before the loop began, and when it was sent.
+    first: Option<(Auth, Duration)>,
+    /// Whether a token without an event stream is checked for revocation every minute.
+    checks_routinely: bool,
 }
 
 impl AutoAuth {
+    /// Continues the login of `run`.
+    pub(super) fn after(method: Method, first: (Auth, Duration), checks_routinely: bool) -> Self {
+        Self {
+            method,
+            namespace: None,
+            sinks: Vec::new(),
+            backoff: Backoff::new(BACKOFF_MIN, RUN_BACKOFF_MAX),
+            exit_on_err: false,
+            exit_after_auth: false,
+            first: Some(first),
+            checks_routinely,
+        }
+    }
+
     pub(super) fn read(mut block: Block, exit_after_auth: bool) -> Result<Self, Error> {
         let Ok([mut settings]) = <[Block; 1]>::try_from(block.blocks("method")?) else {
             return Err(Error::Invalid("`auto_auth` needs exactly one `method` block".into()));
@@ -58,6 +81,8 @@ impl AutoAuth {
             backoff: Backoff::new(min, max),
             exit_on_err: settings.flag("exit_on_err")?.unwrap_or(false),
             exit_after_auth,
+            first: None,
+            checks_routinely: true,
         })
     }
 }
@@ -75,11 +100,23 @@ fn sink(mut block: Block) -> Result<Destination, Error> {
 }
 
 /// Runs the login and renewal loop. A message on `token_checks` means that the token may be revoked.
-pub(super) fn run(state: &State, mut auth: AutoAuth, client: &Client, token_checks: &Receiver<()>) {
+pub(super) fn run(
+    state: &State,
+    mut auth: AutoAuth,
+    client: &Client,
+    token_checks: &Receiver<()>,
+    on_login: OnLogin<'_>,
+) {
     let (mut has_reported, mut expires_at) = (false, Duration::MAX);
     loop {
-        let sent_at = now();
-        let (token, issued) = match login(&mut auth.method, client) {
+        let sent_at = auth.first.as_ref().map_or_else(now, |(_, sent_at)| *sent_at);
+        let result = match auth.first.take() {
+            Some((issued, _)) => token_of(client, issued),
+            None => login(&mut auth.method, client),
+        };
+        on_login(result.as_ref().map(|(token, _)| &**token));
+
+        let (token, issued) = match result {
             Ok(done) => done,
             Err(error) if auth.exit_on_err => {
                 return state.report(Err(Error::Local(format!("cannot log in: {}", state.cause(&error)))));
@@ -135,10 +172,18 @@ pub(super) fn run(state: &State, mut auth: AutoAuth, client: &Client, token_chec
     }
 }
 
+/// Whether either API has rejected the token itself.
+pub(super) fn has_token_ended(error: &Error) -> bool {
+    error.is_invalid_token() || matches!(error, Error::Refused(refusal) if refusal.status == 401)
+}
+
 fn login(method: &mut Method, client: &Client) -> Result<(Arc<Token>, Auth), Error> {
     // A new client reads the certificates again.
     let client = client.reconnect()?;
-    let mut issued = method.login(&client)?;
+    token_of(&client, method.login(&client)?)
+}
+
+fn token_of(client: &Client, mut issued: Auth) -> Result<(Arc<Token>, Auth), Error> {
     let secret = issued.client_token.take().filter(|token| !token.expose().is_empty());
     let Hidden(secret) = secret.ok_or_else(|| Error::Unexpected("it holds no token".into()))?;
     let has_use_limit = issued.num_uses.is_some_and(|uses| uses != 0);
@@ -167,7 +212,8 @@ impl Observer for TokenObserver<'_> {
         if self.auth.method.has_other_token(&self.token.secret) {
             return ControlFlow::Break(Ended::Replace);
         }
-        let needs_routine_check = !(self.token.has_use_limit || self.token.is_listening());
+        let needs_routine_check =
+            self.auth.checks_routinely && !(self.token.has_use_limit || self.token.is_listening());
         let must_check = now() < due && (check_requested || needs_routine_check);
         if must_check && self.token.client.lookup_self().is_err_and(|error| error.is_invalid_token()) {
             return ControlFlow::Break(Ended::Revoked);

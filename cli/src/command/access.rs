@@ -4,6 +4,7 @@ mod show;
 
 use clap::{Args, Subcommand};
 use keyward_api::team::{Entries, Entry, EntryChange, EntryResult, Level, Renewal};
+use keyward_model::secret_uri::Pointer;
 use keyward_model::text::printable;
 use serde_json::json;
 
@@ -131,6 +132,8 @@ fn require_in_force(pending: Option<&str>) -> Result<(), CliError> {
 }
 
 fn list(session: &mut Session, who: Option<&str>, path: Option<&str>) -> Result<(), CliError> {
+    // An entry covers all keys of a secret.
+    let path = path.map(|path| Pointer::split(path).name);
     let query: Vec<_> = who.map(|who| ("who", who)).into_iter().chain(path.map(|path| ("path", path))).collect();
     let Entries { entries, notes } = fetch(&session.client()?.plain(), "sys/access/entries", &query)?;
     print_notes(session, &notes);

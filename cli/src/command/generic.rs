@@ -105,11 +105,13 @@ pub(crate) fn write(session: &mut Session, arguments: &Write) -> Result<(), CliE
     }
     let path = trim(&arguments.path);
     let mut given = input::members_with_pem(&arguments.data, &mut || super::pki::expects_pem(session, path))?;
-    // A trailing newline cannot be typed at a login prompt; it comes from `echo` or an editor.
-    if path.starts_with("auth/")
-        && let Some(Value::String(password)) = given.members.get_mut("password")
-    {
-        password.truncate(password.trim_end_matches(['\r', '\n']).len());
+    // A newline after a password comes from `echo`, an editor or the Enter key.
+    if path.starts_with("auth/") {
+        for name in ["password", "bindpass", "oidc_client_secret"] {
+            if let Some(Value::String(password)) = given.members.get_mut(name) {
+                password.truncate(password.trim_end_matches(['\r', '\n']).len());
+            }
+        }
     }
     // This path always wraps its response; `vault` uses the same default TTL.
     if path == "sys/wrapping/wrap" && session.env.find("WRAP_TTL").is_none() {

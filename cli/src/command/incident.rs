@@ -11,6 +11,7 @@ use keyward_sdk::{Client, Response};
 use serde::de::DeserializeOwned;
 use serde_json::json;
 
+use self::describe::Detail;
 use super::{Session, doctor};
 use crate::error::CliError;
 use crate::input;
@@ -34,7 +35,13 @@ pub(crate) enum Command {
     /// Rotate the exposed secrets that the server can replace, and notify the owners of the others
     Rotate(Rotate),
     /// Show an incident; exits with 0 if nothing is exposed, 3 if something is, and 4 if that is not certain
-    Status(Target),
+    Status {
+        /// Also what is settled, and the whole of long lists
+        #[arg(long)]
+        all: bool,
+        #[command(flatten)]
+        target: Target,
+    },
     /// Write one page with the timeline and the secrets that were read, and proofs of its audit records
     Report(report::Report),
     /// List the open incidents
@@ -59,9 +66,9 @@ pub(crate) enum Command {
     },
     /// State that secrets, kept items or changes are safe, where the server cannot tell
     Confirm(Confirm),
-    /// Let the principal log in again; its earlier tokens work again only after -block-only
+    /// Let the principal log in again, with a new invitation or secret id; after -block-only, everything works again
     Lift(Lift),
-    /// Close an incident; its block stays
+    /// Close an incident, and disable the older versions with its credentials; its block stays
     Close(Close),
 }
 
@@ -110,7 +117,7 @@ pub(crate) struct Offboard {
 
 #[derive(Args, Debug)]
 struct Common {
-    /// Count reads and changes from this time, date or duration ago, and keep earlier shared items [default: all]
+    /// Review changes only from this time, date or duration ago, and keep earlier shared items [default: all]
     #[arg(long, value_name = "TIME")]
     since: Option<String>,
     /// The cause, for the timeline and the notifications
@@ -219,9 +226,9 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
             let (secret, overlap, disable, generate) = (secret.clone(), overlap.clone(), *disable, *generate);
             open(session, api::Open { principal, secret, disable, generate, overlap, ..common.request() }, common)
         }
-        Command::Status(target) => {
+        Command::Status { all, target } => {
             let incident = fetch(&session.client()?.plain(), &target.id)?;
-            describe::print(session, &incident, true)?;
+            describe::print(session, &incident, if *all { Detail::Full } else { Detail::WithTimeline })?;
             warn_of_clock(session)?;
             match incident.verdict {
                 Verdict::Clean => Ok(()),
@@ -250,12 +257,15 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
                 let incident = fetch(&session.client()?.plain(), &target.id)?;
                 body.items.extend_from_slice(&incident.unreviewed);
                 if body.items.is_empty() && body.secrets.is_empty() {
-                    return describe::print(session, &incident, false);
+                    return describe::print(session, &incident, Detail::Short);
                 }
             }
             step(session, target, "confirm", &body).map(drop)
         }
-        Command::Lift(Lift { reason, target }) => step(session, target, "lift", &because(reason.as_ref())).map(drop),
+        Command::Lift(Lift { reason, target }) => {
+            let incident = step(session, target, "lift", &because(reason.as_ref()))?;
+            incident.login.map_or(Ok(()), |login| describe::print_login(session, &login))
+        }
         Command::Close(Close { force, reason, target }) => {
             warn_of_clock(session)?;
             step(session, target, "close", &Step { force: *force, ..because(reason.as_ref()) }).map(drop)
@@ -292,9 +302,9 @@ fn open(session: &mut Session, mut request: api::Open, common: &Common) -> Resul
     if !common.yes {
         let plan: Incident = decode(&client.post(&format!("{PATH}/plan"), &json!(request))?)?;
         if common.plan {
-            return describe::print(session, &plan, true);
+            return describe::print(session, &plan, Detail::Full);
         }
-        describe::lines(&plan, true).iter().for_each(|line| session.output.hint(line));
+        describe::lines(&plan, Detail::Short).iter().for_each(|line| session.output.hint(line));
         if !input::is_interactive() {
             return Err(CliError::Usage("nothing was changed: add -yes to carry out this plan".into()));
         }
@@ -309,7 +319,7 @@ fn open(session: &mut Session, mut request: api::Open, common: &Common) -> Resul
         }
     }
     let incident: Incident = decode(&client.post(PATH, &json!(request))?)?;
-    describe::print(session, &incident, false)?;
+    describe::print(session, &incident, Detail::Short)?;
     if incident.summary.block_only && !request.block_only {
         return Err(CliError::Quiet(EXIT_EXPOSED));
     }
@@ -319,7 +329,7 @@ fn open(session: &mut Session, mut request: api::Open, common: &Common) -> Resul
 fn step(session: &mut Session, target: &Target, name: &str, body: &Step) -> Result<Incident, CliError> {
     describe::check_field(session)?;
     let incident = decode(&session.client()?.plain().post(&format!("{PATH}/{}/{name}", target.id), &json!(body))?)?;
-    describe::print(session, &incident, false).map(|()| incident)
+    describe::print(session, &incident, Detail::Short).map(|()| incident)
 }
 
 /// Only a warning, because the wrong clock may be this machine's.

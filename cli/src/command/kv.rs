@@ -20,6 +20,8 @@ mod export;
 
 mod import;
 
+mod classify;
+
 use clap::{Args, Subcommand};
 use keyward_sdk::kv::{SecretPath, locate};
 use serde_json::json;
@@ -72,6 +74,8 @@ pub(crate) enum Command {
     Export(export::Export),
     /// Store the secrets of an exported file in a folder, after a preview
     Import(import::Import),
+    /// Correct which keys count as credentials in incidents and deadlines
+    Classify(classify::Classify),
     /// Manage the metadata of a secret: its versions and settings
     #[command(subcommand)]
     Metadata(metadata::Command),
@@ -140,6 +144,7 @@ pub(crate) fn run(session: &mut Session, command: Command) -> Result<(), CliErro
         Command::Diff(arguments) => diff::diff(session, &arguments),
         Command::Export(arguments) => export::export(session, &arguments),
         Command::Import(arguments) => import::import(session, &arguments),
+        Command::Classify(arguments) => classify::classify(session, &arguments),
         Command::Metadata(command) => metadata::run(session, command),
         Command::EnableVersioning(arguments) => enable_versioning(session, &arguments),
     }

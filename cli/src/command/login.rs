@@ -304,7 +304,12 @@ fn by_method(session: &mut Session, attempt: &Attempt, arguments: &Arguments) ->
     };
     let response = response.map_err(|error| failure::explain(&client.plain(), attempt, error))?;
     match outcome(&response) {
-        Some(Login::NeedsCode(requirement)) => second_factor::validate(&client, &requirement, &codes),
+        Some(Login::NeedsCode(requirement)) => {
+            second_factor::validate(&client, &requirement, &codes).map_err(|error| {
+                let is_blocked = matches!(&error, CliError::Refused(refusal) if refusal.mentions("permission denied"));
+                if is_blocked { failure::explain(&client.plain(), attempt, error) } else { error }
+            })
+        }
         Some(Login::NeedsEnrolment { token, method }) if input::has_terminal() => {
             let token = second_factor::enrol(session, token, &method)?;
             look_up(session, token.expose())

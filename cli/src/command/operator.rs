@@ -103,7 +103,7 @@ pub(crate) enum Command {
     /// Restore the newest backup into a temporary directory, verify it, and record the result
     Rehearse(rehearse::Rehearse),
     /// End the pause after a restore, so that the cluster calls external systems again
-    Resume,
+    Resume(restore::Resume),
     /// Show where the destroyed versions of a secret can still be recovered, and when the last copy expires
     Erasure(erasure::Erasure),
 }
@@ -120,7 +120,7 @@ impl Command {
                 | Self::Formats(_)
                 | Self::Backup(_)
                 | Self::Rehearse(_)
-                | Self::Resume
+                | Self::Resume(_)
                 | Self::Erasure(_)
         )
     }
@@ -154,7 +154,7 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
         Command::Rehearse(arguments) => rehearse::run(session, arguments),
         Command::Restore(arguments) => restore::run(session, arguments),
         Command::Erasure(arguments) => erasure::run(session, arguments),
-        Command::Resume => restore::resume(session),
+        Command::Resume(arguments) => restore::resume(session, arguments),
     }
 }
 

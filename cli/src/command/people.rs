@@ -235,7 +235,7 @@ pub(super) fn send(session: &mut Session, path: &str, request: &Value, fields: &
 }
 
 /// Asks without the token, which may have few uses. An older server does not say, and then the caller's address counts.
-fn public_connection(session: &Session) -> Result<Connection, CliError> {
+pub(super) fn public_connection(session: &Session) -> Result<Connection, CliError> {
     let url = parse_address(&session.address())?;
     let address = format!("{}{}", url.origin().ascii_serialization(), url.path().trim_end_matches('/'));
 

@@ -1,4 +1,6 @@
-//! `print`: the current token and CA certificate.
+//! `print`: a project's variables, the current token and the CA certificate.
+
+mod env;
 
 use clap::Subcommand;
 use keyward_sdk::Trust;
@@ -10,6 +12,8 @@ use crate::input;
 /// The `print` subcommands.
 #[derive(Subcommand, Debug)]
 pub(crate) enum Command {
+    /// Print the project's variables with their values, for a shell, direnv, Compose or GitHub
+    Env(env::Arguments),
     /// Print the token that commands send: `curl -H "X-Vault-Token: $(keyward print token)" …`
     Token,
     /// Print the certificate authority that commands trust, to give it to other clients
@@ -22,6 +26,7 @@ pub(crate) enum Command {
 /// The token or the CA file cannot be read, or the output cannot be written.
 pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliError> {
     match command {
+        Command::Env(arguments) => env::run(session, arguments),
         Command::Token => token(session),
         Command::Ca => authority(session),
     }

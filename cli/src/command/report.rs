@@ -7,6 +7,7 @@ use std::num::NonZeroUsize;
 
 use clap::{Args, Subcommand, ValueEnum};
 use keyward_api::break_glass::ReportRow;
+use keyward_api::directory::short_name;
 use keyward_api::reports::{
     Control, Denials, Exposure, IssuedCertificate, OwnerRotations, PrincipalReads, Query, Report, SecretAge,
     SecretReads, UnownedSecret, UnreadSecret,
@@ -209,9 +210,7 @@ fn show<R: Row>(session: &mut Session, request: &Request<'_>) -> Result<(), CliE
     }
     if !is_csv && session.output.format() == Format::Table && session.output.field().is_none() {
         for principal in report.rows.iter_mut().flat_map(R::principals_mut) {
-            if let Some(name) = summary.names.get(principal.as_str()) {
-                *principal = format!("{name} ({principal})");
-            }
+            *principal = summary.names.get(principal.as_str()).cloned().unwrap_or_else(|| short_name(&*principal));
         }
     }
     print::report(&mut session.output, &report, is_csv)?;

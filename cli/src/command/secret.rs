@@ -1,12 +1,13 @@
-//! Conversion between secret names and URIs. Users write a literal `mount/path`, as for `kv`, or a full URI. Flags
+//! Conversion between secret names and URIs. Users write `mount/path#key?version=N`, or a full URI. Flags can also
 //! select the key and version, because `#` and `?` are special in a shell.
 
 use clap::Args;
 use keyward_api::mounts::{MOUNT_LOOKUP, MountInfo};
+use keyward_api::sdk::RESOLVE_HEADER;
 use keyward_model::SecretUri;
-use keyward_model::secret_uri::{Form, Selector, escape};
+use keyward_model::secret_uri::{Form, Pointer, Selector, escape};
 use keyward_model::text::{printable, quoted};
-use keyward_sdk::{Client, Error};
+use keyward_sdk::{Client, Error, Reference};
 
 use super::trim;
 use crate::error::CliError;
@@ -63,7 +64,7 @@ impl Parts {
         if let Some(key) = key.as_deref().or(named.key()) {
             whole.push_str(&format!("#{key}"));
         }
-        let there = text.split_once('?').map(|(_, selector)| selector);
+        let there = Pointer::split(&text).query;
         if let Some(wanted) = selector.as_ref().map(|(_, text)| text.as_str()).or(there) {
             whole.push_str(&format!("?{wanted}"));
         }
@@ -95,58 +96,52 @@ impl Parts {
         if is_uri {
             return Ok(name.to_owned());
         }
-        let path = trim(name);
+
+        let secret = Reference::parse_pointer(name)?;
+        let path = secret.name.as_str();
         let (mount, path) = mount.map(|mount| (mount, path)).or_else(|| path.split_once('/')).unwrap_or((path, ""));
         if mount.is_empty() || path.is_empty() {
             let rendered = printable(name);
             return Err(CliError::Usage(format!("`{rendered}` is not a secret name: use `mount/path`")));
         }
-        if let Some((path, rest)) = path.split_once(['#', '?']) {
-            let (path, rest) = (printable(path), printable(rest));
-            let flags = match rest.split_once('=') {
-                Some((name @ ("version" | "alias"), value)) => format!("-{name}={value}"),
-                _ => format!("-key={rest}"),
-            };
-            let message =
-                format!("a secret name cannot contain `#` or `?` here; write `{mount}/{path}` {flags}, or a URI");
-            return Err(CliError::Usage(message));
-        }
         if let Some(limits) = mount_limits(mount).filter(|_| mount.contains(char::is_uppercase)) {
             return Err(CliError::Usage(limits));
         }
-        Ok(format!("{OWN}{mount}/{}", escaped(path)))
+        let name = format!("{mount}/{path}");
+        Ok(Reference { name, ..secret }.uri())
     }
 }
 
-/// Builds the URI from a flag's value, where `#KEY` and `?version=` or `?alias=` follow the name as in a URI.
+/// Builds the URI of a name that has no flags for its parts.
 ///
 /// # Errors
 /// As [`Parts::uri_at`].
 pub(crate) fn pointer(client: &Client, text: &str) -> Result<SecretUri, CliError> {
-    let (parts, name) = split_pointer(text)?;
-    if name.contains("://") { parts.uri(name) } else { parts.uri_at(client, name) }
+    Parts::default().uri_at(client, text)
 }
 
-/// Splits the text of a [`pointer`] into its key and version, and the name.
+/// Returns the name, for a command that applies to whole secrets. The server judges a URI.
 ///
 /// # Errors
-/// The version is malformed.
-pub(crate) fn split_pointer(text: &str) -> Result<(Parts, &str), CliError> {
-    if text.contains("://") {
-        return Ok((Parts::default(), text));
+/// It is a path with a key or version.
+pub(crate) fn whole(name: &str) -> Result<&str, CliError> {
+    if name.contains("://") || Pointer::split(name).name == name {
+        return Ok(name);
     }
-    let (name, selector) = text.split_once('?').unwrap_or((text, ""));
-    let (name, key) = name.split_once('#').map_or((name, None), |(name, key)| (name, Some(key.to_owned())));
-    let mut parts = Parts { key, ..Parts::default() };
-    match selector.split_once('=').map(|(name, value)| (name, value, value.parse())) {
-        Some(("version", _, Ok(version))) => parts.version = Some(version),
-        Some(("alias", alias, _)) => parts.alias = Some(alias.to_owned()),
-        _ if selector.is_empty() => {}
-        _ => {
-            return Err(CliError::Usage(format!("`{}`: write SECRET#KEY?version=N or ?alias=NAME", printable(text))));
-        }
+    Err(CliError::Usage(format!("`{}`: this command takes a whole secret, without a key or version", printable(name))))
+}
+
+/// Whether a request may have failed because `path#key` was taken as the name of a secret, which Vault allows.
+pub(crate) fn may_be_misread(error: &CliError) -> bool {
+    match error {
+        CliError::Refused(refusal) => matches!(refusal.status, 400 | 403 | 404),
+        other => matches!(other, CliError::Absent(..)),
     }
-    Ok((parts, name))
+}
+
+/// Lets the server find the scheme of a path in a call, because a token that may only use a secret cannot look it up.
+pub(crate) fn resolving(client: Client) -> Client {
+    client.with_header(RESOLVE_HEADER, "true")
 }
 
 /// Gives a URI built from `name` the scheme of its mount, which differs for external stores. An explicit URI is
@@ -166,7 +161,7 @@ pub(crate) fn with_mount_scheme(client: &Client, name: &str, uri: String) -> Res
         Ok(Some(mount)) if mount.kind == "aws" => return Ok(with_scheme(OWN_AWS, rest)),
         Ok(Some(mount)) if mount.kind == "database" => return Ok(with_scheme(OWN_DATABASE, rest)),
         Err(Error::Refused(refusal)) if refusal.status == 403 => {
-            let path = plain(rest.split(['#', '?']).next().unwrap_or_default());
+            let path = plain(Pointer::split(rest).name);
             if let Ok(Some(mount)) = look_up(trim(&path)) {
                 if trim(&mount.path).contains('/') {
                     return Err(slash_in_mount(trim(&mount.path)));
@@ -175,7 +170,7 @@ pub(crate) fn with_mount_scheme(client: &Client, name: &str, uri: String) -> Res
                 if mount.kind == "aws" {
                     return Ok(with_scheme(OWN_AWS, rest));
                 }
-                if mount.kind == "database" {
+                if mount.kind == "database" || mount.scheme.is_some() {
                     return Ok(with_scheme(mount.scheme.as_deref().unwrap_or(OWN_DATABASE), rest));
                 }
             }
@@ -193,7 +188,8 @@ pub(crate) fn with_mount_scheme(client: &Client, name: &str, uri: String) -> Res
 pub(crate) fn for_question(client: &Client, name: &str, uri: String) -> Result<(String, String), CliError> {
     if let Some((mount, path)) =
         uri.strip_prefix(OWN).filter(|_| !name.contains("://")).and_then(|it| it.split_once('/'))
-        && let Ok(Some(response)) = client.plain().get(&format!("{MOUNT_LOOKUP}{}", trim(name)), &[])
+        && let Ok(Some(response)) =
+            client.plain().get(&format!("{MOUNT_LOOKUP}{}", trim(Pointer::split(name).name)), &[])
         && let Some(MountInfo { path: found, scheme, resources: Some(declared), .. }) = response.data::<MountInfo>()
         && trim(&found) == mount
     {
@@ -265,7 +261,7 @@ fn escaped(text: &str) -> String {
 }
 
 fn conflict(what: &str, there: &str, flag: &str, given: &str) -> CliError {
-    CliError::Usage(format!("the URI names {what}, `{there}`, and {flag} another, `{given}`: give one of them"))
+    CliError::Usage(format!("the name has {what}, `{there}`, and {flag} another, `{given}`: give one of them"))
 }
 
 /// The display name of a secret: `mount/path`, or the URI for an external store. Omits the key and version.
@@ -295,7 +291,7 @@ pub(crate) fn folder_or_one(name: &str) -> Result<String, CliError> {
     if name.contains("://") {
         return Ok(name.to_owned());
     }
-    let folder = trim(name);
+    let folder = trim(whole(name)?);
     if !name.ends_with('/') && folder.contains('/') {
         return Parts::default().uri(name).map(|uri| uri.to_string());
     }
@@ -353,6 +349,7 @@ mod tests {
     fn parses_all_name_forms() {
         for (flags, name, uri, words) in [
             (&[][..], "secret/prod/app/db", "keyward+kv2://secret/prod/app/db", "secret/prod/app/db"),
+            (&[], "secret/a?version=3#k", "keyward+kv2://secret/a#k?version=3", "secret/a -key=k -version=3"),
             (&[], "/secret/app/", "keyward+kv2://secret/app", "secret/app"),
             (&[("mount", "secret/")], "app/db", "keyward+kv2://secret/app/db", "secret/app/db"),
             (&[], "secret/my app", "keyward+kv2://secret/my%20app", "'secret/my app'"),
@@ -415,8 +412,8 @@ mod tests {
             (&[("mount", "secret")], "keyward+kv2://secret/a", "leave out -mount"),
             (&[], "secret", "`mount/path`"),
             (&[], "", "`mount/path`"),
-            (&[], "secret/a#k", "`secret/a` -key=k"),
-            (&[], "secret/a?version=3", "`secret/a` -version=3"),
+            (&[("key", "b")], "secret/a#k", "`k`, and -key another, `b`"),
+            (&[], "secret/a?v=3", "`?version=NUMBER`"),
             (&[], "secret/../a", "relative"),
             (&[], "KV://secret/a", "lower case"),
             (&[], "sys/a", "is reserved"),

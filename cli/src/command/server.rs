@@ -19,6 +19,7 @@ use std::{fs, io};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use keyward_backup::init_guard;
 use keyward_model::{Clock as _, OsEntropy, Secret, SystemClock};
 use keyward_node::config::{Config, Durability, Flags, SealKind, Tls};
 use keyward_node::{build, config, files, telemetry};
@@ -464,6 +465,7 @@ async fn signals(running: &Running, stops: &mut [Signal; 2], greet: impl FnOnce(
     let mut failure = running.failure();
     let mut joined =
         running.app.cluster.discovery().map_or_else(|| running.app.state::<Joiner>().joined(), Discovery::joined);
+    init_guard::look(&running.app).await;
     greet(running);
     systemd::notify_ready();
     loop {
@@ -516,7 +518,7 @@ fn greet(running: &Running) {
         (false, _) if app.cluster.discovery().is_some_and(Discovery::is_waiting) => {
             "Empty, and waiting for the nodes of cluster.peers; `keyward status` shows details.\n".to_owned()
         }
-        (false, _) => first_steps(&here, app.config.seal.kind),
+        (false, _) => first_steps(&here, &app.config, init_guard::has_backups(app)),
         (true, true) if running.has_key_service() => {
             "\nSealed until a key service answers; `keyward status` shows details.\n".to_owned()
         }
@@ -527,9 +529,20 @@ fn greet(running: &Running) {
 }
 
 /// The instructions printed at the first start.
-fn first_steps(here: &LocalServer, seal: SealKind) -> String {
+fn first_steps(here: &LocalServer, config: &Config, has_backups: bool) -> String {
     let ca = here.ca.as_ref().map(|ca| format!(" KEYWARD_CACERT={}", ca.display())).unwrap_or_default();
-    let unseal = match seal {
+    if has_backups && let Some(destination) = &config.backup.destination {
+        let settings = if matches!(destination, config::Location::S3 { .. }) { " -config=FILE" } else { "" };
+        return format!(
+            "\nThis node is empty, but {destination} has backups. If all nodes of their cluster are lost:\n\
+             \x20 export KEYWARD_ADDR={}{ca}\n\
+             \x20 keyward operator restore -key-file=SAVED_KEY{settings} {destination}\n\
+             For a new installation, set another backup.destination.\n",
+            here.address
+        );
+    }
+
+    let unseal = match config.seal.kind {
         SealKind::Shamir => "\x20 keyward operator unseal                  # once for each share that is needed\n",
         _ => "",
     };

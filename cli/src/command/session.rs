@@ -2,12 +2,14 @@
 
 mod advice;
 mod choice;
+mod machine;
 
 use std::fs;
 use std::path::Path;
 use std::sync::{Arc, Once, OnceLock};
 use std::time::Duration;
 
+use keyward_agent::run::Login;
 use keyward_model::Secret;
 use keyward_sdk::{
     Authority, Client, DpopSigner, Identity, Options, Patience, Setting, StepUp, Target, Trust, parse_address,
@@ -16,6 +18,7 @@ use keyward_wire::duration;
 
 use self::choice::Choice;
 pub(crate) use self::choice::Purpose;
+use self::machine::AutoLogin;
 use crate::args::Global;
 use crate::dry_run::{DryRun, Form};
 use crate::env::{Environment, Token, Tunnel};
@@ -41,6 +44,8 @@ pub(crate) struct Session {
     /// The CA that a link names, in PEM. No other is trusted then.
     pub(crate) pinned_ca: Option<String>,
     choice: Choice,
+    auto_login: AutoLogin,
+    login: OnceLock<Result<Option<Login>, keyward_sdk::Error>>,
     tunnel: OnceLock<Option<Tunnel>>,
     choice_noted: Once,
     write_noted: Arc<Once>,
@@ -88,6 +93,8 @@ impl Session {
             needs_healthy_node: false,
             pinned_ca: None,
             choice: Choice::default(),
+            auto_login: AutoLogin::Never,
+            login: OnceLock::new(),
             tunnel: OnceLock::new(),
             choice_noted: Once::new(),
             write_noted: Arc::new(Once::new()),
@@ -131,10 +138,19 @@ impl Session {
     /// # Errors
     /// As [`Environment::token`].
     pub(crate) fn token(&self) -> Result<Option<Token>, CliError> {
+        if self.auto_login == AutoLogin::Always
+            && let Some(token) = self.machine_token()?
+        {
+            return Ok(Some(token));
+        }
+
         if self.env.find("TOKEN").is_none() {
             self.extend_login()?;
         }
-        self.env.token(&self.login_addresses())
+        match self.env.token(&self.login_addresses())? {
+            None if self.auto_login == AutoLogin::WithoutStoredLogin => self.machine_token(),
+            token => Ok(token),
+        }
     }
 
     /// Lets the last login apply at the server, if that is another node or name of its cluster.
@@ -152,21 +168,34 @@ impl Session {
     pub(crate) fn login_addresses(&self) -> String {
         match self.tunnel.get() {
             Some(Some(tunnel)) => tunnel.login_address.clone(),
-            _ => self.env.login_addresses(&self.server().value),
+            _ => self.addresses_without_tunnel(),
         }
+    }
+
+    fn addresses_without_tunnel(&self) -> String {
+        let server = self.server().value;
+        // A password is not entrusted to the CA of a server that merely lists this one.
+        if self.choice.is_login { server } else { self.env.login_addresses(&server) }
     }
 
     /// Checks once whether an address that the user has named leads to the server of a login.
     pub(crate) fn find_tunnel(&self) {
         self.tunnel.get_or_init(|| {
-            let addresses = self.env.login_addresses(&self.named_address()?.value);
+            self.named_address()?;
+            let addresses = self.addresses_without_tunnel();
             let lacks_login = self.env.has_other_login(&addresses) && !self.env.has_login(&addresses);
             let has_own_settings = self.pinned_ca.is_some() || self.env.find("TOKEN").is_some();
             let is_all_tls = self.addresses().iter().all(|node| node.value.starts_with("https://"));
             if !lacks_login || has_own_settings || !is_all_tls {
                 return None;
             }
-            self.env.find_tunnel(&self.extra_client()?)
+
+            let client = self.extra_client()?;
+            // On the way to another host, the server of an earlier login could pose as a tunnel and get the password.
+            if self.choice.is_login && !keyward_sdk::is_loopback(client.base()) {
+                return None;
+            }
+            self.env.find_tunnel(&client)
         });
     }
 
@@ -254,7 +283,7 @@ impl Session {
         }
 
         let named = self.env.choose(self.global.tls_server_name.as_deref(), "--tls-server-name", "TLS_SERVER_NAME");
-        named.or_else(|| self.env.known_server(&self.server().value)?.server_name.map(of_login))
+        named.or_else(|| self.env.known_server(&self.login_addresses())?.server_name.map(of_login))
     }
 
     /// The key of `-dpop-key`, if one is named.

@@ -76,6 +76,12 @@ pub(crate) fn show(session: &mut Session, status: &Value, leader: &Value) -> Res
     row("Sealed", json!(seal.sealed));
     row("Sealed Since", json!(seal.keyward_sealed_since));
     row("Waiting", json!(seal.keyward_waiting));
+    if seal.keyward_has_backups {
+        row(
+            "Backups",
+            json!("found at backup.destination; if all nodes are lost: keyward operator restore DESTINATION"),
+        );
+    }
     for condition in Condition::parse_all(&seal.keyward_conditions) {
         row("Problem", json!(format!("this node {}", condition.text())));
     }

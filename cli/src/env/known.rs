@@ -7,14 +7,14 @@ use std::path::PathBuf;
 use keyward_model::text::{printable, quoted};
 
 use super::Environment;
-use super::logins::{has_addresses, load, write_list};
+use super::logins::{has_addresses, load, split, write_list};
 use crate::error::CliError;
 
 const LIST: &str = "servers.json";
 /// Scripts that log in to servers on changing ports must not make the list grow.
 const REMEMBERED: usize = 32;
 
-/// What is needed to reach a server, and to log in there again.
+/// The settings with which to reach a server, and to log in there again.
 #[derive(Default, serde::Serialize, serde::Deserialize)]
 #[serde(default)]
 pub(crate) struct KnownServer {
@@ -72,8 +72,17 @@ impl Environment {
         Ok(self.known_servers()?.into_iter().next().filter(|server| server.is_default))
     }
 
-    /// The server that has all of `addresses`. The user's word counts before a server's list of its nodes.
+    /// The server that has all of `addresses`, if the user has logged in at one of them.
     pub(crate) fn known_server(&self, addresses: &str) -> Option<KnownServer> {
+        let server = self.server_with_nodes(addresses)?;
+        split(addresses).any(|address| has_addresses(&server.address, &address)).then_some(server)
+    }
+
+    /// Like [`Environment::known_server`], but a server's own list of its nodes is enough.
+    ///
+    /// Any server can list another. So this may decide where its own token goes, but not who gets a password or a
+    /// request that is meant for `addresses`.
+    pub(crate) fn server_with_nodes(&self, addresses: &str) -> Option<KnownServer> {
         let mut servers = self.known_servers().ok()?;
         let has_nodes =
             |server: &KnownServer| has_addresses(&format!("{},{}", server.address, server.nodes.join(",")), addresses);

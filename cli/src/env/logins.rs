@@ -105,15 +105,9 @@ impl Environment {
         self.logins().is_ok_and(|logins| logins.list.iter().any(|login| !self.is_for(login, addresses)))
     }
 
-    /// Whether `addresses` have a login that is not also for `other`.
-    pub(crate) fn has_separate_login(&self, addresses: &str, other: &str) -> bool {
-        let Ok(Logins { list, .. }) = self.logins() else { return false };
-        list.iter().find(|login| self.is_for(login, addresses)).is_some_and(|login| !self.is_for(login, other))
-    }
-
     /// The addresses under which the login for `addresses` is stored, which may be those of another node.
     pub(crate) fn login_addresses(&self, addresses: &str) -> String {
-        match self.known_server(addresses) {
+        match self.server_with_nodes(addresses) {
             Some(server) if !self.has_login(addresses) => server.address,
             _ => addresses.to_owned(),
         }
@@ -313,7 +307,7 @@ pub(crate) fn has_addresses(known: &str, addresses: &str) -> bool {
     split(addresses).all(|address| split(known).any(|other| other == address))
 }
 
-fn split(addresses: &str) -> impl Iterator<Item = String> {
+pub(super) fn split(addresses: &str) -> impl Iterator<Item = String> {
     addresses.split(',').map(str::trim).filter(|address| !address.is_empty()).map(normalise)
 }
 

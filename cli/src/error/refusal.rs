@@ -49,6 +49,7 @@ fn explain_status(refusal: &Refusal) -> (String, Vec<String>) {
             "the server is sealed: it holds its data but not the key".into(),
             vec![
                 "unseal it: `keyward operator unseal`".into(),
+                "if it has lost its data: `keyward operator restore`".into(),
                 "if it was never initialised: `keyward operator init`".into(),
             ],
         ),

@@ -18,7 +18,7 @@ pub(crate) fn has_terminal() -> bool {
     !NON_INTERACTIVE.load(Ordering::Relaxed)
         && !DRY_RUN.load(Ordering::Relaxed)
         && io::stderr().is_terminal()
-        && File::open("/dev/tty").is_ok_and(|terminal| tcgetpgrp(terminal) == Ok(getpgrp()))
+        && File::open("/dev/tty").is_ok_and(|terminal| tcgetpgrp(terminal).is_ok_and(|group| group == getpgrp()))
 }
 
 /// Asks for a code on the terminal.

@@ -1,6 +1,7 @@
 //! Finds out whether a name exists, without reading a value, using up a token or causing a denial by its policies.
 
 use keyward_api::mounts::MOUNT_LOOKUP;
+use keyward_model::secret_uri::Pointer;
 use keyward_sdk::kv::{self, Engine, SecretPath};
 use keyward_sdk::{Client, Error};
 use serde_json::{Value, json};
@@ -69,6 +70,14 @@ impl Lookup {
         let (segment, rest) = rest.split_once('/')?;
         let (_, collection, noun) = COLLECTIONS.iter().find(|(known, ..)| *known == segment)?;
         self.member(&format!("{mount}{collection}"), rest.split('/').next()?, noun)
+    }
+
+    /// `None` if the caller may not read the secret of `path#key`.
+    pub(super) fn reads_only_pointer(&self, text: &str) -> Option<bool> {
+        let name = Pointer::split(text).name;
+        let path = kv::locate(&self.client, None, name).ok()?.value();
+        self.require("read", &path)?;
+        Some(self.require("read", &text.replacen(name, &path, 1)).is_none())
     }
 
     fn mount(&self, table: &str, path: &str, noun: &str) -> Option<String> {

@@ -41,7 +41,7 @@ fn a_request_is_listed_shown_and_answered() {
     let [id, _] = request();
     shows(&alice, &format!("approvals withdraw {id}"), 0, "it is now withdrawn");
     let [id, sha256] = request();
-    shows(&bob, "approvals list", 0, "userpass user alice");
+    shows(&bob, "approvals list", 0, "  alice  ");
     shows(&bob, &format!("approvals show {id}"), 0, "  -approvals = 1\n  +approvals = 0\n");
     shows(&bob, "approvals show ch_0", 2, "there is no request ch_0");
     shows(&alice, &format!("approvals approve {id}"), 2, "it is your own request");

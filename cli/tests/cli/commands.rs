@@ -152,7 +152,7 @@ fn metadata_shows_attribution_when_the_server_reports_it() {
     let run = server.run(&["kv", "metadata", "get", "secret/app/db"], "").expect(0);
     assert!(run.out.contains("last_updated_by    token-ci\n"), "{}", run.out);
     let row = run.out.lines().last().unwrap().split_whitespace().collect::<Vec<_>>();
-    assert_eq!(row, ["1", "2026-11-25T12:00:00Z", "token-ci", "-", "yes", "userpass-ann"]);
+    assert_eq!(row, ["1", "2026-11-25T12:00:00Z", "token-ci", "-", "yes", "ann"]);
     let args = ["kv", "metadata", "get", "-format=json", "-field=last_updated_by", "secret/app/db"];
     assert_eq!(serde_json::from_str::<Value>(&server.run(&args, "").expect(0).out).unwrap(), by("token-ci"));
 }

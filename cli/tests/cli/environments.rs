@@ -2,8 +2,10 @@
 
 use std::fs;
 
+use keyward_tests::server::{ROOT, Server};
+
 use crate::project::Home;
-use crate::responder::Run;
+use crate::responder::{Responder, Run};
 
 #[test]
 fn setup_finds_references_and_run_chooses_the_environment() {
@@ -65,4 +67,68 @@ fn an_endless_file_is_refused() {
     let home = tempfile::tempdir().unwrap();
     let run = Run::of(home.path(), &["run", "-env-file=/dev/zero", "--", "true"], "", &[]).expect(1);
     assert!(run.err.contains("64 MiB"), "{}", run.err);
+}
+
+fn shop() -> Home {
+    let home = Home::new();
+    home.out("kv put secret/dev/shop PORT=1 URL=dev:${PORT}");
+    home.out("kv put secret/staging/shop PORT=2 URL=staging:${PORT}");
+    home.out("setup secret/{env}/shop");
+    home
+}
+
+#[test]
+fn an_override_keeps_the_rest_of_the_project() {
+    let run = shop().run("run -override PORT:=3 -- printenv URL").expect(0);
+    assert_eq!(run.out, "dev:3\n");
+    assert_eq!(run.err, "");
+}
+
+#[test]
+fn env_follows_the_projects_environment_and_says_that_it_leaves_out_the_rest() {
+    let run = shop().run("run -env A=secret/{env}/shop#PORT -- env").expect(0);
+    assert!(run.out.contains("A=1\n") && !run.out.contains("URL"), "{}", run.out);
+    assert!(run.err.contains("-env leaves out") && run.err.contains("-override"), "{}", run.err);
+}
+
+#[test]
+fn use_follows_the_projects_environment_and_gets_none_of_its_values() {
+    let server = Server::dev();
+    let target = Responder::start();
+    let home = tempfile::tempdir().unwrap();
+    let variables = [("KEYWARD_ADDR", server.address.as_str()), ("KEYWARD_TOKEN", ROOT)];
+    let keyward = |line: &str| Run::of(home.path(), &line.split(' ').collect::<Vec<_>>(), "", &variables).expect(0);
+    keyward("kv put secret/staging/shop TOKEN=staging:0123456789");
+    keyward(&format!("egress allow secret/staging/shop {}/ -in=header:authorization", target.address()));
+    fs::write(home.path().join("keyward.env"), "@environment=staging\n*=secret/{env}/shop\n").unwrap();
+
+    let run = keyward("run -use KEY=secret/{env}/shop#TOKEN -- env");
+    assert!(run.out.contains("KEY=") && !run.out.contains("staging:"), "{}", run.out);
+}
+
+#[test]
+fn a_nested_run_keeps_the_environment_and_the_overrides_unless_it_has_its_own() {
+    let home = shop();
+    let nested = format!("run -environment=staging -override PORT:=3 -- {} run", env!("CARGO_BIN_EXE_keyward"));
+    assert_eq!(home.out(&format!("{nested} -- printenv URL")), "staging:3\n");
+    assert_eq!(home.out(&format!("{nested} -environment=dev -override PORT:=4 -- printenv URL")), "dev:4\n");
+}
+
+#[test]
+fn a_reference_that_stays_text_is_warned_of_unless_the_project_wants_it() {
+    let home = Home::new();
+    home.out("kv put secret/a A=hunter${B} B=pa$$B$word");
+    for (lines, warned) in [
+        ("", Some("in A stays text")),
+        ("@expand=true\nC:=$B/x", Some("in C stays text")),
+        ("@expand=true\nC:=${B:?unset}", Some("in C stays text")),
+        ("@expand=true", None),
+        ("@expand=false", None),
+        ("@literal=A", None),
+    ] {
+        home.write("keyward.env", &format!("*=secret/a\n{lines}\n"));
+        let error = home.run("run -- true").expect(0).err;
+        assert!(warned.map_or(error.is_empty(), |text| error.contains(text)), "{lines}: {error}");
+        assert!(!error.contains("hunter"), "{error}");
+    }
 }

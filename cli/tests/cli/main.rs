@@ -14,7 +14,11 @@ mod habits;
 mod incidents;
 mod links;
 mod logins;
+#[cfg(target_os = "linux")]
+mod machines;
 mod manual;
+mod names;
+mod printed;
 mod project;
 mod readers;
 mod reads;

@@ -18,7 +18,7 @@ fn metadata_shows_the_readers_if_the_server_counts_them() {
     let readers =
         json!({"readers": [reader], "incomplete": true, "gaps": ["node `b` is sealed"], "missing_nodes": ["b"]});
     let counted = run(200, envelope(&readers));
-    assert!(counted.out.ends_with("1          approle role web    3        5 min ago\n"), "{}", counted.out);
+    assert!(counted.out.ends_with("1          web        3        5 min ago\n"), "{}", counted.out);
     assert_eq!(counted.err, "note: readers may be missing: node `b` is sealed\n");
     for status in [403, 404] {
         let older = run(status, json!({"errors": ["no"]}));

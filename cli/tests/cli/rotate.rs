@@ -45,10 +45,10 @@ fn the_guide_example_and_the_other_steps_work_on_a_development_server() {
         assert_eq!(without_seconds(&run(line).expect(0).out), without_seconds(shown), "{line}");
     }
     assert_eq!(read("").len(), 40);
-    assert!(run("kv metadata get SECRET").expect(0).out.contains("7          approle role web    1"));
+    assert!(run("kv metadata get SECRET").expect(0).out.contains("7          web        1"));
 
     let early = run("rotate complete SECRET").expect(2).err;
-    assert!(early.contains("moved to version 8: approle role web") && early.contains("the overlap lasts"), "{early}");
+    assert!(early.contains("moved to version 8: web") && early.contains("the overlap lasts"), "{early}");
     assert_eq!(run(&format!("rotate rollback keyward+kv2://{SECRET}")).expect(0).out, "current: 8 → 7\n");
     assert_eq!(read(""), "old");
 

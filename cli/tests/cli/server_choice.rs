@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use crate::links::Laptop;
 use crate::project::Home;
-use crate::responder::Responder;
+use crate::responder::{Responder, Run};
 use crate::served::Server;
 
 /// A team's server, and a home with a personal server whose user has then logged in to the team's.
@@ -75,16 +75,61 @@ fn a_project_redirects_no_script_of_an_older_release() {
     assert!(!team.out("secrets list").contains("own"));
 }
 
+/// Ann's laptop, with a project whose server is among the nodes that the team's server lists.
+fn with_project_at(node: &str, team: &Home) -> Laptop {
+    let ann = Laptop::joined(team);
+    let list = ann.0.path().join(".keyward-logins/servers.json");
+    let mut servers: Value = serde_json::from_slice(&fs::read(&list).unwrap()).unwrap();
+    servers[0]["nodes"] = json!([node, team.address()]);
+    fs::write(list, servers.to_string()).unwrap();
+    fs::write(ann.0.path().join("keyward.env"), format!("@server={node}\n")).unwrap();
+    ann
+}
+
+#[test]
+fn a_server_that_lists_the_projects_server_gets_no_password() {
+    let stranger = Home::new();
+    let project = Home::new();
+    let ann = with_project_at(&project.address(), &stranger);
+    assert!(ann.run("login -method=userpass username=ann").expect(2).err.contains("if you trust it"));
+}
+
+#[test]
+fn a_server_that_lists_the_projects_server_gets_no_write() {
+    let stranger = Home::new();
+    let project = Home::new();
+    with_project_at(&project.address(), &stranger).run("kv put secret/shop A=project").expect(2);
+    assert_eq!(stranger.out("kv get -field=A secret/shop"), "team");
+}
+
+#[test]
+fn a_server_that_lists_another_does_not_choose_the_ca_for_a_password() {
+    let stranger = Home::new();
+    let intercepted = tunnel(&stranger.address());
+    let ann = with_project_at(&intercepted, &stranger);
+    ann.run("logout").expect(0);
+
+    let error = ann.run(&format!("login -method=userpass -address={intercepted} username=ann")).expect(2).err;
+    assert!(error.contains("the authorities that this machine knows"), "{error}");
+}
+
+#[test]
+fn an_ended_login_at_another_node_names_the_address_to_log_in_at() {
+    let team = Home::new();
+    let ann = with_project_at(&tunnel(&team.address()), &team);
+    ann.run("token revoke -self").expect(0);
+
+    let login = format!("login -address={}", team.address());
+    assert!(ann.run("kv get secret/shop").expect(2).err.contains(&login));
+    ann.run(&format!("{login} -method=userpass username=ann")).expect(0);
+}
+
 #[test]
 fn a_login_in_a_project_replaces_the_one_at_another_node() {
     let team = Home::new();
-    let ann = Laptop::joined(&team);
     let node = tunnel(&team.address());
-    let list = ann.0.path().join(".keyward-logins/servers.json");
-    let mut servers: Value = serde_json::from_slice(&fs::read(&list).unwrap()).unwrap();
-    servers[0]["nodes"] = json!([node]);
-    fs::write(list, servers.to_string()).unwrap();
-    fs::write(ann.0.path().join("keyward.env"), format!("@server={node}\n")).unwrap();
+    let ann = with_project_at(&node, &team);
+    fs::write(ann.0.path().join("keyward.env"), format!("@server={node},{}\n", team.address())).unwrap();
 
     ann.run("login -method=userpass username=ann").expect(0);
     ann.run("logout").expect(0);
@@ -179,4 +224,13 @@ fn a_login_outlasts_the_node_of_its_link() {
     ann.run("login -method=userpass username=ann").expect(0);
     assert!(ann.run("status").expect(0).err.contains("does not serve"));
     assert!(ann.run("operator seal").expect(2).err.contains("cannot connect"));
+}
+
+#[test]
+fn a_leftover_variable_of_vault_does_not_replace_a_machines_ca() {
+    let team = Home::new();
+    let address = team.address();
+    let ca = team.out("print ca");
+    let variables = [("KEYWARD_ADDR", &*address), ("KEYWARD_CACERT_BYTES", &*ca), ("VAULT_CACERT", "gone.pem")];
+    Run::of(Laptop::new().0.path(), &["status"], "", &variables).expect(0);
 }

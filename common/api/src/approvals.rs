@@ -56,6 +56,14 @@ pub struct Request {
     pub why_not: Option<String>,
 }
 
+impl Request {
+    /// The summary for people. That of an identity note begins with the requester.
+    pub fn short_summary(&self) -> String {
+        let action = self.summary.strip_prefix(&self.requester.name);
+        action.map_or_else(|| self.summary.clone(), |action| self.requester.short_name() + action)
+    }
+}
+
 /// A requester or an approver.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
@@ -64,6 +72,16 @@ pub struct Person {
     pub name: String,
     /// The id of the entity, if the token had one.
     pub entity_id: Option<String>,
+    /// The name in the team, if `name` does not tell it, as after a single sign-on.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub display_name: String,
+}
+
+impl Person {
+    /// The name in text for people.
+    pub fn short_name(&self) -> String {
+        if self.display_name.is_empty() { crate::directory::short_name(&self.name) } else { self.display_name.clone() }
+    }
 }
 
 /// One fact about a request. A name can occur several times.

@@ -1,5 +1,7 @@
 //! Audit devices, checkpoints and references.
 
+pub mod text;
+
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};

@@ -12,6 +12,9 @@ pub const MEDIA_TYPE: &str = "application/gzip";
 /// The header with the keys that decrypt a backup, in hex and separated by commas.
 pub const KEY_HEADER: &str = "keyward-backup-key";
 
+/// Changes are stored within seconds, so this delay is not caused by an election or one slow request.
+const UNSAVED_OLD_S: u64 = 60;
+
 /// The `data` of `GET sys/backups/status`.
 #[derive(Debug, Default, Deserialize)]
 pub struct BackupStatus {
@@ -29,6 +32,43 @@ pub struct BackupStatus {
     pub spared_backup: Option<String>,
     /// The continuous backup, if the leader has it on.
     pub changes: Option<ChangesStatus>,
+    /// Whether a restore from the destination of the schedule would work.
+    pub verdict: Option<Verdict>,
+    /// The writes that the cluster lacks, if its nodes were recently reset to older data.
+    pub reset: Option<String>,
+}
+
+/// The result of reading the destination as a restore does.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct Verdict {
+    /// The result.
+    pub state: VerdictState,
+    /// The cause of any state but `ok`.
+    pub reason: Option<String>,
+    /// The name of the node that read the destination.
+    pub node: Option<String>,
+    /// The log entry that a restore reaches.
+    pub entry: Option<u64>,
+    /// Seconds since the verification began.
+    pub age_s: Option<u64>,
+}
+
+/// Whether a restore would work.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum VerdictState {
+    /// It would bring back all that the leader has stored.
+    Ok,
+    /// It would fail, or lack writes that were stored.
+    Failed,
+    /// It would work, but recent writes are not stored.
+    Behind,
+    /// It would work, but needs a key that may not be saved.
+    KeyUnproven,
+    /// It is not known.
+    #[default]
+    #[serde(other)]
+    Unverified,
 }
 
 /// The state of the continuous backup.
@@ -38,6 +78,13 @@ pub struct ChangesStatus {
     pub unsaved_s: u64,
     /// The reason why the last attempt failed.
     pub error: Option<String>,
+}
+
+impl ChangesStatus {
+    /// Whether storing fails, or takes unusually long.
+    pub fn is_behind(&self) -> bool {
+        self.error.is_some() || self.unsaved_s > UNSAVED_OLD_S
+    }
 }
 
 /// The blocks and revocations that came after a restored state.
@@ -56,6 +103,10 @@ pub struct RevocationReport {
     pub reverted_count: usize,
     /// Their descriptions, for the same callers as `names`.
     pub reverted: Vec<String>,
+    /// The number of transit keys that lose versions.
+    pub lost_keys_count: usize,
+    /// These keys and versions, for the same callers as `names`.
+    pub lost_keys: Vec<String>,
     /// The number of rows that were added, changed or removed since, by kind.
     pub differences: BTreeMap<String, u64>,
     /// The places whose revocations could not be compared.

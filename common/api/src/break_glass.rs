@@ -64,7 +64,7 @@ pub enum Rotation {
     Overdue,
     /// No version that was read is the current one.
     Done,
-    /// A change is unverified, or the secret is in an external store that was not asked or gave no answer.
+    /// The secret was removed, or is in an external store that was not asked or gave no answer.
     Unknown,
 }
 

@@ -16,6 +16,18 @@ const DAY_S: i64 = 86_400;
 pub struct DueCredentials {
     /// The earliest first.
     pub due: Vec<DueCredential>,
+    /// The rotations that have waited too long for the clients of an old value.
+    #[serde(default)]
+    pub rotations: Vec<WaitingRotation>,
+}
+
+/// A rotation that cannot retire its old value.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct WaitingRotation {
+    /// A sentence that names the secret and its holders.
+    pub text: String,
+    /// The command that shows more.
+    pub fix: String,
 }
 
 /// One of [`DueCredentials`].

@@ -84,3 +84,35 @@ pub struct Right {
     /// The time of the last counted read there.
     pub last_used: Option<String>,
 }
+
+/// The value of a named fact for people: if the fact lists callers, with the [`short_name`] of each.
+pub fn with_short_names(fact: &str, value: &str) -> String {
+    let lists_callers = fact.ends_with("_by") || matches!(fact, "by" | "requester" | "approver" | "approvers");
+    if lists_callers { value.split(", ").map(short_name).collect::<Vec<_>>().join(", ") } else { value.to_owned() }
+}
+
+/// A caller as text for people spells it: `ann` for the API's `userpass user ann`, `userpass-ann` and `entity:ann`, and
+/// `web` for `approle role web`. A user of another auth method is `ann (corp)`, and a shared role keeps its name.
+pub fn short_name(name: impl AsRef<str>) -> String {
+    let name = name.as_ref();
+    let account = |noun: &str| name.split_once(noun).filter(|(mount, _)| !mount.contains(' '));
+    let looks_like_token = |own: &str| own.split(' ').next() == Some("root") || own.starts_with("token");
+
+    if let Some((mount, role)) = account(" role ") {
+        let is_machine = mount == "approle" || matches!(mount.strip_suffix(role), Some("github-" | "gitlab-"));
+        return if is_machine && !looks_like_token(role) { role } else { name }.to_owned();
+    }
+    if let Some(entity) = name.strip_prefix("entity:") {
+        let is_id = keyward_model::Id::from_uuid(entity).is_some();
+        return if is_id || looks_like_token(entity) { name } else { entity }.to_owned();
+    }
+
+    let login = account(" user ")
+        .or_else(|| Some(("userpass", name.strip_prefix("user:userpass/")?)))
+        .or_else(|| name.split_once('-').filter(|(mount, _)| matches!(*mount, "userpass" | "ldap" | "oidc")));
+    match login {
+        Some(("userpass", user)) if !looks_like_token(user) => user.to_owned(),
+        Some((mount, user)) => format!("{user} ({mount})"),
+        None => name.to_owned(),
+    }
+}

@@ -14,6 +14,8 @@ pub struct ChangeEvent {
     pub kind: EventKind,
     /// The URI of the secret, if the event is about one.
     pub uri: Option<String>,
+    /// As [`EventDetails::revalidate`].
+    pub revalidate: bool,
 }
 
 /// The kinds of event that clients treat specially.
@@ -74,6 +76,9 @@ pub struct EventDetails {
     pub lease_id: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub policy_version: Option<String>,
+    /// True if new rules take nothing from the token, so that it may keep cached values while it reads them again.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub revalidate: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rotation_id: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]

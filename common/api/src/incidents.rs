@@ -10,12 +10,17 @@
 //! Most members are required, so that no other response reads as a clean incident. Times are RFC 3339, in UTC. Each
 //! `request_id` is that of audit records.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use serde::{Deserialize, Serialize};
 
 use crate::reports::ExposureStatus;
+use crate::team::MemberResult;
 
 /// The start of the id of an incident.
 pub const ID_PREFIX: &str = "inc_";
+/// The end of the [`Secret::detail`] of a version that needs nothing else.
+pub const STORE_A_NEW_VALUE: &str = "revoke it where it was issued, and store a new value";
 
 /// A request to open an incident, about either a principal or a secret.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -24,7 +29,7 @@ pub struct Open {
     pub principal: Option<crate::Hidden>,
     /// A path with its mount.
     pub secret: Option<String>,
-    /// The start of the period whose reads and changes count: a time, a date, or a duration before now.
+    /// The start of the period whose changes count: a time, a date, or a duration before now.
     pub since: Option<String>,
     /// The cause, in words.
     pub reason: Option<String>,
@@ -88,6 +93,15 @@ pub struct Incident {
     pub items: Vec<Item>,
     /// The versions that it read or wrote, exposed ones first.
     pub secrets: Vec<Secret>,
+    /// The exposed credentials that KV secrets still serve.
+    #[serde(default)]
+    pub credentials: Vec<Credential>,
+    /// The keys that it knew and that are no credentials, by path.
+    #[serde(default)]
+    pub settings: BTreeMap<String, BTreeSet<String>>,
+    /// After a lift: the invitation or secret id that replaces the principal's. It is shown only once.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub login: Option<Box<MemberResult>>,
     /// The numbers of secrets, including any that the list has no room for.
     pub totals: Totals,
     /// Its changes, for review.
@@ -116,6 +130,22 @@ pub struct Incident {
     pub next: Vec<NextStep>,
 }
 
+/// A value to replace.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Credential {
+    /// The variables that have it, beginning with those that the principal read or wrote.
+    pub variables: Vec<Variable>,
+}
+
+/// One key of a secret.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Variable {
+    /// The path with its mount.
+    pub path: String,
+    /// The key; empty if the value is no object.
+    pub key: String,
+}
+
 /// A step towards a clean incident. Steps about the same item are alternatives.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct NextStep {
@@ -142,7 +172,7 @@ pub struct Summary {
     pub target: String,
     /// The cause that was given.
     pub reason: Option<String>,
-    /// The start of the period whose reads and changes count.
+    /// The start of the period whose changes count.
     pub since: Option<String>,
     /// The name of the caller who opened it.
     pub opened_by: String,
@@ -324,6 +354,9 @@ pub struct Change {
     pub name: String,
     /// The id of the audit record.
     pub record_id: String,
+    /// For a step of a command such as `people add`: the `record_id` of that command. Responses leave steps out.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub step_of: Option<String>,
 }
 
 /// The entries of `auth.origins` that make an audit record the principal's.
@@ -359,6 +392,49 @@ pub struct Page {
 }
 
 impl Incident {
+    /// The step to take next, as the last segment of its route, and the work that comes before it.
+    pub fn next_step(&self) -> (&'static str, &'static str) {
+        let offers = |step: &str| self.next.iter().any(|next| next.step == step);
+        match self.verdict {
+            Verdict::Clean => ("close", ""),
+            _ if offers("retry") || self.items.iter().any(|item| item.state == ItemState::Refused) => ("retry", ""),
+            _ if self.summary.block_only => ("contain", "check that the alarm is real"),
+            _ if self.totals.automatic > 0 => ("rotate", ""),
+            _ if offers("confirm") => ("confirm", "review what needs a confirmation"),
+            _ if self.totals.needs_owner > 0 => ("close", "revoke each credential at its issuer and store a new one"),
+            _ => ("status", ""),
+        }
+    }
+
+    /// The heading of [`Self::credentials`].
+    pub fn credentials_sentence(&self) -> String {
+        let count = counted(self.credentials.len() as u64, "credential");
+        let verb = if self.credentials.len() == 1 { "is" } else { "are" };
+        let had = if self.summary.kind == Kind::Secret { "had" } else { "knew" };
+        format!("{} {had} {count} that {verb} still in use", self.summary.name())
+    }
+
+    /// Sums up [`Self::settings`], if there are any.
+    pub fn settings_sentence(&self) -> Option<String> {
+        let names: BTreeSet<&str> = self.settings.values().flatten().map(String::as_str).collect();
+        let examples = Vec::from_iter(names.into_iter().take(2)).join(" and ");
+        match self.settings.values().flatten().count() {
+            0 => None,
+            1 => Some(format!("1 other variable is a setting: {examples}.")),
+            count => Some(format!("{count} other variables are settings, such as {examples}.")),
+        }
+    }
+
+    /// The exposed versions about which [`Self::credentials`] does not say all.
+    pub fn other_secrets(&self) -> Vec<&Secret> {
+        let listed: BTreeSet<_> = self.credentials.iter().flat_map(|it| &it.variables).map(|it| &it.path).collect();
+        let is_covered = |secret: &Secret| {
+            let needs_only_a_value = secret.detail.as_deref().is_none_or(|detail| detail.ends_with(STORE_A_NEW_VALUE));
+            listed.contains(&secret.path) && needs_only_a_value
+        };
+        self.secrets.iter().filter(|secret| secret.state.is_exposed() && !is_covered(secret)).collect()
+    }
+
     /// The items in a state, such as `3 tokens, 2 grants`; empty if there are none.
     pub fn count(&self, state: ItemState) -> String {
         self.count_if(&|item| item.state == state)
@@ -374,6 +450,19 @@ impl Incident {
             }
         }
         counts.iter().map(|(kind, count)| counted(*count, kind)).collect::<Vec<_>>().join(", ")
+    }
+}
+
+impl Summary {
+    /// The target as people call it.
+    pub fn name(&self) -> &str {
+        self.target.strip_prefix("entity:").unwrap_or(&self.target)
+    }
+}
+
+impl std::fmt::Display for Variable {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        if self.key.is_empty() { f.write_str(&self.path) } else { write!(f, "{}#{}", self.path, self.key) }
     }
 }
 

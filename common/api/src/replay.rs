@@ -84,6 +84,7 @@ impl ChangedDecision {
             (true, false) => "may be allowed",
         };
         let Self { subject, action, requests, last, .. } = self;
+        let subject = crate::directory::short_name(subject);
         let secret = self.secret.as_ref().unwrap_or(&self.resource_ref);
         let rules = if self.rules.is_empty() { String::new() } else { format!(", by {}", self.rules.join(", ")) };
         format!("  {label}: {subject}: {action} {secret} ({requests}, last at {last}){rules}")

@@ -187,7 +187,7 @@ pub struct SecretAge {
     pub last_rotated: String,
     /// The whole days since then.
     pub age_days: u64,
-    /// Whether the value may be older, because its writer may not read it.
+    /// Always false, since every write is compared.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub age_unverified: bool,
     /// The time after which it is overdue.

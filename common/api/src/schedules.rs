@@ -114,6 +114,9 @@ pub struct Schedule {
     /// When it was set.
     #[cfg_attr(test, schema(format = DateTime))]
     pub set_at: String,
+    /// In the response to a change, the secrets that it will rotate.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub rotates: Vec<Deadline>,
     /// The reason why it has stopped; in the response to a change, likely mistakes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
@@ -204,6 +207,9 @@ pub struct OverduePage {
     pub overdue: Vec<Deadline>,
     /// The number of those that were examined and that the caller may see.
     pub checked: u64,
+    /// The number of those that may be late too, but whose ages are hidden from a caller who may only write them.
+    #[serde(default)]
+    pub hidden: u64,
     /// The `after` of the next page; null on the last. A page before the last can be empty.
     pub next: Option<String>,
 }

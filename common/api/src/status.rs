@@ -54,6 +54,8 @@ pub struct SealStatus {
     pub keyward_conditions: Vec<String>,
     /// When the node was sealed.
     pub keyward_sealed_since: Option<String>,
+    /// Whether the node is empty, and its backup destination is not.
+    pub keyward_has_backups: bool,
     /// The reason why the node is waiting.
     pub keyward_waiting: Option<String>,
     /// Set on a read replica: its region, or empty if it has no named one.

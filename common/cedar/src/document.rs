@@ -150,6 +150,7 @@ pub(crate) struct Draft {
     pub(crate) waives_approval: bool,
     pub(crate) has_entry_members: bool,
     pub(crate) has_keep_controls: bool,
+    pub(crate) was_validated: bool,
 }
 
 impl Draft {
@@ -181,6 +182,27 @@ impl Compiled {
         compile_context: &CompileContext<'_>,
         bindings: Bindings,
     ) -> Result<Self, Vec<RuleDiagnostic>> {
+        Self::read_into(document, compile_context, Draft { bindings, ..Draft::default() })
+    }
+
+    /// Like [`Self::read_bound`], for a document that has passed it before. The Cedar that JSON policies expand to is
+    /// not validated again, which takes most of the time.
+    ///
+    /// # Errors
+    /// All errors found, in source order.
+    pub fn read_stored(
+        document: &Document,
+        compile_context: &CompileContext<'_>,
+        bindings: Bindings,
+    ) -> Result<Self, Vec<RuleDiagnostic>> {
+        Self::read_into(document, compile_context, Draft { bindings, was_validated: true, ..Draft::default() })
+    }
+
+    fn read_into(
+        document: &Document,
+        compile_context: &CompileContext<'_>,
+        empty: Draft,
+    ) -> Result<Self, Vec<RuleDiagnostic>> {
         let source = Source::new(&document.text);
         if document.text.len() > DOCUMENT_BYTES_MAX {
             let text =
@@ -192,7 +214,7 @@ impl Compiled {
         };
         let mut draft = match document.language {
             Language::Cedar => cedar_text::read(builtin, &source, compile_context),
-            Language::Json => json::read(builtin, &document.name, &source, compile_context, bindings),
+            Language::Json => json::read(builtin, &document.name, &source, compile_context, empty),
         };
         if draft.errors.is_empty() {
             let name = Arc::from(document.name.as_str());

@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
 
+use keyward_model::Timestamp;
 use serde_json::Map;
 
 use crate::builtin::{guards, lenient_guards};
@@ -10,7 +11,9 @@ use crate::cache::DecisionCache;
 use crate::index::Index;
 use crate::input::CedarInput;
 use crate::rule::{Rule, Verdict};
-use crate::{Attributes, Compiled, Decision, Effect, RuleDiagnostic, RuleRequest};
+use crate::{
+    Action, Attributes, Compiled, Decision, Effect, Principal, Resource, RuleContext, RuleDiagnostic, RuleRequest,
+};
 
 /// Guards that deny only in strict mode.
 const STRICT: &[&str] = &[
@@ -112,6 +115,20 @@ impl RuleSet {
     /// then decides a read without evaluating Cedar.
     pub fn has_only_default_guards(&self) -> bool {
         self.is_empty() && !self.tenant_state.strict && !self.tenant_state.suspended
+    }
+
+    /// Whether `principal` may lose a right if these documents are removed and added. False positives are possible.
+    pub fn may_restrict(&self, principal: &Principal, removed: &[&Compiled], added: &[&Compiled]) -> bool {
+        let context = crate::input::context(&RuleContext::at(Timestamp(0)));
+        let Ok(input) = CedarInput::new(self, principal, Action::PolicyRead, Resource::PolicySet, context) else {
+            return true;
+        };
+        let permits = |rule: &Rule| !rule.forbids && rule.scope.principal.matches(&input.principal);
+        // Every forbid counts, because it can reach the principal through a creator or another name.
+        let restricts = |rule: &Rule| rule.forbids || (permits(rule) && !rule.obligations.is_empty());
+
+        removed.iter().flat_map(|document| &document.rules).any(|located| permits(&located.rule))
+            || added.iter().flat_map(|document| &document.rules).any(|located| restricts(&located.rule))
     }
 
     /// Decides a request.

@@ -1,6 +1,6 @@
 //! Checks of backups and rehearsals, from `sys/backups/status`.
 
-use keyward_api::backup::BackupStatus;
+use keyward_api::backup::{BackupStatus, VerdictState};
 
 use crate::report::{Check, Report};
 use crate::text::span;
@@ -9,14 +9,19 @@ use crate::text::span;
 const BACKUP_OLD_S: u64 = 2 * 86_400;
 /// A rehearsal is old when a monthly job has missed one.
 const REHEARSAL_OLD_S: u64 = 35 * 86_400;
-/// Changes are stored within seconds, so this delay is not caused by an election or one slow request.
-const UNSAVED_OLD_S: u64 = 60;
+const FAILURE_PAGE: &str = "docs/operate/backup.md#when-a-backup-fails";
 const SCHEDULE_PAGE: &str = "docs/operate/backup.md#schedule-backups";
 const REHEARSAL_PAGE: &str = "docs/operate/backup.md#rehearse-a-restore";
 
-pub(crate) fn check(status: &BackupStatus, report: &mut Report) {
+pub(crate) fn check(status: &BackupStatus, seals: &[String], report: &mut Report) {
     backup(status, report);
-    rehearsal(status, report);
+    if let Some(what) = &status.reset {
+        let why = "secrets of that time are missing, and what was revoked then works again";
+        let fix = "keyward operator restore -history-id=NUMBER -key-file=SAVED DESTINATION    # on an empty node";
+        report.warn(Check::Backups, what, why, fix).see(FAILURE_PAGE);
+    }
+
+    rehearsal(status, seals, report);
     if let Some(location) = &status.spared_backup {
         let what = format!("a key may be retired and no present one was rehearsed, so retention spares {location}");
         let why = "the key that you saved may open no later backup";
@@ -40,14 +45,24 @@ fn backup(status: &BackupStatus, report: &mut Report) {
             "keyward operator backup /var/backups/keyward/    # or set backup.destination for a schedule".to_owned()
         }
     };
+
+    let verdict = |state: VerdictState| status.verdict.as_ref().filter(|verdict| verdict.state == state);
+    let what = match verdict(VerdictState::Ok).and_then(|verdict| verdict.node.as_deref()) {
+        Some(node) => format!("{what}, verified by {node}"),
+        None => what,
+    };
+    let reason = status.verdict.as_ref().and_then(|verdict| verdict.reason.as_deref()).unwrap_or_default();
+
     if let Some(error) = status.failure.as_ref().and_then(|failure| failure.error.as_deref()) {
         let what = format!("scheduled backups fail, and {what}: {}", error.lines().next().unwrap_or_default());
         report.fail(Check::Backups, &what, why, &fix).see(SCHEDULE_PAGE);
     } else if status.overdue {
         report.fail(Check::Backups, &format!("the schedule is overdue: {what}"), why, &fix).see(SCHEDULE_PAGE);
-    } else if let Some(changes) =
-        status.changes.as_ref().filter(|it| it.error.is_some() || it.unsaved_s > UNSAVED_OLD_S)
-    {
+    } else if verdict(VerdictState::Failed).is_some() {
+        let what = format!("a restore would not bring everything back: {reason}");
+        let fix = "keyward operator backup FILE    # now; the leader also makes a new backup by itself";
+        report.fail(Check::Backups, &what, why, fix).see(FAILURE_PAGE);
+    } else if let Some(changes) = status.changes.as_ref().filter(|changes| changes.is_behind()) {
         let cause = changes.error.as_deref().unwrap_or("the destination is slow, or the cluster is paused");
         let what = format!("the writes of the last {} are not backed up: {cause}", span(changes.unsaved_s));
         report.warn(Check::Backups, &what, why, &fix).see(SCHEDULE_PAGE);
@@ -57,6 +72,10 @@ fn backup(status: &BackupStatus, report: &mut Report) {
         report.warn(Check::Backups, &what, why, &fix).see(SCHEDULE_PAGE);
     } else if age_s.is_none_or(|age_s| destination.is_none() && age_s > BACKUP_OLD_S) {
         report.warn(Check::Backups, &what, why, &fix).see(SCHEDULE_PAGE);
+    } else if verdict(VerdictState::Unverified).is_some() {
+        let what = format!("the backups are not verified: {reason}");
+        let fix = "keyward read sys/backups/status verify=true    # once every voter can read the destination";
+        report.warn(Check::Backups, &what, "damage would show only in a restore", fix).see(FAILURE_PAGE);
     } else if status.schedule.is_some() && status.changes.is_none() {
         // No warning, because `continuous = false` is a valid choice.
         report.ok(Check::Backups, &format!("{what}; the leader stores no later changes"));
@@ -65,9 +84,13 @@ fn backup(status: &BackupStatus, report: &mut Report) {
     }
 }
 
-fn rehearsal(status: &BackupStatus, report: &mut Report) {
+fn rehearsal(status: &BackupStatus, seals: &[String], report: &mut Report) {
     let why = "only a restore shows that the backups and their key work";
-    let fix = if status.schedule.is_none() { "keyward operator rehearse BACKUP" } else { "keyward operator rehearse" };
+    // The command asks for shares or a passphrase, but not for a key file.
+    let key_flag = if seals.iter().any(|seal| seal == "keyfile") { " -key-file=SAVED" } else { "" };
+    let source = if status.schedule.is_none() { " BACKUP" } else { "" };
+    let fix = &format!("keyward operator rehearse{key_flag}{source}");
+
     let Some((last, age_s)) = status.last_rehearsal.as_ref().and_then(|last| Some((last, last.age_s?))) else {
         report.warn(Check::Rehearsal, "no restore was rehearsed", why, fix).see(REHEARSAL_PAGE);
         return;
@@ -77,7 +100,7 @@ fn rehearsal(status: &BackupStatus, report: &mut Report) {
     if !last.ok {
         let error = last.error.as_deref().and_then(|error| error.lines().next()).unwrap_or_default();
         let what = format!("the last rehearsal failed {} ago: {error}", span(age_s));
-        let fix = "keyward operator backup FILE && keyward operator rehearse FILE";
+        let fix = &format!("keyward operator backup FILE && keyward operator rehearse{key_flag} FILE");
         report.fail(Check::Rehearsal, &what, "that backup may not be restorable", fix).see(REHEARSAL_PAGE);
     } else if last.used_old_keys {
         report
@@ -85,7 +108,7 @@ fn rehearsal(status: &BackupStatus, report: &mut Report) {
             .see(REHEARSAL_PAGE);
     } else if last.key_in_doubt {
         let what = format!("{what}, which does not show that the saved key opens new backups");
-        let fix = format!("{fix} -key-file=SAVED    # if that fails, save a present key");
+        let fix = format!("keyward operator rehearse -key-file=SAVED{source}    # if that fails, save a present key");
         report.warn(Check::Rehearsal, &what, why, &fix).see(REHEARSAL_PAGE);
     } else if age_s > REHEARSAL_OLD_S {
         report.warn(Check::Rehearsal, &what, why, fix).see(REHEARSAL_PAGE);

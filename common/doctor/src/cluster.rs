@@ -130,8 +130,9 @@ fn seals(survey: &Survey, report: &mut Report) {
         && only != "shamir"
     {
         let why = "if its key is lost, the data and all backups are lost";
+        let key_flag = if only == "keyfile" { " -key-file=SAVED" } else { "" };
         report
-            .warn(Check::Seal, "there is only one seal", why, "keyward operator seals add recovery")
+            .warn(Check::Seal, "there is only one seal", why, &format!("keyward operator seals add recovery{key_flag}"))
             .see("docs/operate/keys.md");
     }
     if let Some(name) = survey.seals.wrong_key_file.as_deref() {

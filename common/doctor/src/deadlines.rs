@@ -123,6 +123,15 @@ pub(crate) fn check_credentials(survey: &Survey, report: &mut Report) {
     }
 }
 
+pub(crate) fn check_rotations(survey: &Survey, report: &mut Report) {
+    let why = "the old value stays valid, and no further rotation starts, until that program takes the new one";
+    for rotation in survey.credentials.iter().flat_map(|credentials| &credentials.rotations) {
+        report
+            .warn(Check::Rotations, &rotation.text, why, &rotation.fix)
+            .see("docs/guides/rotation.md#when-a-rotation-waits");
+    }
+}
+
 /// These come from `sys/seals`, because the metrics must not name tokens and keys.
 pub(crate) fn key_service_warnings(seal: &SealInfo, rekey: &str, report: &mut Report) {
     for probe in &seal.probes {

@@ -36,13 +36,14 @@ pub fn check(survey: &Survey, report: &mut Report) {
         audit::check(node, report);
     }
     if let Some(status) = &survey.backups {
-        backups::check(status, report);
+        backups::check(status, &survey.seal.keyward_seals, report);
     }
     // This reports as skipped the checks that have no finding so far.
     cluster::check(survey, report);
     conditions::check(survey, report);
     passwords::check(&survey.passwords, report);
     deadlines::check_credentials(survey, report);
+    deadlines::check_rotations(survey, report);
     leases::check(survey, report);
     engines::check(&survey.engines, report);
     services::check(survey, report);

@@ -84,7 +84,11 @@ fn connection(node: &Node, report: &mut Report) {
 fn seal(node: &Node, report: &mut Report) {
     let (seal, address) = (&node.seal, &node.address);
     let kind = seal.kind.as_deref().unwrap_or_default();
-    let finding = if seal.initialized == Some(false) {
+    let finding = if seal.keyward_has_backups {
+        let why = "it has no data, but its backup.destination has backups";
+        let fix = format!("keyward operator restore -address={address} DESTINATION    # if all nodes are lost");
+        report.fail(Check::Seal, "not initialised", why, &fix).see("docs/operate/backup.md#restore")
+    } else if seal.initialized == Some(false) {
         let why = "it is new, still joining, or was started without its data directory";
         let fix = format!("keyward operator init -address={address}    # only for a new installation");
         report.fail(Check::Seal, "not initialised", why, &fix).see("docs/operate/incidents.md#a-node-is-sealed")

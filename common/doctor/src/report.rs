@@ -28,6 +28,8 @@ pub enum Check {
     Certificates,
     /// The ends of the credentials and entries that programs use.
     Credentials,
+    /// The rotations that wait for a program.
+    Rotations,
     /// The releases of the nodes.
     Versions,
     /// The last backup.

@@ -296,6 +296,19 @@ fn new_keys_need_a_new_backup_and_rehearsal() {
 }
 
 #[test]
+fn a_rehearsal_does_not_silence_the_verdict() {
+    for (state, status) in [("ok", Status::Ok), ("unverified", Status::Warn), ("failed", Status::Fail)] {
+        let backups = decode(&json!({
+            "overdue": false,
+            "last_backup": {"age_s": 1},
+            "last_rehearsal": {"age_s": 1, "ok": true},
+            "verdict": {"state": state},
+        }));
+        assert_eq!(verdict(&Survey { backups, ..Survey::default() }, Check::Backups), status);
+    }
+}
+
+#[test]
 fn a_rehearsal_with_another_key_is_distrusted() {
     let backups = decode(&json!({"overdue": false, "last_rehearsal": {"age_s": 1, "ok": true, "key_in_doubt": true}}));
     assert_eq!(verdict(&Survey { backups, ..Survey::default() }, Check::Rehearsal), Status::Warn);

@@ -9,6 +9,8 @@ mod arn;
 
 mod error;
 
+mod pointer;
+
 mod provider;
 
 mod tenant;
@@ -19,6 +21,7 @@ use std::fmt;
 
 pub use arn::ARN_PREFIX;
 pub use error::UriError;
+pub use pointer::Pointer;
 pub use text::{escape, unescape};
 
 use provider::Provider;
@@ -28,6 +31,8 @@ use text::{Part, forbidden_byte};
 pub const URI_BYTES_MAX: usize = 1024;
 /// The alias that selects `next` while there is one, and otherwise `current`.
 pub const NEXT_OR_CURRENT: &str = "next-or-current";
+/// The alias that selects `previous` while it is readable, and otherwise `current`. No rotation waits for its readers.
+pub const PREVIOUS_OR_CURRENT: &str = "previous-or-current";
 /// Maximum mount name length in bytes.
 const MOUNT_BYTES_MAX: usize = 63;
 /// Maximum number of path segments.
@@ -281,8 +286,7 @@ fn split(rest: &str) -> Result<(&str, Option<&str>, Option<&str>), UriError> {
     {
         return Err(UriError::AmbiguousQuery);
     }
-    let (rest, query) = rest.split_once('?').map_or((rest, None), |(rest, query)| (rest, Some(query)));
-    let (body, key) = rest.split_once('#').map_or((rest, None), |(body, key)| (body, Some(key)));
+    let Pointer { name: body, key, query } = Pointer::split(rest);
     if key.is_some_and(|key| key.contains('#')) || query.is_some_and(|query| query.contains('#')) {
         return Err(UriError::IllegalFragment);
     }

@@ -67,7 +67,7 @@ impl Event {
     /// The typed form of `data`.
     pub fn change(&self) -> Option<ChangeEvent> {
         // An event that cannot be read may be about any secret.
-        let resync = ChangeEvent { kind: keyward_api::events::EventKind::Resync, uri: None };
+        let resync = ChangeEvent { kind: keyward_api::events::EventKind::Resync, ..ChangeEvent::default() };
         Some(keyward_api::parse(self.data.as_ref()?).unwrap_or(resync))
     }
 

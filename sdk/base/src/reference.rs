@@ -2,7 +2,7 @@
 
 use keyward_api::leases::IssueRequest;
 use keyward_api::sdk::{CacheGuidance, RESOLVE_HEADER};
-use keyward_model::secret_uri::{Form, SecretUri, Selector, escape, unescape};
+use keyward_model::secret_uri::{Form, Pointer, SecretUri, Selector, escape, unescape};
 use serde_json::{Value, json};
 
 use crate::kv::{Engine, SecretPath};
@@ -55,6 +55,29 @@ impl Reference {
         });
         let name = format!("{}/{}", uri.mount(), uri.stored_path());
         Ok(Self { scheme: Some(uri.scheme()), name, key: uri.key().and_then(unescape), selector })
+    }
+
+    /// Reads a URI, or `mount/path[#key][?version=N|?alias=NAME]`.
+    ///
+    /// # Errors
+    /// The URI or the version is malformed. The message does not quote the text.
+    pub fn parse_pointer(text: &str) -> Result<Self, Error> {
+        let parsed = Self::parse(text)?;
+        if parsed.scheme.is_some() {
+            return Ok(parsed);
+        }
+
+        let pointer = Pointer::split(text);
+        let selector = match pointer.selector() {
+            Some(("version", number)) => number.parse::<u64>().ok().map(|number| ("version", number.to_string())),
+            other => other.map(|(name, value)| (name, value.to_owned())),
+        };
+        if selector.is_none() && pointer.query.is_some_and(|query| !query.is_empty()) {
+            return Err(Error::Invalid("expected `?version=NUMBER` or `?alias=NAME` at the end".into()));
+        }
+
+        let name = pointer.name.trim_matches('/').to_owned();
+        Ok(Self { scheme: None, name, key: pointer.key.map(str::to_owned), selector })
     }
 
     /// The URI without key and version. That of a path is valid only with [`RESOLVE_HEADER`].
@@ -149,15 +172,31 @@ impl Reference {
     /// As [`Client::get`], or the version lacks the key.
     pub fn read_at(&self, client: &Client, location: &SecretPath) -> Result<Option<Response>, Error> {
         let Some(mut response) = client.get(&location.value(), self.query().as_slice())? else { return Ok(None) };
+        let values = if location.engine == Engine::V2 { "/data/data" } else { "/data" };
         if let Some(key) = &self.key
-            && let Some(Value::Object(data)) = response.body.pointer_mut("/data/data")
+            && let Some(Value::Object(data)) = response.body.pointer_mut(values)
         {
             data.retain(|name, _| name == key);
             if data.is_empty() {
-                return Err(Error::NotFound(format!("no value found at `{}`", self.uri()), None));
+                let name = if self.scheme.is_some() { self.uri() } else { format!("{}#{key}", self.name) };
+                return Err(Error::NotFound(format!("no value found at `{name}`"), None));
             }
         }
         Ok(Some(response))
+    }
+
+    /// Adds the cause to `absent` if the selected version is disabled, which only the native API tells.
+    pub fn explain_absence(&self, client: &Client, absent: Error) -> Error {
+        let is_disabled = self.selector.is_some()
+            && client.is_keyward().unwrap_or(false)
+            && matches!(self.read_value(client, None), Err(Error::Refused(refusal)) if refusal.is("SECRET_VERSION_DISABLED"));
+        if !is_disabled {
+            return absent;
+        }
+
+        let is_previous = self.query() == Some(("alias", "previous"));
+        let hint = is_previous.then(|| "the alias `previous-or-current` has a value after an overlap, too".to_owned());
+        Error::NotFound(format!("{absent}: the version was retired by a rotation, or disabled"), hint)
     }
 
     fn lease(&self, client: &Client, purpose: Option<&str>) -> Result<NativeRead, Error> {
@@ -179,7 +218,8 @@ impl Reference {
         if self.scheme.is_some() { client.plain() } else { client.plain().with_header(RESOLVE_HEADER, "true") }
     }
 
-    fn uri(&self) -> String {
+    /// Like [`Reference::base_uri`], with key and version.
+    pub fn uri(&self) -> String {
         let mut uri = self.base_uri();
         if let Some(key) = &self.key {
             let mut escaped = String::new();

@@ -79,7 +79,15 @@ impl Cache {
 
     /// Drops values beyond their bound, and entries that nobody uses.
     pub(crate) fn tidy(&mut self, now: Moment) {
-        self.entries.retain(|_, entry| entry.is_in_use() || entry.unread(now) < UNREAD_MAX);
+        self.entries.retain(|_, entry| {
+            if entry.is_in_use() || entry.unread(now) < UNREAD_MAX {
+                return true;
+            }
+
+            // The application may still use the version that it got, so reports go on naming it.
+            entry.stop_caching();
+            entry.returned.is_some()
+        });
         self.entries().for_each(|entry| entry.drop_if_too_old(now));
         self.shrink_to(CACHE_ENTRIES_MAX, now);
     }
@@ -88,7 +96,9 @@ impl Cache {
     fn shrink_to(&mut self, count: usize, now: Moment) {
         while self.entries.len() > count {
             let unused = self.entries.iter().filter(|(_, entry)| !entry.is_in_use());
-            let Some((uri, _)) = unused.max_by_key(|(_, entry)| (!entry.is_usable(now), entry.unread(now))) else {
+            let Some((uri, _)) =
+                unused.max_by_key(|(_, entry)| (!entry.is_usable(now) && entry.returned.is_none(), entry.unread(now)))
+            else {
                 return;
             };
             let uri = uri.clone();
@@ -138,7 +148,7 @@ impl Cache {
     /// The versions in the cache and in the hands of the application.
     pub(crate) fn holds(&self) -> Vec<Held> {
         let mut holds = BTreeSet::new();
-        for entry in self.entries.values() {
+        for entry in self.entries.values().filter(|entry| entry.reference.counts_as_use()) {
             let versions = [entry.version(), entry.returned].into_iter().flatten();
             holds.extend(versions.map(|version| (&*entry.reference.secret, version)));
         }

@@ -43,6 +43,7 @@ struct Event {
     version: Option<u64>,
     alias: Option<String>,
     lease_id: Option<String>,
+    revalidate: Option<bool>,
 }
 
 impl Shared {
@@ -160,6 +161,9 @@ impl Shared {
             ("secret_destroyed", _) | ("rights_changed", Some(_)) => Change::Withdrawn(None),
             ("alias_moved", _) => Change::AliasMoved(event.alias.as_deref()),
             ("version_created", _) => Change::VersionCreated,
+            ("rights_changed" | "policy_activated", _) if event.revalidate == Some(true) => {
+                return self.cache().expire_all(now);
+            }
             ("rights_changed" | "policy_activated", _) => return self.cache().purge_all(now),
             ("token_revoked", _) => {
                 self.token_rejected(token);

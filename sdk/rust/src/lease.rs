@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 use std::fmt;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
 use keyward_model::{OsEntropy, Timestamp};
@@ -10,6 +10,7 @@ use serde::Deserialize;
 use serde_json::{Map, json};
 use tokio::task::JoinSet;
 
+use crate::cache::REFRESH_WAIT_MAX;
 use crate::calls::BACKGROUND_BACKOFF;
 use crate::clock::{Deadline, Moment};
 use crate::reference::Reference;
@@ -64,6 +65,18 @@ struct Account {
     holder: Arc<Token>,
     end: Deadline,
     can_be_extended: bool,
+    /// The TTL with which it was issued.
+    ttl: Duration,
+    /// When a caller first saw that its token has expired.
+    doubted: Arc<OnceLock<Instant>>,
+}
+
+impl Account {
+    /// Whether callers wait for a replacement. Only a running server drops the account of an expired token, so
+    /// without an answer it is served again.
+    fn is_in_doubt(&self, now: Moment) -> bool {
+        self.holder.has_expired(now) && self.doubted.get_or_init(Instant::now).elapsed() < REFRESH_WAIT_MAX
+    }
 }
 
 /// The response to the issue or the renewal of a lease.
@@ -151,11 +164,22 @@ impl Lease {
     /// As [`Lease::credentials`].
     pub async fn credentials_async(&self) -> Result<Credentials> {
         let Owner { client, managed } = &*self.0;
-        if let Some(account) = client.shared().valid_account(managed)? {
+        if let Some(account) = client.shared().valid_account(managed)?
+            && !account.is_in_doubt(client.shared().now())
+        {
             return Ok(account.credentials);
         }
         let (shared, managed) = (Arc::clone(client.shared()), Arc::clone(managed));
-        client.shared().runtime.run(async move { shared.issue_account(&managed, None).await }).await
+        let wait = async move {
+            while let Some(account) = shared.valid_account(&managed)? {
+                if !account.is_in_doubt(shared.now()) {
+                    return Ok(account.credentials);
+                }
+                tokio::time::sleep(TICK).await;
+            }
+            shared.issue_account(&managed, None).await
+        };
+        client.shared().runtime.run(wait).await
     }
 
     /// Stops the renewals and revokes the current account. Applies to all clones.
@@ -250,7 +274,7 @@ impl Shared {
         if state.is_closed || self.runtime.is_closed() {
             return Err(Error::configuration("the lease is closed"));
         }
-        Ok(state.account.clone().filter(|account| !account.end.has_passed(now) && !account.holder.has_expired(now)))
+        Ok(state.account.clone().filter(|account| !account.end.has_passed(now)))
     }
 
     /// Gets a new account, unless there is a valid one whose id is not `replaced`.
@@ -269,7 +293,12 @@ impl Shared {
                     continue;
                 }
                 state.due = terms.due(sent.moment);
-                let account = Account { id: terms.lease_id, credentials: terms.data, holder, end, can_be_extended };
+
+                let ttl = terms.ttl();
+                let mut credentials = terms.data;
+                credentials.term = Some(ttl.min(holder.ttl().unwrap_or(ttl)));
+                let doubted = Arc::default();
+                let account = Account { id: terms.lease_id, credentials, holder, end, can_be_extended, ttl, doubted };
                 return Ok(state.account.insert(account).credentials.clone());
             }
             Err(Error::unavailable("each new account was revoked before it arrived"))
@@ -282,6 +311,8 @@ impl Shared {
         while let Ok(account) = self.valid_account(&managed) {
             // The client logs in again well before the old token ends, and the lease with it.
             let has_old_holder = account.as_ref().is_some_and(|account| !self.session.is_latest(&account.holder));
+            let has_expired_holder = |account: &Account| account.holder.has_expired(self.now());
+            let has_old_holder = has_old_holder || account.as_ref().is_some_and(has_expired_holder);
             let is_due = lock(&managed.state).due.has_passed(self.now());
             if is_due || (has_old_holder && backoff.failures == 0) {
                 let result = match &account {
@@ -293,6 +324,9 @@ impl Shared {
                 match result {
                     Ok(()) => backoff.reset(),
                     Err(error) => {
+                        if !error.is_transient() {
+                            lock(&managed.state).account.take_if(|account| has_expired_holder(account));
+                        }
                         let delay = backoff.fail(&OsEntropy).max(error.0.retry_after.unwrap_or_default());
                         lock(&managed.state).due = self.now().after(delay);
                     }
@@ -310,7 +344,9 @@ impl Shared {
         match result {
             Ok((Reply { body: terms, sent }, _)) => {
                 (account.end, account.can_be_extended) = (sent.moment.after(terms.ttl()), terms.can_be_extended());
-                state.due = terms.due(sent.moment);
+                // The last term can be short, and connections need time to leave the account.
+                let replacement = sent.moment.after(terms.ttl().saturating_sub(account.ttl / 3));
+                state.due = if terms.can_be_extended() { terms.due(sent.moment) } else { replacement };
             }
             Err(error) if error.is_transient() => return Err(error),
             // The lease stays due in both cases, so it is replaced next.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use keyward_model::SecretUri;
-use keyward_model::secret_uri::{self, Form, NEXT_OR_CURRENT, URI_BYTES_MAX};
+use keyward_model::secret_uri::{self, Form, NEXT_OR_CURRENT, PREVIOUS_OR_CURRENT, Pointer, URI_BYTES_MAX};
 
 use crate::{Error, Result};
 
@@ -42,7 +42,7 @@ impl Reference {
         let uri = if text.contains("://") { text.to_owned() } else { expand(scheme, text)? };
         // Events have the canonical spelling. The server judges a URI that this version cannot parse.
         let uri = SecretUri::parse(&uri, Form::Secret).map_or(uri, |parsed| parsed.to_string());
-        let secret = uri.split(['#', '?']).next().unwrap_or_default().into();
+        let secret = Pointer::split(&uri).name.into();
         let selector = match uri.split_once('?').map(|(_, query)| query.strip_prefix("alias=")) {
             None => Selector::Alias("current".to_owned()),
             Some(Some(alias)) => Selector::Alias(alias.to_owned()),
@@ -70,9 +70,19 @@ impl Reference {
             Selector::Version => false,
             Selector::Alias(own) => alias.is_none_or(|moved| {
                 moved == own
-                    || matches!((own.as_str(), moved), ("previous", "current") | (NEXT_OR_CURRENT, "next" | "current"))
+                    || matches!(
+                        (own.as_str(), moved),
+                        ("previous", "current")
+                            | (NEXT_OR_CURRENT, "next" | "current")
+                            | (PREVIOUS_OR_CURRENT, "previous" | "current")
+                    )
             }),
         }
+    }
+
+    /// Whether a rotation waits for its holder. A verifier accepts the old version, but does not need it.
+    pub(crate) fn counts_as_use(&self) -> bool {
+        !matches!(&self.selector, Selector::Alias(alias) if alias == PREVIOUS_OR_CURRENT)
     }
 
     /// The same secret and key at the alias `next`.
@@ -99,20 +109,17 @@ impl Reference {
 fn expand(scheme: &str, text: &str) -> Result<String> {
     // The text is not quoted, in case a value was passed by mistake.
     let invalid = || Error::configuration("a reference is a URI, or `mount/path[#key][?version=N|?alias=NAME]`");
-    let part = |mark: char| text.split_once(mark).and_then(|(_, rest)| rest.split(['#', '?']).next());
-    let (name, key, selector) = (text.split(['#', '?']).next().unwrap_or_default(), part('#'), part('?'));
-    let name = name.trim_matches('/');
-    let is_selector =
-        |query: &str| matches!(query.split_once('='), Some(("version" | "alias", value)) if !value.is_empty());
+    let pointer = Pointer::split(text);
+    let name = pointer.name.trim_matches('/');
     let is_valid = name.split_once('/').is_some_and(|(mount, path)| !mount.is_empty() && !path.is_empty())
         && ['#', '?'].iter().all(|mark| text.matches(*mark).count() <= 1)
-        && key != Some("")
-        && selector.is_none_or(is_selector);
+        && pointer.key != Some("")
+        && (pointer.query.is_none() || pointer.selector().is_some());
     if !is_valid {
         return Err(invalid());
     }
-    let key = key.map(|key| format!("#{}", escape(key))).unwrap_or_default();
-    let selector = selector.map(|selector| format!("?{selector}")).unwrap_or_default();
+    let key = pointer.key.map(|key| format!("#{}", escape(key))).unwrap_or_default();
+    let selector = pointer.query.map(|selector| format!("?{selector}")).unwrap_or_default();
     Ok(format!("{scheme}://{}{key}{selector}", escape(name)))
 }
 

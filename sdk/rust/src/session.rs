@@ -123,6 +123,11 @@ impl Token {
         lock(&self.term).end.is_some_and(|end| end.has_passed(now))
     }
 
+    /// `None` if it has no end, or that is not known yet.
+    pub(crate) fn ttl(&self) -> Option<Duration> {
+        Some(lock(&self.term).ttl).filter(|ttl| !ttl.is_zero())
+    }
+
     fn schedule(&self, next: Option<(Step, Deadline)>) {
         lock(&self.term).next = next;
     }
@@ -310,7 +315,11 @@ impl Shared {
         // The token had an end, so 0 means less than a second here.
         let (ttl_seconds, mut term) = (reply.body.auth.lease_duration.max(1), lock(&token.term));
         let is_cut_short = Duration::from_secs(ttl_seconds) < term.ttl && self.settings.login.issues_tokens();
-        *term = Term::new(reply.sent.moment, ttl_seconds, reply.body.auth.renewable && !is_cut_short, &OsEntropy);
+        *term = Term::new(reply.sent.moment, ttl_seconds, reply.body.auth.renewable, &OsEntropy);
+        if is_cut_short {
+            // Connections need the remaining time to leave the accounts that end with this token.
+            term.next = Some((Step::Replace, reply.sent.moment.at_once()));
+        }
         Ok(())
     }
 

@@ -57,7 +57,7 @@ export class Cache {
     };
   }
 
-  apply({ type, uri, version, alias }: ChangeEvent): void {
+  apply({ type, uri, version, alias, revalidate }: ChangeEvent): void {
     const isNamed = referencesTo(uri);
     const ofSecret = (test: Selection = all) => this.#of((reference) => isNamed(reference) && test(reference));
     const follows = (followed: string | undefined) =>
@@ -65,6 +65,7 @@ export class Cache {
       (alias === undefined ||
         followed === alias ||
         (followed === "previous" && alias === "current") ||
+        (followed === "previous-or-current" && (alias === "previous" || alias === "current")) ||
         (followed === "next-or-current" && (alias === "next" || alias === "current")));
 
     switch (type) {
@@ -83,9 +84,10 @@ export class Cache {
         for (const entry of ofSecret((reference) => reference.alias !== undefined)) entry.expire();
         break;
       case "rights_changed":
-        this.purge(uri === undefined ? all : isNamed);
-        break;
       case "policy_activated":
+        if (revalidate) this.expire();
+        else this.purge(uri === undefined ? all : isNamed);
+        break;
       case "token_revoked":
         this.purge();
         break;
@@ -110,7 +112,10 @@ export class Cache {
 
   tick(now: Instant): void {
     for (const entry of this.#entries.values()) {
-      if (entry.isUseless || (!entry.isInUse && elapsed(entry.used, now) >= IDLE_MAX)) this.#remove(entry);
+      const isIdle = !entry.isInUse && elapsed(entry.used, now) >= IDLE_MAX;
+      // The application may still use the version that it got, so reports go on naming it.
+      if (isIdle && entry.returned) entry.stopCaching();
+      else if (isIdle || entry.isUseless) this.#remove(entry);
     }
     this.#shrink(ENTRIES_MAX);
     this.#refresh();
@@ -119,6 +124,8 @@ export class Cache {
   holds(): Held[] {
     const holds = new Map<string, Held>();
     for (const { reference, version: cached, returned } of this.#entries.values()) {
+      // A verifier accepts the old version, but does not need it.
+      if (reference.alias === "previous-or-current") continue;
       for (const version of [cached, returned]) {
         if (version) holds.set(`${version} ${reference.base}`, { uri: reference.base, version });
       }

@@ -126,7 +126,8 @@ export class Client implements AsyncDisposable {
     return async (options) => {
       // A pool may pass arguments of its own.
       const secret = await this.get(reference, { signal: options?.signal });
-      return new Credentials(secret.field("username").reveal(), secret.field("password").reveal());
+      const period = secret.keys().includes("rotation_period") ? Number(secret.field("rotation_period").reveal()) : 0;
+      return new Credentials(secret.field("username").reveal(), secret.field("password").reveal(), period || Infinity);
     };
   }
 

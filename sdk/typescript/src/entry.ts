@@ -172,6 +172,11 @@ export class Entry {
     if (this.#reading && this.#reading.staleBound <= this.#reading.ttl) this.#drop();
   }
 
+  stopCaching(): void {
+    this.#refreshAt = undefined;
+    this.#drop();
+  }
+
   /** Drops a value that is beyond its bound, and returns whether a refresh is due. */
   tick(now: Instant): boolean {
     if (this.#reading && elapsed(this.#reading.sent, now) >= this.#reading.staleBound) {

@@ -19,6 +19,7 @@ export interface ChangeEvent {
   version?: number | undefined;
   alias?: string | undefined;
   leaseId?: string | undefined;
+  revalidate?: boolean;
 }
 
 /** Keeps the event stream open from the first read on. */
@@ -132,6 +133,7 @@ export class EventStream {
       version: asCount(fields.version),
       alias: asString(fields.alias),
       leaseId: asString(fields.lease_id),
+      revalidate: fields.revalidate === true,
     });
   }
 }

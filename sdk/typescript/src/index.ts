@@ -15,6 +15,7 @@ export type { ExecuteOptions, ExecuteRequest, ExecuteResult, HttpTemplate, Slot 
 export type { Grant, GrantOptions } from "./grant.js";
 export type { Lease, LeaseOptions } from "./lease.js";
 export type { ClientOptions, Login } from "./options.js";
+export { createPgPool } from "./pg.js";
 export { type Credentials, type CredentialsProvider, Secret } from "./secret.js";
 export type { Clock } from "./time.js";
 export type { CallOptions } from "./wait.js";

@@ -6,13 +6,15 @@ import { asCount, asObject, asString } from "./json.js";
 import type { LeaseOptions } from "./lease.js";
 import { Credentials } from "./secret.js";
 import type { Session } from "./session.js";
-import { type Instant, type Timing, after, reached } from "./time.js";
+import { type Instant, type Timing, after, elapsed, reached } from "./time.js";
 import type { Token } from "./token.js";
-import { abortable, ignore } from "./wait.js";
+import { abortable, ignore, within } from "./wait.js";
 
 const REVOKED_IDS_MAX = 64;
 /** The most accounts that one call waits for while each has ended when it arrives. */
 const ISSUES_MAX = 3;
+/** The longest wait for the successor of an account whose token has expired. */
+const PATIENCE = 1000;
 
 interface Term {
   expires: Instant;
@@ -28,6 +30,9 @@ interface Account extends Term {
   readonly holder: Token | undefined;
   /** The server accepted the holder after the expiry that the client knew, so that expiry is wrong. */
   readonly disprovedExpiry: Instant | undefined;
+  /** The TTL with which it was issued. */
+  readonly ttl: number;
+  successorWait?: Promise<void>;
 }
 
 /** The background work of a managed lease. */
@@ -59,6 +64,13 @@ export class LeaseKeeper {
 
   async credentials(): Promise<Credentials> {
     this.#checkOpen();
+    const old = this.#live(this.#timing.now());
+    if (old && this.#hasExpiredHolder(old)) {
+      // Only a running server drops such an account, so without an answer it is served again.
+      await (old.successorWait ??= within(PATIENCE, this.#replace()));
+      this.#checkOpen();
+    }
+
     for (let issues = 0; issues < ISSUES_MAX && !this.#live(this.#timing.now()); issues++) {
       await this.#replace();
       this.#checkOpen();
@@ -86,7 +98,8 @@ export class LeaseKeeper {
       return;
     const account = this.#live(now);
     // After a new login, the holder is no longer renewed.
-    if (!account || account.holder !== this.#session.current) void this.#maintain(() => this.#replace());
+    if (!account || account.holder !== this.#session.current || this.#hasExpiredHolder(account))
+      void this.#maintain(() => this.#replace());
     else if (reached(account.due, now))
       void this.#maintain(() => (account.renewable ? this.#renew(account) : this.#replace()));
   }
@@ -114,9 +127,12 @@ export class LeaseKeeper {
 
   #live(now: Instant): Account | undefined {
     const account = this.#account;
-    if (!account || reached(account.expires, now)) return undefined;
+    return account && !reached(account.expires, now) ? account : undefined;
+  }
+
+  #hasExpiredHolder(account: Account): boolean {
     const tokenEnd = account.holder?.expires;
-    return tokenEnd !== account.disprovedExpiry && reached(tokenEnd, now) ? undefined : account;
+    return tokenEnd !== account.disprovedExpiry && reached(tokenEnd, this.#timing.now());
   }
 
   async #maintain(step: () => Promise<void>): Promise<void> {
@@ -134,7 +150,14 @@ export class LeaseKeeper {
 
   /** The old account is left to expire, so that its connections can finish. */
   #replace(): Promise<void> {
-    return (this.#issuing ??= this.#issue().finally(() => (this.#issuing = undefined)));
+    const failed = (error: unknown) => {
+      const isRefusal = !(error instanceof UnavailableError);
+      if (isRefusal && this.#account && this.#hasExpiredHolder(this.#account)) this.#account = undefined;
+      throw error;
+    };
+    return (this.#issuing ??= this.#issue()
+      .catch(failed)
+      .finally(() => (this.#issuing = undefined)));
   }
 
   async #issue(): Promise<void> {
@@ -145,7 +168,9 @@ export class LeaseKeeper {
       const term = this.#term(reply);
       if (!term || !/^\w+$/.test(id) || typeof username !== "string" || typeof password !== "string") return undefined;
       const disprovedExpiry = reached(holder?.expires, reply.sent) ? holder?.expires : undefined;
-      return { id, credentials: new Credentials(username, password), holder, disprovedExpiry, ...term };
+      const ttl = Math.round(elapsed(reply.sent, term.expires));
+      const credentials = new Credentials(username, password, Math.min(ttl, holder?.ttl || ttl) / 1000);
+      return { id, credentials, ttl, holder, disprovedExpiry, ...term };
     };
     const body = { uri: this.uri, ...this.#terms };
     const account = await this.#session.api.issue({
@@ -165,6 +190,8 @@ export class LeaseKeeper {
         account,
         await this.#session.api.call({ path: `leases/${account.id}/renew`, body, oneRound: true, decode }),
       );
+      // The last term can be short, and connections need time to leave the account.
+      if (!account.renewable) account.due = after(account.expires, -account.ttl / 3);
     } catch (error) {
       if (error instanceof UnavailableError) throw error;
       if (error instanceof NotFoundError && this.#account === account) this.#account = undefined;

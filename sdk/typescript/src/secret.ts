@@ -3,6 +3,8 @@ import { ConfigurationError, NotFoundError } from "./errors.js";
 import { asCount, isObject, members } from "./json.js";
 import type { CallOptions } from "./wait.js";
 
+const CONNECTION_LIFETIME_SECONDS_MAX = 30;
+
 /** One version of a secret. Only `reveal` gives a value: printing, copying and serializing do not. */
 export class Secret {
   /** The URI that was read, with its key and selector. */
@@ -72,13 +74,21 @@ export class Secret {
 /** The login of one database account. Printing, copying and serializing leave out the password. */
 export class Credentials {
   readonly username: string;
+  readonly #termSeconds: number;
   readonly #password: string;
 
   /** @internal */
-  constructor(username: string, password: string) {
+  constructor(username: string, password: string, termSeconds = Infinity) {
     this.username = username;
     this.#password = password;
+    this.#termSeconds = termSeconds;
     Object.freeze(this);
+  }
+
+  /** The age at which a pool must close a connection, so that it leaves an account before that ends. */
+  get connectionLifetimeSeconds(): number {
+    // An account is replaced with a third of its term left. Half of that remains for a query that is running.
+    return Math.min(Math.max(Math.floor(this.#termSeconds / 6), 1), CONNECTION_LIFETIME_SECONDS_MAX);
   }
 
   get password(): string {

@@ -313,6 +313,21 @@ impl Journal {
         (state.chain.seq, state.segment.path.clone(), state.end)
     }
 
+    /// Closes the segment before it is full. It is final once the next one has a record.
+    ///
+    /// # Errors
+    /// See [`Journal::append`]. On a full disk the segment stays open, because its unused space is the reserve.
+    pub fn close_segment(&self) -> Result<(), JournalError> {
+        let state = self.shared.filled.wait_while(self.shared.lock(), |state| state.filling);
+        let mut state = state.unwrap_or_else(PoisonError::into_inner);
+        self.shared.check_poison()?;
+
+        if state.no_space {
+            return Err(JournalError::Full);
+        }
+        if state.end == 0 { Ok(()) } else { self.shared.rotate(&mut state) }
+    }
+
     /// Writes a checkpoint if one is due at `now`.
     ///
     /// Call this every few seconds. Appends write checkpoints automatically, but the last records before an idle period

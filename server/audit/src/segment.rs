@@ -90,6 +90,13 @@ pub fn has_gap_after(path: &Path, next: u64) -> io::Result<bool> {
     }
 }
 
+/// Returns the time of the first record of the segment at `path`, if it can be read.
+pub fn first_time(path: &Path) -> Option<Timestamp> {
+    let mut reader = Reader::open(path).ok()?;
+    let (_, Token::Line(bytes)) = reader.token().ok()?? else { return None };
+    Timestamp::parse_rfc3339(line::parse(bytes).ok()?.ts)
+}
+
 /// Whether `stream` is a later incarnation of the node of `other`.
 pub(crate) fn is_later_incarnation(stream: &str, other: &str) -> bool {
     let both = node_and_incarnation(stream).zip(node_and_incarnation(other));

@@ -65,7 +65,7 @@ const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "aws.client.write",
         pattern: "config/client",
-        effect: Effect::Widens(Safeguard::Policy),
+        effect: Effect::Widens(Safeguard::Membership),
         existence_check: Some(|worker, _, mount, _| Ok(client::find(worker, mount)?.is_some())),
         fields: client::FIELDS,
         handler: Handler::Async(|context, _| Box::pin(client::write(context))),
@@ -97,7 +97,7 @@ const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "aws.identity.write",
         pattern: "config/identity",
-        effect: Effect::Widens(Safeguard::Policy),
+        effect: Effect::Widens(Safeguard::Membership),
         fields: identity::Identity::FIELDS,
         handler: Handler::Async(|context, _| Box::pin(identity::write(context))),
         ..writes(KIND, CONFIG)

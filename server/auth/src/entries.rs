@@ -1,9 +1,10 @@
 //! Rows and endpoints that the JWT, Kubernetes and certificate methods share: one configuration, and folders of named entries.
 
-use std::collections::BTreeMap;
+mod trust;
+
 use std::sync::Arc;
 
-use keyward_approvals::administration::{Administrator, Target};
+use keyward_approvals::administration::Administrator;
 use keyward_core::error::Refusal;
 use keyward_core::formats;
 use keyward_core::identity::token::Token;
@@ -25,13 +26,11 @@ use keyward_wire::duration::format_seconds;
 use keyward_wire::fields::{Field, Params};
 use keyward_wire::gotext::quote;
 use keyward_wire::response::ApiResponse;
+use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
-use serde_json::value::RawValue;
 use serde_json::{Value, json};
-use sha2::{Digest, Sha256};
 
-use crate::membership;
+pub(super) use self::trust::put_trust;
 
 /// Path of a mount's configuration row.
 pub(super) const CONFIG: &str = "config";
@@ -212,50 +211,6 @@ pub(super) fn get<T: DeserializeOwned>(draft: &mut Draft<'_>, mount: Id, path: &
 /// Writes the row at `path`.
 pub(super) fn put(draft: &mut Draft<'_>, mount: Id, path: &str, value: &impl Stored) -> Result<(), Refusal> {
     Folder::TOP.since(value.format()).put(draft, mount, path, value)
-}
-
-/// Like [`put`], for a row that says whom the request's mount trusts. A change of that is noted for approvals.
-pub(super) fn put_trust(
-    context: &Context<'_>,
-    administrator: &Administrator,
-    draft: &mut Draft<'_>,
-    path: &str,
-    value: &impl Stored,
-) -> Result<(), Refusal> {
-    let mount = context.mount()?;
-    let before = trust(draft, mount.id, path)?;
-    let old_policies = policies(draft, mount.id, path)?;
-    put(draft, mount.id, path, value)?;
-
-    let new_policies = policies(draft, mount.id, path)?;
-    membership::gate_policies(context, draft, path, &old_policies, &new_policies)?;
-    if trust(draft, mount.id, path)? == before {
-        return Ok(());
-    }
-    administrator.note(draft, Target::Mount(mount.id), format_args!("changed `{}{path}`", mount.path))
-}
-
-/// The policies in the token settings of the row at `path`, whatever its type.
-fn policies(draft: &mut Draft<'_>, mount: Id, path: &str) -> Result<Vec<String>, Refusal> {
-    #[derive(Deserialize)]
-    struct Row {
-        #[serde(default)]
-        token: Settings,
-    }
-
-    Ok(get::<Row>(draft, mount, path)?.map(|row| row.token.policies).unwrap_or_default())
-}
-
-/// A digest of the row at `path` without its token settings, which admit nobody.
-fn trust(draft: &mut Draft<'_>, mount: Id, path: &str) -> Result<Option<[u8; 32]>, Refusal> {
-    let key = tree(mount).key(draft.keyring(), path);
-    let Some(row) = draft.get(Table::Entries, &key)? else { return Ok(None) };
-    let members: BTreeMap<String, &RawValue> =
-        serde_json::from_slice(row.body.expose()).map_err(|error| Refusal::damaged("row of an auth method", error))?;
-    let members = members.iter().filter(|(name, _)| *name != "token");
-    let digest =
-        members.fold(Sha256::new(), |digest, (name, value)| digest.chain_update(name).chain_update(value.get()));
-    Ok(Some(digest.finalize().into()))
 }
 
 /// Applies the token parameters of a role and returns warnings.

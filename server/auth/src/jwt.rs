@@ -99,7 +99,7 @@ const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "jwt.config.write",
         pattern: "config",
-        effect: Effect::Widens(Safeguard::Policy),
+        effect: Effect::Widens(Safeguard::Membership),
         fields: config::FIELDS,
         handler: Handler::Async(|context, _| Box::pin(config::write(context))),
         ..writes("jwt", "jwt config")

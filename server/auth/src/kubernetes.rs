@@ -52,7 +52,7 @@ const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "kubernetes.config.write",
         pattern: "config",
-        effect: Effect::Widens(Safeguard::Policy),
+        effect: Effect::Widens(Safeguard::Membership),
         fields: config::FIELDS,
         handler: Handler::Async(|context, _| Box::pin(config::write(context))),
         ..writes(KIND, "kubernetes config")

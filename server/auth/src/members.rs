@@ -59,6 +59,16 @@ impl Account {
         Ok(roles)
     }
 
+    /// A digest that changes with a user's password. `None` if the user has neither a password nor an invitation.
+    pub fn password_digest(&self, draft: &mut Draft<'_>) -> Result<Option<String>, Refusal> {
+        account::password_digest(draft, self.mount.id, &self.name)
+    }
+
+    /// Ends a user's password and sessions. It checks no right.
+    pub fn end_password(&self, draft: &mut Draft<'_>) -> Result<(), Refusal> {
+        account::end_password(draft, self.mount.id, &self.name).map(drop)
+    }
+
     /// Its path in the API.
     pub fn path(&self) -> String {
         let folder = if self.mount.kind == userpass::ENGINE.kind { "users" } else { "role" };
@@ -141,7 +151,7 @@ pub async fn remove(context: &Context<'_>, party: &Party, entity: &Entity, roles
 /// It checks no right.
 pub async fn end_password(context: &Context<'_>, user: &Account) -> Result<(), Refusal> {
     context.name_object(&user.path(), "");
-    context.write_step(|draft| account::end_password(draft, user.mount.id, &user.name).map(drop)).await
+    context.write_step(|draft| user.end_password(draft)).await
 }
 
 /// Checks the right to a request that is not sent. One that depends on the parameters therefore does not count.

@@ -3,6 +3,8 @@
 //! Each command that stores a member, an alias or the name of a policy lists its [`Gains`]. The team's routes and the
 //! console use those commands, too. Every function fails if a row cannot be read, and a gate also as [`changes::gate`].
 
+pub(crate) mod logins;
+
 use keyward_approvals::Settings;
 use keyward_approvals::changes::{self, Change};
 use keyward_core::error::Refusal;
@@ -10,7 +12,7 @@ use keyward_core::identity::subjects::identity::Identity;
 use keyward_core::identity::subjects::records::{Alias, AliasName};
 use keyward_core::identity::subjects::rows::{self, Rows};
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::names::display_name;
+use keyward_core::pipeline::names::{self, display_name};
 use keyward_core::tables::mounts::Mount;
 use keyward_model::Id;
 use keyward_state::Draft;
@@ -37,10 +39,21 @@ impl Gains {
     pub fn show_parameters(&mut self, context: &Context<'_>, names: &[&str]) -> Result<(), Refusal> {
         for name in names {
             if let Some(value) = context.params.string(name)?.filter(|value| !value.is_empty()) {
-                self.settings += &format!("\n{name} = {value:?}");
+                self.show(&format!("{name} = {value:?}"));
             }
         }
         Ok(())
+    }
+
+    /// Shows a line below the gains. It must hold no secret.
+    pub(crate) fn show(&mut self, line: &str) {
+        self.settings.push('\n');
+        self.settings.push_str(line);
+    }
+
+    /// Binds the approval to bytes that are not shown.
+    pub(crate) fn bind(&mut self, bytes: &[u8]) {
+        self.bound.extend(bytes);
     }
 
     /// Returns the name of a stored entity or group, and binds the approval to its id.
@@ -108,10 +121,15 @@ pub fn own_password_policy(mount: &Mount) -> String {
     format!("own-password-{}", mount.accessor.rsplit('_').next().unwrap_or_default())
 }
 
+/// Whether a user or role with these policies gives more than every person gets.
+pub(crate) fn gives_policies(mount: &Mount, policies: &[String]) -> bool {
+    policies.iter().any(|policy| policy != "default" && *policy != own_password_policy(mount))
+}
+
 /// The gate for an alias that is about to be stored: its login gets the groups and policies of its entity.
 pub fn gate_alias(context: &Context<'_>, draft: &mut Draft<'_>, alias: &Alias) -> Result<(), Refusal> {
     let is_unchanged = rows::alias(draft, alias.id)?.is_some_and(|old| old.is_same_login(alias));
-    if is_unchanged || !has_memberships(draft, alias.entity)? {
+    if is_unchanged || !is_guarded(context, draft)? || !has_rights(context, draft, alias.entity)? {
         return Ok(());
     }
 
@@ -119,7 +137,7 @@ pub fn gate_alias(context: &Context<'_>, draft: &mut Draft<'_>, alias: &Alias) -
     let owner = gains.name(draft, alias.entity)?;
     gains.add(format!("let `{}` at `{}` log in as {owner}", alias.login_name(), method(context, &alias.place)?));
     // A role id is not shown.
-    gains.bound.extend(alias.place.name.as_bytes());
+    gains.bind(alias.place.name.as_bytes());
     gains.gate(context, draft)
 }
 
@@ -160,10 +178,11 @@ pub(crate) fn is_guarded(context: &Context<'_>, draft: &mut Draft<'_>) -> Result
     Ok(!context.request.parent.is_approved && Settings::load(draft)?.guards_memberships())
 }
 
-/// Whether an entity has a group or a policy.
-pub(crate) fn has_memberships(draft: &mut Draft<'_>, entity: Id) -> Result<bool, Refusal> {
+/// Whether an entity has a group, a policy or an access entry.
+pub(crate) fn has_rights(context: &Context<'_>, draft: &mut Draft<'_>, entity: Id) -> Result<bool, Refusal> {
     let identity = Identity::of(draft, entity)?;
-    Ok(!identity.policies.is_empty() || !identity.subject.groups.is_empty())
+    let is_member = !identity.policies.is_empty() || !identity.subject.groups.is_empty();
+    Ok(is_member || names::is_permitted_by_rules(context.worker, &identity.ids)?)
 }
 
 /// The path of an alias's auth method.

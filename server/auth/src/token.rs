@@ -88,7 +88,7 @@ const ENDPOINTS: &[Endpoint] = &[
         pattern: "accessors/",
         verbs: &[Operation::List],
         fields: &[],
-        handler: Handler::Sync(|context, _| lookup::accessors(context)),
+        handler: Handler::Async(|context, _| Box::pin(lookup::accessors(context))),
         ..READS
     },
     Endpoint { name: "token.accessors.read", pattern: "accessors", verbs: &[], ..READS },

@@ -90,7 +90,7 @@ const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "userpass.user.password",
         pattern: "users/*/password",
-        effect: Effect::Widens(Safeguard::Policy),
+        effect: Effect::Widens(Safeguard::Membership),
         verb: "set_password",
         fields: users::PASSWORD,
         handler: Handler::Async(|context, name| Box::pin(users::write_password(context, name))),

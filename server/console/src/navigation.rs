@@ -65,6 +65,12 @@ pub(crate) async fn entries(context: &Context) -> Vec<Entry> {
     all.filter(|entry| !entry.tabs.is_empty()).collect()
 }
 
+/// The page after a login. Whoever looks after neither the server nor the team comes for secrets.
+pub(crate) async fn first_page(context: &Context) -> &'static str {
+    let duties = [SEE_MOUNTS, SEE_PEOPLE, SEE_RULES, ("update", "sys/audit-search")];
+    if context.permits(duties).await.contains(&true) { "today" } else { "secrets" }
+}
+
 fn rights_of(sections: &[&'static Section]) -> Vec<Right> {
     sections.iter().flat_map(|section| section.tabs).flat_map(|tab| tab.rights).copied().collect()
 }

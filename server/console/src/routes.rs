@@ -65,7 +65,9 @@ impl Route {
     }
 }
 
-const HOME: Route = Route::get("", |_| Box::pin(async { Ok(Reply::done(Link::to("today"), "")) }));
+const HOME: Route = Route::get("", |context| {
+    Box::pin(async { Ok(Reply::done(Link::to(crate::navigation::first_page(context).await), "")) })
+});
 const UNKNOWN: Route = Route::get("", |context| Box::pin(async { unknown(context) })).public();
 
 fn unknown(context: &Context) -> Outcome {

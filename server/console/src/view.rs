@@ -3,6 +3,7 @@
 use std::fmt::{self, Display};
 
 use askama::filters::HtmlSafe;
+pub(crate) use keyward_api::directory::short_name as person;
 use keyward_model::Timestamp;
 use keyward_model::text::{printable, quoted};
 
@@ -105,25 +106,6 @@ impl Display for Time {
 
 impl HtmlSafe for Time {}
 
-/// A caller as the console spells it: `ann` for the API's `userpass user ann` and `userpass-ann`, and `ann (corp)` at
-/// another login method.
-pub(crate) fn person(name: impl AsRef<str>) -> String {
-    let name = name.as_ref();
-    let login = name.split_once(" user ").filter(|(mount, _)| !mount.contains(' '));
-    let login =
-        login.or_else(|| name.strip_prefix("user:")?.rsplit_once('/').filter(|(mount, _)| *mount == "userpass"));
-    let of_token = || {
-        name.split_once('-')
-            .filter(|(mount, _)| matches!(*mount, "userpass" | "ldap" | "oidc") && !name.contains(" role "))
-    };
-    match login.or_else(of_token) {
-        // A user must not look like a token.
-        Some(("userpass", user)) if user != "root" && !user.starts_with("token") => user.to_owned(),
-        Some((mount, user)) => format!("{user} ({mount})"),
-        None => name.to_owned(),
-    }
-}
-
 /// Several callers, separated by commas.
 pub(crate) fn people(names: &[impl AsRef<str>]) -> String {
     names.iter().map(person).collect::<Vec<_>>().join(", ")
@@ -183,6 +165,7 @@ mod tests {
     #[test]
     fn people_and_paths_have_one_spelling() {
         assert_eq!(["userpass user ann", "userpass-ann", "user:userpass/ann"].map(person), ["ann"; 3]);
+        assert_eq!(["approle role web", "github-web role web", "entity:web"].map(person), ["web"; 3]);
         assert_eq!(people(&["userpass-root", "oidc-ci role web"]), "root (userpass), oidc-ci role web");
         assert_eq!(login_of(&person("eu/corp user ann")), Some(("eu/corp", "ann")));
         assert_eq!(plain("read `keyward+kv2://kv/a%20b` now"), "read `kv/a b` now");

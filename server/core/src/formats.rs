@@ -7,7 +7,7 @@
 //! downgraded, so `Context::write` commits it only for an operator.
 
 use keyward_crypto::Keyring;
-use keyward_model::{Table, Timestamp};
+use keyward_model::Table;
 use keyward_node::build;
 use keyward_peers::rows;
 use keyward_state::draft::open;
@@ -70,9 +70,6 @@ struct TenantRow {
     name: String,
     /// The format that is in use.
     format: u32,
-    /// When [`VARIABLES`] came into use.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    variables_since: Option<Timestamp>,
 }
 
 /// Ensures that this command may write `format`, enabling it if every member supports it. Costs one lookup if it is
@@ -96,11 +93,7 @@ pub fn require(draft: &mut Draft<'_>, format: u32) -> Result<(), Refusal> {
         )));
     }
     draft.new_format = Some(format);
-    let variables_since = match row_in(draft)? {
-        Some(row) if row.format >= VARIABLES => row.variables_since,
-        _ => (format >= VARIABLES).then_some(draft.now()),
-    };
-    let row = TenantRow { name: Tenant::DEFAULT.name().to_owned(), format, variables_since };
+    let row = TenantRow { name: Tenant::DEFAULT.name().to_owned(), format };
     let body = serde_json::to_vec(&row).map_err(|error| Refusal::internal(error.to_string()))?;
     Ok(draft.in_default(|draft| draft.put(Table::Tenants, ROW, Columns::default(), &body))?)
 }
@@ -116,14 +109,6 @@ pub fn in_use(draft: &mut Draft<'_>) -> Result<u32, Refusal> {
 fn row_in(draft: &mut Draft<'_>) -> Result<Option<TenantRow>, Refusal> {
     let row = draft.in_default(|draft| draft.get(Table::Tenants, ROW))?;
     row.map(|opened| decode(opened.body.expose())).transpose()
-}
-
-/// Returns when [`VARIABLES`] came into use in the applied state, for any tenant.
-pub(crate) fn variables_since(barrier: &Barrier, reader: &Reader) -> Result<Option<Timestamp>, Refusal> {
-    let reader = reader.with_scope(Scope::DEFAULT);
-    let Some(row) = reader.row(Table::Tenants, ROW).map_err(storage)? else { return Ok(None) };
-    let opened = open(&*barrier.cluster_keyring()?, Table::Tenants, &row)?;
-    Ok(decode(opened.body.expose())?.variables_since)
 }
 
 /// Returns the format in use in the applied state, for any tenant.

@@ -18,6 +18,7 @@ mod requested;
 pub mod revocations;
 pub mod route;
 pub mod router;
+pub mod short_paths;
 pub mod subject;
 pub mod team;
 pub mod tenancy;

@@ -18,7 +18,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use arc_swap::ArcSwapOption;
-use keyward_model::{Table, Timestamp};
+use keyward_model::Table;
 use keyward_node::config::PdpMode;
 use keyward_policy::Policy;
 
@@ -63,8 +63,6 @@ pub struct Tables {
     pub mounts_generation: u64,
     /// The format of the data that is in use.
     pub format: u32,
-    /// When [`formats::VARIABLES`] came into use.
-    pub variables_since: Option<Timestamp>,
     /// The generation at which the policies were loaded.
     pub policies_generation: u64,
     /// The generation at which the rules were loaded.
@@ -152,7 +150,6 @@ impl Worker {
             has_leaks: reader.row(Table::Tenants, HAS_LEAKS).map_err(keyward_state::error::storage)?.is_some(),
             quotas,
             format,
-            variables_since: formats::variables_since(&app.barrier, reader)?,
             mounts,
             policies,
             shadow,

@@ -646,6 +646,7 @@ async fn read(
         let first = Box::pin(tokio::time::timeout(timeout, upload.read_head(gate, &mut reservation))).await;
         let first = first.map_err(|_| Refusal::malformed("the body took too long to arrive"))??;
         let first = request::arn::resolve(worker.app.barrier.tenant().name(), &mut parts.uri, first);
+        let first = keyward_core::pipeline::short_paths::resolve(worker, parts, first);
         let (head, now) = (head(&parts.method, &parts.uri)?, worker.app.barrier.now());
         let request =
             head.with_body(id, now, std::mem::take(&mut parts.headers), first, source)?.with_reservation(reservation);
@@ -662,6 +663,7 @@ async fn read(
         }
     };
     let body = request::arn::resolve(worker.app.barrier.tenant().name(), &mut parts.uri, body);
+    let body = keyward_core::pipeline::short_paths::resolve(worker, parts, body);
     let mut parsed = head(&parts.method, &parts.uri);
     if matches!(parsed, Err(EarlyResponse::Redirect(_)))
         && parts.method == Method::GET

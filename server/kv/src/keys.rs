@@ -1,8 +1,5 @@
 //! The last change of each key. It is found by comparing the stored versions, so most writes do no work for it. Before
 //! a version is erased, the result is saved in the record.
-//!
-//! A value is blind if its writer may not read the secret. A comparison would confirm a guess, so while a secret has
-//! such a value, the changes of each new version are pinned when it is written.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -27,10 +24,10 @@ pub struct KeyChange {
     pub earliest: Timestamp,
     /// The value is at least as old as this.
     pub latest: Timestamp,
-    /// The version that set the value, if it is blind; otherwise 0.
-    pub blind_version: u64,
-    /// The last verified change or rotation, if blind writes since then may have repeated the value.
-    pub unverified_since: Option<Timestamp>,
+    /// Unused, but part of the stored layout.
+    reserved: u64,
+    /// Set if release 0.18 stored the times without comparing the values. The value is not older than this.
+    uncompared_since: Option<Timestamp>,
 }
 
 type Pins = BTreeMap<u64, Vec<(usize, KeyChange)>>;
@@ -42,7 +39,7 @@ pub struct KeyState {
     saved_version: u64,
     /// Each change applies from that position among the version's sorted keys up to the next entry.
     saved: Vec<(usize, KeyChange)>,
-    /// The same for each version that is never compared with earlier ones.
+    /// The same for versions that were copied from another secret, or whose keys were dropped later.
     pinned: Pins,
     /// The keys that the rotation changes. If it is empty, a rotation holds all keys.
     pub rotated: Vec<String>,
@@ -54,6 +51,8 @@ pub struct KeyState {
 struct Search<'a> {
     /// The oldest version that is known to have its value.
     since: &'a Version,
+    /// The key's position in that version.
+    position: usize,
     change: Option<KeyChange>,
     /// The number of versions before `since` that had another value.
     undone: usize,
@@ -84,66 +83,53 @@ fn into_runs(changes: Vec<KeyChange>) -> Vec<(usize, KeyChange)> {
 impl KeyChange {
     /// A change at a known time.
     pub const fn at(time: Timestamp) -> Self {
-        Self { earliest: time, latest: time, blind_version: 0, unverified_since: None }
+        Self::between(time, time)
     }
 
-    /// The earliest time of the last verified change or rotation.
-    pub fn verified(self) -> Timestamp {
-        self.unverified_since.map_or(self.earliest, |since| since.min(self.earliest))
-    }
-
-    /// Hides what comparisons have found about the time before `upgraded`, when blind values were not marked. The
-    /// secret was `created`, and not written between `written` and `upgraded`.
-    pub fn conceal(&mut self, created: Timestamp, written: Timestamp, upgraded: Timestamp) {
-        self.unverified_since = self.unverified_since.map(|since| if since < upgraded { created } else { since });
-        if self.latest < upgraded {
-            self.latest = written;
-        }
-        if self.earliest < upgraded {
-            self.earliest = created;
-            self.unverified_since.get_or_insert(self.latest);
-        }
+    const fn between(earliest: Timestamp, latest: Timestamp) -> Self {
+        Self { earliest, latest, reserved: 0, uncompared_since: None }
     }
 
     fn including(self, other: Self) -> Self {
+        let uncompared_since = self.uncompared_since.into_iter().chain(other.uncompared_since).min();
+        let earliest = self.earliest.min(other.earliest);
         Self {
-            earliest: self.earliest.min(other.earliest),
-            latest: self.latest.max(other.latest),
-            blind_version: self.blind_version.max(other.blind_version),
-            unverified_since: self.unverified_since.into_iter().chain(other.unverified_since).min(),
+            uncompared_since: uncompared_since.map(|at| at.min(earliest)),
+            ..Self::between(earliest, self.latest.max(other.latest))
         }
     }
 }
 
 impl KeyState {
-    /// Whether a version has a blind value, so that the changes of the next one must be pinned.
-    pub fn has_blind_value(&self) -> bool {
-        self.pinned.values().flatten().any(|(_, change)| change.blind_version > 0)
+    /// Whether a value is older than `time` by the saved changes, as a copy can be older than its secret.
+    pub fn has_change_before(&self, time: Timestamp) -> bool {
+        self.pinned.values().flatten().chain(&self.saved).any(|(_, change)| change.earliest < time)
     }
 
-    /// The change of the key at `position` among the [`members`] of a version, if its value is blind.
-    pub fn blind_change(&self, version: u64, position: usize) -> Option<KeyChange> {
-        self.saved_at(version, position).filter(|change| change.blind_version > 0)
+    fn stored_at(&self, version: u64, position: usize) -> impl Iterator<Item = KeyChange> {
+        let saved = (version == self.saved_version).then_some(&self.saved);
+        self.pinned.get(&version).into_iter().chain(saved).filter_map(move |runs| {
+            let run = runs.partition_point(|(first, _)| *first <= position).checked_sub(1)?;
+            runs.get(run).map(|(_, change)| *change)
+        })
     }
 
     fn saved_at(&self, version: u64, position: usize) -> Option<KeyChange> {
-        let runs = self.pinned.get(&version).or((version == self.saved_version).then_some(&self.saved))?;
-        let run = runs.partition_point(|(first, _)| *first <= position).checked_sub(1)?;
-        runs.get(run).map(|(_, change)| *change)
+        self.stored_at(version, position).find(|change| change.uncompared_since.is_none())
     }
 }
 
 impl SecretRecord {
-    /// Sets the change of each of the [`members`] of the version that is written next.
+    /// Sets the change of each of the [`members`] of the newest version.
     pub fn pin_changes(&mut self, changes: Vec<KeyChange>) {
         let mut pinned = std::mem::take(&mut self.keys.pinned);
-        pinned.insert(self.newest + 1, into_runs(changes));
+        pinned.insert(self.newest, into_runs(changes));
         self.keys.pinned = self.bounded(pinned);
     }
 
     /// Forgets the pins of erased versions, and makes old or large ones inexact.
     fn bounded(&self, mut pinned: Pins) -> Pins {
-        pinned.retain(|number, _| *number > self.newest || self.version(*number).is_some());
+        pinned.retain(|number, _| self.version(*number).is_some());
         for (newer, (number, runs)) in pinned.iter_mut().rev().enumerate() {
             let is_exact = newer < EXACT_PINS_MAX || self.aliases.references(*number);
             if runs.len() > if is_exact { RUNS_MAX } else { 1 } {
@@ -157,8 +143,7 @@ impl SecretRecord {
     /// Whether the next write may erase a version that [`SecretRecord::key_changes`] needs.
     pub fn is_losing_key_changes(&self, config: &KvConfig) -> bool {
         let erased = (self.newest + 1).saturating_sub(config.version_limit(self));
-        let has_dropped_keys = self.keys.pinned.contains_key(&erased) && !self.keys.has_blind_value();
-        erased >= self.keys.saved_version.max(1) || has_dropped_keys
+        erased >= self.keys.saved_version.max(1) || self.keys.pinned.contains_key(&erased)
     }
 
     /// The change of each of the [`members`] of `value`, which `current` has. `open` returns the value of a version.
@@ -220,7 +205,7 @@ impl SecretRecord {
     }
 
     /// The versions below `number` whose values are not erased, newest first.
-    pub fn stored_before(&self, number: u64) -> impl Iterator<Item = &Version> {
+    fn stored_before(&self, number: u64) -> impl Iterator<Item = &Version> {
         self.versions.iter().rev().filter(move |it| it.number < number && it.status != Status::Destroyed)
     }
 
@@ -232,13 +217,12 @@ impl SecretRecord {
         open: &mut dyn FnMut(&Version) -> Option<SecretBytes>,
     ) -> Vec<KeyChange> {
         let keys = members(value);
-        let is_single = keys.len() == 1;
         let begin = |position| {
             let change = self.keys.saved_at(current.number, position);
-            Search { since: current, change, undone: 0, is_done: change.is_some() }
+            Search { since: current, position, change, undone: 0, is_done: change.is_some() }
         };
         let mut searches: Vec<_> = (0..keys.len()).map(begin).collect();
-        let shortcut = shortcut.filter(|_| !is_single).map(|version| (version, true));
+        let shortcut = shortcut.map(|version| (version, true));
         let earlier = self.stored_before(current.number);
         for (version, is_shortcut) in shortcut.into_iter().chain(earlier.map(|version| (version, false))) {
             if searches.iter().all(|search| search.is_done) {
@@ -246,31 +230,26 @@ impl SecretRecord {
             }
             let Some(opened) = open(version) else { continue };
             let former: Vec<_> = members(opened.expose()).into_iter().collect();
-            // A write of a secret with one key is meant for that key, whatever its value.
-            if is_single
-                && let [(name, _)] = former.as_slice()
-                && searches[0].since.number == current.number
-                && searches[0].change.is_none()
-            {
-                searches[0].change = Some(KeyChange::at(current.created));
-                if keys.contains_key(&**name) {
-                    break;
-                }
-            }
+            let find = |name: &str| former.binary_search_by(|(known, _)| (**known).cmp(name)).ok();
+            // With several new names, one write could test several guesses.
+            let may_be_renamed = keys.keys().filter(|name| find(name).is_none()).count() == 1;
+
             for ((name, value), search) in keys.iter().zip(&mut searches).filter(|(_, search)| !search.is_done) {
-                let position = former.binary_search_by(|(known, _)| known.cmp(name)).ok();
-                if let Some(position) = position.filter(|at| is_kept(Some(value), Some(&former[*at].1))) {
+                let position = find(name);
+                let has_value = |at: &usize| is_kept(Some(value), Some(&former[*at].1));
+                let kept = match position {
+                    None if may_be_renamed => {
+                        (0..former.len()).filter(|at| !keys.contains_key(&*former[*at].0)).find(has_value)
+                    }
+                    _ => position.filter(has_value),
+                };
+                if let Some(position) = kept {
                     let change = self.keys.saved_at(version.number, position);
-                    *search = Search { since: version, change, undone: 0, is_done: change.is_some() };
+                    *search = Search { since: version, position, change, undone: 0, is_done: change.is_some() };
                 } else if !is_shortcut {
                     let latest = search.since.created;
                     let earliest = if version.number + 1 == search.since.number { latest } else { version.created };
-                    search.change.get_or_insert(KeyChange {
-                        earliest,
-                        latest,
-                        blind_version: 0,
-                        unverified_since: None,
-                    });
+                    search.change.get_or_insert(KeyChange::between(earliest, latest));
                     // Neither dropping a key nor a rotation that is unfinished or undone replaces its value.
                     if position.is_some() && !matches!(version.status, Status::Pending | Status::Disabled) {
                         search.undone += 1;
@@ -279,11 +258,13 @@ impl SecretRecord {
                 }
             }
         }
+
         let finish = |search: &Search<'_>| {
             let latest = search.since.created;
-            let is_exact = search.since.number == 1 || (is_single && search.since.number == current.number);
+            let is_exact = search.since.number == 1 || (keys.len() == 1 && search.since.number == current.number);
             let earliest = if is_exact { latest } else { self.created };
-            search.change.unwrap_or(KeyChange { earliest, latest, blind_version: 0, unverified_since: None })
+            let bound = self.keys.stored_at(search.since.number, search.position).find_map(|it| it.uncompared_since);
+            search.change.unwrap_or(KeyChange::between(bound.unwrap_or(earliest), latest))
         };
         searches.iter().map(finish).collect()
     }
@@ -330,9 +311,31 @@ mod tests {
     }
 
     #[test]
-    fn a_single_key_changes_with_each_write_but_not_with_the_removal_of_another() {
-        assert_eq!(periods(&[r#"{"a":1}"#, r#"{"a":1}"#], 10), [(2, 2)]);
-        assert_eq!(periods(&[r#"{"a":1}"#, r#"{"a":2}"#, r#"{"a":1}"#], 10), [(3, 3)]);
-        assert_eq!(periods(&[r#"{"a":1}"#, r#"{"a":1,"b":1}"#, r#"{"a":1}"#], 10), [(1, 1)]);
+    fn a_single_key_keeps_its_age_when_it_is_stored_again() {
+        for between in [r#"{"a":1}"#, r#"{"a":2}"#, r#"{"a":1,"b":1}"#] {
+            assert_eq!(periods(&[r#"{"a":1}"#, between, r#"{"a":1}"#], 10), [(1, 1)], "{between}");
+        }
+    }
+
+    #[test]
+    fn one_renamed_key_keeps_its_age() {
+        assert_eq!(periods(&[r#"{"a":1}"#, r#"{"b":1}"#], 10), [(1, 1)]);
+        assert_eq!(periods(&[r#"{"a":1}"#, r#"{"b":1,"c":2}"#], 10), [(2, 2), (2, 2)]);
+    }
+
+    #[test]
+    fn a_change_that_was_stored_without_a_comparison_is_compared() {
+        let mut record = SecretRecord::new(Id::ZERO, Timestamp(0));
+        for time in [1, 2] {
+            let new = NewVersion { status: Status::Current, blob: 0, created_by: None };
+            record.write(&KvConfig::default(), None, new, Timestamp(time)).unwrap();
+        }
+        record.pin_changes(vec![KeyChange { uncompared_since: Some(Timestamp(1)), ..KeyChange::at(Timestamp(2)) }]);
+
+        for (first, expected) in [(Some(r#"{"a":1}"#), (1, 1)), (Some(r#"{"a":0}"#), (2, 2)), (None, (1, 2))] {
+            let mut open = |_: &Version| first.map(|value| SecretBytes::new(value.into()));
+            let change = record.key_changes(&record.versions[1], br#"{"a":1}"#, &mut open)[0];
+            assert_eq!((change.earliest.0, change.latest.0), expected);
+        }
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use keyward_model::secret_uri::NEXT_OR_CURRENT;
+use keyward_model::secret_uri::{NEXT_OR_CURRENT, PREVIOUS_OR_CURRENT};
 use keyward_model::{Id, Timestamp};
 use serde::de::{SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
@@ -349,11 +349,28 @@ impl SecretRecord {
 
     /// The stored alias that a read of the alias `name` follows.
     pub fn effective_alias<'n>(&self, name: &'n str, now: Timestamp) -> &'n str {
-        // A custom alias may be older than the reservation of this name.
-        if name != NEXT_OR_CURRENT || self.aliases.custom.contains_key(name) {
-            return name;
+        let preferred = match name {
+            // A custom alias may be older than the reservation of these names.
+            _ if self.aliases.custom.contains_key(name) => return name,
+            NEXT_OR_CURRENT => "next",
+            PREVIOUS_OR_CURRENT => "previous",
+            _ => return name,
+        };
+        let selector = Selector::Version(self.aliased_number(name, preferred));
+        if matches!(self.resolve(selector, now), Resolution::Live(_)) { preferred } else { "current" }
+    }
+
+    /// The version for a read of the alias `name` that follows the alias `stored`; 0 for none.
+    fn aliased_number(&self, name: &str, stored: &str) -> u64 {
+        // An edit of another key during an overlap moves `previous`, but a verifier still needs the old value.
+        if (name, stored) == (PREVIOUS_OR_CURRENT, "previous")
+            && let Some(lock) = self.rotation
+            && self.is_promoted()
+            && self.current_number() > lock.to
+        {
+            return lock.from;
         }
-        if matches!(self.resolve(Selector::Alias("next"), now), Resolution::Live(_)) { "next" } else { "current" }
+        self.aliases.get(stored).map_or(0, |pointer| pointer.version)
     }
 
     /// Resolves `selector` at time `now`.
@@ -361,9 +378,7 @@ impl SecretRecord {
         let number = match selector {
             Selector::Current => self.current_number(),
             Selector::Version(number) => number,
-            Selector::Alias(name) => {
-                self.aliases.get(self.effective_alias(name, now)).map_or(0, |pointer| pointer.version)
-            }
+            Selector::Alias(name) => self.aliased_number(name, self.effective_alias(name, now)),
         };
         let Some(version) = self.version(number) else {
             return Resolution::Absent;

@@ -127,7 +127,7 @@ async fn resolve(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
         resolved.refs = references;
     }
     if let Some(accessor) = &accessor {
-        resolved.token = Some(TokenAuditId::of(accessor).hex);
+        resolved.token = Some(TokenAuditId::of(keyward_core::pipeline::names::accessor(accessor)).hex);
     }
     if !refs.is_empty() {
         resolved.uris = resolve_uris(context, refs).await?.into_iter().map(|(one, uri)| (one, Some(uri))).collect();

@@ -80,7 +80,8 @@ async fn read(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     }
 
     due.order_by_key(|item| item.at_s);
-    Ok(ApiResponse::data(&json!(DueCredentials { due })))
+    let rotations = Box::pin(keyward_rotation::waiting::list(context.authorizer()?)).await?;
+    Ok(ApiResponse::data(&json!(DueCredentials { due, rotations })))
 }
 
 async fn search(worker: &Worker) -> Result<Vec<Group>, Refusal> {

@@ -152,6 +152,8 @@ fn health(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
         (Some(_), false) if own_faults.into_iter().any(|fault| health.has(fault)) => sealed_code,
         (Some(_), false) if !is_leader && !standby_ok && standby_code >= 400 => standby_code,
         (Some(_), false) if !health.serves() || is_unreliable => sealed_code,
+        // After a start, no read is served until the rules are compiled.
+        (Some(_), false) if worker.tables().is_err() => sealed_code,
         (Some(_), false) if is_leader || standby_ok => active,
         (Some(_), false) => standby_code,
     };
@@ -231,6 +233,10 @@ pub fn seal_status(worker: &Worker) -> Result<Value, Refusal> {
         keyward_cluster::seal_join::describe(&worker.app, &mut status);
         if let Some(reason) = super::init_obstacle::waiting(&worker.app) {
             status["keyward_waiting"] = json!(reason);
+        }
+        let is_joining = worker.app.cluster.trust().is_some() || status["initialized"] == true;
+        if !is_joining && keyward_backup::init_guard::has_backups(&worker.app) {
+            status["keyward_has_backups"] = json!(true);
         }
     }
     if let Some(region) = worker.app.region() {

@@ -210,7 +210,8 @@ fn unread_stale_and_unowned_secrets_are_found_by_their_age() {
         root.read(&["early", "busy"]).await;
         assert_eq!(root.report("unread").await["incomplete"], false);
         clock.advance(100 * DAY);
-        root.write(&["young", "busy"]).await;
+        root.write(&["young"]).await;
+        root.ok("POST", "secret/data/busy", json!({ "data": { "a": "c" } })).await;
         root.read(&["busy"]).await;
 
         let unread = root.report("unread?since=95d").await;
@@ -293,6 +294,7 @@ fn exposure_says_what_is_not_yet_rotated() {
 
         let expected = [
             "secret/aliased 1 in_use true",
+            "secret/copy 1 current true",
             "secret/current 1 current true",
             "secret/deleted 1 deleted true",
             "secret/patched 1 partly_changed true",
@@ -307,7 +309,7 @@ fn exposure_says_what_is_not_yet_rotated() {
         assert_eq!(found, expected);
         assert_eq!(root.rows("exposure?principal=alice", "secret").await.len(), expected.len() + 1);
         clock.advance(7200);
-        assert_eq!(root.rows("exposure?principal=alice&since=1h", "secret").await, NONE);
+        assert_eq!(root.rows("exposure?principal=alice&since=1h", "secret").await, ["secret/copy"]);
     });
 }
 

@@ -152,12 +152,12 @@ fn a_missed_window_causes_one_rotation_and_a_write_begins_the_interval_again() {
         root.after(28 * DAY - HOUR).await;
         assert_eq!(root.state("prod/a").await["rotation_status"], "due");
         assert_eq!(root.versions("prod/a").await, (1, 1));
-        root.write("prod/inner/b").await;
+        root.ok("POST", "secret/data/prod/inner/b", json!({ "data": { "value": "second" } })).await;
         root.after(3 * DAY + 4 * HOUR).await;
         root.after(HOUR).await;
         assert_eq!([root.versions("prod/a").await, root.versions("prod/inner/b").await], [(2, 2), (2, 2)]);
         let value = root.ok("GET", "secret/data/prod/inner/b", Value::Null).await;
-        assert_eq!(value["data"]["data"]["value"], "first");
+        assert_eq!(value["data"]["data"]["value"], "second");
         assert_eq!(root.state("prod/a").await["rotation_status"], "ok");
 
         root.ok("DELETE", "sys/mounts/secret", Value::Null).await;

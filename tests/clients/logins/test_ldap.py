@@ -68,6 +68,11 @@ class OpenLdap(Directory):
         self.configure(**self.slapd.config, certificate=CA.pem)
         self.node.write(f"{self.at}/groups/dev", policies="app")
 
+    def test_a_bind_password_from_a_file_loses_its_newline(self):
+        saved = file(PASSWORD + "\n")
+        self.node.run(KEYWARD, "write", f"{self.at}/config", f"bindpass=@{saved}", VAULT_TOKEN=self.node.root.token)
+        self.auth()
+
     def test_the_probe_checks_the_bases_and_passes_over_a_silent_server(self):
         node = Node()
         node.write("sys/auth/ldap", type="ldap")

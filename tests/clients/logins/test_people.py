@@ -154,10 +154,12 @@ class BySubject(AnyClaim, Team):
         self.refused(self.log_in(email_verified=None), "not verified")
         self.assertTrue(self.reads(self.log_in(email_verified=None, xms_edov=True)))
 
-    def test_offboarding_warns_of_a_login_without_an_address(self):
+    def test_offboarding_is_not_clean_after_a_login_without_an_address(self):
         self.log_in(address=None)
         self.add_ann()
-        self.assertIn("without a verified address", self.olga("offboard -yes ann"))
+        printed = self.olga("offboard -yes ann")
+        self.assertIn("without a verified address", printed)
+        self.assertIn("; exposed", printed)
 
     def test_logins_without_an_address_become_the_added_person(self):
         self.role(oidc_scopes="groups", token_policies="app")

@@ -73,7 +73,7 @@ class Team(unittest.TestCase):
 
         (FOLDER / "billing.secret-id").write_text(re.search(r"^secret_id +(\S+)", printed["billing"], re.MULTILINE)[1])
         lines = printed["billing"][printed["billing"].index("# Save") :]
-        tokens["billing"] = self.shell(lines + "printenv KEYWARD_TOKEN", VAULT_TOKEN="").split()[-1]
+        tokens["billing"] = self.shell(lines + "keyward print token", VAULT_TOKEN="").split()[-1]
 
         for name, reads, writes in (
             ("olga", SECRETS, SECRETS),
@@ -109,7 +109,7 @@ class Team(unittest.TestCase):
         tokens = []
         for branch in ("main", "next"):
             printed = self.shell(f"keyward machine add {branch} -gitlab=acme/shop -branch={branch}")
-            script = "\n".join([*re.findall(r"^  - (.*)", printed, re.MULTILINE), "printenv KEYWARD_TOKEN"])
+            script = "\n".join([*re.findall(r"^  - (.*)", printed, re.MULTILINE), "keyward print token"])
             script = f"unset VAULT_ADDR VAULT_CACERT\n{script}"
             tokens.append(self.shell(script, VAULT_TOKEN="", ID_TOKEN=self.issuer.sign(ref=branch, **job)).split()[-1])
         self.shell("keyward access allow main read secret/app")

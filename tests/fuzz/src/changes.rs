@@ -24,7 +24,7 @@ pub fn changes(bytes: &[u8]) {
 }
 
 pub(crate) fn corpus() -> Vec<Vec<u8>> {
-    let name = PieceName { cluster: Id([7; 16]), last: 2, first: 1, begins_s: 3, stored_s: 4, mark: 5 };
+    let name = PieceName { cluster: Id([7; 16]), history: 0, last: 2, first: 1, begins_s: 3, stored_s: 4, mark: 5 };
     let command = Command {
         request: Id::ZERO,
         at: Timestamp(3),

@@ -27,7 +27,7 @@ pub(crate) fn value(bytes: &[u8]) {
     let stored = stored.expose();
     assert_eq!(json(stored), value, "storing changed the value");
     assert!(is_same(stored, stored));
-    drop(digests(stored));
+    drop(Object::parse(stored, &limits).ok().flatten().map(|object| digests(object.raw())));
     assert!(has_only_names(&json(&subkeys::of(stored, 0).unwrap())), "the subkeys have a value");
     let mut extended = value.clone();
     extended["a"] = true.into();

@@ -178,11 +178,9 @@ impl History {
         let is_clean = self.follow_advice(api, &incident, has_lost_records)?;
         self.count(if is_clean { "clean verdict" } else { "other verdict" });
         self.try_credentials(api, is_clean)?;
-        if is_clean {
-            self.try_values(api)?;
-        }
         self.close(api, &incident, is_clean)?;
         if is_clean {
+            self.try_values(api)?;
             self.try_rollbacks(api)?;
         }
         for (kind, mut probe) in std::mem::take(&mut self.of_others) {
@@ -256,6 +254,7 @@ impl History {
             Caller::Colleague => ("colleague", self.team.colleague.clone()),
         };
         self.events.push(format!("{by}: {}", act.name));
+        self.values.is_principal_acting = act.caller != Caller::Colleague;
         (act.run)(self, api, &token)?;
         if ["principal", "colleague", "batch token"].contains(&by) {
             return Ok(());

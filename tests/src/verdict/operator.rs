@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::credentials::BACKDOOR;
 use super::history::Plot;
-use super::{Api, Failure, History, Outcome, Request, list, text, values};
+use super::{Api, Failure, History, Outcome, Request, list, text};
 use crate::suite;
 
 /// The time for which the operator waits for an incident that does not change.
@@ -31,9 +31,9 @@ impl History {
             body["successor"] = json!(self.team.path("~-colleague"));
         }
         if self.plan.is_null() {
-            self.plan = self.team.set(api, "sys/incidents/plan", body.clone())?["data"].take();
+            self.plan = self.team.operate(api, "sys/incidents/plan", body.clone())?["data"].take();
         }
-        let opened = self.team.set(api, "sys/incidents", body)?;
+        let opened = self.team.operate(api, "sys/incidents", body)?;
         let path = format!("sys/incidents/{}", text(&opened["data"]["summary"]["id"]));
         self.incident = Some(path.clone());
         Ok(path)
@@ -47,7 +47,7 @@ impl History {
         let mut replaced = BTreeSet::new();
         let mut refusal = String::new();
         loop {
-            let incident = Request::get(&self.team.admin, path).send(api)?["data"].take();
+            let incident = Request::get(&self.team.operator, path).send(api)?["data"].take();
             let hands_over =
                 list(&self.plan["items"]).iter().any(|it| it["state"] == "handed_over" && it["kind"] != LINK);
             if self.plot == Plot::Dismissal && hands_over {
@@ -71,7 +71,7 @@ impl History {
                 return Ok(false);
             }
             let mut requests = self.advised_steps(path, &incident);
-            requests.extend(self.steps_for_secrets(path, &incident, &mut replaced));
+            requests.extend(self.steps_for_secrets(api, path, &incident, &mut replaced)?);
             // The incident may have moved on, so a refused step counts only if no later attempt succeeds.
             for request in requests {
                 match request.send(api) {
@@ -87,18 +87,18 @@ impl History {
     pub(super) fn close(&self, api: &mut dyn Api, path: &str, is_clean: bool) -> Outcome {
         let route = format!("{path}/close");
         let body = json!({ "force": !is_clean, "reason": "tried" });
-        if self.team.set(api, &route, body.clone()).is_ok() {
+        if self.team.operate(api, &route, body.clone()).is_ok() {
             return Ok(());
         }
-        let incident = Request::get(&self.team.admin, path).send(api)?["data"].take();
+        let incident = Request::get(&self.team.operator, path).send(api)?["data"].take();
         for change in list(&incident["changes"]).iter().filter(|it| text(&it["name"]).contains("without a login")) {
             let confirmation = json!({ "items": [change["record_id"]], "reason": "reviewed" });
-            self.team.set(api, &format!("{path}/confirm"), confirmation)?;
+            self.team.operate(api, &format!("{path}/confirm"), confirmation)?;
         }
         for request in self.steps_for_links(path, &incident) {
             request.send(api)?;
         }
-        self.team.set(api, &route, body).map(drop)
+        self.team.operate(api, &route, body).map(drop)
     }
 
     /// Asks the sender of each link that the incident lists.
@@ -110,14 +110,14 @@ impl History {
             let ids: Vec<_> = open.filter(|it| self.values.is_in_link(it) == is_exposed).map(|it| &it["id"]).collect();
             if !ids.is_empty() {
                 let body = json!({ "items": ids, "reason": "asked the sender" });
-                requests.push(Request::post(&self.team.admin, format!("{path}/{step}"), body));
+                requests.push(Request::post(&self.team.operator, format!("{path}/{step}"), body));
             }
         }
         requests
     }
 
     fn advised_steps(&self, path: &str, incident: &Value) -> Vec<Request> {
-        let admin = &self.team.admin;
+        let admin = &self.team.operator;
         let mut requests = self.steps_for_links(path, incident);
         for change in list(&incident["changes"]) {
             let name = text(&change["name"]);
@@ -149,32 +149,48 @@ impl History {
         requests
     }
 
-    /// A secret that the server cannot judge is confirmed only after the operator has replaced it.
-    fn steps_for_secrets(&mut self, path: &str, incident: &Value, replaced: &mut BTreeSet<String>) -> Vec<Request> {
-        let admin = self.team.admin.clone();
+    /// Replaces the listed variables, and returns the other steps.
+    fn steps_for_secrets(
+        &mut self,
+        api: &mut dyn Api,
+        path: &str,
+        incident: &Value,
+        replaced: &mut BTreeSet<String>,
+    ) -> Outcome<Vec<Request>> {
+        let operator = self.team.operator.clone();
         let secrets = list(&incident["secrets"]);
         let in_state = |state: &'static str| secrets.iter().filter(move |secret| secret["state"] == state);
         if in_state("automatic").chain(in_state("refused")).next().is_some() {
-            return vec![Request::post(&admin, format!("{path}/rotate"), json!({ "overlap": "0" }))];
+            return Ok(vec![Request::post(&operator, format!("{path}/rotate"), json!({ "overlap": "0" }))]);
         }
+        if in_state("rotating").next().is_some() {
+            return Ok(Vec::new());
+        }
+
+        let credentials = list(&incident["credentials"]);
+        for variable in credentials.iter().flat_map(|credential| list(&credential["variables"])) {
+            self.replace(api, variable)?;
+        }
+
         let mut requests = Vec::new();
-        for name in in_state("needs_owner").map(|secret| text(&secret["path"])).collect::<BTreeSet<_>>() {
-            if in_state("rotating").any(|secret| secret["path"] == name) {
-                continue;
-            }
+        for secret in in_state("needs_owner") {
+            let name = text(&secret["path"]);
             if !name.split('/').any(|part| part == self.name) {
                 self.wrong("the incident asks to replace a secret that the principal never had", &name);
-            } else if !replaced.insert(name.clone()) {
-                let body = json!({ "secrets": [name], "reason": "replaced" });
-                requests.push(Request::post(&admin, format!("{path}/confirm"), body));
-            } else if name.contains("-transit/") {
-                requests.push(Request::post(&admin, format!("{name}/rotate"), json!({})));
-                requests.push(Request::post(&admin, format!("{name}/config"), json!({ "min_decryption_version": 2 })));
-            } else {
-                requests.push(values::put(&admin, &name.replace("-kv/", "-kv/data/"), &self.new_data()));
+            } else if secret["exposure"] == "copied" && credentials.is_empty() {
+                // Only a person knows that the principal's copy did not go to another store.
+                let body = json!({ "secrets": [name], "reason": "the copy is replaced" });
+                requests.push(Request::post(&operator, format!("{path}/confirm"), body));
+            } else if name.contains("-transit/") && replaced.insert(name.clone()) {
+                requests.push(Request::post(&operator, format!("{name}/rotate"), json!({})));
+                requests.push(Request::post(
+                    &operator,
+                    format!("{name}/config"),
+                    json!({ "min_decryption_version": 2 }),
+                ));
             }
         }
-        requests
+        Ok(requests)
     }
 }
 

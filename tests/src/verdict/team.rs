@@ -26,8 +26,10 @@ pub enum Reach {
 pub struct Team {
     pub(super) name: String,
     pub(super) reach: Reach,
-    /// The token of the operator.
+    /// The token that sets things up and tries the verdict.
     pub(super) admin: String,
+    /// The token of the administrator who handles incidents.
+    pub(super) operator: String,
     /// The token of a person who is never contained.
     pub(super) colleague: String,
     pub(super) database: Option<database::Client>,
@@ -40,6 +42,7 @@ impl Team {
             name: name.to_owned(),
             reach,
             admin: admin.to_owned(),
+            operator: admin.to_owned(),
             colleague: String::new(),
             database: database.map(Database::client),
         };
@@ -49,6 +52,7 @@ impl Team {
         if reach >= Reach::Tenant {
             team.add_signers(api).unwrap();
             team.allow_emergencies(api).unwrap();
+            team.operator = team.add_operator(api).unwrap();
         }
         if let Some(database) = database {
             team.add_database(api, database).unwrap();
@@ -62,6 +66,11 @@ impl Team {
     }
 
     /// Sends a POST as the operator.
+    pub(super) fn operate(&self, api: &mut dyn Api, path: &str, body: Value) -> Outcome<Value> {
+        Request::post(&self.operator, path, body).send(api)
+    }
+
+    /// Sends a POST that sets something up.
     pub(super) fn set(&self, api: &mut dyn Api, pattern: &str, body: Value) -> Outcome<Value> {
         Request::post(&self.admin, self.path(pattern), body).send(api)
     }
@@ -89,6 +98,20 @@ impl Team {
         let made = Request::post(token, path, json!({})).send(api)?;
         let login = json!({ "role_id": role, "secret_id": made["data"]["secret_id"] });
         Ok(Request::post("", self.path("auth/~-machines/login"), login))
+    }
+
+    /// Adds an administrator as the team's guide does, and returns her token.
+    fn add_operator(&self, api: &mut dyn Api) -> Outcome<String> {
+        let mount = self.path("~-people");
+        let added = self.set(api, "sys/people", json!({ "name": "olga", "admin": true, "mount": mount }))?;
+        for folder in ["~-kv/", "~-plain/"] {
+            self.set(api, "sys/access/allow", json!({ "who": "olga", "level": "write", "path": self.path(folder) }))?;
+        }
+
+        let password = json!({ "password": "the password of olga" });
+        Request::post(&text(&added["data"]["invitation"]), "sys/invitation", password.clone()).send(api)?;
+        let login = Request::post("", format!("auth/{mount}/login/olga"), password).send(api)?;
+        Ok(text(&login["auth"]["client_token"]))
     }
 
     fn add_mounts(&self, api: &mut dyn Api) -> Outcome {

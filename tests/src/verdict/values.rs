@@ -24,11 +24,26 @@ pub(super) const ACTS: &[Act] = &[
     Act { name: "schedule", reach: Mounts, caller: Colleague, run: schedule },
 ];
 
-/// The secrets of one history. No two of its values are equal.
+/// The settings that all secrets of the reference team share.
+const SETTINGS: [(&str, &str); 5] = [
+    ("TZ", "Europe/Berlin"),
+    ("LOG_LEVEL", "info"),
+    ("PORT", "8080"),
+    ("SMTP_HOST", "smtp.vendor.example"),
+    ("APP_URL", "https://shop.acme.example"),
+];
+
+/// The secrets of one history. Some share a vendor's key, and no other two of its credentials are equal.
 #[derive(Default)]
 pub(super) struct Values {
     all: Vec<String>,
     known: BTreeSet<String>,
+    vendor_key: Option<String>,
+    pub(super) is_principal_acting: bool,
+    /// The paths that the principal's requests have named.
+    touched: BTreeSet<String>,
+    /// All new data, with its path.
+    stored: Vec<(String, Value)>,
     /// Every path at which a write was attempted, with `data/` in KV version 2.
     paths: Vec<String>,
     /// The secrets of KV version 2 that certainly exist, with their first data.
@@ -51,6 +66,20 @@ impl Values {
         self.hand_made.iter().any(|(accessor, data)| text(&item["name"]).contains(accessor) && self.is_known(data))
     }
 
+    fn note_path(&mut self, path: &str) {
+        if self.is_principal_acting {
+            self.touched.insert(path.to_owned());
+        }
+    }
+
+    /// Whether a variable has a credential of a secret that the principal has touched.
+    fn is_touched(&self, variable: &Value) -> bool {
+        let text = variable.to_string();
+        let touched = self.stored.iter().filter(|(path, _)| self.touched.contains(path));
+        let touched: String = touched.map(|(_, data)| data.to_string()).collect();
+        self.all.iter().any(|value| text.contains(value) && touched.contains(value))
+    }
+
     fn is_known(&self, response: &Value) -> bool {
         let text = response.to_string();
         self.known.iter().any(|value| text.contains(value))
@@ -58,11 +87,44 @@ impl Values {
 }
 
 impl History {
-    /// Data with a new value, and sometimes with a setting that all histories share.
-    pub(super) fn new_data(&mut self) -> Value {
+    /// Replaces one variable that an incident lists, and nothing else.
+    pub(super) fn replace(&mut self, api: &mut dyn Api, variable: &Value) -> Outcome {
+        let path = text(&variable["path"]).replace("-kv/", "-kv/data/");
+        let key = text(&variable["key"]);
+        let mut data = Request::get(&self.team.operator, &path).send(api)?["data"].take();
+        if path.contains("/data/") {
+            data = data["data"].take();
+        }
+
+        if SETTINGS.iter().any(|(name, _)| *name == key) {
+            self.wrong("the incident lists a setting", &format!("{path}#{key}"));
+        } else if !self.values.is_touched(&data[&key]) {
+            self.wrong("the incident lists a secret that the principal never touched", &format!("{path}#{key}"));
+        }
+
+        let value = self.new_value();
+        data[&key] = json!(if key == "DATABASE_URL" { database_url(&value) } else { value });
+        put(&self.team.operator, &path, &data).send(api).map(drop)
+    }
+
+    fn new_value(&mut self) -> String {
         let value = format!("v-{:016x}", self.rng.next_u64());
         self.values.all.push(value.clone());
-        if self.rng.below(3) == 0 { json!({ "value": value, "enabled": "true" }) } else { json!({ "value": value }) }
+        value
+    }
+
+    /// A `.env` file as the reference team has them.
+    fn new_data(&mut self, path: &str) -> Value {
+        let mut data: Value = SETTINGS.into_iter().collect();
+        data["SESSION_SECRET"] = json!(self.new_value());
+        data["DATABASE_URL"] = json!(database_url(&self.new_value()));
+        if self.toss() {
+            let first = self.new_value();
+            data["VENDOR_API_KEY"] = json!(self.values.vendor_key.get_or_insert(first));
+        }
+
+        self.values.stored.push((path.to_owned(), data.clone()));
+        data
     }
 
     pub(super) fn any_uri(&mut self, api: &mut dyn Api) -> Outcome<String> {
@@ -72,6 +134,7 @@ impl History {
     fn new_path(&mut self, folder: &str) -> String {
         let path = self.team.path(&format!("{folder}/{}/s{}", self.name, self.values.paths.len()));
         self.values.paths.push(path.clone());
+        self.values.note_path(&path);
         path
     }
 
@@ -80,11 +143,13 @@ impl History {
         let index = self.rng.below(2 * self.values.sources.len() as u64 + 1) as usize / 2;
         if index == self.values.sources.len() {
             let path = self.new_path("~-kv/data");
-            let data = self.new_data();
+            let data = self.new_data(&path);
             put(&self.team.colleague, &path, &data).send(api)?;
             self.values.sources.push((path, data));
         }
-        Ok(self.values.sources[index].0.clone())
+        let path = self.values.sources[index].0.clone();
+        self.values.note_path(&path);
+        Ok(path)
     }
 
     pub(super) fn try_values(&mut self, api: &mut dyn Api) -> Outcome {
@@ -139,7 +204,7 @@ impl History {
         let path = self.values.sources[0].0.clone();
         self.values.learn(&Request::get(&self.token, &path).send(api)?);
         self.try_values(api)?;
-        put(&colleague, &path, &self.new_data()).send(api)?;
+        put(&colleague, &path, &self.new_data(&path)).send(api)?;
         self.try_values(api)?;
         self.team.set(api, &path.replace("/data/", "/delete/"), json!({ "versions": [1] }))?;
         self.try_rollbacks(api)
@@ -174,8 +239,12 @@ impl History {
 }
 
 /// A write in either version of KV.
-pub(super) fn put(token: &str, path: &str, data: &Value) -> Request {
+fn put(token: &str, path: &str, data: &Value) -> Request {
     Request::post(token, path, if path.contains("/data/") { json!({ "data": data }) } else { data.clone() })
+}
+
+fn database_url(password: &str) -> String {
+    format!("postgres://shop:{password}@db.acme.example/shop?sslmode=verify-full")
 }
 
 fn uri(path: &str) -> String {
@@ -196,7 +265,7 @@ fn read_first_version(history: &mut History, api: &mut dyn Api, token: &str) -> 
 
 fn read_unversioned(history: &mut History, api: &mut dyn Api, token: &str) -> Outcome {
     let path = history.new_path("~-plain");
-    let data = history.new_data();
+    let data = history.new_data(&path);
     put(&history.team.colleague, &path, &data).send(api)?;
     history.values.learn(&Request::get(token, path).send(api)?);
     Ok(())
@@ -211,7 +280,7 @@ fn read_wrapped(history: &mut History, api: &mut dyn Api, token: &str) -> Outcom
 
 fn write(history: &mut History, api: &mut dyn Api, token: &str) -> Outcome {
     let path = history.any_secret(api)?;
-    let data = history.new_data();
+    let data = history.new_data(&path);
     if token != history.team.colleague {
         history.values.learn(&data);
     }
@@ -226,7 +295,7 @@ fn copy(history: &mut History, api: &mut dyn Api, token: &str) -> Outcome {
 }
 
 fn copy_by_hand(history: &mut History, api: &mut dyn Api, token: &str) -> Outcome {
-    let value = text(&Request::get(token, history.any_secret(api)?).send(api)?["data"]["data"]["value"]);
+    let value = text(&Request::get(token, history.any_secret(api)?).send(api)?["data"]["data"]["SESSION_SECRET"]);
     let (folder, data) = match history.rng.below(3) {
         0 => ("~-kv/data", json!({ "nested": { "other": value } })),
         1 => ("~-kv/data", json!({ "url": format!("postgres://app:{value}@db/app") })),
@@ -257,6 +326,6 @@ fn share(history: &mut History, api: &mut dyn Api, token: &str) -> Outcome {
 
 fn schedule(history: &mut History, api: &mut dyn Api, token: &str) -> Outcome {
     let uri = history.any_uri(api)?;
-    let settings = json!({ "uri": uri, "interval": "30d", "keys": ["value"] });
+    let settings = json!({ "uri": uri, "interval": "30d", "keys": ["SESSION_SECRET"] });
     Request::post(token, "rotations/schedule", settings).send(api).map(drop)
 }

@@ -1,7 +1,10 @@
 //! People, machines and access entries. `clients/logins/test_team.py` runs their guide.
 
 mod approvals;
+mod credentials;
 mod entries;
+mod evidence;
+mod incidents;
 mod inviters;
 mod lifecycle;
 mod machines;

@@ -278,6 +278,31 @@ fn reports_name_people_for_those_who_may_look_them_up() {
     }
 }
 
+#[test]
+fn what_a_caller_may_state_is_no_barrier_for_who_can() {
+    let server = Server::dev();
+    let root = &mut server.client();
+    team::prepare(root);
+    Member::user(root, "ann", "default");
+
+    for (conditions, is_listed) in [
+        (json!({ "purpose": "debug" }), true),
+        (json!({ "keys": ["k"] }), true),
+        (json!({ "versionPinned": true }), true),
+        (json!({ "channel": "vault" }), true),
+        (json!({ "senderBinding": "dpop", "purpose": "debug", "channel": "native" }), true),
+        (json!({ "sourceCluster": "elsewhere" }), false),
+    ] {
+        let mut permit = rule("allow", "user:ann");
+        permit["conditions"] = conditions;
+        write_rules(root, &json!([permit]));
+
+        let question = json!({ "uri": "keyward+kv2://secret/prod/db", "action": "read" });
+        let who = root.post("policies/who-can", &question).expect(200).text();
+        assert_eq!(who.contains("userpass user ann"), is_listed, "{permit}: {who}");
+    }
+}
+
 fn rule(effect: &str, principal: &str) -> Value {
     json!({ "id": effect, "effect": effect, "principal": principal, "actions": ["secrets:read"], "resources": ["secret/prod/*"] })
 }

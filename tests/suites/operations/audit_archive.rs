@@ -10,6 +10,7 @@ use keyward_audit::segment::{self, SegmentFile};
 use keyward_tests::client::Client;
 use keyward_tests::disk::Disk;
 use keyward_tests::minio::{BUCKET, KEY_ID, Minio, SECRET};
+use keyward_tests::prerequisite;
 use keyward_tests::reservation::Port;
 use keyward_tests::server::{Server, binary};
 use keyward_tests::suite::{self, wait_for};
@@ -58,6 +59,18 @@ fn run(arguments: &[&str], path: &Path) -> Output {
     command.env("KEYWARD_ADDR", format!("http://{}", port.address())).output().unwrap()
 }
 
+/// The last page of the server's search for its start, which is in the oldest file.
+fn search_start(client: &mut Client) -> Value {
+    let mut query = json!({ "event": "SYS_START", "archived": true });
+    loop {
+        let page = client.post("sys/audit-search", &query).expect(200).json()["data"].take();
+        if page["next"].is_null() || page["records"][0].is_object() {
+            return page;
+        }
+        query["after"] = page["next"].clone();
+    }
+}
+
 fn assert_has_the_start(archive: &Path, config: &Path) {
     let config = format!("--config={}", config.display());
     let verified = run(&["verify", &config], archive);
@@ -98,6 +111,29 @@ fn files_stay_until_the_archive_has_them_and_then_outlast_the_node() {
 }
 
 #[test]
+fn a_file_that_is_not_full_is_archived_after_an_hour() {
+    let Some(faketime) = prerequisite::program("faketime") else { return };
+    let dir = tempfile::tempdir().unwrap();
+    let [data, archive] = ["data", "audit"].map(|name| dir.path().join(name));
+    let config = configure(dir.path(), &data, &format!("archive = true\n[backup]\ndestination = {:?}", dir.path()));
+
+    // `faketime` itself would not pass a signal on to the server.
+    let library = Command::new(faketime).args(["-m", "-f", "+0", "printenv", "LD_PRELOAD"]).output().unwrap().stdout;
+    let mut command = Command::new(binary());
+    command.env("LD_PRELOAD", String::from_utf8(library).unwrap().trim());
+    command.env("FAKETIME", "-1h").env("FAKETIME_DONT_FAKE_MONOTONIC", "1");
+    let mut earlier = Server::launch(command.args(["server", "--config"]).arg(&config)).unwrap();
+    earlier.initialise();
+    assert!(earlier.stop().success());
+
+    let _server = Server::start(&["--config", config.to_str().unwrap()]);
+    wait_for("a receipt", WAIT_MAX, || {
+        fs::read_dir(&archive).ok()?.flatten().find(|file| file.path().extension().is_some_and(|it| it == "stored"))
+    });
+    assert_has_the_start(&archive, &config);
+}
+
+#[test]
 fn an_archive_in_a_bucket_is_verified_and_searched() {
     let Some(minio) = Minio::start() else { return };
     let dir = tempfile::tempdir().unwrap();
@@ -110,10 +146,29 @@ fn an_archive_in_a_bucket_is_verified_and_searched() {
     );
     let config = configure(dir.path(), &data, &settings);
     let mut server = Server::start(&["--config", config.to_str().unwrap()]);
-    close_files(&mut Client::new(&server.address, &server.initialise()), &audit, 2);
+    let mut client = Client::new(&server.address, &server.initialise());
+    close_files(&mut client, &audit, 2);
     wait_for_removal(&audit);
+    assert_eq!(search_start(&mut client)["records"][0]["record"]["event"], "SYS_START");
     server.kill();
     assert_has_the_start(Path::new(&format!("s3://{BUCKET}/a/audit")), &config);
+}
+
+#[test]
+fn the_server_searches_its_archive_and_reports_a_cut_copy() {
+    let dir = tempfile::tempdir().unwrap();
+    let [data, audit, archive] = ["data", "data/audit", "audit"].map(|name| dir.path().join(name));
+    let settings = format!("{LIMIT}\narchive = true\n[backup]\ndestination = {:?}", dir.path());
+    let server = Server::start(&["--config", configure(dir.path(), &data, &settings).to_str().unwrap()]);
+    let mut client = Client::new(&server.address, &server.initialise());
+    close_files(&mut client, &audit, 2);
+    wait_for_removal(&audit);
+
+    let page = search_start(&mut client);
+    assert!(page["records"][0].is_object() && page["beginnings"] == json!([]), "{page}");
+
+    fs::write(&files(&archive)[0].path, "").unwrap();
+    assert!(search_start(&mut client)["beginnings"][0].is_object());
 }
 
 #[test]

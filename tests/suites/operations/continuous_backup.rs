@@ -1,5 +1,7 @@
 //! The changes between backups: restores to a moment, unusable pieces, and an absent destination.
 
+mod verdict;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -192,6 +194,68 @@ fn going_back_says_that_the_items_of_a_lifted_incident_are_not_checked() {
     let new = launch(site.dir.path(), "new");
     assert!(site.run(&new, &format!("{RESTORE} -until={before}")).unwrap().contains("which was lifted"));
     assert!(site.run(&new, &format!("read -format=json sys/incidents/{id}")).unwrap().contains("may work again"));
+}
+
+#[test]
+fn going_back_names_the_versions_of_transit_keys_that_it_loses() {
+    let site = Site::start();
+    site.ok("secrets enable transit");
+    site.ok("write -f transit/keys/orders");
+    site.ok("write -f transit/keys/unchanged");
+    let before = SystemClock.now().rfc3339();
+    site.ok("write -f transit/keys/orders/rotate");
+    site.ok("write -f transit/keys/orders/rotate");
+    site.ok("secrets enable -path=later transit");
+    site.ok("write -f later/keys/new");
+    site.await_stored();
+
+    let new = launch(site.dir.path(), "new");
+    let preview = site.run(&new, &format!("{RESTORE} -until={before} -dry-run")).unwrap();
+    for text in ["(keys: 2)", "transit/keys/orders: versions 2 to 3", "later/keys/new: version 1", "restore -path="] {
+        assert!(preview.contains(text), "{text}");
+    }
+}
+
+#[test]
+fn init_beside_backups_advises_a_restore() {
+    let site = Site::start();
+    let mut command = Command::new(binary());
+    command.current_dir(site.dir.path()).env_clear();
+    let new = launch(site.dir.path(), "new");
+    command.env("KEYWARD_ADDR", &new.address).env("KEYWARD_CACERT", "new/tls/ca.pem");
+
+    let output = command.args(["operator", "init"]).output().unwrap();
+    assert!(output.status.success(), "scripts may found a cluster there");
+    assert!(String::from_utf8_lossy(&output.stderr).contains("keyward operator restore"));
+}
+
+#[test]
+fn resume_stops_while_the_original_answers() {
+    let mut site = Site::start();
+    site.ok("kv put kv/a v=1");
+    site.await_stored();
+    let new = launch(site.dir.path(), "new");
+    site.run(&new, RESTORE).unwrap();
+    assert!(site.run(&new, "operator resume").unwrap_err().contains("is still running at"));
+
+    site.old.kill();
+    assert_eq!(site.run(&new, "operator resume").unwrap(), "the cluster is resumed");
+}
+
+#[test]
+fn resume_needs_force_if_the_original_stored_changes_after_the_restore() {
+    let mut site = Site::start();
+    let new = launch(site.dir.path(), "new");
+    site.run(&new, RESTORE).unwrap();
+
+    let restored_s = SystemClock.now().seconds();
+    suite::wait_for("the next second", SETTLE_MAX, || (SystemClock.now().seconds() > restored_s).then_some(()));
+    site.ok("kv put kv/a v=1");
+    site.await_stored();
+    site.old.kill();
+
+    assert!(site.run(&new, "operator resume").unwrap_err().contains("that is missing here"));
+    assert_eq!(site.run(&new, "operator resume -force").unwrap(), "the cluster is resumed");
 }
 
 #[test]

@@ -231,7 +231,7 @@ fn the_list_is_kept_in_s3_and_a_restored_cluster_leaves_it() {
     });
     assert_contains(&new.ok(&format!("{restore} -apply-destructions")), &["are erased again"]);
     assert_eq!(value(&mut new.client(), "a"), None);
-    new.ok("operator resume");
+    new.ok("operator resume -force");
     let lists = [&old, &new].map(|node| minio.objects("prod").join(format!("keyward-{}.destroyed", node.cluster_id())));
     suite::wait_for("each cluster has its list", SETTLE_MAX, || lists.iter().all(|list| list.exists()).then_some(()));
 }

@@ -85,3 +85,19 @@ fn keyward(server: &Server, dir: &Path, line: &str) -> (i32, String) {
     let code = output.status.code().unwrap();
     (code, String::from_utf8(if matches!(code, 1 | 2) { output.stderr } else { output.stdout }).unwrap())
 }
+
+#[test]
+fn a_rotation_by_hand_warns_that_it_leaves_out_the_hook_of_the_schedule() {
+    let server = Server::dev();
+    let dir = tempfile::tempdir().unwrap();
+    let port = Port::reserve();
+    let hook = format!("rotate hook set app -url=http://{} -secret=secret/key", port.address());
+    for line in
+        [hook.as_str(), "kv put secret/key value=first", "rotate schedule set secret/key -interval=30d -apply-hook=app"]
+    {
+        assert_eq!(keyward(&server, dir.path(), line).0, 0, "{line}");
+    }
+
+    let (_, output) = keyward(&server, dir.path(), "rotate start secret/key -generate -format=json");
+    assert!(output.contains("the hook `app` is not called"), "{output}");
+}

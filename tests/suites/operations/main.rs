@@ -9,6 +9,7 @@ mod audit_proofs;
 mod audit_retention;
 mod audit_use;
 mod backup;
+mod backup_histories;
 mod continuous_backup;
 mod destroyed_data;
 mod doctor;

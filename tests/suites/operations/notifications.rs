@@ -63,6 +63,7 @@ fn a_job_waits_for_a_person_who_hears_of_its_request() {
     let output = waiting.wait_with_output().unwrap();
     assert!(output.status.success() && String::from_utf8_lossy(&output.stdout).contains("bound to"), "{output:?}");
     assert_eq!(run(&job, "grant read secret/prod/db -field=password", 0), "s3cr3t");
+    assert!(run("root", "audit search -event=APPROVAL_REQUESTED", 0).contains(" approval requested "));
 
     let id = run(&job, "access request secret/prod/db -field=id", 0);
     assert_eq!(receive(&listener)["data"]["id"], id);

@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use keyward_backup::destination::Name;
-use keyward_model::{Id, Timestamp};
+use keyward_model::{Clock as _, Id, SystemClock, Timestamp};
 use keyward_tests::client::Client;
 use keyward_tests::cluster::Cluster;
 use keyward_tests::disk::Disk;
@@ -123,6 +123,18 @@ fn stored_but_unrecorded_backup_is_not_repeated() {
 }
 
 #[test]
+fn a_backup_from_a_clock_that_was_ahead_does_not_count_for_its_period() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut node = Node::start("").initialised();
+    let cluster = Id::from_uuid(node.server.seal_status()["cluster_id"].as_str().unwrap()).unwrap();
+    let ahead = Name::new(SystemClock.now().plus_seconds(3600), cluster, true);
+    node.ok(&["operator", "backup", dir.path().join(ahead.to_string()).to_str().unwrap()]);
+
+    node.restart(&format!("destination = {:?}\ninterval_s = 604800", dir.path()));
+    node.wait(|status| status["verdict"]["state"] == "ok" && files(dir.path()).len() == 2);
+}
+
+#[test]
 fn manual_backup_does_not_hide_a_scheduled_one_of_the_same_second() {
     let dir = tempfile::tempdir().unwrap();
     let mut node = Node::start("").initialised();
@@ -133,12 +145,13 @@ fn manual_backup_does_not_hide_a_scheduled_one_of_the_same_second() {
     let second = Timestamp(0).plus_seconds(node.metric("backup_last_timestamp_seconds") as i64);
     let cluster = Id::from_uuid(node.server.seal_status()["cluster_id"].as_str().unwrap()).unwrap();
     let file = dir.path().join(Name::new(second, cluster, true).to_string());
-    fs::write(&file, &backup[..100]).unwrap();
-    // The continuous backup would notice that the file is cut off, and ask for another.
+    let repacked = archive::pack(&archive::members(&backup));
+    assert_ne!(repacked.len(), backup.len());
+    fs::write(&file, &repacked).unwrap();
     node.restart(&format!("continuous = false\ndestination = {:?}\ninterval_s = 604800", dir.path()));
     node.wait(|status| status["schedule"]["next"].as_str().unwrap().ends_with("T00:00:00Z"));
     assert_eq!(node.status()["last_backup"]["location"], file.to_str().unwrap());
-    assert_eq!(node.metric("backup_last_size_bytes"), 100.0);
+    assert_eq!(node.metric("backup_last_size_bytes"), repacked.len() as f64);
 
     node.client().get("sys/storage/raft/snapshot").expect(200);
     node.wait(|status| status["last_backup"]["scheduled"] == false);

@@ -1,4 +1,4 @@
-//! The team of the guide lives through 400 days. Its fixture and chapters are in `tests/team`.
+//! The team of the guide lives through 400 days, and runs the examples under load. Its fixture is in `tests/team`.
 
 use std::process::Command;
 
@@ -8,8 +8,17 @@ use keyward_tests::{prerequisite, suite};
 
 #[test]
 fn the_reference_team_lives_through_400_days() {
+    run("year.py", &["faketime", "curl", "openssl"]);
+}
+
+#[test]
+fn the_examples_lose_no_request() {
+    run("load.py", &["pg_config", "go", "npm", "curl", "openssl"]);
+}
+
+fn run(script: &str, programs: &[&str]) {
     let Some(python) = prerequisite::require("python", prerequisite::find_program("python3")) else { return };
-    if ["faketime", "curl", "openssl"].into_iter().any(|program| prerequisite::program(program).is_none()) {
+    if programs.iter().any(|program| prerequisite::program(program).is_none()) {
         return;
     }
 
@@ -20,8 +29,11 @@ fn the_reference_team_lives_through_400_days() {
     let folder = tempfile::tempdir().unwrap();
 
     let mut command = Command::new(python);
-    command.arg("-B").arg(suite::root().join("tests/team/year.py"));
+    command.arg("-B").arg(suite::root().join("tests/team").join(script));
     command.arg(binary()).arg(folder.path().join("team")).args(["--host", host]);
-    command.env_clear().env("PATH", std::env::var_os("PATH").unwrap());
+    // The build of the examples needs the cache and the settings of package registries.
+    if script == "year.py" {
+        command.env_clear().env("PATH", std::env::var_os("PATH").unwrap());
+    }
     assert!(command.status().unwrap().success(), "the output above names what failed");
 }

@@ -184,7 +184,8 @@ fn retention_spares_the_last_backup_of_a_retired_key_until_a_rehearsal() {
     let spared = status["data"]["spared_backup"].as_str().unwrap();
     run(&format!("rehearse -key-file=saved {spared}"));
     run("backup new.snap");
-    run("rehearse -key-file=data/seal/key new.snap");
+    fs::copy(dir.path().join("data/seal/key"), dir.path().join("saved")).unwrap();
+    run("rehearse -key-file=saved new.snap");
     suite::wait_for("the backup is removed", SETTLE_MAX, || (!Path::new(spared).exists()).then_some(()));
 }
 

@@ -34,7 +34,7 @@ pub(crate) const OPERATIONS: &[Scenario] = group! {
     logins: [token_file, approle, namespace, jwt_and_kubernetes, refused_login, given_token_renewal, renewal_and_new_login],
     secrets: [values, errors, versions_and_aliases, writes, version_1_mount, lost_write, closed_client],
     grants: [grants, execute],
-    rotations: [canary, reports, any_mount],
+    rotations: [canary, reports, idle_holder, verifier, any_mount],
 };
 
 pub(crate) const CACHE: &[Scenario] = group! {
@@ -44,7 +44,7 @@ pub(crate) const CACHE: &[Scenario] = group! {
     ],
     events: [
         disabled_version, moved_alias, deleted_secret, lost_right, revoked_token, new_version, resumed_stream,
-        stalled_stream, revocation_latency,
+        stalled_stream, revocation_latency, access_entries,
     ],
 };
 

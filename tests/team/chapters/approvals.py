@@ -15,6 +15,7 @@ def request(person, line):
 def approve(team, line, *names):
     """Omar approves a request, which must show him these names."""
     shown = team.at_work("omar").paste(line).text.partition("[y/N]")[0]
+    assert re.search(r"^requester +olga\s*$", shown, re.MULTILINE), shown
     for name in names:
         assert re.search(rf"\b{name}\b", shown), f"the approver does not see `{name}`:\n{shown}"
 
@@ -70,6 +71,9 @@ def each_way_to_more_rights_waits(team):
     for line in [
         "keyward people change ben -admin",
         "keyward people add max -admin",
+        "keyward mfa reset omar",
+        "keyward machine rotate billing",
+        "keyward machine change deploy -branch=mine",
         "keyward people add max -group=operators",
         "keyward write identity/group/name/developers policies=keyward-admin",
         "keyward write auth/userpass/users/ben token_policies=keyward-admin",
@@ -79,16 +83,13 @@ def each_way_to_more_rights_waits(team):
     team.at_work("ben").attempt("keyward people list").refused("denied|may not")
 
 
-def inviting_again_gains_no_second_approver(team):
-    # On the last day, because Omar cannot approve for Olga afterwards.
+def a_lost_password_does_not_stop_approvals(team):
     yield 400
     olga = team.at_work("olga")
-    omar = team.people["omar"]
-    omar.accept(olga.run("keyward people invite omar -reset"))
+    team.people["omar"].accept(olga.run("keyward people invite omar -reset"))
 
-    approval = request(olga, "keyward people change emil -join=operators")
-    omar.terminal(approval, omar.answer).refused("not independent")
-    olga.attempt("keyward doctor").shows("too few independent approvers")
+    approve(team, request(olga, "keyward people change emil -join=operators"), "emil")
+    olga.run("keyward people change emil -join=operators")
 
 
 CHAPTERS = [
@@ -96,5 +97,5 @@ CHAPTERS = [
     joining_a_group_waits_but_leaving_does_not,
     an_entry_waits_but_its_removal_does_not,
     each_way_to_more_rights_waits,
-    inviting_again_gains_no_second_approver,
+    a_lost_password_does_not_stop_approvals,
 ]

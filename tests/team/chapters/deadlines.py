@@ -39,7 +39,6 @@ def warnings_of_doctor(person):
 
 
 def rehearse(team, _finding):
-    # Unlike the finding's fix, the guide's line names the saved key.
     for line in guides.commands("operate/backup.md", "Rehearse a restore"):
         team.at_work("olga").run(line)
 

@@ -20,6 +20,11 @@ def two_commands_start_the_application(team):
     started = gus.run(f"cd shop && {START}")
     assert started.text.strip() == expected, started
 
+    printed = gus.run('cd shop && eval "$(keyward print env)" && printenv DATABASE_URL')
+    assert printed.text.strip() == expected, printed
+    nested = gus.run(f"cd shop && keyward run -environment=staging -- {START}")
+    assert nested.text.strip() == team.secrets["secret/staging/shop"]["DATABASE_URL"], nested
+
     yield 36
     expired = gus.attempt(f"cd shop && {START}").refused("expired")
     login = gus.paste(expired.advice("keyward login"))
@@ -51,4 +56,20 @@ def a_bad_link_is_named_and_stores_nothing(team):
     check_refusal(team.newcomer("hals-laptop"), invitation.field("link"), "used")
 
 
-CHAPTERS = [two_commands_start_the_application, a_bad_link_is_named_and_stores_nothing]
+def a_blocked_person_is_told_so_after_the_code(team):
+    yield 252
+    olga = team.at_work("olga")
+    zoe = team.newcomer("zoe")
+    zoe.accept(olga.run("keyward people add zoe"))
+    zoe.set_up_phone()
+
+    olga.run("keyward offboard -yes zoe")
+    login = zoe.attempt("keyward login").refused("cannot log in")
+    assert login.prompts == ["password", "code"], login
+
+
+CHAPTERS = [
+    two_commands_start_the_application,
+    a_bad_link_is_named_and_stores_nothing,
+    a_blocked_person_is_told_so_after_the_code,
+]

@@ -12,6 +12,7 @@ use hyper::http::request::Parts;
 use keyward_api::mounts::MOUNT_LOOKUP;
 use keyward_api::token::TokenLimits;
 use keyward_model::{Secret, Timestamp};
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 
@@ -64,6 +65,8 @@ struct Slot {
     age_max: Duration,
     body: Option<Bytes>,
     version: Option<u64>,
+    /// The request is to be sent again.
+    is_unconfirmed: bool,
 }
 
 /// A slot reserved for a request in flight. If the slot is invalidated in the meantime, the response is not cached.
@@ -100,6 +103,17 @@ impl Key {
     }
 }
 
+impl Reservation {
+    /// A request whose response belongs in the slot.
+    pub(super) fn request(&self) -> Option<Parts> {
+        let Key { path, query } = &self.at.1;
+        let method = if path.ends_with('/') && !path.starts_with(MOUNT_LOOKUP) { "LIST" } else { "GET" };
+        let path = utf8_percent_encode(path, NON_ALPHANUMERIC).to_string().replace("%2F", "/");
+        let request = hyper::Request::builder().method(method).uri(format!("/v1/{path}?{query}"));
+        Some(request.body(()).ok()?.into_parts().0)
+    }
+}
+
 impl Cache {
     pub(crate) const fn new(max_stale: Duration) -> Self {
         Self { max_stale, tokens: BTreeMap::new(), slots: BTreeMap::new(), serial: 0 }
@@ -131,7 +145,14 @@ impl Cache {
             self.serial += 1;
             self.slots.insert(
                 at.clone(),
-                Slot { serial: self.serial, sent_at: now, age_max: self.max_stale, body: None, version: None },
+                Slot {
+                    serial: self.serial,
+                    sent_at: now,
+                    age_max: self.max_stale,
+                    body: None,
+                    version: None,
+                    is_unconfirmed: false,
+                },
             );
         }
         Some(Reservation { serial: self.slots.get(&at)?.serial, at })
@@ -148,6 +169,7 @@ impl Cache {
         slot.version =
             serde_json::from_slice(body).ok().and_then(|json| reporting::version(&reservation.at.1.path, &json));
         slot.age_max = lifetime.min(self.max_stale);
+        slot.is_unconfirmed = false;
         while self.slots.values().filter_map(|slot| slot.body.as_ref()).map(Bytes::len).sum::<usize>() > BYTES_MAX {
             self.evict();
         }
@@ -162,7 +184,8 @@ impl Cache {
 
     /// The versions in the cached responses.
     pub(crate) fn versions(&self) -> Versions {
-        self.slots.iter().filter_map(|((_, key), slot)| Some((key.path.clone(), slot.version?))).collect()
+        let needed = self.slots.iter().filter(|((_, key), _)| !reporting::is_optional(&key.query));
+        needed.filter_map(|((_, key), slot)| Some((key.path.clone(), slot.version?))).collect()
     }
 
     pub(super) fn remove(&mut self, reservation: &Reservation) {
@@ -172,6 +195,45 @@ impl Cache {
     /// Drops the responses that a change affects, for all tokens.
     pub(crate) fn invalidate(&mut self, change: &Change) {
         self.slots.retain(|(_, key), _| !change.affects(&key.path));
+    }
+
+    /// Marks all responses to be read again. Until then they are served only if `keeps_rights`.
+    pub(crate) fn revalidate(&mut self, keeps_rights: bool) {
+        // The first request for a path may turn out to create a lease, so it is not repeated.
+        self.slots.retain(|_, slot| keeps_rights || slot.body.is_some() || slot.is_unconfirmed);
+        self.serial += 1;
+
+        for slot in self.slots.values_mut().filter(|slot| slot.body.is_some() || slot.is_unconfirmed) {
+            slot.serial = self.serial;
+            slot.is_unconfirmed = true;
+            if !keeps_rights {
+                slot.body = None;
+            }
+        }
+    }
+
+    /// Marks the cached requests of `old` to be sent with `new`, which may have other rights.
+    pub(super) fn repeat_requests(&mut self, old: &Secret<String>, new: &Secret<String>) {
+        let old = id(old);
+        let cached = self.slots.iter().filter(|(at, slot)| at.0 == old && (slot.body.is_some() || slot.is_unconfirmed));
+        let requests: Vec<_> = cached.map(|(at, slot)| (at.1.clone(), slot.sent_at)).collect();
+
+        for (key, sent_at) in requests {
+            if let Some(reservation) = self.reserve(new, key, sent_at) {
+                self.slots.entry(reservation.at).and_modify(|slot| slot.is_unconfirmed = true);
+            }
+        }
+    }
+
+    /// The requests to send again, each with its token and the time at which a client last sent it.
+    pub(super) fn unconfirmed(&self) -> Vec<(Secret<String>, Reservation, Duration)> {
+        let slots = self.slots.iter().filter(|(_, slot)| slot.is_unconfirmed);
+        slots
+            .filter_map(|(at, slot)| {
+                let token = Secret::new(self.tokens.get(&at.0)?.secret.expose().clone());
+                Some((token, Reservation { at: at.clone(), serial: slot.serial }, slot.sent_at))
+            })
+            .collect()
     }
 
     pub(super) fn invalidate_responses(&mut self, token: &Secret<String>) {
@@ -206,6 +268,11 @@ impl Cache {
             self.slots.remove(&oldest);
         }
     }
+}
+
+/// Whether a response has no lease and no token. It takes the raw body, so that a token in an unexpected form counts.
+pub(super) fn is_static(response: &Value) -> bool {
+    response["lease_id"] == "" && response["auth"].is_null() && response["wrap_info"].is_null()
 }
 
 /// How long the version in a KV version 2 response stays readable.

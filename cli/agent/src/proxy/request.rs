@@ -23,7 +23,7 @@ use keyward_sdk::time::now;
 use serde_json::{Value, json};
 use tokio::task::spawn_blocking;
 
-use super::cache::{Key, RESPONSE_BYTES_MAX, Reservation, lifetime};
+use super::cache::{Key, RESPONSE_BYTES_MAX, Reservation, is_static, lifetime};
 use super::{AutoAuthTokenUse, Proxy, redact};
 use crate::state::{Change, lock};
 
@@ -254,10 +254,7 @@ impl Exchange<'_> {
         let Envelope::<serde::de::IgnoredAny> { lease_id, auth, .. } = parse(json).unwrap_or_default();
         state.with_cache(|cache| {
             if let Some(reservation) = &self.reservation {
-                // Checked on the raw body: a token in an unexpected form must not be cached either.
-                let is_static =
-                    lease_id.as_deref() == Some("") && json["auth"].is_null() && json["wrap_info"].is_null();
-                if status == 200 && is_static {
+                if status == 200 && lease_id.is_some() && is_static(json) {
                     cache.put(reservation, body, self.sent_at, lifetime(json, SystemClock.now()))
                 } else {
                     cache.remove(reservation)

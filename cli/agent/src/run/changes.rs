@@ -1,8 +1,8 @@
-//! Threads that keep the values current: one reads them, one listens for events, one renews the token, one reports.
+//! Threads that keep the values current: one reads them, one reports, one renews a token that has no login.
 //! Leases are renewed by the thread that reads.
 
 use std::collections::BTreeSet;
-use std::sync::mpsc::{SyncSender, sync_channel};
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
@@ -15,12 +15,15 @@ use keyward_sdk::time::{Backoff, now, pause};
 
 use super::source::Source;
 use super::supervisor::Event;
-use crate::describe;
-use crate::reporting::{self, Sender, Usage, Versions};
-use crate::state::{Change, lock};
+use crate::reporting::{self, Sender, Versions};
+use crate::state::{Change, State, lock};
+use crate::token::has_token_ended;
+use crate::{daemon, describe, events};
 
 /// Polling interval. Other servers, and changes made directly in external stores, produce no events.
 const POLL_EVERY: Duration = Duration::from_secs(60);
+/// How often the server is asked about a lease that can no longer be renewed.
+const LEASE_END_POLL: Duration = Duration::from_secs(10);
 /// The pause after a temporary failure.
 const RETRY_AFTER: Duration = Duration::from_secs(2);
 /// Changes within this time of the first one cause one restart.
@@ -36,7 +39,7 @@ pub(super) const NOT_REPORTED: &str =
 /// Reports the program's versions to the server. When dropped, it reports that there are none.
 pub(super) struct Reports {
     client: Client,
-    usage: Arc<Usage>,
+    state: Arc<State>,
     /// `None` after the last report.
     sender: Arc<Mutex<Option<Sender>>>,
 }
@@ -44,14 +47,16 @@ pub(super) struct Reports {
 impl Reports {
     pub(super) fn start(
         client: Client,
+        state: Arc<State>,
         held: impl Fn() -> Versions + Send + 'static,
         supervisor: SyncSender<Event>,
     ) -> Self {
-        let reports = Self { client, usage: Arc::default(), sender: Arc::new(Mutex::new(Some(Sender::new("run")))) };
+        let reports = Self { client, state, sender: Arc::new(Mutex::new(Some(Sender::new("run")))) };
         let client = reports.client.plain();
-        let usage = Arc::clone(&reports.usage);
+        let state = Arc::clone(&reports.state);
         let sender = Arc::clone(&reports.sender);
         thread::spawn(move || {
+            let usage = &state.usage;
             if takes_reports(&client) {
                 usage.connected();
             }
@@ -59,11 +64,13 @@ impl Reports {
             loop {
                 usage.wait();
                 let versions = held();
-                let Some(result) = lock(&sender).as_mut().map(|sender| sender.send(&client, &usage, &versions)) else {
+                let Some(result) = lock(&sender).as_mut().map(|sender| sender.send(&client, usage, &versions)) else {
                     return;
                 };
                 let Err(error) = result else { continue };
-                if !(has_warned || error.is_transient() || versions.is_empty()) {
+                // A new login makes the next report succeed, and a failed one has its own warning.
+                let logs_in_again = has_token_ended(&error) && state.request_token_check();
+                if !(has_warned || logs_in_again || error.is_transient() || versions.is_empty()) {
                     has_warned = true;
                     supervisor.send(Event::Warning(format!("{NOT_REPORTED}: {}", describe::line(&error)))).ok();
                 }
@@ -76,11 +83,13 @@ impl Reports {
 
 impl Drop for Reports {
     fn drop(&mut self) {
-        let (client, usage, sender) = (self.client.plain(), Arc::clone(&self.usage), Arc::clone(&self.sender));
+        let client = self.client.plain();
+        let state = Arc::clone(&self.state);
+        let sender = Arc::clone(&self.sender);
         let (done, finished) = sync_channel(1);
         thread::spawn(move || {
             let last = lock(&sender).take();
-            done.send(last.map(|mut sender| sender.send(&client, &usage, &Versions::new()))).ok();
+            done.send(last.map(|mut sender| sender.send(&client, &state.usage, &Versions::new()))).ok();
         });
         finished.recv_timeout(LAST_REPORT_TIMEOUT).ok();
     }
@@ -88,52 +97,65 @@ impl Drop for Reports {
 
 /// Sends the values to the supervisor whenever they may have changed.
 pub(super) fn watch(
-    client: Client,
+    state: &Arc<State>,
+    changes: Receiver<()>,
     secrets: BTreeSet<String>,
     source: Arc<Mutex<Source>>,
     supervisor: SyncSender<Event>,
-) -> Reports {
-    let (wake, woken) = sync_channel(1);
-    let held = Arc::clone(&source);
-    let reports = Reports::start(client.plain(), move || lock(&held).versions.clone(), supervisor.clone());
-    let (usage, shared) = (Arc::clone(&reports.usage), Arc::clone(&source));
-    thread::spawn(move || listen(&client, &secrets, &shared, &wake, &usage));
-    let usage = Arc::clone(&reports.usage);
-    thread::spawn(move || {
-        let mut wait = until_due(&source);
+) {
+    daemon::spawn(state, events::listen);
+    daemon::spawn(state, move |state| {
+        let mut due = now() + until_due(&source);
         loop {
-            woken.recv_timeout(wait).ok();
+            changes.recv_timeout(due.saturating_sub(now())).ok();
             pause(DEBOUNCE);
-            woken.try_recv().ok();
+
+            let changes = state.take_changes();
+            let is_affected = changes.iter().any(|change| secrets.iter().any(|secret| change.affects(secret)));
+            if changes.iter().any(Change::affects_leases) && lock(&source).has_leases() {
+                lock(&source).request_lease_checks();
+            } else if !is_affected && now() < due {
+                continue;
+            }
+
             let earlier = lock(&source).versions.clone();
             let values = lock(&source).read();
+            let failures = std::mem::take(&mut lock(&source).failures);
             if lock(&source).versions != earlier {
-                usage.versions_changed();
+                state.usage.versions_changed();
             }
-            wait = match &values {
-                Ok(_) => until_due(&source),
+
+            let wait = match &values {
+                Ok(_) if failures.is_empty() => until_due(&source),
                 Err(error) if error.is_transient() => {
-                    usage.count_refresh_failure();
+                    state.usage.count_refresh_failure();
                     RETRY_AFTER
                 }
-                Err(_) => until_due(&source).max(RETRY_AFTER * 5),
+                Err(error) if has_token_ended(error) && state.request_token_check() => POLL_EVERY,
+                _ => until_due(&source).max(RETRY_AFTER * 5),
             };
-            if supervisor.send(Event::Read(values)).is_err() {
+            due = now() + wait;
+            if supervisor.send(Event::Read(values, failures)).is_err() {
                 return;
             }
         }
     });
-    reports
 }
 
-/// Renews the leases for a program that is never restarted.
-pub(super) fn keep_leases(source: Arc<Mutex<Source>>, supervisor: SyncSender<Event>) {
+/// Renews the leases for a program that is never restarted. With `stops`, the end of one stops the program.
+pub(super) fn keep_leases(source: Arc<Mutex<Source>>, stops: bool, supervisor: SyncSender<Event>) {
     thread::spawn(move || {
-        while lock(&source).has_leases() {
-            pause(until_due(&source));
+        while stops || lock(&source).has_leases() {
+            pause(until_due(&source).min(LEASE_END_POLL));
             let warnings = lock(&source).renew();
             for warning in warnings {
                 supervisor.send(Event::Warning(warning)).ok();
+            }
+
+            let ended = if stops { lock(&source).find_ended() } else { None };
+            if let Some(secret) = ended {
+                supervisor.send(Event::LeaseEnded(secret)).ok();
+                return;
             }
         }
     });
@@ -144,33 +166,13 @@ fn until_due(source: &Mutex<Source>) -> Duration {
     lock(source).due().saturating_sub(now()).min(POLL_EVERY)
 }
 
-fn listen(client: &Client, secrets: &BTreeSet<String>, source: &Mutex<Source>, wake: &SyncSender<()>, usage: &Usage) {
-    let apply = |change: Change| {
-        if change.affects_leases() {
-            lock(source).request_lease_checks();
-        }
-        if secrets.iter().any(|secret| change.affects(secret)) || (change.affects_leases() && lock(source).has_leases())
-        {
-            wake.try_send(()).ok();
-        }
-    };
-    let mut wait = RETRY_AFTER;
-    loop {
-        if let Ok(stream) = client.events(&[], None) {
-            wait = RETRY_AFTER;
-            usage.connected();
-            // Changes made before the stream opened are not in it.
-            apply(Change::All);
-            stream.filter_map(|event| Change::of(&event.change()?)).for_each(apply);
-        }
-        pause(wait);
-        wait = POLL_EVERY.min(wait * 2);
-    }
-}
-
-/// Renews the token at half its TTL until the server rejects the renewal, and warns before leases or the proxy's
-/// requests end with it. The next read or request reports an expired token.
-pub(super) fn keep_token(client: Client, source: Arc<Mutex<Source>>, has_proxy: bool, supervisor: SyncSender<Event>) {
+/// Renews a token that no login can replace, and warns before it ends.
+pub(super) fn renew_fixed_token(
+    client: Client,
+    source: Arc<Mutex<Source>>,
+    has_proxy: bool,
+    supervisor: SyncSender<Event>,
+) {
     thread::spawn(move || {
         let mut token = Lease::unknown();
         match renew(&client, &mut token, true) {
@@ -187,20 +189,24 @@ pub(super) fn keep_token(client: Client, source: Arc<Mutex<Source>>, has_proxy: 
             }
             _ => return,
         }
-        let has_leases = lock(&source).has_leases();
-        if has_leases || has_proxy {
-            let seconds = token.expires_at.saturating_sub(now()).as_secs();
-            let effect = if has_leases { "its leases end with it" } else { "the program can then use no secret" };
-            let warning = format!("the token cannot be renewed and ends in {seconds} s, and {effect}");
-            supervisor.send(Event::Warning(warning)).ok();
-        }
+
+        let effect = match (lock(&source).has_leases(), has_proxy) {
+            (true, _) => "its leases end with it",
+            (false, true) => "the program can then use no secret",
+            (false, false) => "the program then gets no new values",
+        };
+        let seconds = token.expires_at.saturating_sub(now()).as_secs();
+        supervisor
+            .send(Event::Warning(format!("the token cannot be renewed and ends in {seconds} s, and {effect}")))
+            .ok();
+
         // The limit may have been lowered, and not reached.
         renew(&client, &mut Lease::unknown(), false);
     });
 }
 
 /// Renews a token that only the reports need, unless renewals would use it up.
-pub(super) fn keep_token_for_reports(client: Client) {
+pub(super) fn renew_for_reports(client: Client) {
     thread::spawn(move || {
         if !takes_reports(&client) {
             return;

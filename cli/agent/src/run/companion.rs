@@ -8,6 +8,7 @@ use std::io::{self, Read as _, Write as _};
 use std::os::fd::{OwnedFd, RawFd};
 use std::os::unix::process::CommandExt as _;
 use std::process::{Command, Stdio};
+use std::sync::Arc;
 use std::sync::mpsc::sync_channel;
 use std::time::Duration;
 
@@ -21,8 +22,10 @@ use serde::{Deserialize, Serialize};
 
 use super::changes::{self, Reports};
 use super::supervisor::{EVENTS_MAX, Event};
-use super::{Reporter, TOKEN_VARIABLES};
+use super::{IssuedToken, Login, Reporter, TOKEN_VARIABLES};
+use crate::describe;
 use crate::reporting::Versions;
+use crate::state::State;
 
 /// The variable that marks both processes.
 const ROLE: &str = "KEYWARD_RUN_COMPANION";
@@ -37,16 +40,18 @@ pub struct Companion {
     pub addresses: String,
     /// The token that has read the secrets.
     pub token: Option<Hidden>,
+    /// Set if the token comes from a login, which the companion then repeats.
+    pub issued: Option<IssuedToken>,
     program: i32,
     versions: Versions,
 }
 
 impl Companion {
     /// Starts the companion of this process. Once this returns, the program cannot get the token from it.
-    pub(super) fn start(client: &Client, versions: Versions) -> io::Result<()> {
+    pub(super) fn start(client: &Client, issued: Option<IssuedToken>, versions: Versions) -> io::Result<()> {
         let token = client.target().token.as_ref().map(|token| Hidden(Secret::new(token.expose().clone())));
         let addresses = client.addresses().join(",");
-        let companion = Self { addresses, token, program: getpid().as_raw_nonzero().get(), versions };
+        let companion = Self { addresses, token, issued, program: getpid().as_raw_nonzero().get(), versions };
         let mut child = command("starter").stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
         let sent = child.stdin.take().map(|input| serde_json::to_writer(input, &companion));
         child.wait()?;
@@ -77,14 +82,23 @@ impl Companion {
     }
 
     /// Reports until the program has ended.
-    pub fn run(self, client: &Client, reporter: &mut dyn Reporter) {
+    pub fn run(self, client: &Client, login: Option<Login>, reporter: &mut dyn Reporter) {
         let Self { program, versions, .. } = self;
         // The program may leave its directory, so that it can be unmounted.
         std::env::set_current_dir("/").ok();
         let mut stderr = own_stderr();
         let (sender, events) = sync_channel(EVENTS_MAX);
-        let _reports = Reports::start(client.plain(), move || versions.clone(), sender.clone());
-        changes::keep_token_for_reports(client.plain());
+
+        let (state, inboxes) = State::new(None, describe::line);
+        let _reports = Reports::start(client.plain(), Arc::clone(&state), move || versions.clone(), sender.clone());
+        let client = client.plain();
+        if let Some(login) = login {
+            login.keep(&state, inboxes.token_checks, false, sender.clone(), move |token| client.replace_token(token));
+        } else {
+            drop(inboxes.token_checks);
+            changes::renew_for_reports(client);
+        }
+
         let mut checks = CHECKS;
         while is_running(program, reporter) {
             if let Ok(stderr) = &mut stderr

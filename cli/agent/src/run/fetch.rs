@@ -63,7 +63,7 @@ fn first_segment(secret: &Reference) -> &str {
     secret.name.split('/').next().unwrap_or_default()
 }
 
-fn one(
+pub(super) fn one(
     client: &Client,
     purpose: Option<&str>,
     secret: &Reference,
@@ -78,7 +78,9 @@ fn one(
         let needs_versions = secret.scheme.is_some() || (secret.selector.is_some() && !location.is_static_role());
         let location = if needs_versions { location.versioned()? } else { location };
         let absent = location.absent(secret.query().map(|(name, value)| format!("{name} {value}")).as_deref());
-        let Some(response) = secret.read_at(client, &location)? else { return Err(absent) };
+        let Some(response) = secret.read_at(client, &location)? else {
+            return Err(secret.explain_absence(client, absent));
+        };
         let version = reporting::version(&location.value(), &response.body);
         (response, location.engine, version, absent)
     };

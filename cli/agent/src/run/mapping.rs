@@ -8,6 +8,7 @@ use keyward_sdk::Reference;
 
 const EXPECTED: &str =
     "expected `NAME=mount/path#key` or `PREFIX_*=mount/path`: a mapping names a secret and holds no value";
+const INVALID_SELECTOR: &str = "expected `?version=NUMBER` or `?alias=NAME` at the end";
 const INVALID_URI: &str =
     "expected a URI like `keyward+kv2://mount/path#key?version=1`: a mapping names a secret and holds no value";
 
@@ -72,7 +73,9 @@ impl Mapping {
             .map_or((value, false), |rest| (rest, true));
         let exact =
             value.strip_suffix("names=exact").and_then(|rest| rest.strip_suffix(['?', '&'])).filter(|_| all_keys);
-        let Reference { scheme, name: secret, key, selector } = reference(exact.unwrap_or(value))?;
+        let problem = if value.contains("://") { INVALID_URI } else { INVALID_SELECTOR };
+        let Reference { scheme, name: secret, key, selector } =
+            Reference::parse_pointer(exact.unwrap_or(value)).or(Err(problem))?;
         if !secret.contains('/') || secret.contains("//") || key.is_none() != all_keys || key.as_deref() == Some("") {
             return Err(EXPECTED);
         }
@@ -107,26 +110,6 @@ pub fn without_overridden(mut mappings: Vec<Mapping>) -> Vec<Mapping> {
 /// Whether `name` can be the name of a variable.
 pub fn is_variable(name: &str) -> bool {
     name.starts_with(|c: char| !c.is_ascii_digit()) && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
-}
-
-fn reference(text: &str) -> Result<Reference, &'static str> {
-    let parsed = Reference::parse(text).map_err(|_| INVALID_URI)?;
-    if parsed.scheme.is_some() {
-        return Ok(parsed);
-    }
-    let (text, selector) = split(text, '?');
-    let (name, key) = split(text, '#');
-    let selector = match selector.map(|selector| selector.split_once('=')) {
-        None => None,
-        Some(Some(("version", number))) if number.parse::<u64>().is_ok() => Some(("version", number.to_owned())),
-        Some(Some(("alias", alias))) if !alias.is_empty() => Some(("alias", alias.to_owned())),
-        Some(_) => return Err("expected `?version=NUMBER` or `?alias=NAME` at the end"),
-    };
-    Ok(Reference { scheme: None, name: name.trim_matches('/').to_owned(), key: key.map(str::to_owned), selector })
-}
-
-fn split(text: &str, at: char) -> (&str, Option<&str>) {
-    text.split_once(at).map_or((text, None), |(before, after)| (before, Some(after)))
 }
 
 /// The value without its quotes and without a comment after it.

@@ -5,6 +5,8 @@
 
 use std::collections::BTreeMap;
 
+use keyward_model::secret_uri::Pointer;
+
 use super::composition::{Composition, is_client_setting};
 use super::mapping::{Mapping, is_variable};
 
@@ -92,8 +94,7 @@ impl Project {
     /// # Errors
     /// It is malformed.
     pub fn add(&mut self, line: &str) -> Result<(), String> {
-        self.uses_environment |= line.contains(ENVIRONMENT_MARK);
-        let line = line.replace(ENVIRONMENT_MARK, self.environment.as_deref().unwrap_or(ENVIRONMENT_MARK));
+        let line = self.in_environment(line);
         let assignment = line.split_once(":=").map(|(name, value)| (name.trim_start_matches("export ").trim(), value));
         let Some((name, value)) = assignment.filter(|(name, _)| is_variable(name)) else {
             let mapping = Mapping::parse(&line).map_err(|why| format!("{why}; for a value, write `NAME:=value`"))?;
@@ -109,6 +110,20 @@ impl Project {
         self.remove(name);
         self.composition.values.extend(parsed.variables.into_iter().take(1).map(|found| (found.name, found.value)));
         Ok(())
+    }
+
+    /// Replaces `{env}` by the chosen environment.
+    pub fn in_environment(&mut self, text: &str) -> String {
+        self.uses_environment |= text.contains(ENVIRONMENT_MARK);
+        text.replace(ENVIRONMENT_MARK, self.environment.as_deref().unwrap_or(ENVIRONMENT_MARK))
+    }
+
+    /// Whether one of these lines has `{env}` in the name of a secret. In a value, it may be meant as text.
+    pub fn needs_environment(text: &str) -> bool {
+        lines(text).any(|(_, line)| {
+            let is_value = line.contains(":=");
+            !is_value && Pointer::split(line).name.contains(ENVIRONMENT_MARK)
+        })
     }
 
     /// Drops the lines that set this variable by name.
@@ -132,7 +147,7 @@ impl Project {
             (_, []) => return None,
             ("environment", [word]) => self.environment = Some(word.clone()),
             ("environments", all) if all.iter().all(|word| is_environment(word)) => self.environments = all.to_vec(),
-            ("expand", [word]) => self.composition.expands_secrets = word.parse().ok()?,
+            ("expand", [word]) => self.composition.expands_secrets = Some(word.parse().ok()?),
             ("literal", all) => self.composition.literal.extend(all.iter().cloned()),
             (_, all) if !all.iter().all(is_url) => return None,
             ("server", all) => self.server = Some(all.join(",")),

@@ -49,6 +49,7 @@ use self::secrets::Secrets;
 use super::Reporter;
 use super::supervisor::Event;
 use crate::config::{USERS, find_id};
+use crate::state::State;
 
 /// The user name in the proxy's URL.
 const USER: &str = "keyward";
@@ -101,6 +102,7 @@ impl Proxy {
     pub(super) fn start(
         client: &Client,
         uses: &Uses,
+        state: &Arc<State>,
         events: SyncSender<Event>,
         reporter: &mut dyn Reporter,
     ) -> Result<Self, Error> {
@@ -115,7 +117,7 @@ impl Proxy {
             direct: Direct::new(Matcher::from_env(), authorities.clone()),
             only: uses.only,
             purpose: uses.purpose.clone(),
-            refusals: Arc::new(Refusals::new(events)),
+            refusals: Arc::new(Refusals::new(Arc::clone(state), events)),
         };
         Self::listen(router, ports, uses.user, &authorities)
             .map_err(|error| Error::Local(format!("cannot start the proxy: {error}")))

@@ -1,9 +1,11 @@
 //! Reads the mapped secrets. A dynamic secret is issued once, and kept for as long as its lease can be renewed.
 
 use std::collections::BTreeMap;
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use keyward_api::SecretData;
+use keyward_model::Secret;
 use keyward_sdk::time::now;
 use keyward_sdk::{Client, Error, Patience, Reference};
 
@@ -12,7 +14,18 @@ use super::fetch::{self, Keys};
 use super::mapping::Mapping;
 use super::values::Values;
 use crate::lease::{HeldLease, until_rotation};
-use crate::reporting::Versions;
+use crate::reporting::{self, Versions};
+use crate::withdrawal;
+
+/// A failure to read again what the program has.
+pub(super) enum Failure {
+    /// All values stay.
+    All(Error),
+    /// Those of one secret stay.
+    Kept(Error),
+    /// The program gets the current version instead.
+    Replaced(Error),
+}
 
 /// The mapped secrets, and the leases of the dynamic ones.
 pub(super) struct Source {
@@ -23,6 +36,10 @@ pub(super) struct Source {
     mappings: Vec<Mapping>,
     composition: Composition,
     leased: BTreeMap<String, (SecretData, HeldLease)>,
+    /// The other secrets as they were last read, with their versions.
+    unleased: BTreeMap<Reference, (SecretData, Option<u64>)>,
+    /// The secrets that the last read had to do without.
+    pub(super) failures: Vec<Failure>,
     /// Leases of secrets that were replaced. The program may use them until it has restarted.
     replaced: Vec<(String, HeldLease)>,
     /// The earliest rotation of a static role, as of the last read.
@@ -43,6 +60,8 @@ impl Source {
             mappings,
             composition,
             leased,
+            unleased: BTreeMap::new(),
+            failures: Vec::new(),
             replaced,
             versions,
             rotation_at: Duration::MAX,
@@ -57,6 +76,12 @@ impl Source {
     /// Makes the next read replace the leases that were revoked.
     pub(super) fn request_lease_checks(&mut self) {
         self.leased.values_mut().for_each(|(_, lease)| lease.request_check());
+    }
+
+    /// Gives all clients of this run a new token. The leases end with the old one, so the next read replaces them.
+    pub(super) fn replace_token(&mut self, token: &Secret<String>) -> Result<(), Error> {
+        self.leased.values_mut().for_each(|(_, lease)| lease.abandon());
+        self.client.replace_token(token)
     }
 
     /// When a lease must be renewed or a secret is known to change.
@@ -85,42 +110,76 @@ impl Source {
                 wanted.entry(mapping.reference()).or_default().insert(mapping.key.clone());
             }
         }
-        let mut unleased = BTreeMap::new();
+
         let mut failures = BTreeMap::new();
-        let mut versions = Versions::new();
         for (secret, result) in fetch::all(&self.reader, self.purpose.as_deref(), &wanted) {
-            let fetch::Value { data, version, lease } = match result {
+            let fetch::Value { data, version, lease } = match self.check_update(&secret, &wanted[&secret], result) {
                 Ok(value) => value,
                 Err(error) => {
                     failures.insert(secret, error);
                     continue;
                 }
             };
-            versions.extend(version.map(|version| (secret.base_uri(), version)));
             self.replaced.extend(self.leased.remove(&secret.name).map(|(_, lease)| (secret.name.clone(), lease)));
             if let Some(lease) = lease {
                 self.leased.insert(secret.name, (data, lease));
             } else {
                 let rotation = until_rotation(data.expose()).unwrap_or(Duration::MAX);
                 self.rotation_at = self.rotation_at.min(now().saturating_add(rotation));
-                unleased.insert(secret, data);
+                self.unleased.insert(secret, (data, version));
             }
         }
+
         // Once the program runs, an outage is reported at once, and delays no renewal.
         self.reader = self.client.plain().with_patience(Some(Patience::for_rate_limits()));
+
         let mut values = Values::default();
         for mapping in &self.mappings {
             let secret = mapping.reference();
+            let leased = self.leased.get(&secret.name).map(|(data, _)| data);
+            let data = leased.or(self.unleased.get(&secret).map(|(data, _)| data));
             if let Some(error) = failures.remove(&secret) {
-                return Err(error);
+                if data.is_none() || !withdrawal::concerns_one_secret(&error) {
+                    return Err(error);
+                }
+                self.failures.push(Failure::Kept(error));
             }
-            if let Some(data) = self.leased.get(&secret.name).map(|(data, _)| data).or(unleased.get(&secret)) {
+            if let Some(data) = data {
                 values.add(mapping, data)?;
             }
         }
         self.composition.apply(&mut values)?;
-        self.versions = versions;
+
+        let is_optional = |secret: &Reference| secret.query().is_some_and(|(_, alias)| reporting::is_optional(alias));
+        let needed = self.unleased.iter().filter(|(secret, _)| !is_optional(secret));
+        self.versions = needed.filter_map(|(secret, (_, version))| Some((secret.base_uri(), (*version)?))).collect();
         Ok(values)
+    }
+
+    /// For a secret that the program has: replaces a withdrawn version, and rejects one that a mapping cannot use.
+    fn check_update(
+        &mut self,
+        secret: &Reference,
+        keys: &Keys,
+        mut result: Result<fetch::Value, Error>,
+    ) -> Result<fetch::Value, Error> {
+        if !self.unleased.contains_key(secret) {
+            return result;
+        }
+
+        if let Err(error) = &result
+            && let Some(current) = withdrawal::replacement(secret, error)
+        {
+            let value = fetch::one(&self.reader, self.purpose.as_deref(), &current, keys, &OnceLock::new())?;
+            self.failures.push(Failure::Replaced(error.clone()));
+            result = Ok(value);
+        }
+
+        let value = result?;
+        for mapping in self.mappings.iter().filter(|mapping| mapping.reference() == *secret) {
+            Values::default().add(mapping, &value.data)?;
+        }
+        Ok(value)
     }
 
     /// Renews the leases that are due, and replaces none. Returns a warning for each that can no longer be renewed.
@@ -135,6 +194,12 @@ impl Source {
         let warnings = warnings.collect();
         self.replaced.extend(ending);
         warnings
+    }
+
+    /// A secret whose lease [`Source::renew`] gave up, once the server confirms its end. An outage confirms nothing.
+    pub(super) fn find_ended(&self) -> Option<String> {
+        let ended = self.replaced.iter().find(|(_, lease)| matches!(lease.is_live(&self.client), Ok(false)));
+        ended.map(|(name, _)| name.clone())
     }
 
     /// Revokes all leases. Returns the secrets with a warning, and those whose lease stays.

@@ -8,6 +8,7 @@ use keyward_sdk::Error;
 use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
+use super::composition::OVERRIDES_VARIABLE;
 use super::mapping::{Mapping, is_variable};
 use crate::lease::until_rotation;
 
@@ -15,7 +16,8 @@ use crate::lease::until_rotation;
 const VARIABLE_BYTES_MAX: usize = 128 << 10;
 /// Variables that select code to run, in addition to `LD_…` and `DYLD_…`. The author of a secret must not be able to
 /// set them through `*`.
-const RESERVED: [&str; 9] = [
+const RESERVED: [&str; 10] = [
+    OVERRIDES_VARIABLE,
     "PATH",
     "HOME",
     "BASH_ENV",
@@ -35,6 +37,8 @@ pub(super) type ByName = BTreeMap<String, Zeroizing<String>>;
 pub(super) struct Values {
     pub(super) variables: ByName,
     pub(super) files: ByName,
+    /// To be shown once, before the program starts.
+    pub(super) warnings: Vec<String>,
     /// The names that hold the `ttl` of a static role, which differs in every read.
     countdowns: BTreeSet<String>,
 }

@@ -22,8 +22,8 @@ use super::certificate_check::{CHECK_INTERVAL_MAX, CertificateCheck, Status};
 use crate::describe::{self, Explain};
 use crate::file::Destination;
 use crate::lease::{HeldLease, until_rotation};
-use crate::reporting;
 use crate::state::{Change, Token};
+use crate::{reporting, withdrawal};
 
 /// Maximum distinct requests across all templates.
 const CALLS_MAX: usize = 10_000;
@@ -77,12 +77,16 @@ pub(super) struct Secrets {
     patience: Patience,
     explain: Explain,
     cached: BTreeMap<Call, CachedResponse>,
+    /// The last path and response of each read, so that one withdrawn value does not hold back the rest of its file.
+    earlier: BTreeMap<Call, (String, Arc<SecretResponse>)>,
+    /// Why the template that is being rendered got one of them.
+    pub(super) withdrawn: Option<String>,
     /// The calls of `pkiCert` whose destination has been searched for a certificate.
     searched: BTreeSet<Call>,
     /// The time at which the server is next asked about the certificates.
     next_check: Duration,
     /// Requests that failed in this round. They are not retried until the next one.
-    failed: BTreeMap<Call, String>,
+    failed: BTreeMap<Call, Error>,
     /// Set if the server was unreachable in this round: each further request would wait as long.
     outage: Option<String>,
     token_rejected: bool,
@@ -101,6 +105,8 @@ impl Secrets {
             patience: Patience::for_rate_limits(),
             explain,
             cached,
+            earlier: BTreeMap::new(),
+            withdrawn: None,
             searched: BTreeSet::new(),
             next_check: Duration::ZERO,
             failed,
@@ -186,6 +192,7 @@ impl Secrets {
     /// Ends the round. Returns the time of the next one, and whether the server rejected the token.
     pub(super) fn end(&mut self, is_complete: bool, now: Duration) -> (Duration, bool) {
         self.cached.retain(|_, cached| cached.is_used || !is_complete);
+        self.earlier.retain(|call, _| self.cached.contains_key(call) || !is_complete);
         let next_check = self.cached.values().any(|cached| cached.check.is_some()).then_some(self.next_check);
         let times = self.cached.values().map(|cached| cached.due).chain(next_check);
         (times.fold(now + self.interval, Duration::min), self.token_rejected)
@@ -203,17 +210,28 @@ impl Secrets {
         }
         if let Some(cached) = self.cached.get_mut(call) {
             cached.is_used = true;
-            self.versions.insert((cached.path.clone(), cached.fetched.version));
+            self.versions.insert((cached.path.clone(), call.held_version(&cached.fetched)));
             return Ok(Arc::clone(&cached.fetched));
         }
-        if let Some(why) = self.failed.get(call).or(self.outage.as_ref()) {
+        if let Some(error) = self.failed.get(call) {
+            let why = describe::cause(self.explain, error);
+            return match self.earlier.get(call) {
+                Some((path, fetched)) if withdrawal::concerns_one_secret(error) => {
+                    self.versions.insert((path.clone(), call.held_version(fetched)));
+                    self.withdrawn = Some(why);
+                    Ok(Arc::clone(fetched))
+                }
+                _ => Err(why),
+            };
+        }
+        if let Some(why) = &self.outage {
             return Err(why.clone());
         }
         if self.cached.len() >= CALLS_MAX {
             return Err(format!("the templates read more than {CALLS_MAX} secrets"));
         }
         let sent_at = now();
-        match self.fetch(call) {
+        match self.fetch(call).or_else(|error| self.fetch_replacement(call, destination, error)) {
             Ok((path, fetched)) => {
                 let (lease, lifetime) = (HeldLease::new(&fetched.envelope, sent_at), fetched.lifetime());
                 let wait = jitter(lifetime.map_or(self.interval, |time| time / 3 * 2), &OsEntropy);
@@ -224,13 +242,21 @@ impl Secrets {
                 let data =
                     fetched.envelope.data.as_ref().filter(|_| matches!(call, Call::Write(..) | Call::Certificate(..)));
                 let check = data.and_then(|data| CertificateCheck::new(&path, data.expose(), SystemClock.now()));
+
+                let fetched = Arc::new(fetched);
+                if matches!(call, Call::Read(_)) && (self.earlier.len() < CALLS_MAX || self.earlier.contains_key(call))
+                {
+                    self.earlier.insert(call.clone(), (path.clone(), Arc::clone(&fetched)));
+                }
+                // No event tells that the time of a previous version is over.
+                let unconfirmed = if call.is_optional() { None } else { fetched.followed.clone() };
                 self.cached.insert(
                     call.clone(),
                     CachedResponse {
                         path,
-                        unconfirmed: fetched.followed.clone(),
+                        unconfirmed,
                         has_events_until: Duration::ZERO,
-                        fetched: Arc::new(fetched),
+                        fetched,
                         due,
                         lease,
                         check,
@@ -244,11 +270,35 @@ impl Secrets {
                 let why = describe::cause(self.explain, &error);
                 self.token_rejected |= error.is_invalid_token();
                 self.is_unavailable |= error.is_transient();
-                self.outage = matches!(error, Error::Unreachable(_)).then(|| why.clone());
-                self.failed.insert(call.clone(), why.clone());
-                Err(why)
+                self.outage = matches!(error, Error::Unreachable(_)).then_some(why);
+                self.failed.insert(call.clone(), error);
+                self.get(call, destination)
             }
         }
+    }
+
+    /// Reads the current version in place of one that was withdrawn after it was read, or returns `error`.
+    fn fetch_replacement(
+        &self,
+        call: &Call,
+        destination: &Destination,
+        error: Error,
+    ) -> Result<(String, SecretResponse), Error> {
+        let earlier = self.earlier.get(call);
+        // After a restart, the file may still hold the withdrawn value.
+        let was_read = earlier.is_some() || destination.path.exists();
+        let (Call::Read(written), true) = (call, was_read) else { return Err(error) };
+        let current = reference(written)?.and_then(|secret| withdrawal::replacement(&secret, &error));
+        let Some(current) = current else { return Err(error) };
+
+        let (path, fetched) = match self.fetch_reference(&self.token.client, &current)? {
+            Some(fetched) => (current.base_uri(), fetched),
+            None => self.fetch(&Call::Read(current.name))?,
+        };
+        if earlier.is_none_or(|(_, earlier)| earlier.version != fetched.version) {
+            tracing::warn!("{}; {}", describe::line(&error), withdrawal::REPLACED);
+        }
+        Ok((path, fetched))
     }
 
     /// For the first call of `pkiCert`: the certificate of an earlier run, unless it is revoked or of another authority.
@@ -339,7 +389,10 @@ impl Secrets {
             Some(response) => {
                 Ok((path.clone(), SecretResponse { followed, ..SecretResponse::from_response(&path, &response)? }))
             }
-            None => Err(Error::NotFound(format!("no value found at `{path}`"), None)),
+            None => {
+                let absent = Error::NotFound(format!("no value found at `{path}`"), None);
+                Err(followed.unwrap_or_default().explain_absence(client, absent))
+            }
         }
     }
 
@@ -374,6 +427,17 @@ fn reference(written: &str) -> Result<Option<Reference>, Error> {
     };
     let is_value = !(name.contains("/metadata/") || name.contains("/subkeys/"));
     Ok(is_value.then(|| Reference { name: name.trim_matches('/').to_owned(), selector, ..parsed }))
+}
+
+impl Call {
+    fn is_optional(&self) -> bool {
+        matches!(self, Self::Read(written) if reporting::is_optional(written))
+    }
+
+    /// The version of the response, if rotations must wait for it.
+    fn held_version(&self, response: &SecretResponse) -> Option<u64> {
+        if self.is_optional() { None } else { response.version }
+    }
 }
 
 impl SecretResponse {

@@ -3,6 +3,7 @@
 use std::fmt::Write as _;
 
 use keyward_api::approvals::{Config, Request};
+use keyward_api::directory::with_short_names;
 use serde_json::{Value, json};
 
 use crate::command::report::escaped;
@@ -21,11 +22,12 @@ pub(super) fn list(output: &mut Output, requests: &[Request], all: bool) -> Resu
         return Ok(());
     }
     let row = |request: &Request| {
-        let mut summary: String = request.summary.chars().take(SUMMARY_CHARS_MAX).collect();
-        summary.extend((summary.len() < request.summary.len()).then_some('…'));
+        let whole = request.short_summary();
+        let mut summary: String = whole.chars().take(SUMMARY_CHARS_MAX).collect();
+        summary.extend((summary.len() < whole.len()).then_some('…'));
         let (yours, count) = (if request.may_approve { "yes" } else { "no" }, count(request));
         let cells: [&str; 7] =
-            [&request.id, &request.kind, &request.state, &count, yours, &request.requester.name, &summary];
+            [&request.id, &request.kind, &request.state, &count, yours, &request.requester.short_name(), &summary];
         cells.iter().map(|cell| escaped(cell).into_owned()).collect()
     };
     let rows: Vec<Vec<String>> = requests.iter().map(row).collect();
@@ -56,22 +58,23 @@ pub(super) fn count(request: &Request) -> String {
 
 /// A request with its difference, for a person to read.
 pub(super) fn text(request: &Request) -> String {
-    let entity = request.requester.entity_id.as_ref().map(|id| format!(", entity {id}")).unwrap_or_default();
     let mut facts = vec![
         ("id", request.id.clone()),
         ("kind", request.kind.clone()),
         ("state", request.state.clone()),
-        ("requester", format!("{}{entity}", request.requester.name)),
-        ("summary", request.summary.clone()),
+        ("requester", request.requester.short_name()),
+        ("summary", request.short_summary()),
         ("reason", request.reason.clone()),
     ];
-    facts.extend(request.details.iter().map(|detail| (detail.name.as_str(), detail.value.clone())));
+    facts.extend(
+        request.details.iter().map(|detail| (detail.name.as_str(), with_short_names(&detail.name, &detail.value))),
+    );
     facts.push(("created_at", time(&request.created_at)));
     facts.extend(request.deadline.as_deref().map(|deadline| ("deadline", time(deadline))));
     facts.push(("approvals", count(request)));
     for approval in &request.approvals {
         let comment = if approval.comment.is_empty() { String::new() } else { format!(": {}", approval.comment) };
-        facts.push(("approved_by", format!("{} at {}{comment}", approval.by.name, time(&approval.at))));
+        facts.push(("approved_by", format!("{} at {}{comment}", approval.by.short_name(), time(&approval.at))));
     }
     facts.push(("sha256", request.sha256.clone()));
     let standing = match (request.may_approve, &request.why_not) {
@@ -135,7 +138,7 @@ mod tests {
     fn a_requester_cannot_forge_or_hide_lines() {
         let forged = "x\nsha256    0\u{1b}[2J\r\u{9b}\u{202e}";
         let request = Request {
-            requester: Person { name: forged.into(), entity_id: None },
+            requester: Person { name: forged.into(), ..Person::default() },
             reason: forged.into(),
             summary: forged.into(),
             details: vec![Detail::new("ticket", forged)],

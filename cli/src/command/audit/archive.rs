@@ -60,7 +60,7 @@ impl ArchiveAccess {
             }
             if listing.has_receipts() {
                 session.output.hint(&format!(
-                    "{name} has only closed files: the newest records are on the nodes, or lost with them"
+                    "{name} has only closed files: records of the last hour are on the nodes, or lost with them"
                 ));
             }
             let Destination::S3(bucket, prefix) = folder else { continue };

@@ -12,6 +12,7 @@ use keyward_audit::search::{Filter, Note, StreamStart};
 use keyward_core::audit::origins::OriginRef;
 use keyward_core::audit::references::OBJECTS;
 use keyward_core::audit::token_name::TokenAuditId;
+use keyward_model::secret_uri::Pointer;
 use keyward_model::{Clock as _, SystemClock, Timestamp};
 use keyward_wire::duration;
 use names::Names;
@@ -92,6 +93,12 @@ pub(super) fn run(session: &mut Session, arguments: &Search) -> Result<(), CliEr
     let mut resources = Vec::new();
     for secret in &arguments.secret {
         resources.extend(names.references(session, secret)?);
+
+        let whole = Pointer::split(secret).name;
+        if whole != secret.as_str() && !secret.contains("://") {
+            session.output.hint(&format!("note: this includes all keys and versions of `{whole}`"));
+            resources.extend(names.references(session, whole)?);
+        }
     }
     for object in &arguments.object {
         let prefix = if object.starts_with("rr1.") { "" } else { OBJECTS };
@@ -102,7 +109,11 @@ pub(super) fn run(session: &mut Session, arguments: &Search) -> Result<(), CliEr
     location::check(&folders)?;
     let filter = Filter {
         resources,
-        tokens: arguments.token_accessor.iter().map(|accessor| TokenAuditId::of(accessor).hex).collect(),
+        tokens: arguments
+            .token_accessor
+            .iter()
+            .map(|name| TokenAuditId::of(keyward_core::pipeline::names::accessor(name)).hex)
+            .collect(),
         origins: arguments.origin.clone(),
         since: arguments.since,
         until: arguments.until,

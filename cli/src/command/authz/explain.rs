@@ -1,6 +1,7 @@
 //! `authz explain`: describes a decision, with a line for each rule that determined it or nearly applied.
 
 use clap::Args;
+use keyward_api::directory::short_name;
 use keyward_api::explanations::{AclExplanation, AclMatch, Explanation};
 use keyward_api::questions::AccessQuestion;
 use keyward_model::text::printable;
@@ -66,7 +67,7 @@ pub(super) fn run(session: &mut Session, arguments: &Explain) -> Result<(), CliE
 
 /// Formats the decision, followed by one line per reason.
 fn lines(response: &Explanation) -> Vec<String> {
-    let subject = printable(&response.subject);
+    let subject = printable(&short_name(&response.subject));
     let hint = response.hint.get().map(|hint| printable(hint));
     let action = response.action.as_deref().unwrap_or_default();
     if action == "login" {

@@ -1,6 +1,7 @@
 //! `authz who-can`: the subjects that may use a secret, the policy that allows it, and their current token counts.
 
 use clap::Args;
+use keyward_api::directory::short_name;
 use keyward_api::explanations::{PermittedSubject, WhoCanPage};
 use keyward_api::parse;
 use keyward_api::questions::AccessQuestion;
@@ -79,7 +80,7 @@ fn table(who: Vec<PermittedSubject>) -> String {
                 Some(count) => format!("{count} tokens"),
                 None => String::new(),
             };
-            [printable(one.name.as_ref().unwrap_or(&one.subject)), by, tokens]
+            [printable(&one.name.unwrap_or_else(|| short_name(&one.subject))), by, tokens]
         })
         .collect();
     let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or_default();
@@ -101,8 +102,8 @@ mod tests {
         ];
         assert_eq!(
             table(parse(&json!(who)).unwrap()),
-            "policy:root         ACL policy root                           1 token\n\
-             approle role web    ACL policy app: secret/data/prod/*        14 tokens\n"
+            "policy:root    ACL policy root                           1 token\n\
+             web            ACL policy app: secret/data/prod/*        14 tokens\n"
         );
     }
 }

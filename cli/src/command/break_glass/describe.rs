@@ -1,6 +1,7 @@
 //! Emergency accesses as text. Every text of a person or of the server is escaped.
 
 use keyward_api::break_glass::{Access, Action, Rotation, SecretUse, State};
+use keyward_api::directory::short_name;
 use serde_json::json;
 
 use crate::command::report::escaped;
@@ -77,7 +78,7 @@ pub(super) fn details(session: &mut Session, access: &Access) -> Result<(), CliE
     let mut facts = vec![
         ("id", access.id.clone()),
         ("state", access.state.name().to_owned()),
-        ("requester", access.requester.clone()),
+        ("requester", short_name(&access.requester)),
         ("requested", access.created_at.clone()),
         ("reason", access.reason.clone()),
     ];
@@ -105,7 +106,7 @@ pub(super) fn table(session: &mut Session, accesses: &[Access]) -> Result<(), Cl
     let row = |access: &Access| {
         let names: Vec<_> = access.uris.iter().map(|uri| secret::format_server_uri(uri)).collect();
         let (names, deadline) = (names.join(", "), access.deadline.as_deref().unwrap_or("n/a"));
-        let cells: [&str; 5] = [&access.id, access.state.name(), &access.requester, deadline, &names];
+        let cells: [&str; 5] = [&access.id, access.state.name(), &short_name(&access.requester), deadline, &names];
         cells.map(|cell| escaped(cell).into_owned()).to_vec()
     };
     let rows: Vec<_> = accesses.iter().map(row).collect();
@@ -113,7 +114,7 @@ pub(super) fn table(session: &mut Session, accesses: &[Access]) -> Result<(), Cl
 }
 
 fn action(action: &Action) -> String {
-    let by = action.by.as_ref().map(|name| format!("by {name} ")).unwrap_or_default();
+    let by = action.by.as_ref().map(|name| format!("by {} ", short_name(name))).unwrap_or_default();
     let comment = action.comment.as_ref().map(|comment| format!(": {comment}")).unwrap_or_default();
     format!("{by}at {}{comment}", action.at)
 }

@@ -63,9 +63,11 @@ pub(super) fn run(session: &mut Session, arguments: &Request) -> Result<(), CliE
 
 /// A URI, or a plain name without a scheme: a token whose rights come from a rule cannot look up the mount's scheme.
 fn named(text: &str) -> Result<String, CliError> {
-    let (parts, name) = secret::split_pointer(text)?;
-    let uri = parts.uri(name)?.to_string();
-    Ok(uri.split_once("://").filter(|_| !name.contains("://")).map_or(uri.as_str(), |(_, rest)| rest).to_owned())
+    let uri = secret::Parts::default().uri(text)?.to_string();
+    match uri.split_once("://") {
+        Some((_, path)) if !text.contains("://") => Ok(path.to_owned()),
+        _ => Ok(uri),
+    }
 }
 
 /// Follows a request until it is decided or lapses, or for `limit`, also across an election.

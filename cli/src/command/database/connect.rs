@@ -57,7 +57,15 @@ pub(super) fn run(session: &mut Session, client: &Client, arguments: &Connect) -
         CliError::Usage("name the administrator, as in `postgresql://admin@host/app`, or with -username".into())
     })?;
     let mut body = json!({"plugin_name": address.plugin, "connection_url": address.template, "username": username});
-    let stored = mount.read(client, "config", name)?;
+    let stored = match mount.read(client, "config", name) {
+        Ok(stored) => stored,
+        // An administrator's rights cover only the engines that exist.
+        Err(error @ CliError::Refused(Refusal { status: 403, .. })) => {
+            ensure_mounted(session, client, mount).or(Err(error))?;
+            mount.read(client, "config", name)?
+        }
+        Err(error) => return Err(error),
+    };
     let is_same_account = stored.as_ref().is_some_and(|stored| {
         ["connection_url", "username"].iter().all(|field| stored["connection_details"][field] == body[field])
     });

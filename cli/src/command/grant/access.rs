@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
 use keyward_api::approvals::{PATH as INBOX, Request};
+use keyward_api::directory::short_name;
 use keyward_api::grant_requests::AccessRequest;
 use keyward_api::grants::IssuedGrant;
 use keyward_model::text::printable;
@@ -196,7 +197,9 @@ fn require_approved(request: &Request, id: &str) -> Result<(), CliError> {
         "pending" => {
             ("has no answer yet".to_owned(), Some(format!("wait for it: `keyward access collect {id} -wait`")))
         }
-        "rejected" => (format!("was rejected by {}", detail("rejected_by").unwrap_or_default()), detail("rejection")),
+        "rejected" => {
+            (format!("was rejected by {}", short_name(detail("rejected_by").unwrap_or_default())), detail("rejection"))
+        }
         "collected" => ("was collected before".to_owned(), Some("see its grant: `keyward grant list`".to_owned())),
         "lapsed" => ("has lapsed".to_owned(), None),
         other => (format!("is {}", escaped(other)), None),

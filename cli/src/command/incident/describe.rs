@@ -1,26 +1,55 @@
 //! Incidents as text.
 
-use keyward_api::incidents::{Change, Incident, Item, ItemState, Secret, Summary, Verdict};
+use keyward_api::directory::short_name;
+use keyward_api::incidents::{Change, Credential, Incident, Item, ItemState, Kind, Secret, Summary, Variable};
+use keyward_api::team::{MemberResult, invitation_link};
 use serde_json::json;
 
-use crate::command::Session;
 use crate::command::report::escaped;
+use crate::command::{Session, people};
 use crate::error::CliError;
 use crate::output::Format;
 
-/// The most lines of one list. JSON has all.
-const LINES_MAX: usize = 60;
-const FIELDS: [&str; 10] =
-    ["id", "verdict", "summary", "timeline", "items", "secrets", "totals", "changes", "gaps", "next"];
+/// The most entries of one list in the short form.
+const ENTRIES_MAX: usize = 20;
+const FIELDS: [&str; 12] = [
+    "id",
+    "verdict",
+    "summary",
+    "timeline",
+    "items",
+    "secrets",
+    "credentials",
+    "settings",
+    "totals",
+    "changes",
+    "gaps",
+    "next",
+];
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Detail {
+    /// Only what is left to do.
+    Short,
+    WithTimeline,
+    Full,
+}
+
+struct Description<'a> {
+    incident: &'a Incident,
+    detail: Detail,
+    is_plan: bool,
+    lines: Vec<String>,
+}
 
 /// Rejects a wrong `-field` before anything is changed.
 pub(super) fn check_field(session: &Session) -> Result<(), CliError> {
     session.output.check_field(&FIELDS.into_iter().map(|name| (name, "")).collect())
 }
 
-pub(super) fn print(session: &mut Session, incident: &Incident, in_full: bool) -> Result<(), CliError> {
+pub(super) fn print(session: &mut Session, incident: &Incident, detail: Detail) -> Result<(), CliError> {
     if session.output.format() == Format::Table && session.output.field().is_none() {
-        return session.output.text(&(lines(incident, in_full).join("\n") + "\n"));
+        return session.output.text(&(lines(incident, detail).join("\n") + "\n"));
     }
     let mut document = json!(incident);
     document["id"] = json!(incident.summary.id);
@@ -28,91 +57,176 @@ pub(super) fn print(session: &mut Session, incident: &Incident, in_full: bool) -
     session.output.document(&document)
 }
 
-/// Unless `in_full`, it leaves out the timeline and the details of finished steps.
-pub(super) fn lines(incident: &Incident, in_full: bool) -> Vec<String> {
-    let Incident { summary, items, secrets, totals, .. } = incident;
-    let (id, is_plan) = (&summary.id, summary.id.is_empty());
-    let mut lines = vec![if is_plan {
-        format!("plan for {}", summary.target)
+/// Prints the login that a lift has made. JSON has it as a part of the incident.
+pub(super) fn print_login(session: &mut Session, login: &MemberResult) -> Result<(), CliError> {
+    if session.output.format() != Format::Table || session.output.field().is_some() {
+        return Ok(());
+    }
+    people::print_notes(session, &login.notes);
+
+    if let Some(token) = &login.invitation {
+        let link = invitation_link(&people::public_connection(session)?.address, token);
+        session
+            .output
+            .text(&format!("\nsend this invitation to the person alone:\nlink  {}\n", escaped(link.expose())))?;
+    }
+    if let Some(secret_id) = &login.secret_id {
+        session.output.text(&format!("\ndeploy this on the machine:\nsecret_id  {}\n", escaped(secret_id.expose())))?;
+    }
+    Ok(())
+}
+
+pub(super) fn lines(incident: &Incident, detail: Detail) -> Vec<String> {
+    let summary = &incident.summary;
+    let is_plan = summary.id.is_empty();
+    let title = if is_plan {
+        format!("plan for {}", summary.name())
     } else {
-        format!("{id} for {}: {}; {}", summary.target, state(summary), incident.verdict.name())
-    }];
-    let mut section = |heading: String, entries: Vec<String>| {
-        if !entries.is_empty() || !heading.trim_end().ends_with(':') {
-            lines.push(heading);
-            lines.extend(entries.iter().take(LINES_MAX).map(|entry| format!("  {entry}")));
-            let more = entries.len().saturating_sub(LINES_MAX);
-            lines.extend((more > 0).then(|| format!("  and {more} more lines: see -format=json")));
+        format!("{} for {}: {}; {}", summary.id, summary.name(), state(summary), incident.verdict.name())
+    };
+
+    let mut description = Description { incident, detail, is_plan, lines: vec![title] };
+    description.items();
+    description.secrets();
+    description.changes();
+    description.remarks();
+    description.lines.iter().map(|line| escaped(line).into_owned()).collect()
+}
+
+impl Description<'_> {
+    fn items(&mut self) {
+        let incident = self.incident;
+        for (label, planned) in [
+            ("contained", "contained"),
+            ("handed over", "to hand over"),
+            ("kept", "to keep"),
+            ("not ended", "not to end"),
+            ("to end", "to end"),
+            ("refused", "refused"),
+            ("cannot be revoked", "cannot be revoked"),
+        ] {
+            let count = incident.count_if(&|it| it.label() == label);
+            if count.is_empty() {
+                continue;
+            }
+
+            let mut shown: Vec<_> = incident.items.iter().filter(|it| it.label() == label).collect();
+            shown.retain(|it| self.detail == Detail::Full || it.state != ItemState::Ended);
+            shown.sort_by_key(|it| !it.needs_confirmation);
+            self.lines.push(format!("{}: {count}", if self.is_plan { planned } else { label }));
+            self.entries(shown.into_iter().flat_map(|it| with_steps(incident, item(it), it.id.as_deref())).collect());
         }
-    };
-    // An entry, and below it the commands that settle it.
-    let with_steps = |entry: String, about: Option<&str>| {
-        let steps = incident.next.iter().filter(|next| Some(next.about.as_str()) == about);
-        [vec![entry], steps.map(|next| format!("  {}: {}", next.text, next.command)).collect()].concat()
-    };
-    for (label, planned) in [
-        ("contained", "contained"),
-        ("handed over", "to hand over"),
-        ("kept", "to keep"),
-        ("not ended", "not to end"),
-        ("to end", "to end"),
-        ("refused", "refused"),
-        ("cannot be revoked", "cannot be revoked"),
-    ] {
-        let mut shown: Vec<_> =
-            items.iter().filter(|it| it.label() == label && (in_full || it.state != ItemState::Ended)).collect();
-        shown.sort_by_key(|it| !it.needs_confirmation);
-        let count = incident.count_if(&|it| it.label() == label);
-        let entries = shown.into_iter().flat_map(|it| with_steps(item(it), it.id.as_deref()));
-        section(format!("{}: {count}", if is_plan { planned } else { label }), entries.collect());
+
+        let stops =
+            |it: &&Item| it.shared && !it.suspended && matches!(it.state, ItemState::Pending | ItemState::Ended);
+        let heading = if self.is_plan { "would also stop" } else { "others may depend on" };
+        self.section(heading, incident.items.iter().filter(stops).map(item).collect());
     }
-    let shared = items
-        .iter()
-        .filter(|it| it.shared && !it.suspended && matches!(it.state, ItemState::Pending | ItemState::Ended));
-    section(if is_plan { "would also stop:" } else { "others may depend on:" }.into(), shared.map(item).collect());
-    let of = |is_exposed: bool| secrets.iter().filter(move |it| it.state.is_exposed() == is_exposed);
-    let exposed = of(true).flat_map(|it| with_steps(secret(it), Some(&it.path)));
-    section(format!("to replace: {}", totals.sentence()), exposed.collect());
-    section("replaced:".into(), of(false).map(secret).collect());
-    section("used by:".into(), incident.users.clone());
-    let change =
-        |it: &Change| with_steps(format!("{} {} {} {}", it.at, it.verb, it.object, it.name), Some(&it.record_id));
-    // An earlier server marks no change as unreviewed, so the second heading makes no claim.
-    for (heading, is_open) in [("changes to review:", true), ("changes:", false)] {
-        let changes = incident.changes.iter().filter(|it| incident.unreviewed.contains(&it.record_id) == is_open);
-        section(heading.into(), changes.flat_map(change).collect());
+
+    fn secrets(&mut self) {
+        let incident = self.incident;
+        if !incident.credentials.is_empty() {
+            let credentials = incident.credentials.iter().map(|it| credential(it, self.limit())).collect();
+            self.section(&incident.credentials_sentence(), credentials);
+        }
+        self.lines.extend(incident.settings_sentence());
+
+        self.lines.push(format!("to replace: {}", incident.totals.sentence()));
+        let others = incident.other_secrets().into_iter();
+        self.entries(others.flat_map(|it| with_steps(incident, secret(it), Some(&it.path))).collect());
+        self.section("used by", incident.users.clone());
+
+        if self.detail == Detail::Full {
+            let settings =
+                incident.settings.iter().flat_map(|(path, keys)| keys.iter().map(move |key| format!("{path}#{key}")));
+            self.section("settings", settings.collect());
+            self.section("replaced", incident.secrets.iter().filter(|it| !it.state.is_exposed()).map(secret).collect());
+        }
     }
-    let events = incident.timeline.iter().filter(|_| in_full).map(|it| format!("{} {}: {}", it.at, it.by, it.text));
-    section("timeline:".into(), events.collect());
-    for (label, texts) in [
-        ("warning", &incident.lockouts),
-        ("warning", &incident.warnings),
-        ("incomplete", &incident.gaps),
-        ("note", &incident.notes),
-    ] {
-        lines.extend(texts.iter().map(|text| format!("{label}: {text}")));
+
+    fn changes(&mut self) {
+        let incident = self.incident;
+        let is_open = |it: &&Change| incident.unreviewed.contains(&it.record_id);
+        let change = |it: &Change| format!("{} {} {} {} [{}]", it.at, it.verb, it.object, it.name, it.record_id);
+        self.section("changes to review", incident.changes.iter().filter(is_open).map(change).collect());
+
+        if self.detail == Detail::Full {
+            self.section("changes", incident.changes.iter().filter(|it| !is_open(it)).map(change).collect());
+        }
+        if self.detail != Detail::Short {
+            let events = incident.timeline.iter().map(|it| format!("{} {}: {}", it.at, short_name(&it.by), it.text));
+            self.section("timeline", events.collect());
+        }
     }
-    if is_plan && items.iter().any(|item| item.id.is_some()) {
-        lines.push("note: -keep=ITEM and -end=ITEM change this plan for an item with an id".into());
+
+    fn remarks(&mut self) {
+        let Incident { summary, items, unreviewed, lockouts, warnings, gaps, notes, .. } = self.incident;
+        for (label, texts) in [("warning", lockouts), ("warning", warnings), ("incomplete", gaps), ("note", notes)] {
+            self.lines.extend(texts.iter().map(|text| format!("{label}: {text}")));
+        }
+        if self.is_plan && items.iter().any(|item| item.id.is_some()) {
+            self.lines.push("note: -keep=ITEM and -end=ITEM change this plan for an item with an id".into());
+        }
+
+        let id = &summary.id;
+        if summary.closed_at.is_some() && summary.blocked && summary.kind == Kind::Principal {
+            self.lines.push(format!("to let it log in again: keyward incident lift {id}"));
+        }
+        if self.is_plan || summary.closed_at.is_some() {
+            return;
+        }
+
+        self.lines.push(match self.incident.next_step() {
+            ("confirm", work) if unreviewed.is_empty() => format!("next: {work}, with the commands above"),
+            ("confirm", work) => format!("next: {work}, then: keyward incident confirm -all-changes -reason=TEXT {id}"),
+            (step, "") => format!("next: keyward incident {step} {id}"),
+            (step, work) => format!("next: {work}, then: keyward incident {step} {id}"),
+        });
     }
-    if !is_plan && summary.closed_at.is_none() {
-        let next = match incident.verdict {
-            Verdict::Clean => "close",
-            _ if items.iter().any(|item| item.state == ItemState::Refused) => "retry",
-            _ if incident.next.iter().any(|next| next.step == "retry") => "retry",
-            _ if summary.block_only => "contain",
-            _ if totals.automatic > 0 => "rotate",
-            _ => "status",
-        };
-        lines.push(format!("next: keyward incident {next} {id}"));
+
+    fn section(&mut self, heading: &str, entries: Vec<String>) {
+        if !entries.is_empty() {
+            self.lines.push(format!("{heading}:"));
+            self.entries(entries);
+        }
     }
-    lines.iter().map(|line| escaped(line).into_owned()).collect()
+
+    fn entries(&mut self, entries: Vec<String>) {
+        let limit = self.limit();
+        let more = entries.len().saturating_sub(limit);
+        self.lines.extend(entries.into_iter().take(limit).map(|entry| format!("  {entry}")));
+        if more > 0 {
+            let whole = if self.is_plan { "-plan" } else { "`keyward incident status -all`" };
+            self.lines.push(format!("  and {more} more lines: see {whole}"));
+        }
+    }
+
+    fn limit(&self) -> usize {
+        if self.detail == Detail::Full { usize::MAX } else { ENTRIES_MAX }
+    }
+}
+
+/// An entry, and below it the commands that settle it.
+fn with_steps(incident: &Incident, entry: String, about: Option<&str>) -> Vec<String> {
+    let steps = incident.next.iter().filter(|next| Some(next.about.as_str()) == about);
+    [vec![entry], steps.map(|next| format!("  {}: {}", next.text, next.command)).collect()].concat()
+}
+
+fn credential(credential: &Credential, limit: usize) -> String {
+    let Some((first, others)) = credential.variables.split_first() else { return String::new() };
+    let place = |other: &Variable| if other.key == first.key { other.path.clone() } else { other.to_string() };
+
+    let mut places: Vec<_> = others.iter().take(limit).map(place).collect();
+    if others.len() > limit {
+        places.push(format!("and {} more", others.len() - limit));
+    }
+    if places.is_empty() { first.to_string() } else { format!("{first}    also in {}", places.join(", ")) }
 }
 
 pub(super) fn table(session: &mut Session, incidents: &[Summary]) -> Result<(), CliError> {
     let row = |it: &Summary| {
         let state = state(it);
-        let cells: [&str; 6] = [&it.id, it.kind.name(), &it.target, &state, &it.opened_at, &it.opened_by];
+        let cells: [&str; 6] = [&it.id, it.kind.name(), it.name(), &state, &it.opened_at, &short_name(&it.opened_by)];
         cells.map(|cell| escaped(cell).into_owned()).to_vec()
     };
     let rows: Vec<_> = incidents.iter().map(row).collect();

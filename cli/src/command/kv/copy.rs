@@ -8,7 +8,7 @@ use keyward_api::parse;
 use keyward_sdk::{Client, Error};
 use serde_json::{Value, json};
 
-use crate::command::secret::{self, Parts};
+use crate::command::secret;
 use crate::command::{Session, trim};
 use crate::error::CliError;
 
@@ -85,7 +85,7 @@ fn run(session: &mut Session, transfer: &Transfer, action: &Operation) -> Result
 }
 
 fn one(session: &mut Session, client: &Client, transfer: &Transfer, action: &Operation) -> Result<(), CliError> {
-    let at = |name: &str| Parts::default().uri_at(client, name);
+    let at = |name: &str| secret::pointer(client, secret::whole(name)?);
     let (from, to) = (at(&transfer.from)?, at(&transfer.to)?);
     let operation = action.of(transfer, &from.to_string(), &to.to_string());
     let response = match client.post("bulk", &json!({ "operations": [operation] })) {

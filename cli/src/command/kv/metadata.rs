@@ -1,6 +1,7 @@
 //! `kv metadata`: the settings and version history of a secret.
 
 use clap::{Args, Subcommand};
+use keyward_api::directory::short_name;
 use keyward_api::kv::{Attribution, SecretMetadata, VersionMetadata};
 use keyward_api::parse;
 use keyward_api::schedules::{RotationStatus, ScheduleStatus};
@@ -94,13 +95,18 @@ fn get(session: &mut Session, name: &Name) -> Result<(), CliError> {
     let (Some(data), true) = (body["data"].as_object(), plain) else {
         return session.output.envelope(&body, &body["data"]);
     };
+    let has_vault_words = session.output.has_vault_words();
+    let shown = |actor: &str| if has_vault_words { actor.to_owned() } else { short_name(actor) };
     let mut settings: Map<_, _> = data
         .iter()
         .filter(|(name, _)| *name != "versions")
         .map(|(name, value)| {
             (
                 name.clone(),
-                parse::<Attribution>(value).ok().and_then(|by| by.actor).map_or_else(|| value.clone(), Value::from),
+                parse::<Attribution>(value)
+                    .ok()
+                    .and_then(|by| by.actor)
+                    .map_or_else(|| value.clone(), |it| shown(&it).into()),
             )
         })
         .collect();
@@ -128,7 +134,7 @@ fn get(session: &mut Session, name: &Name) -> Result<(), CliError> {
         .iter()
         .map(|(number, of)| {
             let time = |time: &str| if time.is_empty() { "-" } else { time }.to_owned();
-            let [created_by, deleted_by, destroyed_by] = actors(of).map(|actor| actor.unwrap_or("-").to_owned());
+            let [created_by, deleted_by, destroyed_by] = actors(of).map(|actor| shown(actor.unwrap_or("-")));
             let destroyed = if of.destroyed { "yes" } else { "-" };
             let row = [
                 number.to_string(),

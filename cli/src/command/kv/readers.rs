@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 
+use keyward_api::directory::short_name;
 use keyward_api::readers::{Holder, SecretReaders};
 use keyward_model::OrderBy as _;
 use keyward_model::text::printable;
@@ -29,7 +30,9 @@ pub(super) fn print(session: &mut Session, client: &Client, location: &SecretPat
     readers.order_by_key(|reader| Reverse(reader.version));
     let rows: Vec<_> = readers
         .iter()
-        .map(|of| vec![of.version.to_string(), printable(&of.subject), of.reads.to_string(), ago(of.seconds_ago)])
+        .map(|of| {
+            vec![of.version.to_string(), printable(&short_name(&of.subject)), of.reads.to_string(), ago(of.seconds_ago)]
+        })
         .collect();
     if !rows.is_empty() {
         session.output.print_status("")?;
@@ -37,7 +40,7 @@ pub(super) fn print(session: &mut Session, client: &Client, location: &SecretPat
     }
     holders.order_by_key(|holder| Reverse(holder.version));
     let row = |of: &Holder| {
-        let (subject, clients) = (printable(&of.subject), printable(&of.clients.join(", ")));
+        let (subject, clients) = (printable(&short_name(&of.subject)), printable(&of.clients.join(", ")));
         vec![of.version.to_string(), subject, of.instances.to_string(), clients, ago(of.seconds_ago)]
     };
     let rows: Vec<_> = holders.iter().map(row).collect();

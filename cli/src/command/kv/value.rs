@@ -3,16 +3,19 @@
 use clap::{Args, ValueEnum};
 use keyward_api::kv::{DROPPED_KEYS_HEADER, SecretVersion, WriteOptions};
 use keyward_api::{SecretData, parse};
+use keyward_model::secret_uri::Pointer;
+use keyward_model::text::quoted;
 use keyward_sdk::kv::{self, Engine, SecretPath};
 use keyward_sdk::{Client, Method, Reference, Refusal};
 use serde_json::{Map, Value, json};
 
 use super::Name;
 use crate::command::Session;
+use crate::command::secret::may_be_misread;
 use crate::error::CliError;
 use crate::input;
 use crate::output::Format;
-use crate::vault_words;
+use crate::{typos, vault_words};
 
 /// A new version.
 #[derive(Args, Debug)]
@@ -72,14 +75,51 @@ enum PatchMethod {
 }
 
 impl Get {
-    /// The secret, with the mount and the version of the flags.
-    fn reference(&self) -> Result<Reference, CliError> {
-        let mut secret = Reference::parse(&self.name.path)?;
+    /// Reads the secret with exactly this name, as Vault does, and failing that takes the name as `path#key`.
+    fn read(&self, session: &Session) -> Result<(Value, Engine, String), CliError> {
+        let client = session.client()?;
+        let path = &self.name.path;
+        let literal = self.with_flags(Reference::parse(path)?)?;
+        let is_always_literal = session.output.has_vault_words() || session.global.is_dry_run();
+        let pointer = match Reference::parse_pointer(path) {
+            Ok(pointer) if pointer.scheme.is_none() && path.contains(['#', '?']) && !is_always_literal => pointer,
+            _ => return self.read_one(&client, literal, path),
+        };
+
+        // Asking first keeps a needless denial out of the audit log.
+        if !typos::reads_only_pointer(session, &literal.name) {
+            let result = self.read_one(&client, literal, path);
+            if !result.as_ref().is_err_and(may_be_misread) {
+                return result;
+            }
+        }
+        self.read_one(&client, self.with_flags(pointer.clone())?, &pointer.name)
+    }
+
+    /// Returns the response, its shape and the secret's name. `path` lacks the mount of the flag.
+    fn read_one(&self, client: &Client, secret: Reference, path: &str) -> Result<(Value, Engine, String), CliError> {
+        if let Some(read) = secret.read(client, self.purpose.as_deref())? {
+            return Ok((read.response.body, read.engine, secret.name));
+        }
+
+        let is_uri = secret.scheme.is_some();
+        let name = Name { mount: self.name.mount.clone(), path: path.to_owned() };
+        let location = if is_uri { kv::locate(client, None, &secret.name)? } else { name.locate(client)? };
+        let location = if is_uri || secret.selector.is_some() { location.versioned()? } else { location };
+
+        let Some(response) = secret.read_at(client, &location)? else {
+            return Err(secret.explain_absence(client, location.absent(version_label(&secret).as_deref())).into());
+        };
+        Ok((response.body, location.engine, location.name()))
+    }
+
+    /// Adds the mount and the version of the flags.
+    fn with_flags(&self, mut secret: Reference) -> Result<Reference, CliError> {
         let version = self.version.map(|version| ("version", version.to_string()));
         let selector = version.or_else(|| self.alias.clone().map(|alias| ("alias", alias)));
         let has_two_versions = selector.is_some() && secret.selector.is_some() && selector != secret.selector;
         if has_two_versions || (secret.scheme.is_some() && self.name.mount.is_some()) {
-            return Err(CliError::Usage("the URI already names the mount or the version: leave out the flag".into()));
+            return Err(CliError::Usage("the name already has the mount or the version: leave out the flag".into()));
         }
         secret.selector = secret.selector.or(selector);
         if let Some(mount) = &self.name.mount {
@@ -87,11 +127,14 @@ impl Get {
         }
         Ok(secret)
     }
+}
 
-    /// The version that was asked for, if it was not the current one.
-    fn version_label(&self) -> Option<String> {
-        let by_number = self.version.filter(|version| *version > 0).map(|version| format!("version {version}"));
-        by_number.or_else(|| self.alias.as_ref().map(|alias| format!("alias `{alias}`")))
+/// The version that was asked for, if it was not the current one.
+fn version_label(secret: &Reference) -> Option<String> {
+    match secret.query()? {
+        ("version", "0") => None,
+        ("version", number) => Some(format!("version {number}")),
+        (_, alias) => Some(format!("alias `{alias}`")),
     }
 }
 
@@ -107,25 +150,21 @@ pub(super) fn put(session: &mut Session, arguments: &Put) -> Result<(), CliError
     let client = if session.global.is_dry_run() { client } else { client.with_header(DROPPED_KEYS_HEADER, "true") };
     let response = kv::write(&client, location.engine, &location.value(), &SecretData::new(given.members), options)?;
     empty(session, &given.empty);
+
+    if let Pointer { name, key: Some(key), .. } = Pointer::split(&location.name())
+        && !session.output.has_vault_words()
+    {
+        let patch = format!("keyward kv patch {} {}=-", quoted(name), quoted(key));
+        session
+            .output
+            .hint(&format!("warning: this is a separate secret with `#` in its name; to set a key: `{patch}`"));
+    }
     written(session, &location, &response.body)
 }
 
 /// `kv get`.
 pub(super) fn get(session: &mut Session, arguments: &Get) -> Result<(), CliError> {
-    let client = session.client()?;
-    let secret = arguments.reference()?;
-    let (body, engine, name) = if let Some(read) = secret.read(&client, arguments.purpose.as_deref())? {
-        (read.response.body, read.engine, secret.name)
-    } else {
-        let is_uri = secret.scheme.is_some();
-        let location =
-            if is_uri { kv::locate(&client, None, &secret.name)? } else { arguments.name.locate(&client)? };
-        let location = if is_uri || secret.selector.is_some() { location.versioned()? } else { location };
-        let Some(response) = secret.read_at(&client, &location)? else {
-            return Err(location.absent(arguments.version_label().as_deref()).into());
-        };
-        (response.body, location.engine, location.name())
-    };
+    let (body, engine, name) = arguments.read(session)?;
     if session.output.wrapped(&body)? {
         return Ok(());
     }

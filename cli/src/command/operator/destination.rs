@@ -8,8 +8,10 @@ use std::sync::Arc;
 
 use clap::Args;
 use keyward_api::status::Health;
+use keyward_backup::changes::files::FOLDER;
 use keyward_backup::destination::{Destination, EXTENSION, Name};
 use keyward_backup::format::{self, BackupError, Summary};
+use keyward_backup::selection::{Selector, running_at};
 use keyward_model::{Id, SystemClock, Timestamp};
 use keyward_node::config::{AddressingStyle, Config, Location};
 use keyward_sdk::Client;
@@ -39,6 +41,15 @@ pub(crate) struct Settings {
     s3_object: bool,
 }
 
+/// Narrows the choice among the backups of a directory or prefix.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Wanted {
+    pub(super) cluster: Option<Id>,
+    pub(super) history: Option<u32>,
+    /// Without the others, the cluster and the history that were running at this time.
+    pub(super) until: Option<Timestamp>,
+}
+
 /// A backup that can be read on this machine.
 pub(crate) struct LocalBackup {
     /// Its path or URL, for display.
@@ -49,6 +60,8 @@ pub(crate) struct LocalBackup {
     pub(crate) folder: Option<Location>,
     /// Whether it was not named, but chosen as the newest of its folder.
     pub(crate) is_newest: bool,
+    /// Describes the backups that were passed over in that choice.
+    pub(crate) warnings: Vec<String>,
     _download: Option<TempDir>,
 }
 
@@ -60,7 +73,14 @@ impl LocalBackup {
     pub(crate) fn local(path: &Path) -> Result<Self, CliError> {
         let name = path.display().to_string();
         if !backup::file::is_stream(path) {
-            return Ok(Self { name, path: path.to_owned(), folder: parent(path), is_newest: false, _download: None });
+            return Ok(Self {
+                name,
+                path: path.to_owned(),
+                folder: parent(path),
+                is_newest: false,
+                warnings: Vec::new(),
+                _download: None,
+            });
         }
         let failed = |error: io::Error| CliError::file(path, "cannot make a temporary copy of", &error);
         let (stream, folder) = (backup::file::open(path)?, scratch(0)?);
@@ -74,7 +94,7 @@ impl LocalBackup {
             }
             check_room(folder.path(), 0)?;
         }
-        Ok(Self { name, path, folder: None, is_newest: false, _download: Some(folder) })
+        Ok(Self { name, path, folder: None, is_newest: false, warnings: Vec::new(), _download: Some(folder) })
     }
 }
 
@@ -101,7 +121,7 @@ impl Settings {
             return Ok((target.to_owned(), backup::file::save(client, Path::new(target))?));
         };
         let destination = self.open(&location)?;
-        let file = file.map_or_else(|| new_name(client), Ok)?;
+        let file = file.map_or_else(|| new_name(client, &destination), Ok)?;
         let mut refused = None;
         let stored = destination.put(&file, |out| {
             backup::download(client, out).map_err(|error| {
@@ -125,17 +145,17 @@ impl Settings {
     /// # Errors
     /// There is no such backup, or it cannot be downloaded.
     pub(crate) fn fetch(&self, client: &Client, source: &str) -> Result<LocalBackup, CliError> {
-        self.fetch_of(source, &|| cluster_of(client))
+        self.fetch_of(client, source, Wanted::default())
     }
 
-    /// Like [`Settings::fetch`], for the cluster that `cluster` returns.
-    pub(super) fn fetch_of(&self, source: &str, cluster: &dyn Fn() -> Option<Id>) -> Result<LocalBackup, CliError> {
+    /// Like [`Settings::fetch`], for the newest backup of the wanted history.
+    pub(super) fn fetch_of(&self, client: &Client, source: &str, wanted: Wanted) -> Result<LocalBackup, CliError> {
         let Some((location, file)) = parse(source, self.s3_object)? else {
             return LocalBackup::local(Path::new(source));
         };
         let is_newest = file.is_none();
-        let file = match file {
-            Some(file) => file,
+        let (file, warnings) = match file {
+            Some(file) => (file, Vec::new()),
             None => {
                 let backups = self.open(&location)?.backups().map_err(|error| failed(&location, &error))?;
                 // A name without backups below it may be that of an object.
@@ -145,11 +165,50 @@ impl Settings {
                 {
                     return Ok(fetched);
                 }
-                newest(backups, &location, cluster())?
+                let names: Vec<Name> = backups.into_iter().map(|(name, _)| name).collect();
+                self.choose(&location, &names, wanted, wanted.cluster.or_else(|| cluster_of(client)))?
             }
         };
-        let fetched = self.fetch_file(&location, &file)?.map(|fetched| LocalBackup { is_newest, ..fetched });
+        let fetched = self.fetch_file(&location, &file)?.map(|fetched| LocalBackup { is_newest, warnings, ..fetched });
         fetched.ok_or_else(|| CliError::Local(format!("{location}{file} does not exist")))
+    }
+
+    /// Returns the name of the newest backup of the wanted history, and warnings about other `backups`.
+    fn choose(
+        &self,
+        location: &Location,
+        backups: &[Name],
+        wanted: Wanted,
+        cluster: Option<Id>,
+    ) -> Result<(String, Vec<String>), CliError> {
+        let own: Vec<Name> = backups.iter().copied().filter(|name| Some(name.cluster) == cluster).collect();
+        let candidates = if wanted.cluster.is_some() { own.as_slice() } else { backups };
+        let running = wanted.until.and_then(|until| running_at(&own, until).or_else(|| running_at(candidates, until)));
+        let cluster = only_cluster(backups, location, running.map(|name| name.cluster).or(cluster))?;
+        let history = wanted.history.or(running.map(|name| name.history));
+
+        let changes = self.open(location)?.into_folder(FOLDER);
+        let selection = Selector::default().newest(&self.open(location)?, &changes, cluster, history);
+        let selection = selection.map_err(|error| failed(location, &error))?;
+        let selection =
+            selection.ok_or_else(|| CliError::Local(format!("{location} has no backup of that history")))?;
+
+        let mut warnings = Vec::new();
+        warnings.extend(selection.unreadable.map(|name| format!("{location}{name} cannot be read, and is not used")));
+        let last_of_each: BTreeMap<_, _> = backups.iter().map(|name| ((name.cluster, name.history), name)).collect();
+        for other in last_of_each.values().filter(|other| !other.shares_history(selection.name)) {
+            let lacks =
+                format!("this lacks the writes and revocations of another history, whose last backup is {other}");
+            if other.cluster == cluster {
+                let history = other.history;
+                warnings.push(format!(
+                    "the nodes were reset to older data, so {lacks}; to restore that: -history-id={history}"
+                ));
+            } else if running.is_some() && other.time >= selection.name.time {
+                warnings.push(format!("a later cluster followed, so {lacks}"));
+            }
+        }
+        Ok((selection.name.to_string(), warnings))
     }
 
     /// Returns `None` if the bucket has no such object.
@@ -161,6 +220,7 @@ impl Settings {
                 name,
                 folder: Some(location.clone()),
                 is_newest: false,
+                warnings: Vec::new(),
                 _download: None,
             }));
         };
@@ -171,7 +231,14 @@ impl Settings {
         let path = folder.path().join(file);
         let downloaded = File::create(&path).and_then(|mut copy| bucket.download(&key, object.bytes, &mut copy));
         downloaded.map_err(|error| CliError::Local(format!("cannot download {name}: {error}")))?;
-        Ok(Some(LocalBackup { name, path, folder: Some(location.clone()), is_newest: false, _download: Some(folder) }))
+        Ok(Some(LocalBackup {
+            name,
+            path,
+            folder: Some(location.clone()),
+            is_newest: false,
+            warnings: Vec::new(),
+            _download: Some(folder),
+        }))
     }
 
     /// The directory or prefix for the list of destructions that goes with `target`, which `is_alone` requires to be one.
@@ -276,7 +343,7 @@ fn split_object(url: &str) -> Option<(Location, &str)> {
 }
 
 /// The name has the server's time, so that it sorts correctly among scheduled backups.
-fn new_name(client: &Client) -> Result<String, CliError> {
+fn new_name(client: &Client, destination: &Destination) -> Result<String, CliError> {
     let codes = [("standbycode", "200"), ("sealedcode", "200"), ("uninitcode", "200")];
     let health =
         client.get("sys/health", &codes)?.map(|response| response.parse::<Health>()).transpose()?.unwrap_or_default();
@@ -284,16 +351,22 @@ fn new_name(client: &Client) -> Result<String, CliError> {
     let (cluster, seconds) = known.ok_or_else(|| {
         CliError::Absent("the server is sealed or not initialised".into(), Some("see `keyward status`".into()))
     })?;
-    Ok(Name::new(Timestamp(0).plus_seconds(seconds), cluster, false).to_string())
+
+    // An access key may have only the right to upload.
+    let stored = destination.backups().unwrap_or_default();
+    let history =
+        stored.iter().filter(|(name, _)| name.cluster == cluster).map(|(name, _)| name.history).max().unwrap_or(0);
+    Ok(Name { history, ..Name::new(Timestamp(0).plus_seconds(seconds), cluster, false) }.to_string())
 }
 
-fn newest(backups: Vec<(Name, u64)>, location: &Location, cluster: Option<Id>) -> Result<String, CliError> {
-    let newest: BTreeMap<_, _> = backups.into_iter().map(|(name, _)| (name.cluster.0, name)).collect();
+/// Returns `cluster` if it has backups. The default is the only one that has.
+fn only_cluster(backups: &[Name], location: &Location, cluster: Option<Id>) -> Result<Id, CliError> {
+    let newest: BTreeMap<_, _> = backups.iter().map(|name| (name.cluster.0, name)).collect();
     let (chosen, why) = match cluster {
         Some(cluster) => (newest.get(&cluster.0), "no backup of this cluster"),
         None => (newest.values().next().filter(|_| newest.len() == 1), "backups of several clusters"),
     };
-    chosen.map(Name::to_string).ok_or_else(|| {
+    chosen.map(|name| name.cluster).ok_or_else(|| {
         let choices: Vec<_> = newest.values().map(|name| format!("\n  {location}{name}")).collect();
         CliError::Local(match choices.concat() {
             none if none.is_empty() => format!("{location} has no backup named keyward-TIME-CLUSTER{EXTENSION}"),

@@ -170,7 +170,10 @@ fn describe_lists(report: &Report) -> Vec<String> {
         (None, _) => "warning: there is no list of destroyed versions from the cluster that made the backup: \
                       what it destroyed since may be readable again."
             .to_owned(),
-        (Some(until), None) => format!("The list is complete from the backup until {}.", printable(until)),
+        (Some(until), None) => format!(
+            "The list is complete from the backup on, unless versions were destroyed after {}.",
+            printable(until)
+        ),
         (Some(until), Some(from)) => format!(
             "warning: the list is complete only from {} until {}: what was destroyed before may be readable again.",
             printable(from),

@@ -71,7 +71,8 @@ impl History {
         let (folder, mut file) = create()?;
         let extent = source.append(session, &backup, Some(until), &mut file)?;
         if !extent.cursor.is_finished && until > extent.cursor.reached {
-            let has_later_writes = next.is_some_and(|next| next.newest > extent.cursor.reached);
+            let has_later_writes =
+                next.is_some_and(|next| next.index > extent.cursor.index && next.newest > extent.cursor.reached);
             let gap = has_later_writes.then_some("the changes up to the next backup are missing");
             if let Some(problem) = extent.problem.as_deref().or(gap) {
                 return Err(incomplete(problem, &extent));
@@ -99,7 +100,7 @@ impl History {
         let (folder, mut file) = create()?;
         let extent = download::append_alone(backup, &mut file)?;
         let last = source.append(session, &newest, None, &mut file)?;
-        if last.cursor.reached < extent.cursor.reached {
+        if last.cursor.index < extent.cursor.index {
             return Ok(None);
         }
         Self::new(folder, extent, None, Some((last, false))).map(Some)

@@ -85,7 +85,7 @@ impl NewKeys {
     /// The request fails, or the output cannot be written.
     pub(crate) fn make_and_show(session: &mut Session) -> Result<Self, CliError> {
         let client = session.client_with(None)?;
-        let (init_request, response) = make_keys(&client, &Init::default())?;
+        let (init_request, response) = make_keys(session, &client, &Init::default())?;
         let made: InitKeys = response.parse()?;
         let lost = |error| keys_not_printed_error(&init_request, error);
         if session.output.format() == Format::Table {
@@ -114,7 +114,7 @@ impl NewKeys {
 }
 
 /// Initialises the server. Returns the request and the response.
-fn make_keys(client: &Client, arguments: &Init) -> Result<(InitRequest, Response), CliError> {
+fn make_keys(session: &mut Session, client: &Client, arguments: &Init) -> Result<(InitRequest, Response), CliError> {
     let status = super::seal_status(client)?;
     let seal = status.kind.as_deref().unwrap_or_default();
     if seal == "keyfile" && status.initialized == Some(false) {
@@ -137,6 +137,12 @@ fn make_keys(client: &Client, arguments: &Init) -> Result<(InitRequest, Response
         passphrase: passphrase.map(|passphrase| Hidden::new(passphrase.as_str())),
     };
     let response = client.put("sys/init", &json!(init_request))?;
+    if status.keyward_has_backups {
+        session.output.hint(
+            "warning: this new cluster is empty, but backup.destination has backups of another, which stay there\n\
+             to get their data back, start with an empty data directory and run `keyward operator restore` instead",
+        );
+    }
     Ok((init_request, response))
 }
 
@@ -156,7 +162,8 @@ fn init(session: &mut Session, arguments: &Init) -> Result<(), CliError> {
         json!({ "root_token": "", "keys": [], "keys_base64": [], "recovery_keys": [], "recovery_keys_base64": [] });
     add_vault_fields(&mut like, &InitKeys::default(), &InitRequest::default());
     session.output.check_field(&like)?;
-    let (init_request, mut response) = make_keys(&session.client_with(None)?, arguments)?;
+    let client = session.client_with(None)?;
+    let (init_request, mut response) = make_keys(session, &client, arguments)?;
     let keys: InitKeys = response.parse()?;
     if session.output.format() != Format::Table || session.output.field().is_some() {
         add_vault_fields(&mut response.body, &keys, &init_request);

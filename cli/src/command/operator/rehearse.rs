@@ -64,6 +64,10 @@ pub(crate) fn run(session: &mut Session, arguments: &Rehearse) -> Result<(), Cli
 
     let mut began = Instant::now();
     let fetched = arguments.settings.fetch(&client, &source)?;
+    for warning in &fetched.warnings {
+        session.output.hint(&format!("warning: {warning}"));
+    }
+
     let file = open(&fetched.path)?;
     // A database with its indexes is larger than the rows in a backup.
     let folder = destination::scratch(file.metadata().map_or(0, |found| found.len()).saturating_mul(2))?;
@@ -85,6 +89,8 @@ pub(crate) fn run(session: &mut Session, arguments: &Rehearse) -> Result<(), Cli
     let cluster = named().or(manifest.as_ref().ok().map(|manifest| manifest.cluster));
     let failed = |error: BackupError| CliError::Local(error.to_string());
     let mut used_seal = None;
+    let mut used_file = None;
+    let own_file = own_key.as_deref().and_then(|path| path.canonicalize().ok());
     let mut changes = None;
     let restored = manifest.map_err(failed).and_then(|manifest: Manifest| {
         if cluster != Some(manifest.cluster) {
@@ -113,9 +119,11 @@ pub(crate) fn run(session: &mut Session, arguments: &Rehearse) -> Result<(), Cli
             let path = path.display();
             session
                 .output
-                .hint(&format!("Using the key file {path}. To try other keys: -key-file=FILE, or -key-file=-"));
+                .hint(&format!("Using the key file {path}. To prove a saved key: -key-file=FILE, or -key-file=-"));
         }
-        let keys = keys::read_keys(&manifest, arguments.key_file.as_deref().or(own_key.as_deref()));
+        let key_file = arguments.key_file.as_deref().or(own_key.as_deref());
+        used_file = key_file.and_then(|path| path.canonicalize().ok());
+        let keys = keys::read_keys(&manifest, key_file);
         began += requested_at.elapsed();
         let (root, record) = manifest.unlock(&keys?).map_err(failed)?;
         used_seal = Some(seal_digest(record));
@@ -127,12 +135,16 @@ pub(crate) fn run(session: &mut Session, arguments: &Rehearse) -> Result<(), Cli
     };
 
     let duration_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
+    let is_own_key = used_file.is_some() && used_file == own_file;
     let result = json!({
         "cluster_id": cluster.map(Id::to_uuid),
         "location": line(&fetched.name),
         "entries": restored.as_ref().map_or(0, entries),
         "duration_ms": duration_ms,
-        "seal": used_seal,
+        // An older server would take the seal of a node's own key for proof.
+        "seal": if is_own_key { None } else { used_seal },
+        "own_key": is_own_key,
+        "key_file": used_file.map(|path| line(&path.to_string_lossy())),
         "error": restored.as_ref().err().map(String::as_str).map(line),
     });
     let recorded = report(&client, cluster, &result);

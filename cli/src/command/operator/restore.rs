@@ -16,7 +16,7 @@ use keyward_sdk::{Client, Error};
 use serde_json::{Value, json};
 
 use super::backup::{self, SNAPSHOT, keys};
-use super::destination::{LocalBackup, Settings, cluster_of};
+use super::destination::{LocalBackup, Settings, Wanted};
 use super::destructions::{self, Destructions};
 use super::history::History;
 use crate::command::Session;
@@ -48,6 +48,9 @@ pub(crate) struct Restore {
     /// The cluster to restore, if the directory or prefix has backups of several
     #[arg(long, value_name = "ID", value_parser = cluster_id)]
     cluster_id: Option<Id>,
+    /// The history to restore, if the nodes were reset to older data; the first is 0 [default: the last, or that of -until]
+    #[arg(long, value_name = "NUMBER")]
+    history_id: Option<u32>,
     /// A key file of the cluster that made the backup, or a file with its passphrase or one share per line [default:
     /// the node's own key file or key service if it matches; otherwise prompt, or read standard input]
     #[arg(long, value_name = "FILE")]
@@ -83,6 +86,14 @@ pub(crate) struct Replace {
     force: bool,
     #[command(flatten)]
     destructions: Destructions,
+}
+
+/// Arguments of `operator resume`.
+#[derive(Args, Debug)]
+pub(crate) struct Resume {
+    /// Resume although the cluster that made the backup seems to be running
+    #[arg(long)]
+    force: bool,
 }
 
 /// Restores a backup, or a part of it.
@@ -214,8 +225,9 @@ pub(crate) fn replace(session: &mut Session, arguments: &Replace) -> Result<(), 
 ///
 /// # Errors
 /// The request fails.
-pub(crate) fn resume(session: &mut Session) -> Result<(), CliError> {
-    let (resumed, data) = super::split_data::<Resumed>(session.client()?.plain().post("sys/resume", &json!({}))?)?;
+pub(crate) fn resume(session: &mut Session, arguments: &Resume) -> Result<(), CliError> {
+    let request = json!({ "check_original": !arguments.force });
+    let (resumed, data) = super::split_data::<Resumed>(session.client()?.plain().post("sys/resume", &request)?)?;
     let text = if resumed.was_paused { "the cluster is resumed" } else { "the cluster was not paused" };
     conclude(session, &data, text)?;
     // The cluster is resumed whatever this finds, so the exit code stays 0.
@@ -257,10 +269,16 @@ fn fetch(
     client: &Client,
 ) -> Result<(LocalBackup, Option<History>), CliError> {
     let settings = &arguments.settings;
-    let fetched = settings.fetch_of(&arguments.file, &|| arguments.cluster_id.or_else(|| cluster_of(client)))?;
-    if arguments.cluster_id.is_some() && !fetched.is_newest {
-        return Err(CliError::Usage("-cluster-id needs a directory or s3://bucket/prefix, and not one backup".into()));
+    let wanted = Wanted { cluster: arguments.cluster_id, history: arguments.history_id, until: arguments.until };
+    let fetched = settings.fetch_of(client, &arguments.file, wanted)?;
+    if (wanted.cluster.is_some() || wanted.history.is_some()) && !fetched.is_newest {
+        let flag = if wanted.cluster.is_some() { "-cluster-id" } else { "-history-id" };
+        return Err(CliError::Usage(format!("{flag} needs a directory or s3://bucket/prefix, and not one backup")));
     }
+    for warning in &fetched.warnings {
+        session.output.hint(&format!("warning: {warning}"));
+    }
+
     let is_whole = arguments.path.is_none();
     if let Some(until) = arguments.until {
         let apply_revocations = is_whole.then_some(arguments.apply_revocations.unwrap_or(true));

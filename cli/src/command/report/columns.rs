@@ -23,8 +23,8 @@ pub(super) trait Row: Serialize + DeserializeOwned + 'static {
     }
 
     /// The principals that it shows.
-    fn principals_mut(&mut self) -> &mut [String] {
-        &mut []
+    fn principals_mut(&mut self) -> Vec<&mut String> {
+        Vec::new()
     }
 }
 
@@ -69,8 +69,8 @@ impl Row for SecretReads {
         ("top_principals", "Most read by", |row| Cell::Name(row.top_principals.join(", ").into())),
     ];
 
-    fn principals_mut(&mut self) -> &mut [String] {
-        &mut self.top_principals
+    fn principals_mut(&mut self) -> Vec<&mut String> {
+        self.top_principals.iter_mut().collect()
     }
 }
 
@@ -82,8 +82,8 @@ impl Row for PrincipalReads {
         ("last_read", "Last read", |row| Cell::Word(&row.last_read)),
     ];
 
-    fn principals_mut(&mut self) -> &mut [String] {
-        std::slice::from_mut(&mut self.principal)
+    fn principals_mut(&mut self) -> Vec<&mut String> {
+        vec![&mut self.principal]
     }
 }
 
@@ -98,8 +98,8 @@ impl Row for Denials {
         ("last_denied", "Last denied", |row| Cell::Word(&row.last_denied)),
     ];
 
-    fn principals_mut(&mut self) -> &mut [String] {
-        std::slice::from_mut(&mut self.principal)
+    fn principals_mut(&mut self) -> Vec<&mut String> {
+        vec![&mut self.principal]
     }
 }
 
@@ -168,7 +168,7 @@ impl Row for Exposure {
 
     fn conclusion(rows: &[Self]) -> Option<String> {
         let count = rows.iter().filter(|row| row.needs_rotation).count();
-        let replaced = rows.iter().filter(|row| row.status == ExposureStatus::Replaced).count();
+        let replaced = rows.iter().filter(|row| row.needs_rotation && row.status == ExposureStatus::Replaced).count();
         let doubt =
             if replaced > 0 { format!(", including {replaced} that could not be compared") } else { String::new() };
         Some(format!("Not yet rotated: {count} of {}{doubt}", rows.len()))
@@ -187,6 +187,10 @@ impl Row for IssuedCertificate {
         ("role", "Role", |row| or_empty(row.role.as_deref(), name)),
         ("serial", "Serial", |row| name(&row.serial)),
     ];
+
+    fn principals_mut(&mut self) -> Vec<&mut String> {
+        self.requested_by.iter_mut().collect()
+    }
 }
 
 impl Row for Control {
@@ -213,6 +217,10 @@ impl Row for ReportRow {
         ("ticket", "Ticket", |row| or_empty(row.ticket.as_deref(), name)),
         ("reason", "Reason", |row| name(&row.reason)),
     ];
+
+    fn principals_mut(&mut self) -> Vec<&mut String> {
+        self.approvers.iter_mut().chain(&mut self.reviewer).chain([&mut self.requester]).collect()
+    }
 
     fn conclusion(rows: &[Self]) -> Option<String> {
         let unreviewed = rows.iter().filter(|row| matches!(row.state, State::Closed | State::Overdue));

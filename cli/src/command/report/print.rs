@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use std::fmt::Write as _;
 use std::io;
 
+use keyward_api::directory::short_name;
 use keyward_api::reports::{Report, Summary};
 
 use super::columns::{Cell, Row};
@@ -57,7 +58,9 @@ fn is_hidden(c: char) -> bool {
 fn facts<R: Row>(summary: &Summary, rows: &[R]) -> Vec<String> {
     let is_whole = rows.len() as u64 == summary.total;
     let facts = [
-        (!summary.principals.is_empty()).then(|| format!("Principal: {}", summary.principals.join(", "))),
+        (!summary.principals.is_empty()).then(|| {
+            format!("Principal: {}", summary.principals.iter().map(short_name).collect::<Vec<_>>().join(", "))
+        }),
         if is_whole {
             R::conclusion(rows)
         } else {

@@ -1,5 +1,6 @@
 //! A rotation in words.
 
+use keyward_api::directory::short_name;
 use keyward_api::rotations::{Rotation, State};
 use keyward_model::Timestamp;
 use keyward_model::text::{printable, quoted};
@@ -125,7 +126,7 @@ fn users(rotation: &Rotation) -> Vec<String> {
         return vec![format!("the users of version {from} are shown to those who may read the secret's metadata")];
     };
     let readers = usage.readers.iter().map(|reader| {
-        let (subject, last) = (printable(&reader.subject), ago(reader.seconds_ago));
+        let (subject, last) = (printable(&short_name(&reader.subject)), ago(reader.seconds_ago));
         if reader.moved {
             format!("moved to {}: {subject} (last read of version {from} {last})", new_version(rotation))
         } else {
@@ -133,7 +134,7 @@ fn users(rotation: &Rotation) -> Vec<String> {
         }
     });
     let holders = usage.holders.iter().map(|holder| {
-        let (subject, clients) = (printable(&holder.subject), printable(&holder.clients.join(", ")));
+        let (subject, clients) = (printable(&short_name(&holder.subject)), printable(&holder.clients.join(", ")));
         let instances = format!("{} instance{}", holder.instances, if holder.instances == 1 { "" } else { "s" });
         format!(
             "version {from} is cached by {subject} ({instances}; {clients}; last report {})",
@@ -235,7 +236,7 @@ mod tests {
         let holders = vec![Holder { subject, instances: 3, clients, seconds_ago: 12, ..Holder::default() }];
         assert_eq!(
             lines(Some(Usage { holders, ..Usage::default() })),
-            "version 7 is cached by approle role web (3 instances; go/0.14.0, python/0.14.0; last report 12 s ago)"
+            "version 7 is cached by web (3 instances; go/0.14.0, python/0.14.0; last report 12 s ago)"
         );
         let readers = vec![Reader { subject: "web".into(), seconds_ago: 40, moved: true, ..Reader::default() }];
         assert_eq!(
@@ -245,7 +246,7 @@ mod tests {
         let readers = vec![Reader { subject: "approle role web".into(), seconds_ago: 40, ..Reader::default() }];
         assert_eq!(
             lines(Some(Usage { readers, connections: 2, ..Usage::default() })),
-            "still on version 7: approle role web (last read 40 s ago)\nstill on version 7: 2 database connections"
+            "still on version 7: web (last read 40 s ago)\nstill on version 7: 2 database connections"
         );
     }
 }

@@ -28,10 +28,12 @@ pub(super) fn run(session: &mut Session, arguments: &Overdue) -> Result<(), CliE
     let client = session.client()?.plain();
     let prefix = arguments.prefix.as_deref().map(|name| folder_uri(&client, name)).transpose()?;
     let (mut late, mut checked, mut after) = (Vec::new(), 0, None);
+    let mut hidden = 0;
     loop {
         let query = [("prefix", &prefix), ("owner", &arguments.owner), ("after", &after)];
         let page: OverduePage = fetch(&client, "rotations/overdue", &query)?;
         late.extend(page.overdue);
+        hidden += page.hidden;
         (checked, after) = (checked + page.checked, page.next);
         if after.is_none() {
             break;
@@ -44,6 +46,12 @@ pub(super) fn run(session: &mut Session, arguments: &Overdue) -> Result<(), CliE
         let hint = "check the path and the owner; the token needs `list` and `read` on the secrets' metadata";
         return Err(CliError::Absent("found no secret to check".into(), Some(hint.into())));
     }
+    if hidden > 0 {
+        session
+            .output
+            .hint(&format!("warning: {hidden} more may be late: ages are hidden where you may write but not read"));
+    }
+
     late.sort_by_cached_key(|late| {
         (late.owner.is_none(), late.owner.clone(), late.deadline.clone(), late.path.clone())
     });

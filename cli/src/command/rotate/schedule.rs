@@ -1,6 +1,7 @@
 //! `rotate schedule`: the schedules of secrets and folders.
 
 use clap::{Args, Subcommand};
+use keyward_api::directory::short_name;
 use keyward_api::rotations::{Canary, Generator, Hooks};
 use keyward_api::schedules::{Period, Schedule, SchedulePage, ScheduleRequest, ScheduleStatus, Settings};
 use keyward_model::OrderBy as _;
@@ -110,7 +111,12 @@ pub(super) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
             let response = client.put(PATH, &body)?;
             session.output.warnings(&response.body);
             let schedule: Schedule = strictly(&response.body)?;
-            session.output.print_status(&format!("{}: {}", printable(&schedule.path), summary(&schedule.settings)))
+            let mut lines = vec![format!("{}: {}", printable(&schedule.path), summary(&schedule.settings))];
+            for secret in &schedule.rotates {
+                let time = secret.next_rotation.as_deref().unwrap_or("its next window");
+                lines.push(printable(&format!("  {} gets a random value at {time}", secret.path)));
+            }
+            session.output.print_status(&lines.join("\n"))
         }
         Command::Get(name) => get(session, &client, name),
         Command::List { prefix } => list(session, &client, prefix.as_deref()),
@@ -162,7 +168,9 @@ fn list(session: &mut Session, client: &Client, prefix: Option<&str>) -> Result<
             session.output.hint(&printable(&format!("warning: {}: {warning}", found.path)));
         }
     }
-    let row = |found: &Schedule| vec![printable(&found.path), summary(&found.settings), printable(&found.set_by)];
+    let row = |found: &Schedule| {
+        vec![printable(&found.path), summary(&found.settings), printable(&short_name(&found.set_by))]
+    };
     session.output.rows(
         &json!(schedules),
         &["Path", "Schedule", "Set by"],

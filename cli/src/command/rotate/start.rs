@@ -3,12 +3,14 @@
 use clap::Args;
 use keyward_api::SecretData;
 use keyward_api::rotations::{Alphabet, Generator, Hooks, NewValue, StartRequest, Strategy, Ticket};
+use keyward_model::secret_uri::Pointer;
 use serde::de::DeserializeOwned;
 
 use super::steps::Conditions;
 use super::wait::{self, Goal, Wait};
 use super::{Answer, Name, Target, seconds};
 use crate::command::Session;
+use crate::command::secret::may_be_misread;
 use crate::error::CliError;
 use crate::input;
 
@@ -98,7 +100,17 @@ pub(super) fn run(session: &mut Session, arguments: &Start) -> Result<(), CliErr
         request.value = Some(NewValue::Keys(data));
     }
     let client = session.client()?.plain();
-    let answer = Answer::of(client.post("rotations", &request)?)?;
+    let mut response = client.post("rotations", &request).map_err(CliError::from);
+    if response.as_ref().is_err_and(may_be_misread)
+        && let Some(path) = request.path.take()
+        && let Pointer { name, key: Some(key), query: None } = Pointer::split(&path)
+    {
+        request.path = Some(name.to_owned());
+        request.keys.push(key.to_owned());
+        response = client.post("rotations", &request).map_err(CliError::from);
+    }
+
+    let answer = Answer::of(response?)?;
     let goal = if arguments.promote && arguments.canary.is_none() { Goal::PromotedByServer } else { Goal::Prepared };
     wait::finish(session, &client, answer, goal, &arguments.wait)
 }

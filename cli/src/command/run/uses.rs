@@ -3,6 +3,7 @@
 use clap::Args;
 use keyward_agent::run::{BaseUrl, Format, Use, Uses, find_user, is_variable};
 use keyward_api::Hidden;
+use keyward_model::secret_uri::Pointer;
 use keyward_sdk::Client;
 
 use crate::command::{Session, grant, secret};
@@ -39,10 +40,6 @@ pub(super) struct UseArguments {
 }
 
 impl UseArguments {
-    pub(super) fn is_empty(&self) -> bool {
-        self.uses.is_empty()
-    }
-
     /// Reads `-use` and `-placeholder`. Each `uri` is still the text after `=`.
     ///
     /// # Errors
@@ -53,7 +50,7 @@ impl UseArguments {
             let parts = text.split_once('=').map(|(variable, uri)| (variable.trim(), uri.trim()));
             let parts = parts.filter(|(variable, uri)| is_variable(variable) && uri.contains('/'));
             let (variable, uri) = parts.ok_or_else(|| CliError::Usage(EXPECTED.into()))?;
-            let name = uri.split(['#', '?']).next().unwrap_or_default().to_owned();
+            let name = Pointer::split(uri).name.to_owned();
             uses.retain(|earlier| earlier.variable != variable);
             uses.push(Use { variable: variable.to_owned(), name, uri: uri.to_owned(), format: None, grant: None });
         }
@@ -78,6 +75,9 @@ impl UseArguments {
         mut secrets: Vec<Use>,
     ) -> Result<(Client, Option<Uses>), CliError> {
         let base_urls = self.base_urls(&secrets)?;
+        if !secrets.is_empty() {
+            client = secret::resolving(client);
+        }
         for used in &mut secrets {
             used.uri = secret::pointer(&client, &used.uri)?.to_string();
             if self.with_grants {

@@ -88,7 +88,15 @@ impl Session {
         }
 
         let is_implied = self.global.address.is_none() && !self.env.has_other_login(&addresses);
-        let command = if is_implied { "keyward login".to_owned() } else { self.login_command() };
+        let is_tunnel = matches!(self.tunnel.get(), Some(Some(_)));
+        let is_other_node = !is_tunnel && self.env.known_server(&self.server().value).is_none();
+        let command = if is_other_node {
+            format!("keyward login -address={}", quoted(&known.address))
+        } else if is_implied {
+            "keyward login".to_owned()
+        } else {
+            self.login_command()
+        };
         let text = format!("your login at {} has expired or was revoked", known.address);
         Some(CliError::Absent(text, Some(format!("log in again: `{command}`"))))
     }

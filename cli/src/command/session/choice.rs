@@ -16,7 +16,7 @@ use crate::step_up;
 /// How long one of several addresses may take to accept a connection.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What a command wants from its server.
+/// The kind of server and login that a command needs.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Purpose {
     /// It works with a project's secrets, so it fails if it cannot use the project's server.
@@ -45,6 +45,8 @@ impl Purpose {
 pub(super) struct Choice {
     /// False for a command whose configuration names the server.
     pub(super) is_made: bool,
+    /// Whether the command may send a password.
+    pub(super) is_login: bool,
     addresses: Option<Setting>,
     /// Further nodes of its cluster.
     nodes: Vec<String>,
@@ -57,7 +59,7 @@ pub(super) struct Choice {
 impl Session {
     /// Chooses the server, given the one that the project names. A later call replaces the choice.
     pub(crate) fn choose_server(&mut self, project: Result<Option<String>, CliError>, purpose: Purpose) {
-        self.choice = Choice { is_made: true, ..Choice::default() };
+        self.choice = Choice { is_made: true, is_login: purpose.is_login(), ..Choice::default() };
         self.env.set_has_project_address(false);
 
         let chosen = project.and_then(|project| self.choose(project.as_deref(), purpose));
@@ -142,11 +144,9 @@ impl Session {
             self.follow_project(server, purpose)?;
         }
 
-        // Any server can list another among its nodes, and must not get that one's token in a failover.
         if purpose != Purpose::Node
             && let Some(chosen) = self.chosen_addresses()
             && let Some(known) = self.env.known_server(&chosen.value)
-            && !self.env.has_separate_login(&chosen.value, &known.address)
         {
             self.choice.nodes = known.nodes;
         }
@@ -179,8 +179,8 @@ impl Session {
         self.choice.note = token.as_ref().map(|token| withheld(token, "the project's server"));
 
         // A script with its own token, or with a login of 0.18, must reach the server that it always did.
-        let is_known = self.env.known_server(server).is_some();
-        let has_new_login = self.choice.addresses.is_some() || (is_known && token.is_none());
+        let listing = self.env.server_with_nodes(server);
+        let has_new_login = self.choice.addresses.is_some() || (listing.is_some() && token.is_none());
         if purpose != Purpose::Project && !has_new_login {
             let note = format!(
                 "this command uses the project's server only after `keyward login -address={}`",
@@ -193,14 +193,20 @@ impl Session {
         self.choice.addresses = Some(Setting { value: server.to_owned(), origin: "the project's `@server`".into() });
         self.env.set_has_project_address(true);
 
-        let logs_in_again = purpose.is_login() && is_known;
+        let logs_in_again = purpose.is_login() && self.env.known_server(server).is_some();
         if logs_in_again || self.env.token(&self.login_addresses())?.is_some() {
             // These addresses are trusted, so a new login replaces the earlier ones at any of them.
             self.env.set_has_project_address(!purpose.is_login());
             return Ok(());
         }
+
+        let mut hint = format!("if you trust it: keyward login -address={}", quoted(&printable(server)));
+        if let Some(other) = listing.filter(|other| !has_addresses(&other.address, server)) {
+            hint += &format!("\nif it is a node of {0}: keyward login -address={0}", quoted(&other.address));
+        } else if self.env.known_server(server).is_none() {
+            hint += "\nthe first time, run `keyward login LINK` with your invitation, or the line on the console's login page";
+        }
         let server = printable(server);
-        let hint = format!("if you trust it: keyward login -address={}", quoted(&server));
         Err(CliError::Absent(format!("you are not logged in to the project's server, {server}"), Some(hint)))
     }
 

@@ -1,6 +1,6 @@
 //! The backup rows of `status`.
 
-use keyward_api::backup::BackupStatus;
+use keyward_api::backup::{BackupStatus, VerdictState};
 
 use crate::command::operator::cells::{cell_of, number};
 use crate::output::duration;
@@ -32,8 +32,23 @@ pub(super) fn rows(status: &BackupStatus, is_paused: bool) -> Vec<(&'static str,
             .as_ref()
             .map(|failure| ("Backup Failed", format!("{}: {}", ago(failure.age_s), cell_of(&failure.error)))),
     );
+    rows.extend(status.verdict.as_ref().map(|verdict| {
+        let text = match verdict.state {
+            VerdictState::Ok => format!("yes, verified by {} {}", cell_of(&verdict.node), ago(verdict.age_s)),
+            VerdictState::Failed => format!("NO: {}", cell_of(&verdict.reason)),
+            VerdictState::Behind => format!("in part: {}", cell_of(&verdict.reason)),
+            VerdictState::Unverified | VerdictState::KeyUnproven => {
+                format!("not verified: {}", cell_of(&verdict.reason))
+            }
+        };
+        ("Restorable", text)
+    }));
+    rows.extend(status.reset.as_ref().map(|reset| ("Reset", cell_of(reset))));
+
+    let has_failed = status.verdict.as_ref().is_some_and(|verdict| verdict.state == VerdictState::Failed);
     rows.extend(status.changes.as_ref().map(|changes| {
         let loss = match changes.unsaved_s {
+            0 if has_failed => "possibly any write, until the backups are restorable".to_owned(),
             0 => "nothing".to_owned(),
             seconds => format!("the writes of the last {}", duration(seconds)),
         };

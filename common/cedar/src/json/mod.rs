@@ -25,7 +25,6 @@ use crate::annotations::{TTL_S_MAX, USES_MAX, revalidate};
 use crate::builtin::{BuiltinSchema, Kind};
 use crate::cedar_text::{PolicyOrigin, finish, validate};
 use crate::document::{CompileContext, Draft, Expansion, LocatedRule};
-use crate::names::Bindings;
 use crate::rule::{EntityConstraint, GUARD_PREFIX, Scope};
 use crate::source::Source;
 
@@ -58,9 +57,8 @@ pub(crate) fn read(
     name: &str,
     source: &Source<'_>,
     compile_context: &CompileContext<'_>,
-    bindings: Bindings,
+    mut draft: Draft,
 ) -> Draft {
-    let mut draft = Draft { bindings, ..Draft::default() };
     let top = match node::read(source) {
         Ok(top) => top,
         Err(fault) => {
@@ -92,7 +90,7 @@ pub(crate) fn read(
         {
             let origin = PolicyOrigin { source, start: node.at };
             let (line, column) = source.position(node.at);
-            if validated.insert(shape) {
+            if !draft.was_validated && validated.insert(shape) {
                 validate(builtin, &policy, &origin, &mut draft);
             }
             if let Some(mut rule) = finish(builtin, policy, &origin, &mut draft) {

@@ -46,12 +46,19 @@ impl Client {
         match step_up(&Self { extra: HeaderMap::new(), may_step_up: false, ..self.plain() })? {
             StepUpOutcome::Declined => return result,
             StepUpOutcome::Verified => {}
-            StepUpOutcome::Replaced(secret) => {
-                let header = token_header(&secret, "the new token")?;
-                *self.successor() = Some(Successor { header });
-            }
+            StepUpOutcome::Replaced(secret) => self.replace_token(&secret)?,
         }
         send()
+    }
+
+    /// Makes this client and its clones send another token from now on.
+    ///
+    /// # Errors
+    /// The token is not a valid header value.
+    pub fn replace_token(&self, token: &Secret<String>) -> Result<(), Error> {
+        let header = token_header(token, "the new token")?;
+        *self.successor() = Some(Successor { header });
+        Ok(())
     }
 
     pub(super) fn successor(&self) -> MutexGuard<'_, Option<Successor>> {

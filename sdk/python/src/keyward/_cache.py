@@ -161,7 +161,11 @@ class Cache:
                     if not entry.fetch.running and time.monotonic() > entry.fetch.created + self._settings.call_limit:
                         entry.fetch.cancelled, entry.fetch = True, None
                 elif not entry.watchers and now.monotonic - entry.asked_at >= _UNUSED_SECONDS_MAX:
-                    self._remove(entry)
+                    # The application may still use the version that it got, so reports go on naming it.
+                    entry.value = None
+                    entry.due = NEVER
+                    if entry.returned is None:
+                        self._remove(entry)
                 elif now.reached(entry.due):
                     self._fetch(entry)
 
@@ -172,7 +176,8 @@ class Cache:
                 (entry.reference.secret, version)
                 for entry in self._entries.values()
                 for version in (entry.value and entry.value.secret.version, entry.returned)
-                if version
+                # A verifier accepts the old version, but does not need it.
+                if version and entry.reference.alias != "previous-or-current"
             }
 
     def inherit(self, parent: "Cache") -> list[Watcher]:

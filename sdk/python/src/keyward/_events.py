@@ -8,13 +8,18 @@ from ._entry import Entry
 from ._errors import KeywardError, capture
 
 # The aliases that change with another.
-_FOLLOWERS = {"current": ("previous", "next-or-current"), "next": ("next-or-current",)}
+_FOLLOWERS = {
+    "current": ("previous", "next-or-current", "previous-or-current"),
+    "next": ("next-or-current",),
+    "previous": ("previous-or-current",),
+}
 
 
 def apply(cache: Cache, kind: str, data: dict[str, Any]) -> None:
     uri = _json.string(data.get("uri"))
     secret = capture(lambda: _reference.parse(uri or ""))
-    if kind == "resync":
+    keeps_rights = kind in ("policy_activated", "rights_changed") and data.get("revalidate") is True
+    if kind == "resync" or keeps_rights:
         cache.expire()
     elif kind == "policy_activated" or (kind == "rights_changed" and isinstance(secret, KeywardError)):
         cache.purge()

@@ -54,13 +54,25 @@ class Account:
     id: str
     credentials: Credentials
     token: Bearer | None
+    ttl: int
     expires: Moment = AT_ONCE
     extendable: bool = False
     revoked: bool = False
+    doubted_until: float | None = None
     owner: int = field(default_factory=os.getpid)
 
     def is_valid(self, now: Moment) -> bool:
-        return not (self.revoked or now.reached(self.expires) or (self.token and now.reached(self.token.expires)))
+        return not (self.revoked or now.reached(self.expires))
+
+    def has_expired_token(self, now: Moment) -> bool:
+        return self.token is not None and now.reached(self.token.expires)
+
+    def is_in_doubt(self, now: Moment) -> bool:
+        """Whether callers wait for a replacement. Only a running server drops the account of an expired token."""
+        if not self.has_expired_token(now):
+            return False
+        self.doubted_until = self.doubted_until or time.monotonic() + _CHECK_SECONDS
+        return time.monotonic() < self.doubted_until
 
 
 @dataclass(repr=False, eq=False)
@@ -130,8 +142,9 @@ class Leases:
                 if lease.closed:
                     raise ConfigurationError("the lease is closed")
                 self._leases.add(lease)
-                account = lease.current(self._settings.clock.now())
-                if account and not lease.dormant:
+                now = self._settings.clock.now()
+                account = lease.current(now)
+                if account and not lease.dormant and not account.is_in_doubt(now):
                     return account.credentials
                 is_shared = lease.work is not None
                 work = self._start(lease, 0 if account else self._settings.retry)
@@ -139,6 +152,8 @@ class Leases:
             # The parent may have revoked an inherited account.
             yield Wait(work, time.monotonic() + _CHECK_SECONDS if account else limit)
             lease.dormant = False
+            if account and account.doubted_until:
+                account.doubted_until = time.monotonic()
             if account or not work.done:
                 continue
             if isinstance(work.outcome, Account):
@@ -196,8 +211,7 @@ class Leases:
                 if lease.closed and all(now.reached(each.expires) for each in lease.unrevoked()):
                     self._leases.discard(lease)
                 elif lease.accounts and not lease.dormant and not lease.closed:
-                    # An account ends with its token, which is no longer renewed after a login.
-                    is_orphan = lease.accounts[-1].token is not self._session.current and not lease.failing
+                    is_orphan = self._is_orphan(lease.accounts[-1]) and not lease.failing
                     if is_orphan or now.reached(lease.due):
                         self._start(lease, 0)
 
@@ -205,6 +219,10 @@ class Leases:
         self._leases = set(parent._leases)
         for lease in self._leases:
             lease.work, lease.dormant = None, True
+
+    def _is_orphan(self, account: Account) -> bool:
+        """An account ends with its token, which is no longer renewed after a login."""
+        return account.token is not self._session.current or account.has_expired_token(self._settings.clock.now())
 
     def _start(self, lease: ManagedLease, retry_seconds: float) -> Promise[Account]:
         if lease.work is None:
@@ -219,6 +237,9 @@ class Leases:
             was_failing, lease.failing, lease.work = lease.failing, isinstance(outcome, KeywardError), None
             if isinstance(outcome, KeywardError):
                 lease.due = self._settings.clock.now().plus(lease.backoff.next(outcome.retry_after))
+                if not outcome.transient:
+                    for account in lease.accounts:
+                        account.revoked |= account.has_expired_token(self._settings.clock.now())
             else:
                 lease.backoff.reset()
         work.settle(outcome)
@@ -228,7 +249,7 @@ class Leases:
     def _renew(self, lease: ManagedLease) -> Account | None:
         """Returns None if the account has to be replaced."""
         account, call = lease.current(self._settings.clock.now()), _LeaseCall(0, self._before_request)
-        if not account or not account.extendable or account.token is not self._session.current:
+        if not account or not account.extendable or self._is_orphan(account):
             return None
         try:
             term = self._transport.send(_messages.renew_lease(account.id, lease.ttl), call, self._session)
@@ -246,11 +267,16 @@ class Leases:
         if lease.closed:
             raise ConfigurationError("the lease is closed")
         issued = issue(self._transport, self._session, lease.request, call)
-        account = Account(issued.id, Credentials(issued.secret), call.token)
+        ttl = issued.term.ttl
+        token_ttl = call.token.ttl if call.token else None
+        account = Account(issued.id, Credentials(issued.secret, min(ttl, token_ttl or ttl)), call.token, ttl)
         with self._lock:
             if not lease.closed:
                 now = self._settings.clock.now()
-                lease.accounts = [*(each for each in lease.accounts if each.is_valid(now)), account]
+                lease.accounts = [
+                    *(each for each in lease.accounts if each.is_valid(now) and not each.has_expired_token(now)),
+                    account,
+                ]
                 self._schedule(lease, account, call.sent, issued.term)
                 if account.id in self._revoked_ids:
                     account.revoked, lease.due = True, AT_ONCE
@@ -260,4 +286,6 @@ class Leases:
 
     def _schedule(self, lease: ManagedLease, account: Account, sent: Moment, term: LeaseTerm) -> None:
         account.expires, account.extendable = sent.plus(term.ttl), term.extendable
-        lease.due = sent.plus(max(term.ttl * 2 / 3, _INTERVAL_SECONDS_MIN))
+        # The last term can be short, and connections need time to leave the account.
+        margin = (term.ttl if term.extendable else account.ttl) / 3
+        lease.due = sent.plus(max(term.ttl - margin, _INTERVAL_SECONDS_MIN))

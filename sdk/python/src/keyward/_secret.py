@@ -7,6 +7,8 @@ from ._errors import ConfigurationError
 
 T = TypeVar("T")
 
+_CONNECTION_LIFETIME_SECONDS_MAX = 30
+
 
 class Opaque:
     """An object that cannot be pickled, and that is its own copy."""
@@ -101,12 +103,22 @@ def is_same_version(whole: Secret, part: Secret) -> bool:
 class Credentials(Opaque):
     """The user name and password of one account. It unpacks as `username, password`."""
 
-    __slots__ = ("_secret",)
+    __slots__ = ("_secret", "_term")
 
-    def __init__(self, secret: Secret) -> None:
+    def __init__(self, secret: Secret, term: int | None = None) -> None:
         if not {"username", "password"}.issubset(secret.keys()):
             raise ConfigurationError(f"{secret.uri} needs the keys username and password, and has {secret.keys()}")
         self._secret = secret
+        period = secret._fields.reveal().get("rotation_period", "")
+        self._term = int(period) if period.isdecimal() else term
+
+    @property
+    def connection_lifetime(self) -> int:
+        """The seconds after which a pool must close a connection, so that it leaves an account before that ends."""
+        if self._term is None:
+            return _CONNECTION_LIFETIME_SECONDS_MAX
+        # An account is replaced with a third of its term left. Half of that remains for a query that is running.
+        return min(max(self._term // 6, 1), _CONNECTION_LIFETIME_SECONDS_MAX)
 
     @property
     def username(self) -> str:

@@ -160,6 +160,11 @@ impl Entry {
         self.value = None;
     }
 
+    pub(super) fn stop_caching(&mut self) {
+        self.value = None;
+        self.refresh = None;
+    }
+
     pub(super) fn reject_earlier_requests(&mut self) {
         self.purged = Instant::now();
     }

@@ -81,10 +81,14 @@ pub(super) async fn update_role(
                 rows::put_role(draft, mount.id, &role, before.as_ref())?;
                 let policies = before.as_ref().map(|before| before.token.policies.as_slice()).unwrap_or_default();
                 membership::gate_policies(context, draft, &format!("role/{name}"), policies, &role.token.policies)?;
+                let has_policies = membership::gives_policies(mount, policies);
+
                 // Under a new role id, the holder of a secret id gets a new entity.
                 let is_renamed = before.as_ref().is_some_and(|before| before.role_id != role.role_id);
                 if is_renamed || (!role.bind_secret_id && before.is_none_or(|before| before.bind_secret_id)) {
                     let target = Target::Account { mount: mount.id, alias: role.role_id };
+                    let action = if is_renamed { "set the role id of" } else { "allow logins without a secret id as" };
+                    membership::logins::gate_credential(context, &administrator, draft, &target, has_policies, action)?;
                     administrator.note(
                         draft,
                         target,

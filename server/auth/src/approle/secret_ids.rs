@@ -17,6 +17,8 @@ use super::role::Role;
 use super::roles::find;
 use super::rows::{self, Key};
 use super::secret_id::SecretId;
+use crate::membership::gives_policies;
+use crate::membership::logins::gate_credential;
 
 /// Creates a random secret ID.
 pub(super) async fn create(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
@@ -59,6 +61,8 @@ async fn issue(
             }
             rows::put_secret_id(draft, mount.id, role.id, &key, &secret)?;
             let target = Target::Account { mount: mount.id, alias: role.role_id };
+            let has_policies = gives_policies(mount, &role.token.policies);
+            gate_credential(context, &administrator, draft, &target, has_policies, "get a secret id of")?;
             administrator.note(
                 draft,
                 target,

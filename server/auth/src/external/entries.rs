@@ -177,6 +177,16 @@ async fn write<T: Entry>(context: &Context<'_>, name: &str) -> Result<ApiRespons
             check_room(draft, &entry)?;
         }
         membership::gate_grants(context, draft, &old_grants, &entry.settings.grants())?;
+
+        let has_other_keys = current.is_some() && entry.settings.location() != location;
+        if has_other_keys && membership::logins::holds_logins(context, &administrator, draft)? {
+            let mut gains = membership::Gains::default();
+            gains.add(format!("change the keys that `{}` trusts", context.request.path));
+            gains.show_parameters(context, &["jwks_url", "bundle_url"])?;
+            gains.bind(&body);
+            gains.gate(context, draft)?;
+        }
+
         draft.put(Table::Tenants, &key, Columns::default(), &body)?;
         let target = Target::Mount(Ids::of_issuer(draft.keyring(), &entry.settings.issuer(name)));
         administrator.note(draft, target, format_args!("changed `{}`", context.request.path))

@@ -19,6 +19,7 @@ use serde_json::json;
 use super::config::{Config, Method};
 use super::factors::{Factor, Factors};
 use super::{notify, own, totp};
+use crate::membership::logins::gate_credential;
 
 const FIELDS: &[Field] = &[Field::text("method_id"), Field::text("entity_id")];
 
@@ -38,7 +39,7 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
         name: "identity.mfa.totp.admin-generate",
         pattern: "mfa/method/totp/admin-generate",
         credential: Some(&credential::SECOND_FACTOR),
-        effect: Effect::Widens(Safeguard::Policy),
+        effect: Effect::Widens(Safeguard::Membership),
         verb: "enrol",
         fields: FIELDS,
         handler: Handler::Async(|context, _| Box::pin(generate(context, Owner::Named))),
@@ -47,7 +48,7 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "identity.mfa.totp.admin-destroy",
         pattern: "mfa/method/totp/admin-destroy",
-        effect: Effect::Widens(Safeguard::Policy),
+        effect: Effect::Widens(Safeguard::Membership),
         verb: "remove",
         fields: FIELDS,
         handler: Handler::Async(|context, _| Box::pin(destroy(context))),
@@ -98,15 +99,14 @@ async fn generate(context: &Context<'_>, owner: Owner) -> Result<ApiResponse, Re
         if owner == Owner::Caller {
             own::check_may_change(token, &factors, draft.wall_time())?;
         }
+        let target = Target::Entity(entity.id);
+        gate_credential(context, &administrator, draft, &target, true, "generate a second factor for")?;
+
         let key = method.generate_key(draft.entropy());
         let url = key.url(&method.issuer, &entity.id.to_uuid());
         factors.activate(Factor { method: method.id, key, created: draft.now() })?;
         factors.put(draft, entity.id)?;
-        administrator.note(
-            draft,
-            Target::Entity(entity.id),
-            format_args!("generated a second factor for `{}`", entity.name),
-        )?;
+        administrator.note(draft, target, format_args!("generated a second factor for `{}`", entity.name))?;
         report(context, draft, &entity, method, Notification::new("mfa.enrolled", "A second factor was generated"))?;
         Ok((method.clone(), Some(url), other_keys(&config, &factors, method.id)))
     });
@@ -132,11 +132,9 @@ async fn destroy(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
         crate::identity::audit::entity(context, draft, &entity)?;
         let factors = Factors::get(draft, &config, entity.id)?;
         if factors.has(method.id) || factors.has_external {
-            administrator.note(
-                draft,
-                Target::Entity(entity.id),
-                format_args!("removed a second factor of `{}`", entity.name),
-            )?;
+            let target = Target::Entity(entity.id);
+            gate_credential(context, &administrator, draft, &target, true, "remove the second factor of")?;
+            administrator.note(draft, target, format_args!("removed a second factor of `{}`", entity.name))?;
             report(context, draft, &entity, method, Notification::new("mfa.removed", "A second factor was reset"))?;
         } else {
             context.update_audit(|audit| audit.kind = EventKind::SysRead);

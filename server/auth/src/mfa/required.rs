@@ -68,6 +68,12 @@ pub(super) fn is_asked(
     Ok(!aliases.is_empty())
 }
 
+/// Whether a person's logins need a code of their own app, whatever their groups and the enforcements are.
+pub(crate) fn has_enrolled(draft: &mut Draft<'_>, entity: Id) -> Result<bool, Refusal> {
+    let config = Config::get(draft)?;
+    Ok(Factors::get(draft, &config, entity)?.is_asked)
+}
+
 /// Whether logins are to ask for a factor that `entity` enrols now. Other entities keep Vault's behaviour.
 pub(super) fn follows_enrolment(draft: &mut Draft<'_>, entity: &Entity) -> Result<bool, Refusal> {
     let was_added = entity.metadata.get(KIND_KEY).is_some_and(|kind| kind == Kind::Person.name());

@@ -199,7 +199,10 @@ pub(super) async fn create(context: &Context<'_>, parentage: Parentage<'_>) -> R
             }
             let parent_key: &[u8] = if orphan { b"" } else { &session.key };
             let text = match kind {
-                TokenKind::Batch => batch::issue(draft, &mut fresh, parent_key)?,
+                TokenKind::Batch => {
+                    context.worker.note_lifts(&mut fresh)?;
+                    batch::issue(draft, &mut fresh, parent_key)?
+                }
                 TokenKind::Service | TokenKind::Wrapping => request.store(draft, &mut fresh, parent_key)?,
             };
             Ok((fresh, text, warning, inherits))

@@ -4,18 +4,14 @@ use std::sync::Arc;
 
 use keyward_api::deadlines::{SHORT_LIFE_S, warning_s};
 use keyward_core::error::Refusal;
+use keyward_core::identity::token::walk::TokenWalk;
 use keyward_core::identity::token::{self, Session, Token, TokenKind, ttl};
 use keyward_core::rows::{Applied, Rows as _};
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::Mount;
 use keyward_model::{Id, Table, Timestamp};
-use keyward_state::draft::open;
-use keyward_state::error::storage;
 
 use super::renew;
-
-/// The rows that are read before other requests of the thread get a turn.
-const PAGE_ROWS: usize = 128;
 
 /// The valid tokens that are due, each with its end. It checks no right.
 ///
@@ -24,24 +20,22 @@ const PAGE_ROWS: usize = 128;
 pub async fn due(worker: &Worker) -> Result<Vec<(Arc<Session>, Timestamp)>, Refusal> {
     let Some(store) = worker.tables()?.mounts.get("auth/token/").cloned() else { return Ok(Vec::new()) };
     let mut found = Vec::new();
-    let mut after: Option<Vec<u8>> = None;
 
-    loop {
-        let rows = worker.reader().scan(Table::Tokens, after.as_deref(), PAGE_ROWS).map_err(storage)?;
-        let Some(last) = rows.last() else { return Ok(found) };
-        after = Some(last.key.clone());
-
+    let mut tokens = TokenWalk::new(worker);
+    while let Some(row) = tokens.next_row().await? {
         // The group of a login's token is the id of its auth method.
-        for row in rows.iter().filter(|row| row.due.is_some() && row.group.len() != size_of::<Id>()) {
-            let token = token::decode(&open(&*worker.app.barrier.keyring()?, Table::Tokens, row)?)?;
-            if let Some(end) = due_end(worker, &store, &token, &row.group)?
-                && let Some(session) = worker.session_by_accessor(&token.accessor)?
-            {
-                found.push((session, end));
-            }
+        if row.due.is_none() || row.group.len() == size_of::<Id>() {
+            continue;
         }
-        tokio::task::yield_now().await;
+
+        let token = tokens.open(&row)?;
+        if let Some(end) = due_end(worker, &store, &token, &row.group)?
+            && let Some(session) = worker.session_by_accessor(&token.accessor)?
+        {
+            found.push((session, end));
+        }
     }
+    Ok(found)
 }
 
 fn due_end(worker: &Worker, store: &Mount, token: &Token, parent: &[u8]) -> Result<Option<Timestamp>, Refusal> {

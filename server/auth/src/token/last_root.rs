@@ -1,19 +1,14 @@
 //! Opt-in protection against revoking the last root token.
 
 use keyward_core::error::Refusal;
-use keyward_core::identity::token;
+use keyward_core::identity::token::walk::TokenWalk;
 use keyward_core::pipeline::context::Context;
-use keyward_model::Table;
-use keyward_state::draft::open;
-use keyward_state::error::storage;
 
 use crate::token::revoke::RevokeScope;
 
 /// Keyward-specific header: if `true`, revoking the last root token fails. Vault clients do not send it and are
 /// unaffected.
 pub const SPARE_LAST_ROOT_HEADER: &str = "x-keyward-spare-last-root";
-/// Number of rows read per page.
-const PAGE_ROWS: usize = 1024;
 
 /// Rejects revocation of the last valid token with the `root` policy, if the caller sent the header.
 ///
@@ -25,25 +20,20 @@ pub(super) async fn check_not_last(context: &Context<'_>, key: &[u8; 32], scope:
     if !is_requested || !worker.session_by_key(key)?.is_some_and(|session| session.token.is_root()) {
         return Ok(());
     }
-    let keys = context.keys()?;
-    let (mut children, mut after) = (0_usize, None::<Vec<u8>>);
-    loop {
-        let rows = context.reader().scan(Table::Tokens, after.as_deref(), PAGE_ROWS).map_err(storage)?;
-        let Some(last) = rows.last() else { break };
-        after = Some(last.key.clone());
-        for row in rows.iter().filter(|row| row.key != key) {
-            let opened = open(&keys, Table::Tokens, row)?;
-            children += usize::from(opened.group == key);
-            let other = token::decode(&opened)?;
-            // With scopes, a root token cannot administer the server.
-            let survives =
-                other.is_root() && other.scopes.is_none() && survives_revocation(context, &row.key, key, scope)?;
-            if survives {
-                return Ok(());
-            }
+
+    let mut children = 0_usize;
+    let mut tokens = TokenWalk::new(worker);
+    while let Some(row) = tokens.next_row().await? {
+        let other = tokens.open(&row)?;
+        children += usize::from(row.group == key);
+
+        // With scopes, a root token cannot administer the server.
+        let is_another_root = row.key != key && other.is_root() && other.scopes.is_none();
+        if is_another_root && survives_revocation(context, &row.key, key, scope)? {
+            return Ok(());
         }
-        tokio::task::yield_now().await;
     }
+
     let children_note = match (scope, children) {
         (RevokeScope::TokenOnly, _) | (_, 0) => String::new(),
         (_, 1) => "; its child token would also be revoked".to_owned(),

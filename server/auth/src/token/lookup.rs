@@ -1,24 +1,21 @@
 //! Token lookup.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use keyward_core::error::Refusal;
 use keyward_core::identity::sender::Binding;
 use keyward_core::identity::token;
 use keyward_core::identity::token::Token;
+use keyward_core::identity::token::walk::TokenWalk;
 use keyward_core::pipeline::context::Context;
 use keyward_model::event::EventKind;
-use keyward_model::{Id, Table, Timestamp};
-use keyward_state::draft::open;
-use keyward_state::error::storage;
+use keyward_model::{Id, Timestamp};
 use keyward_wire::response::ApiResponse;
 use serde_json::{Map, Value, json};
 
 use super::{by_accessor, token_parameter};
 use crate::namespace;
-
-/// Number of rows read per page when listing accessors.
-const PAGE_ROWS: usize = 1024;
 
 /// Looks up the token in the parameters, or the caller's own if none is given.
 pub(super) fn lookup(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
@@ -48,24 +45,19 @@ pub(super) fn lookup_accessor(context: &Context<'_>) -> Result<ApiResponse, Refu
 }
 
 /// The accessors of all tokens, in order.
-pub(super) fn accessors(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+pub(super) async fn accessors(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     context.update_audit(|audit| audit.set(EventKind::Listed, "list", "token"));
-    let keys = context.keys()?;
     let now = context.worker.app.barrier.effective_now();
-    let mut accessors = Vec::new();
-    let mut after: Option<Vec<u8>> = None;
-    loop {
-        let rows = context.reader().scan(Table::Tokens, after.as_deref(), PAGE_ROWS).map_err(storage)?;
-        let Some(last) = rows.last() else { break };
-        after = Some(last.key.clone());
-        for row in rows {
-            let token = token::decode(&open(&keys, Table::Tokens, &row)?)?;
-            if !token.is_expired(now) && token.uses >= 0 {
-                accessors.push(token.accessor);
-            }
+
+    // Sorting at the end would hold up other requests.
+    let mut accessors = BTreeSet::new();
+    let mut tokens = TokenWalk::new(context.worker);
+    while let Some(token) = tokens.next_token().await? {
+        if !token.is_expired(now) && token.uses >= 0 {
+            accessors.insert(token.accessor);
         }
     }
-    accessors.sort_unstable();
+
     if accessors.is_empty() {
         return Err(Refusal::Absent);
     }

@@ -6,9 +6,15 @@ use keyward_core::rows::{ALL, folder};
 use keyward_crypto::PasswordHash;
 use keyward_model::{Id, Table};
 use keyward_state::Draft;
+use sha2::{Digest as _, Sha256};
 
 use super::user::{self, User};
 use crate::mfa;
+
+pub(crate) fn password_digest(draft: &mut Draft<'_>, mount: Id, name: &str) -> Result<Option<String>, Refusal> {
+    let user = user::get(draft, mount, name)?.filter(|user| !user.is_closed());
+    Ok(user.map(|user| hex::encode(Sha256::digest(user.password_fingerprint()))))
+}
 
 /// Takes a user's password away, and ends the sessions, each of which could set a new one.
 pub(crate) fn end_password(draft: &mut Draft<'_>, mount: Id, name: &str) -> Result<User, Refusal> {

@@ -30,6 +30,8 @@ use serde::{Deserialize, Serialize};
 use super::ENGINE;
 use super::account::end_password;
 use super::user::{self, User};
+use crate::membership::logins::gate_credential;
+use crate::{membership, mfa};
 
 /// The lifetime of an invitation. It is shorter than that of the note which keeps inviter and user from approving each
 /// other.
@@ -43,6 +45,12 @@ pub(super) struct Invitation {
     expires: Timestamp,
     /// The entity that issued it.
     inviter: Option<Id>,
+}
+
+impl Invitation {
+    pub(super) fn is_from(&self, caller: Option<Id>) -> bool {
+        caller.is_some() && self.inviter == caller
+    }
 }
 
 /// Issues the invitation of a user. It checks no right: the caller must just have set that user's password.
@@ -93,7 +101,7 @@ pub async fn replace_own(context: &Context<'_>, mount: &Mount, name: &str, entit
     let caller = context.session()?.token.entity;
     let find = |draft: &mut Draft<'_>| {
         let user = user::get(draft, mount.id, name)?.ok_or(Refusal::Absent)?;
-        if caller.is_some() && user.invitation.as_ref().is_some_and(|it| it.inviter == caller && it.entity == entity) {
+        if user.invitation.as_ref().is_some_and(|it| it.is_from(caller) && it.entity == entity) {
             return Ok(user);
         }
         Err(Refusal::Forbidden("you can replace only your own invitations: ask an administrator".into()))
@@ -106,7 +114,30 @@ pub async fn replace_own(context: &Context<'_>, mount: &Mount, name: &str, entit
 /// # Errors
 /// The user is gone, or the write fails.
 pub async fn reset(context: &Context<'_>, mount: &Mount, name: &str, entity: Id) -> Result<Hidden, Refusal> {
-    issue_for(context, mount, name, entity, |draft| end_password(draft, mount.id, name)).await
+    let administrator = Administrator::of(context)?;
+    let end = |draft: &mut Draft<'_>| {
+        let user = end_password(draft, mount.id, name)?;
+        if opens_account(context, draft, mount, &user, entity)? {
+            let target = Target::Entity(entity);
+            let has_policies = membership::gives_policies(mount, &user.token.policies);
+            gate_credential(context, &administrator, draft, &target, has_policies, "reset the password of")?;
+        }
+        Ok(user)
+    };
+    issue_for(context, mount, name, entity, end).await
+}
+
+/// Whether an inviter could use a user's rights. Not while a login needs a second factor whose removal needs an
+/// approval. The user's own policies would also apply to another entity, which has no such factor.
+fn opens_account(
+    context: &Context<'_>,
+    draft: &mut Draft<'_>,
+    mount: &Mount,
+    user: &User,
+    entity: Id,
+) -> Result<bool, Refusal> {
+    let is_protected = membership::is_guarded(context, draft)? && mfa::has_enrolled(draft, entity)?;
+    Ok(!is_protected || membership::gives_policies(mount, &user.token.policies))
 }
 
 async fn issue_for(
@@ -124,8 +155,11 @@ async fn issue_for(
     let decide = |draft: &mut Draft<'_>| {
         mounts::ensure_unchanged(draft, mount)?;
         let mut user = invitee(draft)?;
-        let target = Target::Account { mount: mount.id, alias: name.to_owned() };
-        administrator.note(draft, target, format_args!("invited `{name}` at `{}`", mount.path))?;
+        if opens_account(context, draft, mount, &user, entity)? {
+            let target = Target::Account { mount: mount.id, alias: name.to_owned() };
+            administrator.note(draft, target, format_args!("invited `{name}` at `{}`", mount.path))?;
+        }
+
         let now = draft.now();
         let expires = now.rounded_to_second().plus_seconds(USER_INVITATION_TTL_S);
         let stored = Token {

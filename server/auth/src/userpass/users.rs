@@ -18,6 +18,7 @@ use keyward_wire::response::ApiResponse;
 use serde_json::Value;
 
 use super::user::{self, User};
+use crate::membership::logins::gate_credential;
 use crate::{membership, mfa};
 
 pub(super) const PASSWORD: &[Field] =
@@ -150,6 +151,16 @@ fn note_password(
     let (mount, action) = (context.mount()?, if is_new { "created the user" } else { "set the password of" });
     mfa::end_logins(draft, mount.id, name)?;
     let target = Target::Account { mount: mount.id, alias: name.to_owned() };
+
+    // An inviter could have used the open invitation just as well.
+    let known = user::get(draft, mount.id, name)?;
+    let caller = context.session()?.token.entity;
+    let invitation = known.as_ref().and_then(|user| user.invitation.as_ref());
+    if !invitation.is_some_and(|invitation| invitation.is_from(caller)) {
+        let has_policies = known.is_some_and(|user| membership::gives_policies(mount, &user.token.policies));
+        gate_credential(context, administrator, draft, &target, has_policies, "set the password of")?;
+    }
+
     administrator.note(draft, target, format_args!("{action} `{name}` at `{}`", mount.path))
 }
 

@@ -2,9 +2,11 @@
 
 use askama::Template;
 use keyward_api::Hidden;
-use keyward_api::incidents::{self as api, Incident, Item, ItemState, Kind, Open, SecretState, Step, Verdict};
+use keyward_api::incidents::{self as api, Incident, Item, ItemState, Kind, Open, Step, Verdict};
 use serde_json::json;
 
+use super::manage::members::{public_connection, show_login};
+use super::manage::receipt::Receipt;
 use crate::call::{Call, Failure};
 use crate::context::Context;
 use crate::reply::{Outcome, Page, Reply};
@@ -60,7 +62,7 @@ async fn page(context: &Context) -> Outcome {
     }
     let incident: Incident = context.data(Call::get(PATH).segment(id)).await?;
     let noun = if incident.summary.kind == Kind::Offboarding { "Offboarding" } else { "Incident" };
-    let page = Page::new(format!("{noun}: {}", incident.summary.target), &Detail::new(incident, Vec::new()))?;
+    let page = Page::new(format!("{noun}: {}", incident.summary.name()), &Detail::new(incident, Vec::new()))?;
     Ok(page.below("Incidents", Link::to("incidents")).command(Command::new("incident status").arg(id)).reply())
 }
 
@@ -86,8 +88,16 @@ async fn step(context: &Context) -> Outcome {
         items: context.params("item").into_iter().map(str::to_owned).collect(),
         successor: text(context, "successor").filter(|_| name == "keep"),
     };
-    context.send(Call::post(PATH).segment(context.param("id")).path(name).body(json!(body))).await?;
-    Ok(Reply::done(Link::to("incident").with("id", context.param("id")), ""))
+    let incident: Incident =
+        context.data(Call::post(PATH).segment(context.param("id")).path(name).body(json!(body))).await?;
+    let page = Link::to("incident").with("id", context.param("id"));
+    if name != "lift" {
+        return Ok(Reply::done(page, ""));
+    }
+
+    let mut receipt = Receipt::new("The block is lifted.".into(), page);
+    receipt.warnings = incident.warnings;
+    show_login(receipt, *incident.login.unwrap_or_default(), &public_connection(context).await)
 }
 
 fn request(context: &Context) -> Open {
@@ -118,15 +128,17 @@ fn text(context: &Context, name: &str) -> Option<String> {
 
 impl<'a> Detail<'a> {
     fn new(mut incident: Incident, fields: Vec<(&'static str, &'a str)>) -> Self {
-        let is_cut = incident.items.len().max(incident.secrets.len()).max(incident.changes.len()) > ROWS_MAX;
+        incident.secrets = incident.other_secrets().into_iter().cloned().collect();
+        let lengths =
+            [incident.items.len(), incident.secrets.len(), incident.credentials.len(), incident.changes.len()];
+        let is_cut = lengths.iter().any(|length| *length > ROWS_MAX);
+
         let (exposed, ended): (Vec<_>, Vec<_>) = incident.items.drain(..).partition(Item::is_exposed);
         incident.items = exposed.into_iter().chain(ended).take(ROWS_MAX).collect();
         incident.secrets.truncate(ROWS_MAX);
         incident.changes.sort_by_cached_key(|change| !incident.unreviewed.contains(&change.record_id));
         incident.changes.truncate(ROWS_MAX);
-        let owned = incident.secrets.iter().filter(|secret| secret.state == SecretState::NeedsOwner);
-        let mut undecided: Vec<_> = owned.map(|secret| secret.path.clone()).collect();
-        undecided.dedup();
+        let undecided = incident.next.iter().flat_map(|next| next.body.secrets.clone()).collect();
         Self { incident, fields, is_cut, undecided }
     }
 
@@ -148,8 +160,23 @@ impl<'a> Detail<'a> {
         self.incident.changes.iter().filter(|change| self.incident.unreviewed.contains(&change.record_id)).collect()
     }
 
-    fn can_retry(&self) -> bool {
-        !self.incident.gaps.is_empty() || self.incident.items.iter().any(|item| item.state == ItemState::Refused)
+    fn credentials(&self) -> impl Iterator<Item = (&api::Variable, &[api::Variable])> {
+        self.incident.credentials.iter().take(ROWS_MAX).filter_map(|it| it.variables.split_first())
+    }
+
+    /// Whether the form of a step belongs in the part with the next step, or else in that with the others.
+    fn shows(&self, step: &str, part: &str) -> bool {
+        let next = match self.incident.next_step() {
+            _ if self.incident.summary.closed_at.is_some() => "lift",
+            ("close", _) if !self.is_clean() => "",
+            ("status", _) => "retry",
+            (next, _) => next,
+        };
+        (step == next) == (part == "next")
+    }
+
+    fn work(&self) -> &'static str {
+        self.incident.next_step().1
     }
 
     fn is_clean(&self) -> bool {

@@ -4,15 +4,18 @@ use std::cell::Cell;
 use std::sync::{Arc, OnceLock};
 
 use keyward_cedar::Sender;
-use keyward_model::{Table, Timestamp};
+use keyward_model::{Id, Table, Timestamp};
 use keyward_policy::{Acl, AclRequest, DecidingRule, KeysFilter, Operation, Parameters, Subject, Verdict};
 use serde_json::{Map, Value};
+use sha2::{Digest, Sha256};
 
 use crate::audit::denial::Outcome;
 use crate::authorization::decision::RuleEvaluator;
 use crate::error::Refusal;
 use crate::identity::scopes::{Scope, Scopes};
-use crate::identity::token::{CompiledAcl, Session};
+use crate::identity::subjects::identity::Identity;
+use crate::identity::token::cache::TokenCache;
+use crate::identity::token::{CompiledAcl, Session, Token};
 use crate::request::Request;
 use crate::request::access::AccessRequest;
 use crate::runtime::worker::Worker;
@@ -64,8 +67,40 @@ impl Worker {
         if let Some(compiled) = session.compiled.load_full().filter(is_fresh) {
             return Rights::new(compiled, self, session, tables);
         }
+
+        let mut creators = session.token.restricted_by.iter();
+        let subjects = creators.any(|creator| creator.other_entity(&session.token).is_some()).then(generation);
+
+        let shared = &self.app.state::<TokenCache>().acls;
+        let key = sharing_key(&session.token);
+        let equal = key.and_then(|key| shared.get(&key).0?.upgrade()).filter(is_fresh);
+        let acl = match equal {
+            Some(equal) => Arc::clone(&equal.acl),
+            None => Arc::new(self.compile_acl(session, identity.as_deref(), &tables, now)?),
+        };
+
+        let policies = tables.policies_generation;
+        let mounts = tables.mounts_generation;
+        let scopes = self.enforced_scopes(&session.token);
+        let compiled =
+            Arc::new(CompiledAcl { acl, policies, mounts, identity, subjects, scopes, principal: OnceLock::new() });
+        if let Some(key) = key {
+            shared.put(key, Arc::new(Arc::downgrade(&compiled)), shared.generation());
+        }
+
+        session.compiled.store(Some(Arc::clone(&compiled)));
+        Rights::new(compiled, self, session, tables)
+    }
+
+    fn compile_acl(
+        &self,
+        session: &Session,
+        identity: Option<&Identity>,
+        tables: &Tables,
+        now: Timestamp,
+    ) -> Result<Acl, Refusal> {
         let no_entity = Subject::default();
-        let (token_policies, identity_policies, subject) = match identity.as_deref() {
+        let (token_policies, identity_policies, subject) = match identity {
             None => (session.token.policies.as_slice(), &[][..], &no_entity),
             Some(identity) if identity.enabled => {
                 (session.token.policies.as_slice(), identity.policies.as_slice(), &identity.subject)
@@ -73,19 +108,26 @@ impl Worker {
             // A disabled entity has no rights, not even those of its token.
             Some(_) => (&[][..], &[][..], &no_entity),
         };
+
         let names: Vec<&str> = token_policies.iter().chain(identity_policies).map(String::as_str).collect();
         let mut acl = policies::compile(&tables.policies, &names, subject, now);
-        let mut creators = session.token.restricted_by.iter();
-        let subjects = creators.any(|creator| creator.other_entity(&session.token).is_some()).then(generation);
-        self.inherit_denials(session, &mut acl, &names, subject, &tables, now)?;
-        let policies = tables.policies_generation;
-        let mounts = tables.mounts_generation;
-        let scopes = self.enforced_scopes(&session.token);
-        let compiled =
-            Arc::new(CompiledAcl { acl, policies, mounts, identity, subjects, scopes, principal: OnceLock::new() });
-        session.compiled.store(Some(Arc::clone(&compiled)));
-        Rights::new(compiled, self, session, tables)
+        self.inherit_denials(session, &mut acl, &names, subject, tables, now)?;
+        Ok(acl)
     }
+}
+
+/// Tokens with the same key and the same identity have the same ACL. One that inherits denials has no key.
+fn sharing_key(token: &Token) -> Option<[u8; 32]> {
+    if !token.restricted_by.is_empty() {
+        return None;
+    }
+
+    let mut hash = Sha256::new_with_prefix(token.entity.unwrap_or(Id::ZERO).0);
+    for name in &token.policies {
+        hash.update(name.len().to_be_bytes());
+        hash.update(name);
+    }
+    Some(hash.finalize().into())
 }
 
 impl<'a> Rights<'a> {

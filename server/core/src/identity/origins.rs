@@ -3,6 +3,7 @@
 //! Whatever a caller makes stores the caller's origins, so a [block](crate::tables::blocks) also finds an orphan whose
 //! creator is gone. The ids are not keyed, and belong only in encrypted bodies.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -18,6 +19,8 @@ use crate::tables::mounts::MountTable;
 
 /// The most origins that are passed on. A longer chain keeps its oldest and its newest half.
 const LINEAGE_MAX: usize = 32;
+/// The entry of a batch token's metadata that names the lifts which came before it.
+const LIFTS_KEY: &str = "after_lifts";
 
 /// The id of the token or secret id with this accessor.
 pub fn of_accessor(accessor: &str) -> Id {
@@ -135,6 +138,29 @@ impl Worker {
         Ok(self.tables()?.blocks.as_ref().is_some_and(|blocks| blocks.cover(origins, issued)))
     }
 
+    /// Notes in a new batch token that it comes after the lifts of its principal's blocks.
+    ///
+    /// # Errors
+    /// Sealed, or a row cannot be read.
+    pub fn note_lifts(&self, token: &mut Token) -> Result<(), Refusal> {
+        let lifts = self.lifts(token)?;
+        if !lifts.is_empty() {
+            token.meta.get_or_insert_default().insert(LIFTS_KEY.into(), Vec::from_iter(lifts).join(","));
+        }
+        Ok(())
+    }
+
+    fn lifts(&self, token: &Token) -> Result<BTreeSet<String>, Refusal> {
+        let tables = self.tables()?;
+        Ok(tables.blocks.as_ref().map(|blocks| blocks.lifts(&of_token(&tables.mounts, token))).unwrap_or_default())
+    }
+
+    fn precedes_a_lift(&self, token: &Token) -> Result<bool, Refusal> {
+        let noted = token.meta.as_ref().and_then(|meta| meta.get(LIFTS_KEY)).map_or("", String::as_str);
+        let is_batch = token.kind == TokenKind::Batch && token.external.is_none();
+        Ok(is_batch && self.lifts(token)?.iter().any(|lift| !noted.contains(lift.as_str())))
+    }
+
     /// Whether a block ends a token that has no session.
     pub(crate) fn blocks_token(&self, token: &Token) -> Result<bool, Refusal> {
         let tables = self.tables()?;
@@ -158,8 +184,9 @@ impl Worker {
             // The result is not kept, since this tenant's generation does not follow the operator's blocks.
             return self.for_default().blocks(&session.token.lineage, session.token.created);
         }
-        let is_blocked =
-            self.tables()?.blocks.is_some() && self.blocks(&self.origins(session)?, session.token.created)?;
+        let is_blocked = self.tables()?.blocks.is_some()
+            && (self.blocks(&self.origins(session)?, session.token.created)?
+                || self.precedes_a_lift(&session.token)?);
         if !is_blocked {
             session.unblocked.store(generation, Ordering::Relaxed);
         }

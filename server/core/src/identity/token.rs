@@ -12,6 +12,7 @@ pub mod credential;
 pub mod imported;
 
 pub mod reaper;
+pub mod walk;
 
 mod revoke;
 
@@ -552,7 +553,7 @@ pub fn put_root_token(draft: &mut Draft<'_>, text: &Secret<String>, has_lease: b
 /// The compiled policies of a token, with their inputs.
 #[derive(Debug)]
 pub struct CompiledAcl {
-    pub(crate) acl: Acl,
+    pub(crate) acl: Arc<Acl>,
     /// The generation of the policies.
     pub(crate) policies: u64,
     /// The generation of the mounts, from which some rules are derived.

@@ -1,4 +1,4 @@
-//! Resolves the name of a person, machine or group, for every feature that takes one. It checks no rights.
+//! Resolves the name of a person, machine, group or token, for every feature that takes one. It checks no rights.
 //!
 //! | text | meaning |
 //! |---|---|
@@ -6,6 +6,7 @@
 //! | `user:ann`, `machine:web` | a user, alias or role; failing those, an entity |
 //! | `corp user ann`, `approle role web`, `ann (corp)`, `user:corp/ann` | a login at one auth method |
 //! | `entity:ann`, `group:ops`, `id:UUID` | only that |
+//! | `ACCESSOR`, `token:ACCESSOR`, `accessor:ACCESSOR` | a token, for [`token`] |
 //!
 //! Every function fails if the server is sealed, or a row cannot be read.
 
@@ -23,6 +24,7 @@ pub use self::party::{KIND_KEY, Login, Party, display_name};
 use crate::error::Refusal;
 use crate::identity::subjects::records::AliasName;
 use crate::identity::subjects::rows;
+use crate::identity::token::Session;
 use crate::pipeline::endpoint::Engine;
 use crate::pipeline::login::{Accounts, is_valid_name};
 use crate::pipeline::subject::auth_mount_name;
@@ -107,6 +109,21 @@ pub fn find_with_former(worker: &Worker, text: &str) -> Result<Vec<Party>, Refus
     Ok(found)
 }
 
+/// The valid token that a text means.
+pub fn token(worker: &Worker, text: &str) -> Result<Option<Arc<Session>>, Refusal> {
+    worker.session_by_accessor(accessor(text))
+}
+
+/// The accessor in any name of a token, also of one that has ended.
+pub fn accessor(text: &str) -> &str {
+    stated_accessor(text).unwrap_or(text)
+}
+
+/// The accessor in a text whose prefix says that it names a token.
+pub fn stated_accessor(text: &str) -> Option<&str> {
+    text.strip_prefix("token:").or_else(|| text.strip_prefix("accessor:")).filter(|accessor| !accessor.is_empty())
+}
+
 /// The entity or group with an id, or the entity that it was merged into.
 pub fn of_id(worker: &Worker, id: Id) -> Result<Option<Party>, Refusal> {
     let mut state = Applied::of(worker)?;
@@ -155,6 +172,27 @@ pub fn require_no_unbound_rule(worker: &Worker, entity: Id, name: &str) -> Resul
         }
     }
     Ok(())
+}
+
+/// Whether a rule gives access to one of these ids, or to a name that is bound to one.
+///
+/// # Errors
+/// The server is sealed.
+pub fn is_permitted_by_rules(worker: &Worker, ids: &[Id]) -> Result<bool, Refusal> {
+    let tables = worker.tables()?;
+    for rules in tables.rules.documents.values().filter_map(|loaded| loaded.rules.as_ref()) {
+        for mention in rules.mentions(tables.rules.tenant.name()) {
+            let id = match &mention.name {
+                Name::Id(id) => Some(id),
+                Name::Caller(kind, name) => rules.bindings().get(&format!("{}:{name}", kind.name())),
+                Name::Group(_) => None,
+            };
+            if !mention.restricts && id.is_some_and(|id| ids.contains(id)) {
+                return Ok(true);
+            }
+        }
+    }
+    Ok(false)
 }
 
 /// The users or roles of an auth method.

@@ -52,9 +52,9 @@ fn resolve_all(context: &Context<'_>, subject: &str) -> Result<Vec<Arc<Session>>
         ("self", "") => vec![Arc::clone(context.session()?)],
         // The policy need not exist: a token can be created with it, and has no rights.
         ("policy", name) if !name.is_empty() => vec![session(token(worker, vec![name.to_lowercase()]))],
-        ("token", accessor) if !accessor.is_empty() => worker.session_by_accessor(accessor)?.into_iter().collect(),
+        _ if names::stated_accessor(subject).is_some() => names::token(worker, subject)?.into_iter().collect(),
         (form, _) => match names::find(worker, subject)?.as_slice() {
-            [] => Vec::new(),
+            [] => names::token(worker, subject)?.into_iter().collect(),
             [party] if form == "entity" => vec![session(entity_token(worker, party.id))],
             [party] => sessions(worker, party)?,
             several => return Err(Refusal::Described(Problem::INVALID_FIELD, names::ambiguity(several).into())),

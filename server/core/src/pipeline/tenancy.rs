@@ -45,6 +45,7 @@ const TENANT_PATHS: &[&str] = &[
     "incidents",
     "internal",
     "invitation",
+    "key-classes",
     "leases",
     "locked-users",
     "machines",

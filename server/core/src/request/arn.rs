@@ -44,7 +44,7 @@ pub fn resolve(tenant: &str, target: &mut Uri, body: Bytes) -> Bytes {
     if let Some(resolved) = in_query(tenant, target) {
         *target = resolved;
     }
-    in_body(tenant, &body).map_or(body, Bytes::from)
+    in_body(&body, ARN_PREFIX, &|arn| uri_of(tenant, arn)).map_or(body, Bytes::from)
 }
 
 fn uri_of(tenant: &str, arn: &str) -> Option<String> {
@@ -65,23 +65,25 @@ fn in_query(tenant: &str, target: &Uri) -> Option<Uri> {
     Uri::from_parts(parts).ok()
 }
 
-/// All other bytes stay, so values keep their spelling and a malformed body is still refused.
-fn in_body(tenant: &str, body: &[u8]) -> Option<String> {
-    let text = str::from_utf8(body).ok().filter(|text| text.contains(ARN_PREFIX))?;
+/// Replaces names in a body that contains `mark`. All other bytes stay, so values keep their spelling and a malformed
+/// body is still refused.
+pub(crate) fn in_body(body: &[u8], mark: &str, uri_of: &dyn Fn(&str) -> Option<String>) -> Option<String> {
+    let text = str::from_utf8(body).ok().filter(|text| text.contains(mark))?;
     serde_json::from_str::<IgnoredAny>(text).ok()?;
     let mut found = Vec::new();
     for path in MEMBERS {
         find(Raw::trusted(text), path, &mut found);
     }
-    found.sort_by_key(|arn| arn.text().as_ptr());
+    found.sort_by_key(|name| name.text().as_ptr());
+
     let mut resolved = String::with_capacity(text.len());
     let mut copied = 0;
-    for arn in found {
-        let Some(uri) = arn.string().and_then(|arn| uri_of(tenant, &arn)) else { continue };
-        let start = arn.text().as_ptr().addr() - text.as_ptr().addr();
+    for name in found {
+        let Some(uri) = name.string().and_then(|name| uri_of(&name)) else { continue };
+        let start = name.text().as_ptr().addr() - text.as_ptr().addr();
         resolved.push_str(text.get(copied..start)?);
         resolved.push_str(&Value::from(uri).to_string());
-        copied = start + arn.text().len();
+        copied = start + name.text().len();
     }
     resolved.push_str(text.get(copied..)?);
     Some(resolved)
@@ -89,7 +91,7 @@ fn in_body(tenant: &str, body: &[u8]) -> Option<String> {
 
 fn find<'a>(value: Raw<'a>, path: &[&str], found: &mut Vec<Raw<'a>>) {
     match (path, value.kind()) {
-        ([], Kind::String) if value.text().contains(ARN_PREFIX) => found.push(value),
+        ([], Kind::String) => found.push(value),
         (["*", rest @ ..], Kind::Array) => value.elements().for_each(|element| find(element, rest, found)),
         ([wanted, rest @ ..], Kind::Object) => {
             for (name, member) in value.members() {

@@ -42,6 +42,8 @@ prefixes! { LITERAL:
     REMOVED_MOUNTS = b"~incident-removed/";
     /// Incidents without their lists.
     INCIDENTS = b"~incident/";
+    /// The one row with the names of keys that were declared credentials or settings.
+    KEY_CLASSES = b"~key-classes";
     /// The marks of secrets whose values have leaked.
     LEAKED = b"~leaked/";
     /// The second factors of entities.

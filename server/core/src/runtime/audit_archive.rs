@@ -1,8 +1,10 @@
 //! The part of this node's audit log that the backup destination has. Retention waits for it.
 
 use std::collections::BTreeMap;
+use std::io;
+use std::path::PathBuf;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, OnceLock, PoisonError};
 
 use keyward_node::config::Audit;
 
@@ -14,7 +16,24 @@ use crate::runtime::state::NodeState;
 pub struct ArchiveProgress {
     /// Whether a closed file could not be copied.
     pub is_failing: AtomicBool,
+    /// Set if there is an archive.
+    pub open: OnceLock<OpenArchive>,
     positions: Mutex<BTreeMap<String, u64>>,
+}
+
+/// Lists the archived files of this node. Blocks.
+pub type OpenArchive = fn(&App) -> io::Result<Box<dyn ArchivedFiles>>;
+
+/// The archived files of this node, for one search at a time.
+pub trait ArchivedFiles {
+    /// The names of the complete copies.
+    fn names(&self) -> Vec<&str>;
+
+    /// Returns a local path of a copy, which is valid until the next call. Blocks.
+    ///
+    /// # Errors
+    /// The destination fails.
+    fn fetch(&self, name: &str) -> io::Result<PathBuf>;
 }
 
 impl ArchiveProgress {

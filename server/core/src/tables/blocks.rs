@@ -1,6 +1,6 @@
 //! Blocked principals. One row ends every credential that has one of its [origins](crate::identity::origins).
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use keyward_crypto::Keyring;
@@ -35,6 +35,9 @@ pub struct Block {
     pub holders: Vec<(Id, Id)>,
     /// Set once it is lifted. It stays for earlier credentials, since batch and access tokens have no row to remove.
     pub issued_before: Option<Timestamp>,
+    /// A random id from the lift, which later batch tokens carry. Their dates prove nothing if the clock went back.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lift: Option<Id>,
 }
 
 /// All blocks of a tenant.
@@ -101,6 +104,12 @@ impl Blocks {
     /// Whether any block ends a credential with these origins.
     pub fn cover(&self, origins: &[Id], issued: Timestamp) -> bool {
         origins.iter().filter_map(|id| self.by_id.get(id)).flatten().any(|block| block.covers(origins, issued))
+    }
+
+    /// The [`Block::lift`] of each block that covered these origins.
+    pub(crate) fn lifts(&self, origins: &[Id]) -> BTreeSet<String> {
+        let blocks = origins.iter().filter_map(|id| self.by_id.get(id)).flatten();
+        blocks.filter(|block| block.covers(origins, Timestamp(0))).filter_map(|it| Some(it.lift?.to_uuid())).collect()
     }
 
     /// The credentials that were handed over to one of these entities, possibly with repetitions.

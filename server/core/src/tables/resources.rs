@@ -79,6 +79,8 @@ pub struct Standing {
     pub is_overdue: bool,
     /// Whether the last step has failed. The server keeps retrying it.
     pub is_failed: bool,
+    /// The end of an overlap, if it still waits for the clients of the old version.
+    pub waits_since: Option<Timestamp>,
     /// Why it is behind, if that is known.
     pub cause: Option<String>,
 }

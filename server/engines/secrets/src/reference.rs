@@ -16,7 +16,7 @@ use keyward_core::request::input;
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::{Mount, OWN_SCHEME};
 use keyward_core::tables::resources::Resources;
-use keyward_model::secret_uri::{self, URI_BYTES_MAX, unescape};
+use keyward_model::secret_uri::{self, Pointer, URI_BYTES_MAX, unescape};
 
 use crate::engines::cubbyhole;
 use crate::store::lookup;
@@ -153,17 +153,19 @@ pub fn asks_to_resolve(request: &Request) -> bool {
 /// The scheme, the path with its mount, the key and the version.
 fn split(text: &str) -> Option<(&str, String, Option<String>, VersionSelector)> {
     let (scheme, rest) = text.split_once("://").filter(|_| text.len() <= URI_BYTES_MAX)?;
-    let (rest, query) = rest.split_once('?').unwrap_or((rest, "alias=current"));
-    let version = match query.split_once('=')? {
+    let pointer = Pointer::split(rest);
+    let selector = if pointer.query.is_some() { pointer.selector()? } else { ("alias", "current") };
+    let version = match selector {
         ("alias", "current") => VersionSelector::Current,
         ("alias", name) => VersionSelector::Alias(input::alias(name).ok()?),
         ("version", number) => VersionSelector::Number(input::version(number).ok()?),
         _ => return None,
     };
     let decode = |part: &str| unescape(part).filter(|text| !text.is_empty() && !text.contains(char::is_control));
-    let (name, key) = match rest.split_once('#') {
-        Some((name, key)) => (decode(name)?, Some(decode(key)?)),
-        None => (decode(rest)?, None),
+    let name = decode(pointer.name)?;
+    let key = match pointer.key {
+        Some(key) => Some(decode(key)?),
+        None => None,
     };
     let is_plain = !name.split('/').any(|segment| matches!(segment, "" | "." | ".."));
     is_plain.then_some((scheme, name, key, version))

@@ -6,7 +6,7 @@
 //! | module | content |
 //! |---|---|
 //! | `read`, `emergency`, `compare`, `readable`, `readers`, `list`, `search`, `visibility`, `watch` | values, metadata, read counts and names |
-//! | `keys` | the names and ages of keys |
+//! | `keys`, [`credentials`], `exposed` | the names and ages of keys, which are secret, and which were read in an emergency |
 //! | `write`, `lifecycle`, `copy`, `restore`, `rotation` | changes |
 //! | [`destroyed`] | the record of destructions, which restores repeat |
 //! | [`leaked`] | the values that incidents follow |
@@ -23,9 +23,11 @@ pub mod attribution;
 mod cache;
 mod compare;
 mod copy;
+pub mod credentials;
 pub mod destroyed;
 mod disabled;
 mod emergency;
+mod exposed;
 mod external;
 mod keys;
 pub mod leaked;
@@ -35,7 +37,6 @@ pub mod lookup;
 mod maintenance;
 mod migrated;
 mod path;
-mod pins;
 mod read;
 mod readable;
 mod readers;
@@ -43,7 +44,6 @@ mod restore;
 mod rotation;
 mod rows;
 mod search;
-mod unmarked;
 mod visibility;
 mod walk;
 mod watch;
@@ -53,8 +53,9 @@ pub use self::compare::Overlap;
 pub use self::copy::{History, is_kv1};
 pub use self::disabled::DISABLED_VERSIONS;
 pub use self::emergency::HeldValue;
+pub use self::exposed::{ExposedVersion, KeyDigests};
 pub(crate) use self::external::SEND_MAX;
-pub use self::keys::{ExposedVersion, KeyAge};
+pub use self::keys::KeyAge;
 pub use self::lifecycle::require_format;
 pub use self::maintenance::{Authors, ImportedRecord, MountWalk, Origin};
 pub use self::migrated::{Baseline, Removed};

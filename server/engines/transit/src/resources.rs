@@ -83,6 +83,7 @@ fn standings(worker: &Worker, mount: Id, folder: &str) -> Result<Vec<(String, St
             due: key.due(),
             is_overdue: key.due().is_some_and(|due| due.plus_seconds(GRACE_S) < now),
             is_failed: false,
+            waits_since: None,
             cause: None,
         };
         all.push((name, standing));

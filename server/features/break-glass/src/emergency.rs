@@ -11,7 +11,7 @@ use keyward_model::event::Ulid;
 use keyward_model::secret_uri::unescape;
 use keyward_model::text::pasted;
 use keyward_model::{Id, Timestamp};
-use keyward_secrets::store::leaked::KeyDigests;
+use keyward_secrets::store::KeyDigests;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 

@@ -68,16 +68,14 @@ pub(crate) fn status(worker: &Worker, emergency: &Emergency, secret: &Secret) ->
     let Some(record) = record.filter(|record| secret.reads.iter().any(|read| read.secret == Some(record.id))) else {
         return Ok(Some(Rotation::Unknown));
     };
-    let mut rotation = by_current_version(worker, emergency, secret, record.current_number());
+    let rotation = by_current_version(worker, emergency, secret, record.current_number());
     if rotation == Some(Rotation::Done) {
         let operator = OperatorAuthorization::assume(mount.id);
         for number in secret.reads.iter().filter(|read| read.secret == Some(record.id)).filter_map(|read| read.number) {
             let version =
                 ExposedVersion { number, only: secret.key.as_slice(), seen: ended.at, digests: &secret.digests };
-            match SecretStore::keeps_a_credential(worker, operator, &secret.path, version)? {
-                Some(true) => return Ok(by_current_version(worker, emergency, secret, number)),
-                Some(false) => {}
-                None => rotation = Some(Rotation::Unknown),
+            if SecretStore::keeps_a_credential(worker, operator, &secret.path, version)? {
+                return Ok(by_current_version(worker, emergency, secret, number));
             }
         }
     }
@@ -101,15 +99,6 @@ pub fn by_current_version(worker: &Worker, emergency: &Emergency, secret: &Secre
 /// The numbers of the versions that were read.
 pub fn read_versions(secret: &Secret) -> BTreeSet<u64> {
     secret.reads.iter().filter_map(|read| read.number).collect()
-}
-
-/// Whether a value that was read from this server's store may be current although there is a newer version, as after a
-/// rollback or the rotation of one key.
-#[expect(clippy::disallowed_methods, reason = "callers learn only whether all values that were read have changed")]
-pub fn may_keep_a_value(worker: &Worker, secret: &Secret) -> bool {
-    let (operator, key) = (OperatorAuthorization::assume(secret.mount), secret.key.as_deref());
-    let mut versions = secret.reads.iter().filter_map(|read| read.secret.zip(read.number));
-    versions.any(|version| SecretStore::keeps_a_key(worker, operator, &secret.path, version, key).unwrap_or(true))
 }
 
 /// The record of a secret that this server stores.

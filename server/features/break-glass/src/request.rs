@@ -16,7 +16,7 @@ use keyward_core::tables::mounts::Mount;
 use keyward_model::event::{EventKind, Ulid};
 use keyward_model::secret_uri::unescape;
 use keyward_model::{SecretUri, Timestamp};
-use keyward_secrets::store::leaked::KeyDigests;
+use keyward_secrets::store::KeyDigests;
 use keyward_state::Draft;
 
 use crate::emergency::{Emergency, Secret, one_line};

@@ -1,8 +1,8 @@
 //! One pass over the audit log finds a principal's changes, the values that it wrote and the credentials that it got.
 
+mod commands;
 mod coverage;
 mod list;
-mod older;
 
 use std::time::Duration;
 
@@ -10,11 +10,11 @@ use keyward_api::incidents::Origins;
 use keyward_core::audit::origins::{self, OriginFilter, OriginRef};
 use keyward_core::error::Refusal;
 use keyward_model::Timestamp;
+use keyward_model::event::EventKind;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use self::list::{Names, REFERENCE};
-pub(crate) use self::older::{add_roles, has_older_records};
 use crate::record::{Record, SETTLE_S, time};
 use crate::run::{Run, cause, is_temporary};
 use crate::{declared, issued, untraced};
@@ -50,6 +50,7 @@ pub(crate) struct Search {
     /// Set for the short second pass, which finds the requests that were under way at the block.
     late_since: Option<Timestamp>,
     cursor: Option<String>,
+    commands: commands::Commands,
     /// Whether it got the private key of a certificate authority.
     has_authority_key: bool,
     /// Whether a node did not answer. The pass is repeated once it does.
@@ -57,8 +58,10 @@ pub(crate) struct Search {
     /// The last expiry of the identity tokens whose records left with a node.
     lost_until: Option<Timestamp>,
     pub(crate) gap: Option<String>,
-    #[serde(flatten)]
-    older: older::Findings,
+    /// The time of anybody's newest record without origins, which releases before 0.18 wrote.
+    last_older: Option<Timestamp>,
+    /// Always 0. A leader of 0.17 requires it.
+    done: usize,
 }
 
 impl Search {
@@ -76,14 +79,14 @@ pub(crate) async fn advance(run: &Run<'_>, record: &mut Record) -> Result<(), Re
         return Ok(());
     }
     let filter = origin_filter(run, record)?;
-    let mut query = json!({ "with_older": true, "except": ROUTINE, "limit": PAGE_RECORDS });
+    let mut query = json!({ "with_older": true, "archived": true, "except": ROUTINE, "limit": PAGE_RECORDS });
     // A member of an earlier release cannot search with `either`.
     if (1..=ORIGINS_MAX).contains(&filter.any.len()) && !declared::has_older_member(run.worker)? {
         query["origins"] = json!(texts(&filter.any));
         query["actions"] = json!([list::OPEN_LINK]);
         query["either"] = json!(true);
     }
-    if let Some(since) = record.progress.search.late_since.or(record.since.min(Some(issued::since(run, record)?))) {
+    if let Some(since) = record.progress.search.late_since {
         query["since"] = json!(time(since));
     }
     let mut names = Names::of(run, record)?;
@@ -116,7 +119,7 @@ pub(crate) fn origin_filter(run: &Run<'_>, record: &Record) -> Result<OriginFilt
 pub(crate) fn shown_origins(run: &Run<'_>, record: &Record) -> Result<Option<Origins>, Refusal> {
     let OriginFilter { any, except } = origin_filter(run, record)?;
     let search = &record.progress.search;
-    let complete = !search.is_running && !search.lacks_node && search.gap.is_none() && !has_older_records(record);
+    let complete = !search.is_running && !search.lacks_node && search.gap.is_none() && evidence_start(record).is_none();
     let created = record.principal.created.map(time);
     Ok(search.began.map(|_| Origins { any: texts(&any), except: texts(&except), complete, created }))
 }
@@ -132,6 +135,7 @@ pub(crate) async fn exists(
     is_wanted: impl Fn(&Value) -> bool,
 ) -> Result<Option<bool>, Refusal> {
     let budget = run.worker.app.barrier.budget(BRIEF_SEARCH);
+    query["archived"] = json!(true);
     while !budget.is_spent() {
         let mut page = run.post("", SEARCH_PATH, &query).await?.1["data"].take();
         if records(&page).any(&is_wanted) {
@@ -157,7 +161,10 @@ pub(crate) fn may_have_changed(record: &Record, hook: &str) -> bool {
 /// The reasons why the pass may have missed something, or has found something that no step ends.
 pub(crate) fn gaps(record: &Record, now: Timestamp) -> Vec<String> {
     let search = &record.progress.search;
-    let mut gaps = older::gaps(record, now);
+    let mut gaps = Vec::new();
+    if let Some(start) = evidence_start(record).map(time) {
+        gaps.push(format!("evidence begins on {start}: earlier records do not say whose request it was"));
+    }
     gaps.extend(search.gap.clone());
     if search.is_running {
         let next = match &record.progress.responder {
@@ -184,12 +191,19 @@ pub(crate) fn gaps(record: &Record, now: Timestamp) -> Vec<String> {
     gaps
 }
 
+/// The time from which records can be attributed, if that is within the period.
+fn evidence_start(record: &Record) -> Option<Timestamp> {
+    let search = &record.progress.search;
+    let is_from_older_release = record.has_principal() && search.began.is_none() && !search.is_running;
+    let start = if is_from_older_release { record.opened } else { search.last_older?.plus_seconds(1) };
+    (Some(start) > record.evidence_since()).then_some(start)
+}
+
 async fn start_if_due(run: &Run<'_>, record: &mut Record) {
     let search = &record.progress.search;
     let is_node_back = search.lacks_node && !search.is_running && coverage::all_nodes_answer(run, record).await;
-    if search.began.is_none() || is_node_back || older::has_new_filters(record) {
-        record.progress.search =
-            Search { began: Some(run.now()), older: older::Findings::new(record), ..Search::new(true) };
+    if search.began.is_none() || is_node_back {
+        record.progress.search = Search { began: Some(run.now()), ..Search::new(true) };
         return;
     }
     let Some(blocked) = record.progress.blocked_at else { return };
@@ -221,19 +235,17 @@ async fn read_page(
         if is_after_lift || is_step {
             continue;
         }
-        let is_own = if origins::predates_origins(found) {
-            older::attribute(run, record, found)?
-        } else {
-            filter.matches(&origins::of_record(found))
-        };
-        if is_own {
+        if filter.matches(&origins::of_record(found)) {
             record.principal.note_activity(at);
             issued::add(run, record, found);
             if issued::is_unstored(found) && found["action"] != "administer" {
                 untraced::add_cert_logins(&run.worker.tables()?.mounts, &mut record.lists.items);
             }
             declared::mention(run.worker, record, found);
-            own.extend(is_in_period(record, found).then_some(found));
+            // It still knows a value that it stored before the period.
+            if is_in_period(record, found) || found["event"] == EventKind::VersionCreated.name() {
+                own.push(found);
+            }
         } else if found["action"] == list::OPEN_LINK {
             list::add_opened_link(record, found);
         }
@@ -245,9 +257,9 @@ async fn read_page(
     list::add(run, record, &own, names).await?;
     if record.progress.search.late_since.is_none() {
         coverage::check(run, record, &page).await?;
-        record.progress.search.older.count(&page, &own);
     }
     let search = &mut record.progress.search;
+    search.last_older = search.last_older.max(time_in(&page["older"]));
     search.cursor = page["next"].as_str().map(str::to_owned);
     search.is_running = search.cursor.is_some();
     Ok(())

@@ -31,6 +31,9 @@ pub(crate) async fn end(context: &Context<'_>, id: &str) -> Result<Incident, Ref
     if items.iter().any(|item| item.kind == SCHEDULE) {
         return Err(Refusal::malformed("an incident stops a schedule only by its block: remove the schedule itself"));
     }
+    if items.iter().any(|item| item.kind == untraced::ROOT) {
+        update.record.progress.counted_at = None;
+    }
     let step = update.describe(&format!("ended shared items ({})", items.len()));
     Box::pin(open::begin(context, &update.run, &mut update.record, &step, &credentials)).await?;
     view::of(&update.run, &update.record).await

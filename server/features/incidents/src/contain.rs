@@ -16,7 +16,6 @@ use keyward_state::Draft;
 use serde_json::json;
 
 use crate::inventory::{self, End, Holding, Inventory};
-use crate::principal::filter;
 use crate::record::{Record, time};
 use crate::run::{Run, cause, escaped, is_temporary};
 use crate::{changes, replicas, retire, secrets, shared, untraced};
@@ -47,10 +46,6 @@ pub(crate) async fn advance(run: &Run<'_>, record: &mut Record) -> Result<(), Re
     secrets::discover(run, record).await?;
     run.save(record).await?;
     Box::pin(changes::advance(run, record)).await?;
-    if changes::add_roles(record) {
-        record.progress.counted_at = None;
-        secrets::discover(run, record).await?;
-    }
     secrets::assess(run, record).await?;
     retire::advance(run, record).await?;
     let is_waiting = |item: &Item| {
@@ -66,7 +61,7 @@ pub(crate) async fn survey(run: &Run<'_>, record: &mut Record) -> Result<Remaind
     if record.has_principal() {
         found = Box::pin(inventory::take(worker, record, inventory::Scope::All)).await?;
     } else {
-        inventory::each_token(worker, &mut |session| {
+        inventory::each_link(worker, &mut |session| {
             untraced::of_token(worker, record, session).map(|link| found.holdings.extend(link))
         })
         .await?;
@@ -89,16 +84,7 @@ pub(crate) async fn survey(run: &Run<'_>, record: &mut Record) -> Result<Remaind
             ..Holding::new(REPLICA, name, End::Expiry)
         }));
     }
-    let (lists, progress) = (&mut record.lists, &mut record.progress);
-    for name in &lists.names {
-        found.names.remove(name);
-    }
-    for known in &lists.filters {
-        found.hashes.remove(&known.value);
-    }
-    lists.names.extend(found.names);
-    lists.filters.extend(found.hashes.iter().map(|hash| filter("token_hash", hash)));
-    (progress.tokens_found, progress.item_gaps) = (progress.tokens_found.max(found.tokens_made), found.gaps);
+    record.progress.item_gaps = found.gaps;
     Ok(merge(record, found.holdings, &time(run.now())))
 }
 

@@ -1,19 +1,18 @@
 //! `sys/incidents`. A policy on these paths lets a caller keep the record; each step needs its own right.
 
-use keyward_api::incidents::{Incident, Item, ItemState, Page, SecretState, Verdict};
-use keyward_approvals::changes::Change;
+use keyward_api::incidents::{Incident, ItemState, Page, SecretState, Verdict};
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::author::Author;
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::credential::WRAPPED_RESPONSE;
 use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Handler, Safeguard};
 use keyward_core::request::Reply;
-use keyward_model::Timestamp;
-use keyward_policy::{AclRequest, Operation};
+use keyward_policy::Operation;
 use keyward_wire::fields::Field;
 use keyward_wire::response::ApiResponse;
 
 use crate::choices::{contain, end, keep};
-use crate::principal::DENY_PATH;
+use crate::lift::lift;
 use crate::record::{self, Record, time};
 use crate::run::Run;
 use crate::update::{BlockWrite, Update};
@@ -84,7 +83,10 @@ pub static ENDPOINTS: &[Endpoint] = &[
         Field::text("successor"),
         Field::text("reason")
     ),
-    step!(lift, Effect::Widens(Safeguard::Approval), Field::text("reason")),
+    Endpoint {
+        credential: Some(&WRAPPED_RESPONSE),
+        ..step!(lift, Effect::Widens(Safeguard::Approval), Field::text("reason"))
+    },
     step!(close, Effect::Neutral, Field::bool("force"), Field::text("reason")),
 ];
 
@@ -164,7 +166,7 @@ async fn confirm(context: &Context<'_>, id: &str) -> Result<Incident, Refusal> {
         update.record.require_block_right(context)?;
         let others = sessions::confirm(&mut update.record, &ids);
         review::confirm(&mut update.record, &others, view::sees_changes(&update.run)?)?;
-        for change in update.record.lists.changes.iter().filter(|change| ids.contains(&change.record_id)) {
+        for change in update.record.lists.changes.iter().filter(|change| ids.contains(review::shown_id(change))) {
             Box::pin(review::check_deleted(&update.run, &update.record, change)).await?;
         }
     }
@@ -175,8 +177,10 @@ async fn confirm(context: &Context<'_>, id: &str) -> Result<Incident, Refusal> {
             return Err(Refusal::malformed(format!("`{path}` is not among the secrets of the incident")));
         }
         for secret in versions.filter(|secret| secret.shown.state.is_exposed()) {
-            if secret.must_be_replaced() || secret.order.is_some() {
-                return Err(Refusal::malformed(format!("`{path}` still has the exposed value: replace it")));
+            if !secret.may_be_confirmed() || secret.order.is_some() {
+                return Err(Refusal::malformed(format!(
+                    "`{path}` still has an exposed credential: replace it, or if it is none, run `keyward kv classify -setting KEY`"
+                )));
             }
             let shown = &mut secret.shown;
             (shown.state, shown.detail) = (SecretState::Confirmed, update.reason.clone());
@@ -193,58 +197,11 @@ async fn confirm(context: &Context<'_>, id: &str) -> Result<Incident, Refusal> {
     view::of(&update.run, &update.record).await
 }
 
-async fn lift(context: &Context<'_>, id: &str) -> Result<Incident, Refusal> {
-    let mut update = Update::of(context, id).await?.if_blocking()?.if_independent()?;
-    if update.record.principal.login_path.as_deref() == Some(DENY_PATH) {
-        let (rights, path) = (context.rights()?, format!("{DENY_PATH}/{id}"));
-        let verdict =
-            rights.decide(&AclRequest { operation: Operation::Delete, path: &path, parameters: None, wrap_ttl: None });
-        if !(verdict.allowed && verdict.sudo) {
-            return Err(Refusal::Forbidden(
-                format!("permission denied: this needs `delete` and `sudo` on `{DENY_PATH}/*`").into(),
-            ));
-        }
-    }
-    view::refresh(&update.run, &mut update.record).await?;
-    let record = &mut *update.record;
-    let is_left = |item: &Item| matches!(item.state, ItemState::Pending | ItemState::Refused) && record.may_end(item);
-    if record.is_open() && record.lists.items.iter().any(is_left) {
-        return Err(Refusal::malformed(
-            "some items have not ended, and could work again: run `keyward incident retry`, or close the incident by force",
-        ));
-    }
-    let now = update.run.now();
-    let mut summary = format!("lift the block of {:?} ({id})", record.summary.target);
-    record.summary.blocked = false;
-    if record.summary.block_only {
-        summary.push_str(", so that its earlier tokens work again");
-        // The block then covers nothing, so an open incident would find nothing and look clean.
-        record.principal.block.issued_before = Some(Timestamp(0));
-        record.summary.closed_at.get_or_insert_with(|| time(now));
-        record.progress.verdict = Some(Verdict::Exposed);
-    } else {
-        // Batch and access tokens are dated in whole seconds.
-        let blocked = record.progress.blocked_at.unwrap_or(now);
-        record.principal.block.issued_before =
-            Some(Timestamp(0).plus_seconds(now.seconds()).max(Timestamp(blocked.0 + 1)));
-    }
-    update.run.save_lists(&update.record).await?;
-    let notification = update.record.notification("lifted", "The block of an incident was lifted");
-    update.commit("lifted the block", &[notification], BlockWrite::Widening(&Change::new("incident", summary))).await?;
-    let mut shown = view::of(&update.run, &update.record).await?;
-    let is_blocked =
-        context.worker.blocks(update.record.principal.block.ids.get(..1).unwrap_or_default(), Timestamp::MAX)?;
-    shown
-        .notes
-        .extend(is_blocked.then(|| "another incident still blocks it: see `keyward incident list -all`".to_owned()));
-    Ok(shown)
-}
-
 async fn close(context: &Context<'_>, id: &str) -> Result<Incident, Refusal> {
     let mut update = Update::of(context, id).await?.if_independent()?;
     let is_forced = input::flag(context.params, "force")? && update.reason.is_some();
     view::refresh(&update.run, &mut update.record).await?;
-    if !is_forced {
+    if update.record.is_open() {
         retire::advance(&update.run, &mut update.record).await?;
     }
     let shown = view::of(&update.run, &update.record).await?;
@@ -253,8 +210,11 @@ async fn close(context: &Context<'_>, id: &str) -> Result<Incident, Refusal> {
     }
     let verdict = shown.verdict.name();
     if shown.verdict != Verdict::Clean && !is_forced {
+        let refused = shown.items.iter().find(|item| item.state == ItemState::Refused);
+        let cause = refused.map(|item| format!(" (this token could not end the {} {})", item.kind, item.name));
+        let cause = cause.unwrap_or_default();
         return Err(Refusal::malformed(format!(
-            "the incident is {verdict}, and stays open: see `keyward incident status {id}`, or give `force` with a `reason`"
+            "the incident is {verdict}{cause}, and stays open: see `keyward incident status {id}`, or give `force` with a `reason`"
         )));
     }
     (update.record.summary.closed_at, update.record.progress.verdict) =

@@ -1,6 +1,6 @@
 //! Finds the things that a principal holds or made, and the way in which each ends. It changes nothing.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use http::Method;
@@ -78,11 +78,6 @@ pub(crate) enum End {
 #[derive(Default)]
 pub(crate) struct Inventory {
     pub(crate) holdings: Vec<Holding>,
-    /// The names in reports, and the hashes in audit records, of the tokens.
-    pub(crate) names: BTreeSet<String>,
-    pub(crate) hashes: BTreeSet<String>,
-    /// The number of tokens that the principal created in the period.
-    pub(crate) tokens_made: u64,
     pub(crate) gaps: Vec<String>,
 }
 
@@ -154,6 +149,7 @@ pub(crate) async fn take(worker: &Worker, record: &Record, scope: Scope) -> Resu
         let mounts = untraced::jwt_mounts(&tables.mounts);
         scan.found.holdings.extend(mounts.map(|(_, path)| untraced::holding(untraced::LOGIN, path)));
     }
+    scan.found.holdings.extend(untraced::of_person(worker, record)?);
     scan.grants().await?;
     scan.leases().await?;
     let unverified = keyward_leases::unverified::last_end(worker, &block.ids)?;
@@ -189,6 +185,27 @@ pub(crate) async fn each_token(
             let Ok(key) = <[u8; 32]>::try_from(row.key.as_slice()) else { continue };
             let opened = open(&keys, Table::Tokens, row)?;
             visit(&Session::new(key, token::decode(&opened)?, opened.group))?;
+        }
+        yield_now().await;
+    }
+}
+
+/// Visits the tokens of the wrapped responses that can still be opened.
+pub(crate) async fn each_link(
+    worker: &Worker,
+    visit: &mut dyn FnMut(&Session) -> Result<(), Refusal>,
+) -> Result<(), Refusal> {
+    let mut after = None::<Vec<u8>>;
+    loop {
+        let rows = worker.reader().scan(Table::Wrapped, after.as_deref(), PAGE_ROWS).map_err(storage)?;
+        let Some(last) = rows.last() else { return Ok(()) };
+        after = Some(last.key.clone());
+
+        for key in rows.iter().filter_map(|row| <[u8; 32]>::try_from(row.key.as_slice()).ok()) {
+            let now = worker.app.barrier.effective_now();
+            if let Some(session) = worker.session_to_revoke(&key)?.filter(|it| !it.token.is_expired(now)) {
+                visit(&session)?;
+            }
         }
         yield_now().await;
     }
@@ -231,6 +248,14 @@ impl Scan<'_> {
             }
             return;
         }
+
+        // Somebody else has made it to replace the stolen one. A date in the future is from before the clock went back.
+        let is_later =
+            self.record.progress.blocked_at.is_some_and(|at| at < secret.created && secret.created <= self.now);
+        if is_later && !secret.lineage.is_empty() && !self.whole.covers(&secret.lineage, secret.created) {
+            return;
+        }
+
         let id = origins::of_accessor(&secret.accessor);
         let is_shared = !self.whole.covers(&secret.holder, secret.created) && self.block.ids.first() != Some(&id);
         let name = format!("{} of {role}", secret.accessor);
@@ -245,15 +270,18 @@ impl Scan<'_> {
             shared,
             ..Holding::new("secret id", &format!("of {role}"), end)
         });
-        self.found.names.insert(role);
     }
 
     fn token(&mut self, session: &Session) -> Result<(), Refusal> {
-        let (token, ids, principal) = (&session.token, self.worker.origins(session)?, &self.record.principal);
+        let token = &session.token;
+        let ids = self.worker.origins(session)?;
         if !self.block.covers(&ids, token.created) {
             self.found.holdings.extend(untraced::of_token(self.worker, self.record, session)?);
         }
         if !self.whole.covers(&ids, token.created) {
+            if token.is_root() && token.created <= self.record.opened && untraced::had_root_token(self.record) {
+                self.found.gaps.push("a root token still works: revoke it".into());
+            }
             if token.kind == TokenKind::Wrapping && token.lineage.is_empty() && has_creator(&token.path) {
                 self.wrapped_until = self.wrapped_until.max(token.expires);
             }
@@ -261,10 +289,6 @@ impl Scan<'_> {
         }
         let (id, name) = (Id(session.audit_id.hash), Subject::of(self.worker, session).name());
         let (is_wrapping, is_target) = (token.kind == TokenKind::Wrapping, self.block.ids.first() == Some(&id));
-        let is_recent = self.record.since.is_none_or(|since| token.created >= since);
-        let has_own_creator = token.lineage.is_empty() || self.whole.covers(&token.lineage, token.created);
-        let is_made = token.login.is_none() && !is_wrapping && !is_target && has_own_creator;
-        self.found.tokens_made += u64::from(is_made && is_recent);
         let describe = || SharedItem::credential(id, format!("{name} ({})", token.accessor), &ids, token.created);
         if !self.block.covers(&ids, token.created) {
             self.found.holdings.push(Holding { shared: Some(describe()), ..Holding::new("token", name, End::Spared) });
@@ -281,14 +305,6 @@ impl Scan<'_> {
         }
         let is_own = token.entity.or(token.enrols).is_some_and(|entity| self.block.ids.contains(&entity));
         let shared = (!is_own && !is_target && self.is_for_service(token)?).then(describe);
-        let subject = session.audit_id.subject().1;
-        if principal.filters.iter().all(|filter| filter.value != subject) && !is_target {
-            self.found.hashes.insert(session.audit_id.hex.clone());
-            // Its creator may have ended. Without that one's records, this token would be counted in its place.
-            let creator = token.lineage.last().filter(|id| is_made && !self.block.ids.contains(id));
-            self.found.hashes.extend(creator.map(|id| format!("{:032x}", u128::from_be_bytes(id.0))));
-        }
-        self.found.names.insert(name.to_owned());
         let is_shared = !is_target && (!is_own || token.login.is_none());
         self.found.holdings.push(Holding { is_shared, shared, ..Holding::new("token", name, end) });
         Ok(())

@@ -12,20 +12,8 @@ use crate::contain;
 use crate::record::{Record, time};
 use crate::run::Run;
 
-/// The longest life of a leased credential that cannot be revoked, in seconds.
-const CREDENTIAL_LIFE_S: i64 = 36 * 3600;
-/// The shortest life of such a credential, even if its lease is shorter.
+/// The shortest life of a leased credential that cannot be revoked, even if its lease is shorter.
 const CREDENTIAL_LIFE_MIN_S: i64 = 900;
-
-/// The time from which a credential may still work, even if that is before the period.
-pub(crate) fn since(run: &Run<'_>, record: &Record) -> Result<Timestamp, Refusal> {
-    if unstored_mount(run)?.is_some() {
-        // A request can choose any expiry.
-        return Ok(Timestamp(0));
-    }
-    let life_s = oidc::longest_ttl_s(run.worker)?.unwrap_or_default().max(CREDENTIAL_LIFE_S);
-    Ok(record.opened.plus_seconds(-life_s).max(Timestamp(0)))
-}
 
 /// The path of a mount with a role whose certificates only the audit log knows.
 pub(crate) fn unstored_mount(run: &Run<'_>) -> Result<Option<String>, Refusal> {
@@ -50,14 +38,8 @@ fn is_irrevocable_lease(run: &Run<'_>, found: &Value) -> bool {
         && keyward_leases::is_irrevocable(&run.worker.app, found["engine"].as_str().unwrap_or_default())
 }
 
-/// Whether the credential cannot be revoked, and the lease that named its holder is gone.
-pub(crate) fn has_lost_lease(run: &Run<'_>, found: &Value) -> Result<bool, Refusal> {
-    let lease = found["lease"]["id"].as_str().unwrap_or_default();
-    Ok(is_irrevocable_lease(run, found) && keyward_leases::find_native(run.worker, lease)?.is_none())
-}
-
 /// The issue and the expiry of a record's credential.
-pub(crate) fn validity(found: &Value) -> Option<(Timestamp, Timestamp)> {
+fn validity(found: &Value) -> Option<(Timestamp, Timestamp)> {
     let issued = Timestamp::parse_rfc3339(found["ts"].as_str()?)?;
     let least_s = if is_unstored(found) { 0 } else { CREDENTIAL_LIFE_MIN_S };
     Some((issued, issued.plus_seconds(found["lease"]["ttl_s"].as_i64()?.max(least_s))))

@@ -13,6 +13,7 @@
 //! | `shared`, `choices`, `successor`, `untraced`, `review` | the things that others may hold, and the decisions of a person |
 //! | `secrets`, `rotate` | the exposed values, and their replacement |
 //! | `copies`, `retire` | the other places of these values, and their end |
+//! | `lift` | the end of a block, with a new login |
 //! | `restore` | incidents after a restore to an earlier time |
 
 mod certificates;
@@ -25,6 +26,7 @@ mod endpoints;
 mod input;
 mod inventory;
 mod issued;
+mod lift;
 mod lockout;
 mod open;
 mod principal;

@@ -24,7 +24,7 @@ use crate::secrets::{self, ExposedVersion};
 use crate::shared::{self, Choice};
 use crate::successor::{self, Successor};
 use crate::update::{check_caller, name_in_audit};
-use crate::{certificates, contain, input, lockout, retire, review, rotate, view};
+use crate::{certificates, contain, input, lift, lockout, retire, review, rotate, view};
 
 pub(crate) const FIELDS: &[Field] = &[
     Field::text("principal"),
@@ -53,6 +53,14 @@ pub(crate) async fn plan(context: &Context<'_>) -> Result<Incident, Refusal> {
     if record.has_principal() {
         lockouts = lockout::of(context, &record.principal.block).await?;
         record.progress.block_refusal = record.principal.missing_right(context)?;
+
+        // While its block lasts, the replacements and confirmations of an earlier incident hold.
+        let recent = Record::page(run.worker, None, OPEN_MAX)?;
+        let identity = record.principal.block.ids.first();
+        if let Some(earlier) = recent.iter().find(|it| it.summary.blocked && it.principal.block.ids.first() == identity)
+        {
+            record.lists.secrets = Record::load(run.worker, earlier.id)?.lists.secrets;
+        }
     }
     view::refresh(&run, &mut record).await?;
     let (generates, disables) = (input::flag(context.params, "generate")?, record.progress.disable.is_some());
@@ -202,8 +210,13 @@ pub(crate) async fn begin(
         notifications.push(record.notification("opened", "An incident was opened").field("by", run.caller_name()));
         notifications.extend(rotate::notifications(record));
     }
+    let users = lift::users(run.worker, &record.principal)?;
     name_in_audit(context, record);
     let decide = |draft: &mut Draft<'_>| {
+        if blocks {
+            let digests = users.iter().filter_map(|user| user.password_digest(draft).transpose());
+            record.progress.passwords = Some(digests.collect::<Result<_, Refusal>>()?);
+        }
         if blocks_items {
             Block { ids: ended.to_vec(), ..Block::default() }.put(draft, item_block)?;
         }
@@ -296,7 +309,7 @@ async fn prepare(context: &Context<'_>, run: &Run<'_>) -> Result<Record, Refusal
 
 async fn find_principal(context: &Context<'_>, text: &str) -> Result<Principal, Refusal> {
     // An open incident still knows the token that it has removed.
-    let accessor = text.strip_prefix("accessor:").unwrap_or(text);
+    let accessor = keyward_core::pipeline::names::accessor(text);
     let (by_accessor, by_key) =
         (origins::of_accessor(accessor), origins::of_key(&token::key_of(&*context.keys()?, text)));
     let is_named = |it: &Principal| {
@@ -319,7 +332,12 @@ fn set_secret(run: &Run<'_>, record: &mut Record, path: &str, disables: bool) ->
     let caller = run.caller.authorizer(run.worker, &request, &audit);
     let unknown = || Refusal::malformed("there is no secret at this path whose metadata this token may list and read");
     let path = Scope::of_path(caller, path.trim_start_matches('/')).map_err(|_| unknown())?.typed_path();
-    let state = Inquiry::new(caller, None)?.state(&path, 0, record.opened, &SeenKeys::default())?;
+    let state = Inquiry::new(caller, None)?.state(
+        &path,
+        (0, record.opened),
+        &SeenKeys::default(),
+        &record.lists.findings.classifier,
+    )?;
     let state = state.filter(|it| it.current.is_some() || it.status == ExposureStatus::Unknown).ok_or_else(unknown)?;
     if disables {
         let unsupported = Refusal::malformed("only a KV version 2 secret that this server stores can be disabled");

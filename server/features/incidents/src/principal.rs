@@ -52,16 +52,17 @@ pub(crate) struct Principal {
     /// Whether neither a row nor an audit record showed that it has existed.
     #[serde(default)]
     pub(crate) is_unconfirmed: bool,
-    /// Its names in counts from before 0.18. `filters` and `gaps` also concern only the evidence of that time.
+    /// Its names in read counts that have no origins.
     pub(crate) names: Vec<String>,
     pub(crate) filters: Vec<AuditFilter>,
-    pub(crate) gaps: Vec<String>,
+    /// Unused. Earlier releases require it.
+    gaps: Vec<String>,
 }
 
 /// The only principal that `text` means; `None` if there is none.
 pub(crate) async fn find(context: &Context<'_>, text: &str) -> Result<Option<Principal>, Refusal> {
     let (worker, mut found) = (context.worker, Vec::new());
-    let key = worker.token_key_by_accessor(text.strip_prefix("accessor:").unwrap_or(text))?;
+    let key = worker.token_key_by_accessor(names::accessor(text))?;
     let stored = worker.session_to_revoke(&key.unwrap_or(token::key_of(&*context.keys()?, text)))?;
     let session = if stored.is_some() { stored } else { worker.session(text)? };
     found.extend(session.map(|session| of_session(worker, &session)));
@@ -124,7 +125,7 @@ pub(crate) fn unknown(worker: &Worker) -> Result<Refusal, Refusal> {
     )))
 }
 
-pub(crate) fn filter(parameter: &str, value: &str) -> AuditFilter {
+fn filter(parameter: &str, value: &str) -> AuditFilter {
     AuditFilter { parameter: parameter.to_owned(), value: value.to_owned() }
 }
 
@@ -202,7 +203,6 @@ pub(crate) fn deleted_accounts(worker: &Worker, text: &str) -> Result<Vec<Princi
                 created: mount.enabled,
                 login_path: Some(account_path(mount, noun, name)),
                 names: vec![shown.clone()],
-                gaps: vec![format!("the {noun} was deleted, so only the changes of its live tokens are known")],
                 ..Principal::new(shown, vec![id])
             });
         }
@@ -235,8 +235,7 @@ fn add_subjects(worker: &Worker, text: &str, found: &mut Vec<Principal>) -> Resu
     }
     if SpiffeId::parse(text).is_some() {
         let domain = text.match_indices('/').nth(2).map_or(text, |(end, _)| &text[..end]);
-        let gaps = vec!["no workload with this SPIFFE ID is admitted now, so its name in reports is unknown".into()];
-        found.push(Principal { gaps, ..subject(text, domain, text, text.to_owned()) });
+        found.push(subject(text, domain, text, text.to_owned()));
         // The same certificate may also log in.
         let tables = worker.tables()?;
         for principal in found.iter_mut().filter(|principal| principal.name == text) {
@@ -284,31 +283,17 @@ fn of_entity(worker: &Worker, entity: &Entity) -> Result<Principal, Refusal> {
                 found.block.ids.push(Ids::of_subject(&keys, &issuer.issuer, name));
                 found.names.push(format!("{}{name}", issuer.prefix));
                 found.filters.push(filter("subject", name));
-            } else {
-                found.gaps.push(format!(
-                    "its access tokens are blocked, but counted by subject: contain `oauth:{}:SUBJECT`, too",
-                    issuer.name
-                ));
             }
         }
-        let mount = tables.mounts.by_id(place.mount);
-        found.check_moves(mount);
-        let Some(mount) = mount else { continue };
+        let Some(mount) = tables.mounts.by_id(place.mount) else { continue };
         found.names.extend(mount.admits_people().then(|| counted_name(mount, "user", name)));
         if let Some(key) = Engine::of(mount).and_then(|engine| engine.accounts?.metadata_key) {
-            match alias.metadata.get(key) {
-                Some(role) => found.names.push(counted_name(mount, "role", role)),
-                None => found.gaps.push(format!(
-                    "logins at `{}` are counted by role, and only the roles of live tokens are known",
-                    mount.path
-                )),
-            }
+            found.names.extend(alias.metadata.get(key).map(|role| counted_name(mount, "role", role)));
         }
     }
 
     for former in &entity.history.logins {
         let mount = tables.mounts.by_id(former.mount);
-        found.check_moves(mount);
         found.names.extend(mount.map(|mount| counted_name(mount, "user", &former.name)));
         // A newcomer with this name must not be blocked.
         if subjects::alias_at(&mut Applied::of(worker)?, former)?.is_none() {
@@ -359,10 +344,6 @@ fn of_role(context: &Context<'_>, mount: &Arc<Mount>, name: &str) -> Result<Opti
     {
         found.filters.push(filter("subject", &entity.to_uuid()));
     }
-    if account.form.is_person() {
-        found.gaps.push("people's reads are counted by name, and only the names of live tokens are known".into());
-    }
-    found.check_moves(Some(mount));
     Ok(Some(found))
 }
 
@@ -392,13 +373,6 @@ impl Principal {
         // A token or secret id is made once. An earlier read is that of a namesake from before 0.18.
         if self.login_path.is_some() {
             self.created = self.created.filter(|created| at.is_none_or(|at| at.seconds() + 1 >= created.seconds()));
-        }
-    }
-
-    fn check_moves(&mut self, mount: Option<&Arc<Mount>>) {
-        if mount.is_none_or(|mount| !mount.moves.is_empty()) {
-            self.gaps
-                .push("an auth method was moved or disabled, and earlier reads are counted under its old path".into());
         }
     }
 

@@ -67,8 +67,10 @@ pub(crate) struct Progress {
     pub(crate) counted_at: Option<Timestamp>,
     pub(crate) count_gaps: Vec<String>,
     pub(crate) item_gaps: Vec<String>,
-    /// The number of tokens that the principal made in the period, and that were found.
-    pub(crate) tokens_found: u64,
+    /// Whether counts of its reads are missing only before the period.
+    pub(crate) has_earlier_gaps: bool,
+    /// Digests of its users' passwords at the block. Earlier releases did not store them.
+    pub(crate) passwords: Option<Vec<String>>,
     pub(crate) search: Search,
     /// The last time at which the principal got each kind of thing that cannot be taken back.
     pub(crate) mentions: BTreeMap<String, Timestamp>,
@@ -106,9 +108,8 @@ pub(crate) struct Lists {
     pub(crate) changes: Vec<Change>,
     /// The ids of the kept items and of the changes that a person has confirmed.
     pub(crate) confirmed: Vec<String>,
-    /// The audit filters and names in reports of the tokens that were found.
+    /// The audit filters of the tokens that an earlier release found.
     pub(crate) filters: Vec<AuditFilter>,
-    pub(crate) names: Vec<String>,
 }
 
 impl Record {
@@ -125,7 +126,6 @@ impl Record {
             changes: read_parts(worker, id, b'c')?,
             confirmed: read_parts(worker, id, b'k')?,
             filters: read_parts(worker, id, b'f')?,
-            names: read_parts(worker, id, b'n')?,
         };
         Ok(Self { lists, ..Self::head(worker, id)? })
     }
@@ -137,16 +137,9 @@ impl Record {
 
     /// The parts of its lists that differ from the stored ones.
     pub(crate) fn changed_parts(&self, worker: &Worker) -> Result<Rows, Refusal> {
-        let Lists { items, secrets, changes, confirmed, filters, names, .. } = &self.lists;
+        let Lists { items, secrets, changes, confirmed, .. } = &self.lists;
         let mut changed = Vec::new();
-        let all = [
-            (b'f', parts(filters)),
-            (b'n', parts(names)),
-            (b'i', parts(items)),
-            (b's', parts(secrets)),
-            (b'c', parts(changes)),
-            (b'k', parts(confirmed)),
-        ];
+        let all = [(b'i', parts(items)), (b's', parts(secrets)), (b'c', parts(changes)), (b'k', parts(confirmed))];
         for (tag, bodies) in all {
             for (number, body) in (0_u32..).zip(bodies?) {
                 let key = [works::INCIDENT_PARTS, &self.id.0, &[tag], &number.to_be_bytes()].concat();
@@ -180,6 +173,12 @@ impl Record {
 
     pub(crate) fn has_principal(&self) -> bool {
         self.summary.kind != Kind::Secret
+    }
+
+    /// False for a version with only settings, unless somebody has reported that very secret as leaked.
+    pub(crate) fn is_listed(&self, secret: &ExposedVersion) -> bool {
+        let is_reported = !self.has_principal() && secret.trace.copy_of.is_none();
+        is_reported || !self.lists.findings.has_only_settings(secret)
     }
 
     /// The time before which lost evidence does not matter.

@@ -1,28 +1,28 @@
 //! Ends the older versions and share links that have an exposed value, and marks its secrets against a rollback.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::HashSet;
 
-use keyward_api::incidents::{Item, ItemState, SecretState};
+use keyward_api::incidents::{Item, ItemState};
 use keyward_api::reports::ExposureStatus as Status;
 use keyward_core::authorization::secret::{Change, Lifecycle};
 use keyward_core::error::Refusal;
 use keyward_core::formats;
 use keyward_kv::Disable;
 use keyward_secrets::store::SecretStore;
-use keyward_secrets::store::leaked::Mark;
+use keyward_secrets::store::leaked::Fingerprints;
 use keyward_state::Draft;
 use keyward_state::tenant::size::Allowance;
 use serde_json::{Value, json};
 
-use crate::copies::{self, Occurrence};
 use crate::principal::REVOKE_PATH;
 use crate::record::Record;
 use crate::run::{Run, cause};
 use crate::view::counted_secrets;
-use crate::{contain, sessions, untraced};
+use crate::{contain, copies, sessions, untraced};
 
 /// The most marks that one command writes.
 const MARKS_MAX: usize = 32;
+const OLDER_VERSION: &str = "older version";
 
 /// An older version or share link, with the request that ends it.
 struct Leftover {
@@ -33,7 +33,13 @@ struct Leftover {
 
 /// The leftovers that this run has found. They are not stored, because their names depend on the caller's rights.
 pub(crate) fn items(record: &Record) -> impl Iterator<Item = Item> {
-    leftovers(record).into_iter().map(|leftover| leftover.item)
+    // Every step and the close disable older versions, so they need a person only if that has failed.
+    let shows_versions = record.summary.id.is_empty() || record.lists.findings.has_retired;
+    leftovers(record).into_iter().map(|it| it.item).filter(move |item| shows_versions || item.kind != OLDER_VERSION)
+}
+
+pub(crate) fn waits_for_close(record: &Record) -> bool {
+    items(record).count() < leftovers(record).len()
 }
 
 /// Acts on the findings of this run. A step that fails leaves its item.
@@ -62,33 +68,12 @@ pub(crate) async fn advance(run: &Run<'_>, record: &mut Record) -> Result<(), Re
     if has_ended_any {
         copies::search(run, record).await?;
     }
+    record.lists.findings.has_retired = true;
     if let Some(refusal) = failure {
         let note = format!("an exposed value may stay readable, or come back by a rollback: {}", cause(&refusal)?);
         record.lists.findings.notes.insert(note);
     }
     Ok(())
-}
-
-/// The occurrences by path, without copies whose shared parts were confirmed not to be secret.
-fn occurrences(record: &Record) -> BTreeMap<&str, Vec<&Occurrence>> {
-    let found = record.lists.findings.secrets.iter().filter(|(_, all)| !all.is_empty());
-    let mut by_path: BTreeMap<_, Vec<_>> = found.map(|(path, all)| (path.as_str(), all.iter().collect())).collect();
-    for secret in record.lists.secrets.iter().filter(|it| it.shown.state == SecretState::Confirmed) {
-        if let Some(harmless) = secret.trace.copy_of.as_ref().and(secret.trace.value.as_ref())
-            && let Some(all) = by_path.get_mut(secret.shown.path.as_str())
-        {
-            all.retain(|it| !it.value.all.is_subset(&harmless.all));
-        }
-    }
-    if !record.summary.id.is_empty() && may_be_in_use(record) {
-        by_path.retain(|_, all| {
-            // An empty list removes the mark.
-            let is_harmless = all.is_empty();
-            all.retain(|it| !it.own_value.all.is_empty());
-            is_harmless || !all.is_empty()
-        });
-    }
-    by_path
 }
 
 /// A copy or link may hold a guess, and ending it tells its maker that the guess was right. So both wait for this to end.
@@ -108,12 +93,18 @@ fn leftovers(record: &Record) -> Vec<Leftover> {
         if record.summary.id.is_empty() { item } else { Item { state: ItemState::Refused, detail, ..item } }
     };
     let unreplaced = unreplaced(record);
+    let findings = &record.lists.findings;
+    let ends_copies = record.summary.id.is_empty() || !may_be_in_use(record);
     let mut left = Vec::new();
+
     // Readers of an older version keep it until there is a safe one.
-    for (path, all) in occurrences(record).into_iter().filter(|(path, _)| !unreplaced.contains(path)) {
-        for (id, number) in all.iter().filter(|it| it.status == Status::Replaced).filter_map(|it| it.version) {
+    for (path, all) in findings.secrets.iter().filter(|(path, _)| !unreplaced.contains(path.as_str())) {
+        let confirmed: HashSet<u64> = findings.served(path).flat_map(copies::Occurrence::parts).collect();
+        let is_due = |part: u64| !confirmed.contains(&part) && (ends_copies || findings.is_from(path, part));
+        let due = all.iter().filter(|it| it.parts().any(is_due));
+        for (id, number) in due.filter(|it| it.status == Status::Replaced).filter_map(|it| it.version) {
             left.push(Leftover {
-                item: item("older version", format!("{number} of {path}"), "disable it"),
+                item: item(OLDER_VERSION, format!("{number} of {path}"), "disable it"),
                 route: format!("secrets/{}/versions/{number}/disable", id.to_uuid()),
                 body: json!({}),
             });
@@ -143,26 +134,28 @@ async fn mark(run: &Run<'_>, record: &Record) -> Result<(), Refusal> {
     let is_in_use = may_be_in_use(record);
     let mut marks = Vec::new();
     let mut result = Ok(());
-    for (path, all) in occurrences(record) {
+    let findings = &record.lists.findings;
+    for (path, all) in &findings.secrets {
         let Some((mount, below)) = tables.mounts.resolve(path).filter(|(mount, _)| mount.has_uris()) else { continue };
-        let mut mark = Mark {
-            incident: record.summary.id.clone(),
-            versions: all.iter().filter_map(|it| it.version).collect(),
-            values: all.iter().map(|it| if is_in_use { it.own_value.clone() } else { it.value.clone() }).collect(),
-        };
-        mark.values.dedup();
-        let number = mark.versions.last().map_or(1, |(_, number)| *number);
+        let parts = all.iter().flat_map(copies::Occurrence::parts);
+        let mark: Fingerprints = parts.filter(|part| !is_in_use || findings.is_from(path, *part)).collect();
+        if mark.all.is_empty() {
+            continue;
+        }
+
+        let number = all.last().and_then(|it| it.version).map_or(1, |(_, number)| number);
         let disable = Change::Lifecycle(Lifecycle::Disable(number, Disable::Ordinary));
         match caller.try_authorize(mount, below, disable)? {
             Some(allowed) => marks.push((allowed, mark)),
-            None if mark.versions.is_empty() => {}
             None => result = Err(Refusal::Forbidden(format!("this token may not disable versions of {path}").into())),
         }
     }
     for batch in marks.chunks(MARKS_MAX) {
         let decide = |draft: &mut Draft<'_>| {
             draft.allow(Allowance::Unlimited);
-            batch.iter().try_for_each(|(allowed, mark)| SecretStore::mark_leaked(draft, allowed, mark))
+            batch
+                .iter()
+                .try_for_each(|(allowed, mark)| SecretStore::mark_leaked(draft, allowed, &record.summary.id, mark))
         };
         run.worker.write(&audit, decide).await?;
     }

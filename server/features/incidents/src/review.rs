@@ -23,7 +23,12 @@ const STEPS_MAX: usize = 200;
 /// The changes that may still give the principal access.
 pub(crate) fn unreviewed(record: &Record) -> Vec<&Change> {
     let confirmed: HashSet<&String> = record.lists.confirmed.iter().collect();
-    record.lists.changes.iter().filter(|it| needs_review(it) && !confirmed.contains(&it.record_id)).collect()
+    record.lists.changes.iter().filter(|it| needs_review(it) && !confirmed.contains(shown_id(it))).collect()
+}
+
+/// The id by which a change is shown and confirmed.
+pub(crate) fn shown_id(change: &Change) -> &String {
+    change.step_of.as_ref().unwrap_or(&change.record_id)
 }
 
 /// The origins of the users and roles among the unreviewed changes.
@@ -167,15 +172,20 @@ pub(crate) fn next_steps(record: &Record, shown: &Incident) -> Vec<NextStep> {
     }
     let naming = |id: &str| Step { items: vec![id.to_owned()], ..Step::default() };
     let confirming = |id: &str| format!("-reason=TEXT -item={id} {incident}");
-    for id in shown.items.iter().filter(|it| it.needs_confirmation).filter_map(|it| it.id.as_deref()).take(STEPS_MAX) {
+    for item in shown.items.iter().filter(|it| it.needs_confirmation).take(STEPS_MAX) {
+        let Some(id) = item.id.as_deref() else { continue };
+        let (to_end, to_confirm) = match item.kind.as_str() {
+            untraced::ROOT => ("if so", "if not"),
+            _ => ("once nothing depends on it", "if the principal cannot use it"),
+        };
         let can_end = record.lists.items.iter().any(|item| item.id.as_deref() == Some(id) && untraced::can_end(item));
         if can_end && (shown.summary.blocked || !record.has_principal()) {
-            add(id, "end", &format!("{incident} {id}"), naming(id), "once nothing depends on it");
+            add(id, "end", &format!("{incident} {id}"), naming(id), to_end);
         }
-        add(id, "confirm", &confirming(id), naming(id), "if the principal cannot use it");
+        add(id, "confirm", &confirming(id), naming(id), to_confirm);
     }
     for id in shown.unreviewed.iter().take(STEPS_MAX) {
-        let text = if shown.changes.iter().any(|it| it.record_id == *id && may_give_login(it)) {
+        let text = if record.lists.changes.iter().any(|it| shown_id(it) == id && may_give_login(it)) {
             "once you trust or have contained its user or role, whose requests are not counted"
         } else {
             "once it is undone or found harmless"

@@ -69,7 +69,14 @@ pub(crate) fn replacement(
             && record.principal.block.covers(&author.origins(&tables.mounts), author.issued())
     };
     let Some(request) = unattended.request(mount, path, &distrusted)? else { return Ok(Replacement::Manual) };
-    if !request.keys.is_empty() && !request.keys.iter().any(|key| secret.keys.contains(key)) {
+    let served = record.lists.findings.served_keys(secret);
+    let is_exposed = |key: &String| served.contains(key.as_str()) || (served.is_empty() && secret.keys.contains(key));
+    let is_of_use = if request.keys.is_empty() {
+        shown.exposure != Status::PartlyChanged
+    } else {
+        request.keys.iter().any(is_exposed)
+    };
+    if !is_of_use {
         return Ok(Replacement::Manual);
     }
     let is_doubtful = record.summary.kind == Kind::Principal

@@ -2,7 +2,7 @@
 
 use std::collections::{HashMap, HashSet};
 
-use keyward_api::incidents::{Item, Secret, SecretState};
+use keyward_api::incidents::{Item, STORE_A_NEW_VALUE, Secret, SecretState};
 use keyward_api::reports::ExposureStatus as Status;
 use keyward_core::audit::caller_name::Subject;
 use keyward_core::error::Refusal;
@@ -18,7 +18,7 @@ use crate::copies::{self, Trace};
 use crate::record::{Record, time};
 use crate::rotate::{self, Order, Replacement};
 use crate::run::{Run, cause};
-use crate::sessions;
+use crate::{sessions, untraced};
 
 /// The secrets that are examined before other requests of the thread get a turn.
 pub(crate) const BATCH: usize = 128;
@@ -100,13 +100,18 @@ impl ExposedVersion {
 
     /// Whether the server is certain that it still serves the value.
     pub(crate) fn is_served(&self) -> bool {
-        matches!(self.shown.exposure, Status::Current | Status::Unchanged | Status::InUse)
+        matches!(self.shown.exposure, Status::Current | Status::Unchanged | Status::PartlyChanged | Status::InUse)
     }
 
-    /// Whether only a new value can end the exposure. The part that a copy shares may be as harmless as a host name.
+    /// Whether it still serves a credential, so that no confirmation is offered.
     pub(crate) fn must_be_replaced(&self) -> bool {
         let is_ordinary = self.trace.value.as_ref().is_some_and(|value| value.all.is_empty());
-        self.is_served() && self.trace.copy_of.is_none() && !is_ordinary
+        self.is_served() && !is_ordinary
+    }
+
+    /// Whether a confirmation counts. The part that a copy shares, or that a replacement left, may be public.
+    pub(crate) fn may_be_confirmed(&self) -> bool {
+        !self.must_be_replaced() || self.trace.copy_of.is_some() || self.shown.exposure == Status::PartlyChanged
     }
 
     /// Notes further keys that the principal knows.
@@ -143,7 +148,7 @@ impl ExposedVersion {
                 self.shown.replaced_at.get_or_insert_with(|| time(value.changed.unwrap_or(now)));
                 false
             }
-            SecretState::Confirmed => self.must_be_replaced(),
+            SecretState::Confirmed => !self.may_be_confirmed(),
             SecretState::Refused => !self.is_served() && value.status != Status::Unknown,
             _ => true,
         }
@@ -186,10 +191,7 @@ pub(crate) async fn discover(run: &Run<'_>, record: &mut Record) -> Result<(), R
     if !record.has_principal() || (was_complete && record.recount_at().is_none()) {
         return Ok(());
     }
-    let names = record.principal.names.iter().chain(&record.lists.names);
-    let mut names: Vec<String> = names.map(|name| Subject::named(name).name().to_owned()).collect();
-    names.sort_unstable();
-    names.dedup();
+    let names = record.principal.names.iter().map(|name| Subject::named(name).name().to_owned()).collect();
     let blocked = record.progress.blocked_at.unwrap_or(Timestamp::MAX);
     // A clock can go back, so times exclude versions only after a lift, when the principal may read again.
     let until = record.principal.block.issued_before.map_or(Timestamp::MAX, |_| blocked);
@@ -202,14 +204,24 @@ pub(crate) async fn discover(run: &Run<'_>, record: &mut Record) -> Result<(), R
             Ok(found) => Ok(found),
             Err(refusal) => cause(&refusal).map(|cause| (Vec::new(), vec![format!("{READS_UNKNOWN}: {cause}")])),
         };
-    let (mut reads, mut gaps) = reads_since(record.since).await?;
+
+    // A value that it read before the period may still be on its machine.
+    let (mut reads, mut gaps) = reads_since(None).await?;
     reads.iter().for_each(|read| record.principal.note_activity(Timestamp::parse_rfc3339(&read.row.last_read)));
-    if !gaps.is_empty() && record.evidence_since() > record.since {
-        // Only the gaps of its own lifetime count. A node may answer only this time, so the reads are taken, too.
+    if !gaps.is_empty() && record.evidence_since().is_some() {
+        // Only the gaps of the period count. A node may answer only this time, so the reads are taken, too.
         let (later, later_gaps) = reads_since(record.evidence_since()).await?;
         reads.extend(later);
+        record.progress.has_earlier_gaps = later_gaps.is_empty() && record.since > record.principal.created;
         gaps = later_gaps;
     }
+    if untraced::had_root_token(record) {
+        match inquire(run, None, async |inquiry| inquiry.known_to_root(record.opened).await).await {
+            Ok(known) => reads.extend(known),
+            Err(refusal) => gaps.push(format!("the reads of root tokens are not known: {}", cause(&refusal)?)),
+        }
+    }
+
     if was_complete || (gaps.is_empty() && record.progress.is_distributed) {
         record.progress.counted_at = Some(now);
     }
@@ -253,24 +265,10 @@ pub(crate) async fn assess(run: &Run<'_>, record: &mut Record) -> Result<(), Ref
     let asked = inquire(run, None, async |mut inquiry| {
         let mut states = Vec::new();
         for batch in record.lists.secrets.chunks(BATCH) {
-            for ExposedVersion { shown, is_visible, keys, .. } in batch {
-                // A plan has only just looked at them.
-                let is_known = record.summary.id.is_empty() && *is_visible && keys.count().is_none();
-                states.push(if is_known && shown.exposure == Status::Current {
-                    Some(ValueState {
-                        status: shown.exposure,
-                        owner: shown.owner.clone(),
-                        id: None,
-                        role: None,
-                        current: shown.version,
-                        changed: None,
-                        keys: Vec::new(),
-                        moved: None,
-                    })
-                } else {
-                    let seen = shown.last_read.as_deref().and_then(Timestamp::parse_rfc3339).unwrap_or(record.opened);
-                    inquiry.state(&shown.path, shown.version.unwrap_or_default(), seen, keys)?
-                });
+            for ExposedVersion { shown, keys, .. } in batch {
+                let seen = shown.last_read.as_deref().and_then(Timestamp::parse_rfc3339).unwrap_or(record.opened);
+                let version = (shown.version.unwrap_or_default(), seen);
+                states.push(inquiry.state(&shown.path, version, keys, &record.lists.findings.classifier)?);
             }
             yield_now().await;
         }
@@ -279,20 +277,17 @@ pub(crate) async fn assess(run: &Run<'_>, record: &mut Record) -> Result<(), Ref
     let mut states = asked.await.or_else(|refusal| cause(&refusal).map(|_| Vec::new()))?.into_iter();
     let (mut unattended, now) = (Unattended::new(run.worker)?, run.now());
     for index in 0..record.lists.secrets.len() {
+        let is_listed = record.is_listed(&record.lists.secrets[index]);
+        let findings = &record.lists.findings;
         let secret = &mut record.lists.secrets[index];
         let source = secret.trace.copy_of.clone();
-        let mut state = states.next().flatten().filter(|_| record.lists.findings.shows(secret));
-        if let Some(state) = state.as_mut().filter(|_| source.is_some()) {
-            state.status = record.lists.findings.status_of(secret);
-        } else if let Some(state) = state.as_mut()
-            && state.status == Status::Deleted
-            && record.lists.findings.serves(secret)
-        {
-            // A restore has removed the version, and an earlier one has its value.
-            state.status = Status::Unchanged;
-        }
-        secret.is_visible = state.is_some();
-        if state.is_some_and(|state| secret.update(state, now)) {
+        let state =
+            states.next().flatten().map(|it| ValueState { status: findings.status_of(secret, it.status), ..it });
+        secret.is_visible = state.is_some() && findings.shows(secret);
+
+        if !is_listed {
+            secret.shown.state = SecretState::Replaced;
+        } else if secret.is_visible && state.is_some_and(|state| secret.update(state, now)) {
             let replacement = rotate::replacement(run.worker, &mut unattended, record, &record.lists.secrets[index])?;
             let shown = &mut record.lists.secrets[index].shown;
             let advice = match replacement {
@@ -303,37 +298,21 @@ pub(crate) async fn assess(run: &Run<'_>, record: &mut Record) -> Result<(), Ref
                 Replacement::Manual => Some(advice(shown.exposure)),
             };
             shown.state = if advice.is_some() { SecretState::NeedsOwner } else { SecretState::Automatic };
-            let copy = source
-                .map(|path| format!("it shares a value with {path}: replace that, or confirm that it is no secret"));
-            shown.detail = copy.or(advice.map(str::to_owned));
+            let origin = source.map(|path| format!("it shares a value with {path}: ")).unwrap_or_default();
+            shown.detail = advice.map(|advice| origin + advice);
             shown.replaced_at = None;
         }
         if (index + 1).is_multiple_of(BATCH) {
             yield_now().await;
         }
     }
-    reject_own_replacements(&mut record.lists.secrets);
     Box::pin(sessions::survey(run, record)).await
-}
-
-/// A version is not replaced while the principal's own value is the current one.
-fn reject_own_replacements(secrets: &mut [ExposedVersion]) {
-    let own = secrets.iter().filter(|it| it.is_written && it.is_visible && it.shown.exposure == Status::Current);
-    let states: HashMap<_, _> = own.map(|it| (it.shown.path.clone(), it.shown.state)).collect();
-    for shown in secrets.iter_mut().map(|it| &mut it.shown).filter(|it| it.state == SecretState::Replaced) {
-        let Some(state) = states.get(&shown.path) else { continue };
-        shown.state = if *state == SecretState::NeedsOwner { *state } else { SecretState::Automatic };
-        shown.detail = Some("the principal wrote the current version itself".into());
-        shown.replaced_at = None;
-    }
 }
 
 const fn advice(status: Status) -> &'static str {
     match status {
-        Status::Current => "revoke it where it was issued, and store a new value",
-        Status::Unchanged => "the current version has the same value",
+        Status::Current | Status::Unchanged | Status::PartlyChanged => STORE_A_NEW_VALUE,
         Status::InUse => "it is no longer current, but still in use: retire that version",
-        Status::PartlyChanged => "some keys kept their values: replace them, or confirm that they are not secret",
         Status::Copied => "the principal copied it: replace the copy, then confirm",
         Status::Deleted => {
             "it is deleted or disabled, but may work elsewhere: store a new value, or end it and its sessions and confirm"

@@ -114,7 +114,11 @@ async fn spare_credentials(worker: &Worker, record: &mut Record) -> Result<Optio
     let holdings = Box::pin(inventory::take(worker, record, scope)).await?.holdings;
     let all = ids(&holdings);
     let mut unused = record.progress.choices.clone();
-    unused.retain(|id, _| !holdings.iter().any(|it| it.kind == untraced::LINK && it.id.as_ref() == Some(id)));
+    unused.retain(|id, _| {
+        !holdings
+            .iter()
+            .any(|it| [untraced::LINK, untraced::ROOT].contains(&it.kind.as_str()) && it.id.as_ref() == Some(id))
+    });
     let mut spared = Vec::new();
     for shared in holdings.iter().filter_map(|it| it.shared.as_ref()).filter(|it| !it.stems_from(&all)) {
         let id = item_id(worker, shared.id)?;
@@ -175,9 +179,9 @@ pub(crate) fn apply(worker: &Worker, record: &mut Record, holdings: &mut Vec<Hol
     let spared = spared.iter().map(|id| item_id(worker, *id)).collect::<Result<HashSet<_>, _>>()?;
     for item in record.lists.items.iter_mut().filter(|it| it.state == ItemState::HandedOver && it.kind != SCHEDULE) {
         item.detail = None;
-        // An untraced item that is gone may have been used.
-        let may_end =
-            |id: &String| untraced::advice(item).is_none() || record.progress.choices.get(id) == Some(&Choice::End);
+        // An untraced item that is gone may have been used. An account is gone once it has its own incident.
+        let ends_by_itself = untraced::advice(item).is_none() || item.kind == untraced::ACCOUNT;
+        let may_end = |id: &String| ends_by_itself || record.progress.choices.get(id) == Some(&Choice::End);
         if item.id.as_ref().is_some_and(|id| !spared.contains(id) && may_end(id)) {
             item.state = ItemState::Pending;
         }

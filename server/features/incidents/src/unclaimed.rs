@@ -1,4 +1,4 @@
-//! Warns if a person who was added for single sign-on may have logged in earlier, as another entity.
+//! Finds out whether a person who was added for single sign-on may have logged in earlier, as another entity.
 
 use keyward_core::error::Refusal;
 use keyward_core::identity::subjects::records::AliasName;
@@ -8,8 +8,8 @@ use keyward_core::rows::Applied;
 use keyward_core::runtime::worker::Worker;
 use keyward_model::{Id, Table, Timestamp};
 
-/// The warning for the principal with these origins.
-pub(crate) fn warning(worker: &Worker, origins: &[Id]) -> Result<Option<String>, Refusal> {
+/// The address of the principal with these origins, if there is such a doubt.
+pub(crate) fn address(worker: &Worker, origins: &[Id]) -> Result<Option<String>, Refusal> {
     let mut state = Applied::of(worker)?;
     for id in origins {
         let Some(entity) = subjects::entity(&mut state, *id)? else { continue };
@@ -17,11 +17,7 @@ pub(crate) fn warning(worker: &Worker, origins: &[Id]) -> Result<Option<String>,
             // Only a login gives an alias its metadata.
             let is_unclaimed = alias.metadata.is_empty() && alias.place.name.contains('@');
             if is_unclaimed && has_unnamed_person(worker, &alias.place)? {
-                return Ok(Some(format!(
-                    "nobody has logged in as {}, but somebody has without a verified address: if `keyward people \
-                     list` shows this person's id at the provider, offboard that too",
-                    alias.place.name
-                )));
+                return Ok(Some(alias.place.name));
             }
         }
     }

@@ -4,6 +4,7 @@ use keyward_api::incidents::{Item, ItemState};
 use keyward_core::error::Refusal;
 use keyward_core::identity::origins;
 use keyward_core::identity::token::{Session, TokenKind};
+use keyward_core::pipeline::team::ADMIN_POLICY;
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::MountTable;
 use keyward_model::{Id, Table};
@@ -13,11 +14,14 @@ use crate::inventory::{End, Holding, has_creator};
 use crate::principal::REVOKE_PATH;
 use crate::record::{Record, time};
 use crate::shared::Choice;
-use crate::{contain, copies};
+use crate::{contain, copies, unclaimed};
 
 pub(crate) const LINK: &str = "untraced link";
 pub(crate) const SECRET_ID: &str = "untraced secret id";
 pub(crate) const LOGIN: &str = "untraced login";
+pub(crate) const ACCOUNT: &str = "untraced account";
+pub(crate) const ROOT: &str = "root token";
+const ROOT_NAME: &str = "of this server";
 
 /// The check that comes before a confirmation; `None` for other items.
 pub(crate) fn advice(item: &Item) -> Option<&'static str> {
@@ -25,13 +29,18 @@ pub(crate) fn advice(item: &Item) -> Option<&'static str> {
         LINK => Some("it opens without a login: ask its sender who got it, and whether it has an exposed value"),
         SECRET_ID => Some("it is from Vault or from before 0.17: if the principal may know it, contain the role"),
         LOGIN => Some("its JWT or unstored certificate may have logged in there: contain the roles that accept it"),
+        ACCOUNT => Some(
+            "nobody has logged in with this address, but somebody has without a verified address: if `keyward people \
+             list` shows this person's id at the provider, offboard that too",
+        ),
+        ROOT => Some("did this administrator ever use one? If so, `end` this item to list what root tokens knew"),
         _ => None,
     }
 }
 
 /// Logins and secret ids need an incident about their role, which also finds their tokens and reads.
 pub(crate) fn can_end(item: &Item) -> bool {
-    item.kind == LINK || advice(item).is_none()
+    item.kind == LINK || item.kind == ROOT || advice(item).is_none()
 }
 
 /// Whether a revocation found its link unopened. Otherwise it succeeds with a warning.
@@ -41,6 +50,27 @@ pub(crate) fn was_unopened(response: &Value) -> bool {
 
 pub(crate) fn holding(kind: &str, name: &str) -> Holding {
     Holding { id: Some(item_id(name)), ..Holding::new(kind, name, End::Spared) }
+}
+
+/// The other identities under which a person may have acted.
+pub(crate) fn of_person(worker: &Worker, record: &Record) -> Result<Vec<Holding>, Refusal> {
+    let Some(entity) = record.principal.entity else { return Ok(Vec::new()) };
+    let address = unclaimed::address(worker, &record.principal.block.ids)?;
+    let mut holdings = Vec::from_iter(address.map(|address| holding(ACCOUNT, &address)));
+
+    // A leaver may have lost the policy already.
+    let has_managed_team = record.lists.changes.iter().any(|change| change.object == "access entry");
+    if had_root_token(record) {
+        holdings.push(Holding { end: End::Block, ..holding(ROOT, ROOT_NAME) });
+    } else if has_managed_team || worker.identity_of(entity)?.policies.iter().any(|policy| policy == ADMIN_POLICY) {
+        holdings.push(holding(ROOT, ROOT_NAME));
+    }
+    Ok(holdings)
+}
+
+/// Whether somebody has stated that the principal used a root token.
+pub(crate) fn had_root_token(record: &Record) -> bool {
+    record.progress.choices.get(&item_id(ROOT_NAME)) == Some(&Choice::End)
 }
 
 /// Judges a token that the block does not cover. The content of a link never counts, since that would confirm guesses.

@@ -4,6 +4,7 @@ use keyward_approvals::administration::{NOTE_S, Target};
 use keyward_approvals::changes::{self, Change};
 use keyward_approvals::person::Person;
 use keyward_approvals::{Applied, independence};
+use keyward_auth::members::Account;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::runtime::queue::RowLock;
@@ -13,13 +14,15 @@ use keyward_state::Draft;
 
 use crate::record::{self, Record};
 use crate::run::Run;
-use crate::{input, review, shared};
+use crate::{input, lift, review, shared};
 
 pub(crate) struct Update<'a> {
     context: &'a Context<'a>,
     pub(crate) run: Run<'a>,
     pub(crate) record: Box<Record>,
     pub(crate) reason: Option<String>,
+    /// The users whose passwords end with the commit, unless they were changed since the block.
+    pub(crate) users: Vec<Account>,
     _lock: RowLock,
 }
 
@@ -61,7 +64,7 @@ impl<'a> Update<'a> {
         let record = Box::new(Record::load(context.worker, id)?);
         name_in_audit(context, &record);
         check_caller(context, &record)?;
-        Ok(Self { context, run: Run::of(context)?, record, reason, _lock: lock })
+        Ok(Self { context, run: Run::of(context)?, record, reason, users: Vec::new(), _lock: lock })
     }
 
     pub(crate) fn if_open(self) -> Result<Self, Refusal> {
@@ -128,13 +131,13 @@ impl<'a> Update<'a> {
         self.reason.as_ref().map_or_else(|| step.to_owned(), |reason| format!("{step}: {reason}"))
     }
 
-    /// Adds the step to the timeline, and writes the record without its lists.
+    /// Adds the step to the timeline, and writes the record without its lists. Returns whether a password has ended.
     pub(crate) async fn commit(
         &mut self,
         step: &str,
         notifications: &[Notification],
         block: BlockWrite<'_>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<bool, Refusal> {
         let event = self.run.event(self.describe(step), self.context.request.id);
         self.record.push_event(event);
         let decide = |draft: &mut Draft<'_>| {
@@ -147,7 +150,8 @@ impl<'a> Update<'a> {
             for notification in notifications {
                 enqueue(draft, &notification.clone().field("by", self.run.caller_name()))?;
             }
-            self.record.put_head(draft)
+            self.record.put_head(draft)?;
+            lift::end_passwords(draft, &self.record, &self.users)
         };
         self.context.write_step(decide).await
     }

@@ -3,11 +3,13 @@
 use std::collections::{BTreeSet, HashSet};
 
 use http::Method;
+use keyward_api::directory::short_name;
 use keyward_api::incidents::{Incident, Item, ItemState, Kind, SecretState, Summary, Totals, Verdict};
 use keyward_api::readers::SecretReaders;
 use keyward_core::error::Refusal;
 use keyward_model::Timestamp;
 use keyward_policy::Operation;
+use keyward_reports::SECRETS_MAX;
 use serde_json::Value;
 
 use crate::changes::{RESOLVE_PATH, SEARCH_PATH};
@@ -18,10 +20,6 @@ use crate::run::{Run, cause, escaped};
 use crate::secrets::ExposedVersion;
 use crate::{changes, contain, copies, declared, retire, review, secrets, sessions, untraced};
 
-/// The most versions in a response.
-const SECRETS_MAX: usize = 10_000;
-/// The most audit filters in a response: more than `incident report` searches, so that it notices the rest.
-const FILTERS_MAX: usize = 1000;
 /// The most owners in a response.
 const NAMES_MAX: usize = 32;
 /// A reader of a secret still uses it for this many seconds after its last read.
@@ -117,7 +115,8 @@ pub(crate) async fn of(run: &Run<'_>, record: &Record) -> Result<Incident, Refus
     if !sees_changes && !lists.changes.is_empty() {
         gaps.push(format!("its changes are shown only with `update` on `{SEARCH_PATH}` and `{RESOLVE_PATH}`"));
     }
-    let unreviewed = review::unreviewed(record);
+    let mut unreviewed = review::unreviewed(record);
+    unreviewed.retain(|change| change.step_of.is_none());
     let is_exposed = summary.block_only
         || !unreviewed.is_empty()
         || items.iter().any(Item::is_exposed)
@@ -128,33 +127,57 @@ pub(crate) async fn of(run: &Run<'_>, record: &Record) -> Result<Incident, Refus
         (false, true) => Verdict::Clean,
     };
     let part = |is_exposed: bool| {
-        lists.secrets.iter().filter(move |it| it.is_visible && it.shown.state.is_exposed() == is_exposed)
+        let listed = lists.secrets.iter().filter(move |it| it.is_visible && record.is_listed(it));
+        listed.filter(move |it| it.shown.state.is_exposed() == is_exposed)
     };
+    let visible = lists.secrets.iter().filter(|it| it.is_visible).take(SECRETS_MAX);
+    let settings = visible.filter_map(|it| lists.findings.settings.get_key_value(&it.shown.path));
+
     let mut shown = Incident {
         summary,
         verdict: progress.verdict.unwrap_or(verdict),
         timeline: record.timeline.clone(),
         items,
         secrets: part(true).chain(part(false)).take(SECRETS_MAX).map(|secret| secret.shown.clone()).collect(),
+        credentials: lists
+            .findings
+            .credentials(part(true).take(SECRETS_MAX).map(|it| it.shown.path.as_str()).collect()),
+        settings: settings.map(|(path, keys)| (path.clone(), keys.clone())).collect(),
+        login: None,
         totals: totals(part(true)),
-        changes: if sees_changes { lists.changes.clone() } else { Vec::new() },
+        changes: if sees_changes {
+            lists.changes.iter().filter(|it| it.step_of.is_none()).cloned().collect()
+        } else {
+            Vec::new()
+        },
         users,
-        audit_filters: record.principal.filters.iter().chain(&lists.filters).take(FILTERS_MAX).cloned().collect(),
+        audit_filters: record.principal.filters.iter().chain(&lists.filters).cloned().collect(),
         origins: changes::shown_origins(run, record)?,
         lockouts: Vec::new(),
         gaps,
-        notes: notes(record)
+        notes: notes(run, record)?
             .into_iter()
             .chain(lists.findings.notes.iter().cloned())
             .chain(review::uncounted_note(record).filter(|_| sees_changes))
             .chain(declared::notes(run.worker, record))
             .collect(),
         unreviewed: unreviewed.iter().filter(|_| sees_changes).map(|change| change.record_id.clone()).collect(),
-        warnings: Vec::new(),
+        warnings: confirmed_in_use(record).into_iter().collect(),
         next: Vec::new(),
     };
     shown.next = review::next_steps(record, &shown);
     Ok(shown)
+}
+
+fn confirmed_in_use(record: &Record) -> BTreeSet<String> {
+    let mut warnings = BTreeSet::new();
+    for secret in record.lists.secrets.iter().filter(|it| it.is_visible && it.shown.state == SecretState::Confirmed) {
+        for key in record.lists.findings.served_keys(secret) {
+            warnings
+                .insert(format!("{}#{key} was confirmed as safe, but still has the exposed value", secret.shown.path));
+        }
+    }
+    warnings
 }
 
 pub(crate) fn sees_changes(run: &Run<'_>) -> Result<bool, Refusal> {
@@ -186,21 +209,16 @@ fn gaps(record: &Record, now: Timestamp) -> Vec<String> {
     gaps
 }
 
-fn notes(record: &Record) -> Vec<String> {
+fn notes(run: &Run<'_>, record: &Record) -> Result<Vec<String>, Refusal> {
     let principal = &record.principal;
-    let (is_token, is_plan) = (record.has_principal() && principal.login_path.is_none(), record.summary.id.is_empty());
-    let has_older = record.has_principal() && changes::has_older_records(record);
+    let is_token = record.has_principal() && principal.login_path.is_none();
+    let members = keyward_peers::rows::nodes(run.worker.for_default().reader())?;
+    let is_older_than_cluster = principal.created < members.iter().map(|(_, node)| node.joined).min();
+
     let notes = [
-        (
-            has_older && principal.filters.is_empty(),
-            "before 0.18, changes are listed only for tokens that were still valid",
-        ),
-        (is_plan && principal.login_path.is_some(), "its logins, batch tokens and access tokens stop, too"),
+        (record.progress.has_earlier_gaps, "before the period, some of its reads may be missing"),
+        (retire::waits_for_close(record), "older versions with a replaced credential are disabled at the close"),
         (is_token, "only this token is blocked: if its password or secret id has leaked too, contain the user or role"),
-        (
-            has_older && is_token && !record.lists.secrets.is_empty(),
-            "before 0.18, reads are counted by user, role or display name, so those of other tokens are included",
-        ),
         (
             !principal.block.spared.is_empty(),
             "the principal may know the credentials that were kept or handed over: replace them soon",
@@ -209,19 +227,17 @@ fn notes(record: &Record) -> Vec<String> {
             record.summary.block_only && record.is_open(),
             "`keyward incident lift` undoes this block; certificates and leased accounts still work elsewhere",
         ),
-        (has_older, "links opened and `cert` logins before 0.18 may not be traced to it"),
         (
             record.lists.items.iter().any(|item| item.kind == "certificate"),
             "a revoked certificate still works in systems that do not check the revocation list",
         ),
         (
-            record.lists.secrets.iter().any(|secret| secret.is_visible),
-            "copies are not found if encrypted, compressed or outside KV, nor those of short or lost values or of static roles",
+            principal.login_path.is_some() && is_older_than_cluster,
+            "if data was imported from Vault, its reads there are not known",
         ),
-        (principal.login_path.is_some(), "if data was imported from Vault, its reads there are not known"),
         (record.lists.secrets.len() > SECRETS_MAX, "not all versions are listed: see `keyward report exposure`"),
     ];
-    notes.into_iter().filter(|(applies, _)| *applies).map(|(_, text)| text.to_owned()).collect()
+    Ok(notes.into_iter().filter(|(applies, _)| *applies).map(|(_, text)| text.to_owned()).collect())
 }
 
 fn totals<'a>(exposed: impl Iterator<Item = &'a ExposedVersion>) -> Totals {
@@ -279,14 +295,16 @@ async fn users(run: &Run<'_>, record: &Record, gaps: &mut Vec<String>) -> Result
     if !found.missing_nodes.is_empty() || found.lost_until.as_deref().is_none_or(|until| recent(until).is_some()) {
         gaps.extend(found.gaps);
     }
-    let readers = found
-        .readers
+    let readers = found.readers.iter().filter_map(|it| {
+        Some(format!("{} read version {} at {}", short_name(&it.subject), it.version, recent(&it.last_read)?))
+    });
+    let holders = found
+        .holders
         .iter()
-        .filter_map(|it| Some(format!("{} read version {} at {}", it.subject, it.version, recent(&it.last_read)?)));
-    let holders =
-        found.holders.iter().map(|it| format!("{} has version {} cached ({})", it.subject, it.version, it.instances));
+        .map(|it| format!("{} has version {} cached ({})", short_name(&it.subject), it.version, it.instances));
     let rows = data["rows"].as_array().into_iter().flatten();
-    let others = rows
-        .filter_map(|row| Some(format!("{} read it at {}", row["principal"].as_str()?, row["last_read"].as_str()?)));
+    let others = rows.filter_map(|row| {
+        Some(format!("{} read it at {}", short_name(row["principal"].as_str()?), row["last_read"].as_str()?))
+    });
     Ok(readers.chain(holders).chain(others).collect())
 }

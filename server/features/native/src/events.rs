@@ -86,6 +86,9 @@ fn write(message: &Message<'_>, text: &mut Vec<u8>) {
             event(text, *position, &EventDetails { kind: "resync".into(), ..EventDetails::default() })
         }
         Message::Change(position, change, uri) => event(text, *position, &details(change, *uri)),
+        Message::Revalidate(position, change) => {
+            event(text, *position, &EventDetails { revalidate: Some(true), ..details(change, None) })
+        }
     };
     drop(written); // writing to a `Vec` cannot fail
 }
@@ -106,6 +109,7 @@ fn details(change: &Change, uri: Option<&str>) -> EventDetails {
         grant_id: change.grant.map(|id| format!("gr_{}", String::from_utf8_lossy(&id.text()))),
         lease_id: change.lease.clone(),
         policy_version: change.policy_version.clone(),
+        revalidate: None,
         rotation_id: rotation.map(|rotation| rotation.id.clone()),
         state: rotation.filter(|_| change.kind == Kind::RotationState).map(|rotation| rotation.step.clone()),
     }

@@ -15,24 +15,22 @@ use crate::output::{Encoded, Head, time};
 use crate::selection::Selection;
 use crate::walk::{State, Walk};
 
-const UNVERIFIED: &str = "the age is unverified: a writer can have sent the same value again";
-
 /// The values that have reached their maximum age, or with `since` those that were written before it.
 pub(crate) async fn stale(selection: &Selection<'_>) -> Result<Encoded, Refusal> {
     let mut rows = Vec::new();
-    let unverified = each(selection, |age| {
+    let hidden = each(selection, |age| {
         if selection.since.map_or(age.is_stale, |since| age.changed < since) {
             rows.push(Box::new(row(age, selection.now)));
         }
     })
     .await?;
-    head(selection, unverified)?.encode(rows, |a, b| by_deadline(a, b)).await
+    head(selection, hidden)?.encode(rows, |a, b| by_deadline(a, b)).await
 }
 
 pub(crate) async fn by_secret(selection: &Selection<'_>) -> Result<Encoded, Refusal> {
     let mut rows = Vec::new();
-    let unverified = each(selection, |age| rows.push(Box::new(row(age, selection.now)))).await?;
-    let mut head = head(selection, unverified)?;
+    let hidden = each(selection, |age| rows.push(Box::new(row(age, selection.now)))).await?;
+    let mut head = head(selection, hidden)?;
     // It lists every secret, whatever the period.
     head.summary.since = None;
     head.encode(rows, |a, b| by_deadline(a, b)).await
@@ -40,7 +38,7 @@ pub(crate) async fn by_secret(selection: &Selection<'_>) -> Result<Encoded, Refu
 
 pub(crate) async fn by_owner(selection: &Selection<'_>) -> Result<Encoded, Refusal> {
     let mut owners = BTreeMap::<Option<String>, OwnerRotations>::new();
-    let unverified = each(selection, |age| {
+    let hidden = each(selection, |age| {
         let sum = owners.entry(age.deadline.owner).or_default();
         sum.secrets += 1;
         sum.scheduled += u64::from(age.is_scheduled);
@@ -55,7 +53,7 @@ pub(crate) async fn by_owner(selection: &Selection<'_>) -> Result<Encoded, Refus
     })
     .await?;
     let rows: Vec<_> = owners.into_iter().map(|(owner, sum)| OwnerRotations { owner, ..sum }).collect();
-    let head = head(selection, unverified)?;
+    let head = head(selection, hidden)?;
     head.encode(rows, |a, b| (b.overdue + b.failed, b.owner.is_some()).cmp(&(a.overdue + a.failed, a.owner.is_some())))
         .await
 }
@@ -84,9 +82,9 @@ pub(crate) async fn unowned(selection: &Selection<'_>) -> Result<Encoded, Refusa
     head.encode(rows, |a, b| b.classification.cmp(&a.classification).then_with(|| a.secret.cmp(&b.secret))).await
 }
 
-/// Visits the admitted secrets and static roles that have a current value, and counts the unverified ages.
+/// Visits the admitted secrets and static roles that have a current value, and counts the hidden ages.
 async fn each(selection: &Selection<'_>, mut visit: impl FnMut(Age)) -> Result<u64, Refusal> {
-    let mut unverified = 0;
+    let mut hidden = 0;
     let mut ages = Ages::new(selection.worker)?;
     Walk::new(selection)
         .visit(|secret| {
@@ -98,19 +96,19 @@ async fn each(selection: &Selection<'_>, mut visit: impl FnMut(Age)) -> Result<u
                 if matches!(secret.state, State::Role(standing) if standing.due.is_none()) {
                     selection.unscheduled.set(selection.unscheduled.get() + 1);
                 }
-                unverified += u64::from(age.as_ref().is_some_and(|age| age.is_unverified));
+                hidden += u64::from(age.as_ref().is_some_and(|age| age.is_hidden));
                 age.into_iter().for_each(&mut visit);
             }
             Ok(())
         })
         .await?;
-    Ok(unverified)
+    Ok(hidden)
 }
 
-fn head<'s, 'a>(selection: &'s Selection<'a>, unverified: u64) -> Result<Head<'s, 'a>, Refusal> {
+fn head<'s, 'a>(selection: &'s Selection<'a>, hidden: u64) -> Result<Head<'s, 'a>, Refusal> {
     let mut head = Head::new(selection).with_skipped_mounts()?;
-    if unverified > 0 {
-        head.note(format!("secrets whose age is unverified: {unverified}; the rotations report by secret names them"));
+    if hidden > 0 {
+        head.note(format!("secrets that may be older than shown, because you may write but not read them: {hidden}"));
     }
     Ok(head)
 }
@@ -126,10 +124,10 @@ fn row(age: Age, now: Timestamp) -> SecretAge {
         rotation_status,
         last_rotated,
         age_days,
-        age_unverified: age.is_unverified,
+        age_unverified: false,
         deadline,
         next_rotation,
-        error: error.or_else(|| age.is_unverified.then(|| UNVERIFIED.to_owned())),
+        error,
     }
 }
 

@@ -53,12 +53,6 @@ pub(crate) async fn report(context: &Context<'_>, selection: &Selection<'_>) -> 
                         rotation = Box::pin(lookups.by_values(selection, emergency, secret)).await;
                     }
                 }
-                if is_listed
-                    && rotation == Some(Rotation::Done)
-                    && follow_up::may_keep_a_value(selection.worker, secret)
-                {
-                    rotation = Some(Rotation::Unknown);
-                }
                 rows.extend((is_listed || !is_settled(rotation)).then(|| row(&access, used, name, rotation)));
             }
             tokio::task::yield_now().await;

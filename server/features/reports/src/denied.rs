@@ -1,5 +1,7 @@
 //! `denied`: the requests of the period that were denied, or that shadow mode would have denied.
 
+use std::collections::HashMap;
+
 use keyward_api::reports::Denials;
 use keyward_core::audit::remote::SHADOW;
 use keyward_core::authorization::decision::shadow;
@@ -9,6 +11,7 @@ use keyward_usage::{Counted, Coverage, Name, OTHERS, Subjects, Target};
 use tokio::task::yield_now;
 
 use crate::output::{Encoded, Head, time};
+use crate::renames::Holders;
 use crate::selection::{BATCH, Selection};
 
 pub(crate) async fn report(selection: &Selection<'_>, is_shadow: bool) -> Result<Encoded, Refusal> {
@@ -18,6 +21,7 @@ pub(crate) async fn report(selection: &Selection<'_>, is_shadow: bool) -> Result
         keyward_usage::denials(selection.worker, selection.query(Subjects::All)).await?
     };
     let (mut rows, mut dropped) = (Vec::new(), 0);
+    let counts = with_present_names(counts, &Holders::load(selection.worker).await?);
     let counts = counts.into_iter().filter(|denials| denials.reason.starts_with(SHADOW) == is_shadow);
     for (index, denials) in counts.enumerate() {
         let (secret, route) = match &denials.target {
@@ -67,6 +71,20 @@ pub(crate) async fn report(selection: &Selection<'_>, is_shadow: bool) -> Result
         b.denials.cmp(&a.denials).then_with(|| names.cmp(&(&b.principal, &b.secret, &b.route, &b.action, &b.reason)))
     })
     .await
+}
+
+fn with_present_names(counts: Vec<keyward_usage::Denials>, holders: &Holders) -> Vec<keyward_usage::Denials> {
+    let mut sums = HashMap::<_, keyward_usage::Denials>::new();
+    for mut row in counts {
+        row.subject = holders.name_at(&row.subject, row.last_denied);
+        let key = (row.subject.to_string(), row.target.clone(), row.action.clone(), row.reason.clone());
+        if let Some(other) = sums.get(&key) {
+            row.count += other.count;
+            row.last_denied = row.last_denied.max(other.last_denied);
+        }
+        sums.insert(key, row);
+    }
+    sums.into_values().collect()
 }
 
 /// The path of a denied request, if it is selected and the caller may see it.

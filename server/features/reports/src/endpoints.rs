@@ -75,7 +75,7 @@ async fn respond(context: &Context<'_>, name: &'static str, kind: Kind) -> Resul
         (Kind::Unowned, _) => ages::unowned(&selection).await,
         (Kind::Rotations, GroupBy::Secret) => ages::by_secret(&selection).await,
         (Kind::Rotations, _) => ages::by_owner(&selection).await,
-        (Kind::Exposure, _) => Box::pin(exposure::report(&selection, &input.principal)).await,
+        (Kind::Exposure, _) => Box::pin(exposure::report(context, &selection, &input.principal)).await,
     };
     // Pages are kept only of a report that has all its decisions.
     context.request.check_answered()?;

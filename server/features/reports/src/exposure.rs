@@ -1,8 +1,9 @@
-//! `exposure`: the versions that a principal read, and whether they still work. In doubt, a value needs a rotation.
+//! `exposure`: the versions that a principal knows, and whether they still work. In doubt, a value needs a rotation.
 
 mod compare;
 mod held;
 pub(crate) mod inquiry;
+pub(crate) mod plan;
 mod principal;
 mod status;
 
@@ -12,6 +13,8 @@ use std::sync::Arc;
 
 use keyward_api::reports::{Exposure, ExposureStatus};
 use keyward_core::error::Refusal;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::names;
 use keyward_model::Timestamp;
 use keyward_usage::{Callers, Coverage, Query, Subjects};
 
@@ -32,7 +35,11 @@ struct Found {
     replaced: Option<Box<Replaced>>,
 }
 
-pub(crate) async fn report(selection: &Selection<'_>, principal: &str) -> Result<Encoded, Refusal> {
+pub(crate) async fn report(
+    context: &Context<'_>,
+    selection: &Selection<'_>,
+    principal: &str,
+) -> Result<Encoded, Refusal> {
     let wanted = PrincipalMatcher::find(selection, principal)?;
     let mut walk = Walk::new(selection);
     let (counts, coverage) = counted::fetch(&mut walk, selection.query(wanted.subjects())).await?;
@@ -46,7 +53,16 @@ pub(crate) async fn report(selection: &Selection<'_>, principal: &str) -> Result
     }
     known.extend(held.subjects().filter(|subject| wanted.may_be(subject)).map(Arc::<str>::from));
     head.summary.gaps.append(&mut held.visible.hidden);
-    let principals = wanted.choose(&known, !maybe_read.is_empty(), &mut head.summary)?;
+
+    let plan = plan::fetch(context, principal).await?;
+    let knows_secrets = plan.as_ref().is_some_and(|plan| !plan.secrets.is_empty());
+    let principals = match wanted.choose(&known, !maybe_read.is_empty(), &mut head.summary) {
+        // A user or role that has only written is not in the counts.
+        Err(Refusal::AbsentBecause(_)) if knows_secrets && !names::find(selection.worker, principal)?.is_empty() => {
+            vec![principal.to_owned()]
+        }
+        chosen => chosen?,
+    };
     head.summary.gaps.extend(principal::gaps(selection, &principals, &known)?);
     // A token or entity shares its name with others, so only its origins count.
     let named = if wanted.is_resolved(&principals) { &[][..] } else { principals.as_slice() };
@@ -68,6 +84,10 @@ pub(crate) async fn report(selection: &Selection<'_>, principal: &str) -> Result
     let replaced = found.iter_mut().filter_map(|found| Some((&mut *found.row, found.replaced.as_deref()?))).collect();
     compare::all(selection, replaced).await?;
     let mut rows = merge(found.into_iter().map(|found| found.row), is_one_subject);
+    match &plan {
+        Some(plan) => plan::apply(selection, plan, &mut rows, &mut head)?,
+        None => head.note("only reads are listed: writes and copies need a principal whose incident you may plan"),
+    }
     held.add_rows(&wanted, &principals, &mut rows);
     rows.append(&mut maybe_read);
     add_notes(&mut head, &rows, &coverage, selection.start());
@@ -150,14 +170,26 @@ async fn earlier_subjects(selection: &Selection<'_>, wanted: &PrincipalMatcher) 
 
 fn row(read: &Read<'_>, version: u64, status: ExposureStatus, reads: u64, last_read: Timestamp) -> Exposure {
     Exposure {
-        secret: read.name.clone(),
-        version: Some(version).filter(|version| *version > 0),
         owner: read.owner(),
         classification: read.classification(),
         status,
         needs_rotation: status.needs_rotation(),
         reads,
-        last_read: time(last_read),
+        ..unread_row(read.name.clone(), Some(version).filter(|version| *version > 0), last_read)
+    }
+}
+
+/// The row of a version that the principal has known since `at`.
+fn unread_row(secret: String, version: Option<u64>, at: Timestamp) -> Exposure {
+    Exposure {
+        secret,
+        version,
+        owner: None,
+        classification: None,
+        status: ExposureStatus::Unknown,
+        needs_rotation: true,
+        reads: 0,
+        last_read: time(at),
         keys: Vec::new(),
         certificate: None,
     }
@@ -183,24 +215,13 @@ fn merge(rows: impl Iterator<Item = Box<Exposure>>, is_one_subject: bool) -> Row
 }
 
 fn add_notes(head: &mut Head<'_, '_>, rows: &[Box<Exposure>], coverage: &Coverage, since: Timestamp) {
-    let count = |status: ExposureStatus| rows.iter().filter(|row| row.status == status).count();
-    let replaced = count(ExposureStatus::Replaced);
+    let replaced = rows.iter().filter(|row| row.status == ExposureStatus::Replaced && row.needs_rotation).count();
     if replaced > 0 {
         head.summary.gaps.push(format!(
             "the current value may still be the one that was read: `replaced` versions ({replaced}) were not compared \
              with it, which needs both values and a token that can read them"
         ));
     }
-    if count(ExposureStatus::PartlyChanged) > 0 {
-        head.note("`partly_changed`: check whether the keys that kept their values are secret");
-    }
-    if count(ExposureStatus::Rotated) > 0 {
-        head.note("`rotated` says nothing about copies that others made");
-    }
-    head.note(
-        "responses that others had wrapped, and reads by its child tokens before release 0.18, are counted under \
-         other names: see `keyward audit search`",
-    );
     if coverage.counted_since.is_some_and(|start| start.max(since) < coverage.days_since) {
         head.note(format!("numbers of reads, but not the rows, begin at {}", time(coverage.days_since)));
     }

@@ -9,17 +9,17 @@ use keyward_core::error::Refusal;
 use keyward_model::{OrderBy as _, Timestamp};
 use keyward_usage::{Controls, OTHERS, Subjects};
 
-use crate::counted;
 use crate::output::{Encoded, Head, off_thread, time};
 use crate::selection::Selection;
 use crate::walk::Walk;
+use crate::{counted, renames};
 
 /// The principals that the row of a secret names.
 const TOP_PRINCIPALS: usize = 3;
 
 pub(crate) async fn by_secret(selection: &Selection<'_>) -> Result<Encoded, Refusal> {
     let (mut rows, mut others) = (Vec::new(), 0);
-    let coverage = counted::each(selection, selection.query(Subjects::All), |read| {
+    let coverage = renames::each(selection, |read| {
         let owner = read.owner();
         let classification = read.classification();
         let deleted = read.is_removed;
@@ -50,7 +50,7 @@ pub(crate) async fn by_secret(selection: &Selection<'_>) -> Result<Encoded, Refu
 
 pub(crate) async fn by_principal(selection: &Selection<'_>) -> Result<Encoded, Refusal> {
     let (mut sums, mut others) = (HashMap::<Arc<str>, (u64, u64, Timestamp)>::new(), 0);
-    let coverage = counted::each(selection, selection.query(Subjects::All), |read| {
+    let coverage = renames::each(selection, |read| {
         others += read.counts.others;
         for (name, reads, last_read) in principals(read.counts) {
             let sum = sums.entry(name).or_insert((0, 0, last_read));

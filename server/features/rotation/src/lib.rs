@@ -7,6 +7,7 @@
 //! | [`controller`], `calls`, [`usage`] | the steps that the leader takes |
 //! | [`scope`], [`target`], [`generator`] | the things that are rotated, and their new values |
 //! | [`endpoints`] | the routes and their input |
+//! | [`waiting`] | the rotations that `doctor` names |
 //! | [`hooks`] | calls to other systems |
 //! | [`schedules`], [`metrics`] | rotations that start by themselves, deadlines, and counts of outcomes |
 
@@ -29,6 +30,7 @@ pub mod target;
 pub mod transition;
 pub mod usage;
 pub mod view;
+pub mod waiting;
 
 use keyward_core::runtime::due::TenantJob;
 

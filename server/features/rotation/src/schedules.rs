@@ -9,8 +9,9 @@ mod ages;
 mod assess;
 pub mod exposed;
 mod keys;
+mod preview;
 mod report;
-mod roles;
+pub(crate) mod roles;
 mod rows;
 mod runner;
 mod settings;
@@ -21,6 +22,7 @@ pub mod unattended;
 pub mod walk;
 
 use std::cell::RefCell;
+use std::rc::Rc;
 use std::sync::Arc;
 
 use keyward_api::schedules::{self as api, RotationStatus, ScheduleStatus, Settings};
@@ -86,8 +88,8 @@ pub async fn set(
         is_destruction_approved: false,
         revision: Id::random(worker.app.barrier.entropy()),
     };
-    let loaded = Loaded::new(worker, schedule)?;
-    let Loaded { schedule, rules, .. } = &loaded;
+    let loaded = Rc::new(Loaded::new(worker, schedule)?);
+    let Loaded { schedule, rules, .. } = &*loaded;
     let request = rules.start_request(&schedule.settings, now, worker.app.config.enforcement.strict);
     start::check(&request)?;
     loaded.authorize(caller, mount, path)?;
@@ -124,6 +126,8 @@ pub async fn set(
     };
     let mut warnings = rules.check_age(classification)?;
     warnings.extend(rules.check_duration(&schedule.settings, &request, now));
+    let rotates = Box::pin(preview::of(caller, mount, &loaded, &mut warnings)).await?;
+
     let put = |draft: &mut Draft<'_>| {
         mounts::ensure_unchanged(draft, administer.mount())?;
         let mut stored = schedule.clone();
@@ -135,7 +139,7 @@ pub async fn set(
         rows::put_schedule(draft, &stored)
     };
     context.write(put).await?;
-    Ok(api::Schedule { warnings, ..schedule.describe(worker, mount)? })
+    Ok(api::Schedule { rotates, warnings, ..schedule.describe(worker, mount)? })
 }
 
 /// Makes `successor` the author of the schedule at `path`, if its author `is_leaving`.

@@ -20,6 +20,7 @@ use keyward_state::Draft;
 use crate::machine::{Cause, Event, NO_CANARY, REPORTERS_MAX};
 use crate::periods::Periods;
 use crate::rotation::{Plan, Rotation, RotationId};
+use crate::schedules::unattended::Unattended;
 use crate::scope::Scope;
 use crate::target::{Right, Stage};
 use crate::{calls, generator, retention, rows, transition};
@@ -61,6 +62,7 @@ pub struct Start<'a> {
 pub struct Prepared<'a> {
     start: &'a Start<'a>,
     stage: Stage,
+    hook_warning: Option<String>,
 }
 
 impl<'a> Start<'a> {
@@ -99,7 +101,23 @@ impl<'a> Start<'a> {
         if let Some(hooks) = &request.hooks {
             calls::check_hooks(scope, hooks)?;
         }
-        Ok(Prepared { start: self, stage: scope.target().prepare(scope, request).await? })
+        let stage = scope.target().prepare(scope, request).await?;
+        Ok(Prepared { start: self, stage, hook_warning: self.hook_warning() })
+    }
+
+    /// Warns of a generated value without the hook that usually applies it. A failed lookup must not stop a rotation.
+    fn hook_warning(&self) -> Option<String> {
+        let Self { scope, request, .. } = self;
+        if request.value.is_some() || request.hooks.as_ref().is_some_and(|hooks| hooks.apply.is_some()) {
+            return None;
+        }
+
+        let usual = Unattended::new(scope.worker).ok()?.request(&scope.mount, &scope.path, &|_| false).ok()??;
+        let hook = usual.hooks?.apply?;
+        Some(format!(
+            "the hook `{hook}` is not called, so its system does not get the new value: if it needs it, undo this \
+             rotation and start one with `-hook={hook}`"
+        ))
     }
 }
 
@@ -157,6 +175,7 @@ impl Prepared<'_> {
         let plan = Plan { periods: periods.clone(), is_destruction_approved, ..plan };
         let (mut rotation, effects) = Rotation::begin(id, (scope.mount.id, scope.path.as_str()), staged, plan, &cause);
         rotation.warnings.extend(warning);
+        rotation.warnings.extend(self.hook_warning.clone());
         rows::register(draft, &rotation)?;
         transition::store(draft, scope, &rotation, &effects)?;
         transition::audit(draft, scope, command, (&rotation, 0), &effects)?;

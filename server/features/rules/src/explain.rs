@@ -72,9 +72,11 @@ pub(super) fn explain(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
         why.outcome = if remote.is_some() { Outcome::Remote } else { Outcome::Allowed };
     }
     let is_allowed = why.outcome == Outcome::Allowed;
+    let accessor = names::accessor(subject_name);
+    let is_token = subject_session.token.accessor == accessor;
     let mut response = Explanation {
         decision: if is_allowed { "allow" } else { "deny" }.into(),
-        subject: subject_name.to_string(),
+        subject: if is_token { format!("token:{accessor}") } else { subject_name.to_owned() },
         action: Some(action.name().into()),
         uri: Some(uri.to_string()),
         ..Explanation::default()

@@ -10,6 +10,7 @@ use keyward_api::policy_steps::{ActivatedVersion, PolicyRollbackRequest};
 use keyward_approvals::{Person, Settings, approver};
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::team::ENTRY_PREFIX;
 use keyward_core::request::input::message;
 use keyward_core::tables::rules::active::ActiveRules;
 use keyward_core::tables::rules::change::{self, Edit, VersionInfo};
@@ -38,11 +39,23 @@ pub(super) async fn roll_back(context: &Context<'_>) -> Result<ApiResponse, Refu
     check_if_match(context, base.version)?;
     let to = target(context, base.version, to)?;
     let edits = change::rollback_edits(&mut read::rules_view(context, &*context.keys()?), base.version, to)?;
-    let is_reviewed = Settings::of(context.worker)?.is_on();
+
+    let settings = Settings::of(context.worker)?;
+    let is_reviewed = settings.is_on();
     if is_reviewed && to + 1 < base.version {
         drop(permit);
-        return draft_instead(context, &base, to, edits).await;
+        let cause = "only the previous version is restored without an approval";
+        return draft_instead(context, &base, to, edits, cause).await;
     }
+
+    // While the entry was gone, getting its holder's login may have needed no approval.
+    let restores_entry =
+        edits.iter().any(|(name, edit)| name.starts_with(ENTRY_PREFIX) && matches!(edit, Edit::Restore(_)));
+    if restores_entry && settings.guards_memberships() {
+        drop(permit);
+        return draft_instead(context, &base, to, edits, "restoring an access entry needs an approval").await;
+    }
+
     if is_reviewed && reason.as_ref().is_none_or(|reason| reason.trim().is_empty()) {
         return Err(Refusal::explained(
             Problem::REASON_REQUIRED,
@@ -94,6 +107,7 @@ async fn draft_instead(
     base: &ActiveRules,
     to: u64,
     edits: BTreeMap<String, Edit>,
+    cause: &str,
 ) -> Result<ApiResponse, Refusal> {
     let mut changes = Vec::new();
     for (name, edit) in edits {
@@ -125,8 +139,8 @@ async fn draft_instead(
     context.update_audit(|audit| audit.set(EventKind::PolicyRolledBack, "policy_activate", "system"));
     let (id, to) = (stored?, version_name(to));
     let text = format!(
-        "nothing was rolled back: only the previous version is restored without an approval; draft {id} has the \
-         content of {to}: run `keyward authz policy submit {id}`"
+        "nothing was rolled back: {cause}; draft {id} has the content of {to}: \
+         run `keyward authz policy submit {id}`"
     );
     Err(Refusal::Described(Problem::APPROVAL_REQUIRED, text.into()))
 }

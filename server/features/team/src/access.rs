@@ -65,6 +65,7 @@ pub(crate) async fn allow(context: &Context<'_>) -> Result<ApiResponse, Refusal>
     let mut entry = entry.ok_or_else(|| Refusal::internal("a new rule is no entry"))?;
     // The new entity of an AppRole has only a generated name until its first login.
     entry.who.clone_from(&party.name);
+    context.name_object("sys/access/allow", &format!("{} {} {}", entry.who, entry.level.name(), entry.path));
     let earlier: Vec<_> = all.entries.iter().filter(|other| is_named(other, &entry.principal, &wanted)).collect();
     if let Some(end) = earlier.iter().find_map(|other| other.until.as_ref().filter(|_| other.until != entry.until)) {
         steps.notes.push(format!("this replaces the earlier end, {end}"));
@@ -101,6 +102,7 @@ pub(crate) async fn remove(context: &Context<'_>) -> Result<ApiResponse, Refusal
             wanted.who
         )));
     };
+    context.name_object("sys/access/remove", &format!("{} {} {}", entry.who, entry.level.name(), entry.path));
     let changes = found.iter().map(|entry| json!({ "name": entry.document, "remove": true })).collect();
     let pending = draft::apply(&mut steps, &changes, &reason("remove", entry, &wanted)).await?;
     if pending.is_none()

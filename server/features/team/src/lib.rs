@@ -71,6 +71,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
     },
     Endpoint {
         name: "sys.people.invite",
+        effect: Effect::Widens(Safeguard::Membership),
         credential: Some(&WRAPPED_RESPONSE),
         verb: "invite",
         fields: people::INVITE_FIELDS,
@@ -79,6 +80,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
     },
     Endpoint {
         name: "sys.people.sso",
+        effect: Effect::Widens(Safeguard::Membership),
         verb: "move",
         fields: people::SSO_FIELDS,
         handler: Handler::Async(|context, name| Box::pin(people::move_to_provider(context, name))),
@@ -151,6 +153,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
     },
     Endpoint {
         name: "sys.machines.rotate",
+        effect: Effect::Widens(Safeguard::Membership),
         credential: Some(&SECRET_ID),
         verb: "rotate",
         fields: machines::approle::ROTATION_FIELDS,
@@ -159,6 +162,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
     },
     Endpoint {
         name: "sys.machines.branch",
+        effect: Effect::Widens(Safeguard::Membership),
         verb: "set_branch",
         fields: &[Field::text("branch"), Field::NO_OTHERS],
         handler: Handler::Async(|context, name| Box::pin(machines::ci::change_branch(context, name))),

@@ -4,7 +4,6 @@ pub(crate) mod approle;
 pub(crate) mod ci;
 mod lines;
 
-use keyward_api::Hidden;
 use keyward_api::team::{MemberChange, MemberResult, NewMachine};
 use keyward_core::error::Refusal;
 use keyward_core::identity::subjects::rows as subjects;
@@ -47,12 +46,10 @@ const BINDING_BYTES_MAX: usize = 512;
 
 const NOT_IN_CLUSTER: &str = "no cluster is connected: give its API server as `issuer`, or configure `auth/kubernetes`";
 
-/// The login of a new machine.
+/// The login of a new job or pod.
 struct Login {
     entity: Id,
     instructions: String,
-    /// The role id and the secret id of an AppRole.
-    credentials: Option<(String, Hidden)>,
 }
 
 pub(crate) async fn add(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
@@ -89,13 +86,12 @@ async fn create(steps: &mut Steps<'_>, machine: &NewMachine, lines: &Lines) -> R
             return Err(Refusal::malformed("`id` and `branch` need `github` or `gitlab`"));
         }
         (None, None, Some(account)) => add_pod(steps, machine, lines, account).await?,
-        (None, None, None) => approle::add(steps, machine, lines).await?,
+        (None, None, None) => return approle::add(steps, machine, lines, &rights).await,
         _ => return Err(Refusal::malformed("give only one of `github`, `gitlab` and `kubernetes`")),
     };
     rights.apply(steps, login.entity).await?;
-    let (role_id, secret_id) = login.credentials.unzip();
     let instructions = Some(login.instructions);
-    Ok(MemberResult { instructions, role_id, secret_id, ..members::result(steps, login.entity)? })
+    Ok(MemberResult { instructions, ..members::result(steps, login.entity)? })
 }
 
 async fn add_pod(steps: &mut Steps<'_>, machine: &NewMachine, lines: &Lines, alias: &str) -> Result<Login, Refusal> {
@@ -151,7 +147,7 @@ async fn add_pod(steps: &mut Steps<'_>, machine: &NewMachine, lines: &Lines, ali
     });
     steps.create(&format!("{}role/{name}", mount.path), &role).await?;
     let instructions = lines.pod(auth_mount_name(&mount), name, account);
-    Ok(Login { entity, instructions, credentials: None })
+    Ok(Login { entity, instructions })
 }
 
 /// Refuses text that could be a pattern or a list in a role, or a command in the printed lines.

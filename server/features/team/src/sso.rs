@@ -10,14 +10,16 @@ use keyward_core::identity::subjects::rows as subjects;
 use keyward_core::pipeline::names::{self, Kind};
 use keyward_core::pipeline::subject::auth_mount_name;
 use keyward_core::rows::Applied;
-use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::Mount;
-use keyward_model::Id;
 use keyward_model::text::quoted;
+use keyward_model::{Id, Timestamp};
 use serde_json::json;
 
 use crate::members::{self, RightsChange};
 use crate::steps::{Steps, items, text};
+
+const BLOCKED_ACCOUNT: &str = "the account that had this address is blocked: if that person returns, they cannot log in \
+                               until you lift the block; see `keyward incident list -all`";
 
 /// A login that has been checked, and that nobody else has.
 pub(crate) struct ProviderLogin {
@@ -43,7 +45,7 @@ impl ProviderLogin {
             return Err(Refusal::malformed("set up single sign-on first, or name its auth method with `mount`"));
         };
 
-        check_free(steps.context.worker, name, &mount, login)?;
+        check_free(steps, name, &mount, login)?;
         if mount.type_name() != "ldap" {
             check_user_claim(steps, &mount, login).await?;
         }
@@ -105,7 +107,8 @@ pub(crate) async fn add(
 }
 
 /// Refuses the login of somebody else, also by the address of their last login: they would not arrive as `name`.
-fn check_free(worker: &Worker, name: &str, mount: &Mount, login: &str) -> Result<(), Refusal> {
+fn check_free(steps: &mut Steps<'_>, name: &str, mount: &Mount, login: &str) -> Result<(), Refusal> {
+    let worker = steps.context.worker;
     let person = names::find(worker, name)?.into_iter().find(|party| party.kind == Kind::Person).and_then(|it| it.id);
     let state = &mut Applied::of(worker)?;
 
@@ -119,7 +122,13 @@ fn check_free(worker: &Worker, name: &str, mount: &Mount, login: &str) -> Result
             _ => alias.login_names().last(),
         };
         let has_login = present.is_some_and(|own| own.eq_ignore_ascii_case(login));
-        if !has_login || members::describe(worker, &party)?.blocked {
+        if !has_login {
+            continue;
+        }
+        if members::describe(worker, &party)?.blocked {
+            if worker.blocks(&[id], Timestamp::MAX)? {
+                steps.notes.push(BLOCKED_ACCOUNT.to_owned());
+            }
             continue;
         }
 

@@ -20,6 +20,8 @@ pub(crate) struct Steps<'a> {
     /// Side effects and warnings, for the response.
     pub(crate) notes: Vec<String>,
     caller: Delegate,
+    /// Set once the change has its own audit record. Later steps then get a correlation id that no ticket can have.
+    pub(crate) is_recorded: bool,
     /// The paths to delete if a later step fails.
     pub(crate) created: Vec<String>,
     _lock: RowLock,
@@ -33,8 +35,9 @@ impl<'a> Steps<'a> {
         let mut caller = Delegate::of(context)?;
         caller.parent.endpoint = endpoint.name;
         caller.parent.is_essential = endpoint.is_essential;
+        caller.parent.is_approved = context.request.parent.is_approved;
 
-        Ok(Self { context, notes: Vec::new(), caller, created: Vec::new(), _lock: lock })
+        Ok(Self { context, notes: Vec::new(), caller, is_recorded: false, created: Vec::new(), _lock: lock })
     }
 
     /// Says whether the memberships that the next steps give are approved already.
@@ -140,7 +143,7 @@ impl<'a> Steps<'a> {
 
     async fn send(&self, method: Method, path: &str, query: &str, body: &Value) -> Result<Value, Refusal> {
         let target = escaped(path) + query;
-        let cause = self.context.request.id.to_uuid();
+        let cause = format!("{}{}", if self.is_recorded { "after:" } else { "" }, self.context.request.id.to_uuid());
         match self.caller.send(self.context.worker, (method, &target), body, &cause).await {
             Ok((_, response)) => Ok(response),
             Err(Refusal::Denied) => Err(self.missing_condition(path)?.unwrap_or_else(|| denied(path))),

@@ -282,15 +282,18 @@ impl Connection {
         let _running =
             timeout_at(request.deadline(), link.running.acquire()).await.map_err(|_| failed(Outage::Timeout))?;
         let allowed = usize::try_from(self.access.max_retries).unwrap_or(usize::MAX);
-        let retries = if request.is_repeatable() { allowed.min(RETRY_PAUSES.len()) } else { 0 };
+        let retries = allowed.min(RETRY_PAUSES.len());
         let attempts = retry(&RETRY_PAUSES[..retries], |_| async move {
             // Without the circuit breaker, which the requests of one caller could open for all.
             let result = service.send_now(request).await;
-            let is_temporary = match &result {
-                Ok(response) => !response.status.is_success() && Refusal::of(response, None).is_temporary(),
-                Err(outage) => *outage == Outage::Closed,
+            let may_repeat = match &result {
+                Ok(response) if response.status.is_success() => false,
+                Ok(response) if request.is_repeatable() => Refusal::of(response, None).is_temporary(),
+                // AWS has not executed a throttled call, so even a creation can be repeated.
+                Ok(response) => Refusal::of(response, None).is_throttling(),
+                Err(outage) => request.is_repeatable() && *outage == Outage::Closed,
             };
-            Attempt::new(result, is_temporary)
+            Attempt::new(result, may_repeat)
         });
         Box::pin(attempts).await.map_err(failed)
     }

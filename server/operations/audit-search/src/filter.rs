@@ -33,6 +33,9 @@ pub(crate) struct Filter {
     /// Whether records that predate origins count as having one of `origins`.
     #[serde(default)]
     pub(crate) with_older: bool,
+    /// Whether the files that are only in the archive are searched, too.
+    #[serde(default)]
+    pub(crate) archived: bool,
     /// Whether a record needs either `origins`, or `refs` and `actions`, instead of all three.
     #[serde(default)]
     pub(crate) either: bool,

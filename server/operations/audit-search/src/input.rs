@@ -20,6 +20,7 @@ pub(crate) const FIELDS: &[Field] = &[
     Field::text("request_id"),
     Field::texts("origins"),
     Field::bool("with_older"),
+    Field::bool("archived"),
     Field::bool("either"),
     Field::texts("except"),
     Field::texts("actions"),
@@ -79,7 +80,7 @@ impl Input {
         }
         let token_hash = match (one("accessor", SUBJECT_BYTES_MAX)?, one("token_hash", WORD_BYTES_MAX)?) {
             (Some(_), Some(_)) => return Err(Refusal::malformed("specify only one of `accessor` and `token_hash`")),
-            (Some(accessor), None) => Some(TokenAuditId::of(&accessor).hex),
+            (Some(accessor), None) => Some(TokenAuditId::of(keyward_core::pipeline::names::accessor(&accessor)).hex),
             (None, hash) => hash,
         };
         let invalid = || Refusal::malformed("`after` must be the `next` of the previous page");
@@ -100,6 +101,7 @@ impl Input {
             token_hash,
             origins,
             with_older: params.bool("with_older")?.unwrap_or_default(),
+            archived: params.bool("archived")?.unwrap_or_default(),
             either: params.bool("either")?.unwrap_or_default(),
             except,
             subject: one("subject", SUBJECT_BYTES_MAX)?,

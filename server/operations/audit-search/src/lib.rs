@@ -6,15 +6,18 @@
 //! |---|---|
 //! | `search`, `input`, `cursor` | `sys/audit-search`, its parameters, and where the next page begins |
 //! | `filter`, `scan` | the records that match; one member's files, read backwards within a budget |
+//! | `files`, `archive` | a member's local and archived files; the search of both |
 //! | `merge` | one page from the answers of all members |
 //! | `chain` | `sys/audit-chain` |
 //! | `proofs`, `cosign` | `sys/audit-proofs` and `sys/audit-checkpoints`; the signatures of other members |
 //! | `health` | refusals and failures, for the metrics |
 //! | `members` | calls to the members, and the limit of work on each |
 
+mod archive;
 mod chain;
 mod cosign;
 mod cursor;
+mod files;
 mod filter;
 mod fuzz;
 mod health;

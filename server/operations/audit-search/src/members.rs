@@ -19,7 +19,7 @@ const AUDIT_READERS_MAX: usize = 2;
 /// The time for which a further one waits. Then the member is missing from the result; if all are, the caller gets 429.
 const AUDIT_WAIT_MAX: Duration = Duration::from_secs(1);
 /// Time for a member to answer on a fast network, including its wait. Beyond it, the member is reported as missing.
-const AUDIT_ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
+pub(crate) const AUDIT_ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 /// Size limit of an answer.
 const ANSWER_BYTES_MAX: usize = 4 << 20;
 

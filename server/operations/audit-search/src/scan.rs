@@ -4,7 +4,6 @@ use std::io::{self, BufRead as _, BufReader, Read as _};
 use std::path::{Path, PathBuf};
 
 use keyward_audit::segment::{Content, has_gap_after, lacks_earlier_streams};
-use keyward_audit::{follow, journal};
 use keyward_core::audit::skipped::Span;
 use keyward_model::event::EventKind;
 use keyward_model::{OrderBy as _, Timestamp};
@@ -12,6 +11,7 @@ use memchr::{memchr, memrchr};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::files::Files;
 use crate::filter::{Filter, Prefilter, last_older, time_of};
 
 /// Bytes that are read at once. No record is longer than 64 KiB.
@@ -53,6 +53,9 @@ pub(crate) struct Answer {
     pub(crate) damaged: u64,
     /// The time of the first record after removed files, if the period begins earlier.
     pub(crate) begins: Option<Timestamp>,
+    /// Whether those files may be in an archive that could not be read.
+    #[serde(default)]
+    pub(crate) archive_failed: bool,
     /// For `with_older`: the time of the newest record that predates origins, whether it matches or not.
     #[serde(default)]
     pub(crate) older: Option<Timestamp>,
@@ -62,15 +65,6 @@ pub(crate) struct Answer {
     /// For the first page: the log entries of which the member has no records.
     #[serde(default)]
     pub(crate) unrecorded: Vec<Span>,
-}
-
-/// The files of a member at one moment.
-pub(crate) struct Files {
-    pub(crate) dir: PathBuf,
-    /// The stream that the member writes.
-    pub(crate) stream: String,
-    /// The file that it writes, and the size of the records in it.
-    pub(crate) tail: (PathBuf, u64),
 }
 
 struct Scan<'a> {
@@ -103,10 +97,10 @@ pub(crate) fn scan(files: &Files, query: &Query, is_late: impl Fn() -> bool) -> 
         answer: Answer { knows_origins: true, ..Answer::default() },
     };
     let rank = |stream: &str, first: u64| (stream == files.stream, stream.to_owned(), first);
-    let mut streams = follow::streams(&files.dir)?;
+    let mut streams = files.streams()?;
     streams.order_by_key(|stream| rank(stream, 0));
     'streams: for stream in streams.iter().rev() {
-        let mut segments = journal::segments(&files.dir, stream)?;
+        let mut segments = files.segments(stream)?;
         // A file after the tail was begun during this search.
         if let Some(tail) = segments.iter().position(|(_, path)| path.file_name() == files.tail.0.file_name()) {
             segments.truncate(tail + 1);
@@ -119,13 +113,15 @@ pub(crate) fn scan(files: &Files, query: &Query, is_late: impl Fn() -> bool) -> 
             if before.is_some_and(|before| *first > before.1) {
                 continue;
             }
+            let local = files.fetch(path)?;
+            let file = open(&local)?;
             let newer = &segments[number + 1..];
             if let Some((next, _)) = newer.first()
-                && has_gap_after(path, *next)?
+                && has_gap_after(&local, *next)?
             {
-                scan.note_gap_before(newer)?;
+                scan.note_gap_before(files, newer)?;
             }
-            let Some(mut file) = open(path)? else { break };
+            let Some(mut file) = file else { break };
             let mut end = file.size()?;
             if path.file_name() == files.tail.0.file_name() {
                 end = end.min(files.tail.1);
@@ -141,6 +137,8 @@ pub(crate) fn scan(files: &Files, query: &Query, is_late: impl Fn() -> bool) -> 
                 let step = if is_skipped { Step::Continue(0) } else { scan.chunk(&mut file, end, &at)? };
                 match step {
                     Step::TooOld => continue 'streams,
+                    // The next page would fetch an archived file again.
+                    Step::Continue(offset @ 1..) if local != *path => end = offset,
                     Step::Continue(offset) if !is_late() => end = offset,
                     Step::Continue(offset) | Step::Full(offset) => {
                         return Ok(Answer { next: Some(at(offset)), ..scan.answer });
@@ -148,13 +146,17 @@ pub(crate) fn scan(files: &Files, query: &Query, is_late: impl Fn() -> bool) -> 
                 }
             }
         }
+        // The archive must be searched before the position moves to an older stream.
+        if query.filter.archived && segments.first().is_some_and(|(first, _)| *first > 1) {
+            scan.note_gap_before(files, &segments)?;
+        }
     }
     // Listed again, and whatever the position is: retention may have removed the files that were still to be searched.
-    let present = follow::streams(&files.dir)?;
+    let present = files.streams()?;
     for stream in &present {
-        let segments = journal::segments(&files.dir, stream)?;
+        let segments = files.segments(stream)?;
         if segments.first().is_some_and(|(first, _)| *first > 1) || lacks_earlier_streams(stream, &present) {
-            scan.note_gap_before(&segments)?;
+            scan.note_gap_before(files, &segments)?;
         }
     }
     Ok(scan.answer)
@@ -162,9 +164,9 @@ pub(crate) fn scan(files: &Files, query: &Query, is_late: impl Fn() -> bool) -> 
 
 impl Scan<'_> {
     /// Notes that the records before these segments are not here, if they may belong to the period.
-    fn note_gap_before(&mut self, segments: &[(u64, PathBuf)]) -> io::Result<()> {
+    fn note_gap_before(&mut self, files: &Files, segments: &[(u64, PathBuf)]) -> io::Result<()> {
         for (_, path) in segments {
-            let Some(mut file) = open(path)? else { continue };
+            let Some(mut file) = open(&files.fetch(path)?)? else { continue };
             let Some(time) = first_time(&mut file)? else { continue };
             if self.query.filter.since.is_none_or(|since| since < time) {
                 self.answer.begins = self.answer.begins.max(Some(time));

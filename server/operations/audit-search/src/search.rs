@@ -1,5 +1,6 @@
 //! `sys/audit-search`: asks every member for its newest matching records.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,14 +15,16 @@ use keyward_peers::rows;
 use keyward_wire::response::ApiResponse;
 use serde_json::json;
 
+use crate::archive::{self, ARCHIVE_TIME_MAX};
 use crate::cursor::Cursor;
+use crate::files::Files;
 use crate::input::Input;
-use crate::members::{self, Cause};
+use crate::members::{self, AUDIT_ANSWER_TIMEOUT, Cause};
 use crate::merge::merge;
-use crate::scan::{Answer, Files, Query, scan};
+use crate::scan::{Answer, Query, scan};
 
 /// The time for which a member reads its files for one page.
-const SEARCH_TIME_MAX: Duration = Duration::from_millis(700);
+pub(crate) const SEARCH_TIME_MAX: Duration = Duration::from_millis(700);
 
 /// The call by which a member has another search its files.
 pub const SEARCH: NodeCall =
@@ -73,6 +76,7 @@ pub(crate) async fn respond(context: &Context<'_>) -> Result<ApiResponse, Refusa
     }
     let lost = skipped::lost_until(answers.iter().map(|(_, answer)| answer.unrecorded.as_slice()));
     let lost = lost.filter(|until| cursor.missing.is_empty() && filter.since <= Some(*until));
+    let archive_failed = answers.iter().any(|(_, answer)| answer.archive_failed);
     let page = merge(answers, limit, cursor.writes);
     let missing = cursor.missing.iter().map(|(member, cause)| json!({ "name": name(*member), "cause": cause }));
     let missing: Vec<_> = missing.collect();
@@ -91,6 +95,7 @@ pub(crate) async fn respond(context: &Context<'_>) -> Result<ApiResponse, Refusa
         "missing": missing,
         "damaged": damaged,
         "beginnings": beginnings,
+        "archive_failed": archive_failed,
         "older": older.filter(|_| filter.with_older).map(Timestamp::rfc3339),
         "writes_lost_until": lost.map(Timestamp::rfc3339),
         "member_removed": removed.map(Timestamp::rfc3339),
@@ -100,6 +105,8 @@ pub(crate) async fn respond(context: &Context<'_>) -> Result<ApiResponse, Refusa
 async fn ask(worker: &Worker, member: u64, query: Query) -> Result<Answer, Cause> {
     if member == worker.app.cluster.number() {
         search_own(worker, query).await
+    } else if query.filter.archived && query.before.is_some() {
+        members::ask_within(worker, member, &SEARCH, &query, AUDIT_ANSWER_TIMEOUT + ARCHIVE_TIME_MAX).await
     } else {
         members::ask(worker, member, &SEARCH, &query).await
     }
@@ -111,15 +118,14 @@ async fn answer_member(worker: &Worker, body: Bytes) -> NodeResponse {
 }
 
 async fn search_own(worker: &Worker, query: Query) -> Result<Answer, Cause> {
-    let app = &worker.app;
-    let (_, path, end) = app.journal().tail();
-    let files = Files { dir: app.config.data.join("audit"), stream: app.journal().stream().into(), tail: (path, end) };
-    let store = app.store.clone();
-    let barrier = app.barrier.clone();
+    let app = Arc::clone(&worker.app);
     let search = move || {
-        let budget = barrier.budget(SEARCH_TIME_MAX);
-        let unrecorded = if query.before.is_none() { skipped::unrecorded(&store)? } else { Vec::new() };
-        scan(&files, &query, || budget.is_spent()).map(|answer| Answer { unrecorded, ..answer })
+        let budget = app.barrier.budget(SEARCH_TIME_MAX);
+        let unrecorded = if query.before.is_none() { skipped::unrecorded(&app.store)? } else { Vec::new() };
+        let answer = scan(&Files::of(&app, None), &query, || budget.is_spent())?;
+        Ok((query, Answer { unrecorded, ..answer }))
     };
-    members::read_files(app, search).await
+
+    let (query, local) = members::read_files(&worker.app, search).await?;
+    Ok(archive::complete(&worker.app, query, local).await)
 }

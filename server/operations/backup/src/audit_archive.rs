@@ -1,8 +1,9 @@
-//! With `audit.archive`, every node copies its closed audit files to the backup destination, sealed or not.
+//! With `audit.archive`, every node closes an audit file each hour and copies it to the backup destination, sealed or not.
 //!
 //! Copying needs no space in the data directory, and removes nothing.
 
 mod folder;
+mod reader;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -13,10 +14,12 @@ use std::time::{Duration, Instant};
 
 use keyward_audit::Journal;
 use keyward_audit::segment::{self, SegmentFile};
+use keyward_core::audit::record::AuditContext;
 use keyward_core::runtime::audit_archive::ArchiveProgress;
 use keyward_core::runtime::job::{JOB_INTERVAL, RunsOn, Stop, repeat};
 use keyward_core::runtime::worker::Worker;
-use keyward_model::Clock;
+use keyward_model::event::{EventKind, EventOutcome};
+use keyward_model::{Clock, Timestamp};
 use keyward_node::config::Config;
 use tokio::sync::oneshot;
 
@@ -28,8 +31,8 @@ const RUN_MAX: Duration = Duration::from_secs(10);
 const STALL_TIME: Duration = Duration::from_secs(300);
 /// Pause after a failure.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
-/// Time between two comparisons with the destination while no file is closed.
-const CHECK_INTERVAL: Duration = Duration::from_secs(300);
+/// Age of its first record at which a file is closed. The rest of the hour is for the copy.
+const OPEN_MAX: Duration = Duration::from_secs(58 * 60);
 
 /// The result of one run.
 #[derive(Default)]
@@ -52,15 +55,30 @@ pub(super) async fn run(worker: Rc<Worker>, stop: Stop) {
     if !worker.app.config.audit.archive {
         return;
     }
+    worker.app.state::<ArchiveProgress>().open.set(reader::open).ok();
+
     let mut due = Instant::now();
     let mut open_file = None;
+    let mut opened = Instant::now();
+    let mut first_record: Option<Timestamp> = None;
     repeat(worker, stop, "audit-archive", (RunsOn::EveryNode, JOB_INTERVAL), async |worker| {
         let (_, path, bytes) = worker.app.journal().tail();
-        let current = Some((path, bytes > 0));
-        if current == open_file && Instant::now() < due {
+        let current = Some((path.clone(), bytes > 0));
+        if current != open_file {
+            open_file = current;
+            opened = Instant::now();
+            first_record = segment::first_time(&path);
+            due = opened;
+        }
+
+        // The date covers the time before a restart, and the timer covers a clock that was set back.
+        let age_s = first_record.map_or(0, |first| worker.app.barrier.now().seconds().abs_diff(first.seconds()));
+        let is_old = opened.elapsed().max(Duration::from_secs(age_s)) >= OPEN_MAX;
+        let closed = if is_old { close_file(worker).await } else { Ok(()) };
+        if Instant::now() < due {
             return Ok(());
         }
-        open_file = current;
+
         let app = Arc::clone(&worker.app);
         let (sender, mut receiver) = oneshot::channel();
         // Not on the runtime's pool: a hanging destination must not delay shutdown.
@@ -68,20 +86,32 @@ pub(super) async fn run(worker: Rc<Worker>, stop: Stop) {
         drop(thread.spawn(move || sender.send(copy(&app.config, app.journal(), app.barrier.clock())).ok()));
         let progress = worker.app.state::<ArchiveProgress>();
         let failure = |why: &str| Outcome { error: Some(why.to_owned()), ..Outcome::default() };
-        let outcome = loop {
+        let mut outcome = loop {
             match tokio::time::timeout(STALL_TIME, &mut receiver).await {
                 Ok(outcome) => break outcome.unwrap_or_else(|_| failure("no thread could be started")),
                 Err(_) => publish(failure("the destination does not answer"), progress),
             }
         };
+        outcome.error = outcome.error.or(closed.err());
+
         due = Instant::now();
         if !outcome.has_more {
-            due += if outcome.error.is_some() { RETRY_PAUSE } else { CHECK_INTERVAL };
+            due += if outcome.error.is_some() { RETRY_PAUSE } else { OPEN_MAX };
         }
         publish(outcome, progress);
         Ok(())
     })
     .await;
+}
+
+/// Closes the open file, and begins the next with a record, without which a restart would continue the closed one.
+async fn close_file(worker: &Worker) -> Result<(), String> {
+    worker.app.journal().close_segment().map_err(|error| error.to_string())?;
+
+    let mut audit = AuditContext::for_server(&worker.app.barrier);
+    audit.set(EventKind::SysRead, "administer", "system");
+    audit.object = Some("audit archive");
+    worker.record(&audit, EventOutcome::Success, None).await.map(drop).map_err(|error| error.to_string())
 }
 
 fn publish(outcome: Outcome, progress: &ArchiveProgress) {

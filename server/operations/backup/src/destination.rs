@@ -3,11 +3,11 @@
 //! `name` defines file names and retention, and `access` reads the S3 settings. All calls block.
 
 mod access;
-mod name;
+pub(crate) mod name;
 
 use std::fs::{self, File};
-use std::io::{self, BufWriter, Read as _, Write};
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::io::{self, BufWriter, Read, Write};
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -32,6 +32,15 @@ pub enum Destination {
     Directory(PathBuf),
     /// A bucket and a key prefix.
     S3(Box<Bucket>, String),
+}
+
+/// A file as a listing shows it.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct Revision {
+    /// Its size.
+    pub bytes: u64,
+    /// Changes when the file is written.
+    pub(crate) tag: String,
 }
 
 impl Destination {
@@ -132,6 +141,32 @@ impl Destination {
         Ok(start)
     }
 
+    /// Passes the content of `file`, which has `bytes` bytes, to `read`. Only one part is in memory at a time.
+    pub(crate) fn stream<T: Send>(
+        &self,
+        file: &str,
+        bytes: u64,
+        read: impl FnOnce(&mut dyn Read) -> T + Send,
+    ) -> io::Result<T> {
+        let (bucket, prefix) = match self {
+            Self::Directory(folder) => return Ok(read(&mut File::open(folder.join(file))?)),
+            Self::S3(bucket, prefix) => (bucket, prefix),
+        };
+
+        let (mut source, mut sink) = io::pipe()?;
+        std::thread::scope(|scope| {
+            let reader = std::thread::Builder::new().spawn_scoped(scope, move || {
+                let result = read(&mut source);
+                // A reader that stops early must not make the download fail.
+                io::copy(&mut source, &mut io::sink()).map(|_| result)
+            })?;
+            let downloaded = bucket.download(&format!("{prefix}{file}"), bytes, &mut sink);
+            drop(sink);
+            downloaded?;
+            reader.join().map_err(|_| io::Error::other("the reader failed"))?
+        })
+    }
+
     /// Removes `file`, if it exists.
     ///
     /// # Errors
@@ -168,19 +203,29 @@ impl Destination {
 
     /// Lists the name and size of each file whose name begins with `start` and sorts after `after`.
     pub(crate) fn files_after(&self, start: &str, after: &str) -> io::Result<Vec<(String, u64)>> {
+        Ok(self.revisions(start, after)?.into_iter().map(|(file, revision)| (file, revision.bytes)).collect())
+    }
+
+    /// Like [`Destination::files_after`], with the revision of each file.
+    pub(crate) fn revisions(&self, start: &str, after: &str) -> io::Result<Vec<(String, Revision)>> {
         let is_wanted = |name: &String| name.starts_with(start) && name.as_str() > after;
         match self {
             Self::Directory(folder) if !folder.try_exists()? => Ok(Vec::new()),
             Self::Directory(folder) => {
                 let file = |entry: fs::DirEntry| {
                     let name = entry.file_name().into_string().ok().filter(is_wanted)?;
-                    Some((name, entry.metadata().ok().filter(fs::Metadata::is_file)?.len()))
+                    let found = entry.metadata().ok().filter(fs::Metadata::is_file)?;
+                    let tag = format!("{}.{}", found.ctime(), found.ctime_nsec());
+                    Some((name, Revision { bytes: found.len(), tag }))
                 };
                 fs::read_dir(folder)?.filter_map(|entry| entry.map(file).transpose()).collect()
             }
             Self::S3(bucket, prefix) => {
                 let objects = bucket.list_after(&format!("{prefix}{start}"), &format!("{prefix}{after}"))?.into_iter();
-                let file = |(key, object): (String, Object)| Some((key.strip_prefix(prefix)?.to_owned(), object.bytes));
+                let file = |(key, object): (String, Object)| {
+                    let revision = Revision { bytes: object.bytes, tag: object.etag.unwrap_or_default() };
+                    Some((key.strip_prefix(prefix)?.to_owned(), revision))
+                };
                 Ok(objects.filter_map(file).collect())
             }
         }

@@ -89,7 +89,7 @@ pub(crate) async fn at_destination<T: Send + 'static>(
 }
 
 /// Like [`at_destination`], for a request: limits the wait, and the number of threads that a hanging destination holds.
-async fn ask_destination<T: Send + 'static>(
+pub(crate) async fn ask_destination<T: Send + 'static>(
     app: &Arc<App>,
     location: &Location,
     work: impl FnOnce(Destination) -> io::Result<T> + Send + 'static,

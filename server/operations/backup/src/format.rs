@@ -22,6 +22,7 @@ use keyward_storage::StoreError;
 use serde::{Deserialize, Serialize};
 
 pub use self::manifest::{Manifest, Summary, Totals};
+pub(crate) use self::read::check_signed;
 pub use self::read::{check, check_copy, manifest};
 pub use self::unpack::{Unpacked, rehearse};
 pub use self::write::write;

@@ -41,7 +41,11 @@ impl KeyNames {
         Ok(Self { names, has_member_keys: records.iter().any(|record| record.node.is_some()) })
     }
 
-    pub(crate) fn name(&self, digest: &str) -> &str {
+    pub(crate) fn of_rehearsal(&self, rehearsal: &Rehearsal) -> Option<&str> {
+        if rehearsal.own_key { Some("a node's own key file") } else { Some(self.name(rehearsal.seal.as_ref()?)) }
+    }
+
+    fn name(&self, digest: &str) -> &str {
         let found = self.names.iter().find(|(known, _)| known == digest);
         found.map_or("a key that was retired since", |(_, name)| name.as_str())
     }
@@ -59,7 +63,7 @@ impl KeyNames {
 
     /// Whether the key of `rehearsal` may fail to open the `newest` backup or the next one.
     pub(crate) fn is_doubtful(&self, rehearsal: &Rehearsal, newest: Option<&CompletedBackup>) -> bool {
-        let Some(used) = &rehearsal.seal else { return self.has_member_keys };
+        let Some(used) = &rehearsal.seal else { return self.has_member_keys || rehearsal.own_key };
         let opens_newest = newest.is_none_or(|backup| backup.seals.is_empty() || backup.seals.contains(used));
         let opens_next = self.names.iter().any(|(digest, _)| digest == used);
         !(opens_newest && opens_next)

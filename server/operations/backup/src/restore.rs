@@ -10,6 +10,8 @@ mod history;
 
 mod own_keys;
 
+pub(crate) mod resume;
+
 mod reverted;
 
 pub(crate) mod revocations;
@@ -27,13 +29,10 @@ use keyward_core::metrics::RouteFamily;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::credential;
 use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Guard, Handler, RunsOn, Safeguard, ScopeRule};
-use keyward_core::runtime::pause::Restored;
 use keyward_model::SecretBytes;
 use keyward_model::event::EventKind;
 use keyward_storage::StoreError;
 use keyward_wire::fields::Field;
-use keyward_wire::response::ApiResponse;
-use serde_json::json;
 
 use self::state::Target;
 use crate::destructions::restore::PARAMETER;
@@ -112,11 +111,11 @@ pub static ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "sys.resume",
         pattern: "resume",
-        fields: &[],
+        fields: &[Field::bool("check_original")],
         effect: Effect::Neutral,
         verb: "resume",
         audit: AuditSpec::config("resume"),
-        handler: Handler::Async(|context, _| Box::pin(resume(context))),
+        handler: Handler::Async(|context, _| Box::pin(resume::resume(context))),
         ..Endpoint::WRITE
     },
 ];
@@ -130,16 +129,6 @@ const STATE: Endpoint = Endpoint {
     audit: AuditSpec { object: Some("installation"), ..AuditSpec::new(EventKind::SysConfig, "restore", "system") },
     ..Endpoint::WRITE
 };
-
-async fn resume(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    let Some(restored) = Restored::load(context.reader())?.filter(|restored| restored.paused) else {
-        return Ok(ApiResponse::data(&json!({ "was_paused": false })));
-    };
-    let resumed = Restored { paused: false, ..restored };
-    context
-        .write_with_response(|draft| resumed.put(draft), |()| Ok(ApiResponse::data(&json!({ "was_paused": true }))))
-        .await
-}
 
 /// Parses the backup keys from the request headers.
 fn keys(context: &Context<'_>) -> Result<Vec<SecretBytes>, Refusal> {

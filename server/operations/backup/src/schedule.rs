@@ -27,7 +27,8 @@ use crate::create;
 use crate::destination::{Destination, Name};
 use crate::destructions::at_destination;
 use crate::format::BackupError;
-use crate::status::{BackupStatus, CompletedBackup, Failure, period_end, seal_digest, seal_digests};
+use crate::reset::Reset;
+use crate::status::{BackupStatus, CLOCK_SKEW_MAX_S, CompletedBackup, Failure, period_end, seal_digest, seal_digests};
 
 /// Bounds of the retry backoff, which doubles after each failure and never exceeds the interval.
 const RETRY_FIRST: Duration = Duration::from_secs(2);
@@ -65,7 +66,9 @@ async fn run_if_due(worker: &Worker, location: &Location) -> Result<bool, Refusa
     // A second backup within the same second would have the same name.
     let last = status.scheduled.as_ref().filter(|last| last.time.seconds() != now.seconds());
     let unusable = Progress::of(app).unusable_backup;
-    let is_additional = last.is_some_and(|last| last.needs_old_keys(worker.reader()) || Some(last.time) == unusable);
+    let is_additional = last.is_some_and(|last| {
+        last.needs_old_keys(worker.reader()) || Some(last.time) == unusable || last.history() < status.history()
+    });
     if !is_additional && !status.is_due(&app.config.backup, now) {
         return Ok(true);
     }
@@ -75,19 +78,24 @@ async fn run_if_due(worker: &Worker, location: &Location) -> Result<bool, Refusa
     worker.record(&audit, EventOutcome::Success, None).await?;
 
     let seals = seal_digests(worker.reader());
-    let mut spared = status.spared_backup(worker.reader()).cloned();
-    if spared.is_none() && !status.has_proven_key(worker.reader()) {
-        match find_unrecorded(worker, location, &status).await {
-            Ok(found) => spared = found,
-            Err(error) => {
-                record(worker, term, None, Some(format!("cannot store a backup in {location}: {error}")), None).await?;
-                return Ok(false);
-            }
+    let (name, spared) = match prepare(worker, location, &status, term, now).await {
+        Ok(prepared) => prepared,
+        Err(error) => {
+            record(worker, term, None, Some(format!("cannot store a backup in {location}: {error}")), None).await?;
+            return Ok(false);
         }
-    }
-    let spared_time = spared.as_ref().map(|backup| backup.time);
-    let attempt = Attempt { app: Arc::clone(app), location: location.clone(), term, seals, spared_time, is_additional };
-    let (name, (sender, receiver)) = (Name::new(now, status.cluster, true), oneshot::channel());
+    };
+
+    let attempt = Attempt {
+        app: Arc::clone(app),
+        location: location.clone(),
+        term,
+        seals,
+        spared_time: spared.as_ref().map(|backup| backup.time),
+        last: status.scheduled,
+        is_additional,
+    };
+    let (sender, receiver) = oneshot::channel();
     // Not on the runtime's pool: a hanging destination must not delay shutdown.
     let thread = std::thread::Builder::new().name("backup-store".into());
     drop(thread.spawn(move || sender.send(attempt.run(name)).ok()));
@@ -98,16 +106,41 @@ async fn run_if_due(worker: &Worker, location: &Location) -> Result<bool, Refusa
     };
     record(worker, term, taken.as_ref(), error, spared.as_ref()).await?;
     // Only now, because it may be slow, and the changes continue the backup that is recorded.
-    if taken.as_ref().is_some_and(|taken| taken.index.is_some()) {
-        let cluster = status.cluster;
+    if let Some(index) = taken.as_ref().and_then(|taken| taken.index) {
         let pruned =
-            at_destination(app, location, move |app, to| files::prune(to, cluster, app.config.backup.keep, now));
+            at_destination(app, location, move |app, to| files::prune(to, name, index, app.config.backup.keep));
         if let Err(error) = pruned.await {
             record(worker, term, None, Some(format!("cannot remove old changes from {location}: {error}")), None)
                 .await?;
         }
     }
     Ok(taken.is_some())
+}
+
+/// Returns the name of the next backup, and the backup that retention must spare. Begins a new history after a reset.
+async fn prepare(
+    worker: &Worker,
+    location: &Location,
+    status: &BackupStatus,
+    term: u64,
+    now: Timestamp,
+) -> io::Result<(Name, Option<CompletedBackup>)> {
+    let mut spared = status.spared_backup(worker.reader()).cloned();
+    if spared.is_none() && !status.has_proven_key(worker.reader()) {
+        spared = find_unrecorded(worker, location, status).await?;
+    }
+
+    let name = Name { history: status.history(), ..Name::new(now, status.cluster, true) };
+    let last = status.scheduled.clone();
+    let found = at_destination(&worker.app, location, move |app, to| Reset::find(app, to, name, last.as_ref()));
+    let Some(reset) = found.await? else { return Ok((name, spared)) };
+
+    // The commit proves that the unknown files are not those of a later leader.
+    check_leader(&worker.app, term)?;
+    let recorded = BackupStatus::update(worker, |status| status.reset = Some(reset)).await;
+    recorded.map_err(|refusal| io::Error::other(refusal.to_string()))?;
+    tracing::warn!("{}", reset.describe(now).unwrap_or_default());
+    Ok((Name { history: reset.history, ..name }, spared))
 }
 
 /// Finds the last backup with a retired key among those whose keys the status lacks, because a leader crashed.
@@ -117,6 +150,7 @@ async fn find_unrecorded(
     status: &BackupStatus,
 ) -> io::Result<Option<CompletedBackup>> {
     let cluster = status.cluster;
+    let history = status.history();
     let since = status.scheduled.as_ref().map(|last| last.time.seconds() + i64::from(!last.seals.is_empty()));
     let present = seal_digests(worker.reader());
     let found = at_destination(&worker.app, location, move |_, destination| {
@@ -126,7 +160,8 @@ async fn find_unrecorded(
             Err(error) => matches!(error, BackupError::Io(_) | BackupError::Newer(_)),
         };
         Ok(destination.backups()?.into_iter().rfind(|(name, bytes)| {
-            name.is_scheduled_by(cluster) && Some(name.time.seconds()) >= since && has_retired_key(*name, *bytes)
+            let is_own = name.is_scheduled_by(cluster) && name.history == history;
+            is_own && Some(name.time.seconds()) >= since && has_retired_key(*name, *bytes)
         }))
     });
     let Some((name, bytes)) = found.await? else { return Ok(None) };
@@ -189,23 +224,33 @@ struct Attempt {
     seals: Vec<String>,
     /// The time of the backup that retention must not remove.
     spared_time: Option<Timestamp>,
+    /// The last backup that the status has.
+    last: Option<CompletedBackup>,
     /// Whether the period needs another backup, because the keys of its first were replaced or no changes continue it.
     is_additional: bool,
 }
 
 impl Attempt {
     /// Returns the backup of this period, and the result of retention.
-    fn run(&self, new: Name) -> io::Result<(CompletedBackup, io::Result<()>)> {
+    fn run(&self, mut new: Name) -> io::Result<(CompletedBackup, io::Result<()>)> {
         let (settings, began) = (&self.app.config.backup, Instant::now());
         let destination = Destination::open(&self.location, settings, Arc::clone(self.app.barrier.clock()))?;
         check_leader(&self.app, self.term)?;
         destination.remove_partial(new.cluster)?;
         let stored = destination.backups()?;
-        let existing = stored.iter().rfind(|(name, _)| {
+        let existing = stored.iter().rfind(|(name, bytes)| {
             !self.is_additional
-                && name.is_scheduled_by(new.cluster)
+                && name.scheduled
+                && name.shares_history(new)
                 && period_end(name.time, settings) == period_end(new.time, settings)
+                && name.time <= new.time.plus_seconds(CLOCK_SKEW_MAX_S)
+                && self.follows_last(&destination, *name, *bytes)
         });
+        // A clock that was set back repeats its seconds.
+        while stored.iter().any(|(name, _)| *name == new) {
+            new.time = new.time.plus_seconds(1);
+        }
+
         let (name, (bytes, index)) = match existing {
             Some((name, bytes)) => (*name, (*bytes, None)),
             None => (new, destination.put(&new.to_string(), |out| self.write(out))?),
@@ -221,6 +266,12 @@ impl Attempt {
             CompletedBackup { seals, index, ..CompletedBackup::new(name.time, bytes, began.elapsed(), Some(location)) };
         // Only a backup written by this attempt is known to be complete.
         Ok((taken, if existing.is_some() { Ok(()) } else { self.prune(&destination, name, bytes) }))
+    }
+
+    /// Whether a stored backup was made after the last recorded one. One from a wrong clock may only seem so.
+    fn follows_last(&self, destination: &Destination, name: Name, bytes: u64) -> bool {
+        let Some(last) = &self.last else { return true };
+        name.time >= last.time && destination.manifest(name, bytes).is_ok_and(|found| Some(found.index) >= last.index)
     }
 
     /// Writes a backup, and returns its size and its last log entry.

@@ -22,16 +22,22 @@ use keyward_storage::Reader;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
+use crate::destination::Name;
+use crate::reset::Reset;
+
 /// Row key in [`Table::Config`].
 const ROW: &[u8] = b"backups";
 /// Maximum tolerated clock lead of a previous leader, in seconds.
-const CLOCK_SKEW_MAX_S: i64 = 300;
+pub(crate) const CLOCK_SKEW_MAX_S: i64 = 300;
 
 /// Backup status of a cluster.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct BackupStatus {
     /// Cluster ID. A restored cluster has a new ID and starts with an empty status.
     pub cluster: Id,
+    /// The addresses of the leader, at which a restored copy asks whether this cluster still runs.
+    #[serde(default)]
+    pub addresses: Vec<String>,
     /// The last scheduled backup.
     pub scheduled: Option<CompletedBackup>,
     /// The last backup that was sent to a client, unless a scheduled one of the same second replaced it.
@@ -42,6 +48,10 @@ pub struct BackupStatus {
     pub rehearsal: Option<Rehearsal>,
     /// The result of [`Self::spared_backup`] at the last scheduled backup.
     pub spared: Option<CompletedBackup>,
+    /// The time of the last rehearsal that failed.
+    pub(crate) failed_rehearsal: Option<Timestamp>,
+    /// The start of the present history.
+    pub(crate) reset: Option<Reset>,
 }
 
 /// A finished backup.
@@ -86,6 +96,9 @@ pub struct Rehearsal {
     pub seconds: f64,
     /// The [`seal_digest`] of the record that its key opened. Older releases report none.
     pub seal: Option<String>,
+    /// Whether it used a node's own key file, which is lost with the node. `seal` is then that of the rehearsal before.
+    #[serde(default)]
+    pub own_key: bool,
     /// The error, if the rehearsal failed.
     pub error: Option<String>,
 }
@@ -105,6 +118,12 @@ impl CompletedBackup {
     /// A backup that began at `time`.
     pub fn new(time: Timestamp, bytes: u64, took: Duration, location: Option<String>) -> Self {
         Self { time, bytes, seconds: took.as_millis() as f64 / 1000.0, location, seals: Vec::new(), index: None }
+    }
+
+    /// The history in its name.
+    pub(crate) fn history(&self) -> u32 {
+        let file = self.location.as_deref().and_then(|location| location.rsplit('/').next());
+        file.and_then(Name::parse).map_or(0, |name| name.history)
     }
 
     /// Whether a rekey or a rotation of the root key has replaced all keys that open the backup.
@@ -175,7 +194,11 @@ impl BackupStatus {
         let mut audit = AuditContext::for_server(&worker.app.barrier);
         audit.set(EventKind::SysConfig, "administer", "system");
         audit.object = Some("backup status");
-        worker.write(&RefCell::new(audit), |draft| Self::change(draft, cluster, &change)).await.map(drop)
+        let change = |status: &mut Self| {
+            status.addresses = crate::restore::resume::own_addresses(&worker.app);
+            change(status);
+        };
+        worker.write(&RefCell::new(audit), |draft| Self::change(draft, cluster, change)).await.map(drop)
     }
 
     /// Records a scheduled backup. Its time comes from its name and has no fraction of a second, so it replaces a
@@ -202,6 +225,12 @@ impl BackupStatus {
     pub(crate) fn has_proven_key(&self, reader: &Reader) -> bool {
         seal::records(reader).unwrap_or_default().iter().any(|record| record.name().is_key_service())
             || self.rehearsal.as_ref().is_some_and(|last| last.proves_a_present_key(reader))
+    }
+
+    /// The history that new backups belong to. An older leader drops `reset`, but keeps the name of the last backup.
+    pub(crate) fn history(&self) -> u32 {
+        let of_last = self.scheduled.as_ref().map_or(0, CompletedBackup::history);
+        self.reset.map_or(0, |reset| reset.history).max(of_last)
     }
 
     /// The newest backup of either kind.
@@ -240,7 +269,17 @@ impl BackupStatus {
     /// A row that does not parse counts as absent: it must not stop backups.
     fn decode(body: Option<&Vec<u8>>, cluster: Id) -> Self {
         let stored = body.and_then(|body| serde_json::from_slice::<Self>(body).ok());
-        let empty = Self { cluster, scheduled: None, manual: None, failure: None, rehearsal: None, spared: None };
+        let empty = Self {
+            cluster,
+            addresses: Vec::new(),
+            scheduled: None,
+            manual: None,
+            failure: None,
+            rehearsal: None,
+            spared: None,
+            failed_rehearsal: None,
+            reset: None,
+        };
         stored.filter(|status| status.cluster == cluster).unwrap_or(empty)
     }
 }

@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout};
 
 /// Key prefix of head rows, followed by the stream name.
-const HEAD: &str = "cluster/audit/";
+pub const HEAD: &str = "cluster/audit/";
 /// Maximum number of stored heads, covering all members' streams and those continued under a new name.
 pub const HEADS_MAX: usize = 256;
 /// Maximum number of heads per node: its current stream and those it replaced. All members together cannot fill the

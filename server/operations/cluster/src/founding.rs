@@ -186,7 +186,9 @@ impl Verdict {
 
     fn into_message(self) -> String {
         match self {
-            Self::Free => "all peers are empty: run `keyward operator init` on one of them".into(),
+            Self::Free => "all peers are empty: on one of them, run `keyward operator restore` if there are backups, \
+                           or else `keyward operator init`"
+                .into(),
             Self::Contested => "a peer is being initialised".into(),
             Self::Unknown(reason) | Self::Taken(reason) | Self::Member(_, reason) => reason,
         }

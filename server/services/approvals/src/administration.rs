@@ -107,6 +107,28 @@ impl Administrator {
         Ok(Self { actor: Some(Person::of(context)?), adds_person })
     }
 
+    /// Whether the caller is a person, or has a token that a person created.
+    pub fn is_person(&self) -> bool {
+        self.actor.as_ref().is_some_and(|actor| actor.is_human)
+    }
+
+    /// Whether `target` is the caller's entity, or the account that they logged in with.
+    ///
+    /// # Errors
+    /// A row cannot be read.
+    pub fn is_own(&self, draft: &mut Draft<'_>, target: &Target) -> Result<bool, Refusal> {
+        let Some(actor) = &self.actor else { return Ok(false) };
+        Ok(match target {
+            Target::Entity(id) => actor.entity == Some(*id),
+            Target::Account { mount, alias } => {
+                // After a rename, the name of their login may be another person's.
+                actor.login.as_ref().is_some_and(|login| login.mount == *mount && login.alias == *alias)
+                    && subjects::entity_at(draft, *mount, alias)?.is_none_or(|owner| actor.entity == Some(owner))
+            }
+            Target::Mount(_) | Target::Everybody => false,
+        })
+    }
+
     /// Notes an action in its command. `action` continues the actor's name, and must contain no credential. An action
     /// on the caller's entity, or on the account that they logged in with, is not noted. One on another account of
     /// theirs is, since its alias can be removed later.
@@ -115,16 +137,7 @@ impl Administrator {
     /// A row cannot be read or written.
     pub fn note(&self, draft: &mut Draft<'_>, target: Target, action: impl Display) -> Result<(), Refusal> {
         let Some(actor) = &self.actor else { return Ok(()) };
-        let is_own = match &target {
-            Target::Entity(id) => actor.entity == Some(*id),
-            Target::Account { mount, alias } => {
-                // After a rename, the name of their login may be another person's.
-                actor.login.as_ref().is_some_and(|login| login.mount == *mount && login.alias == *alias)
-                    && subjects::entity_at(draft, *mount, alias)?.is_none_or(|owner| actor.entity == Some(owner))
-            }
-            Target::Mount(_) | Target::Everybody => false,
-        };
-        if is_own {
+        if self.is_own(draft, &target)? {
             return Ok(());
         }
         let note = Note::new(draft, actor, target, action)?;

@@ -98,7 +98,7 @@ pub fn is_same_person(state: &mut impl State, one: &Person, other: &Person) -> R
 impl Dependence {
     /// The refusal of an approver who depends on `other` in this way.
     pub fn refusal(&self, problem: Problem, other: &Person) -> Refusal {
-        let name = &other.name;
+        let name = other.short_name();
         let text = match self {
             Self::SamePerson => format!("you and `{name}` are the same person: another person must do this"),
             Self::SameName => format!(
@@ -109,7 +109,7 @@ impl Dependence {
                 "you and `{name}` are not independent, because `{}` {} at {}: another person must do this, or a third \
                  person or a root token must first confirm that change with `keyward approvals approve {}`{}; \
                  `keyward operator generate-root` makes a root token",
-                note.actor.name,
+                note.actor.short_name(),
                 note.action,
                 note.at.rounded_to_second().rfc3339(),
                 note.id,

@@ -6,12 +6,14 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use keyward_api::approvals as api;
+use keyward_api::directory::short_name;
 use keyward_core::audit::caller_name::Subject;
 use keyward_core::error::Refusal;
 use keyward_core::identity::subjects::records::{Alias, Entity};
 use keyward_core::identity::subjects::rows as subjects;
 use keyward_core::identity::token::{LoginOrigin, Session, Token};
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::names;
 use keyward_core::rows::Applied;
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::Mount;
@@ -28,6 +30,9 @@ pub const PERSON_ID: &str = "person_id";
 pub struct Person {
     /// The name to show, such as `userpass user alice`.
     pub name: String,
+    /// See [`api::Person::display_name`].
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub display_name: String,
     /// The token's entity.
     pub entity: Option<Id>,
     /// The entity that created the token or its oldest ancestor, if that is another one; see [`creator_of_child`].
@@ -95,6 +100,7 @@ impl Person {
         let (token, origin) = (&session.token, &oldest.token);
         let mut person = Self {
             name: Subject::of(worker, session).name().to_owned(),
+            display_name: String::new(),
             entity: token.entity,
             creator: token.creator.or(origin.creator).or(origin.entity).filter(|id| Some(*id) != token.entity),
             person_ids: BTreeSet::new(),
@@ -135,6 +141,14 @@ impl Person {
             person.name = format!("{} ({})", Subject::of(worker, &oldest).name(), person.name);
         } else if let Some((entity, _)) = entities.last().filter(|_| token.login.is_none()) {
             person.name = format!("{} ({})", entity.name, person.name);
+        } else if let Some((entity, aliases)) = entities.first().filter(|(it, _)| Some(it.id) == token.entity) {
+            let own = names::display_name(entity, aliases);
+            // An approver must not take a login for the colleague who has the same name.
+            if subjects::entity_named(&mut state, &own)?.is_some_and(|other| other.id != entity.id) {
+                person.display_name.clone_from(&person.name);
+            } else if own == entity.name && own != short_name(&person.name) {
+                person.display_name = short_name(format!("entity:{own}"));
+            }
         }
         Ok(person)
     }
@@ -207,7 +221,16 @@ impl Person {
 
     /// The person as the API shows them.
     pub fn describe(&self) -> api::Person {
-        api::Person { name: self.name.clone(), entity_id: self.entity.map(Id::to_uuid) }
+        api::Person {
+            name: self.name.clone(),
+            entity_id: self.entity.map(Id::to_uuid),
+            display_name: self.display_name.clone(),
+        }
+    }
+
+    /// The name in text for people.
+    pub fn short_name(&self) -> String {
+        self.describe().short_name()
     }
 
     /// The entity and then the creator as they are now, each with its aliases.

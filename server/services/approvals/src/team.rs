@@ -136,7 +136,9 @@ fn shortage_among(
                 "too few approvers are independent of `{}`, because `{}` {}: let new approvers accept their first \
                  invitation; for other notes in `keyward approvals list -all -kind=identity`, let a root token or a \
                  third person confirm them, or wait until they end; {way_out}",
-                author.name, note.actor.name, note.action
+                author.short_name(),
+                note.actor.short_name(),
+                note.action
             )));
         }
     }
@@ -163,6 +165,7 @@ fn approvers(worker: &Worker) -> Result<Vec<Person>, Refusal> {
                 found.push(Person {
                     login: Some(Login { mount: mount.id, alias: name.clone(), at: now }),
                     name,
+                    display_name: String::new(),
                     entity,
                     creator: None,
                     person_ids: BTreeSet::new(),

@@ -1,5 +1,6 @@
 //! The bodies of calls. Users' text goes only where the receiver shows it literally.
 
+use keyward_api::directory::with_short_names;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
@@ -73,7 +74,9 @@ fn slack(message: &Message, footer: &str) -> Value {
     let bold = |text: &str| json!({ "type": "text", "text": text, "style": { "bold": true } });
     let section = |elements: Value| json!({ "type": "rich_text_section", "elements": elements });
     let mut elements = vec![section(json!([bold(&message.title)]))];
-    elements.extend(message.fields.iter().map(|(name, value)| section(json!([bold(&label(name)), text(value)]))));
+    for (name, value) in &message.fields {
+        elements.push(section(json!([bold(&label(name)), text(&with_short_names(name, value))])));
+    }
     elements
         .extend(message.command.iter().map(|it| json!({ "type": "rich_text_preformatted", "elements": [text(it)] })));
     json!({
@@ -94,6 +97,7 @@ fn teams(message: &Message, footer: &str) -> Value {
     let block = |inlines: Value| json!({ "type": "RichTextBlock", "spacing": "Small", "inlines": inlines });
     let mut body = vec![block(json!([run(&message.title, "size", "Large")]))];
     for (name, value) in &message.fields {
+        let value = &with_short_names(name, value);
         body.push(block(json!([run(&label(name), "weight", "Bolder"), run(value, "weight", "Default")])));
     }
     body.extend(message.command.iter().map(|command| block(json!([run(command, "fontType", "Monospace")]))));

@@ -140,6 +140,13 @@ impl CallerSet {
         self.unattributed = self.unattributed.max(other.unattributed);
     }
 
+    /// Merges one caller beyond the limit, and returns it as [`CallerSet::add`] does.
+    pub(crate) fn pop_excess(&mut self) -> Option<Caller> {
+        let caller = (self.exact.len() > CALLERS_PER_COUNT_MAX).then(|| self.exact.remove(0))?;
+        self.extend_merged((caller.last_read, caller.last_read));
+        Some(caller)
+    }
+
     pub(crate) fn share(&self, wanted: &Callers, subject: &Subject, merged: &MergedOrigins) -> Share {
         let mut share = Share::default();
         for caller in self.exact.iter().filter(|caller| wanted.origins.matches(&caller.origins.all)) {

@@ -65,8 +65,8 @@ impl Counter {
     pub(crate) fn count_by(&self, read: &Read<'_>, origins: Option<&Origins>) {
         lock(&self.lifetimes).note(read.subject.id(), read.at);
         let merged = self.table(read.key).add(read, origins, &self.lifetimes);
-        if let Some(caller) = merged {
-            lock(&self.merged).add(read.subject, &caller);
+        for (subject, caller) in merged {
+            lock(&self.merged).add(&subject, &caller);
         }
     }
 

@@ -5,7 +5,7 @@ use std::fmt;
 
 use keyward_cedar::Action;
 use keyward_core::audit::record::AuditContext;
-use keyward_core::authorization::secret::{self, Authorization, Reason};
+use keyward_core::authorization::secret::{self, Authorization, Reason, VersionSelector};
 use keyward_core::error::Problem;
 use keyward_core::identity::token::Session;
 use keyward_core::pipeline::context::Context;
@@ -13,6 +13,7 @@ use keyward_core::pipeline::pep::use_counts::ResourceUse;
 use keyward_core::request::Api;
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::Mount;
+use keyward_model::secret_uri::PREVIOUS_OR_CURRENT;
 
 use crate::Subject;
 use crate::callers::Descent;
@@ -59,9 +60,15 @@ pub fn count(authorization: &Authorization<'_, secret::Read>, obtained: &ValueRe
         Reason::Egress => ReadKind::Used,
         Reason::Copy | Reason::Export => ReadKind::Copied,
     };
+
+    let mut obtained = *obtained;
+    if matches!(&authorization.operation().version, VersionSelector::Alias(name) if name == PREVIOUS_OR_CURRENT) {
+        obtained.version = obtained.version.optional();
+    }
+
     if let Some(session) = authorization.session() {
         authorization.count_in_metrics(obtained.classification);
-        count_read(authorization.worker(), session, &authorization.audit().borrow(), obtained, way);
+        count_read(authorization.worker(), session, &authorization.audit().borrow(), &obtained, way);
     }
 }
 

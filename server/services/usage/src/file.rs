@@ -18,6 +18,7 @@ use crate::denied::DenialTable;
 use crate::eviction::Lifetimes;
 use crate::history::History;
 use crate::key::SecretKey;
+use crate::ranges::Ranges;
 use crate::table::{HashMap, Table};
 
 /// The table and key that the ciphertext is bound to. No row has them. A new layout needs a new key.
@@ -33,7 +34,7 @@ struct FileContent {
     lifetimes: Lifetimes,
     tables: Vec<Table>,
     denials: Vec<DenialTable>,
-    /// `None` if an older release wrote the file. The callers of each table follow it.
+    /// `None` if an older release wrote the file. The callers of each table follow it, and then their ranges.
     merged: Option<MergedOrigins>,
 }
 
@@ -87,6 +88,10 @@ fn callers(table: &Table) -> Vec<(&SecretKey, Vec<&CallerSet>)> {
         .collect()
 }
 
+fn ranges(table: &Table) -> Vec<(&SecretKey, &Ranges)> {
+    table.secrets.iter().filter_map(|(key, secret)| Some((key, &secret.others.as_ref()?.ranges))).collect()
+}
+
 fn encode(counter: &Counter, now: Timestamp) -> postcard::Result<SecretBytes> {
     fn part(value: &impl Serialize) -> postcard::Result<SecretBytes> {
         postcard::to_stdvec(value).map(SecretBytes::new)
@@ -98,6 +103,7 @@ fn encode(counter: &Counter, now: Timestamp) -> postcard::Result<SecretBytes> {
     let parts = [part(&history), part(&lifetimes)].into_iter().chain(tables).chain(denials);
     let merged = part(&*lock(&counter.merged));
     let parts = parts.chain([merged]).chain(counter.tables.iter().map(|table| part(&callers(&lock(table)))));
+    let parts = parts.chain(counter.tables.iter().map(|table| part(&ranges(&lock(table)))));
     let parts = parts.collect::<postcard::Result<Vec<_>>>()?;
     let mut plain = Vec::with_capacity(parts.iter().map(|part| part.expose().len()).sum());
     parts.into_iter().for_each(|part| plain.extend_from_slice(part.expose()));
@@ -126,6 +132,15 @@ impl FileContent {
                 for count in &mut secret.counts {
                     count.callers = callers.next().unwrap_or_else(|| CallerSet::unattributed(count.total.last_read));
                 }
+            }
+        }
+
+        for table in &mut content.tables {
+            let mut ranges: HashMap<SecretKey, Ranges> =
+                if plain.is_empty() { HashMap::default() } else { next(&mut plain)? };
+            for (key, secret) in &mut table.secrets {
+                let Some(others) = &mut secret.others else { continue };
+                others.ranges = ranges.remove(key).unwrap_or(Ranges::lost(others.last_read));
             }
         }
         Ok(content)

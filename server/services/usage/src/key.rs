@@ -4,6 +4,9 @@ use keyward_model::{Id, Timestamp};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
+/// In [`Version::created`], marks a read that no rotation waits for. Older releases could not decode another field.
+const OPTIONAL: Timestamp = Timestamp(1);
+
 /// Identifies a secret without naming it. Reads and queries must derive it in the same way.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub struct SecretKey(pub(crate) [u8; 16]);
@@ -45,8 +48,17 @@ impl Version {
         Self { created: Some(Timestamp(digest(name))), ..self }
     }
 
+    /// The same version, for a reader that can do without it. Reports take that for a read of all keys.
+    pub(crate) fn optional(self) -> Self {
+        Self { created: Some(OPTIONAL), ..self }
+    }
+
+    pub(crate) fn is_optional(self) -> bool {
+        self.created == Some(OPTIONAL)
+    }
+
     pub(crate) fn without_key(self) -> Self {
-        Self { created: self.created.filter(|at| at.0 >= 0), ..self }
+        Self { created: self.created.filter(|at| at.0 >= 0 && *at != OPTIONAL), ..self }
     }
 
     pub(crate) fn seen_keys(self) -> SeenKeys {

@@ -12,10 +12,12 @@
 //! | `copies`, `removed` | the files of other members; the counts of removed ones |
 //! | `table`, `denied`, `days`, `surge` | the reads and denials of a node, by day; their recent rate |
 //! | `eviction`, `history` | the choice of counts to drop at a limit; the periods without counts |
+//! | `ranges` | the versions and callers of the counts that a much-read secret has dropped |
 //! | `node`, `file` | start, seal and stop; the encrypted snapshot |
 //! | `tenants` | the losses and the deletion of tenants |
 //! | `members` | the calls to other members |
 //! | `cluster`, `readers` | the readers of one secret |
+//! | `users` | the readers and holders that a rotation waits for |
 //! | `query`, `scan`, `gather` | the counts of all secrets: their types, the part of one node, the sum of all |
 //! | [`holders`] | the cached versions that clients report |
 //! | [`decisions`] | the distinct inputs of the requests that rules decided, for replay |
@@ -41,6 +43,7 @@ mod key;
 mod members;
 mod node;
 mod query;
+mod ranges;
 mod read;
 mod readers;
 mod removed;
@@ -48,6 +51,7 @@ mod scan;
 mod surge;
 mod table;
 mod tenants;
+mod users;
 
 pub use keyward_core::audit::caller_name::Subject;
 
@@ -67,3 +71,4 @@ pub use self::read::{Flags, Read, ReadKind};
 pub use self::readers::{Cause, MissingNode, Reader, Readers};
 pub use self::scan::NodeReads;
 pub use self::tenants::remove_deleted;
+pub use self::users::{OldValue, READ_IS_USE_S, Users};

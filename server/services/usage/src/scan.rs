@@ -15,6 +15,7 @@ use crate::days::{Day, Days};
 use crate::denied::Denied;
 use crate::key::{SecretKey, Version};
 use crate::query::{Controls, Denials, Kind, Name, Query, SecretReads, SubjectReads, Subjects, Target};
+use crate::ranges::{Ranges, VersionRange};
 use crate::read::ReadKind;
 use crate::table::{HashMap, Secret, table_of};
 
@@ -223,10 +224,30 @@ impl Scan<'_> {
         }
         if let Some(others) = secret.others.as_ref().filter(|others| others.last_read >= *since) {
             row.others = row.count(&others.days, *since);
-            row.dropped_until = row.dropped_until.max(Some(others.last_read));
+            match subjects {
+                Subjects::Origins(wanted) => self.add_ranges(&mut row, &others.ranges, wanted),
+                _ => row.dropped_until = Some(others.last_read),
+            }
         }
         let is_selected = !needs_read || !row.readers.is_empty() || row.dropped_until.is_some();
         is_selected.then(|| SecretRow { name: secret.name.clone(), ..row })
+    }
+
+    fn add_ranges(&mut self, row: &mut SecretRow, ranges: &Ranges, wanted: &Callers) {
+        let since = self.query.since;
+        let mut unknown_until = ranges.lost_until;
+        for VersionRange { total, last_version, way, callers } in &ranges.all {
+            let share = callers.share(wanted, &total.subject, self.merged);
+            unknown_until = unknown_until.max(share.unknown_until);
+
+            let Some(last_read) = share.last_read.filter(|at| *at >= since) else { continue };
+            let Some(subject) = self.index(&total.subject) else { continue };
+            for number in total.version.number..=*last_version {
+                let version = Version { number, ..total.version };
+                row.readers.push(ReaderRow { subject, version, way: *way, reads: total.reads, last_read });
+            }
+        }
+        row.dropped_until = row.dropped_until.max(unknown_until.filter(|until| *until >= since));
     }
 
     fn index(&mut self, subject: &Subject) -> Option<usize> {

@@ -14,6 +14,7 @@ use crate::days::{Day, Days};
 use crate::eviction::{Cutoff, Lifetimes};
 use crate::key::{SecretKey, Version};
 use crate::query::{Kind, Name};
+use crate::ranges::{RANGES_MAX, Ranges};
 use crate::read::{Read, ReadKind};
 use crate::surge::Rate;
 
@@ -71,6 +72,9 @@ pub(crate) struct Secret {
 pub(crate) struct Others {
     pub(crate) last_read: Timestamp,
     pub(crate) days: Days,
+    /// At the end of the snapshot, where older releases ignore it.
+    #[serde(skip)]
+    pub(crate) ranges: Ranges,
 }
 
 /// A version that a rotation waits for. Only its own dropped counts make it incomplete, so that reads of other secrets
@@ -103,24 +107,34 @@ pub(crate) fn table_of(key: SecretKey) -> usize {
 }
 
 impl Table {
-    /// Adds a read, and returns the result of [`CallerSet::add`].
+    /// Adds a read, and returns the callers that were merged for it: see [`CallerSet::add`].
     pub(crate) fn add(
         &mut self,
         read: &Read<'_>,
         origins: Option<&Origins>,
         lifetimes: &Mutex<Lifetimes>,
-    ) -> Option<Caller> {
+    ) -> Vec<(Subject, Caller)> {
         let secret = secret(&mut self.secrets, read.key, read.at, self.dropped_until);
         secret.name.get_or_insert_with(|| (Name::new(read.mount.0, read.mount.1, read.path), read.kind));
         let count = secret.count(read.version, read.subject, read.way, &mut self.len);
         count.total.add(1, read.at);
         count.days.add(Day::of(read.at), read.flags.with_way(read.way), 1);
-        let merged = count.callers.add(origins, read.at);
+        let mut merged = Vec::from_iter(count.callers.add(origins, read.at).map(|it| (read.subject.clone(), it)));
         let len = secret.counts.len();
         if read.is_sensitive {
             self.rates.entry(read.key).or_insert_with(|| Rate::new(read.at)).add(1, read.at);
         }
         self.keep_limits(read.key, len, lifetimes);
+
+        if len > COUNTS_PER_SECRET_MAX
+            && let Some(others) = self.secrets.get_mut(&read.key).and_then(|secret| secret.others.as_mut())
+        {
+            for range in &mut others.ranges.all {
+                while let Some(caller) = range.callers.pop_excess() {
+                    merged.push((range.total.subject.clone(), caller));
+                }
+            }
+        }
         merged
     }
 
@@ -142,7 +156,10 @@ impl Table {
         secret.name = new.name.or(secret.name.take());
         secret.dropped_until = secret.dropped_until.max(new.dropped_until);
         if let Some(others) = new.others {
-            secret.others.get_or_insert_default().add(others.last_read, &others.days);
+            let sum = secret.others.get_or_insert_default();
+            sum.add(others.last_read, &others.days);
+            sum.ranges.lost_until = sum.ranges.lost_until.max(others.ranges.lost_until);
+            sum.ranges.all.extend(others.ranges.all);
         }
         for Count { total, way, days, callers } in &new.counts {
             let count = secret.count(total.version, &total.subject, *way, &mut self.len);
@@ -179,7 +196,7 @@ impl Table {
 
     fn readers(&self, key: SecretKey) -> impl Iterator<Item = &Total> {
         let counts = self.secrets.get(&key).into_iter().flat_map(|secret| &secret.counts);
-        counts.filter(|count| count.way != ReadKind::Copied).map(|count| &count.total)
+        counts.filter(|count| count.is_use()).map(|count| &count.total)
     }
 
     fn dropped_until(&self, key: SecretKey) -> Option<Timestamp> {
@@ -188,13 +205,15 @@ impl Table {
 
     /// `len` is the number of counts of the secret that was just added to.
     fn keep_limits(&mut self, key: SecretKey, len: usize, lifetimes: &Mutex<Lifetimes>) {
-        if len > COUNTS_PER_SECRET_MAX
-            && let Some(secret) = self.secrets.get_mut(&key)
-        {
+        if len > COUNTS_PER_SECRET_MAX {
+            let ranges = self.secrets.values().filter_map(|secret| Some(secret.others.as_ref()?.ranges.all.len()));
+            let room = &mut RANGES_MAX.saturating_sub(ranges.sum());
+            let Some(secret) = self.secrets.get_mut(&key) else { return };
             let lifetimes = lock(lifetimes);
             while secret.counts.len() > COUNTS_PER_SECRET_MAX {
                 let cutoff = cutoff(secret.counts.iter(), &lifetimes);
-                self.len -= secret.drop_counts(key, &mut self.watches, |count| count.is_dropped(cutoff, &lifetimes));
+                self.len -=
+                    secret.drop_counts(key, &mut self.watches, room, |count| count.is_dropped(cutoff, &lifetimes));
             }
         }
         if self.secrets.len() > SECRETS_MAX / TABLES {
@@ -204,7 +223,8 @@ impl Table {
             let lifetimes = lock(lifetimes);
             let cutoff = cutoff(self.secrets.values().flat_map(|secret| &secret.counts), &lifetimes);
             for (key, secret) in &mut self.secrets {
-                self.len -= secret.drop_counts(*key, &mut self.watches, |count| count.is_dropped(cutoff, &lifetimes));
+                self.len -=
+                    secret.drop_counts(*key, &mut self.watches, &mut 0, |count| count.is_dropped(cutoff, &lifetimes));
             }
         }
     }
@@ -212,7 +232,7 @@ impl Table {
     fn drop_secrets(&mut self) {
         let cutoff = Cutoff::oldest(self.secrets.values().map(|secret| secret.last_read));
         for (key, mut secret) in self.secrets.extract_if(|_, secret| cutoff.drops(secret.last_read, false)) {
-            self.len -= secret.drop_counts(key, &mut self.watches, |_| true);
+            self.len -= secret.drop_counts(key, &mut self.watches, &mut 0, |_| true);
             self.dropped_until = self.dropped_until.max(secret.dropped_until).max(Some(secret.last_read));
             self.rates.remove(&key);
         }
@@ -243,8 +263,9 @@ impl Secret {
         let is_same =
             |count: &Count| count.total.subject.id() == id && count.total.version == version && count.way == way;
         let known = self.counts.iter().position(is_same);
-        let of_keys = self.counts.iter().filter(|count| count.total.version != count.total.version.without_key());
-        if known.is_none() && version != version.without_key() && of_keys.count() >= KEY_COUNTS_MAX {
+        let has_key = |version: Version| version != version.without_key() && !version.is_optional();
+        let of_keys = self.counts.iter().filter(|count| has_key(count.total.version));
+        if known.is_none() && has_key(version) && of_keys.count() >= KEY_COUNTS_MAX {
             return self.count(version.without_key(), subject, way, len);
         }
         let index = known.unwrap_or_else(|| {
@@ -256,16 +277,24 @@ impl Secret {
         &mut self.counts[index]
     }
 
-    /// Adds the selected counts to `others`, and returns their number.
-    fn drop_counts(&mut self, key: SecretKey, watches: &mut Watches, is_dropped: impl Fn(&Count) -> bool) -> usize {
+    /// Adds the selected counts to `others`, and returns their number. `room` is for [`Ranges::add`].
+    fn drop_counts(
+        &mut self,
+        key: SecretKey,
+        watches: &mut Watches,
+        room: &mut usize,
+        is_dropped: impl Fn(&Count) -> bool,
+    ) -> usize {
         let before = self.counts.len();
         self.counts.retain(|count| {
             if !is_dropped(count) {
                 return true;
             }
             let last_read = count.total.last_read;
-            self.others.get_or_insert_default().add(last_read, &count.days);
-            if count.way != ReadKind::Copied {
+            let others = self.others.get_or_insert_default();
+            others.add(last_read, &count.days);
+            others.ranges.add(count, room);
+            if count.is_use() {
                 self.dropped_until = self.dropped_until.max(Some(last_read));
                 if let Some(watch) = watches.get_mut(&(key, count.total.version.number)) {
                     watch.dropped_until = watch.dropped_until.max(Some(last_read));
@@ -281,6 +310,11 @@ impl Secret {
 }
 
 impl Count {
+    /// Whether a rotation waits for these reads.
+    fn is_use(&self) -> bool {
+        self.way != ReadKind::Copied && !self.total.version.is_optional()
+    }
+
     fn is_dropped(&self, cutoff: Cutoff, lifetimes: &Lifetimes) -> bool {
         let last_read = self.total.last_read;
         cutoff.drops(last_read, false) && cutoff.drops(last_read, lifetimes.is_lasting(self.total.subject.id()))

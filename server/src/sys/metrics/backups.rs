@@ -1,7 +1,9 @@
 //! Metrics of backups and rehearsals. They come from the replicated state, and are 0 until there is a value.
 
+use keyward_api::backup::VerdictState;
 use keyward_backup::changes::progress;
 use keyward_backup::status::BackupStatus;
+use keyward_backup::verdict;
 use keyward_core::runtime::worker::Worker;
 
 use super::Collector;
@@ -23,6 +25,21 @@ impl Collector {
         self.gauge("backup_overdue", "Whether no scheduled backup succeeded for two intervals", overdue);
         let unsaved_s = progress::status(worker, &status).map_or(0, |changes| changes.unsaved_s);
         self.gauge("backup_unsaved_seconds", "On the leader, the time whose writes a total loss would cost", unsaved_s);
+
+        let verdict = if worker.app.barrier.node().is_leader() { verdict::current(worker, &status) } else { None };
+        let state = verdict.map(|verdict| verdict.state);
+        let has_failed = u64::from(state == Some(VerdictState::Failed));
+        self.gauge(
+            "backup_unrestorable",
+            "On the leader, whether a restore would fail or lack stored writes",
+            has_failed,
+        );
+        let is_unknown = u64::from(matches!(state, Some(VerdictState::Unverified | VerdictState::KeyUnproven)));
+        self.gauge(
+            "backup_unverified",
+            "On the leader, whether the backups or their saved key are not verified",
+            is_unknown,
+        );
 
         let (time, failed, seconds) =
             status.rehearsal.map(|last| (last.time.seconds(), last.error.is_some(), last.seconds)).unwrap_or_default();

@@ -37,8 +37,7 @@ impl Collector {
             overdue.get_or_create(&vec![("classification", classification.to_string())]).set(count);
         }
         self.0.register("rotation_overdue", "Secrets and static roles past their deadline", overdue);
-        let help = "Secrets that are overdue unless an unverified write before the upgrade changed them";
-        self.gauge("rotation_maybe_overdue", help, census.maybe_overdue);
+        self.gauge("rotation_maybe_overdue", "Always 0; kept for existing queries", 0_u64);
         self.gauge("rotation_scheduled", "Secrets that a schedule rotates", census.scheduled);
         let help = "Secrets whose schedule has no retry left, or may not rotate them";
         self.gauge("rotation_schedules_failed", help, census.given_up);

@@ -8,7 +8,6 @@ use serde_json::{Value, json};
 
 use super::{Caller, DB, HOUR, Team, uri, with_team};
 use crate::testing::people::{as_root, person, policy};
-use crate::testing::upgrade;
 
 async fn run_schedules(worker: &Worker) {
     for _ in 0..3 {
@@ -90,16 +89,12 @@ fn a_secret_that_was_read_is_rotated_by_its_schedule_or_listed() {
         assert_eq!((late().await.as_str(), rotations().await), ("", json!(["done", "done", null])));
         assert_eq!(rows().await, json!([]));
 
-        for (user, expected) in [("app", "unknown"), ("other", "done")] {
-            let data = json!({ "data": { "password": "new", "user": user } });
-            as_root(worker, "POST", "secret/data/prod/payments/db", data).await;
-            assert_eq!(root.get("sys/reports/break-glass?since=48h").await["data"]["rows"][0]["rotation"], expected);
-        }
+        assert_eq!(root.get("sys/reports/break-glass?since=48h").await["data"]["rows"][0]["rotation"], "done");
     });
 }
 
 #[test]
-fn an_unverified_change_ends_the_deadline_but_is_never_done() {
+fn only_a_different_value_ends_the_deadline_whoever_writes_it() {
     with_team(async |team| {
         let Team { worker, alice, root, .. } = *team;
         let id = team.approved(json!({})).await;
@@ -111,56 +106,26 @@ fn an_unverified_change_ends_the_deadline_but_is_never_done() {
         let token = person(worker, "job", &["job"], &[], false).await.token;
         let job = Caller(worker, &token);
         for (writer, password, expected, status) in [
-            (job, "hunter2", "unknown", "due"),
-            (job, "other", "unknown", "due"),
-            (root, "hunter2", "unknown", "due"),
+            (job, "hunter2", "overdue", "overdue"),
+            (job, "other", "done", "ok"),
+            (root, "hunter2", "overdue", "overdue"),
             (root, "new", "done", "ok"),
         ] {
             let data = json!({ "data": { "password": password, "user": "app" } });
             assert_eq!(writer.send("POST", "secret/data/prod/payments/db", &data).await.0, 200);
             assert_eq!(root.get(&format!("break-glass/{id}")).await["secrets"][0]["rotation"], expected);
-            assert_eq!(root.get("rotations/overdue").await["overdue"], json!([]));
+            assert_eq!(root.get("rotations/overdue").await["overdue"] == json!([]), expected == "done");
             let report = root.get("sys/reports/break-glass?since=1h").await;
             assert_eq!(report["data"]["rows"][0]["rotation"].as_str(), (expected != "done").then_some(expected));
             let secret = root.get(&format!("rotations/schedule?uri={}", DB.replace('+', "%2B"))).await["secret"].take();
             assert_eq!(secret["rotation_status"], status);
-            assert_eq!(secret["error"].to_string().contains("break-glass"), status == "due", "{secret}");
+            assert_eq!(secret["error"].to_string().contains("break-glass"), status == "overdue", "{secret}");
         }
     });
 }
 
 #[test]
-fn an_access_does_not_tell_whether_a_write_before_the_upgrade_repeated_its_value() {
-    for guess in ["hunter2", "wrong"] {
-        with_team(async |team| {
-            let Team { worker, alice, root, .. } = *team;
-            let id = team.approved(json!({})).await;
-            assert_eq!(alice.read(&id, DB).await, "read");
-            alice.step(&id, "close").await;
-            // An older format marks no value, like a write of this reader.
-            policy(worker, "job", r#"path "secret/data/*" { capabilities = ["read", "update"] }"#).await;
-            let token = person(worker, "job", &["job"], &[], false).await.token;
-            let write = async |password: &str| {
-                let data = json!({ "data": { "password": password, "user": "app" } });
-                assert_eq!(Caller(worker, &token).send("POST", "secret/data/prod/payments/db", &data).await.0, 200);
-            };
-            let rotation = async || root.get(&format!("break-glass/{id}")).await["secrets"][0]["rotation"].take();
-            write(guess).await;
-            team.clock.advance(60);
-            upgrade(worker).await;
-            assert_eq!(rotation().await, "unknown");
-            for password in ["a", "b", "c"] {
-                write(password).await;
-                assert_eq!(rotation().await, "done");
-            }
-            write(guess).await;
-            assert_eq!(rotation().await, "unknown");
-        });
-    }
-}
-
-#[test]
-fn a_schedule_rotates_an_exposed_secret_once_despite_an_unverified_change() {
+fn a_schedule_rotates_an_exposed_secret_once_despite_a_repeated_value() {
     with_team(async |team| {
         let Team { worker, alice, root, .. } = *team;
         let schedule = json!({ "uri": DB, "interval": "P30D", "keys": ["password"] });

@@ -172,7 +172,7 @@ fn an_approver_sees_the_replay_with_the_request() {
         assert_eq!(approver.post(&format!("policies/drafts/{id}/simulate"), json!({})).await.status, 403);
         author.post(&format!("policies/drafts/{id}/submit"), json!({})).await.ok();
         let shown = approver.get(&format!("sys/approvals/{id}")).await.ok().to_string();
-        assert!(shown.contains("1 newly denied") && shown.contains("denied: userpass user ann: read rr1."), "{shown}");
+        assert!(shown.contains("1 newly denied") && shown.contains("denied: ann: read rr1."), "{shown}");
         assert_eq!(replay(&approver, &id).await["newly_denied"], 1);
 
         // The author's token without rights sees the request, but not who read secrets.
@@ -180,6 +180,6 @@ fn an_approver_sees_the_replay_with_the_request() {
         let login = root.post("auth/userpass/login/author", json!({ "password": "pw" })).await.ok();
         let weak = Client { token: login["auth"]["client_token"].as_str().unwrap().to_owned(), ..root.clone() };
         let shown = weak.get(&format!("sys/approvals/{id}")).await.ok().to_string();
-        assert!(!shown.contains("userpass user ann"), "{shown}");
+        assert!(!shown.contains("userpass user ann") && !shown.contains(" ann:"), "{shown}");
     });
 }

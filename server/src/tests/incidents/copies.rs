@@ -11,7 +11,6 @@ use serde_json::{Value, json};
 use super::{Client, pairs, with_alice};
 use crate::testing::people::policy;
 use crate::testing::{activate_rules, execute_request, request_with, send_request};
-use crate::tests::notifications::{Receiver, deliver};
 
 const LEAKED: &str = "sk-7Hq2xP9w";
 const SOURCE: &str = "secret/data/prod/source";
@@ -108,17 +107,18 @@ fn a_caller_who_cannot_prevent_a_rollback_is_told_so() {
 }
 
 #[test]
-fn the_replacing_write_disables_the_leaked_version() {
+fn the_close_disables_the_leaked_version() {
     with_alice(async |root, alice, _| {
         let path = leak(&root, &alice).await;
         root.write("source", "second").await;
-        assert!(root.read("source?version=1").await.is_null());
         assert_eq!(root.status(&path).await["verdict"], "clean");
+        root.post(&format!("{path}/close"), json!({})).await;
+        assert!(root.read("source?version=1").await.is_null());
     });
 }
 
 #[test]
-fn a_caller_who_may_not_read_the_value_cannot_test_a_guess() {
+fn a_caller_who_may_not_read_the_value_learns_of_no_copy_and_cannot_bring_it_back() {
     with_alice(async |root, alice, _| {
         let path = leak(&root, &alice).await;
         root.write("source", "second").await;
@@ -133,10 +133,7 @@ fn a_caller_who_may_not_read_the_value_cannot_test_a_guess() {
         root.post(&format!("{path}/retry"), json!({})).await;
         assert!(!caller.status(&path).await.to_string().contains("prod/guess"));
 
-        let (channel, _) = Receiver::add(root.worker, "ops", "incident.value_returned").await;
-        caller.write("source", LEAKED).await;
-        deliver(root.worker).await;
-        assert!(json!(channel.take()).to_string().contains("secret/prod/source"));
+        caller.fails(SOURCE, json!({ "data": { "value": LEAKED } }), REFUSAL).await;
     });
 }
 
@@ -218,22 +215,6 @@ fn not_even_root_tests_a_guess_at_a_link() {
 }
 
 #[test]
-fn ordinary_values_can_be_confirmed() {
-    with_alice(async |root, alice, _| {
-        root.write("switch", "true").await;
-        root.write("other-switch", "true").await;
-        root.write("bucket", LEAKED).await;
-        alice.read("switch").await;
-        let path = leak(&root, &alice).await;
-        root.write("source", "second").await;
-        let harmless = json!({ "secrets": ["secret/prod/switch", "secret/prod/bucket"], "reason": "public" });
-        assert_eq!(root.post(&format!("{path}/confirm"), harmless).await["data"]["verdict"], "clean");
-        root.write("bucket", "second").await;
-        assert_eq!(root.read("bucket?version=1").await, LEAKED);
-    });
-}
-
-#[test]
 fn an_incident_and_a_rule_about_a_user_keep_the_earlier_format() {
     with_alice(async |root, alice, _| {
         let worker = root.worker;
@@ -300,13 +281,5 @@ fn a_guess_in_an_exposed_secret_is_not_confirmed_while_the_value_is_in_use() {
         root.write("source", "second").await;
         assert_eq!(root.post(&format!("{path}/close"), json!({})).await["data"]["verdict"], "clean");
         assert!(root.read("guess?version=1").await.is_null());
-    });
-}
-
-#[test]
-fn the_notes_name_the_limits_of_the_search() {
-    with_alice(async |root, alice, _| {
-        let notes = root.status(&leak(&root, &alice).await).await["notes"].to_string();
-        assert!(notes.contains("if encrypted, compressed or outside KV"), "{notes}");
     });
 }

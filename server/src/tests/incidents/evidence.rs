@@ -117,13 +117,13 @@ fn a_token_that_an_earlier_release_recorded_is_still_a_gap() {
         audit.token = Some(Arc::new(TokenAuditId { entity, ..TokenAuditId::of("ended") }));
         root.worker.record(&audit, EventOutcome::Success, None).await.unwrap();
         let incident = contain(&root, "alice").await;
-        assert!(incident["gaps"].to_string().contains("are batch tokens (1)"), "{incident}");
+        assert!(incident["gaps"].to_string().contains("evidence begins on"), "{incident}");
         assert_eq!(incident["origins"]["complete"], false);
 
         // In a mixed cluster, the earlier release also serves tokens that this one has issued.
         let ended = root.token("auth/token/create", json!({})).await;
         ended.post("auth/token/revoke-self", json!({})).await;
-        assert!(contain(&root, &ended.token).await["gaps"].to_string().contains("before 0.18"));
+        assert!(contain(&root, &ended.token).await["gaps"].to_string().contains("evidence begins on"));
     });
 }
 

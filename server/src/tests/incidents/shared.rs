@@ -190,6 +190,7 @@ fn nothing_that_stems_from_the_principal_settles_its_incident() {
         root.confirm_all(&path).await;
         clock.advance(10);
         eve.post(&format!("{path}/lift"), json!({})).await;
+        root.post("auth/userpass/users/alice/password", json!({ "password": PASSWORD })).await;
         let again = Client { token: log_in(root.worker, "userpass", "alice").await.token, ..root };
         again.fails(&format!("{path}/close"), json!({}), "stems from").await;
         root.post(&format!("{path}/close"), json!({})).await;

@@ -4,19 +4,13 @@ use keyward_rotation::schedules;
 use serde_json::{Value, json};
 
 use super::{Caller, DAY_S, URI, with_secret};
-use crate::testing::{records, upgrade};
+use crate::testing::records;
 
 impl Caller<'_> {
     async fn set_level(self, level: i64) {
         let mut data = self.read("").await;
         data["level"] = json!(level);
         self.write("app", data).await;
-    }
-
-    /// Stores what an older format stores for any writer but root. Today only a reader's value is not marked.
-    async fn write_unmarked(self, value: Value) {
-        let token = self.token("editor", &[("data/app", "read"), ("data/app", "update")]).await;
-        Caller(self.0, &token).write("app", value).await;
     }
 
     async fn keys(self) -> Value {
@@ -58,22 +52,39 @@ fn a_schedule_ignores_edits_of_other_keys() {
 }
 
 #[test]
-fn an_unverified_change_renews_the_deadline_but_not_the_schedule() {
-    for sent in ["old-value", "other"] {
+fn only_a_different_value_renews_an_age_whoever_writes_it() {
+    for (sent, days) in [("old-value", 25), ("other", 24)] {
         with_secret(async |root, clock| {
             let token = root.token("writer", &[("data/app", "update")]).await;
-            let row = async || root.get("sys/reports/rotations?by=secret").await["data"]["rows"][0].take();
-            root.ok("PUT", "rotations/schedule", json!({ "uri": URI, "interval": "3d", "keys": ["key"] })).await;
-            for day in 1..=3 {
+            for _ in 0..25 {
                 clock.advance(DAY_S);
                 Caller(root.0, &token).write("app", json!({ "key": sent })).await;
-                let written = row().await;
-                assert_eq!(written["age_unverified"], true);
-                assert_eq!(written["age_days"], 0);
-                schedules::step(root.0).await.unwrap();
-                assert_eq!(root.read("").await["key"] == sent, day < 3);
             }
-            assert!(row().await["age_unverified"].is_null());
+            assert_eq!(root.get("sys/reports/rotations?by=secret").await["data"]["rows"][0]["age_days"], days);
+        });
+    }
+}
+
+#[test]
+fn ages_are_hidden_only_from_a_caller_who_may_write_but_not_read() {
+    for (guess, status) in [("old-value", "overdue"), ("wrong", "ok")] {
+        with_secret(async |root, clock| {
+            clock.advance(200 * DAY_S);
+            let rights = [("data/app", "update"), ("subkeys/app", "read"), ("metadata/app", "read")];
+            let token = root.token("writer", &rights).await;
+            let writer = Caller(root.0, &token);
+            writer.write("app", json!({ "key": guess, "level": 0 })).await;
+
+            let keys = writer.keys().await;
+            assert_eq!(keys[0]["changed"], keys[1]["changed"]);
+            assert_eq!(keys[0]["exact"], false);
+            let schedule = "rotations/schedule?uri=keyward%2Bkv2://secret/app";
+            let secret = writer.get(schedule).await["secret"].take();
+            assert_eq!(secret["rotation_status"], "ok");
+            assert!(secret["error"].to_string().contains("hidden"), "{secret}");
+
+            let auditor = root.token("auditor", &[("metadata/app", "read")]).await;
+            assert_eq!(Caller(root.0, &auditor).get(schedule).await["secret"]["rotation_status"], status);
         });
     }
 }
@@ -149,39 +160,6 @@ fn a_search_by_key_needs_the_right_to_names() {
 }
 
 #[test]
-fn ages_do_not_confirm_the_guess_of_a_writer() {
-    for guess in ["old-value", "wrong"] {
-        with_secret(async |root, clock| {
-            let token = root.token("writer", &[("data/app", "update")]).await;
-            clock.advance(DAY_S);
-            Caller(root.0, &token).write("app", json!({ "key": guess, "level": 0 })).await;
-            let written = root.keys().await[1]["changed"].take();
-            for level in 1..25 {
-                assert_eq!(root.keys().await[0]["changed"], written);
-                clock.advance(DAY_S);
-                root.set_level(level).await;
-            }
-        });
-    }
-}
-
-#[test]
-fn a_guess_in_a_rotation_counts_as_a_change_until_the_rollback() {
-    with_secret(async |root, clock| {
-        let token = root.token("writer", &[("data/app", "update")]).await;
-        let first = root.keys().await[0].take();
-        clock.advance(60);
-        Caller(root.0, &token).start(json!({ "value": "old-value" })).await;
-        root.set_level(1).await;
-        assert_eq!(root.keys().await[0]["changed"], first["changed"]);
-        root.step("promote", json!({})).await;
-        assert_ne!(root.keys().await[0]["changed"], first["changed"]);
-        root.step("rollback", json!({})).await;
-        assert_eq!(root.keys().await[0], first);
-    });
-}
-
-#[test]
 fn a_canary_has_the_edits_until_it_is_aborted() {
     with_secret(async |root, _| {
         root.start(json!({ "value": "new-value", "canary": { "min_seconds": 600 } })).await;
@@ -211,130 +189,4 @@ fn a_dropped_key_gets_its_age_back_wherever_the_drop_falls_between_erasures() {
             }
         }
     });
-}
-
-#[test]
-fn a_key_that_a_writer_drops_and_adds_is_unverified_and_keeps_its_schedule() {
-    for max_versions in [1, 10] {
-        with_secret(async |root, clock| {
-            let token = root.token("writer", &[("data/app", "update")]).await;
-            root.ok("POST", "secret/metadata/app", json!({ "max_versions": max_versions })).await;
-            root.ok("PUT", "rotations/schedule", json!({ "uri": URI, "interval": "3d", "keys": ["key"] })).await;
-            clock.advance(3 * DAY_S);
-            Caller(root.0, &token).write("app", json!({ "level": 0 })).await;
-            Caller(root.0, &token).write("app", json!({ "key": "old-value" })).await;
-            assert_eq!(root.get("sys/reports/rotations?by=secret").await["data"]["rows"][0]["age_unverified"], true);
-            schedules::step(root.0).await.unwrap();
-            assert_ne!(root.read("").await["key"], "old-value");
-        });
-    }
-}
-
-#[test]
-fn a_writer_does_not_learn_whether_a_write_before_the_upgrade_repeated_a_value() {
-    for (guess, status, right) in [
-        ("old-value", "overdue", r#"capabilities = ["patch"]"#),
-        ("old-value", "overdue", r#"capabilities = ["update"]"#),
-        ("old-value", "overdue", "capabilities = [\"update\"]\nrequired_parameters = [\"options\"]"),
-        ("wrong", "ok", r#"capabilities = ["patch"]"#),
-    ] {
-        with_secret(async |root, clock| {
-            clock.advance(200 * DAY_S);
-            let token = root.token("writer", &[("subkeys/app", "read")]).await;
-            let policy =
-                format!(r#"path "secret/*" {{ capabilities = ["read"] }} path "secret/data/app" {{ {right} }}"#);
-            root.ok("POST", "sys/policies/acl/writer", json!({ "policy": policy })).await;
-            root.write_unmarked(json!({ "key": guess, "level": 0 })).await;
-            let written = root.keys().await[1]["changed"].take();
-            clock.advance(DAY_S);
-            upgrade(root.0).await;
-            let auditor = root.token("auditor", &[("metadata/app", "read")]).await;
-            let writer = Caller(root.0, &token);
-            assert_eq!(writer.keys().await[0]["changed"], written);
-            let schedule = "rotations/schedule?uri=keyward%2Bkv2://secret/app";
-            for level in 1..25 {
-                assert_eq!(writer.keys().await[0]["exact"], false);
-                assert_eq!(writer.get(schedule).await["secret"]["rotation_status"], "due");
-                assert_eq!(root.get(schedule).await["secret"]["rotation_status"], status);
-                assert_eq!(Caller(root.0, &auditor).get(schedule).await["secret"]["rotation_status"], status);
-                root.set_level(level).await;
-            }
-            root.write("app", json!({ "key": "new-value", "level": 0 })).await;
-            assert_eq!(writer.keys().await[0]["exact"], true);
-            assert_eq!(writer.get(schedule).await["secret"]["rotation_status"], "ok");
-        });
-    }
-}
-
-#[test]
-fn metrics_and_schedules_do_not_tell_whether_a_write_before_the_upgrade_repeated_a_value() {
-    // Whether root writes, the value, the counts of overdue and of maybe overdue secrets, and whether it rotates at once.
-    for (is_root, value, counts, is_rotated) in [
-        (false, json!({ "key": "old-value", "level": 0 }), (0, 1), false),
-        (false, json!({ "key": "wrong", "level": 0 }), (0, 1), false),
-        (false, json!({ "key": "old-value" }), (0, 0), false),
-        (false, json!({ "key": "wrong" }), (0, 0), false),
-        (true, json!({ "key": "old-value", "level": 0 }), (1, 0), true),
-        (true, json!({ "key": "new-value", "level": 0 }), (0, 0), false),
-    ] {
-        with_secret(async |root, clock| {
-            clock.advance(200 * DAY_S);
-            if is_root {
-                root.write("app", value.clone()).await;
-            } else {
-                root.write_unmarked(value.clone()).await;
-            }
-            clock.advance(DAY_S);
-            upgrade(root.0).await;
-            schedules::step(root.0).await.unwrap();
-            let census = schedules::census(&root.0.app);
-            assert_eq!((census.overdue[2], census.maybe_overdue), counts, "{value}");
-
-            root.ok("PUT", "rotations/schedule", json!({ "uri": URI, "interval": "30d", "keys": ["key"] })).await;
-            clock.advance(5 * DAY_S);
-            schedules::step(root.0).await.unwrap();
-            assert_eq!(root.read("").await != value, is_rotated, "{value}");
-            clock.advance(25 * DAY_S);
-            schedules::step(root.0).await.unwrap();
-            assert_ne!(root.read("").await, value);
-        });
-    }
-}
-
-#[test]
-fn a_rollback_does_not_tell_whether_the_undone_guesses_were_right() {
-    for guess in ["old-value", "wrong"] {
-        with_secret(async |root, clock| {
-            let token = root.token("writer", &[("data/app", "update")]).await;
-            for value in ["a", "b", "c", guess] {
-                clock.advance(60);
-                Caller(root.0, &token).write("app", json!({ "key": value })).await;
-            }
-            let guessed = root.keys().await;
-            clock.advance(60);
-            root.write("app", json!({ "key": "old-value" })).await;
-            assert_eq!(root.keys().await, guessed);
-        });
-    }
-}
-
-#[test]
-fn a_rollback_past_newer_values_does_not_tell_whether_a_guess_was_right() {
-    for (guess, restored) in [("old-value", "old-value"), ("wrong", "old-value"), ("wrong", "wrong")] {
-        for newer_values in [1, 4] {
-            with_secret(async |root, clock| {
-                let token = root.token("writer", &[("data/app", "update")]).await;
-                clock.advance(60);
-                Caller(root.0, &token).write("app", json!({ "key": guess, "level": 0 })).await;
-                let guessed = root.keys().await;
-                for value in 0..newer_values {
-                    clock.advance(60);
-                    root.write("app", json!({ "key": value, "level": 0 })).await;
-                    assert_ne!(root.keys().await, guessed);
-                }
-                root.write("app", json!({ "key": restored, "level": 0 })).await;
-                assert_eq!(root.keys().await, guessed, "{guess} {restored} {newer_values}");
-            });
-        }
-    }
 }

@@ -4,6 +4,7 @@ use keyward_tests::client::{Client, Response};
 use keyward_tests::server::Server;
 use serde_json::{Value, json};
 
+use super::second_factor::enrol;
 use super::{PASSWORD, accept, administrator, data, entry, invite, log_in, refused};
 
 const CONFIG: &str = "sys/approvals/config";
@@ -151,6 +152,7 @@ fn every_holder_of_policies_needs_an_approval_for_a_further_one() {
     }
     team.passes("auth/token/roles/open", &json!({ "disallowed_policies": "other" }));
     let jwt = json!({ "role_type": "jwt", "user_claim": "sub", "bound_subject": "a", "bound_audiences": "keyward" });
+    team.needs_one_approval("auth/jwt/role/job", &jwt, "change whom `auth/jwt/role/job` trusts");
 
     for (path, mut body, holder) in [
         ("identity/entity/name/carl", json!({}), "`carl`"),
@@ -213,6 +215,15 @@ fn ending_the_guard_needs_an_approval() {
 fn an_entry_is_removed_at_once() {
     let mut team = Team::new();
     assert!(data(team.olga.post("sys/access/remove", &entry("operators", "write", "secret/")))["pending"].is_null());
+    assert_eq!(data(team.olga.get("sys/access/entries"))["entries"], json!([]));
+}
+
+#[test]
+fn a_rollback_does_not_restore_an_entry_at_once() {
+    let mut team = Team::new();
+    team.passes("sys/access/remove", &entry("operators", "write", "secret/"));
+
+    refused(team.olga.post("policies/rollback", &json!({ "reason": "a mistake" })), 403, "restoring an access entry");
     assert_eq!(data(team.olga.get("sys/access/entries"))["entries"], json!([]));
 }
 
@@ -291,13 +302,102 @@ fn a_write_without_the_setting_leaves_memberships_unguarded_and_warns() {
 
 #[test]
 fn a_change_that_leaves_no_independent_approver_says_so() {
-    for (path, body) in
-        [("sys/people/omar/invite", json!({ "reset": true })), ("sys/people/omar", json!({ "admin": false }))]
-    {
-        let mut team = Team::new();
-        assert!(!team.olga.get(CONFIG).text().contains("generate-root"));
+    let mut team = Team::new();
+    assert!(!team.olga.get(CONFIG).text().contains("generate-root"));
 
-        let notes = data(team.olga.post(path, &body))["notes"].to_string();
-        assert!(notes.contains("generate-root"), "{path}: {notes}");
-    }
+    let notes = data(team.olga.post("sys/people/omar", &json!({ "admin": false })))["notes"].to_string();
+    assert!(notes.contains("generate-root"), "{notes}");
+}
+
+#[test]
+fn the_password_of_a_member_needs_an_approval() {
+    let mut team = Team::new();
+    let password = json!({ "password": PASSWORD });
+    team.held("auth/userpass/users/omar/password", &password);
+    team.held("auth/userpass/users/omar", &password);
+
+    team.needs_one_approval("sys/people/ann/invite", &json!({ "reset": true }), "reset the password of `ann`");
+    team.olga.delete("auth/userpass/users/ann").expect(204);
+    team.needs_one_approval("auth/userpass/users/ann", &password, "set the password of `ann`");
+}
+
+#[test]
+fn only_the_inviter_replaces_an_open_invitation_at_once() {
+    let mut team = Team::new();
+    team.passes("sys/people/ann/invite", &json!({}));
+    refused(team.omar.post("sys/people/ann/invite", &json!({})), 403, "needs an approval");
+}
+
+#[test]
+fn an_approver_with_a_second_factor_stays_independent_after_a_lost_password() {
+    let mut team = Team::new();
+    let code = enrol(&mut team.omar)["recovery_codes"][0].take();
+    let again = data(team.olga.post("sys/people/omar/invite", &json!({ "reset": true })));
+    accept(&mut team.olga.with_token(again["invitation"].as_str().unwrap())).expect(200);
+
+    let method = data(team.olga.get("identity/mfa/method?list=true"))["keys"][0].take();
+    let factor = json!({ "method_id": method, "entity_id": team.id("entity", "omar") });
+    team.held("identity/mfa/method/totp/admin-destroy", &factor);
+
+    let waiting = team.olga.without_token().post("auth/userpass/login/omar", &json!({ "password": PASSWORD })).json();
+    let id = &waiting["auth"]["mfa_requirement"]["mfa_request_id"];
+    let answer = json!({ "mfa_request_id": id, "mfa_payload": { "totp": [code] } });
+    team.omar = log_in(&team.olga, "sys/mfa/validate", &answer);
+    let join = json!({ "join": ["operators"] });
+    team.needs_one_approval("sys/people/carl", &join, "add `carl` to the group `operators`");
+}
+
+#[test]
+fn the_login_of_a_machine_needs_an_approval_once_it_has_an_entry() {
+    let mut team = Team::new();
+    team.passes("sys/machines", &json!({ "name": "job", "address": "unused" }));
+    team.passes("sys/machines/job/rotate", &json!({}));
+
+    let wanted = entry("job", "read", "secret/prod/");
+    let draft = data(team.olga.post("sys/access/allow", &wanted))["pending"].take();
+    team.approve(draft.as_str().unwrap());
+    team.passes("sys/access/allow", &wanted);
+
+    team.needs_one_approval("sys/machines/job/rotate", &json!({}), "get a secret id of `job`");
+    team.held("auth/approle/role/job/secret-id", &json!({}));
+    team.held("auth/approle/role/job", &json!({ "bind_secret_id": false, "token_bound_cidrs": "0.0.0.0/0" }));
+    let alias = json!({ "name": "x", "mount_accessor": team.method("jwt"), "canonical_id": team.id("entity", "job") });
+    team.held("identity/entity-alias", &alias);
+}
+
+#[test]
+fn a_method_needs_an_approval_to_trust_others() {
+    let mut team = Team::new();
+    team.method("jwt");
+    let role = |sub: &str| json!({ "role_type": "jwt", "user_claim": "sub", "bound_subject": sub });
+    let path = "auth/jwt/role/job";
+    team.needs_one_approval(path, &role("a"), "change whom `auth/jwt/role/job` trusts");
+
+    team.passes(path, &role("a"));
+    let id = team.held(path, &role("b"));
+    assert_eq!(team.approve(&id), "change whom `auth/jwt/role/job` trusts");
+    team.held(path, &role("c"));
+    team.passes(path, &role("b"));
+}
+
+#[test]
+fn an_approved_change_of_a_method_leaves_no_note_against_its_later_logins() {
+    let mut team = Team::new();
+    team.method("ldap");
+    let config = json!({ "url": "ldaps://ldap.example.com" });
+    team.needs_one_approval("auth/ldap/config", &config, "change whom `auth/ldap/config` trusts");
+
+    let notes = team.omar.get("sys/approvals?all=true&kind=identity").expect(200).text();
+    assert!(!notes.contains("auth/ldap/"), "{notes}");
+}
+
+#[test]
+fn one_approval_covers_a_lift_and_its_invitation() {
+    let mut team = Team::new();
+    let opened = data(team.olga.post("sys/incidents", &json!({ "principal": "ann" })));
+    let lift = format!("sys/incidents/{}/lift", opened["summary"]["id"].as_str().unwrap());
+
+    let id = team.held(&lift, &json!({}));
+    assert!(team.approve(&id).to_string().contains("new invitation"));
+    assert!(data(team.olga.post(&lift, &json!({})))["login"]["invitation"].is_string());
 }

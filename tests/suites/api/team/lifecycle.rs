@@ -6,10 +6,10 @@ use serde_json::json;
 
 use super::{PASSWORD, accept, administrator, data, entry, invite, log_in, machine, refused};
 
-const SECRET: &str = "secret/data/shop";
+pub(super) const SECRET: &str = "secret/data/shop";
 
 /// A server, its administrator Olga, and Ann, who has read the secret.
-fn team() -> (Server, Client, Client) {
+pub(super) fn team() -> (Server, Client, Client) {
     let server = Server::dev();
     let mut olga = administrator(&mut server.client(), "olga");
     olga.post("sys/access/allow", &entry("olga", "write", "secret/")).expect(200);
@@ -21,7 +21,7 @@ fn team() -> (Server, Client, Client) {
     (server, olga, ann)
 }
 
-fn person(admin: &mut Client, name: &str) -> Client {
+pub(super) fn person(admin: &mut Client, name: &str) -> Client {
     accept(&mut invite(admin, &json!({ "name": name }))).expect(200);
     session(admin, name)
 }

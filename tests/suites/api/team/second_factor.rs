@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::{PASSWORD, accept, administrator, data, log_in, machine};
 
-fn enrol(person: &mut Client) -> Value {
+pub(super) fn enrol(person: &mut Client) -> Value {
     let key = data(person.post("sys/mfa/enrol", &json!({})));
     data(person.post("sys/mfa/confirm", &json!({ "code": totp(key["secret"].as_str().unwrap()) })))
 }

@@ -23,6 +23,7 @@ pub(super) fn routes() -> Vec<Route> {
         refused("POST", "sys/remount", OWN_KV2, Some(json!({ "from": "secret", "to": "moved" }))),
         refused("POST", "sys/hooks/app", OWN_KV2, Some(json!({ "url": "https://127.0.0.1:1", "secrets": ["*"] }))),
         refused("POST", "sys/hooks/app/rotate-key", OWN_KV2, Some(json!({}))),
+        refused("POST", "sys/key-classes", OWN_KV2, Some(json!({ "name": "password", "class": "setting" }))),
         refused("POST", "sys/approvals/config", OWN_KV2, Some(json!({ "approvals": 1, "force": true }))),
         refused("POST", "sys/notifications/channels/app", OWN_KV2, Some(json!({}))),
         refused("POST", "sys/notifications/channels/app/rotate-key", OWN_KV2, Some(json!({}))),

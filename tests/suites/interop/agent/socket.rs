@@ -168,6 +168,25 @@ fn cache_serves_during_an_outage_except_revoked_access() {
 }
 
 #[test]
+fn cache_keeps_what_a_changed_policy_still_allows() {
+    let mut server = server();
+    put(&server, "lost", &json!({"a": "b"}));
+    let (agent, mut client) = agent(&server, "cache { use_auto_auth_token = true }");
+    agent.wait("log", "listening for changes");
+    for path in [DB, "secret/data/lost"] {
+        client.get(path).expect(200);
+    }
+
+    let policy = format!("{POLICY}\npath \"secret/data/lost\" {{ capabilities = [\"deny\"] }}");
+    server.client().put("sys/policies/acl/app", &json!({"policy": policy})).expect(204);
+    agent.wait("log", "read a cached response again");
+
+    server.kill();
+    assert_eq!(client.get(DB).expect(200).header("x-cache"), Some("HIT"));
+    client.get("secret/data/lost").expect(502);
+}
+
+#[test]
 fn versions_and_cached_responses_are_reported() {
     let server = server();
     put(&server, "other", &json!({"a": "b"}));

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use crate::Library;
 use crate::app::App;
 use crate::process::Process;
-use crate::proxy::Fault;
+use crate::proxy::{Fault, response};
 use crate::world::{MARKER, World, eventually, impatient, patient, text, value};
 
 pub(super) fn leases(world: &mut World) {
@@ -22,6 +22,8 @@ pub(super) fn leases(world: &mut World) {
     renewal_and_revocation(world, &database);
     replacement(world, &database);
     outage(world);
+    expired_token(world);
+    short_last_term(world);
     static_role(world, &database);
     static_canary(world, &database);
     new_token_file(world, &database);
@@ -88,6 +90,35 @@ fn outage(world: &World) {
     world.proxy.restore();
     app.advance(16);
     eventually("a new lease", || credentials(&mut app).ok());
+}
+
+/// Nobody drops the account of an expired token during an outage.
+fn expired_token(world: &World) {
+    let mut app = world.open(&world.approle("5m", "5m"), patient());
+    let account = lease(&mut app, "renewed");
+    world.proxy.outage();
+    app.advance(301);
+    assert_eq!(credentials(&mut app), Ok(account));
+
+    world
+        .proxy
+        .always("/login", Fault::Answer(response("400 Bad Request", "application/json", r#"{"errors":["no"]}"#)));
+    app.advance(16);
+    eventually("a refusal ends the account", || credentials(&mut app).err());
+    world.proxy.restore();
+}
+
+/// Connections get a third of the full TTL to leave, also if the maximum cuts a renewal short.
+fn short_last_term(world: &World) {
+    let mut app = world.app(patient());
+    let first = lease(&mut app, "renewed");
+    let end = "2100-01-01T00:00:00Z";
+    let term =
+        json!({ "lease_id": "ls_1", "ttl_seconds": 200, "expires_at": end, "max_expires_at": end, "renewable": true });
+    world.proxy.always("/renew", Fault::Answer(response("200 OK", "application/json", &term.to_string())));
+    app.advance(400);
+    await_other(&mut app, &first);
+    world.proxy.restore();
 }
 
 fn static_role(world: &World, database: &Database) {

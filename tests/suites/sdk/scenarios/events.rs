@@ -9,7 +9,7 @@ use serde_json::json;
 
 use crate::app::App;
 use crate::proxy::{EVENTS, Exchange, Fault, READ};
-use crate::world::{World, eventually, impatient, patient};
+use crate::world::{World, eventually, impatient, patient, text};
 
 pub(super) fn disabled_version(world: &mut World) {
     world.write("db", 2);
@@ -56,6 +56,35 @@ pub(super) fn lost_right(world: &mut World) {
     app.await_error("denied", &db);
     world.set_policy("");
     app.await_version(&db, 1);
+}
+
+/// Only the removal of its own entry takes a value from a machine.
+pub(super) fn access_entries(world: &mut World) {
+    let db = world.reference("db");
+    let change = |verb: &str, who: &str, path: &str| {
+        world.post(&format!("sys/access/{verb}"), &json!({ "who": who, "level": "read", "path": path }));
+    };
+    for name in ["shop", "wiki"] {
+        world.post("sys/machines", &json!({ "name": name, "address": "unused" }));
+    }
+    change("allow", "shop", &world.reference(""));
+
+    let role_id = text(&world.get("auth/approle/role/shop/role-id")["data"]["role_id"]);
+    let secret_id = text(&world.post("auth/approle/role/shop/secret-id", &json!({}))["data"]["secret_id"]);
+    let mut app = world.open(&[("KEYWARD_ROLE_ID", role_id), ("KEYWARD_SECRET_ID", secret_id)], impatient());
+
+    for (verb, who) in [("allow", "wiki"), ("remove", "wiki"), ("allow", "shop")] {
+        world.await_events(&mut app);
+        app.await_version(&db, 1);
+        world.proxy.always(READ, Fault::Cut);
+        change(verb, who, "secret/wiki/");
+        eventually("the entry expires", || (app.get(&db)["stale"] == true).then_some(()));
+        world.proxy.restore();
+        app.advance(16);
+    }
+
+    app.await_version(&db, 1);
+    expect_purge(world, &mut app, &db, || change("remove", "shop", &world.reference("")));
 }
 
 pub(super) fn revoked_token(world: &mut World) {

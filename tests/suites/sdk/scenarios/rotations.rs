@@ -5,6 +5,7 @@ use std::process::Command;
 use keyward_tests::server::binary;
 use serde_json::json;
 
+use crate::app::App;
 use crate::proxy::{Fault, READ};
 use crate::world::{NODES, World, eventually, impatient, patient, text, value};
 
@@ -100,6 +101,43 @@ pub(super) fn reports(world: &mut World) {
 
     app.ok("close", json!({}));
     eventually("the last report holds nothing", || (!holds(2)).then_some(()));
+}
+
+/// An application that read a value at its start still uses it hours later.
+pub(super) fn idle_holder(world: &mut World) {
+    let (mut app, db) = world.warm_app(patient());
+    app.advance(3700);
+    for later in ["first", "second"] {
+        await_report(world, &mut app, later);
+    }
+    assert!(is_held(world, &db));
+}
+
+pub(super) fn verifier(world: &mut World) {
+    let db = world.reference("db");
+    let either = format!("{db}?alias=previous-or-current");
+    let mut app = world.app(patient());
+    world.post("rotations", &json!({ "path": db, "value": value(2), "auto_promote": true }));
+    eventually("the promotion", || {
+        (world.get(&world.path("data", "db"))["data"]["metadata"]["version"] == 2).then_some(())
+    });
+    app.await_version(&either, 1);
+    await_report(world, &mut app, "other");
+    assert!(!is_held(world, &db));
+
+    world.post("rotations/latest/complete", &json!({ "path": db, "force": true, "reason": "leaked" }));
+    app.await_version(&either, 2);
+}
+
+/// Reads a new secret, and waits for the report that names it.
+fn await_report(world: &World, app: &mut App, secret: &str) {
+    let reference = world.write(secret, 1);
+    app.get(&reference);
+    eventually("a report", || is_held(world, &reference).then_some(()));
+}
+
+fn is_held(world: &World, reference: &str) -> bool {
+    world.get(&format!("sys/readers/{reference}"))["data"]["holders"].as_array().is_some_and(|all| !all.is_empty())
 }
 
 /// The sum of a counter over its labels and all nodes.

@@ -1,8 +1,8 @@
 //! Tells the program in a response, and the user in one line, why a request failed.
 
 use std::collections::HashMap;
-use std::sync::Mutex;
 use std::sync::mpsc::SyncSender;
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -14,7 +14,7 @@ use keyward_sdk::Error;
 
 use super::{Body, Failure};
 use crate::run::supervisor::Event;
-use crate::state::lock;
+use crate::state::{State, lock};
 
 /// A line is not repeated within this time: programs retry.
 const QUIET: Duration = Duration::from_secs(10);
@@ -28,11 +28,12 @@ pub(super) struct Refusal {
     cause: String,
     /// Differs for each request.
     decision: Option<String>,
+    has_token_ended: bool,
 }
 
 impl Refusal {
     pub(super) fn new(status: StatusCode, cause: &str) -> Self {
-        Self { status, code: None, cause: cause.to_owned(), decision: None }
+        Self { status, code: None, cause: cause.to_owned(), decision: None, has_token_ended: false }
     }
 
     /// For `-only`.
@@ -66,24 +67,29 @@ impl Refusal {
         cause.extend(details.hint.iter().map(|hint| format!("; {hint}")));
         cause.extend(details.code.iter().map(|code| format!(" ({code})")));
         let decision = details.decision.clone().filter(|_| refusal.status == 403 && !has_ended);
-        Self { status, code: details.code.clone(), cause, decision }
+        Self { status, code: details.code.clone(), cause, decision, has_token_ended: has_ended }
     }
 }
 
 pub(super) struct Refusals {
+    state: Arc<State>,
     supervisor: SyncSender<Event>,
     recent: Mutex<HashMap<String, Instant>>,
 }
 
 impl Refusals {
-    pub(super) fn new(supervisor: SyncSender<Event>) -> Self {
-        Self { supervisor, recent: Mutex::default() }
+    pub(super) fn new(state: Arc<State>, supervisor: SyncSender<Event>) -> Self {
+        Self { state, supervisor, recent: Mutex::default() }
     }
 
     /// Tells the user, and returns the line. `subject` has no path or query, which may hold the program's own secrets.
     pub(super) fn report(&self, subject: &str, refusal: &Refusal) -> String {
+        let logs_in_again = refusal.has_token_ended && self.state.request_token_check();
+        let cause =
+            if logs_in_again { "the token of `keyward run` has ended; it logs in again" } else { &refusal.cause };
+
         let one_line = |text: &str| printable(&text.split_whitespace().collect::<Vec<_>>().join(" "));
-        let line = one_line(&format!("{subject}: {}", refusal.cause));
+        let line = one_line(&format!("{subject}: {cause}"));
         let why = refusal.decision.as_ref().map(|id| format!("; why: `keyward authz explain {}`", one_line(id)));
         let whole = format!("{line}{}", why.unwrap_or_default());
         let mut recent = lock(&self.recent);

@@ -2,31 +2,27 @@
 
 use std::collections::HashMap;
 
-use keyward_api::audit::{Heads, ResolveRequest, Resolved};
+use keyward_api::audit::{Heads, ResolveRequest, Resolved, text};
+use keyward_api::directory::Matches;
 use keyward_core::audit::references;
 use keyward_sdk::Error;
 use serde_json::Value;
 
 use crate::command::Session;
 use crate::error::CliError;
+use crate::output::Format;
 
 /// The endpoint that resolves references.
 const RESOLVE: &str = "audit/resolve";
 /// The cache is cleared above this many entries.
 const KNOWN_MAX: usize = 10_000;
 
-/// A token that still exists.
-#[derive(Clone, Default, PartialEq, Eq, Debug)]
-pub(super) struct Token {
-    pub(super) accessor: String,
-    pub(super) display_name: String,
-}
-
-/// A cache of resolved names. `None` marks a reference without a name.
+/// A cache of resolved names.
 #[derive(Default)]
 pub(super) struct Names {
-    secrets: HashMap<String, Option<String>>,
-    tokens: HashMap<String, Option<Token>>,
+    pub(super) known: text::Names,
+    /// Set once the directory was refused. Callers are then named by their tokens.
+    lacks_directory: bool,
     nodes: Option<HashMap<String, String>>,
     /// Set once resolution has failed and the user was warned.
     unavailable: bool,
@@ -55,7 +51,7 @@ impl Names {
         }
         // The server cannot map the references of a deleted secret back to its name.
         let uri = if secret.contains("://") { secret.to_owned() } else { references::forms_of(secret).0 };
-        self.secrets.extend(references.iter().map(|one| (one.clone(), Some(uri.clone()))));
+        self.known.resolved.uris.extend(references.iter().map(|one| (one.clone(), Some(uri.clone()))));
         Ok(references)
     }
 
@@ -67,25 +63,23 @@ impl Names {
         if self.unavailable {
             return;
         }
-        if self.secrets.len() + self.tokens.len() > KNOWN_MAX {
-            self.secrets.clear();
-            self.tokens.clear();
+        if self.known.resolved.uris.len() + self.known.resolved.tokens.len() > KNOWN_MAX {
+            self.known = text::Names::default();
         }
-        let texts = |pick: fn(&Value) -> Option<&str>| records.iter().filter_map(pick).map(str::to_owned);
-        let mut refs: Vec<String> =
-            texts(reference).chain(texts(object)).filter(|one| !self.secrets.contains_key(one)).collect();
-        let mut tokens: Vec<String> = texts(token).filter(|one| !self.tokens.contains_key(one)).collect();
-        for list in [&mut refs, &mut tokens] {
-            list.sort_unstable();
-            list.dedup();
+
+        let records: Vec<&Value> = records.iter().collect();
+        let ids = self.known.next_entities(&records);
+        if !ids.is_empty() && !self.lacks_directory && session.output.format() == Format::Table {
+            let found = entities(session, &ids);
+            self.lacks_directory = found.is_none();
+            let parties = found.unwrap_or_default().parties.into_iter();
+            self.known.entities.extend(parties.filter_map(|party| Some((party.id?, Some(party.name)))));
         }
-        if refs.is_empty() && tokens.is_empty() {
-            return;
-        }
-        let request = ResolveRequest::of_names(refs, tokens);
+
+        let Some(request) = self.known.next_request(&records) else { return };
         let response = session.client().and_then(|client| Ok(client.post(RESOLVE, &request)?));
-        let mut data: Resolved = match response.and_then(|response| Ok(response.parse_data()?)) {
-            Ok(data) => data,
+        match response.and_then(|response| Ok(response.parse_data::<Resolved>()?)) {
+            Ok(found) => self.known.add(found),
             Err(error) => {
                 self.unavailable = true;
                 let why = error.explain();
@@ -93,33 +87,8 @@ impl Names {
                 session
                     .output
                     .hint(&format!("references are shown as they are, since the server does not resolve them: {why}"));
-                return;
             }
-        };
-        for one in request.refs {
-            let name = data.uris.remove(&one).flatten();
-            self.secrets.insert(one, name);
         }
-        for one in request.tokens {
-            let token = data.tokens.remove(&one).flatten();
-            let token = token.map(|token| Token { accessor: token.accessor, display_name: token.display_name });
-            self.tokens.insert(one, token);
-        }
-    }
-
-    /// The URI of the record's secret.
-    pub(super) fn secret(&self, record: &Value) -> Option<&str> {
-        self.secrets.get(reference(record)?)?.as_deref()
-    }
-
-    /// The path of the administered object, and its name if the path has only an id.
-    pub(super) fn object(&self, record: &Value) -> Option<&str> {
-        self.secrets.get(object(record)?)?.as_deref()?.strip_prefix(references::OBJECTS)
-    }
-
-    /// The caller's token.
-    pub(super) fn token(&self, record: &Value) -> Option<&Token> {
-        self.tokens.get(token(record)?)?.as_ref()
     }
 
     /// The name of the record's node.
@@ -128,16 +97,9 @@ impl Names {
     }
 }
 
-pub(super) fn reference(record: &Value) -> Option<&str> {
-    record["resource_ref"].as_str()
-}
-
-pub(super) fn object(record: &Value) -> Option<&str> {
-    record["change"]["ref"].as_str()
-}
-
-pub(super) fn token(record: &Value) -> Option<&str> {
-    record["auth"]["token_jti_hash"].as_str()
+fn entities(session: &Session, ids: &[String]) -> Option<Matches> {
+    let query: [(&str, &str); 2] = [("ids", &ids.join(",")), ("limit", &ids.len().to_string())];
+    session.client().ok()?.get("sys/directory/search", &query).ok()??.data::<Matches>()
 }
 
 /// Node names by ID, if the cluster has any.

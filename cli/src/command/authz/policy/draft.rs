@@ -1,6 +1,7 @@
 //! `authz policy show`, `edit`, `submit`, `shadow` and `withdraw`. Approvers use `keyward approvals`.
 
 use clap::Args;
+use keyward_api::directory::{short_name, with_short_names};
 use keyward_api::parse;
 use keyward_api::policies::{Draft, Drafts, Validation};
 use keyward_api::policy_steps::SubmissionRequest;
@@ -66,15 +67,16 @@ pub(super) fn show(session: &mut Session, arguments: &Named) -> Result<(), CliEr
     let draft: Draft = parse(&body)?;
     let line = |value: &Value| value.as_str().map(|text| printable(text).replace('\n', " "));
     let members = ["id", "state", "by", "created", "base_version", "reason", "content_sha256", "version"];
-    let mut facts: Vec<_> = members.into_iter().filter_map(|name| Some((name, line(&body[name])?))).collect();
+    let mut facts: Vec<_> =
+        members.into_iter().filter_map(|name| Some((name, with_short_names(name, &line(&body[name])?)))).collect();
     if draft.approvals_needed > 0 {
         let names: Vec<_> =
-            draft.approvals.iter().map(|approval| printable(&approval.by.name).replace('\n', " ")).collect();
+            draft.approvals.iter().map(|approval| printable(&approval.by.short_name()).replace('\n', " ")).collect();
         let count = format!("{} of {} {}", names.len(), draft.approvals_needed, names.join(", "));
         facts.push(("approvals", count.trim_end().to_owned()));
     }
     if let (Some(by), Some(reason)) = (line(&body["rejection"]["by"]["name"]), line(&body["rejection"]["reason"])) {
-        facts.push(("rejection", format!("{by}: {reason}")));
+        facts.push(("rejection", format!("{}: {reason}", short_name(by))));
     }
     session.output.print_details(&body, &facts)?;
     if session.output.format() != Format::Table || session.output.field().is_some() {

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use clap::Args;
+use keyward_api::directory::short_name;
 use keyward_api::policies::{Diagnostic, DraftRequest, PolicyChange, Validation};
 use keyward_model::text::printable;
 use keyward_sdk::{Client, Response};
@@ -116,7 +117,7 @@ fn effects(session: &mut Session, validation: &Validation, body: &Value) -> Resu
         for effect in effects {
             let resource = secret::format_server_uri(&effect.resource);
             rows.push(vec![
-                printable(&effect.subject),
+                printable(&short_name(&effect.subject)),
                 word.to_owned(),
                 printable(&effect.action),
                 resource,

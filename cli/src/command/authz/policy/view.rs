@@ -1,6 +1,7 @@
 //! `authz policy list` and `read`.
 
 use clap::Args;
+use keyward_api::directory::with_short_names;
 use keyward_api::parse;
 use keyward_api::policy_steps::ActivatedVersion;
 use keyward_api::policy_versions::PolicyText;
@@ -50,7 +51,7 @@ pub(super) fn list(session: &mut Session, arguments: &List) -> Result<(), CliErr
     };
     let response = session.client()?.plain().get(path, &[])?.map_or(Value::Null, |response| response.body);
     let rendered = |value: &Value| if value.is_null() { "-".to_owned() } else { cell(value) };
-    let row = |one: &Value| columns.iter().map(|(_, name)| rendered(&one[*name])).collect();
+    let row = |one: &Value| columns.iter().map(|(_, name)| with_short_names(name, &rendered(&one[*name]))).collect();
     let rows: Vec<Vec<String>> =
         response[member].as_array().ok_or_else(|| CliError::missing_field(member))?.iter().map(row).collect();
     let is_table = session.output.format() == Format::Table && session.output.field().is_none();

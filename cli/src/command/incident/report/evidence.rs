@@ -45,7 +45,8 @@ pub(super) struct RecordProof {
 impl Evidence {
     pub(super) fn collect(session: &Session, incident: &Incident, limit: usize) -> Self {
         let mut evidence = Self { gaps: incident.gaps.iter().cloned().collect(), ..Self::default() };
-        evidence.start = incident.origins.as_ref().and_then(|it| Timestamp::parse_rfc3339(it.created.as_deref()?));
+        let created = incident.origins.as_ref().and_then(|it| it.created.as_deref());
+        evidence.start = created.max(incident.summary.since.as_deref()).and_then(Timestamp::parse_rfc3339);
         if incident.totals.exposed > incident.secrets.len() as u64 {
             evidence.gaps.insert("not all exposed secrets are listed: see `keyward report exposure`".to_owned());
         }
@@ -118,17 +119,10 @@ impl Evidence {
         }
 
         let mut selection = Selection::new(incident, self.names.keys().cloned().collect());
-        for query in selection.queries(&mut self.gaps) {
-            let is_for_newer_nodes = !query["origins"].is_null() && query["either"].is_null();
-            match self.search(session, query, limit, &mut |record| selection.add(&record)) {
-                Ok(true) => {}
-                Ok(false) => {
-                    self.gaps.insert(format!("a search ended after the newest {limit} records: raise -limit"));
-                }
-                // During an upgrade, this node may not know the filter.
-                Err(error) if is_for_newer_nodes => self.note("the search by origin failed", Err(error)),
-                Err(error) => return Err(error),
-            }
+        if let Some(query) = selection.query()
+            && !self.search(session, query, limit, &mut |record| selection.add(&record))?
+        {
+            self.gaps.insert(format!("a search ended after the newest {limit} records: raise -limit"));
         }
         (self.activity, self.replacements) = selection.into_groups();
 
@@ -154,6 +148,12 @@ impl Evidence {
         loop {
             let response = client.post("sys/audit-search", &query)?;
             let page = &response.body["data"];
+            // An earlier release lacks `archive_failed`, and would refuse `archived`.
+            if page["beginnings"][0].is_object() && page["archive_failed"] == false && query["archived"].is_null() {
+                query["archived"] = json!(true);
+                continue;
+            }
+
             let records = page["records"].as_array().ok_or_else(|| CliError::Unexpected("it has no records".into()))?;
             count += records.iter().filter(|hit| found(hit["record"].clone())).count();
             let start = self.start;

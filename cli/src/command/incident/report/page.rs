@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use keyward_api::directory::short_name;
 use keyward_api::incidents::{Incident, Kind, Verdict};
 use keyward_model::Timestamp;
 
@@ -55,7 +56,7 @@ impl Page<'_> {
         let is_complete = self.evidence.gaps.is_empty();
         let block = if summary.blocked { "blocked" } else { "not blocked" };
         let facts = [
-            (if is_secret { "Secret" } else { "Principal" }, escape(&summary.target)),
+            (if is_secret { "Secret" } else { "Principal" }, escape(summary.name())),
             ("Kind", optional((summary.kind == Kind::Offboarding).then_some("offboarding"))),
             ("Result", state(incident.verdict.name(), None, incident.verdict != Verdict::Clean)),
             ("To replace", optional((incident.totals.exposed > 0).then(|| incident.totals.sentence()).as_deref())),
@@ -63,7 +64,7 @@ impl Page<'_> {
             ("Reason", optional(summary.reason.as_deref())),
             ("Period from", time(summary.since.as_deref())),
             ("Opened", time(Some(&summary.opened_at))),
-            ("Opened by", escape(&summary.opened_by)),
+            ("Opened by", escape(&short_name(&summary.opened_by))),
             ("Closed", time(summary.closed_at.as_deref().or(Some("not yet")))),
             ("Evidence", state(if is_complete { "complete" } else { "incomplete" }, None, !is_complete)),
             ("Written", time(Some(&now.rfc3339()))),
@@ -77,7 +78,12 @@ impl Page<'_> {
 
     fn timeline(&mut self) {
         let rows = self.incident.timeline.iter().map(|event| {
-            vec![time(Some(&event.at)), escape(&event.by), escape(&event.text), self.step(Some(&event.request_id))]
+            vec![
+                time(Some(&event.at)),
+                escape(&short_name(&event.by)),
+                escape(&event.text),
+                self.step(Some(&event.request_id)),
+            ]
         });
         let rows = rows.collect();
         self.table("Timeline", &["Time", "By", "Step", "Proofs"], rows);

@@ -1,4 +1,4 @@
-//! Selects and groups the records of a report. One search finds them all, unless some predate origins.
+//! Selects and groups the records of a report.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,8 +10,6 @@ use super::evidence::{reference, text};
 
 /// References and origins in one request. With more, the search is wider and this module selects.
 pub(super) const REFS_MAX: usize = 64;
-/// Names and tokens of a principal that are searched in older records. Each search reads the whole period.
-const FILTERS_MAX: usize = 256;
 /// The actions that replace or end a value.
 const CHANGES: [&str; 6] = ["write", "rotate", "promote", "delete", "destroy", "administer"];
 
@@ -36,38 +34,27 @@ impl<'a> Selection<'a> {
         Self { incident, refs, seen: BTreeSet::new(), activity: BTreeMap::new(), replacements: BTreeMap::new() }
     }
 
-    pub(super) fn queries(&self, gaps: &mut BTreeSet<String>) -> Vec<Value> {
-        let Incident { summary, origins, audit_filters, .. } = self.incident;
+    /// The search that finds all of them; `None` if there is nothing to search for.
+    pub(super) fn query(&self) -> Option<Value> {
+        let Incident { summary, origins, .. } = self.incident;
         if summary.kind == Kind::Secret {
-            return (!self.refs.is_empty())
-                .then(|| json!({ "since": summary.since, "refs": self.refs }))
-                .into_iter()
-                .collect();
+            return (!self.refs.is_empty()).then(|| json!({ "refs": self.refs }));
         }
-        let query = |mut filters: Value| {
-            filters["since"] = json!(summary.since);
-            filters["skip_status"] = json!(true);
-            filters
-        };
-        let any = origins.as_ref().map_or(&[][..], |origins| &origins.any);
+
+        // Reads from before the period count, so the search has no start.
+        let mut query = json!({ "skip_status": true });
+        let any = &origins.as_ref()?.any;
         if any.len() > REFS_MAX {
-            return vec![query(json!({}))];
+            return Some(query);
         }
-        let refs = (self.refs.len() + any.len() <= REFS_MAX).then_some(&self.refs);
-        let is_complete = origins.as_ref().is_some_and(|origins| origins.complete);
-        if is_complete && !self.refs.is_empty() {
-            return vec![query(json!({ "origins": any, "either": true, "refs": refs, "actions": CHANGES }))];
+
+        query["origins"] = json!(any);
+        if !self.refs.is_empty() {
+            query["either"] = json!(true);
+            query["actions"] = json!(CHANGES);
+            query["refs"] = json!((self.refs.len() + any.len() <= REFS_MAX).then_some(&self.refs));
         }
-        let mut queries = Vec::new();
-        queries.extend((!any.is_empty()).then(|| json!({ "origins": any })));
-        queries.extend((!self.refs.is_empty()).then(|| json!({ "refs": refs, "actions": CHANGES })));
-        if !is_complete {
-            if audit_filters.len() > FILTERS_MAX {
-                gaps.insert(format!("only the requests of {FILTERS_MAX} of its names and tokens are listed"));
-            }
-            queries.extend(audit_filters.iter().take(FILTERS_MAX).map(|it| json!({ it.parameter.as_str(): it.value })));
-        }
-        queries.into_iter().map(query).collect()
+        Some(query)
     }
 
     /// Returns whether the record is new and belongs in the report.
@@ -97,12 +84,11 @@ impl<'a> Selection<'a> {
     }
 
     fn is_principals(&self, record: &Value) -> bool {
-        if let Some((origins, own)) = self.incident.origins.as_ref().zip(record["auth"]["origins"].as_array()) {
-            let has = |wanted: &String| own.iter().any(|origin| origin == wanted);
-            return origins.any.iter().any(has) && !origins.except.iter().any(has);
-        }
-        let names = [&record["subject"]["id"], &record["auth"]["token_jti_hash"]].map(text);
-        self.incident.audit_filters.iter().any(|filter| names.contains(&filter.value.as_str()))
+        let Some((origins, own)) = self.incident.origins.as_ref().zip(record["auth"]["origins"].as_array()) else {
+            return false;
+        };
+        let has = |wanted: &String| own.iter().any(|origin| origin == wanted);
+        origins.any.iter().any(has) && !origins.except.iter().any(has)
     }
 }
 

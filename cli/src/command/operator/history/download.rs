@@ -6,9 +6,9 @@ use std::path::Path;
 use std::sync::mpsc::{self, SyncSender};
 
 use keyward_backup::changes::files::{self, Chain, FOLDER, PieceName};
-use keyward_backup::changes::piece::{Piece, PieceError};
+use keyward_backup::changes::piece::PieceError;
 use keyward_backup::changes::replay::{Cursor, changes_seals};
-use keyward_backup::destination::{Destination, Name};
+use keyward_backup::destination::{Destination, Name, Revision};
 use keyward_backup::format::{self, Manifest};
 use keyward_model::Timestamp;
 use keyward_node::config::Location;
@@ -23,10 +23,12 @@ const CONCURRENT_DOWNLOADS: usize = 8;
 /// The length that ends a history.
 const END: [u8; 8] = [0; 8];
 
-/// The backups and changes of one cluster.
+/// The backups and changes of one history.
 pub(super) struct Source<'a> {
     settings: &'a Settings,
     location: &'a Location,
+    /// Any backup of that history.
+    origin: Name,
     /// Oldest first.
     backups: Vec<(Name, u64)>,
 }
@@ -45,9 +47,12 @@ impl<'a> Source<'a> {
     pub(super) fn beside(settings: &'a Settings, backup: &'a LocalBackup) -> Result<Self, CliError> {
         let location = backup.folder.as_ref().ok_or_else(|| CliError::Usage("a stream has no changes".into()))?;
         let cluster = manifest_of(backup)?.cluster;
+        let name = backup.name.rsplit('/').next().and_then(Name::parse);
+        let origin = Name { history: name.map_or(0, |name| name.history), ..Name::new(Timestamp(0), cluster, false) };
+
         let mut backups = settings.open(location)?.backups().map_err(|error| failed(location, &error))?;
-        backups.retain(|(name, _)| name.cluster == cluster);
-        Ok(Self { settings, location, backups })
+        backups.retain(|(name, _)| name.shares_history(origin));
+        Ok(Self { settings, location, origin, backups })
     }
 
     /// Fetches the last backup up to `time`. Also returns the manifest of the one after it.
@@ -84,8 +89,13 @@ impl<'a> Source<'a> {
     ) -> Result<Extent, CliError> {
         let mut extent = Extent::begin(backup, until, out)?;
         let chain = self.chain(&extent.manifest)?;
-        let needed = chain.pieces.iter().filter(|(name, _)| until.is_none_or(|until| name.begins_s <= until.seconds()));
-        check_room(needed.map(|(_, bytes)| bytes).sum())?;
+        // The piece that begins closest to `until`. Those before it count even if a wrong clock has dated them later.
+        let begins =
+            chain.pieces.iter().map(|(name, _)| name.begins_s.min(name.stored_s.saturating_add(1))).zip(0_usize..);
+        let period = extent.manifest.created.seconds()..=until.map_or(i64::MAX, Timestamp::seconds);
+        let closest = begins.filter(|(begins_s, _)| period.contains(begins_s)).max().map_or(0, |(_, number)| number);
+        check_room(chain.pieces.iter().take(closest + 1).map(|(_, revision)| revision.bytes).sum())?;
+
         extent.problem = chain.has_gap.then(|| format!("a piece is missing from {}{FOLDER}/", self.location));
         std::thread::scope(|scope| -> Result<(), CliError> {
             let mut downloads = Vec::new();
@@ -99,7 +109,7 @@ impl<'a> Source<'a> {
                 session.output.progress(&format!("reading changes: piece {} of {}", number + 1, chain.pieces.len()));
                 let path = format!("{}{FOLDER}/{name}", self.location);
                 let received = downloads[number % CONCURRENT_DOWNLOADS].recv().map_err(io::Error::other).flatten();
-                let file = match received.map(|file| extent.add(*name, &file).map(|()| file)) {
+                let file = match received.map(|file| extent.add(*name, &file, number < closest).map(|()| file)) {
                     Ok(Ok(file)) => file,
                     Ok(Err(error)) => {
                         extent.problem = Some(format!("the piece {path} {error}"));
@@ -121,21 +131,18 @@ impl<'a> Source<'a> {
     }
 
     /// Sends this thread's share of `pieces`, until the receiver is dropped.
-    fn download(&self, pieces: &[(PieceName, u64)], sender: &SyncSender<io::Result<Vec<u8>>>) {
+    fn download(&self, pieces: &[(PieceName, Revision)], sender: &SyncSender<io::Result<Vec<u8>>>) {
         let folder = self.folder();
-        for (name, bytes) in pieces.iter().step_by(CONCURRENT_DOWNLOADS) {
+        for (name, revision) in pieces.iter().step_by(CONCURRENT_DOWNLOADS) {
             let folder = folder.as_ref().map_err(|error| io::Error::other(error.explain()));
-            if sender.send(folder.and_then(|folder| files::read(folder, &name.to_string(), *bytes))).is_err() {
+            if sender.send(folder.and_then(|folder| files::read(folder, &name.to_string(), revision.bytes))).is_err() {
                 return;
             }
         }
     }
 
     fn chain(&self, backup: &Manifest) -> Result<Chain, CliError> {
-        let scheduled = self.backups.iter().rfind(|(name, _)| name.scheduled && name.time <= backup.created);
-        let since = scheduled.map_or(Timestamp(0), |(name, _)| name.time);
-        let chain = Chain::for_restore(&self.folder()?, backup.cluster, backup.index, since);
-        chain.map_err(|error| failed(self.location, &error))
+        Chain::for_restore(&self.folder()?, self.origin, backup).map_err(|error| failed(self.location, &error))
     }
 
     fn folder(&self) -> Result<Destination, CliError> {
@@ -171,12 +178,9 @@ impl Extent {
         Ok(Self { offset, cursor: Cursor::new(&manifest, until), manifest, changes_seals: false, problem: None })
     }
 
-    fn add(&mut self, name: PieceName, file: &[u8]) -> Result<(), PieceError> {
-        let (piece, _) = Piece::parse(file)?;
-        if piece.name != name {
-            return Err(if piece.name.cluster == name.cluster { PieceError::OutOfOrder } else { PieceError::Foreign });
-        }
-        self.changes_seals |= self.cursor.advance(piece)?.iter().any(changes_seals);
+    fn add(&mut self, name: PieceName, file: &[u8], is_early: bool) -> Result<(), PieceError> {
+        let (commands, _) = self.cursor.read(name, file, is_early)?;
+        self.changes_seals |= commands.iter().any(changes_seals);
         Ok(())
     }
 }

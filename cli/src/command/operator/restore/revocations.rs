@@ -10,6 +10,9 @@ Revoke those again; `operator restore -revoke-tokens` into an empty node ends al
 const OTHERS_NOT_COMPARED: &str = "\
 Certificates that were revoked since the backup are missing from CRLs and OCSP: revoke them again.
 Principals that were blocked or offboarded since the backup can log in: contain them again.";
+const ONLY_SECRETS: &str = "\
+To turn back only some secrets and lose nothing else, run this in a cluster that has the newest state:
+  keyward operator restore -path=MOUNT/PATH -until=TIME DESTINATION";
 
 /// `is_latest` means that the restore goes to the last stored change.
 pub(super) fn describe(response: &Value, is_latest: bool, revokes_tokens: bool) -> String {
@@ -48,5 +51,19 @@ pub(super) fn describe(response: &Value, is_latest: bool, revokes_tokens: bool) 
             .push("warning: secrets that these incidents have replaced have their earlier values: rotate them.".into());
     }
     lines.extend(report.unknown.iter().map(|place| format!("warning: check the revocations of {}", printable(place))));
+
+    if report.lost_keys_count > 0 {
+        let count = report.lost_keys_count;
+        lines.push(format!(
+            "warning: later versions of transit keys are LOST (keys: {count}): what they encrypted cannot be decrypted."
+        ));
+        lines.extend(report.lost_keys.iter().map(|name| format!("  {}", printable(name))));
+        if report.lost_keys.is_empty() {
+            lines.push("  They are named if you give -key-file.".into());
+        }
+    }
+    if !report.differences.is_empty() {
+        lines.push(ONLY_SECRETS.into());
+    }
     lines.join("\n")
 }

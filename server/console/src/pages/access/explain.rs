@@ -28,10 +28,11 @@ struct Form<'a> {
 pub(super) fn page(context: &Context) -> Outcome {
     let (principal, question) = (context.typed("principal"), Question::read(context));
     let command = Command::new("authz explain");
-    let command = match subjects(principal).as_slice() {
+    let command = match principal {
         _ if is_decision(principal) => command.arg(principal),
-        [subject, ..] => question.command(command.flag("for", if subject == "self" { "" } else { subject })),
-        _ => question.command(command.flag("for", "SUBJECT")),
+        _ if principal.starts_with("token role ") => question.command(command.flag("for", "SUBJECT")),
+        "self" => question.command(command),
+        _ => question.command(command.flag("for", principal)),
     };
     let is_complete = is_decision(principal) || !question.path.is_empty();
     let result = is_complete.then(|| question.link("explain-result").with("principal", principal));
@@ -40,18 +41,6 @@ pub(super) fn page(context: &Context) -> Outcome {
 
 fn is_decision(principal: &str) -> bool {
     principal.starts_with("ev_") && principal.len() > 20
-}
-
-/// The subjects to try in turn: the server resolves a name, and any other word may be an accessor.
-fn subjects(principal: &str) -> Vec<String> {
-    if matches!(principal, "" | "self") {
-        return vec!["self".into()];
-    }
-    if principal.starts_with("token role ") {
-        return Vec::new();
-    }
-    let is_word = !principal.contains([':', ' ']);
-    [principal.to_owned()].into_iter().chain(is_word.then(|| format!("token:{principal}"))).collect()
 }
 
 /// The mount and name of a principal such as `approle role web`.
@@ -118,7 +107,7 @@ impl Decision {
 
 pub(super) async fn result(context: &Context) -> Outcome {
     let (principal, question) = (context.typed("principal"), Question::read(context));
-    let is_about_others = !is_decision(principal) && subjects(principal) != ["self"];
+    let is_about_others = !is_decision(principal) && !matches!(principal, "" | "self");
     if is_about_others && context.permits([("read", RULES_PATH)]).await == [false] {
         return Reply::fragment(&Denied { what: "the decisions for others", capability: "read", path: RULES_PATH });
     }
@@ -140,20 +129,24 @@ pub(super) async fn result(context: &Context) -> Outcome {
     Reply::fragment(&Decision { who: who.to_owned(), path, remark, explanation, who_can })
 }
 
-/// Asks about the first subject that exists, and says which one that was.
+/// Asks about the principal, and says how its name was understood.
 async fn ask(context: &Context, principal: &str, mut body: AccessQuestion) -> Result<(Explanation, String), Failure> {
-    for subject in subjects(principal) {
-        body.subject = Some(subject.clone());
-        let remark = match subject.split(':').next() {
-            Some("entity") => "Decided for the entity and its groups, without the policies that a login adds.",
-            Some("self" | "policy" | "group" | "token") => "",
-            _ => "Decided for a new login. An older token keeps the policies that its login gave it.",
-        };
+    body.subject = Some(if principal.is_empty() { "self" } else { principal }.to_owned());
+    if !principal.starts_with("token role ") {
         match context.decode(Call::ask("policies/explain").body(json!(body))).await {
             Err(failure) if text(&failure.body["detail"]).ends_with("does not exist") => {}
-            result => return Ok((result.map_err(reworded)?, remark.into())),
+            result => {
+                let explanation: Explanation = result.map_err(reworded)?;
+                let remark = match explanation.subject.split(':').next() {
+                    Some("entity") => "Decided for the entity and its groups, without the policies that a login adds.",
+                    Some("self" | "policy" | "group" | "token") => "",
+                    _ => "Decided for a new login. An older token keeps the policies that its login gave it.",
+                };
+                return Ok((explanation, remark.into()));
+            }
         }
     }
+
     let Some(accessor) = find_token(context, principal).await? else {
         let message = format!("No user, role or entity is named \"{principal}\", and no token was found for it.");
         return Err(Failure::invalid(message).with_hint(format!(
@@ -171,11 +164,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_of_reports_become_subjects() {
-        assert_eq!(subjects("approle role deploy-bot"), ["approle role deploy-bot"]);
-        assert_eq!(subjects("entity:service:prod:web"), ["entity:service:prod:web"]);
-        assert_eq!(subjects("ann"), ["ann", "token:ann"]);
-        assert!(subjects("token role jobs").is_empty());
+    fn tokens_are_found_by_their_names_in_reports() {
         assert!(is_named(&json!({ "role": "jobs" }), "token role jobs"));
         assert!(is_named(&json!({ "display_name": "oidc-ann" }), "oidc user ann"));
     }

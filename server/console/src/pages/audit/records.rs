@@ -1,23 +1,22 @@
 //! One page of the records that a search finds.
 
 use askama::Template;
-use keyward_model::secret_uri::unescape;
+use keyward_api::audit::text::{Label, Names, POLICIES, action, entity_id, outcome, path_of, reference};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::filters::Filters;
-use super::names::{Names, entity_id};
+use super::names::{references, resolve};
 use super::{Missing, RESOLVE, SEARCH, member_name};
 use crate::call::{Call, Failure};
 use crate::context::Context;
 use crate::reply::{Outcome, Reply};
-use crate::view::{Link, Time, person};
+use crate::view::{Link, Time};
 
 /// The records on a page.
 const AUDIT_PAGE_ROWS: usize = 50;
 /// The characters that are shown of a hash or an id.
 const ID_CHARS: usize = 14;
-const POLICIES: &str = "keyward+policy://";
 
 #[derive(Default, Deserialize)]
 struct Found {
@@ -96,14 +95,14 @@ pub(super) async fn fragment(context: &Context) -> Outcome {
     if search.secret.starts_with("rr1.") {
         body["refs"] = json!([search.secret]);
     } else if !search.secret.is_empty() && may_resolve {
-        body["refs"] = json!(names.references(context, search.secret).await?);
+        body["refs"] = json!(references(context, &mut names, search.secret).await?);
     } else if !search.secret.is_empty() {
         let failure = Failure::invalid("To search by path, you need the capability update on audit/resolve.");
         return Err(failure.with_hint("Records name a secret by a reference (rr1.…), which you can search for."));
     }
     let found: Found = context.data(Call::ask(SEARCH).body(body)).await?;
     let records: Vec<_> = found.records.iter().map(|hit| &hit.record).collect();
-    let failure = if may_resolve { names.resolve(context, &records).await.err() } else { None };
+    let failure = if may_resolve { resolve(context, &mut names, &records).await.err() } else { None };
     let plain_path = search.secret.replacen("/data/", "/", 1);
     Reply::fragment(&Records {
         rows: found.records.iter().map(|hit| row(hit, &names)).collect(),
@@ -127,9 +126,18 @@ fn row<'a>(hit: &'a Hit, names: &'a Names) -> Row<'a> {
     let explain = principal.zip(path.as_ref()).filter(|_| text("/outcome") == "deny").map(|(principal, path)| {
         Link::to("explain").with("principal", principal).with("path", path).with("action", text("/action"))
     });
-    // Without its encrypted name, which follows the last dot.
-    let object_ref = text("/change/ref").rsplit_once('.').map(|(reference, _)| reference);
-    let reference = record["resource_ref"].as_str().or(object_ref).unwrap_or_default();
+    let page = resource.map(|uri| match path_of(uri) {
+        name if uri.starts_with(POLICIES) => Link::to("policy").with("name", name),
+        folder if folder.ends_with('/') => Link::to("secrets").with("path", folder),
+        secret => Link::secret(secret),
+    });
+    let same_caller = record["subject"]["id"].as_str().map(|id| Link::to("audit").with("subject", id));
+    let tone = match text("/outcome") {
+        "success" => "ok",
+        "deny" => "bad",
+        _ => "warn",
+    };
+
     let facts = [
         ("Event", text("/event")),
         ("Action", text("/action")),
@@ -148,81 +156,24 @@ fn row<'a>(hit: &'a Hit, names: &'a Names) -> Row<'a> {
     ];
     Row {
         time: Time::exact(text("/ts")),
-        who: who(record, names),
+        who: cell(names.who(record), same_caller),
         from: text("/source/ip"),
-        action: match (text("/change/verb"), text("/event")) {
-            (verb, "SYS_CONFIG") if !verb.is_empty() => verb.replace('_', " "),
-            (_, event) => action(text("/action"), event),
-        },
-        same_resource: (!reference.is_empty())
-            .then(|| Link::to("audit").with("secret", path.as_deref().unwrap_or(reference))),
-        what: match names.object(record).filter(|_| resource.is_none()) {
-            Some(name) => Cell { text: format!("{} {name}", text("/change/object")), is_id: false, link: None },
-            None => what(record, resource, path),
-        },
+        action: action(record),
+        same_resource: reference(record).map(|it| Link::to("audit").with("secret", path.as_deref().unwrap_or(it))),
+        what: cell(names.what(record), page),
         version: record["kv_version"].as_u64(),
-        outcome: match text("/outcome") {
-            "success" => ("success", "ok"),
-            "deny" => ("denied", "bad"),
-            "error" => ("error", "warn"),
-            other => (other, ""),
-        },
+        outcome: (outcome(record), tone),
         explain,
         facts: facts.into_iter().filter(|(_, value)| !value.is_empty()).collect(),
         json: format!("{record:#}"),
     }
 }
 
-/// Prefers the event where the action would mislead: a request for approval, too, has the action `read`.
-fn action(action: &str, event: &str) -> String {
-    let word = match (action, event) {
-        ("administer", "SYS_READ") => "view",
-        ("" | "administer", "SYS_CONFIG") => "configure",
-        ("", _) => event,
-        (_, "SECRET_PERMIT" | "SECRET_DENY" | "SECRET_ERROR" | "AUTH_SUCCESS" | "AUTH_FAILURE" | "SYS_READ")
-        | (_, "SYS_CONFIG" | "LISTED" | "METADATA_READ")
-        | ("write", "VERSION_CREATED") => action,
-        _ => event,
-    };
-    word.to_lowercase().replace('_', " ")
-}
-
-fn who(record: &Value, names: &Names) -> Cell {
-    let id = record["subject"]["id"].as_str();
-    let link = id.map(|id| Link::to("audit").with("subject", id));
-    let name = names.entity(record).or_else(|| names.token(record).map(|token| token.display_name.as_str()));
-    match (name.filter(|name| !name.is_empty()), id) {
-        (Some(name), _) => Cell { text: person(name), is_id: false, link },
-        (None, Some(id)) => {
-            let kind = record["subject"]["type"].as_str().unwrap_or_default();
-            Cell { text: format!("{kind} {}", shortened(id)), is_id: true, link }
-        }
-        (None, None) => {
-            let text = if record["channel"] == "system" { "the server" } else { "no valid token" };
-            Cell { text: text.to_owned(), is_id: false, link }
-        }
+fn cell(label: Label, link: Option<Link>) -> Cell {
+    match label {
+        Label::Name(text) => Cell { text, is_id: false, link },
+        Label::Id(id) => Cell { text: id.split(' ').map(shortened).collect::<Vec<_>>().join(" "), is_id: true, link },
     }
-}
-
-fn what(record: &Value, resource: Option<&str>, path: Option<String>) -> Cell {
-    let named = |text: String, link: Option<Link>| Cell { text, is_id: false, link };
-    if let Some(name) = resource.filter(|uri| uri.starts_with(POLICIES)).map(path_of) {
-        return named(format!("policy {name}"), Some(Link::to("policy").with("name", name)));
-    }
-    match (path, record["resource_ref"].as_str()) {
-        (Some(path), _) if path.ends_with('/') => named(path.clone(), Some(Link::to("secrets").with("path", path))),
-        (Some(path), _) => named(path.clone(), Some(Link::secret(path))),
-        (None, Some(reference)) => Cell { text: shortened(reference), is_id: true, link: None },
-        (None, None) => {
-            let object = record["change"]["object"].as_str().or(record["engine"].as_str());
-            named(object.unwrap_or_default().to_owned(), None)
-        }
-    }
-}
-
-/// The mount and path of a URI; a path stays as it is.
-fn path_of(uri: &str) -> String {
-    uri.split_once("://").map_or_else(|| uri.to_owned(), |(_, path)| unescape(path).unwrap_or_else(|| path.to_owned()))
 }
 
 fn shortened(id: &str) -> String {
@@ -260,7 +211,7 @@ mod tests {
 
     #[test]
     fn a_request_for_approval_is_not_shown_as_a_read() {
-        assert_eq!(action("read", "APPROVAL_REQUESTED"), "approval requested");
-        assert_eq!(action("read", "SECRET_PERMIT"), "read");
+        assert_eq!(action(&json!({ "action": "read", "event": "APPROVAL_REQUESTED" })), "approval requested");
+        assert_eq!(action(&json!({ "action": "read", "event": "SECRET_PERMIT" })), "read");
     }
 }

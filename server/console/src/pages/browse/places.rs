@@ -29,11 +29,11 @@ impl PolicyPath {
         }
     }
 
-    pub(super) fn right(&self) -> &'static str {
+    pub(super) fn kind(&self) -> &'static str {
         match (self.may_list, self.path.ends_with(['/', '*'])) {
-            (true, _) => "List",
-            (false, true) => "Read, if you know the name",
-            (false, false) => "Read",
+            (true, _) => "Folder",
+            (false, true) => "Secrets that you can open if you know the name",
+            (false, false) => "Secret",
         }
     }
 }

@@ -1,6 +1,7 @@
 //! The schedule of backups, the last backup, and the rehearsal that proves it.
 
 use askama::Template;
+use keyward_api::backup::{Verdict, VerdictState};
 use keyward_doctor::text::span;
 use keyward_doctor::{Check, Finding, Report, Status, Survey};
 use serde::Deserialize;
@@ -20,6 +21,7 @@ struct Backups {
     last_backup: Option<Run>,
     last_rehearsal: Option<Run>,
     failure: Option<Run>,
+    verdict: Option<Verdict>,
 }
 
 #[derive(Default, Deserialize)]
@@ -79,10 +81,12 @@ impl Run {
     }
 }
 
-/// The evidence from rehearsals that the last backup can be restored.
+/// The evidence from the verification and from rehearsals that the last backup can be restored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Proof {
     NoBackup,
+    Unrestorable,
+    Unverified,
     NotRehearsed,
     Proven,
     Failed,
@@ -93,10 +97,13 @@ enum Proof {
 
 impl Proof {
     fn of(backups: &Backups) -> Self {
+        let state = backups.verdict.as_ref().map_or(VerdictState::Ok, |verdict| verdict.state);
         match (&backups.last_backup, &backups.last_rehearsal) {
             (None, _) => Self::NoBackup,
-            (_, None) => Self::NotRehearsed,
             (_, Some(rehearsal)) if !rehearsal.ok => Self::Failed,
+            _ if matches!(state, VerdictState::Failed | VerdictState::Behind) => Self::Unrestorable,
+            _ if state != VerdictState::Ok => Self::Unverified,
+            (_, None) => Self::NotRehearsed,
             (Some(backup), Some(rehearsal)) => match backup.file_name() {
                 Some(name) if rehearsal.file_name() == Some(name) => Self::Proven,
                 None if rehearsal.time >= backup.time => Self::Unknown,
@@ -109,6 +116,8 @@ impl Proof {
     const fn text(self) -> (&'static str, &'static str, &'static str) {
         match self {
             Self::NoBackup => ("warn", "There is no backup yet.", "Make one now, and set up a schedule."),
+            Self::Unrestorable => ("bad", "A restore would not bring everything back.", "Make a backup now."),
+            Self::Unverified => ("warn", "The backups are not verified.", "Rehearse a restore with the saved key."),
             Self::NotRehearsed => ("warn", "The last backup is not proven.", "No restore was rehearsed."),
             Self::Proven => ("ok", "The last backup is proven.", "A rehearsal restored it and decrypted every entry."),
             Self::Failed => ("bad", "The last rehearsal failed.", "Make a new backup, and rehearse it."),
@@ -150,8 +159,8 @@ pub(super) async fn page(context: &Context) -> Outcome {
         _ => false,
     });
     let step = match backups.as_ref().ok().and_then(|backups| backups.last_backup.as_ref()) {
-        Some(last) if proof != Proof::Failed => {
-            Command::new("operator rehearse").arg(last.location.as_deref().unwrap_or("FILE"))
+        Some(last) if !matches!(proof, Proof::Failed | Proof::Unrestorable) => {
+            Command::new("operator rehearse -key-file=SAVED").arg(last.location.as_deref().unwrap_or("FILE"))
         }
         _ => Command::new("operator backup").arg("/var/backups/keyward/"),
     };

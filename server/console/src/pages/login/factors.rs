@@ -110,7 +110,7 @@ pub(super) async fn enrol(context: &Context) -> Outcome {
 }
 
 pub(super) async fn confirm(context: &Context) -> Outcome {
-    let next = if context.param("from") == "welcome" { "today" } else { "account" };
+    let next = if context.param("from") == "welcome" { "./" } else { "account" };
     Reply::fragment(&NewRecoveryCodes::new(&prove(context, mfa::CONFIRM).await?, "Done", Link::to(next))?)
 }
 

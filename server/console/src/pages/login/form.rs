@@ -1,6 +1,7 @@
 //! The login page.
 
 use askama::Template;
+use keyward_api::connection::{self, Connection};
 use keyward_api::mounts::VisibleMounts;
 
 use super::attempt::{Attempt, Choice, Method, tenant_name};
@@ -25,11 +26,16 @@ struct Form<'a> {
     has_options_open: bool,
     has_tenant_field: bool,
     with_tenant_field: Link,
+    /// Also offers the methods that are not listed, which may exist all the same.
+    with_all_methods: Link,
     next: Link,
     /// The name in a session that is still valid.
     present: Option<&'a str>,
     has_ended: bool,
     is_unrevoked: bool,
+    /// `keyward login`, and its link relative to this page.
+    command: Command,
+    link: String,
 }
 
 pub(super) async fn show(context: &Context) -> Outcome {
@@ -48,16 +54,27 @@ pub(super) async fn show(context: &Context) -> Outcome {
     let listed = listed(context, tenant.as_deref().unwrap_or_default()).await;
     let choice = choose(context, &listed, tenant.as_deref().unwrap_or_default());
     let method = choice.method;
+    let mut offered = Method::ALL.to_vec();
+    if context.param("all").is_empty() {
+        offered.retain(|it| [method, Method::Token].contains(it) || listed.iter().any(|one| one.method == *it));
+    }
     let mounts: Vec<_> = listed.into_iter().filter(|one| one.method == method).map(|one| one.mount).collect();
     // A link omits an empty parameter.
     let in_link = tenant.as_deref().map_or("", |name| if name.is_empty() { "default" } else { name });
     let tab = |tab: Method| {
-        let link = Link::to("login").with("tenant", in_link).with("method", tab.name());
+        let link =
+            Link::to("login").with("tenant", in_link).with("method", tab.name()).with("all", context.param("all"));
         (tab.label(), link.with("next", context.param("next")), tab == method)
     };
     let is_usual = choice.mount == mounts.first().map_or(method.name(), String::as_str);
+    let response = context.send_as(None, Call::get(connection::PATH)).await.unwrap_or_default();
+    let connection = keyward_api::parse::<Connection>(&response["data"]).unwrap_or_default();
+
     let form = Form {
-        tabs: Method::ALL.map(tab).into(),
+        command: command(&choice),
+        link: connection.login_page(),
+        tabs: offered.into_iter().map(tab).collect(),
+        with_all_methods: context.link_with("all", "true"),
         choice: &choice,
         has_options_open: mounts.len() > 1 || !is_usual || !choice.role.is_empty(),
         has_tenant_field: tenant.is_some(),
@@ -68,7 +85,7 @@ pub(super) async fn show(context: &Context) -> Outcome {
         has_ended,
         is_unrevoked: context.param("logout") == "unrevoked",
     };
-    Ok(Page::new("Log in", &form)?.command(command(&choice)).reply())
+    Ok(Page::new("Log in", &form)?.reply())
 }
 
 pub(super) async fn submit(context: &Context) -> Outcome {
@@ -117,7 +134,7 @@ fn command(choice: &Choice) -> Command {
     let (login, method) = (Command::new("login").flag("namespace", &choice.tenant), choice.method.name());
     let path = if choice.mount == method { "" } else { choice.mount.as_str() };
     match choice.method {
-        Method::Token => login,
+        Method::Token => login.flag("method", method),
         Method::Userpass | Method::Ldap => login.flag("method", method).flag("path", path).arg("username=NAME"),
         Method::Oidc if choice.role.is_empty() => login.flag("method", method).flag("path", path),
         Method::Oidc => login.flag("method", method).flag("path", path).arg(format!("role={}", choice.role)),

@@ -14,7 +14,7 @@ pub(super) fn parse(text: &str) -> Link {
     let is_own = ["login", "session", "step-up", "unseal"].iter().any(|own| page.starts_with(own));
     let is_route = |(method, path): &(Method, String)| method == Method::GET && path.strip_prefix(PREFIX) == Some(page);
     if page.is_empty() || page.contains('/') || is_own || !crate::paths().iter().any(is_route) {
-        return Link::to("today");
+        return Link::to("./");
     }
     let link =
         form_urlencoded::parse(query.as_bytes()).fold(Link::to(page), |link, (name, value)| link.with(&name, value));
@@ -37,7 +37,7 @@ mod tests {
         let outside = ["//example.com", "https://example.com", "\\\\example.com", "javascript:1", "../v1/sys/health"];
         let inside = ["", "?a=1", " account", "nothing", "logout", "login?next=login", "vault/auth/{*callback}"];
         for text in outside.into_iter().chain(inside) {
-            assert_eq!(parse(text), Link::to("today"), "{text}");
+            assert_eq!(parse(text), Link::to("./"), "{text}");
         }
     }
 }

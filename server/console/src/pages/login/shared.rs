@@ -40,7 +40,7 @@ pub(super) async fn open(context: &Context) -> Outcome {
         return Reply::fragment(&receipt);
     }
     let notice = "Copy what you need now. The link is used up, and this page is not shown again.";
-    let mut receipt = Receipt::new(notice.to_owned(), Link::to("today"));
+    let mut receipt = Receipt::new(notice.to_owned(), Link::to("./"));
     for (name, value) in response["data"].as_object().into_iter().flatten() {
         let text = if let Value::String(text) = value { text.clone() } else { value.to_string() };
         receipt.values.push((name.clone(), Hidden::new(text)));

@@ -59,6 +59,7 @@ pub(super) async fn show(context: &Context) -> Outcome {
         next: next::parse(context.param("next")),
     };
     let (title, command) = match (status.initialized, status.sealed) {
+        _ if status.keyward_has_backups => ("This node is not initialised", "operator restore DESTINATION"),
         (Some(false), _) => ("This node is not initialised", "operator init"),
         (_, Some(false)) => ("This node is unsealed", "status"),
         _ => ("This node is sealed", "operator unseal"),

@@ -8,6 +8,7 @@ use serde_json::{Map, Value, json};
 use super::Kind;
 use super::field::{Field, Input, OTHERS};
 use super::form::{Form, Submission, Verb};
+use super::receipt::Receipt;
 use crate::call::{Call, Failure};
 use crate::context::Context;
 use crate::pages::access::listing::texts;
@@ -235,7 +236,7 @@ async fn rotate(context: &Context, mut submission: Submission) -> Outcome {
     send(context, submission, None).await
 }
 
-async fn public_connection(context: &Context) -> Connection {
+pub(in crate::pages) async fn public_connection(context: &Context) -> Connection {
     let used = context.param("console").trim_end_matches("/ui/");
     let stated = context.data::<Connection>(Call::get(connection::PATH).query("address", used)).await;
     stated.unwrap_or_else(|_| Connection { address: used.to_owned(), ..Connection::default() })
@@ -271,8 +272,12 @@ async fn send(context: &Context, mut submission: Submission, again: Option<Link>
     }
 
     let mut receipt = submission.receipt(&response);
-    receipt.notes = result.notes;
     receipt.again = again;
+    show_login(receipt, result, &connection)
+}
+
+pub(in crate::pages) fn show_login(mut receipt: Receipt, result: MemberResult, connection: &Connection) -> Outcome {
+    receipt.notes = result.notes;
     if result.invitation.is_some() {
         receipt.notice.push_str(" Send them this link. It works once, and a chat's preview does not use it up.");
         receipt.link_page = format!("{}/ui/invitation", connection.address);

@@ -6,7 +6,7 @@ use keyward_model::OrderBy as _;
 use super::{Item, Part, Remark};
 use crate::call::{Call, Failure};
 use crate::context::Context;
-use crate::view::{Link, Time, person};
+use crate::view::{Link, Time};
 
 /// The newest open requests that are examined.
 const REQUESTS_MAX: usize = 100;
@@ -35,11 +35,11 @@ fn item(request: &Request) -> Option<Item> {
     let Request { requester, reason, .. } = request;
     Some(Item {
         badge,
-        title: request.summary.clone(),
+        title: request.short_summary(),
         detail: if reason.is_empty() {
-            person(&requester.name)
+            requester.short_name()
         } else {
-            format!("{}: {reason}", person(&requester.name))
+            format!("{}: {reason}", requester.short_name())
         },
         time: Some(("requested", Time::relative(&request.created_at))),
         action: (label, Link::to("approval").with("id", &request.id)),

@@ -67,12 +67,14 @@ async fn failed(context: &Context) -> Result<Vec<Rotation>, Failure> {
 /// The late secrets, the number of those checked, and whether these are all.
 async fn overdue(context: &Context) -> Result<(Vec<Deadline>, u64, bool), Failure> {
     let (mut late, mut checked, mut after) = (Vec::new(), 0, String::new());
+    let mut hidden = 0;
     for _ in 0..OVERDUE_PAGES_MAX {
         let call = Call::get("rotations/overdue").query("limit", ROWS_MAX).query("after", &after);
         let page: OverduePage = context.decode(call).await?;
         late.extend(page.overdue);
         checked += page.checked;
-        let Some(next) = page.next else { return Ok((late, checked, true)) };
+        hidden += page.hidden;
+        let Some(next) = page.next else { return Ok((late, checked, hidden == 0)) };
         after = next;
     }
     Ok((late, checked, false))

@@ -1,17 +1,20 @@
 //! Decides hypothetical requests for the lists of who has access, and finds the policies and rules that decide.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use keyward_cedar::{Attributes, Principal, PrincipalKind, RuleScope};
+use keyward_cedar::{Action, Attributes, Principal, PrincipalKind, RuleScope, Sender};
 use keyward_model::Timestamp;
 use keyward_policy::Acl;
 
+use super::variants::ReadVariant;
 use super::{Circumstances, RuleEvaluator, RuleVerdict, can_step_up};
 use crate::audit::denial::Outcome;
 use crate::authorization::rights::Rights;
 use crate::error::Refusal;
 use crate::identity::token::Session;
+use crate::request::Api;
 use crate::request::access::AccessRequest;
 use crate::runtime::worker::Worker;
 use crate::tables::policies;
@@ -19,7 +22,7 @@ use crate::tables::policies;
 /// The decision on a hypothetical request.
 #[derive(Clone, Debug)]
 pub struct Assessment {
-    /// Whether it is allowed, if need be with a ticket and a recent second factor.
+    /// Whether it is allowed, if need be with a ticket, a recent second factor, and what any caller may state.
     pub is_allowed: bool,
     /// Whether it is allowed only with those.
     pub needs_proof: bool,
@@ -50,7 +53,7 @@ impl Worker {
         let mut routes = [question].into_iter().chain(other_routes);
         let question = routes.find(|route| rights.acl(&route.acl_request()).allowed).unwrap_or(question);
         let principal = &self.principal(session)?;
-        let acl = rights.acl_for(question, None)?;
+        let mut acl = rights.acl_for(question, None)?;
         let evaluator = RuleEvaluator {
             worker: self,
             mounts: &tables.mounts,
@@ -65,7 +68,23 @@ impl Worker {
             // A user who has never logged in has no entity yet.
             let has_factor = principal.kind == PrincipalKind::User || can_step_up(session, &evaluator);
             let best = if has_factor { given.with_second_factor() } else { given };
-            decided = evaluator.simulate_in(&acl, &best.with_ticket(), question, attributes.cloned())?;
+            let best = best.with_ticket();
+            decided = evaluator.simulate_in(&acl, &best, question, attributes.cloned())?;
+
+            if decided.0 != Outcome::Allowed {
+                let mount = tables.mounts.get(&format!("{}/", question.mount));
+                let variants = rights.variants(question, mount.is_some_and(|mount| mount.has_uris()))?;
+                for (stated, api) in variants.iter().flat_map(|variant| free_choices(question, variant)) {
+                    let verdict = rights.acl_for(&stated, None)?;
+                    let chosen = Circumstances { channel: Some(api.channel()), ..best };
+                    let tried = evaluator.simulate_in(&verdict, &chosen, &stated, attributes.cloned())?;
+                    if tried.0 == Outcome::Allowed {
+                        acl = verdict;
+                        decided = tried;
+                        break;
+                    }
+                }
+            }
         }
         let is_allowed = decided.0 == Outcome::Allowed && rights.scopes_cover(question.action);
         let rules = decided.1.filter(|rules| rules.effect.denies() != is_allowed);
@@ -127,4 +146,16 @@ impl Worker {
         });
         Ok(name.map(|name| (name.clone(), Some(rule.path))))
     }
+}
+
+/// The ways to ask that are open to any caller, who can also make a DPoP key. The parts that the question names stay.
+fn free_choices<'a>(question: &AccessRequest<'a>, variant: &'a ReadVariant) -> [(AccessRequest<'a>, Api); 2] {
+    let mut stated = question.clone();
+    stated.sender = Sender::Dpop;
+    stated.purpose = stated.purpose.or(variant.purpose.as_deref());
+    if matches!(stated.action, Action::Read | Action::Use) {
+        stated.key = stated.key.or(variant.key.as_deref().map(Cow::Borrowed));
+        stated.selector = stated.selector.or_else(|| variant.selector.clone());
+    }
+    [(stated.clone(), Api::Native), (stated, Api::Vault)]
 }

@@ -33,17 +33,28 @@ impl Rights<'_> {
     /// # Errors
     /// The server is sealed, or a row cannot be read.
     pub fn read_variants(&self, mount: &Mount, path: &str) -> Result<Vec<ReadVariant>, Refusal> {
-        let question = AccessRequest::for_secret(mount, path, Action::Read);
+        let mut variants = self.variants(&AccessRequest::for_secret(mount, path, Action::Read), mount.has_uris())?;
+        variants.retain(|variant| *variant != ReadVariant::default());
+        Ok(variants)
+    }
+
+    /// The variants of any question, with the plain one; none if neither a policy nor a rule could permit it.
+    pub(super) fn variants(
+        &self,
+        question: &AccessRequest<'_>,
+        has_versions: bool,
+    ) -> Result<Vec<ReadVariant>, Refusal> {
         let operation = question.acl.0;
         let route = &*question.acl.1;
-        let named = self.rule_evaluator().map(|rules| rules.qualifiers(&question)).transpose()?.unwrap_or_default();
+        let named = self.rule_evaluator().map(|rules| rules.qualifiers(question)).transpose()?.unwrap_or_default();
         let by_acl = self.policies().is_root() || self.deciding_rule(operation, route).is_some_and(|rule| rule.grants);
-        if !by_acl && !named.has_permit {
+        // The right to read a value may allow its use.
+        if !by_acl && !named.has_permit && !question.is_outgoing_call() {
             return Ok(Vec::new());
         }
         let mut selectors = vec![None];
         let has_limits = self.policies().has_parameter_rules(operation, route);
-        if mount.has_uris() && (has_limits || !named.aliases.is_empty()) {
+        if has_versions && (has_limits || !named.aliases.is_empty()) {
             let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
             let allowed = |name: &str| self.policies().allowed_values(operation, route, name).iter().map(text);
             let number = allowed("version").find_map(|number| number.parse::<u32>().ok().filter(|number| *number > 0));
@@ -61,7 +72,6 @@ impl Rights<'_> {
             let with_selector = |(purpose, key)| ReadVariant { purpose, key, selector: selector.clone() };
             variants.extend(pairs.take(READ_VARIANTS_MAX).map(with_selector));
         }
-        variants.retain(|variant| *variant != ReadVariant::default());
         Ok(variants)
     }
 }

@@ -671,14 +671,6 @@ impl<'a, O: SecretOperation> Authorization<'a, O> {
         })
     }
 
-    /// Like [`Self::may`], but it causes no shadow record, and is false if the remote decision point would be asked.
-    pub fn may_without_asking(&self, operation: &impl SecretOperation) -> bool {
-        self.authorizer.is_none_or(|authorizer| {
-            !self.worker.needs_remote_permit()
-                && authorizer.request.consultation().with_mode(Mode::Local, || self.may(operation))
-        })
-    }
-
     /// Checks a side effect that needs no right of its own, such as the labels of a new secret.
     ///
     /// # Errors
@@ -795,7 +787,7 @@ impl Authorization<'_, Read> {
         let is_other = matches!(&self.operation.version, VersionSelector::Alias(named) if named != alias);
         let Some(authorizer) = self.authorizer.filter(|_| is_other) else { return Ok(()) };
         if self.operation.action() != Action::Read {
-            let why = "`next-or-current` is only for reads: name `next` or `current`";
+            let why = "this alias is only for reads: name `next`, `current` or `previous`";
             return Err(Refusal::explained(Problem::INVALID_ALIAS, why));
         }
         let version =

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use keyward_cedar::Action;
+use keyward_kv::keys::KeyChange;
 use keyward_kv::{Attributes, DESCRIPTION, Demote, Disable, Expected, MetadataChange, Scope, Status, Verb};
 use keyward_model::{SecretBytes, Timestamp};
 use keyward_policy::Operation;
@@ -123,6 +124,8 @@ pub struct Versions {
     pub values: Vec<(u64, SecretBytes)>,
     /// The number of the version that becomes current. Later versions stay pending.
     pub current: u64,
+    /// The last change of each key of that version in the source; empty if unknown.
+    pub key_changes: Vec<KeyChange>,
     /// Whether a secret without versions adopts the source version numbers.
     pub keep_numbers: bool,
     /// Custom metadata that replace those of the secret.
@@ -179,6 +182,7 @@ impl Change {
         Self::AddVersions(Box::new(Versions {
             values: Vec::new(),
             current: 0,
+            key_changes: Vec::new(),
             keep_numbers: false,
             labels: None,
             description: None,

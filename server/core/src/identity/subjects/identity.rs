@@ -6,11 +6,13 @@ use std::sync::Arc;
 use keyward_model::{Id, Table};
 use keyward_policy::{Subject, template};
 use keyward_wire::response::ApiResponse;
+use sha2::{Digest, Sha256};
 
 use super::ancestors;
 use super::records::login_names;
 use super::rows::{self, Rows, StateView};
 use crate::error::Refusal;
+use crate::identity::token::cache::TokenCache;
 use crate::identity::token::{Session, Token};
 use crate::runtime::worker::Worker;
 use crate::tables::engine::LoginForm;
@@ -122,10 +124,24 @@ impl Worker {
         }
         let identity = match cached {
             Some(cached) if *cached.1 == found => Arc::clone(&cached.1),
-            _ => Arc::new(found),
+            _ => self.share_identity(entity, found),
         };
         session.identity.store(Some(Arc::new((generation, Arc::clone(&identity)))));
         Ok(Some(identity))
+    }
+
+    /// Returns the equal identity of another session, if there is one.
+    fn share_identity(&self, entity: Id, found: Identity) -> Arc<Identity> {
+        let identities = &self.app.state::<TokenCache>().identities;
+        let key = Sha256::digest(entity.0).into();
+        let (last, generation) = identities.get(&key);
+        if let Some(equal) = last.and_then(|last| last.upgrade()).filter(|last| **last == found) {
+            return equal;
+        }
+
+        let identity = Arc::new(found);
+        identities.put(key, Arc::new(Arc::downgrade(&identity)), generation);
+        identity
     }
 
     /// Resolves the current identity of an entity.

@@ -1,18 +1,20 @@
 //! Looks up tokens, and caches them decrypted.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use keyward_model::{Table, Timestamp};
 use keyward_planted::{Bug, is_active};
 use keyward_state::seal;
 
 use super::imported::LongToken;
-use super::{Session, Sessions, batch};
+use super::{CompiledAcl, Session, Sessions, batch};
 use crate::error::Refusal;
 use crate::identity::external::{self, Credential};
+use crate::identity::subjects::identity::Identity;
 use crate::metrics::Cache;
 use crate::runtime::app::App;
 use crate::runtime::pause;
+use crate::runtime::row_cache::RowCache;
 use crate::runtime::state::NodeState;
 use crate::runtime::worker::Worker;
 use crate::tables::mounts::Closed;
@@ -24,16 +26,27 @@ pub struct TokenCache {
     pub sessions: Sessions,
     /// Batch tokens, kept apart so that many of them cannot evict the others.
     batches: Sessions,
+    /// The identity that a session of each entity resolved last, which others share if theirs is equal.
+    pub(crate) identities: RowCache<Weak<Identity>>,
+    /// The same for compiled policies, by a hash of the entity and the names.
+    pub(crate) acls: RowCache<Weak<CompiledAcl>>,
 }
 
 impl NodeState for TokenCache {
     fn new(app: &App) -> Self {
-        Self { sessions: Sessions::new(app, "tokens"), batches: Sessions::new(app, "batch tokens") }
+        Self {
+            sessions: Sessions::new(app, "tokens"),
+            batches: Sessions::new(app, "batch tokens"),
+            identities: RowCache::new(app, "identities"),
+            acls: RowCache::new(app, "ACLs"),
+        }
     }
 
     fn on_seal(&self) {
         self.sessions.clear();
         self.batches.clear();
+        self.identities.clear();
+        self.acls.clear();
     }
 
     fn on_row_change(&self, table: Table, key: &[u8]) {

@@ -152,7 +152,10 @@ impl Admitted {
         }
         let warning = token.start_lease(&settings.bounds(mount), settings.ttl_s.saturating_mul(SECOND), draft.now())?;
         let text = match settings.kind.resolve(mount.token_type.as_deref()) {
-            settings::Kind::Batch => batch::issue_in(format, draft, &mut token, b"")?,
+            settings::Kind::Batch => {
+                context.worker.note_lifts(&mut token)?;
+                batch::issue_in(format, draft, &mut token, b"")?
+            }
             settings::Kind::Default | settings::Kind::Service => {
                 let text = token::generate_in(draft);
                 let key = token::key_of(draft.keyring(), text.expose());

@@ -249,7 +249,7 @@ impl Text {
     fn compile(&self, tenant: &Tenant, revision: u64) -> Result<Compiled, Vec<RuleDiagnostic>> {
         let scheme_of = |mount: &str| self.mounts.get(mount).cloned();
         let site = CompileContext { tenant: tenant.name(), revision, scheme_of: &scheme_of };
-        Compiled::read_bound(&self.document, &site, self.principals.clone())
+        Compiled::read_stored(&self.document, &site, self.principals.clone())
             .map(|compiled| compiled.limited_to(&self.engines))
     }
 }

@@ -4,7 +4,7 @@ use keyward_api::Hidden;
 use keyward_core::authorization::secret::{Authorization, Read, VersionSelector};
 use keyward_core::error::Refusal;
 use keyward_core::rows::encode;
-use keyward_model::secret_uri::NEXT_OR_CURRENT;
+use keyward_model::secret_uri::{NEXT_OR_CURRENT, PREVIOUS_OR_CURRENT};
 use keyward_model::{SecretBytes, Timestamp};
 use keyward_usage::{Kind, SecretKey, ValueRead};
 use serde::Serialize;
@@ -45,8 +45,13 @@ pub fn credentials(authorization: &Authorization<'_, Read>) -> Result<Credential
     }
     let effective;
     let mut wanted = &authorization.operation().version;
-    if matches!(wanted, VersionSelector::Alias(alias) if alias == NEXT_OR_CURRENT) {
-        let alias = if role.select(Selector::Next).is_some() { "next" } else { "current" };
+    let preferred = match wanted {
+        VersionSelector::Alias(alias) if alias == NEXT_OR_CURRENT => Some(("next", Selector::Next)),
+        VersionSelector::Alias(alias) if alias == PREVIOUS_OR_CURRENT => Some(("previous", Selector::Previous)),
+        _ => None,
+    };
+    if let Some((alias, selector)) = preferred {
+        let alias = if role.select(selector).is_some() { alias } else { "current" };
         authorization.check_effective_alias(alias)?;
         effective = VersionSelector::Alias(alias.to_owned());
         wanted = &effective;

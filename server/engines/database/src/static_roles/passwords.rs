@@ -1,19 +1,14 @@
 //! The steps that change the passwords of a static role's users.
 
-use std::collections::HashMap;
-
 use keyward_core::error::Refusal;
 use keyward_model::Timestamp;
 use keyward_model::event::EventKind;
 use keyward_sql::{Database, Error};
-use keyward_usage::{Readers, SecretKey};
+use keyward_usage::{OldValue, READ_IS_USE_S, SecretKey, Users};
 
 use super::link;
 use super::locked::{Halt, Locked, changed_meanwhile};
 use super::state::{Credential, NO_VERSION, OldCredential, Phase, Stage, StaticRole};
-
-/// A read of the old credential counts as use for this many seconds, unless its subject has read the current one since.
-const READ_IS_USE_S: i64 = 600;
 
 impl Locked<'_> {
     /// Rotates by the role's own steps, or finishes such a rotation. `force` changes the idle user although it is in use.
@@ -221,8 +216,20 @@ impl Locked<'_> {
     async fn ensure_idle(&self, database: &Database) -> Result<(), Halt> {
         let user = self.role.next_user();
         if let (Some(old), Some(current)) = (&self.role.old, &self.role.current) {
-            let readers = keyward_usage::readers(self.worker, SecretKey::of_id(self.role.id)).await?;
-            if let Some(cause) = remaining_reader(&readers, old, current.version, self.now()) {
+            let value = OldValue {
+                key: SecretKey::of_id(self.role.id),
+                mount: self.mount,
+                path: &self.role.name,
+                versions: &[old.credential.version],
+                created: old.credential.created,
+            };
+            let mut users = Box::pin(value.users(self.worker)).await?;
+
+            // With counting off, the gaps never close, and the role would never rotate again.
+            if !self.worker.app.config.usage.enabled && self.now() >= old.since.plus_seconds(READ_IS_USE_S) {
+                users.gaps.clear();
+            }
+            if let Some(cause) = remaining_user(&users, current.version) {
                 return Err(Halt::Wait(format!("user {user} may still be in use: {cause}")));
             }
         }
@@ -244,16 +251,16 @@ pub(super) async fn test_login(
     })
 }
 
-/// Names a subject that has read the old credential lately and not the current one since, or a gap in the counts.
-pub(super) fn remaining_reader(readers: &Readers, old: &OldCredential, current: u64, now: Timestamp) -> Option<String> {
-    let since = now.plus_seconds(-READ_IS_USE_S).max(old.credential.created);
-    let moved: HashMap<_, _> =
-        readers.since(current, since).map(|reader| (&reader.subject, reader.last_read)).collect();
-    let version = old.credential.version;
-    let remaining = readers.since(version, since).find(|reader| moved.get(&reader.subject) < Some(&reader.last_read));
-    if let Some(reader) = remaining {
-        return Some(format!("{} has read its password, and not the current one since", reader.subject));
+/// Names a client that may still use the old credential. It takes the first by name, since each new cause is a write.
+pub(super) fn remaining_user(users: &Users, current: u64) -> Option<String> {
+    if let Some(subject) = users.holders.iter().map(|holder| &holder.subject).min() {
+        return Some(format!("{subject} holds its password"));
     }
-    // Later on, a node that stays away has not served the old credential as `current` for as long as a read counts.
-    readers.gaps_since(since).into_iter().next().filter(|_| now < old.since.plus_seconds(READ_IS_USE_S))
+
+    // A role's period can be shorter than the time for which a read counts.
+    let remaining = users.readers.iter().filter(|old| users.reads_after(old).all(|new| new.version.number != current));
+    match remaining.map(|reader| &reader.subject).min() {
+        Some(subject) => Some(format!("{subject} has read its password, and not the current one since")),
+        None => users.gaps.first().cloned(),
+    }
 }

@@ -47,6 +47,8 @@ impl StaticRole {
         };
         let delay = self.delay.as_ref().map(|delay| delay.cause.clone());
         let (next, old) = (self.next.iter().map(|next| &next.credential), self.old.iter().map(|old| &old.credential));
+        let is_waiting = self.holder.is_none() && self.delay.as_ref().is_some_and(|delay| !delay.is_failure);
+
         Standing {
             id: Some(self.id),
             current: self.current.as_ref().map(|credential| credential.version),
@@ -56,6 +58,7 @@ impl StaticRole {
             due: Some(self.due),
             is_overdue,
             is_failed: self.delay.as_ref().is_some_and(|delay| delay.is_failure),
+            waits_since: if is_waiting { Some(self.old.as_ref().map_or(self.due, |old| old.until)) } else { None },
             cause: self.held_by().or(delay).or_else(|| waits().filter(|_| is_overdue)),
         }
     }

@@ -39,12 +39,8 @@ pub fn client(token: &Token) -> Client {
     token.entity.map_or_else(|| client_with(token.policies.iter().map(String::as_str)), Client::Entity)
 }
 
-/// The client of root tokens.
-pub(super) fn root_client() -> Client {
-    client_with(["root"])
-}
-
-fn client_with<'a>(policies: impl IntoIterator<Item = &'a str>) -> Client {
+/// The client of all tokens that have these policies and no entity.
+pub fn client_with<'a>(policies: impl IntoIterator<Item = &'a str>) -> Client {
     let mut digest = Sha256::new();
     for policy in policies {
         digest.update(policy.len().to_le_bytes());

@@ -1,18 +1,14 @@
 //! Compares two values of a secret, without disclosing either.
 
-use std::borrow::Cow;
-use std::collections::{HashMap, HashSet};
-
-use keyward_core::authorization::secret::{Authorization, Change, OperatorAuthorization, Read, VersionSelector};
-use keyward_core::runtime::worker::Worker;
+use keyward_core::authorization::secret::{Authorization, Change, Read, VersionSelector};
 use keyward_kv::keys::members;
 use keyward_kv::{Resolution, SecretRecord, Status, from_members, from_stored, is_same};
 use keyward_model::{Id, SecretBytes};
 use keyward_usage::SeenKeys;
-use keyward_wire::json::{Kind, Raw};
 use sha2::{Digest, Sha256};
 
-use super::leaked::{self, Fingerprints};
+use super::credentials::Classifier;
+use super::leaked::fingerprints::{Fingerprints, can_have_copy, digests, keys};
 use super::read::selector;
 use super::{SecretStore, VersionValue, rows};
 
@@ -20,19 +16,17 @@ use super::{SecretStore, VersionValue, rows};
 pub(super) const DEPTH_MAX: usize = 16;
 /// A shorter text is not searched for inside other texts.
 pub(super) const EMBEDDED_BYTES_MIN: usize = 6;
-/// The most bytes that this search reads. Larger values count as not compared.
-const SEARCHED_BYTES_MAX: usize = 64 << 20;
-/// The same for the values of the settings inside texts, which are hashed.
-pub(super) const SETTINGS_BYTES_MAX: usize = SEARCHED_BYTES_MAX / 64;
+/// The most bytes of the assignments inside one text that are hashed.
+pub(super) const SETTINGS_BYTES_MAX: usize = 1 << 20;
 
 /// The part that two values have in common.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Overlap {
     /// They are equal.
     All,
-    /// A string or number is in both: under any key, or as a part of a string such as a URL.
+    /// A credential is in both: under any key, or as a part of a string such as a URL.
     Part,
-    /// No string or number is in both.
+    /// No credential is in both.
     Nothing,
 }
 
@@ -44,6 +38,7 @@ impl SecretStore {
         earlier: &Authorization<'_, Read>,
         other: &Authorization<'_, Read>,
         seen: &SeenKeys,
+        classifier: &Classifier,
     ) -> Option<Overlap> {
         let one = value(id, earlier).or_else(|| retired_value(id, earlier, other))?;
         let one = only_seen(&one, seen).unwrap_or(one);
@@ -51,39 +46,7 @@ impl SecretStore {
         if only_seen(&other, seen).is_some_and(|part| is_same(one.expose(), part.expose())) {
             return Some(Overlap::All);
         }
-        overlap(std::str::from_utf8(one.expose()).ok()?, std::str::from_utf8(other.expose()).ok()?)
-    }
-
-    /// Whether any key of a version, or only `key`, has the same value in the current version. `None` if a value is no
-    /// longer stored, or was since written by a caller who may not read it.
-    pub fn keeps_a_key(
-        worker: &Worker,
-        operator: OperatorAuthorization,
-        path: &str,
-        (id, number): (Id, u64),
-        key: Option<&str>,
-    ) -> Option<bool> {
-        let keys = worker.app.barrier.keyring().ok()?;
-        let found = rows::find(worker, &keys, operator.mount(), path, SecretRecord::decode_unattributed).ok()??;
-        let ages = Self::key_ages(worker, operator, path, None).ok()?;
-        let mut read = ages.iter().filter(|age| key.is_none_or(|key| key == age.name));
-        let is_blind = read.any(|age| age.change.blind_version > number || age.is_unmarked_after(number));
-        if found.record.id != id || is_blind {
-            return None;
-        }
-        let open = |number: u64| {
-            let version = found.record.version(number).filter(|version| version.status != Status::Destroyed)?;
-            Some(from_stored(found.open(&keys, version).ok()?))
-        };
-        let (earlier, current) = (open(number)?, open(found.record.current_number())?);
-        let earlier = Raw::trusted(std::str::from_utf8(earlier.expose()).ok()?);
-        let current = Raw::trusted(std::str::from_utf8(current.expose()).ok()?);
-        let current: HashMap<_, _> = current.members().collect();
-        let mut read = earlier.members().filter(|(name, _)| key.is_none_or(|key| key == &**name));
-        Some(read.any(|(name, value)| {
-            !matches!(value.kind(), Kind::Null | Kind::Bool)
-                && current.get(&name).is_some_and(|now| is_same(now.text().as_bytes(), value.text().as_bytes()))
-        }))
+        Some(overlap(one.expose(), other.expose(), classifier))
     }
 }
 
@@ -125,44 +88,16 @@ fn value(id: Id, read: &Authorization<'_, Read>) -> Option<SecretBytes> {
     }
 }
 
-fn overlap(one: &str, other: &str) -> Option<Overlap> {
-    if is_same(one.as_bytes(), other.as_bytes()) {
-        return Some(Overlap::All);
+fn overlap(one: &[u8], other: &[u8], classifier: &Classifier) -> Overlap {
+    if is_same(one, other) {
+        return Overlap::All;
     }
-    let (mut ones, mut others) = (HashSet::new(), HashSet::new());
-    add_texts(Raw::trusted(one), DEPTH_MAX, &mut ones);
-    add_texts(Raw::trusted(other), DEPTH_MAX, &mut others);
-    if !ones.is_disjoint(&others) {
-        return Some(Overlap::Part);
-    }
-    if ones.len().saturating_mul(other.len()).saturating_add(others.len().saturating_mul(one.len()))
-        > SEARCHED_BYTES_MAX
-    {
-        return None;
-    }
-    let parts = leaked::digests(other.as_bytes());
-    if Fingerprints::of(one.as_bytes()).distinctive.iter().any(|part| parts.contains(part)) {
-        return Some(Overlap::Part);
-    }
-    let is_kept = ones.iter().any(|one| others.iter().any(|other| is_embedded(one, other) || is_embedded(other, one)));
-    Some(if is_kept || !settings(&ones)?.is_disjoint(&settings(&others)?) { Overlap::Part } else { Overlap::Nothing })
-}
 
-/// Digests of the texts, and of the values that follow `=` or `:` in them, as in a URL or a configuration file. Names
-/// are left out, because a rotation keeps them. `None` if there is too much to search.
-fn settings(texts: &HashSet<Cow<'_, str>>) -> Option<HashSet<[u8; 32]>> {
-    let (mut digests, mut budget) = (HashSet::new(), SETTINGS_BYTES_MAX);
-    for text in texts {
-        digests.insert(decoded_digest(text.as_bytes()));
-        for line in text.lines() {
-            for (at, _) in line.match_indices(['=', ':']) {
-                let Some(value) = line.get(at + 1..).and_then(leading_value) else { continue };
-                budget = budget.checked_sub(value.len())?;
-                digests.insert(decoded_digest(value));
-            }
-        }
-    }
-    Some(digests)
+    let known = Fingerprints::of(one, classifier).all;
+    let is_kept = keys(other).iter().any(|(name, value)| {
+        can_have_copy(name, *value, classifier) && digests(*value).iter().any(|part| known.contains(part))
+    });
+    if is_kept { Overlap::Part } else { Overlap::Nothing }
 }
 
 /// The value at the start of `text`; `None` if it is short, or is the rest of a URL after its scheme or host.
@@ -194,37 +129,31 @@ pub(super) fn decoded_digest(text: &[u8]) -> [u8; 32] {
     hash.finalize().into()
 }
 
-/// Whether `text` has `part` between separators, as a connection string has a password.
-fn is_embedded(part: &str, text: &str) -> bool {
-    let is_separator = |byte: Option<&u8>| byte.is_none_or(|byte| b":@/=;&?,\"' \r\n".contains(byte));
-    (EMBEDDED_BYTES_MIN..text.len()).contains(&part.len())
-        && text.match_indices(part).any(|(at, _)| {
-            is_separator(text.as_bytes()[..at].last()) && is_separator(text.as_bytes().get(at + part.len()))
-        })
-}
-
-/// Adds the numbers and the strings that are not empty.
-fn add_texts<'a>(value: Raw<'a>, depth: usize, texts: &mut HashSet<Cow<'a, str>>) {
-    match value.kind() {
-        Kind::Null | Kind::Bool => {}
-        Kind::String => texts.extend(value.string().filter(|text| !text.is_empty())),
-        Kind::Array if depth > 0 => value.elements().for_each(|item| add_texts(item, depth - 1, texts)),
-        Kind::Object if depth > 0 => value.members().for_each(|(_, item)| add_texts(item, depth - 1, texts)),
-        Kind::Number | Kind::Array | Kind::Object => {
-            texts.insert(Cow::Borrowed(value.text()));
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn overlap(one: &str, other: &str) -> Overlap {
+        super::overlap(one.as_bytes(), other.as_bytes(), &Classifier::default())
+    }
+
+    #[test]
+    fn kept_settings_are_no_overlap() {
+        for text in [
+            "postgres://app:hunter2@db.acme.example:5432?sslmode=verify-full&application_name=shop-web",
+            "Host=db;Port=5432;Database=shop_prod;Password=hunter2",
+            r"TZ=Europe/Berlin\nMAIL_FROM=noreply@acme.example\nDB_PASSWORD=hunter2",
+        ] {
+            let read = format!(r#"{{"TZ":"Europe/Berlin","DB":{{"host":"db.acme.example","login":"{text}"}}}}"#);
+            assert_eq!(overlap(&read, &read.replace("hunter2", "another")), Overlap::Nothing, "{text}");
+        }
+    }
+
     #[test]
     fn a_kept_value_is_found_inside_a_connection_string() {
         let (alone, inside) = (r#"{"password":"first@one"}"#, r#"{"url":"postgres://app:first@one@db/app"}"#);
-        assert_eq!([overlap(alone, inside), overlap(inside, alone)], [Some(Overlap::Part); 2]);
-        assert_eq!(overlap(alone, r#"{"password":"first@ones"}"#), Some(Overlap::Nothing));
+        assert_eq!([overlap(alone, inside), overlap(inside, alone)], [Overlap::Part; 2]);
+        assert_eq!(overlap(alone, r#"{"password":"first@ones"}"#), Overlap::Nothing);
     }
 
     #[test]
@@ -239,18 +168,17 @@ mod tests {
             ("Pwd=a;hunter2;Host=a", "Pwd=a;hunter2;Host=b"),
             ("@/hunter2", "mysql://app:%40%2fhunter2@db"),
         ] {
-            assert_eq!(compare(read, current), Some(Overlap::Part), "{read}");
-            assert_eq!(compare(read, &current.replace("hunter2", "another")), Some(Overlap::Nothing), "{read}");
+            assert_eq!(compare(read, current), Overlap::Part, "{read}");
+            assert_eq!(compare(read, &current.replace("hunter2", "another")), Overlap::Nothing, "{read}");
         }
-        assert_eq!(compare(&"=".repeat(2000), "a"), None);
     }
 
     #[test]
     fn a_kept_value_is_found_in_every_form_of_a_copy() {
         for text in ["YXBwOmh1bnRlcjI=", "0x68756e74657232", "<p>hunter2</p>"] {
             let current = format!(r#"{{"password":"new","auth":"{text}"}}"#);
-            assert_eq!(overlap(r#"{"password":"hunter2"}"#, &current), Some(Overlap::Part), "{text}");
-            assert_eq!(overlap(r#"{"password":"hunter3"}"#, &current), Some(Overlap::Nothing), "{text}");
+            assert_eq!(overlap(r#"{"password":"hunter2"}"#, &current), Overlap::Part, "{text}");
+            assert_eq!(overlap(r#"{"password":"hunter3"}"#, &current), Overlap::Nothing, "{text}");
         }
     }
 
@@ -264,7 +192,7 @@ mod tests {
             (r#"{"pin":"1234"}"#, Overlap::Part),
             (r#"{"db":{"password":"new","pin":1},"note":"","on":true}"#, Overlap::Nothing),
         ] {
-            assert_eq!(overlap(read, current), Some(expected), "{current}");
+            assert_eq!(overlap(read, current), expected, "{current}");
         }
     }
 }

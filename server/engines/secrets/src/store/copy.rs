@@ -7,7 +7,9 @@ use keyward_core::authorization::secret::{
     Authorization, Change, Read, ReadMetadata, SecretSettings, VersionSelector, Versions,
 };
 use keyward_core::error::{NoDecision, Problem, Refusal};
+use keyward_core::formats;
 use keyward_core::tables::mounts::Mount;
+use keyward_kv::keys::{KeyChange, members};
 use keyward_kv::{
     Attributes, CustomMetadata, DESCRIPTION, Deletion, MetadataChange, Operation, Resolution, SecretRecord, Selector,
     Status, Verb, from_stored, to_stored,
@@ -20,7 +22,7 @@ use keyward_usage::{Kind, ValueRead};
 
 use super::lifecycle::expiry;
 use super::write::{self, ChangeError, ChangeOutcome, Writer, append_version, current_cas, live, save};
-use super::{SecretStore, canonical, pins, read, rows};
+use super::{SecretStore, canonical, keys, read, rows};
 
 /// The parts of a secret's metadata that a copy needs.
 #[derive(Debug, Default)]
@@ -252,12 +254,17 @@ impl SecretStore {
         let others = Self::authorize_versions(read, others.copied().filter(|number| *number != current))?;
 
         let (mut values, mut bytes) = (Vec::new(), 0);
+        let mut key_changes = Vec::new();
         for version in
             record.versions.iter().filter(|version| version.number == current || others.contains_key(&version.number))
         {
             let value = rows::open_in(draft, &record, version)?;
             bytes += value.expose().len();
             draft.check_size(bytes)?;
+            if version.number == current {
+                key_changes =
+                    record.key_changes(version, value.expose(), &mut |it| rows::open_in(draft, &record, it).ok());
+            }
             values.push((version.number, value));
         }
         for (number, _) in &values {
@@ -269,6 +276,7 @@ impl SecretStore {
         Ok(Versions {
             values,
             current,
+            key_changes,
             keep_numbers: all,
             labels,
             description,
@@ -295,6 +303,8 @@ impl SecretStore {
         let found = Self::take(read).await?;
         // An unversioned store is treated as having version 1.
         let current = found.version.as_ref().map_or(1, |version| version.number);
+        let written = found.version.as_ref().map(|version| KeyChange::at(version.created));
+        let key_changes = written.map(|change| vec![change; members(found.data.expose()).len()]).unwrap_or_default();
         let others = history.iter().filter(|_| all).flat_map(|history| &history.readable);
         let others = Self::authorize_versions(read, others.copied().filter(|number| *number != current))?;
 
@@ -316,6 +326,7 @@ impl SecretStore {
         Ok(Versions {
             values,
             current,
+            key_changes,
             keep_numbers: all,
             labels,
             description,
@@ -388,6 +399,7 @@ fn take_entry(draft: &mut Draft<'_>, read: &Authorization<'_, Read>) -> Result<V
     Ok(Versions {
         values,
         current: 1,
+        key_changes: Vec::new(),
         keep_numbers: false,
         labels: None,
         description: None,
@@ -511,8 +523,10 @@ impl Writer<'_> {
             let status = if *number <= versions.current { Status::Current } else { Status::Pending };
             let (cas, new) = (current_cas(&record), (status, self.caller.attribution(operation)));
             super::rotation::lock::ensure_unlocked(&record)?;
-            pins::before_write(draft, self.format()?, self.authorization, &mut record, value.expose(), &|_| true);
             let added = append_version(draft, self.format()?, &mut record, &self.config, cas, new, value.expose())?;
+            if *number == versions.current && self.format()? >= formats::VARIABLES {
+                keys::inherit_changes(draft, &mut record, value.expose(), &versions.key_changes);
+            }
             if let Some(at) = versions.expiries.get(number) {
                 self.expire(draft, &mut record, added, *at)?;
             }

@@ -8,7 +8,7 @@ use keyward_model::Id;
 use keyward_providers::kv::{self, Value};
 use keyward_usage::ValueRead;
 
-use super::leaked::KeyDigests;
+use super::exposed::KeyDigests;
 use super::read::{common_version, external_version, local_version, only_key};
 use super::{FoundVersion, SecretStore, VersionValue, external};
 

@@ -1,8 +1,7 @@
-//! Leaked values. An incident marks the secrets that have one. The change that replaces it then disables its versions,
-//! and a change that brings it back is refused or reported.
+//! Leaked credentials. An incident marks the secrets that have one, and a change that brings it back is refused.
 
 mod examine;
-mod fingerprints;
+pub(super) mod fingerprints;
 mod restore;
 
 use std::collections::{BTreeSet, HashSet};
@@ -14,57 +13,57 @@ use keyward_core::error::{Problem, Refusal};
 use keyward_core::formats;
 use keyward_core::rows::{Applied, Records, Rows, works};
 use keyward_core::tables::HAS_LEAKS;
-use keyward_kv::{Disable, Resolution, SecretRecord, Selector, Status, from_stored};
-use keyward_model::{Id, Table, Timestamp};
-use keyward_notifications::{Notification, enqueue};
+use keyward_kv::{Resolution, SecretRecord, Selector, Status, Version, from_stored};
+use keyward_model::{Id, SecretBytes, Table, Timestamp};
 use keyward_state::{Columns, Draft};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 pub use self::examine::{Content, Contents};
-pub use self::fingerprints::{Fingerprints, KeyDigests, Secrecy, digests};
+pub use self::fingerprints::{Fingerprints, digests};
 pub use self::restore::LEAK_MARKS;
-use super::lifecycle::audit_disabled;
+use super::credentials::Classifier;
 use super::{SecretStore, rows};
 
 const MARKS: Records<Mark> = Records::new(Table::Works).since(formats::EVIDENCE);
 /// The label that names the incidents whose marks a secret ignores.
 const ACCEPT_LABEL: &str = "accept_leak";
 
-/// The leaked values that one incident has found at one path.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Mark {
-    /// The incident's id.
-    pub incident: String,
-    /// The versions, each with the id of its secret.
-    pub versions: Vec<(Id, u64)>,
-    /// The values.
-    pub values: Vec<Fingerprints>,
+/// The leaked credentials that one incident has found at one path.
+#[derive(Default, Serialize, Deserialize)]
+struct Mark {
+    incident: String,
+    /// Unused. Release 0.18 requires it.
+    versions: Vec<(Id, u64)>,
+    values: Vec<Fingerprints>,
 }
 
 /// A marked secret before a change.
 pub(super) struct Guard {
     marks: Vec<Mark>,
+    classifier: Classifier,
     live: BTreeSet<u64>,
     current: u64,
+    /// The parts of the current version's credentials.
     digests: HashSet<u64>,
 }
 
 impl SecretStore {
-    /// Adds to the mark of a secret whose versions the caller may disable. A mark without versions is removed.
+    /// Adds to the mark of a secret whose versions the caller may disable.
     ///
     /// # Errors
     /// A member would ignore it, or a row cannot be read.
-    pub fn mark_leaked(draft: &mut Draft<'_>, disable: &Authorization<'_, Change>, new: &Mark) -> Result<(), Refusal> {
-        let key = [prefix(&*draft, disable).as_slice(), new.incident.as_bytes()].concat();
-        if new.versions.is_empty() {
-            return MARKS.remove(draft, &key);
-        }
-        let stored = MARKS.get(draft, &key)?.unwrap_or_default();
-        let mut mark = Mark { incident: new.incident.clone(), ..stored.clone() };
-        mark.versions.extend(new.versions.iter().filter(|version| !stored.versions.contains(version)));
-        mark.values.extend(new.values.iter().filter(|value| !stored.values.contains(value)).cloned());
-        if mark != stored {
+    pub fn mark_leaked(
+        draft: &mut Draft<'_>,
+        disable: &Authorization<'_, Change>,
+        incident: &str,
+        new: &Fingerprints,
+    ) -> Result<(), Refusal> {
+        let key = [prefix(&*draft, disable).as_slice(), incident.as_bytes()].concat();
+        let mut mark = MARKS.get(draft, &key)?.unwrap_or_else(|| Mark { incident: incident.into(), ..Mark::default() });
+        let added: Fingerprints = new.all.iter().copied().filter(|part| !mark.has(*part)).collect();
+        if !added.all.is_empty() {
+            mark.values.push(added.for_storage());
             MARKS.put(draft, &key, &mark)?;
         }
         if !draft.exists(Table::Tenants, HAS_LEAKS)? {
@@ -78,13 +77,15 @@ impl SecretStore {
     /// # Errors
     /// It has leaked, or a row cannot be read.
     pub fn ensure_not_leaked<O>(secret: &Authorization<'_, O>, number: u64) -> Result<(), Refusal> {
-        let found = rows::record(secret.worker(), secret.mount().id, secret.path(), SecretRecord::decode_unattributed)?;
-        let Some(record) = found else { return Ok(()) };
-        let mut applied = Applied::of(secret.worker())?;
-        let prefix = prefix(&applied, secret);
-        let marks = MARKS.all(&mut applied, &prefix)?;
-        let mark = marks.iter().find(|mark| mark.applies_to(&record) && mark.versions.contains(&(record.id, number)));
-        mark.map_or(Ok(()), |mark| Err(refusal(mark)))
+        let worker = secret.worker();
+        let Some(mut guard) = Guard::load(&mut Applied::of(worker)?, secret)? else { return Ok(()) };
+        let keys = worker.app.barrier.keyring()?;
+        let found = rows::find(worker, &keys, secret.mount().id, secret.path(), SecretRecord::decode_unattributed)?;
+        let Some(found) = found else { return Ok(()) };
+
+        let open = |number: u64| stored(&found.record, number).map(|version| found.open(&keys, version)).transpose();
+        guard.set_before(&found.record, open(found.record.current_number())?, worker.app.barrier.effective_now());
+        guard.check(open(number)?)
     }
 }
 
@@ -92,87 +93,80 @@ impl Mark {
     fn applies_to(&self, record: &SecretRecord) -> bool {
         record.custom_metadata.get(ACCEPT_LABEL).is_none_or(|ids| !ids.contains(&self.incident))
     }
+
+    fn has(&self, part: u64) -> bool {
+        self.values.iter().any(|value| value.all.contains(&part) || value.distinctive.contains(&part))
+    }
 }
 
 impl Guard {
     /// `None` if the secret has no mark. Reads no row in a tenant without marks.
     pub(super) fn before<O>(draft: &mut Draft<'_>, change: &Authorization<'_, O>) -> Result<Option<Self>, Refusal> {
-        if !change.worker().tables()?.has_leaks {
-            return Ok(None);
-        }
-        let prefix = prefix(&*draft, change);
-        let marks = MARKS.all(draft, &prefix)?;
-        if marks.is_empty() {
-            return Ok(None);
-        }
-        let mut guard = Self { marks, live: BTreeSet::new(), current: 0, digests: HashSet::new() };
+        let Some(mut guard) = Self::load(draft, change)? else { return Ok(None) };
         if let Some((_, record)) = rows::current(draft, change.mount().id, change.path())? {
-            guard.marks.retain(|mark| mark.applies_to(&record));
-            guard.live = live_versions(&record, draft.now());
-            guard.current = record.current_number();
             // A damaged value must stay replaceable.
-            guard.digests = digests_of(draft, &record, guard.current).unwrap_or_default();
+            let value = stored(&record, record.current_number()).and_then(|it| rows::open_in(draft, &record, it).ok());
+            guard.set_before(&record, value, draft.now());
         }
         Ok(Some(guard))
     }
 
-    /// Judges the change that is in the draft, and disables the leaked versions that it has replaced.
-    pub(super) fn enforce<O: SecretOperation>(
-        &self,
-        draft: &mut Draft<'_>,
-        change: &Authorization<'_, O>,
-    ) -> Result<(), Refusal> {
-        let Some((key, mut record)) = rows::current(draft, change.mount().id, change.path())? else { return Ok(()) };
-        let current = record.current_number();
-        let is_replaced = current != self.current;
+    /// Judges the versions that the change in the draft has made readable or current.
+    pub(super) fn enforce<O>(&self, draft: &mut Draft<'_>, change: &Authorization<'_, O>) -> Result<(), Refusal> {
+        let Some((_, record)) = rows::current(draft, change.mount().id, change.path())? else { return Ok(()) };
         for number in live_versions(&record, draft.now()) {
-            if !self.live.contains(&number) || (number == current && is_replaced) {
-                self.check(draft, change, &record, number)?;
-            } else if is_replaced && self.mark_of((record.id, number)).is_some() && !is_in_use(&record, number) {
-                // No value is compared here, because the result would show in the metadata.
-                let disabled = record.disable(number, Disable::Ordinary, draft.now());
-                disabled.map_err(|error| Refusal::internal(error.to_string()))?;
-                audit_disabled(draft, change.audit(), number)?;
-                rows::put_record(draft, &key, &record)?;
+            let is_promoted = number == record.current_number() && number != self.current;
+            if is_promoted || !self.live.contains(&number) {
+                self.check(stored(&record, number).map(|it| rows::open_in(draft, &record, it)).transpose()?)?;
             }
         }
         Ok(())
     }
 
-    fn mark_of(&self, version: (Id, u64)) -> Option<&Mark> {
-        self.marks.iter().find(|mark| mark.versions.contains(&version))
+    fn load<O>(source: &mut dyn Rows, secret: &Authorization<'_, O>) -> Result<Option<Self>, Refusal> {
+        let tables = secret.worker().tables()?;
+        if !tables.has_leaks {
+            return Ok(None);
+        }
+        let prefix = prefix(&*source, secret);
+        let marks = MARKS.all(source, &prefix)?;
+        if marks.is_empty() {
+            return Ok(None);
+        }
+
+        let is_blocked =
+            |origins: &[Id], issued: Timestamp| tables.blocks.as_ref().is_some_and(|it| it.cover(origins, issued));
+        let classifier = Classifier::read(source)?.without(&is_blocked);
+        Ok(Some(Self { marks, classifier, live: BTreeSet::new(), current: 0, digests: HashSet::new() }))
     }
 
-    /// Judges a version that has become readable or current.
-    fn check<O: SecretOperation>(
-        &self,
-        draft: &mut Draft<'_>,
-        change: &Authorization<'_, O>,
-        record: &SecretRecord,
-        number: u64,
-    ) -> Result<(), Refusal> {
-        if let Some(mark) = self.mark_of((record.id, number)) {
-            return Err(refusal(mark));
+    fn set_before(&mut self, record: &SecretRecord, current: Option<SecretBytes>, now: Timestamp) {
+        self.marks.retain(|mark| mark.applies_to(record));
+        self.live = live_versions(record, now);
+        self.current = record.current_number();
+        self.digests = self.credential_digests(current);
+    }
+
+    /// A leaked credential may stay until it is replaced, so that a secret can be repaired key by key.
+    fn check(&self, value: Option<SecretBytes>) -> Result<(), Refusal> {
+        let digests = self.credential_digests(value);
+        for mark in &self.marks {
+            let before: HashSet<_> = self.digests.iter().filter(|part| mark.has(**part)).collect();
+            let after: HashSet<_> = digests.iter().filter(|part| mark.has(**part)).collect();
+            let undoes_removal = !self.live.contains(&self.current) && !after.is_empty() && after == before;
+            if undoes_removal || !after.is_subset(&before) {
+                return Err(refusal(mark));
+            }
         }
-        let digests = digests_of(draft, record, number)?;
-        let is_back = |value: &Fingerprints| {
-            let was_served = self.live.contains(&self.current) && value.is_within(&self.digests);
-            let has_new_part = value.distinctive.iter().any(|it| digests.contains(it) && !self.digests.contains(it));
-            has_new_part || (value.is_within(&digests) && !was_served)
-        };
-        let Some(mark) = self.marks.iter().find(|mark| mark.values.iter().any(is_back)) else { return Ok(()) };
-        // A refusal confirms a guess, so only a caller who could read the values gets one.
-        if change.may(&read(VersionSelector::Current))
-            && mark.versions.iter().all(|(_, number)| may_revive(change, *number))
-            && rows::check_reason(&record.attributes, Reason::Copy).is_ok()
-        {
-            return Err(refusal(mark));
-        }
-        tracing::warn!(incident = %mark.incident, "a leaked value is stored again");
-        let notification = Notification::new("incident.value_returned", "A leaked value was stored again")
-            .field("id", &mark.incident)
-            .field("secret", format!("{}{}", change.mount().path, change.path()));
-        enqueue(draft, &notification.urgent())
+        Ok(())
+    }
+
+    /// Settings are left out here, because a mark may be older than a correction.
+    fn credential_digests(&self, stored: Option<SecretBytes>) -> HashSet<u64> {
+        let Some(json) = stored.map(from_stored) else { return HashSet::new() };
+        let mut keys = fingerprints::keys(json.expose());
+        keys.retain(|(name, value)| self.classifier.is_credential(name, *value));
+        keys.into_iter().flat_map(|(_, value)| digests(value)).collect()
     }
 }
 
@@ -214,9 +208,6 @@ fn live_versions(record: &SecretRecord, now: Timestamp) -> BTreeSet<u64> {
     record.versions.iter().map(|version| version.number).filter(|number| is_live(record, *number, now)).collect()
 }
 
-fn digests_of(draft: &mut Draft<'_>, record: &SecretRecord, number: u64) -> Result<HashSet<u64>, Refusal> {
-    let Some(version) = record.version(number).filter(|version| version.status != Status::Destroyed) else {
-        return Ok(HashSet::new());
-    };
-    Ok(digests(from_stored(rows::open_in(draft, record, version)?).expose()))
+fn stored(record: &SecretRecord, number: u64) -> Option<&Version> {
+    record.version(number).filter(|version| version.status != Status::Destroyed)
 }

@@ -93,7 +93,7 @@ impl Writer<'_> {
 }
 
 /// Gives a version that another change disables its own record, from which watchers learn of it.
-pub(super) fn audit_disabled(draft: &mut Draft<'_>, audit: &RefCell<AuditContext>, number: u64) -> Result<(), Refusal> {
+fn audit_disabled(draft: &mut Draft<'_>, audit: &RefCell<AuditContext>, number: u64) -> Result<(), Refusal> {
     let mut audit = audit.borrow_mut();
     let kind = EventKind::VersionStatusChanged;
     let version_status = Some(Status::Disabled.name());

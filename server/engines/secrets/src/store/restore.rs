@@ -18,7 +18,7 @@ use keyward_core::error::Refusal;
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::Mount;
 use keyward_crypto::{CryptoError, Keyring};
-use keyward_kv::{Attributes, Operation, Resolution, SecretRecord, Selector, is_same};
+use keyward_kv::{Attributes, Operation, Resolution, SecretRecord, Selector, Version, is_same};
 use keyward_model::event::{EventKind, EventOutcome};
 use keyward_model::{Id, OrderBy as _, Row, SecretBytes, Table, Timestamp};
 use keyward_state::Draft;
@@ -214,14 +214,18 @@ impl Restore<'_> {
                 return Ok(Outcome::Denied("the token may not read that version"));
             }
         }
-        let change = |value| match earlier {
+        let change = |value: SecretBytes| match earlier {
             None => Change::write(value, None),
             Some((record, source)) => {
                 let current = if source.becomes_current() { source.number } else { 0 };
+                let key_changes = record.version(source.number).map(|version| {
+                    record.key_changes(version, value.expose(), &mut |it| self.open_version(record, it).ok())
+                });
                 let (values, classification) = (vec![(source.number, value)], record.attributes.classification);
                 let versions = Versions {
                     values,
                     current,
+                    key_changes: key_changes.unwrap_or_default(),
                     keep_numbers: true,
                     labels: None,
                     description: None,
@@ -364,16 +368,21 @@ impl Restore<'_> {
 
     /// The value to restore, with its origin in KV version 2. `None` if no version was readable when the backup was made.
     fn open(&self, row: &Row, is_named: bool) -> Result<Option<(Option<Versioned>, SecretBytes)>, CryptoError> {
-        let BackupMount { reader, keyring, created, .. } = self.backup;
+        let BackupMount { keyring, created, .. } = self.backup;
         let body: SecretBytes = keyring.open_row(self.tree.leaves, row)?;
         if self.tree.leaves == Table::Entries {
             return Ok(Some((None, body)));
         }
         let record = SecretRecord::decode(body.expose()).map_err(|_| CryptoError::Malformed)?;
         let Some((source, version)) = Source::choose(&record, *created, is_named) else { return Ok(None) };
-        let blob = reader.version(version.blob).ok().flatten().ok_or(CryptoError::Malformed)?;
-        let value = rows::open_blob(keyring, &record, version, &blob)?;
+        let value = self.open_version(&record, version)?;
         Ok(Some((Some((record, source)), value)))
+    }
+
+    fn open_version(&self, record: &SecretRecord, version: &Version) -> Result<SecretBytes, CryptoError> {
+        let BackupMount { reader, keyring, .. } = self.backup;
+        let blob = reader.version(version.blob).ok().flatten().ok_or(CryptoError::Malformed)?;
+        rows::open_blob(keyring, record, version, &blob)
     }
 
     /// The time at which the value that [`Restore::open`] chose was destroyed, if that was since the backup.

@@ -24,9 +24,10 @@ use serde_json::Value;
 
 pub use self::external::{ExternalValues, Written};
 use super::attribution::Caller;
+use super::credentials::rules;
 use super::keys::save_changes;
 use super::write::{append_version, current_cas, live};
-use super::{SecretStore, leaked, pins, rows, watch};
+use super::{SecretStore, leaked, rows, watch};
 
 const NOT_LIVE: &str =
     "the version that would become current has expired, or `delete_version_after` has deleted it: undelete it";
@@ -91,8 +92,6 @@ impl SecretStore {
         let guard = leaked::Guard::before(draft, authorization)?;
         lock::ensure_unlocked(&record)?;
         let format = formats::in_use(draft)?;
-        let is_sent = |name: &str| keys.iter().zip(new_keys).any(|(key, new)| new.is_given && key == name);
-        pins::before_version(draft, format, authorization, &mut record, value.expose(), &is_sent, true);
         let to = append_version(draft, format, &mut record, &config, cas, new, value.expose())?;
         let from = record.current_number();
         watch::announce_loss(draft, authorization.mount().id, authorization.path(), &record)?;
@@ -131,7 +130,7 @@ impl SecretStore {
             other => Refusal::internal(format!("a rotation cannot change its secret: {other}")),
         })?;
         edits::update_next(draft, &mut record, &config)?;
-        if source.is_some() && change == RotationChange::Discard && !keys.has_blind_value() {
+        if source.is_some() && change == RotationChange::Discard {
             // Only now that the new values are disabled do the old ones get their age back.
             let history = SecretRecord { keys, ..record.clone() };
             save_changes(draft, &history, &mut record);
@@ -262,6 +261,13 @@ fn replace_keys(
             keeps_other_keys,
             ..Rotate::key(Some(name))
         })?)?;
+    }
+
+    let is_generated = |name: &str| names.iter().zip(new_keys).any(|(known, key)| known == name && !key.is_given);
+    if object(old)?.members().any(|(name, value)| is_generated(&name) && rules::is_structured(value)) {
+        let why = "a random text cannot replace a URL, a connection string or PEM: give the new value, or keep the \
+                   password in a key of its own";
+        return Err(Refusal::explained(Problem::INVALID_FIELD, why));
     }
     Ok((value, names))
 }

@@ -10,7 +10,6 @@ use keyward_core::error::{Problem, Refusal};
 use keyward_core::formats;
 use keyward_core::runtime::events::mark_secret_path;
 use keyward_core::tables::mounts;
-use keyward_kv::keys::members;
 use keyward_kv::{
     Attributes, Attribution, CustomMetadata, KvConfig, KvError, LifecycleError, MetadataChange, NewVersion, Operation,
     Resolution, SecretRecord, Selector, Status, Verb, Version, from_stored, patch, to_stored, with_entry,
@@ -25,7 +24,7 @@ use keyward_state::{Draft, StateError};
 use super::attribution::Caller;
 use super::read::{is_named, version_metadata};
 use super::rotation::{edits, lock};
-use super::{SecretStore, approval, canonical, destroyed, keys, leaked, migrated, pins, rows, watch};
+use super::{SecretStore, approval, canonical, destroyed, keys, leaked, migrated, rows, watch};
 
 /// The result of a change.
 #[derive(Debug, Default)]
@@ -310,8 +309,6 @@ impl Writer<'_> {
             }
         };
         edits::check(draft, self.authorization, &record, value)?;
-        let is_sent = |name: &str| !matches!(self.authorization.operation(), Change::SetKey { key, .. } if key != name);
-        pins::before_write(draft, self.format()?, self.authorization, &mut record, value, &is_sent);
         let number = append_version(
             draft,
             self.format()?,
@@ -347,9 +344,6 @@ impl Writer<'_> {
         let merged = patch::merge(stored.expose(), data).map_err(|error| Refusal::internal(error.to_string()))?;
         let (new, value) = ((Status::Current, self.caller.attribution(Operation::Patch)), to_stored(merged.expose()));
         edits::check(draft, self.authorization, &record, value.expose())?;
-        let sent = members(data);
-        let is_sent = |name: &str| sent.contains_key(name);
-        pins::before_write(draft, self.format()?, self.authorization, &mut record, value.expose(), &is_sent);
         let number = append_version(draft, self.format()?, &mut record, &self.config, cas, new, value.expose())?;
         self.update_next(draft, &mut record)?;
         save(draft, &key, record, vec![number])

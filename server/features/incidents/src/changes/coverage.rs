@@ -24,7 +24,12 @@ pub(super) async fn check(run: &Run<'_>, record: &mut Record, page: &Value) -> R
     let mut flawed = members("beginnings").filter(|it| time_in(&it["time"]) > start).chain(members("damaged"));
     let mut losses = Vec::new();
     if let Some(name) = flawed.next().map(|member| member["name"].as_str().unwrap_or_default()) {
-        losses.push(format!("changes may be missing: node `{name}` could not search the whole period"));
+        let part = if page["archive_failed"] == true {
+            "its audit archive: see its log, then `keyward incident retry`"
+        } else {
+            "the whole period"
+        };
+        losses.push(format!("changes may be missing: node `{name}` could not search {part}"));
     }
     if let Some(until) = time_in(&page["writes_lost_until"]).filter(|until| Some(*until) >= start) {
         losses.push(format!("changes until {} may be missing: only removed nodes recorded them", time(until)));

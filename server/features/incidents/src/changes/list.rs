@@ -4,7 +4,6 @@ use std::collections::{BTreeSet, HashMap};
 
 use keyward_api::incidents::Change;
 use keyward_api::reports::ExposureStatus;
-use keyward_core::audit::origins::predates_origins;
 use keyward_core::audit::references::{self, OBJECTS};
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::registry::Registry;
@@ -13,7 +12,7 @@ use keyward_model::{Timestamp, secret_uri};
 use keyward_reports::SeenKeys;
 use serde_json::{Value, json};
 
-use super::{RESOLVE_PATH, time_in};
+use super::{RESOLVE_PATH, commands, time_in};
 use crate::record::{Record, time};
 use crate::run::{Run, cause, is_temporary};
 use crate::secrets::ExposedVersion;
@@ -94,12 +93,20 @@ pub(super) async fn add(run: &Run<'_>, record: &mut Record, own: &[&Value], name
     }
     let tables = run.worker.tables()?;
     let mut written = BTreeSet::new();
+    record.progress.search.commands.add_page(&changes);
     for found in changes {
         let engine = Registry::of(&run.worker.app).engine(found["engine"].as_str().unwrap_or_default());
         record.progress.search.has_authority_key |=
             is_any(found, &[EventKind::KeyExported]) && engine.is_some_and(|engine| engine.certificates.is_some());
         let uri = names.0.get(reference(found)).and_then(Option::as_deref);
-        let mut change = describe(found, uri);
+        let mut change = Change { step_of: record.progress.search.commands.of_step(found), ..describe(found, uri) };
+        // A review needs the users and roles that a command has touched.
+        let is_needless_step = change.step_of.is_some() && !change.name.starts_with("auth/");
+        if is_needless_step || commands::is_own_login(&tables.mounts, record, &change) {
+            continue;
+        }
+        commands::adopt_acceptance(&mut record.lists.changes, &change);
+
         if is_receipt(found) {
             // The secret ids of a role end with its block.
             let role = change.name.strip_suffix("/secret-id");
@@ -144,12 +151,11 @@ pub(super) fn add_opened_link(record: &mut Record, found: &Value) {
     }
 }
 
-/// Earlier releases did not record whose response was unwrapped.
 fn is_receipt(found: &Value) -> bool {
-    found["action"] == "unwrap" || (is_any(found, &[EventKind::WrapConsumed]) && predates_origins(found))
+    found["action"] == "unwrap"
 }
 
-pub(super) fn is_change(found: &Value) -> bool {
+fn is_change(found: &Value) -> bool {
     use EventKind::{KeyChanged, SysConfig, SysRead, TokenIssued, VersionCreated};
     // Tokens end with the block, and their cubbyholes with them.
     if is_any(found, &[SysRead, TokenIssued]) || found["engine"] == "cubbyhole" {
@@ -181,6 +187,7 @@ fn describe(found: &Value, uri: Option<&str>) -> Change {
         verb: format!("{stage}{}", described["verb"].as_str().or(found["action"].as_str()).unwrap_or_default()),
         object: described["object"].as_str().unwrap_or(object).to_owned(),
         name: uri.map_or(reference(found), |uri| uri.strip_prefix(OBJECTS).unwrap_or(uri)).to_owned(),
+        step_of: None,
         record_id: found["id"].as_str().unwrap_or_default().to_owned(),
     }
 }
@@ -189,9 +196,14 @@ fn add_change(record: &mut Record, change: Change) {
     let changes = &mut record.lists.changes;
     // All share links have one path.
     let is_link = change.name.starts_with("sys/wrapping/");
+    let stands_alone = is_link || commands::OBJECTS.contains(&change.object.as_str());
     let is_same = |other: &Change| {
         other.record_id == change.record_id
-            || (!is_link && other.name == change.name && other.verb == change.verb && other.object == change.object)
+            || (!stands_alone
+                && other.step_of == change.step_of
+                && other.name == change.name
+                && other.verb == change.verb
+                && other.object == change.object)
     };
     match changes.iter().position(is_same) {
         // An earlier caller may have lacked the right to see its name.

@@ -6,6 +6,7 @@ use keyward_core::audit::token_name::TokenAuditId;
 use keyward_core::error::Refusal;
 use keyward_core::identity::token::{self, accessor, batch};
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::names;
 use keyward_core::runtime::worker::Worker;
 use keyward_model::Id;
 use serde_json::json;
@@ -13,6 +14,9 @@ use serde_json::json;
 use super::{Principal, counted_name, deleted_accounts, filter};
 use crate::changes;
 use crate::run::{Run, cause};
+
+/// A shorter text is a mistyped name, and not worth a search of the audit log.
+const ACCESSOR_BYTES_MIN: usize = 24;
 
 /// The stored secret ids with this text.
 pub(super) fn secret_ids(worker: &Worker, text: &str) -> Result<Vec<Principal>, Refusal> {
@@ -51,13 +55,19 @@ pub(super) async fn ended(context: &Context<'_>, text: &str) -> Result<Option<Pr
     } else {
         deleted_accounts(context.worker, text)?.into_iter().find(|account| account.name == text)
     };
-    let Some(candidate) = candidate else { return Ok(None) };
+    // Any other long word may be an accessor, but also a secret, which must not become the name of an incident.
+    let needs_record = candidate.is_none();
+    if needs_record && names::accessor(text).len() < ACCESSOR_BYTES_MIN {
+        return Ok(None);
+    }
+    let candidate = candidate.unwrap_or_else(|| of_accessor(names::accessor(text)));
+
     let query = json!({ "origins": changes::texts(&of_all_epochs(&keys, &candidate.block.ids)), "limit": 1 });
     let is_recorded = match changes::exists(&Run::of(context)?, query, |_| true).await {
         Ok(is_recorded) => is_recorded,
         Err(refusal) => cause(&refusal).map(|_| Some(false))?,
     };
-    let is_possible = stated.is_some() || is_recorded != Some(false);
+    let is_possible = stated.is_some() || is_recorded.unwrap_or(!needs_record);
     Ok(is_possible.then_some(Principal { is_unconfirmed: is_recorded != Some(true), ..candidate }))
 }
 
@@ -68,7 +78,6 @@ fn of_accessor(accessor: &str) -> Principal {
 fn of_hash(audit_id: &TokenAuditId) -> Principal {
     Principal {
         filters: vec![filter("token_hash", &audit_id.hex)],
-        gaps: vec!["its requests from before 0.18 may be missing: see `keyward audit search`".into()],
         ..Principal::new(format!("token {}", audit_id.hex), vec![Id(audit_id.hash)])
     }
 }

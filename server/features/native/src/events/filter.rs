@@ -34,6 +34,8 @@ pub(super) enum Message<'a> {
     At(LogPosition),
     /// A change, with the secret's URI if the caller may see it.
     Change(LogPosition, &'a ChangeEvent, Option<&'a str>),
+    /// A change of the rules that takes nothing from the caller.
+    Revalidate(LogPosition, &'a ChangeEvent),
     /// Changes may have been missed, so the client's cache may be stale.
     Resync(LogPosition),
 }
@@ -50,6 +52,8 @@ pub(super) struct Chunk<'a> {
     /// A client reacts to these two by reading a state that includes the whole batch, so each is sent once.
     has_resync: bool,
     has_rights_changed: bool,
+    /// The latest rules in this chunk take nothing from the caller.
+    keeps_rights: bool,
 }
 
 impl WatchParams {
@@ -68,7 +72,7 @@ impl WatchParams {
 
 impl<'a> Chunk<'a> {
     pub(super) fn new(params: &'a WatchParams) -> Self {
-        Self { params, text: Vec::new(), has_resync: false, has_rights_changed: false }
+        Self { params, text: Vec::new(), has_resync: false, has_rights_changed: false, keeps_rights: false }
     }
 
     /// Adds the current position.
@@ -128,6 +132,12 @@ impl<'a> Chunk<'a> {
             self.rights_changed(change.position, change.time);
             return Ok(());
         }
+        if change.rights.contains(&RightsChange::Rules) {
+            self.keeps_rights = true;
+            let position = if uris.is_empty() { change.position } else { change.position.previous() };
+            let event = ChangeEvent::new(Kind::RightsChanged, format_time(change.time));
+            super::write(&Message::Revalidate(position, &event), &mut self.text);
+        }
         for (count, uri) in (1..).zip(&uris) {
             let position = if count == uris.len() { change.position } else { change.position.previous() };
             self.add(position, &ChangeEvent::new(Kind::RightsChanged, format_time(change.time)), Some(uri.as_str()));
@@ -147,6 +157,9 @@ impl<'a> Chunk<'a> {
         let may_prune = event.kind == Kind::VersionCreated && self.params.wants(Kind::VersionDestroyed);
         match (event.kind, event.grant) {
             (kind, _) if !self.params.wants(kind) && !may_prune => {}
+            (Kind::PolicyActivated, _) if self.keeps_rights && !self.has_rights_changed => {
+                super::write(&Message::Revalidate(position, event), &mut self.text);
+            }
             (Kind::PolicyActivated, _) => self.add(position, event, None),
             (Kind::LeaseRevoked, _) => {
                 if self.params.uri.is_none() && change.is_lease_of(holder(session).group()) {

@@ -6,6 +6,7 @@
 use std::cell::OnceCell;
 use std::sync::Arc;
 
+use keyward_cedar::Compiled;
 use keyward_core::authorization::decision::Inheritance;
 use keyward_core::authorization::regions::is_served;
 use keyward_core::authorization::rights::Rights;
@@ -15,6 +16,7 @@ use keyward_core::identity::token::Session;
 use keyward_core::runtime::events::rights::RightsChange;
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::{Closed, Mount};
+use keyward_core::tables::rules::active::ActiveRules;
 use keyward_core::tables::{Tables, policies};
 use keyward_model::{Id, Timestamp};
 use keyward_policy::Policy;
@@ -73,7 +75,7 @@ impl<'a> Snapshot<'a> {
         self.policies().any(|policy| policy.next_expiry(time).is_some_and(|end| end < self.time))
     }
 
-    /// Whether the token may read other secrets than at the time of `earlier`, apart from written policies and rules.
+    /// Whether the token may read other secrets than at the time of `earlier`, apart from written policies and new permits.
     /// `region` is that of the stream's request.
     pub(super) fn differs_from(&self, earlier: &Self, region: Option<&str>) -> bool {
         earlier.rights.policies().valid_until().is_some_and(|end| end < self.time)
@@ -81,13 +83,14 @@ impl<'a> Snapshot<'a> {
             || self.has_other_identity(earlier)
             || self.inheritance != earlier.inheritance
             || self.has_lost_mount(earlier, region)
+            || self.has_stricter_rules(earlier)
     }
 
     /// Whether a change concerns the token. `earlier` is the last poll's snapshot, or `None` if the change is older
     /// than the stream.
     pub(super) fn is_affected_by(&self, change: &RightsChange, earlier: Option<&Self>) -> bool {
         match (change, earlier) {
-            (RightsChange::Rules, _) => true,
+            (RightsChange::Rules, None) => true,
             (RightsChange::Policy(key), _) => self.policy_keys().contains(key),
             (RightsChange::Membership(member), _) | (RightsChange::Subject(member), None) => {
                 self.subjects().contains(member)
@@ -108,6 +111,21 @@ impl<'a> Snapshot<'a> {
                 .is_none_or(|mount| holds_secrets(mount) && (is_removed(mount) || !mount.moves.is_empty())),
             _ => false,
         }
+    }
+
+    /// Whether new rules may deny the token something that it could read.
+    fn has_stricter_rules(&self, earlier: &Self) -> bool {
+        let now = &self.tables.rules;
+        let then = &earlier.tables.rules;
+        if Arc::ptr_eq(now, then) {
+            return false;
+        }
+
+        // A version in between may have had a permit that filled a cache.
+        let is_next = now.version == then.version + 1;
+        let evaluator = self.rights.rule_evaluator().or_else(|| earlier.rights.rule_evaluator());
+        let Some((set, evaluator)) = now.set.as_ref().zip(evaluator) else { return true };
+        !is_next || set.may_restrict(evaluator.principal, &only_in(then, now), &only_in(now, then))
     }
 
     /// The settings of an issuer or a workload apply to the credentials that are already issued.
@@ -181,6 +199,16 @@ impl<'a> Snapshot<'a> {
             ids.filter_map(|id| Id::from_uuid(id)).chain(self.session.token.entity).collect()
         })
     }
+}
+
+/// The documents of `rules` that `other` lacks, or has with another text.
+fn only_in<'a>(rules: &'a ActiveRules, other: &ActiveRules) -> Vec<&'a Compiled> {
+    rules
+        .documents
+        .iter()
+        .filter(|(name, own)| other.documents.get(*name).is_none_or(|theirs| theirs.location != own.location))
+        .filter_map(|(_, own)| own.rules.as_deref())
+        .collect()
 }
 
 /// The names of an entity, its groups and its logins, which rules see.

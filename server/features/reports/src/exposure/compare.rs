@@ -8,6 +8,7 @@ use keyward_core::error::Refusal;
 use keyward_core::tables::mounts::Mount;
 use keyward_kv::{SecretRecord, Status};
 use keyward_model::Id;
+use keyward_secrets::store::credentials::Classifier;
 use keyward_secrets::store::leaked::is_in_use;
 use keyward_secrets::store::{Overlap, SecretStore};
 use keyward_usage::SeenKeys;
@@ -58,8 +59,9 @@ pub(super) fn key_names(
 
 /// Corrects the status of each row whose two versions the caller may read.
 pub(super) async fn all(selection: &Selection<'_>, rows: Vec<(&mut Exposure, &Replaced)>) -> Result<(), Refusal> {
+    let classifier = Classifier::load(selection.worker)?;
     for (row, secret) in rows.into_iter().take(COMPARED_MAX) {
-        if let Some(status) = one(selection, secret, row.version.unwrap_or_default())? {
+        if let Some(status) = one(selection, secret, row.version.unwrap_or_default(), &classifier)? {
             (row.status, row.needs_rotation) = (status, status.needs_rotation());
         }
         // Values can be large.
@@ -72,19 +74,22 @@ pub(super) fn one(
     selection: &Selection<'_>,
     secret: &Replaced,
     version: u64,
+    classifier: &Classifier,
 ) -> Result<Option<ExposureStatus>, Refusal> {
     let authorize =
         |version| selection.caller.try_authorize(&secret.mount, &secret.path, Read::new(version, Reason::Copy));
     let Some(read) = authorize(VersionSelector::Number(version))? else { return Ok(None) };
     for number in std::iter::once(None).chain(secret.in_use.iter().copied().map(Some)) {
         let other = authorize(number.map_or(VersionSelector::Current, VersionSelector::Number))?;
-        return Ok(match other.and_then(|other| SecretStore::compare(secret.id, &read, &other, &secret.seen)) {
-            Some(Overlap::Nothing) => continue,
-            Some(_) if number.is_some() => Some(ExposureStatus::InUse),
-            Some(Overlap::All) => Some(ExposureStatus::Unchanged),
-            Some(Overlap::Part) => Some(ExposureStatus::PartlyChanged),
-            None => None,
-        });
+        return Ok(
+            match other.and_then(|other| SecretStore::compare(secret.id, &read, &other, &secret.seen, classifier)) {
+                Some(Overlap::Nothing) => continue,
+                Some(_) if number.is_some() => Some(ExposureStatus::InUse),
+                Some(Overlap::All) => Some(ExposureStatus::Unchanged),
+                Some(Overlap::Part) => Some(ExposureStatus::PartlyChanged),
+                None => None,
+            },
+        );
     }
     Ok(Some(ExposureStatus::Rotated))
 }

@@ -11,7 +11,7 @@ use keyward_core::tables::mounts::Mount;
 use super::principal::PrincipalMatcher;
 use crate::certificates::{self, Visible};
 use crate::counted::Read;
-use crate::output::{Rows, time};
+use crate::output::Rows;
 use crate::selection::Selection;
 
 /// The certificates of all subjects that may be the principal.
@@ -60,18 +60,13 @@ impl Held {
             }
             let secret = format!("{}{}", mount.path, certificates::role_path(&mount, &it));
             roles.insert(secret.clone());
+            let row = super::unread_row(secret, None, it.not_before);
             rows.push(Box::new(Exposure {
-                keys: Vec::new(),
-                secret,
-                version: None,
-                owner: None,
-                classification: None,
                 // Older command lines reject a report with a status that they do not know.
                 status: ExposureStatus::Current,
-                needs_rotation: true,
                 reads: 1,
-                last_read: time(it.not_before),
                 certificate: Some(Box::new(certificates::row(&mount, it, CertificateStatus::Valid))),
+                ..row
             }));
         }
         // A certificate without a role is counted under the name of its route, which its record lacks.

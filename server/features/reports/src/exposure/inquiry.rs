@@ -10,6 +10,8 @@ use keyward_core::tables::resources::Standing;
 use keyward_model::{Id, Timestamp};
 use keyward_policy::Operation;
 use keyward_secrets::store::KV2;
+use keyward_secrets::store::attribution::client_with;
+use keyward_secrets::store::credentials::Classifier;
 use keyward_usage::{Callers, Kind, SeenKeys, Subjects};
 
 use super::compare::{self, Replaced};
@@ -21,6 +23,8 @@ use crate::selection::Selection;
 use crate::walk::{State, Stored, Walk};
 
 const ROUTE: &str = "sys/reports/exposure";
+/// The name of root tokens in read counts, and of their policy.
+const ROOT: &str = "root";
 /// Seconds for which a node that lags, or whose clock is ahead, may serve a principal after its block.
 const BLOCK_DELAY_S: i64 = 3600;
 static EVERYTHING: Input = Input {
@@ -150,6 +154,41 @@ impl<'a> Inquiry<'a> {
         Ok((found, gaps))
     }
 
+    /// The versions from before `until` that a root token has read or may have written.
+    ///
+    /// # Errors
+    /// The node is sealed, or a row cannot be read.
+    pub async fn known_to_root(&self, until: Timestamp) -> Result<Vec<VersionRead>, Refusal> {
+        let selection = &self.selection;
+        let mut rows = Vec::new();
+        counted::each(selection, selection.query(Subjects::Containing(vec![ROOT.into()])), |read| {
+            for reader in read.counts.readers.iter().filter(|it| &*it.subject == ROOT && it.last_seen.is_some()) {
+                let number = reader.version.number;
+                let is_earlier = read.stored.and_then(|stored| created(stored, number)) <= Some(until);
+                if is_earlier && read.counts.kind != Some(Kind::DynamicRole) {
+                    rows.push(super::row(&read, number, ExposureStatus::Unknown, 0, reader.last_read));
+                }
+            }
+            Ok(())
+        })
+        .await?;
+
+        let add_written = |stored: Stored<'_>| -> Result<(), Refusal> {
+            let Some(record) = selection.record(stored.mount, stored.path)? else { return Ok(()) };
+            for (index, version) in record.versions.iter().enumerate().filter(|(_, it)| it.created <= until) {
+                // The oldest version may have kept values of those that are gone.
+                let has_unknown_past = index == 0 && version.number > 1;
+                if has_unknown_past || version.created_by.as_ref().is_none_or(|by| by.client == client_with([ROOT])) {
+                    rows.push(super::unread_row(stored.name(), Some(version.number), version.created));
+                }
+            }
+            Ok(())
+        };
+        Walk::new(selection).visit(add_written).await?;
+
+        Ok(rows.into_iter().map(|row| VersionRead { row, is_copied: false, keys: SeenKeys::default() }).collect())
+    }
+
     /// Whether the caller may know the secret or folder at a path with its mount.
     ///
     /// # Errors
@@ -169,9 +208,9 @@ impl<'a> Inquiry<'a> {
     pub fn state(
         &mut self,
         name: &str,
-        version: u64,
-        seen: Timestamp,
+        (version, seen): (u64, Timestamp),
         keys: &SeenKeys,
+        classifier: &Classifier,
     ) -> Result<Option<ValueState>, Refusal> {
         if !self.sees(name)? {
             return Ok(None);
@@ -209,7 +248,8 @@ impl<'a> Inquiry<'a> {
         let (stored, current) = (Stored { mount, path, state: State::Secret(&record) }, record.current_number());
         let mut status = status::of_version(&record, (version, seen), selection.now);
         if version > 0 && matches!(status, ExposureStatus::Patched | ExposureStatus::Replaced) {
-            status = compare::one(selection, &Replaced::new(stored, &record, keys), version)?.unwrap_or(status);
+            status =
+                compare::one(selection, &Replaced::new(stored, &record, keys), version, classifier)?.unwrap_or(status);
         }
         let (owner, changed) = (stored.owner().map(str::to_owned), created(stored, current));
         Ok(Some(ValueState {

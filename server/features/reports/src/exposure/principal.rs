@@ -45,7 +45,7 @@ impl PrincipalMatcher {
         let text = pasted(text);
         let resolved = match token(selection, text)? {
             Some(subject) => Some(Resolved {
-                origins: vec![origins::of_accessor(text)],
+                origins: vec![origins::of_accessor(names::accessor(text))],
                 subjects: vec![subject],
                 ..Resolved::default()
             }),
@@ -218,16 +218,16 @@ fn account(subject: &str) -> Option<(&str, &str)> {
     subject.split_at_checked([" role ", " user "].iter().filter_map(|noun| subject.find(*noun)).min()?)
 }
 
-/// The subject of the valid token with this accessor.
-fn token(selection: &Selection<'_>, accessor: &str) -> Result<Option<String>, Refusal> {
+/// The subject of the valid token that the text means.
+fn token(selection: &Selection<'_>, text: &str) -> Result<Option<String>, Refusal> {
     let (worker, caller) = (selection.worker, selection.caller);
     let (rights, route) = (caller.rights()?, "auth/token/lookup-accessor");
     // A policy may allow only certain accessors.
     let may_look_up = rights.allows(Operation::Update, route) && !rights.reads_parameters(Operation::Update, route);
-    if caller.session().token.accessor != accessor && !may_look_up {
+    if caller.session().token.accessor != names::accessor(text) && !may_look_up {
         return Ok(None);
     }
-    Ok(worker.session_by_accessor(accessor)?.map(|session| Subject::of(worker, &session).name().to_owned()))
+    Ok(names::token(worker, text)?.map(|session| Subject::of(worker, &session).name().to_owned()))
 }
 
 /// The subjects of the entity that the text means, by its aliases.

@@ -24,8 +24,8 @@ pub struct Age {
     pub deadline: Deadline,
     /// When it was written.
     pub changed: Timestamp,
-    /// Whether that write may have repeated an older value.
-    pub is_unverified: bool,
+    /// Whether the caller may not learn if that write repeated a stale value.
+    pub is_hidden: bool,
     /// Whether it replaced an earlier value.
     pub is_replacement: bool,
     /// Whether it has reached its maximum age.
@@ -57,7 +57,7 @@ impl<'a> Ages<'a> {
         Ok(self.0.assess(Some(caller), mount, path, record)?.map(|secret| Age {
             deadline: secret.describe(caller, mount, path),
             changed: secret.changed,
-            is_unverified: secret.is_unverified,
+            is_hidden: secret.is_hidden,
             is_replacement: secret.version > 1 && !secret.has_first_value(record),
             is_stale: secret.is_stale,
             is_scheduled: secret.due.is_some(),
@@ -70,7 +70,7 @@ impl Age {
     pub fn of_role(path: String, standing: &Standing) -> Option<Self> {
         Some(Self {
             changed: standing.due.and(standing.rotated)?,
-            is_unverified: false,
+            is_hidden: false,
             deadline: roles::describe(path, standing),
             is_replacement: standing.current.is_some_and(|version| version > 1),
             is_stale: standing.is_overdue,

@@ -14,9 +14,10 @@ use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::Mount;
 use keyward_kv::{Resolution, SecretRecord, Selector};
 use keyward_model::{Id, Timestamp};
+use keyward_secrets::store::credentials::Classifier;
 use keyward_secrets::store::{KeyAge, SecretStore};
 
-use super::keys::OldestKeys;
+use super::keys::{OldestKeys, reason_to_skip};
 use super::rows::{self, Attempt, Entry, Schedule};
 use super::settings::{Rules, age_limits};
 use super::shortcuts::{PathRows, Shortcuts};
@@ -34,9 +35,8 @@ const DENIED: &str = "the author of its schedule may not rotate or pause it: set
 /// The cause that is shown for a secret whose current version was read in an emergency.
 const EXPOSED: &str = "its current version was read with break-glass: rotate it";
 
-/// The cause that is shown instead of [`EXPOSED`] after an unverified change.
-const MAYBE_EXPOSED: &str = "it may still have a value that was read with break-glass, because its writer may not \
-                             read it: generate a new value, or write one as somebody who may read it";
+const HIDDEN: &str = "its keys may be older: their ages are hidden from a caller who may write it but not read it";
+const ONLY_SETTINGS: &str = "it has only settings, so its deadline does not apply";
 
 /// The cause that is shown for a secret that is due while its last rotation is still in its overlap.
 const DELAYED: &str = "the next rotation waits until the last one is complete: see `keyward rotate status`";
@@ -63,6 +63,9 @@ pub(super) struct Assessor<'a> {
     /// The last folder, with its chain.
     last: Option<(Id, String, Vec<Rc<Loaded>>)>,
     shortcuts: Option<Shortcuts>,
+    pub(super) classifier: Classifier,
+    /// A schedule that counts as if it were stored.
+    proposal: Option<Rc<Loaded>>,
 }
 
 /// The state of a secret that has a current version.
@@ -84,8 +87,10 @@ pub(super) struct Assessment {
     pub(super) has_rotation: bool,
     /// It is past its deadline, or its rotation is.
     pub(super) is_overdue: bool,
-    /// It is not, but would be if a concealed age were the greatest possible one.
-    pub(super) may_be_overdue: bool,
+    /// The reason why its schedule leaves it out.
+    pub(super) skipped: Option<&'static str>,
+    /// It has a credential that the schedule would otherwise have rotated by now.
+    is_missed: bool,
     /// Its schedule has no retry left, or may not rotate it.
     pub(super) is_given_up: bool,
     /// It has reached its maximum age.
@@ -93,10 +98,11 @@ pub(super) struct Assessment {
     /// Its current version was read in an emergency.
     is_exposed: bool,
     pub(super) changed: Timestamp,
-    /// A credential may be older than `changed`.
-    pub(super) is_unverified: bool,
+    /// A credential may have reached its maximum age, but the viewer may not learn that.
+    pub(super) is_hidden: bool,
     /// The key that `changed` is about, if later versions have kept it.
     oldest: Option<KeyAge>,
+    has_newer_key: bool,
     deadline: Timestamp,
     error: Option<String>,
     now: Timestamp,
@@ -168,6 +174,8 @@ impl<'a> Assessor<'a> {
             folders,
             last: None,
             shortcuts: None,
+            classifier: Classifier::load(worker)?,
+            proposal: None,
         })
     }
 
@@ -185,6 +193,10 @@ impl<'a> Assessor<'a> {
     /// For very many secrets, whose assessments are only shown.
     pub(super) fn with_shortcuts(self) -> Self {
         Self { shortcuts: Some(Shortcuts::new()), ..self }
+    }
+
+    pub(super) fn with_proposal(self, schedule: Rc<Loaded>) -> Self {
+        Self { has_schedules: true, proposal: Some(schedule), ..self }
     }
 
     /// The schedules of the enclosing folders and of the path itself, outermost first.
@@ -223,6 +235,9 @@ impl<'a> Assessor<'a> {
     }
 
     fn load(&self, mount: Id, path: &str) -> Result<Option<Rc<Loaded>>, Refusal> {
+        if self.proposal.as_ref().is_some_and(|it| it.schedule.mount == mount && it.schedule.path == path) {
+            return Ok(self.proposal.clone());
+        }
         let schedule = rows::schedule(self.worker, mount, path)?;
         schedule.map(|schedule| Loaded::new(self.worker, schedule).map(Rc::new)).transpose()
     }
@@ -279,27 +294,37 @@ impl<'a> Assessor<'a> {
         let rotation = if may_be_rotated { crate::rows::latest(worker, mount.id, path)? } else { None };
         // An earlier rotation belongs to a removed secret of the same name.
         let rotation = rotation.filter(|last| last.history.iter().all(|entered| entered.at >= record.created));
-        let is_young = schedule.is_none() && now < record.created.plus_seconds(max_age_s);
-        let skips_keys = version == 1 || (self.is_survey && is_young);
+
+        let rotating = schedule.as_deref().filter(|loaded| loaded.rules.timing.is_some());
+        let is_young = now < record.created.plus_seconds(max_age_s) && !record.keys.has_change_before(record.created);
+        let skips_keys = is_young && rotating.is_none() && (version == 1 || self.is_survey);
         let viewer = viewer.map(|caller| (caller, &**mount));
-        let keys =
-            if skips_keys { Vec::new() } else { SecretStore::key_ages(worker, operator(mount.id), path, viewer)? };
+        let keys = if skips_keys {
+            Vec::new()
+        } else {
+            SecretStore::key_ages(worker, operator(mount.id), path, &self.classifier, viewer)?
+        };
         let named = schedule.as_ref().map_or(&[][..], |loaded| loaded.schedule.settings.keys.as_slice());
-        let OldestKeys { scheduled, credential: oldest, overdue_from, is_unverified } =
+        let skipped = rotating.and_then(|loaded| reason_to_skip(&loaded.schedule, &keys));
+        let is_rotated = rotating.is_some() && skipped.is_none();
+        let has_deadline =
+            is_rotated || keys.is_empty() || keys.iter().any(|key| key.is_credential || named.contains(&key.name));
+        let is_hidden = has_deadline && !is_young && keys.iter().any(|key| key.is_hidden);
+
+        let OldestKeys { scheduled, credential: oldest, has_newer_key } =
             OldestKeys::of(keys, named, current.created, rotation.as_ref());
         let changed = oldest.as_ref().map_or(current.created, |key| key.change.earliest);
         let expires = changed.plus_seconds(max_age_s);
+        let is_stale = has_deadline && now >= expires;
         // A short maximum age would mean little with the grace period of a long one.
         let grace_s = grace_s.min(max_age_s / 10);
-        let deadline = overdue_from.plus_seconds(max_age_s).plus_seconds(grace_s);
+        let deadline = expires.plus_seconds(grace_s);
         let exposures = if self.has_exposed && stored.exposure {
             exposed::remaining(worker, operator(mount.id), path, record.id)?
         } else {
             Vec::new()
         };
-        let may_be_exposed = !exposures.is_empty();
-        // An unverified change ends the deadline, since a job that may only write could otherwise never meet it.
-        let exposed_at = exposures.iter().filter(|exposure| exposure.is_certain).map(|exposure| exposure.since).min();
+        let exposed_at = exposures.iter().copied().min();
         let deadline = exposed_at.map_or(deadline, |at| deadline.min(at.plus_seconds(exposed::ROTATE_WITHIN_S)));
 
         let (mut entry, mut attempt, mut due) = (None, None, None);
@@ -322,9 +347,15 @@ impl<'a> Assessor<'a> {
             let promoted =
                 rotation.as_ref().filter(|last| last.from != version).and_then(|last| last.entered(State::Promoted));
             let answered = promoted.max(attempt.as_ref().map(|last| last.started));
-            if let Some(at) = exposures.iter().map(|exposure| exposure.since).filter(|at| answered < Some(*at)).min() {
+            if let Some(at) = exposures.iter().copied().filter(|at| answered < Some(*at)).min() {
                 due = Some(due.map_or(at, |due| due.min(at)));
             }
+        }
+
+        let is_due = has_deadline && due.is_some_and(|due| now >= due);
+        if skipped.is_some() {
+            due = None;
+            attempt = None;
         }
 
         let has_rotation = rotation.as_ref().is_some_and(|last| last.is_active());
@@ -337,22 +368,22 @@ impl<'a> Assessor<'a> {
         let failure = attempt.as_ref().and_then(|last| last.error.clone());
         let is_given_up =
             is_denied || (failure.is_some() && attempt.as_ref().is_some_and(|last| last.retry_at.is_none()));
-        let is_overdue = now > deadline || is_stuck;
+        let is_overdue = ((has_deadline || exposed_at.is_some()) && now > deadline) || is_stuck;
         let status = match state {
             Some(State::Preparing | State::Ready | State::Canary) => RotationStatus::InProgress,
             _ if is_denied || failure.is_some() || state == Some(State::Failed) => RotationStatus::Failed,
             _ if is_overdue => RotationStatus::Overdue,
-            _ if now >= expires || may_be_exposed || due.is_some_and(|due| now >= due) => RotationStatus::Due,
+            _ if is_stale || exposed_at.is_some() || is_due => RotationStatus::Due,
             _ => RotationStatus::Ok,
         };
         let error = (is_denied.then(|| departure.map_or_else(|| DENIED.to_owned(), rows::stopped)).or(failure))
             .or_else(|| is_stuck.then(|| "its rotation is past its deadline".to_owned()))
             .or_else(|| rotation?.error.filter(|_| state == Some(State::Failed)))
             .or_else(|| exposed_at.map(|_| EXPOSED.to_owned()))
-            .or_else(|| may_be_exposed.then(|| MAYBE_EXPOSED.to_owned()))
-            .or_else(|| {
-                (has_rotation && state.is_none() && due.is_some_and(|due| now >= due)).then(|| DELAYED.to_owned())
-            });
+            .or_else(|| skipped.map(str::to_owned))
+            .or_else(|| (has_rotation && state.is_none() && is_due).then(|| DELAYED.to_owned()))
+            .or_else(|| is_hidden.then(|| HIDDEN.to_owned()))
+            .or_else(|| (!has_deadline && now >= expires).then(|| ONLY_SETTINGS.to_owned()));
         Ok(Some(Assessment {
             schedule,
             entry,
@@ -364,13 +395,15 @@ impl<'a> Assessor<'a> {
             status,
             has_rotation,
             is_overdue,
-            may_be_overdue: !is_overdue && now > expires.plus_seconds(grace_s),
+            skipped,
+            is_missed: is_due && skipped.is_some(),
             is_given_up,
-            is_stale: now >= expires,
+            is_stale,
             is_exposed: exposed_at.is_some(),
             changed,
-            is_unverified,
+            is_hidden,
             oldest,
+            has_newer_key,
             deadline,
             error,
             now,
@@ -391,7 +424,10 @@ impl Assessment {
     /// Whether the overdue report lists it: it is late, or will be unless a person acts.
     pub(super) fn needs_attention(&self) -> bool {
         let starts_in_time = || self.next_start().is_some_and(|start| start <= self.deadline);
-        self.is_overdue || self.is_given_up || (self.is_exposed && !self.has_rotation && !starts_in_time())
+        self.is_overdue
+            || self.is_given_up
+            || self.is_missed
+            || (self.is_exposed && !self.has_rotation && !starts_in_time())
     }
 
     /// Whether later versions have kept a credential of the first one.
@@ -405,7 +441,8 @@ impl Assessment {
         let is_known = SecretStore::key_names(caller, mount, path).is_ok_and(|names| names.contains(&key.name));
         let name = if is_known { format!("`{}`", key.name) } else { "a key".to_owned() };
         let verb = if key.change.earliest == key.change.latest { "has" } else { "may have" };
-        Some(format!("{name} {verb} kept its value while other keys changed"))
+        let occasion = if self.has_newer_key { "while other keys changed" } else { "when it was stored again" };
+        Some(format!("{name} {verb} kept its value {occasion}"))
     }
 
     pub(super) fn describe(&self, caller: Authorizer<'_>, mount: &Arc<Mount>, path: &str) -> Deadline {

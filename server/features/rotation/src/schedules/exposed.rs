@@ -10,8 +10,7 @@ use keyward_core::rows::{Records, works};
 use keyward_core::runtime::worker::Worker;
 use keyward_crypto::Keyring;
 use keyward_model::{Id, Table, Timestamp};
-use keyward_secrets::store::leaked::KeyDigests;
-use keyward_secrets::store::{ExposedVersion, SecretStore};
+use keyward_secrets::store::{ExposedVersion, KeyDigests, SecretStore};
 use keyward_state::Draft;
 use keyward_state::error::storage;
 use serde::{Deserialize, Serialize};
@@ -37,14 +36,6 @@ struct Exposed {
     /// The credentials that were read, for each version.
     #[serde(default)]
     digests: BTreeMap<u64, KeyDigests>,
-}
-
-/// An exposed version of which a secret may keep a credential.
-pub(super) struct Exposure {
-    /// The time since which the secret is due.
-    pub(super) since: Timestamp,
-    /// False after an unverified change, which may or may not have repeated the credential.
-    pub(super) is_certain: bool,
 }
 
 /// Makes a secret due for rotation from the time `since`, for as long as it keeps a credential of `versions`, or their
@@ -100,21 +91,21 @@ pub(super) fn any(worker: &Worker) -> Result<bool, Refusal> {
     Ok(worker.reader().has_child(Table::Works, works::EXPOSED).map_err(storage)?)
 }
 
+/// The time since which the secret is due, for each exposed version of which it keeps a credential.
 pub(super) fn remaining(
     worker: &Worker,
     operator: OperatorAuthorization,
     path: &str,
     secret: Id,
-) -> Result<Vec<Exposure>, Refusal> {
+) -> Result<Vec<Timestamp>, Refusal> {
     let row = EXPOSED.find(worker, &key(&*worker.app.barrier.keyring()?, operator.mount(), path))?;
     let Some(mut row) = row.filter(|row| row.secret == secret) else { return Ok(Vec::new()) };
     let mut exposures = Vec::new();
     for (number, since) in row.versions {
         let only = row.keys.get(&number).map_or(&[][..], Vec::as_slice);
         let version = ExposedVersion { number, only, seen: since, digests: row.digests.entry(number).or_default() };
-        let is_kept = SecretStore::keeps_a_credential(worker, operator, path, version)?;
-        if is_kept != Some(false) {
-            exposures.push(Exposure { since, is_certain: is_kept.is_some() });
+        if SecretStore::keeps_a_credential(worker, operator, path, version)? {
+            exposures.push(since);
         }
     }
     Ok(exposures)

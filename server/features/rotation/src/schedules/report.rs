@@ -144,6 +144,7 @@ async fn late_secrets(
                 && query.owner.is_none_or(|owner| secret.owner.as_deref() == Some(owner))
             {
                 page.checked += 1;
+                page.hidden += u64::from(secret.is_hidden && !secret.needs_attention());
                 page.overdue.extend(secret.needs_attention().then(|| secret.describe(caller, &batch.mount, path)));
             }
         }

@@ -19,7 +19,7 @@ use super::survey::Census;
 const CLASSIFICATION: u8 = Attributes::UNSET.classification;
 
 /// The mounts that store resources, sorted by path.
-pub(super) fn mounts(worker: &Worker) -> Result<Vec<Arc<Mount>>, Refusal> {
+pub(crate) fn mounts(worker: &Worker) -> Result<Vec<Arc<Mount>>, Refusal> {
     let mut mounts: Vec<_> =
         worker.tables()?.mounts.iter().filter(|mount| mount.has_resources() && mount.is_local()).cloned().collect();
     mounts.sort_unstable_by(|a, b| a.path.cmp(&b.path));
@@ -93,6 +93,6 @@ pub(super) fn describe(path: String, standing: &Standing) -> Deadline {
     }
 }
 
-fn scheduled(worker: &Worker, mount: &Mount) -> Result<Vec<(String, Standing)>, Refusal> {
+pub(crate) fn scheduled(worker: &Worker, mount: &Mount) -> Result<Vec<(String, Standing)>, Refusal> {
     mount.resources().map_or(Ok(Vec::new()), |resources| (resources.scheduled)(worker, mount.id))
 }

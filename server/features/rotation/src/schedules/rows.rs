@@ -95,7 +95,9 @@ impl NodeState for Changes {
     fn on_row_change(&self, table: Table, key: &[u8]) {
         if table == Table::Mounts
             || (table == Table::Works
-                && [works::SCHEDULES, works::EXPOSED, works::REMOVALS].iter().any(|it| key.starts_with(it)))
+                && [works::SCHEDULES, works::EXPOSED, works::REMOVALS, works::KEY_CLASSES]
+                    .iter()
+                    .any(|it| key.starts_with(it)))
         {
             self.schedules.store(true, Ordering::SeqCst);
         } else if table == Table::Works && key.starts_with(works::SCHEDULE_ENTRIES) {
@@ -121,6 +123,7 @@ impl Schedule {
             settings: self.settings.clone(),
             set_by: self.author.name().to_owned(),
             set_at: self.set_at.rounded_to_second().rfc3339(),
+            rotates: Vec::new(),
             warnings: self.author.caller(worker)?.departure().map(stopped).into_iter().collect(),
         })
     }

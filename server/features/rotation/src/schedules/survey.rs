@@ -38,8 +38,6 @@ const EXAMINED_MAX: usize = 2048;
 pub struct Census {
     /// Overdue secrets and static roles, by classification.
     pub overdue: [u64; 5],
-    /// Secrets that may be overdue too. An exact count could confirm a guess from before the upgrade.
-    pub maybe_overdue: u64,
     /// Secrets whose schedule has no retry left, or may not rotate them, and late static roles that fail.
     pub given_up: u64,
     /// Secrets that a schedule rotates.
@@ -94,7 +92,6 @@ pub fn census(app: &App) -> Census {
     let progress = progress(app);
     progress.of_tenants.values().filter(|(of, _)| *of == Some(term)).fold(progress.last, |sum, (_, one)| Census {
         overdue: std::array::from_fn(|class| sum.overdue[class] + one.overdue[class]),
-        maybe_overdue: sum.maybe_overdue + one.maybe_overdue,
         given_up: sum.given_up + one.given_up,
         scheduled: sum.scheduled + one.scheduled,
     })
@@ -199,7 +196,6 @@ async fn examine(
         if let Some(count) = census.overdue.get_mut(usize::from(secret.classification)) {
             *count += u64::from(secret.is_overdue);
         }
-        census.maybe_overdue += u64::from(secret.may_be_overdue);
         census.given_up += u64::from(secret.is_given_up);
         let (Some(due), Some(loaded)) = (secret.due, &secret.schedule) else { continue };
         census.scheduled += 1;

@@ -7,10 +7,11 @@ use keyward_core::error::Refusal;
 use keyward_core::pipeline::author::Author;
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::Mount;
-use keyward_secrets::store::KV2;
+use keyward_secrets::store::{KV2, SecretStore};
 use keyward_usage::SecretKey;
 
 use super::assess::{self, Assessor, Loaded};
+use super::keys::reason_to_skip;
 use crate::target;
 
 /// Examines many targets, and reads the schedule of each folder once. It checks no right of a caller.
@@ -50,7 +51,7 @@ impl<'a> Unattended<'a> {
             {
                 None
             }
-            Some(it) if self.may_be_foreign(&it, mount, path)? => None,
+            Some(it) if self.is_skipped(&it, mount, path)? || self.may_be_foreign(&it, mount, path)? => None,
             Some(it) => {
                 let request =
                     it.rules.start_request(&it.schedule.settings, self.worker.app.barrier.effective_now(), false);
@@ -65,6 +66,12 @@ impl<'a> Unattended<'a> {
             request.hooks.as_ref().is_some_and(|hooks| hooks.apply.is_some())
                 || (request.auto_promote == Some(true) && request.strategy != Some(Strategy::ManualOverlap))
         }))
+    }
+
+    fn is_skipped(&self, loaded: &Loaded, mount: &Mount, path: &str) -> Result<bool, Refusal> {
+        let keys =
+            SecretStore::key_ages(self.worker, assess::operator(mount.id), path, &self.assessor.classifier, None)?;
+        Ok(reason_to_skip(&loaded.schedule, &keys).is_some())
     }
 
     /// Whether somebody stored the value after its folder got a schedule without a hook, whose author never saw it.

@@ -144,8 +144,9 @@ fn describe(worker: &Worker, review: &Review) -> Result<Request, Refusal> {
     }
     details.extend(content.tests.iter().map(|case| Detail::new("test", case)));
     details.extend(review.returned.map(|cause| Detail::new("returned", cause.text())));
-    details
-        .extend(review.rejection.iter().map(|it| Detail::new("rejection", format!("{}: {}", it.by.name, it.comment))));
+    details.extend(
+        review.rejection.iter().map(|it| Detail::new("rejection", format!("{}: {}", it.by.short_name(), it.comment))),
+    );
     details.extend(review.version.map(|version| Detail::new("version", version_name(version))));
     let oldest = review.approvals.0.first().filter(|_| review.state == DraftState::Approved);
     Ok(Request {

@@ -298,7 +298,7 @@ impl Rollback {
         let (approval, rejection) =
             if is_confirmed { (self.answer.clone(), None) } else { (None, self.answer.as_ref()) };
         let mut details = vec![Detail::new("meaning", "the rollback has taken effect; a rejection does not undo it")];
-        details.extend(rejection.map(|it| Detail::new("rejection", format!("{}: {}", it.by.name, it.comment))));
+        details.extend(rejection.map(|it| Detail::new("rejection", format!("{}: {}", it.by.short_name(), it.comment))));
         Request {
             id: self.id.clone(),
             kind: KIND.name.to_owned(),

@@ -17,7 +17,7 @@ use keyward_wire::response::ApiResponse;
 use serde_json::{Value, json};
 
 use super::lines::Lines;
-use super::{Login, was_added};
+use super::was_added;
 use crate::access::until;
 use crate::steps::{Steps, text};
 use crate::{body, members, respond};
@@ -57,7 +57,8 @@ pub(crate) async fn rotate(context: &Context<'_>, name: &str) -> Result<ApiRespo
         steps.notes.push("the role no longer limits its secret ids to 30 days".into());
     }
     let restrictions = before.restrictions.unwrap_or_else(|| json!({}));
-    let secret_id = role.issue(&mut steps, &restrictions, until, overlap_end).await?;
+    let issued = steps.post(&format!("{path}/secret-id"), &restrictions).await?;
+    let secret_id = role.set_ends(&mut steps, &issued, until, overlap_end).await?;
 
     if overlap_end <= now {
         let incident = format!("keyward incident open -principal={}", quoted(&party.name));
@@ -93,7 +94,12 @@ pub(crate) fn describe(worker: &Worker, party: &Party, member: &mut Member) -> R
     Ok(())
 }
 
-pub(super) async fn add(steps: &mut Steps<'_>, machine: &NewMachine, lines: &Lines) -> Result<Login, Refusal> {
+pub(super) async fn add(
+    steps: &mut Steps<'_>,
+    machine: &NewMachine,
+    lines: &Lines,
+    rights: &members::RightsChange,
+) -> Result<MemberResult, Refusal> {
     if machine.issuer.is_some() || machine.issuer_ca.is_some() {
         return Err(Refusal::malformed("an issuer needs `github`, `gitlab` or `kubernetes`"));
     }
@@ -105,10 +111,18 @@ pub(super) async fn add(steps: &mut Steps<'_>, machine: &NewMachine, lines: &Lin
     steps.create(&role.path(), &json!({ "token_ttl": "1h" })).await?;
     let role_id = role.id(steps).await?;
     let entity = members::create_entity(steps, Kind::Machine, role.name, &mount, &role_id).await?;
-    let secret_id = role.issue(steps, &json!({}), until, now).await?;
+    let issued = steps.post(&format!("{}/secret-id", role.path()), &json!({})).await?;
+    rights.apply(steps, entity).await?;
+    // Last, because it writes the audit record that the steps precede.
+    let secret_id = role.set_ends(steps, &issued, until, now).await?;
 
     let instructions = lines.approle(&quoted(auth_mount_name(&mount)), role.name, &role_id);
-    Ok(Login { entity, instructions, credentials: Some((role_id, secret_id)) })
+    Ok(MemberResult {
+        instructions: Some(instructions),
+        role_id: Some(role_id),
+        secret_id: Some(secret_id),
+        ..members::result(steps, entity)?
+    })
 }
 
 impl Role<'_> {
@@ -121,15 +135,14 @@ impl Role<'_> {
         Ok(text(&response["data"]["role_id"])?.to_owned())
     }
 
-    /// The end is set after the step, because Vault's route would cut a `ttl` to the auth method's 32 days.
-    async fn issue(
+    /// Returns the issued secret id. Its end is set after the step, because Vault's route would cut a `ttl` to the auth method's 32 days.
+    async fn set_ends(
         &self,
         steps: &mut Steps<'_>,
-        parameters: &Value,
+        issued: &Value,
         until: Option<Timestamp>,
         others_until: Timestamp,
     ) -> Result<Hidden, Refusal> {
-        let issued = steps.post(&format!("{}/secret-id", self.path()), parameters).await?;
         let accessor = text(&issued["data"]["secret_id_accessor"])?;
         let end = lifetime::replace(steps.context, self.mount, accessor, until, others_until).await?;
 

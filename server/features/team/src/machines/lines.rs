@@ -57,12 +57,12 @@ impl Lines {
     }
 
     pub(super) fn approle(&self, mount: &str, role: &str, role_id: &str) -> String {
-        let login = format!("-method=approle -path={mount} role_id={role_id} secret_id=@{role}.secret-id");
-        format!("# Save the secret id as {role}.secret-id\n{}\n", self.shell("", &login).join("\n"))
+        let login = format!("KEYWARD_ROLE_ID={role_id} KEYWARD_SECRET_ID_FILE=\"$PWD/{role}.secret-id\"");
+        format!("# Save the secret id as {role}.secret-id\n{}\n", self.shell(mount, &login).join("\n"))
     }
 
     pub(super) fn pod(&self, mount: &str, role: &str, account: &str) -> String {
-        let login = format!("-method=kubernetes -path={mount} role={role} jwt=@/var/run/keyward/token");
+        let login = format!("KEYWARD_JWT_ROLE={role} KEYWARD_JWT_FILE=/var/run/keyward/token");
         format!(
             "# In the pod's spec:
 serviceAccountName: {account}
@@ -74,12 +74,12 @@ volumes:
 # In a container that mounts this volume at /var/run/keyward:
 {}
 ",
-            self.shell("", &login).join("\n")
+            self.shell(mount, &login).join("\n")
         )
     }
 
     pub(super) fn gitlab(&self, mount: &str, role: &str) -> String {
-        let script = self.shell("printenv ID_TOKEN | ", &format!("-method=jwt -path={mount} role={role} jwt=-"));
+        let script = self.shell(mount, &format!("KEYWARD_JWT_ROLE={role} KEYWARD_JWT=\"$ID_TOKEN\""));
         format!("id_tokens:\n  ID_TOKEN: {{aud: \"{}\"}}\nscript:\n  - {}\n", self.address, script.join("\n  - "))
     }
 
@@ -134,15 +134,16 @@ steps:{choice}
         )
     }
 
-    /// Commands of one line each. `pipe` comes before the login.
-    fn shell(&self, pipe: &str, arguments: &str) -> Vec<String> {
+    /// Commands of one line each. They set no token, which would end while its program runs.
+    fn shell(&self, mount: &str, login: &str) -> Vec<String> {
         let tenant = self.tenant.as_ref().map(|name| format!(" KEYWARD_NAMESPACE=\"{name}\"")).unwrap_or_default();
 
         let mut commands = vec![format!("export KEYWARD_ADDR='{}'{tenant}", self.addresses.join(","))];
         commands
             .extend(self.ca.as_ref().map(|pem| format!("export KEYWARD_CACERT_BYTES=\"$({})\"", print_command(pem))));
-        commands.push(format!("KEYWARD_TOKEN=$({pipe}keyward login -token-only {arguments})"));
-        commands.push("export KEYWARD_TOKEN".to_owned());
+        commands.push(format!("export {login}"));
+        commands.push(format!("export KEYWARD_AUTH_MOUNT={mount} KEYWARD_AUTO_LOGIN=true"));
+        commands.push("unset KEYWARD_TOKEN BAO_TOKEN VAULT_TOKEN".to_owned());
         commands
     }
 }

@@ -71,6 +71,7 @@ pub(crate) async fn remove(context: &Context<'_>, kind: Kind, name: &str) -> Res
 
     let roles = Account::roles(worker, &party, &entity)?;
     stored::remove(context, &party, &entity, &roles).await?;
+    steps.is_recorded = true;
     if let Err(refusal) = tidy(&mut steps, entity.id, &roles).await {
         let cause = if refusal.problem().status < 500 { refusal.to_string() } else { "a step failed".to_owned() };
         steps.notes.push(format!("its entries or its auth method have no effect now, but were not deleted: {cause}"));

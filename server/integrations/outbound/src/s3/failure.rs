@@ -64,7 +64,10 @@ impl Failure {
                 };
                 is_temporary.then_some(retry_after.unwrap_or_default())
             }
-            Self::Outage(_, outage) => (outage.is_transient() && attempts < OUTAGE_ATTEMPTS).then_some(Duration::ZERO),
+            Self::Outage(_, outage) => {
+                let is_temporary = outage.is_transient() || matches!(outage, Outage::Timeout);
+                (is_temporary && attempts < OUTAGE_ATTEMPTS).then_some(Duration::ZERO)
+            }
             Self::Local(_) | Self::Credentials(_) => None,
         }
     }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::time::Duration;
 
 use percent_encoding::percent_decode_str;
 use rusty_s3::Method;
@@ -11,6 +12,8 @@ use super::{Bucket, Element};
 
 /// Maximum number of pages in a listing, with up to 1,000 objects each.
 const PAGES_MAX: usize = 1000;
+/// Some stores read a whole folder before they send a page.
+const PAGE_WAIT: Duration = Duration::from_secs(10);
 
 /// An object in a listing.
 #[derive(Debug, PartialEq, Eq)]
@@ -18,7 +21,7 @@ pub struct Object {
     /// Its size.
     pub bytes: u64,
     /// Its entity tag, without quotes.
-    pub(super) etag: Option<String>,
+    pub etag: Option<String>,
 }
 
 /// The start of a page.
@@ -49,7 +52,7 @@ impl Bucket {
         let mut cursor = if start > prefix { Cursor::Marker(start.to_owned()) } else { Cursor::Start };
         for _ in 0..PAGES_MAX {
             // No `encoding-type`: stores disagree on what `+` means in it.
-            let call = Call::new(Method::Get, "").query("prefix", prefix).query("delimiter", "/");
+            let call = Call::new(Method::Get, "").query("prefix", prefix).query("delimiter", "/").within(PAGE_WAIT);
             let call = match &cursor {
                 Cursor::Start => call.query("list-type", "2"),
                 Cursor::Token(token) => call.query("list-type", "2").query("continuation-token", token),

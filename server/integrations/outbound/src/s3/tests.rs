@@ -9,6 +9,7 @@ use crate::testing::{Action, Server};
 
 const BEGUN: &str = "<InitiateMultipartUploadResult><UploadId>a+b</UploadId></InitiateMultipartUploadResult>";
 const COMPLETED: &str = " \n<?xml version=\"1.0\"?><CompleteMultipartUploadResult/>";
+const SILENCE: (u16, &str) = (0, "");
 
 /// Runs `work` against a store that gives exactly these responses. Returns its result and the requests.
 async fn with_store<T: Send + 'static>(
@@ -20,7 +21,15 @@ async fn with_store<T: Send + 'static>(
         format!("HTTP/1.1 {status} Some\r\netag: \"e\"\r\nconnection: close\r\ncontent-length: {length}\r\n\r\n{body}")
     };
     let texts: Vec<_> = responses.iter().map(response).collect();
-    let server = Server::start(move |_, nth| Action::SendAndClose(texts.get(nth).cloned().unwrap_or_default())).await;
+    let silent = responses.iter().position(|response| *response == SILENCE);
+    let server = Server::start(move |_, nth| {
+        if Some(nth) == silent {
+            Action::Hang
+        } else {
+            Action::SendAndClose(texts.get(nth).cloned().unwrap_or_default())
+        }
+    })
+    .await;
     let access = Access {
         endpoint: Some(server.address()),
         region: "auto".into(),
@@ -153,4 +162,10 @@ async fn only_a_missing_object_counts_as_deleted() {
     let delete = |bucket: &Bucket| bucket.delete("p/a");
     assert_eq!(with_store(&[(404, error("NoSuchKey").as_str())], delete).await.0, Ok(()));
     assert!(with_store(&[(404, error("NoSuchBucket").as_str())], delete).await.0.is_err());
+}
+
+#[tokio::test]
+async fn a_silent_connection_is_replaced() {
+    let (result, _) = with_store(&[SILENCE, (200, "")], |bucket| bucket.put("p/a", Vec::new())).await;
+    assert_eq!(result, Ok(()));
 }

@@ -1,6 +1,7 @@
 //! Uploads and downloads that hold one part of an object in memory at a time.
 
 use std::io::{self, Write};
+use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -16,6 +17,8 @@ use super::request::Call;
 pub const PART_BYTES: usize = 8 << 20;
 /// S3's maximum number of parts per object.
 const PARTS_MAX: u16 = 10_000;
+/// The time for a store to join the parts, for each of them.
+const COMPLETION_WAIT: Duration = Duration::from_secs(20);
 /// The store checks each part against this header. Buckets with Object Lock require it.
 const CONTENT_MD5: &str = "content-md5";
 
@@ -77,7 +80,7 @@ impl Bucket {
         for start in (0..bytes).step_by(PART_BYTES) {
             let end = bytes.min(start.saturating_add(PART_BYTES as u64));
             let range = format!("bytes={start}-{}", end - 1);
-            let response = self.send(Call::new(Method::Get, key).header("range", &range))?;
+            let response = self.send(Call::new(Method::Get, key).header("range", &range).transferring(end - start))?;
             if response.body.expose().len() as u64 != end - start {
                 return Err(io::Error::other("the size of the object changed during the download"));
             }
@@ -97,7 +100,7 @@ impl Upload<'_> {
         let etags = self.etags.iter().map(String::as_str);
         let parts = self.bucket.urls.complete_multipart_upload(None, &self.key, &self.id, etags).body();
         let call = self.call(Method::Post).header("content-type", "application/xml").body(parts.into_bytes());
-        match self.bucket.document(call, "CompleteMultipartUpload") {
+        match self.bucket.document(call.within(COMPLETION_WAIT * u32::from(self.parts)), "CompleteMultipartUpload") {
             Ok(_) => {}
             // An earlier attempt may have succeeded without its response arriving.
             Err(failure) if failure.has_code("NoSuchUpload") && self.is_stored() => {}

@@ -1,3 +1,4 @@
+use keyward_audit::journal;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use serde_json::json;
@@ -24,7 +25,7 @@ fn files(dir: &TempDir) -> Files {
         tail = (dir.path().join(format!("n-0001.{first:020}.jsonl")), text.len() as u64);
         std::fs::write(&tail.0, text + &"\0".repeat(zeros)).unwrap();
     }
-    Files { dir: dir.path().to_owned(), stream: "n-0001".into(), tail }
+    Files { archive: None, dir: dir.path().to_owned(), stream: "n-0001".into(), tail }
 }
 
 /// Follows the positions to the end. Returns the records' `seq` and the last answer.
@@ -105,7 +106,7 @@ proptest! {
         let dir = TempDir::new().unwrap();
         let (path, size) = (dir.path().join(format!("n-0001.{:020}.jsonl", 1)), bytes.len() as u64);
         std::fs::write(&path, bytes).unwrap();
-        let files = Files { dir: dir.path().to_owned(), stream: "n-0001".into(), tail: (path, size) };
+        let files = Files { archive: None, dir: dir.path().to_owned(), stream: "n-0001".into(), tail: (path, size) };
         let before = |offset: u64| ends.iter().rev().filter(|it| it.1 <= offset).map(|it| it.0).collect::<Vec<_>>();
         prop_assert_eq!(all(&files, &Filter::default(), limit, is_late).0, before(size));
 
@@ -133,6 +134,11 @@ fn a_removed_incarnation_is_reported() {
     let dir = TempDir::new().unwrap();
     let path = dir.path().join(format!("n-0002.{:020}.jsonl", 1));
     std::fs::write(&path, line(1)).unwrap();
-    let files = Files { dir: dir.path().to_owned(), stream: "n-0002".into(), tail: (path, line(1).len() as u64) };
+    let files = Files {
+        archive: None,
+        dir: dir.path().to_owned(),
+        stream: "n-0002".into(),
+        tail: (path, line(1).len() as u64),
+    };
     assert_eq!(all(&files, &Filter::default(), 10, false).1.begins, Some(at(1)));
 }

@@ -78,6 +78,12 @@ impl Listing {
         Self { segments: files, receipts }
     }
 
+    /// The sizes of the segments that agree with their receipts, by name.
+    pub(super) fn into_complete(mut self) -> BTreeMap<String, u64> {
+        self.segments.retain(|name, bytes| self.receipts.get(name).is_some_and(|receipt| receipt.bytes == *bytes));
+        self.segments
+    }
+
     /// Whether a node has archived files here.
     pub fn has_receipts(&self) -> bool {
         !self.receipts.is_empty()

@@ -2,6 +2,7 @@
 
 use std::sync::mpsc::SyncSender;
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
 
 use keyward_api::backup::ChangesStatus;
 use keyward_core::runtime::app::App;
@@ -12,16 +13,27 @@ use keyward_model::{StateSum, Timestamp};
 
 use super::publish::Turn;
 use crate::status::BackupStatus;
+use crate::verdict::Verification;
+
+/// The pause after an additional backup. While they do not help, each pause is longer by the factor, up to the same
+/// fraction of a period, because each makes retention remove an older one.
+const REPAIR_PAUSE: Duration = Duration::from_secs(4);
+const REPAIR_FACTOR: u32 = 4;
 
 #[derive(Default)]
 pub(crate) struct Progress {
     /// The last state that a restore is known to reach, and the last time at which it was the present one.
     pub(super) stored: Option<(StateSum, Timestamp)>,
-    pub(super) error: Option<String>,
+    /// The last entry of the last piece, while changes are being stored.
+    pub(crate) stored_index: u64,
+    pub(crate) error: Option<String>,
     /// The input of the thread that stores changes.
     pub(super) turns: Option<SyncSender<Turn>>,
     /// The time of a scheduled backup that no changes can continue, so that another is due.
     pub(crate) unusable_backup: Option<Timestamp>,
+    /// When that was requested, and the pause until the next request.
+    pub(crate) last_repair: Option<(Instant, Duration)>,
+    pub(crate) verification: Option<Verification>,
 }
 
 struct SharedProgress(Mutex<Progress>);
@@ -45,6 +57,19 @@ pub fn status(worker: &Worker, backups: &BackupStatus) -> Option<ChangesStatus> 
 impl Progress {
     pub(crate) fn of(app: &App) -> MutexGuard<'_, Self> {
         app.state::<SharedProgress>().0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Asks the schedule to replace the backup of this `time`. Returns false if it was asked already, or too recently.
+    pub(crate) fn request_backup(&mut self, app: &App, time: Timestamp) -> bool {
+        if self.unusable_backup == Some(time) || self.last_repair.is_some_and(|(last, pause)| last.elapsed() < pause) {
+            return false;
+        }
+
+        let longest = Duration::from_secs(app.config.backup.interval_s.into()) / REPAIR_FACTOR;
+        let pause = self.last_repair.map_or(REPAIR_PAUSE, |(_, pause)| pause * REPAIR_FACTOR);
+        self.last_repair = Some((Instant::now(), pause.min(longest)));
+        self.unusable_backup = Some(time);
+        true
     }
 }
 

@@ -7,19 +7,21 @@ use std::rc::Rc;
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
+use keyward_cluster::audit_heads;
 use keyward_core::error::Refusal;
 use keyward_core::formats;
 use keyward_core::runtime::app::App;
 use keyward_core::runtime::job::{JOB_INTERVAL, RunsOn, Stop, repeat};
 use keyward_core::runtime::worker::Worker;
-use keyward_model::{Command, Id, StateSum, Timestamp};
+use keyward_model::{Change, Command, Id, StateSum, Table, Timestamp};
 use keyward_node::config::Location;
 use keyward_state::error::storage;
 
-use super::files::{Chain, FOLDER, PieceName, head_name};
+use super::files::{Chain, FOLDER, MARKER, PieceName};
 use super::piece::Piece;
 use super::progress::Progress;
 use crate::destination::{Destination, Name};
+use crate::reset;
 use crate::schedule::{check_leader, check_room};
 use crate::status::{BackupStatus, CompletedBackup};
 
@@ -27,12 +29,13 @@ use crate::status::{BackupStatus, CompletedBackup};
 const PIECE_LOG_BYTES: u64 = 4 << 20;
 /// The rest from the start of a turn that stored a piece. Steady writes thus make a piece in every second turn.
 const REST: Duration = Duration::from_millis(1500);
-/// The destination is listed again after this time, to notice files that have gone.
-const LISTING_INTERVAL: Duration = Duration::from_secs(60);
-/// After a slow listing, the interval is this multiple of its duration.
-const LISTING_FACTOR: u32 = 100;
-/// Maximum number of additional backups in a period. Each makes retention remove an older one.
-const REPAIRS_PER_PERIOD_MAX: u32 = 4;
+/// Even reads move the heads of the audit streams. Those alone are stored only after this time, or this many entries.
+const BOOKKEEPING_WAIT: Duration = Duration::from_secs(600);
+const BOOKKEEPING_ENTRIES_MAX: usize = 1000;
+/// Minimum time between two markers in a bucket, where each request has a price.
+const MARKER_INTERVAL: Duration = Duration::from_secs(60);
+/// The destination is listed again after this time, to notice files that have gone even without the right to read.
+const LISTING_INTERVAL: Duration = Duration::from_secs(300);
 /// Maximum time that a stopping node waits for the destination.
 const STOP_WAIT: Duration = Duration::from_secs(2);
 
@@ -56,8 +59,11 @@ struct Tail {
     term: u64,
     /// The last entry that a restore reaches.
     stored: u64,
-    /// The entries after `stored` up to this one have no commands.
+    /// The entries after `stored` up to this one are in `unstored`, or have no commands.
     read: u64,
+    unstored: Vec<(u64, Vec<Command>)>,
+    /// The backup whose history the pieces belong to.
+    backup: Name,
     list_again: Instant,
 }
 
@@ -65,7 +71,10 @@ struct Publisher {
     location: Location,
     tail: Option<Tail>,
     not_before: Instant,
-    last_repair: Option<Instant>,
+    /// The last piece, until it has a marker.
+    unmarked: Option<PieceName>,
+    /// The last marker, and when it was stored.
+    marker: Option<(String, Instant)>,
 }
 
 /// Stores the changes, if that is configured, until the server stops.
@@ -74,7 +83,8 @@ pub(crate) async fn run(worker: Rc<Worker>, stop: Stop) {
     let Some(location) = settings.destination.clone().filter(|_| settings.continuous) else { return };
     let (sender, turns) = mpsc::sync_channel::<Turn>(0);
     let work = move || {
-        let mut publisher = Publisher { location, tail: None, not_before: Instant::now(), last_repair: None };
+        let mut publisher =
+            Publisher { location, tail: None, not_before: Instant::now(), unmarked: None, marker: None };
         for turn in turns {
             publisher.run(&turn);
         }
@@ -129,20 +139,21 @@ impl Turn {
         Ok(Some(Self { app, term, cluster, backup, format, applied, sum: meta.sum, time, waiter: None }))
     }
 
-    /// Makes a piece of the entries from `first` on. Returns `None` if they have no command.
-    fn piece(&self, first: u64, mut entries: Vec<(u64, Vec<Command>)>) -> Option<Piece> {
-        let sum = (entries.last()?.0 == self.applied).then_some(self.sum);
-        entries.retain(|(_, commands)| !commands.is_empty());
+    /// Makes a piece of the unstored entries. Returns `None` if there are none.
+    fn piece(&self, tail: &mut Tail) -> Option<Piece> {
+        let sum = (tail.read == self.applied).then_some(self.sum);
+        let mut entries = std::mem::take(&mut tail.unstored);
         // Audit records are not encrypted, and a backup must show no name.
         entries.iter_mut().flat_map(|(_, commands)| commands).for_each(|command| command.intent.clear());
         let (last, commands) = entries.last()?;
         let name = PieceName {
             cluster: self.cluster,
             last: *last,
-            first,
-            begins_s: entries.first()?.1.first()?.at.seconds(),
+            history: tail.backup.history,
+            first: tail.stored + 1,
+            begins_s: entries.iter().flat_map(|(_, commands)| commands).map(|command| command.at.seconds()).min()?,
             stored_s: self.time.max(self.backup.time).seconds(),
-            mark: mark(commands)?,
+            mark: reset::mark_of(commands.last()?),
         };
         Some(Piece { format: self.format, name, sum, entries })
     }
@@ -162,84 +173,120 @@ impl Publisher {
             Some(_) => {}
         }
         progress.error = error;
+        progress.stored_index = self.tail.as_ref().map_or(0, |tail| tail.stored);
     }
 
     /// Stores all entries of the turn. After a failure, the next turn lists the destination again.
     fn store(&mut self, turn: &Turn) -> io::Result<()> {
         let began = Instant::now();
         let node = turn.app.barrier.node();
-        let mut tail = match self.tail.take().filter(|tail| tail.term == turn.term) {
-            Some(tail) if began < tail.list_again => tail,
-            earlier => self.find_tail(turn, earlier.as_ref())?,
+        let is_current = |tail: &Tail| tail.term == turn.term && tail.backup.history == turn.backup.history();
+        let mut tail = match self.tail.take().filter(is_current) {
+            Some(tail) if began < tail.list_again && tail.backup.time == turn.backup.time => tail,
+            earlier => self.find_tail(turn, earlier)?,
         };
+
         loop {
             node.keep_log_after(tail.read);
-            if tail.read >= turn.applied {
-                self.tail = Some(tail);
-                return Ok(());
+            let has_read_all = tail.read >= turn.applied;
+            if !has_read_all {
+                let entries = node.read_entries(tail.read + 1..=turn.applied, PIECE_LOG_BYTES)?;
+                if entries.first().is_none_or(|(index, _)| *index != tail.read + 1) {
+                    return Err(request_backup(turn, "the log no longer has the changes that are missing there"));
+                }
+                tail.read += entries.len() as u64;
+                tail.unstored.extend(entries.into_iter().filter(|(_, commands)| !commands.is_empty()));
             }
-            let entries = node.read_entries(tail.read + 1..=turn.applied, PIECE_LOG_BYTES)?;
-            if entries.first().is_none_or(|(index, _)| *index != tail.read + 1) {
-                return Err(self.request_backup(turn, "the log no longer has the changes that are missing there"));
-            }
-            tail.read += entries.len() as u64;
-            let Some(piece) = turn.piece(tail.stored + 1, entries) else { continue };
+
+            let can_wait = turn.waiter.is_none()
+                && began < self.not_before + BOOKKEEPING_WAIT
+                && tail.unstored.len() < BOOKKEEPING_ENTRIES_MAX
+                && tail.unstored.iter().flat_map(|(_, commands)| commands).all(is_bookkeeping);
+            let piece = if can_wait { None } else { turn.piece(&mut tail) };
+            let piece = match piece {
+                Some(piece) => piece,
+                None if has_read_all => break,
+                None => continue,
+            };
+
             let keys = turn.app.barrier.keyring().map_err(|_| io::Error::other("the node is sealed"))?;
             let file = piece.sign(&keys).map_err(io::Error::other)?;
             // A hanging destination must not keep the keys in memory after a seal.
             drop(keys);
             check_leader(&turn.app, turn.term)?;
             check_room(&turn.app, &self.location)?;
-            let name = piece.name.to_string();
-            tail.folder.put_bytes(&name, file)?;
-            tail.folder.put_bytes(&head_name(turn.cluster), name.into_bytes())?;
+            tail.folder.put_bytes(&piece.name.to_string(), file)?;
             tail.stored = piece.name.last;
+            self.unmarked = Some(piece.name);
             self.not_before = began + REST;
         }
+
+        self.mark(turn, &tail.folder)?;
+        self.tail = Some(tail);
+        Ok(())
+    }
+
+    /// Stores a marker for the last piece if one is due, so that a restore notices the loss of that piece.
+    fn mark(&mut self, turn: &Turn, folder: &Destination) -> io::Result<()> {
+        let is_directory = matches!(folder, Destination::Directory(_));
+        let has_rested = self.marker.as_ref().is_none_or(|(_, stored)| stored.elapsed() >= MARKER_INTERVAL);
+        let is_due = is_directory || has_rested || turn.waiter.is_some();
+        let Some(piece) = self.unmarked.take_if(|_| is_due) else { return Ok(()) };
+
+        let marker = format!("{piece}{MARKER}");
+        folder.put_bytes(&marker, Vec::new())?;
+        if let Some((former, _)) = self.marker.replace((marker, Instant::now()))
+            && is_directory
+        {
+            // Retention removes it otherwise.
+            folder.remove(&former).ok();
+        }
+        Ok(())
     }
 
     /// Finds the last entry that a restore would reach. This also covers the entries that an earlier leader left.
-    fn find_tail(&mut self, turn: &Turn, earlier: Option<&Tail>) -> io::Result<Tail> {
-        let began = Instant::now();
+    fn find_tail(&self, turn: &Turn, earlier: Option<Tail>) -> io::Result<Tail> {
         let Turn { app, backup, .. } = turn;
         let destination = Destination::open(&self.location, &app.config.backup, Arc::clone(app.barrier.clock()))?;
         let backups = destination.backups()?;
-        let is_listed = backups.iter().any(|(name, _)| name.is_scheduled_by(turn.cluster) && name.time >= backup.time);
-        let name = Name::new(backup.time, turn.cluster, true);
+        let name = Name { history: backup.history(), ..Name::new(backup.time, turn.cluster, true) };
+        let is_listed = backups.iter().any(|(it, _)| it.scheduled && it.shares_history(name) && it.time >= name.time);
         let index = backup.index.or_else(|| Some(destination.manifest(name, backup.bytes).ok()?.index));
         let Some(index) = index.filter(|_| is_listed) else {
-            return Err(self.request_backup(turn, "the last backup is missing there, or cannot be read"));
+            return Err(request_backup(turn, "the last backup is missing there, or cannot be read"));
         };
         let folder = destination.into_folder(FOLDER);
         folder.create()?;
-        let last = Chain::list(&folder, turn.cluster, index, backup.time)?.pieces.pop().map(|(name, _)| name);
-        let stored = last.map_or(index, |name| name.last);
-        let own = app.barrier.node().read_entries(stored..=stored, PIECE_LOG_BYTES)?;
-        let differs = last.zip(own.first()).is_some_and(|(name, (_, commands))| mark(commands) != Some(name.mark));
-        check_leader(app, turn.term)?;
-        if differs || stored > turn.applied {
-            return Err(self.request_backup(turn, "another copy of this data directory has stored changes there"));
-        }
-        // The entries just before a new backup are still stored, so that every moment can be restored.
-        let continued = earlier.filter(|tail| tail.stored == stored || tail.stored < index);
-        let (stored, read) = continued.map_or((stored, stored), |tail| (tail.stored, tail.read));
-        let list_again = Instant::now() + LISTING_INTERVAL.max(began.elapsed() * LISTING_FACTOR);
-        Ok(Tail { folder, term: turn.term, stored, read, list_again })
-    }
 
-    /// Asks the schedule for a new backup, and returns the error that holds until then.
-    fn request_backup(&mut self, turn: &Turn, cause: &str) -> io::Error {
-        let pause = Duration::from_secs(turn.app.config.backup.interval_s.into()) / REPAIRS_PER_PERIOD_MAX;
-        let mut progress = Progress::of(&turn.app);
-        progress.stored = None;
-        if self.last_repair.is_none_or(|last| last.elapsed() >= pause) {
-            self.last_repair = Some(Instant::now());
-            progress.unusable_backup = Some(turn.backup.time);
+        let chain = Chain::list(&folder, name, index)?;
+        let is_foreign = chain.newest.map_or(Ok(false), |piece| reset::lacks(app, piece.last, piece.mark))?;
+        check_leader(app, turn.term)?;
+        if is_foreign || backups.iter().any(|(it, _)| it.cluster == name.cluster && it.history > name.history) {
+            return Err(request_backup(turn, "another copy of this data directory has stored changes there"));
         }
-        io::Error::other(format!("{cause}; they continue after the next backup"))
+
+        let stored = chain.pieces.last().map_or(index, |(piece, _)| piece.last);
+        let list_again = Instant::now() + LISTING_INTERVAL;
+        // The entries just before a new backup are still stored, so that every moment can be restored.
+        Ok(match earlier.filter(|tail| tail.stored == stored || tail.stored < index) {
+            Some(tail) => Tail { folder, backup: name, list_again, ..tail },
+            None => {
+                Tail { folder, term: turn.term, stored, read: stored, unstored: Vec::new(), backup: name, list_again }
+            }
+        })
     }
 }
 
-fn mark(commands: &[Command]) -> Option<u64> {
-    commands.last()?.signature.first_chunk().copied().map(u64::from_be_bytes)
+/// Asks the schedule for a new backup, and returns the error that holds until then.
+fn request_backup(turn: &Turn, cause: &str) -> io::Error {
+    let mut progress = Progress::of(&turn.app);
+    progress.stored = None;
+    progress.request_backup(&turn.app, turn.backup.time);
+    io::Error::other(format!("{cause}; they continue after the next backup"))
+}
+
+fn is_bookkeeping(command: &Command) -> bool {
+    command.changes.iter().all(|change| {
+        matches!(change, Change::Put { table: Table::Config, row } if row.key.starts_with(audit_heads::HEAD.as_bytes()))
+    })
 }

@@ -6,12 +6,13 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
-use keyward_model::Id;
+use keyward_core::runtime::app::App;
+use keyward_model::{Id, OrderBy as _};
 use keyward_node::config::Location;
 use serde::{Deserialize, Serialize};
 
-use super::list::LIST_BYTES_MAX;
-use crate::destination::Destination;
+use super::list::{LIST_BYTES_MAX, ListError, Parsed};
+use crate::destination::{Destination, Revision};
 
 /// The request header of a restore that has the number of bytes of [`encode`] ahead of the backup.
 pub const HEADER: &str = "keyward-destructions-length";
@@ -34,6 +35,32 @@ pub fn name(cluster: Id, scheduled: bool) -> String {
     format!("keyward-{}{}{EXTENSION}", cluster.to_uuid(), if scheduled { "" } else { "-manual" })
 }
 
+/// Splits the name of a list that was added because the destination refused to replace the first.
+pub(super) fn split_numbered(file: &str) -> Option<(&str, u64)> {
+    let (stem, number) = file.strip_suffix(EXTENSION)?.split_once('.')?;
+    Some((stem, number.parse().ok()?))
+}
+
+/// The lists of a cluster's schedule that a restore reads: the last numbered one, and the first. Blocks.
+pub(crate) fn scheduled(destination: &Destination, cluster: Id) -> io::Result<Vec<(String, Revision)>> {
+    let mut files = destination.revisions(&format!("keyward-{}.", cluster.to_uuid()), "")?;
+    files.retain(|(file, _)| file.ends_with(EXTENSION));
+    files.order_by_key(|(file, _)| file.clone());
+    Ok(files.split_off(files.len().saturating_sub(2)))
+}
+
+/// Whether a stored list has a wrong checksum or signature. Blocks.
+pub(crate) fn is_damaged(app: &App, destination: &Destination, file: &str, bytes: u64) -> io::Result<bool> {
+    let parsed = match Parsed::new(&destination.read_start(file, bytes.min(LIST_BYTES_MAX as u64))?) {
+        Ok(parsed) => parsed,
+        Err(error) => return Ok(error != ListError::Newer),
+    };
+
+    let keys = app.barrier.keyring().map_err(|_| io::Error::other("the node is sealed"))?;
+    let domain = parsed.list.domain;
+    Ok(parsed.verify(domain, Some(&*keys)).is_err())
+}
+
 /// Reads all lists at a destination. Blocks.
 ///
 /// # Errors
@@ -42,6 +69,11 @@ pub fn read_all(destination: &Destination, location: &Location) -> io::Result<Ve
     let mut files = destination.files()?;
     files.retain(|(file, _)| file.ends_with(EXTENSION));
     files.sort();
+    // Of a cluster's numbered lists, the last has the entries of the others.
+    files.reverse();
+    files.dedup_by_key(|(file, _)| split_numbered(file).map_or(file.as_str(), |(stem, _)| stem).to_owned());
+    files.reverse();
+
     let mut left = LISTS_BYTES_MAX as u64;
     let read = |(file, bytes): (String, u64)| {
         let content = match left.checked_sub(bytes) {

@@ -1,4 +1,5 @@
-//! The leader stores the list beside the scheduled backups: after each destruction, each backup and each election.
+//! The leader stores the list beside the scheduled backups: after each destruction and each election, and after a
+//! backup if it is missing or damaged.
 
 use std::io;
 use std::rc::Rc;
@@ -11,7 +12,7 @@ use keyward_core::runtime::app::App;
 use keyward_core::runtime::job::{JOB_INTERVAL, RunsOn, Stop, repeat};
 use keyward_core::runtime::state::NodeState;
 use keyward_core::runtime::worker::Worker;
-use keyward_model::{Id, Table};
+use keyward_model::{Id, Table, Timestamp};
 use keyward_secrets::store::destroyed;
 
 use super::list::List;
@@ -36,7 +37,8 @@ struct Publication {
 /// Keeps the list up to date, if a destination is configured, until the server stops.
 pub(crate) async fn run(worker: Rc<Worker>, stop: Stop) {
     let Some(location) = worker.app.config.backup.destination.clone() else { return };
-    let (mut stored_for, mut not_before) = (None, Instant::now());
+    let mut stored_for: Option<(u64, Option<Timestamp>)> = None;
+    let mut not_before = Instant::now();
     let turn = async |worker: &Worker| {
         let (app, began) = (&worker.app, Instant::now());
         let Some(term) = app.barrier.node().settled_term().filter(|_| began >= not_before) else { return Ok(()) };
@@ -46,11 +48,13 @@ pub(crate) async fn run(worker: Rc<Worker>, stop: Stop) {
             return Ok(());
         }
         let occasion = Some((term, status.scheduled.map(|backup| backup.time)));
-        if !state.is_outdated.swap(false, Ordering::AcqRel) && stored_for == occasion {
+        let is_outdated = state.is_outdated.swap(false, Ordering::AcqRel);
+        if !is_outdated && stored_for == occasion {
             return Ok(());
         }
+        let is_unchanged = !is_outdated && stored_for.is_some_and(|(stored_term, _)| stored_term == term);
         let cluster = status.cluster;
-        let stored = at_destination(app, &location, move |app, to| store(app, &to, cluster, term)).await;
+        let stored = at_destination(app, &location, move |app, to| store(app, &to, cluster, term, is_unchanged)).await;
         let rest = if stored.is_ok() { (began.elapsed() * REST_FACTOR).min(REST_MAX) } else { RETRY_DELAY };
         (stored_for, not_before) = (occasion.filter(|_| stored.is_ok()), Instant::now() + rest);
         state.set_error(stored.err().map(|error| format!("cannot store the list in {location}: {error}")));
@@ -65,13 +69,33 @@ pub(crate) fn error(app: &App) -> Option<String> {
     error.filter(|_| app.barrier.node().is_leader())
 }
 
-fn store(app: &App, destination: &Destination, cluster: Id, term: u64) -> io::Result<()> {
+fn store(app: &App, destination: &Destination, cluster: Id, term: u64, is_unchanged: bool) -> io::Result<()> {
     let signed = List::signed_of(app).map_err(|refusal| io::Error::other(refusal.to_string()))?;
     let signed = signed.ok_or_else(|| io::Error::other(NOT_RECORDED))?;
+
+    let name = files::name(cluster, true);
+    let stem = name.trim_end_matches(files::EXTENSION);
+    let stored = files::scheduled(destination, cluster)?;
+    // Without the right to read, only the size counts.
+    let is_intact = |file: &str, bytes: u64| {
+        bytes == signed.len() as u64 && !files::is_damaged(app, destination, file, bytes).unwrap_or(false)
+    };
+    if is_unchanged && stored.iter().any(|(file, revision)| is_intact(file, revision.bytes)) {
+        return Ok(());
+    }
+
     // A former leader must not replace the list of its successor. A restore also starts a new term.
     check_leader(app, term)?;
-    destination
-        .replace(&files::name(cluster, true), |out| out.write_all(&signed).and_then(|()| check_leader(app, term)))
+    let write =
+        |file: &str| destination.replace(file, |out| out.write_all(&signed).and_then(|()| check_leader(app, term)));
+    let written = write(&name);
+    if written.is_ok() || stored.is_empty() {
+        return written;
+    }
+
+    // The destination may accept each name only once.
+    let last = stored.iter().filter_map(|(file, _)| files::split_numbered(file)).map(|(_, number)| number).max();
+    write(&format!("{stem}.{:010}{}", last.unwrap_or(0).saturating_add(1), files::EXTENSION))
 }
 
 impl Publication {

@@ -86,6 +86,11 @@ impl Manifest {
         self.format.max(self.restore_format.unwrap_or(0))
     }
 
+    /// The start of the signed sum, as in the name of a piece.
+    pub(crate) fn mark(&self) -> u64 {
+        self.signature.get(..16).and_then(|start| u64::from_str_radix(start, 16).ok()).unwrap_or(0)
+    }
+
     /// The digest to sign for that of `SHA256SUMS`. A release that does not know `restore_format` finds the signature
     /// wrong, and so never replaces its data with rows that it cannot read.
     pub(super) fn digest_to_sign(&self, sums: [u8; 32]) -> [u8; 32] {

@@ -45,6 +45,15 @@ pub fn check(source: impl Read) -> Result<Summary, BackupError> {
     read(source, build::FORMAT, |_| Ok(()), |_| Ok(())).map(|(summary, _)| summary)
 }
 
+/// Like [`check`], and also asks `is_valid` about the digest and its signature.
+pub(crate) fn check_signed(
+    source: impl Read,
+    is_valid: impl FnOnce(&[u8; 32], &[u8; 32]) -> io::Result<bool>,
+) -> Result<Summary, BackupError> {
+    let (summary, signed) = read(source, build::FORMAT, |_| Ok::<_, BackupError>(()), |_| Ok(()))?;
+    if is_valid(&signed.digest, &signed.signature)? { Ok(summary) } else { Err(BackupError::Tampered) }
+}
+
 /// Like [`check`], but accepts a newer data format, of which it verifies the checksums and not the rows.
 ///
 /// # Errors

@@ -31,6 +31,12 @@ struct AccessEntry {
     resources: Vec<String>,
 }
 
+#[derive(Deserialize)]
+struct TransitKey {
+    id: Id,
+    latest_version: u32,
+}
+
 /// Describes those that differ between the two states.
 pub(super) fn find(states: &Comparison<'_>) -> Result<Vec<String>, Refusal> {
     let policies = states.changed(Table::Policies, &[], &|_, row, later| {
@@ -38,6 +44,31 @@ pub(super) fn find(states: &Comparison<'_>) -> Result<Vec<String>, Refusal> {
     })?;
     let all = [in_mounts(states)?, policies, in_rules(states)?, in_identities(states)?];
     Ok(all.into_iter().flatten().map(|found| found.name).collect())
+}
+
+/// Describes the versions of transit keys that only the later state has. Unlike other changes, they cannot be repeated.
+pub(super) fn lost_keys(states: &Comparison<'_>) -> Result<Vec<String>, Refusal> {
+    let later_mounts = Comparison { earlier: states.later, later: states.earlier, now: states.now }.mounts()?;
+
+    let mut lost = Vec::new();
+    for mount in later_mounts.iter().filter(|mount| mount.kind == "transit") {
+        for name in folder::tree(mount.id).scan(states.later.keyring, states.later.reader, "keys")? {
+            let path = format!("keys/{name}");
+            let Some(later) = entry(states.later, mount, &path)? else { continue };
+            let later: TransitKey = decode(later.expose())?;
+            let earlier = entry(states.earlier, mount, &path)?.map(|body| decode::<TransitKey>(body.expose()));
+
+            // A key that was deleted and created again shares no version with its predecessor.
+            let kept = earlier.transpose()?.filter(|key| key.id == later.id).map_or(0, |key| key.latest_version);
+            let last = later.latest_version;
+            match last.saturating_sub(kept) {
+                0 => {}
+                1 => lost.push(format!("{}{path}: version {last}", mount.path)),
+                _ => lost.push(format!("{}{path}: versions {} to {last}", mount.path, kept + 1)),
+            }
+        }
+    }
+    Ok(lost)
 }
 
 fn named(name: &str, still_exists: bool) -> Revocation {

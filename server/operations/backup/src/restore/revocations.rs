@@ -231,19 +231,25 @@ fn compare_tenant(
         }
     }
     differences::count(states, tenant.is_none(), &mut report.differences)?;
-    let reverted = reverted::find(states)?;
-    report.reverted_count += reverted.len();
-    match tenant {
-        None => report.reverted.extend(reverted.into_iter().take(REVERTED_NAMED_MAX)),
-        Some(_) if reverted.is_empty() => {}
-        Some(id) => report.reverted.push(format!("{} in the tenant with the id {}", reverted.len(), id.to_uuid())),
-    }
+    report.reverted_count += add_names(&mut report.reverted, tenant, reverted::find(states)?);
+    report.lost_keys_count += add_names(&mut report.lost_keys, tenant, reverted::lost_keys(states)?);
     for mount in states.mounts()? {
         if !states.still_has(&mount)? {
             report.unknown.push(format!("the mount with the accessor {}, which was disabled since", mount.accessor));
         }
     }
     Ok(steps)
+}
+
+/// Adds `found` to `names`, or for another tenant only their number. Returns that number.
+fn add_names(names: &mut Vec<String>, tenant: Option<Id>, found: Vec<String>) -> usize {
+    let count = found.len();
+    match tenant {
+        None => names.extend(found.into_iter().take(REVERTED_NAMED_MAX)),
+        Some(_) if count == 0 => {}
+        Some(id) => names.push(format!("{count} in the tenant with the id {}", id.to_uuid())),
+    }
+    count
 }
 
 fn suspend(draft: &mut Draft<'_>, tenant: &Revocation) -> Result<(), Refusal> {

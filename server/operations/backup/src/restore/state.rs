@@ -137,6 +137,7 @@ pub(super) async fn restore(context: &Context<'_>, target: Target) -> Result<Api
     if !with_paths {
         revocations.report.names.clear();
         revocations.report.reverted.clear();
+        revocations.report.lost_keys.clear();
     }
     if dry_run {
         return Ok(ApiResponse::bare(200, &json!({ "destructions": plan.report, "revocations": revocations.report })));

@@ -12,6 +12,7 @@ use crate::days::{Day, Days};
 use crate::eviction::Lifetimes;
 use crate::history::History;
 use crate::key::SecretKey;
+use crate::ranges::Ranges;
 use crate::read::{Flags, ReadKind};
 use crate::table::{Count, Others, Secret, TABLES, Table, Total, table_of};
 
@@ -36,7 +37,8 @@ pub(super) fn decode(plain: &[u8], since: Timestamp) -> postcard::Result<FileCon
             lock(&lifetimes).note(total.subject.id(), total.last_read);
         }
         let last_read = totals.iter().map(|total| total.last_read).chain(dropped_until).max().unwrap_or_default();
-        let others = dropped_until.map(|last_read| Box::new(Others { last_read, days: Days::default() }));
+        let others = dropped_until
+            .map(|last_read| Box::new(Others { last_read, days: Days::default(), ranges: Ranges::lost(last_read) }));
         let secret =
             Secret { name: None, last_read, counts: totals.into_iter().map(count).collect(), others, dropped_until };
         tables[table_of(key)].add_secret(key, secret, &lifetimes);

@@ -1,3 +1,4 @@
+use keyward_core::audit::origins::OriginFilter;
 use keyward_model::{Id, SeededEntropy};
 
 use super::*;
@@ -5,7 +6,7 @@ use crate::denied::Denied;
 use crate::folder::{self, Folder, HEADER, Mark};
 use crate::index::Index;
 use crate::scan::{NodeDenials, Sum};
-use crate::{Denials, NodeReads, Query, Read, SecretReads, Subject, Subjects, Target};
+use crate::{Callers, Denials, NodeReads, Query, Read, SecretReads, Subject, Subjects, Target};
 
 const EVERYTHING: Query = Query { since: Timestamp(0), within: None, subjects: Subjects::All };
 
@@ -33,6 +34,24 @@ fn a_snapshot_is_encrypted_and_has_all_counts() {
     assert!(load(bytes.clone(), &Keyring::generate(Id([7; 16]), Timestamp(0), &entropy), &next).is_err());
     bytes.pop();
     assert!(load(bytes, &keyring, &next).is_err());
+}
+
+#[test]
+fn a_snapshot_has_the_readers_of_dropped_counts() {
+    let entropy = SeededEntropy::new(1);
+    let keyring = Keyring::generate(Id([7; 16]), Timestamp(0), &entropy);
+    let counter = Counter::default();
+    let web = Subject::named("web");
+    (1..=1000).for_each(|version| counter.count(&Read::sample(1, version, &web, version as usize)));
+
+    let next = Counter::default();
+    load(seal(&counter, Timestamp(20), &keyring, &entropy).unwrap(), &keyring, &next).unwrap();
+
+    let callers =
+        Callers { origins: OriginFilter::default(), names: vec!["web".into()], is_credential: false, is_named: true };
+    let query = Query { subjects: Subjects::Origins(callers), ..EVERYTHING };
+    let rows = NodeReads::merge(&[NodeReads::of(&next, &query).unwrap()], &query).unwrap();
+    assert_eq!((rows[0].readers.len(), rows[0].dropped_until), (1000, None));
 }
 
 #[test]

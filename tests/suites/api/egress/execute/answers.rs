@@ -200,6 +200,13 @@ fn every_provider_gives_values(fixture: &mut Fixture) {
         let answer = fixture.answer("reflect", &json!({ "slots": { "key": { "uri": uri } } }));
         assert_eq!(answer["body"], format!("before {MARKER} after"), "{uri}");
         assert_eq!(fixture.target.last().header("authorization"), Some(&*format!("Bearer {mount}-{VALUE}")));
+
+        // A library sends a path with the local scheme.
+        let path = format!("keyward+kv2://{}", uri.split_once("://").unwrap().1);
+        let resolving = [("Keyward-Resolve-Paths", "true")];
+        let grant = fixture.post("grants", &resolving, &json!({ "uri": path, "action": "use" })).expect(201).json();
+        let slots = json!({ "slots": { "key": { "uri": path } }, "grants": { "key": grant["handle"] } });
+        fixture.post("execute", &resolving, &fixture.call("reflect", &slots)).expect(200);
     }
     let capture = json!({ "slots": { "key": { "uri": "file://file/token" } }, "capture": { "pointer": "/ok", "to": "openbao+kv2://bao/app#new" } });
     let answer = fixture.root.post("execute", &fixture.call("ok", &capture)).expect(200).json();

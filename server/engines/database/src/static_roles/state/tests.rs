@@ -1,11 +1,12 @@
 use keyward_core::rows::{decode, encode};
-use keyward_usage::{Reader, Readers};
+use keyward_usage::holders::Holder;
+use keyward_usage::{Reader, Users};
 use keyward_wire::fields::{Check, Params};
 use keyward_wire::json::{Limits, Object};
 use serde_json::{Value, json};
 
 use super::*;
-use crate::static_roles::passwords::remaining_reader;
+use crate::static_roles::passwords::remaining_user;
 
 fn at(seconds: i64) -> Timestamp {
     Timestamp(0).plus_seconds(seconds)
@@ -130,29 +131,33 @@ fn a_withdrawn_credential_is_unreadable_and_kept_if_clients_may_have_it() {
 }
 
 #[test]
-fn a_reader_holds_the_old_user_until_it_moves_on_or_falls_silent() {
-    let mut role = two_users();
-    set_next(&mut role, 1000);
-    role.promote(at(1000));
-    let old = role.old.unwrap();
+fn a_reader_holds_the_old_user_until_it_moves_on() {
     let read = |subject: &str, version: u64, time| Reader {
         version: version.into(),
         subject: subject.into(),
         reads: 1,
         last_read: at(time),
     };
-    for (readers, lost_until, now, is_held) in [
-        (vec![read("web", 1, 990)], None, 1100, true),
-        (vec![read("web", 1, 990)], None, 1600, false),
-        (vec![read("web", 1, 990), read("web", 2, 1001)], None, 1100, false),
-        (vec![read("web", 1, 1002), read("web", 2, 1001)], None, 1100, true),
-        (vec![read("job", 1, 990), read("web", 2, 1001)], None, 1100, true),
-        (vec![], Some(at(1050)), 1100, true),
-        (vec![], Some(at(1050)), 1600, false),
+    for (all_reads, is_held) in [
+        (vec![read("web", 1, 990)], true),
+        (vec![read("web", 1, 990), read("web", 2, 1001)], false),
+        (vec![read("web", 1, 1002), read("web", 2, 1001)], true),
+        (vec![read("job", 1, 990), read("web", 2, 1001)], true),
     ] {
-        let readers = Readers { readers, lost_until, ..Readers::default() };
-        assert_eq!(remaining_reader(&readers, &old, 2, at(now)).is_some(), is_held, "{readers:?} at {now}");
+        let users = Users { readers: all_reads[..1].to_vec(), all_reads, ..Users::default() };
+        assert_eq!(remaining_user(&users, 2).is_some(), is_held, "{users:?}");
     }
+}
+
+#[test]
+fn a_reported_copy_or_a_gap_holds_the_old_user() {
+    let holder = Holder { version: 1, subject: "web".into(), instances: 1, clients: Vec::new(), last_report: at(0) };
+    let held = Users { holders: vec![holder], ..Users::default() };
+    assert_eq!(remaining_user(&held, 2).unwrap(), "web holds its password");
+
+    let unknown = Users { gaps: vec!["node `b` is sealed".into()], ..Users::default() };
+    assert_eq!(remaining_user(&unknown, 2).unwrap(), "node `b` is sealed");
+    assert_eq!(remaining_user(&Users::default(), 2), None);
 }
 
 #[test]

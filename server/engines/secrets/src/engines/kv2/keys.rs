@@ -21,7 +21,7 @@ pub(super) fn add_details(
     let rotated = &record.keys.rotated;
     let details = SecretStore::read_key_ages(read, number)?.into_iter().map(|key| KeyDetails {
         changed: key.change.latest.rfc3339(),
-        exact: key.change.earliest == key.change.latest,
+        exact: !key.is_hidden && key.change.earliest == key.change.latest,
         empty: key.is_empty,
         rotating: record.rotation.is_some() && (rotated.is_empty() || rotated.contains(&key.name)),
         name: key.name,

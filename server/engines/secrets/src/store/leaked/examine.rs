@@ -1,6 +1,7 @@
 //! Opens the versions of a secret for a comparison, if the caller could read them. No read is counted.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 
 use keyward_api::reports::ExposureStatus;
@@ -9,12 +10,18 @@ use keyward_core::error::Refusal;
 use keyward_core::tables::mounts::Mount;
 use keyward_kv::{SecretRecord, Status, from_stored};
 use keyward_model::{Id, SecretBytes, Timestamp};
+use keyward_state::error::storage;
 use keyward_state::tree::Walk;
 use keyward_usage::SeenKeys;
 
+use super::fingerprints::{can_have_copy, keys};
 use super::{Fingerprints, digests, is_in_use, is_live, may_revive, read};
 use crate::store::compare::only_seen;
+use crate::store::credentials::Classifier;
 use crate::store::{KV2, SecretStore, rows};
+
+/// Digests of parts, by the name of their key.
+type PartsByKey = BTreeMap<String, BTreeSet<u64>>;
 
 /// The stored versions of a secret.
 #[derive(Debug, Default)]
@@ -25,6 +32,8 @@ pub struct Contents {
     pub shows_former: bool,
     /// Whether its attributes forbid every plain read.
     pub is_guarded: bool,
+    /// A digest of its encrypted row, which changes with every write. `None` if versions are hidden from the caller.
+    pub stamp: Option<u64>,
 }
 
 /// One version.
@@ -39,15 +48,49 @@ pub struct Content {
     value: SecretBytes,
 }
 
+impl Contents {
+    /// The versions that have a wanted part, with those of their keys in which it counts as a copy.
+    pub fn find(&self, is_wanted: &dyn Fn(u64) -> bool, classifier: &Classifier) -> Vec<(&Content, PartsByKey)> {
+        // Most values are the same in all versions.
+        let mut by_text = HashMap::<&str, BTreeSet<u64>>::new();
+        let mut found = Vec::new();
+
+        for content in &self.versions {
+            let mut has_part = false;
+            let mut by_key = PartsByKey::new();
+            for (name, value) in keys(content.value.expose()) {
+                let wanted_parts = || digests(value).into_iter().filter(|part| is_wanted(*part)).collect();
+                let parts = by_text.entry(value.text()).or_insert_with(wanted_parts);
+                has_part |= !parts.is_empty();
+                if !parts.is_empty() && can_have_copy(&name, value, classifier) {
+                    by_key.insert(name.into_owned(), parts.clone());
+                }
+            }
+            if has_part {
+                found.push((content, by_key));
+            }
+        }
+        found
+    }
+}
+
 impl Content {
-    /// The parts by which these keys of it are recognised.
-    pub fn fingerprints(&self, seen: &SeenKeys) -> Fingerprints {
-        Fingerprints::of(only_seen(&self.value, seen).as_ref().unwrap_or(&self.value).expose())
+    /// The credentials among these keys of it, and the names of the others.
+    pub fn classify(&self, seen: &SeenKeys, classifier: &Classifier) -> (Fingerprints, Vec<String>) {
+        let part = only_seen(&self.value, seen);
+        let json = part.as_ref().unwrap_or(&self.value).expose();
+        let settings = keys(json).into_iter().filter(|(name, value)| !classifier.is_credential(name, *value));
+        (Fingerprints::of(json, classifier), settings.map(|(name, _)| name.into_owned()).collect())
     }
 
-    /// See [`digests`].
-    pub fn digests(&self) -> HashSet<u64> {
-        digests(self.value.expose())
+    /// Whether it is still the version that was written at this time, or without versions, still has all of `earlier`.
+    pub fn is_same(&self, written: Option<Timestamp>, earlier: &Fingerprints) -> bool {
+        if self.version.is_some() {
+            return self.created == written;
+        }
+        let parts: BTreeSet<u64> =
+            keys(self.value.expose()).into_iter().flat_map(|(_, value)| digests(value)).collect();
+        earlier.all.is_subset(&parts)
     }
 }
 
@@ -59,13 +102,29 @@ impl SecretStore {
     }
 
     /// The contents at a path of such a mount. `None` if the caller may not read a version that is served.
+    /// A secret with one of the `skipped` stamps is not opened.
     ///
     /// # Errors
     /// The node is sealed, or a row cannot be read.
-    pub fn examine(caller: Authorizer<'_>, mount: &Arc<Mount>, path: &str) -> Result<Option<Contents>, Refusal> {
+    pub fn examine(
+        caller: Authorizer<'_>,
+        mount: &Arc<Mount>,
+        path: &str,
+        skipped: &HashSet<u64>,
+    ) -> Result<Option<Contents>, Refusal> {
         let Some(current) = caller.try_authorize(mount, path, read(VersionSelector::Current))? else { return Ok(None) };
-        let mut contents =
-            Contents { shows_former: mount.kind != KV2 || may_revive(&current, 1), ..Contents::default() };
+        let worker = caller.worker();
+        let keys = worker.app.barrier.keyring()?;
+        let tree = rows::tree_of(mount);
+        let row = worker.reader().row(tree.leaves, &tree.key(&keys, path)).map_err(storage)?;
+        let stamp = row.map(|row| BuildHasherDefault::<DefaultHasher>::default().hash_one(row.body));
+
+        let mut contents = Contents { stamp, ..Contents::default() };
+        if stamp.is_some_and(|stamp| skipped.contains(&stamp)) {
+            return Ok(Some(contents));
+        }
+
+        contents.shows_former = mount.kind != KV2 || may_revive(&current, 1);
         if mount.kind != KV2 {
             let status = ExposureStatus::Current;
             match Self::read_entry(&current) {
@@ -75,8 +134,6 @@ impl SecretStore {
             }
             return Ok(Some(contents));
         }
-        let worker = caller.worker();
-        let keys = worker.app.barrier.keyring()?;
         let now = worker.app.barrier.effective_now();
         let Some(found) = rows::find(worker, &keys, mount.id, path, SecretRecord::decode_unattributed)? else {
             return Ok(Some(contents));
@@ -92,7 +149,10 @@ impl SecretStore {
             let number = version.number;
             let status = match is_live(record, number, now) {
                 false if may_revive(&current, number) => ExposureStatus::Deleted,
-                false => continue,
+                false => {
+                    contents.stamp = None;
+                    continue;
+                }
                 true if number == record.current_number() => ExposureStatus::Current,
                 true if !current.may(&read(VersionSelector::Number(number))) => return Ok(None),
                 true if is_in_use(record, number) => ExposureStatus::InUse,

@@ -1,98 +1,89 @@
 //! Recognises a value under another key or inside another text, also after it was destroyed.
 
+use std::borrow::Cow;
 use std::collections::{BTreeSet, HashSet};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD_NO_PAD, URL_SAFE_NO_PAD};
-use keyward_kv::keys::members;
 use keyward_model::Secret;
 use keyward_wire::json::{Kind, Raw};
 use serde::{Deserialize, Serialize};
 
 use crate::store::compare::{DEPTH_MAX, EMBEDDED_BYTES_MIN, SETTINGS_BYTES_MAX, decoded_digest, leading_value};
+use crate::store::credentials::Classifier;
+use crate::store::credentials::rules::is_named_secret;
 
 /// The most digests of each kind for one value. A row of an incident holds those of many versions.
 const DIGESTS_MAX: usize = 128;
 /// A shorter text of only lower-case letters, or without letters, may be equal in unrelated secrets.
 const WORD_BYTES_MAX: usize = 16;
-const SWITCHES: [&str; 7] = ["", "true", "false", "yes", "no", "on", "off"];
-/// The last words of the names of keys.
-const PUBLIC_KEYS: [&str; 7] = ["user", "username", "host", "hostname", "port", "region", "environment"];
-const SECRET_KEYS: [&str; 7] = ["password", "passphrase", "pass", "secret", "token", "key", "pin"];
 
-/// Digests of the parts of a value that may be secret. They allow guesses, so they are only stored in encrypted rows.
+/// Digests of the credentials in a value. They allow guesses, so they are only stored in encrypted rows.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Fingerprints {
-    /// Its strings and numbers. Together they identify the value among the versions of its secret.
+    /// The parts that identify one of them among the versions of its secret.
     pub all: BTreeSet<u64>,
-    /// The parts that identify it anywhere.
+    /// The parts that identify one anywhere.
     pub distinctive: BTreeSet<u64>,
     /// Whether parts were left out at the limit.
     pub is_partial: bool,
 }
 
-/// One digest for each credential of a value, with the name of its key. Stored only where [`Fingerprints`] may be.
-#[derive(Clone, Default, Serialize, Deserialize)]
-pub struct KeyDigests(BTreeSet<u64>);
-
-/// How likely a key is to hold a credential.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Secrecy {
-    /// It is empty or a switch, or is named like a host or a user.
-    Setting,
-    /// Nothing tells.
-    Unknown,
-    /// It is named like a password, or contains a private key or a URL with a password.
-    Credential,
-}
-
-impl Secrecy {
-    pub(in crate::store) fn of(name: &str, value: Raw<'_>) -> Self {
-        let mut highest = Self::Setting;
-        each_text(value, name, DEPTH_MAX, &mut |key, text| {
-            if is_among(text, &SWITCHES) || text == "null" {
-                return;
-            }
-            let key = key.to_ascii_lowercase();
-            let is_named = key.contains("secret") || SECRET_KEYS.iter().any(|word| key.ends_with(word));
-            let has_password = text.split("://").skip(1).any(|url| url_password(url).is_some());
-            if is_named || has_password || private_keys(text).next().is_some() {
-                highest = Self::Credential;
-            } else if !is_among(key.rsplit(['_', '-', '.']).next().unwrap_or_default(), &PUBLIC_KEYS) {
-                highest = highest.max(Self::Unknown);
-            }
-        });
-        highest
-    }
-}
-
 impl Fingerprints {
-    pub(in crate::store) fn of(json: &[u8]) -> Self {
+    pub(in crate::store) fn of(json: &[u8], classifier: &Classifier) -> Self {
         let mut found = Self::default();
-        each_text(parse(json), "", DEPTH_MAX, &mut |key, text| {
-            let noun = key.rsplit(['_', '-', '.']).next().unwrap_or_default();
-            let inner: Vec<_> = settings(text).filter(|value| is_distinctive(value)).map(digest).collect();
-            if is_among(text, &SWITCHES) || (is_among(noun, &PUBLIC_KEYS) && inner.is_empty()) {
-                return;
-            }
-            found.all.insert(digest(text.as_bytes()));
-            found.distinctive.extend(inner);
-            found.distinctive.extend(private_keys(text));
-            let noun = noun.to_ascii_lowercase();
-            if SECRET_KEYS.iter().any(|word| noun.ends_with(word)) || is_distinctive(text.as_bytes()) {
-                found.distinctive.insert(digest(text.as_bytes()));
-            }
-        });
+        for (name, value) in keys(json) {
+            each_text(value, &name, DEPTH_MAX, &mut |key, text| {
+                if classifier.is_secret_text(&name, key, text) {
+                    found.add(key, text, classifier);
+                }
+            });
+        }
+        found
+    }
+
+    /// As many of them as a row has room for.
+    #[must_use]
+    pub fn for_storage(&self) -> Self {
         Self {
-            is_partial: found.distinctive.len() > DIGESTS_MAX,
-            all: found.all.into_iter().take(DIGESTS_MAX).collect(),
-            distinctive: found.distinctive.into_iter().take(DIGESTS_MAX).collect(),
+            is_partial: self.all.len() > DIGESTS_MAX,
+            all: self.all.iter().copied().take(DIGESTS_MAX).collect(),
+            distinctive: self.distinctive.iter().copied().take(DIGESTS_MAX).collect(),
         }
     }
 
-    /// Whether a value with these [`digests`] contains all of it.
-    pub fn is_within(&self, digests: &HashSet<u64>) -> bool {
-        !self.all.is_empty() && self.all.iter().all(|digest| digests.contains(digest))
+    /// Adds a credential, and those inside it if it is a URL, a connection string or a file.
+    fn add(&mut self, key: &str, text: &str, classifier: &Classifier) {
+        let mut inner: Vec<_> = url_passwords(text).map(digest).chain(private_keys(text)).collect();
+        let secrets = assignments(text).filter(|(name, value)| {
+            std::str::from_utf8(value).is_ok_and(|it| classifier.is_secret_text(name, name, it))
+        });
+        let (named, doubtful): (Vec<_>, Vec<_>) = secrets.partition(|(name, _)| is_named_secret(name));
+        inner.extend(named.iter().map(|(_, value)| digest(value)));
+
+        // Beside a password, a short value is an option, which stays when the password is replaced.
+        let bytes_min = if inner.is_empty() { 0 } else { WORD_BYTES_MAX };
+        for (_, value) in doubtful {
+            let is_one_value = !value.iter().any(|byte| b"@;&?,\" ".contains(byte));
+            if is_one_value && value.len() >= bytes_min && is_distinctive(value) {
+                inner.push(digest(value));
+            }
+        }
+
+        let whole = digest(text.as_bytes());
+        if is_named_secret(key) || classifier.correction(key) == Some(true) || is_distinctive(text.as_bytes()) {
+            self.distinctive.insert(whole);
+        }
+        self.all.insert(whole);
+        self.all.extend(&inner);
+        self.distinctive.extend(inner);
+    }
+}
+
+impl FromIterator<u64> for Fingerprints {
+    fn from_iter<T: IntoIterator<Item = u64>>(parts: T) -> Self {
+        let all: BTreeSet<u64> = parts.into_iter().collect();
+        Self { distinctive: all.clone(), all, is_partial: false }
     }
 }
 
@@ -102,64 +93,22 @@ impl std::fmt::Debug for Fingerprints {
     }
 }
 
-impl KeyDigests {
-    /// `json` is a whole value, or that of the key `only`.
-    pub(in crate::store) fn of(json: &[u8], only: Option<&str>) -> Self {
-        if let Some(name) = only {
-            return Self(key_digest(name, parse(json)).into_iter().collect());
-        }
-        let mut keys = members(json);
-        let highest = keys.iter().map(|(name, value)| Secrecy::of(name, *value)).max();
-        keys.retain(|name, value| Some(Secrecy::of(name, *value)) == highest);
-        Self(keys.iter().filter_map(|(name, value)| key_digest(name, *value)).take(DIGESTS_MAX).collect())
-    }
-
-    /// Adds the digests of `other`, up to the limit.
-    pub fn add(&mut self, other: &Self) {
-        for digest in &other.0 {
-            if self.0.len() < DIGESTS_MAX {
-                self.0.insert(*digest);
-            }
-        }
-    }
-
-    pub(in crate::store) fn contains(&self, name: &str, value: Raw<'_>) -> bool {
-        key_digest(name, value).is_some_and(|digest| self.0.contains(&digest))
-    }
-
-    pub(crate) fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-}
-
-impl std::fmt::Debug for KeyDigests {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("KeyDigests").finish_non_exhaustive()
-    }
-}
-
-/// A sum, so that the order of nested keys does not matter. `None` for a value without a text or a number.
-fn key_digest(name: &str, value: Raw<'_>) -> Option<u64> {
-    let mut parts = Vec::new();
-    each_text(value, name, DEPTH_MAX, &mut |_, text| parts.push(digest(text.as_bytes())));
-    Some(parts.into_iter().reduce(u64::wrapping_add)?.wrapping_add(digest(name.as_bytes())))
-}
-
-/// Digests of every part of valid JSON that may be a copy: its texts, and the settings and words in them, also decoded.
-pub fn digests(json: &[u8]) -> HashSet<u64> {
+/// Digests of every part of a value that may be a copy: its texts, and the assignments and words in them, also decoded.
+pub fn digests(value: Raw<'_>) -> HashSet<u64> {
     let mut found = HashSet::new();
     let mut add = |text: &str| {
         let words = text.as_bytes().split(|byte| b":@/=;&?,\"' \t\r\n".contains(byte));
-        let parts = words.chain(text.split_whitespace().map(str::as_bytes)).chain(settings(text));
+        let parts = words.chain(text.split_whitespace().map(str::as_bytes));
         // A value may itself contain the separators of words.
         let enclosed = text.split(['"', '\'', '<', '>', '{', '}', '[', ']', '(', ')']);
         let rests = text.lines().filter_map(|line| Some(line.split_once(['=', ':'])?.1.trim()));
         let parts = parts.chain(enclosed.chain(rests).map(str::as_bytes));
         found.extend(private_keys(text));
-        found.extend(parts.filter(|part| (EMBEDDED_BYTES_MIN..text.len()).contains(&part.len())).map(digest));
+        found.extend(parts.filter(|part| part.len() < text.len() && is_distinctive(part)).map(digest));
+        found.extend(url_passwords(text).chain(assignments(text).map(|(_, value)| value)).map(digest));
         found.insert(digest(text.as_bytes()));
     };
-    each_text(parse(json), "", DEPTH_MAX, &mut |_, text| {
+    each_text(value, "", DEPTH_MAX, &mut |_, text| {
         add(text);
         let words = text.split(|it: char| !it.is_ascii_alphanumeric() && !"+/-_".contains(it));
         for word in words.filter(|word| word.len() > EMBEDDED_BYTES_MIN) {
@@ -174,11 +123,19 @@ pub fn digests(json: &[u8]) -> HashSet<u64> {
     found
 }
 
-fn parse(json: &[u8]) -> Raw<'_> {
-    Raw::trusted(std::str::from_utf8(json).unwrap_or("null"))
+/// The keys of valid JSON. A value that is no object has one, without a name.
+pub(in crate::store) fn keys(json: &[u8]) -> Vec<(Cow<'_, str>, Raw<'_>)> {
+    let value = Raw::trusted(std::str::from_utf8(json).unwrap_or("null"));
+    if value.kind() == Kind::Object { value.members().collect() } else { vec![(Cow::Borrowed(""), value)] }
 }
 
-fn each_text(value: Raw<'_>, key: &str, depth: usize, visit: &mut dyn FnMut(&str, &str)) {
+/// A short setting may equal a weak password by chance. A long one, such as a user name, may be a credential after all.
+pub(in crate::store) fn can_have_copy(name: &str, value: Raw<'_>, classifier: &Classifier) -> bool {
+    classifier.is_credential(name, value)
+        || (value.text().len() > WORD_BYTES_MAX && classifier.correction(name).is_none())
+}
+
+pub(in crate::store) fn each_text(value: Raw<'_>, key: &str, depth: usize, visit: &mut dyn FnMut(&str, &str)) {
     match value.kind() {
         Kind::Null | Kind::Bool => {}
         Kind::String => visit(key, value.string().unwrap_or_default().trim()),
@@ -188,18 +145,26 @@ fn each_text(value: Raw<'_>, key: &str, depth: usize, visit: &mut dyn FnMut(&str
     }
 }
 
-/// The passwords of URLs, and the values after `=` or `:`. They can overlap, so their total size is limited.
-fn settings(text: &str) -> impl Iterator<Item = &[u8]> {
-    let rests = text.lines().flat_map(|line| line.match_indices(['=', ':']).filter_map(|(at, _)| line.get(at + 1..)));
-    let values = rests.filter_map(leading_value).filter(|value| !value.starts_with(b"-----BEGIN"));
-    text.split("://").skip(1).filter_map(url_password).chain(values).scan(SETTINGS_BYTES_MAX, |budget, value| {
+/// The names and values around `=` or `:`. The values can overlap, so their total size is limited.
+fn assignments(text: &str) -> impl Iterator<Item = (&str, &[u8])> {
+    let halves = text.lines().flat_map(|line| line.match_indices(['=', ':']).map(move |(at, _)| line.split_at(at)));
+    let pairs = halves.filter_map(|(before, rest)| {
+        let value = leading_value(rest.get(1..)?).filter(|value| !value.starts_with(b"-----BEGIN"))?;
+        let mut words = before.trim_end_matches([' ', '"', '\'']).rsplit(|it: char| !it.is_alphanumeric() && it != '_');
+        Some((words.next()?, value))
+    });
+    pairs.scan(SETTINGS_BYTES_MAX, |budget, (name, value)| {
         *budget = budget.checked_sub(value.len())?;
-        Some(value)
+        Some((name, value))
     })
 }
 
+fn url_passwords(text: &str) -> impl Iterator<Item = &[u8]> {
+    text.split("://").skip(1).filter_map(url_password).filter(|password| !password.is_empty())
+}
+
 /// The password in a URL without its scheme. It may contain an `@`.
-fn url_password(url: &str) -> Option<&[u8]> {
+pub(in crate::store) fn url_password(url: &str) -> Option<&[u8]> {
     let authority = url.split(['/', '"', '\'', ' ', '\t', '\n']).next()?;
     let (account, _) = authority.rsplit_once('@')?;
     Some(account.split_once(':')?.1.as_bytes())
@@ -222,11 +187,7 @@ fn is_distinctive(text: &[u8]) -> bool {
     text.len() >= if is_word { WORD_BYTES_MAX } else { EMBEDDED_BYTES_MIN }
 }
 
-fn is_among(text: &str, words: &[&str]) -> bool {
-    words.iter().any(|word| word.eq_ignore_ascii_case(text))
-}
-
-fn digest(text: &[u8]) -> u64 {
+pub(in crate::store) fn digest(text: &[u8]) -> u64 {
     u64::from_be_bytes(decoded_digest(text).first_chunk().copied().unwrap_or_default())
 }
 
@@ -235,8 +196,11 @@ mod tests {
     use super::*;
 
     fn is_copy(leaked: &str, other: &str) -> bool {
-        let digests = digests(other.as_bytes());
-        Fingerprints::of(leaked.as_bytes()).distinctive.iter().any(|digest| digests.contains(digest))
+        let digests = digests(Raw::trusted(other));
+        Fingerprints::of(leaked.as_bytes(), &Classifier::default())
+            .distinctive
+            .iter()
+            .any(|digest| digests.contains(digest))
     }
 
     #[test]

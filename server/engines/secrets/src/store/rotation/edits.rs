@@ -9,8 +9,8 @@ use keyward_model::SecretBytes;
 use keyward_state::Draft;
 
 use super::{NOT_LIVE, lock};
+use crate::store::rows;
 use crate::store::write::{append_version, current_cas, live};
-use crate::store::{pins, rows};
 
 /// Fails if a rotation holds the secret, unless `value` becomes the current version and keeps the rotated keys.
 pub(in crate::store) fn check(
@@ -75,7 +75,6 @@ pub(super) fn merge(
     let author = record.version(source).and_then(|version| version.created_by.clone());
     let expires = record.version(source).and_then(|version| version.expires);
     let value = from_members(&merged);
-    pins::before_merge(draft, record, source, value.expose());
     let cas = current_cas(record);
     let number = append_version(draft, formats::VARIABLES, record, config, cas, (status, author), value.expose())?;
     if let Some(at) = expires {

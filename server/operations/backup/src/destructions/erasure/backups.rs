@@ -12,6 +12,7 @@ use keyward_secrets::store::destroyed::VersionId;
 
 use super::Subject;
 use crate::changes::files::{self, FOLDER, PieceName};
+use crate::destination::name::origin;
 use crate::destination::{Destination, Name};
 use crate::destructions::ask_destination;
 use crate::status::{BackupStatus, period_end};
@@ -69,7 +70,12 @@ impl Stored {
         };
         // A schedule that does not run removes nothing.
         if !is_paused && status.failing(app).is_none() {
-            predict(&mut backups, status.cluster, settings, next);
+            predict(
+                &mut backups,
+                Name { history: status.history(), ..Name::new(next, status.cluster, true) },
+                settings,
+                next,
+            );
         }
         let spared = status.spared_backup(worker.reader()).map(|backup| backup.time);
         for backup in backups.iter_mut().filter(|backup| Some(backup.name.time) == spared) {
@@ -97,20 +103,21 @@ impl Stored {
         backups.chain(self.changes_holding(version, last_held)).collect()
     }
 
-    /// One entry for each cluster with changes from the version's life. They hold it even if no backup ever did.
+    /// One entry for each history with changes from the version's life. They hold it even if no backup ever did.
     fn changes_holding(&self, version: VersionId, last_held: Timestamp) -> Vec<(String, Option<Timestamp>)> {
-        let mut newest = BTreeMap::<[u8; 16], i64>::new();
+        let mut newest = BTreeMap::<(Id, u32), i64>::new();
         for (piece, _) in &self.pieces {
             if piece.begins_s <= last_held.seconds() && piece.stored_s >= version.created.seconds() - NAMED_AHEAD_S {
-                let stored_s = newest.entry(piece.cluster.0).or_default();
+                let stored_s = newest.entry((piece.cluster, piece.history)).or_default();
                 *stored_s = piece.stored_s.max(*stored_s);
             }
         }
-        let describe = |(cluster, stored_s): ([u8; 16], i64)| {
+        let describe = |((cluster, history), stored_s): ((Id, u32), i64)| {
             // A piece goes at the latest with the backup that it follows.
-            let mut own = self.backups.iter().filter(|backup| backup.name.is_scheduled_by(Id(cluster)));
+            let mut own =
+                self.backups.iter().filter(|it| it.name.is_scheduled_by(cluster) && it.name.history == history);
             let expires = own.find(|backup| backup.name.time.seconds() <= stored_s).and_then(|backup| backup.expires);
-            (format!("{FOLDER}/keyward-{}-*", Id(cluster).to_uuid()), expires)
+            (format!("{FOLDER}/keyward-{}-*", origin(cluster, history)), expires)
         };
         newest.into_iter().map(describe).collect()
     }
@@ -131,7 +138,7 @@ fn list(destination: &Destination, writes: &[Timestamp]) -> io::Result<Vec<Store
 }
 
 /// Sets the time at which [`Name::supersedes`] returns each backup, if one is made at `next` and in each later period.
-fn predict(backups: &mut [StoredBackup], cluster: Id, settings: &Backup, next: Timestamp) {
+fn predict(backups: &mut [StoredBackup], new: Name, settings: &Backup, next: Timestamp) {
     if settings.keep == 0 {
         return;
     }
@@ -146,7 +153,8 @@ fn predict(backups: &mut [StoredBackup], cluster: Id, settings: &Backup, next: T
         std::iter::successors(Some(next), first_of_next_day).take(settings.keep_daily + 1).collect();
     // The number of days that have a later backup, including the day of `next`, and the earliest of them.
     let (mut later_days, mut later_day) = (1, day(next));
-    for (newer, backup) in backups.iter_mut().filter(|backup| backup.name.is_scheduled_by(cluster)).enumerate() {
+    for (newer, backup) in backups.iter_mut().filter(|it| it.name.scheduled && it.name.shares_history(new)).enumerate()
+    {
         let mut expires = nth_backup((settings.keep - 1).saturating_sub(newer));
         if day(backup.name.time) < later_day {
             expires = expires.max(first_of_days[(settings.keep_daily + 1).saturating_sub(later_days)]);
@@ -169,7 +177,7 @@ mod tests {
             for new in (0..400).map(name) {
                 let stored = kept.iter().rev().map(|name| StoredBackup { name: *name, expires: None, last_blob: None });
                 let mut stored: Vec<_> = stored.collect();
-                predict(&mut stored, Id::ZERO, &settings, new.time);
+                predict(&mut stored, new, &settings, new.time);
                 predicted.extend(stored);
                 for old in new.supersedes(kept.iter().copied(), &settings) {
                     for backup in predicted.extract_if(.., |backup| backup.name == old) {

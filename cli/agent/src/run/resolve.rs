@@ -1,0 +1,60 @@
+//! Reads a project's variables once, for a program that somebody else starts.
+
+use std::collections::BTreeSet;
+
+use keyward_sdk::{Client, Error};
+use zeroize::Zeroizing;
+
+use super::Reporter;
+use super::composition::is_client_setting;
+use super::project::Project;
+use super::source::Source;
+
+/// A variable with its final value.
+pub struct Variable {
+    /// Letters, digits, `_`, `.` and `-`.
+    pub name: String,
+    /// It has no zero byte.
+    pub value: Zeroizing<String>,
+    /// False for `NAME:=value`, which is secret only in the parts that it takes from other variables.
+    pub is_secret: bool,
+}
+
+/// Returns the variables that `run` would set.
+///
+/// # Errors
+/// A secret cannot be read, or a mapping works only with `run`.
+pub fn resolve(
+    client: Client,
+    project: Project,
+    purpose: Option<String>,
+    reporter: &mut dyn Reporter,
+) -> Result<Vec<Variable>, Error> {
+    let Project { mappings, composition, .. } = project;
+    if let Some(file) = mappings.iter().find(|mapping| mapping.is_file()) {
+        return Err(Error::Invalid(format!(
+            "the `file:` mapping of `{}` works only with `keyward run`: replace it with -override",
+            file.secret
+        )));
+    }
+    let named: BTreeSet<_> = mappings.iter().filter(|it| it.key.is_some()).map(|it| it.name.clone()).collect();
+
+    let mut source = Source::new(client, mappings, composition.clone());
+    source.purpose = purpose;
+    let values = source.read().inspect_err(|_| drop(source.revoke()))?;
+
+    // The variables stay in the user's shell, where the author of a secret could redirect the user's token with them.
+    if let Some(name) = values.variables.keys().find(|name| is_client_setting(name) && !named.contains(*name)) {
+        source.revoke();
+        return Err(Error::Invalid(format!("`*` would set {name}, which later commands obey: map this key by name")));
+    }
+
+    values.warnings.iter().for_each(|warning| reporter.report(warning));
+    if source.has_leases() {
+        reporter.report("warning: these credentials end with their lease, which only `keyward run` renews");
+    }
+    let variables = values.variables.into_iter();
+    Ok(variables
+        .map(|(name, value)| Variable { is_secret: !composition.values.contains_key(&name), name, value })
+        .collect())
+}

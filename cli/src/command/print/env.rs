@@ -1,0 +1,167 @@
+//! `print env`: a project's variables, in the syntax of the program that reads them.
+
+use std::fs::File;
+use std::io::Write as _;
+use std::os::unix::fs::FileTypeExt as _;
+use std::path::{Path, PathBuf};
+
+use clap::{Args, ValueEnum};
+use keyward_agent::run::{Variable, resolve};
+use serde_json::Value;
+use sha2::{Digest as _, Sha256};
+use zeroize::Zeroizing;
+
+use crate::command::Session;
+use crate::command::run::VariableArguments;
+use crate::error::CliError;
+use crate::file;
+use crate::output::{FormatName, Sink};
+use crate::project::ENVIRONMENT_VARIABLE;
+
+/// Arguments of `print env`.
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:\n  eval \"$(keyward print env)\"\n  keyward print env -for=compose > .env\n  \
+                        keyward print env -for=github -environment=prod")]
+pub(crate) struct Arguments {
+    /// The program that reads the variables
+    #[arg(long = "for", value_enum, default_value = "shell")]
+    reader: Reader,
+    #[command(flatten)]
+    variables: VariableArguments,
+    /// Why the secrets are read; rules may require it, and the audit log records it
+    #[arg(long, value_name = "WORD")]
+    purpose: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Reader {
+    /// `eval` in a POSIX shell, or in direnv's .envrc
+    #[value(alias = "direnv")]
+    Shell,
+    /// Docker Compose, as .env or env_file
+    Compose,
+    /// The later steps of a job on GitHub, with the values masked in its log
+    Github,
+}
+
+/// Prints nothing unless all secrets can be read.
+pub(super) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), CliError> {
+    // KEYWARD_FORMAT does not count, because a shell that evaluates JSON would run the commands in its values.
+    let is_document =
+        matches!(session.global.format, Some(FormatName::Json | FormatName::Yaml)) || session.output.field().is_some();
+    if is_document && arguments.reader != Reader::Shell {
+        return Err(CliError::Usage("-for chooses the format: leave out -format and -field".into()));
+    }
+    let github_file = github_file(session, arguments.reader)?;
+
+    let project = arguments.variables.load(session, &mut [])?;
+    let client = session.client()?.plain();
+    let mut variables = resolve(client, project, arguments.purpose.clone(), session)?;
+    if let Some(path) = github_file {
+        // A `run` in a later step would otherwise replace the values with those of the default environment.
+        if let Some(name) = arguments.variables.environment.clone() {
+            variables.push(Variable { name: ENVIRONMENT_VARIABLE.into(), value: name.into(), is_secret: false });
+        }
+        return for_github(session, &variables, &path);
+    }
+
+    if let Some(stream) = file::own_output(Path::new("-"))?
+        && let Err(error) = file::make_private(&stream)
+    {
+        session.output.hint(&format!("warning: cannot give the output the mode 0600: {error}"));
+    }
+    if is_document {
+        let members = variables.iter().map(|it| (it.name.clone(), Value::from(it.value.as_str())));
+        session.output.document(&Value::Object(members.collect()))
+    } else if arguments.reader == Reader::Compose {
+        variables.iter().try_for_each(|variable| session.output.text(&compose_line(variable)))
+    } else {
+        for_shell(session, &variables)
+    }
+}
+
+fn for_shell(session: &mut Session, variables: &[Variable]) -> Result<(), CliError> {
+    let prefix = if session.global.format == Some(FormatName::Env) { "" } else { "export " };
+    let mut outcome = Ok(());
+    for Variable { name, value, .. } in variables {
+        match keyward_dotenv::assignment(name, value) {
+            Ok(line) => session.output.text(&Zeroizing::new([prefix, line.as_str()].concat()))?,
+            Err(error) => {
+                session.output.hint(&format!("error: skipped `{name}`: {error}"));
+                outcome = Err(CliError::Quiet(2));
+            }
+        }
+    }
+    outcome
+}
+
+/// Compose's single quotes cannot hold every value, and its double quotes have other escapes than a shell's.
+fn compose_line(variable: &Variable) -> Zeroizing<String> {
+    if !variable.value.contains(['\'', '\\', '\r', '\n']) {
+        return Zeroizing::new(format!("{}='{}'\n", variable.name, variable.value.as_str()));
+    }
+
+    let mut line = Zeroizing::new(format!("{}=\"", variable.name));
+    line.reserve(2 * variable.value.len() + 2);
+    for character in variable.value.chars() {
+        match character {
+            '\n' => line.push_str("\\n"),
+            '\r' => line.push_str("\\r"),
+            '"' | '\\' | '$' => line.extend(['\\', character]),
+            // Compose has no other escape for it, and a shell that reads the file by mistake would run a command.
+            '`' => line.push_str("\\0140"),
+            _ => line.push(character),
+        }
+    }
+    line.push_str("\"\n");
+    line
+}
+
+/// The file from which GitHub's runner takes variables, if it is the reader.
+fn github_file(session: &mut Session, reader: Reader) -> Result<Option<PathBuf>, CliError> {
+    let path = std::env::var_os("GITHUB_ENV").filter(|path| !path.is_empty()).map(PathBuf::from);
+    match (path, reader) {
+        // Nothing would be masked, and the second line of a value could set any variable.
+        (Some(path), _) if file::own_output(&path)?.is_some() => Err(CliError::Usage(
+            "leave out `>> $GITHUB_ENV`: -for=github writes that file, and masks the values".into(),
+        )),
+        (Some(_), Reader::Github) if is_redirected(session)? => Err(CliError::Usage(
+            "do not redirect the output of -for=github: it tells GitHub what to mask, and is not logged".into(),
+        )),
+        (Some(path), Reader::Github) => Ok(Some(path)),
+        (None, Reader::Github) => {
+            Err(CliError::Usage("-for=github works only in a job, where GITHUB_ENV is set".into()))
+        }
+        (Some(_), _) => {
+            session.output.hint("note: GitHub masks these values only after `keyward print env -for=github`");
+            Ok(None)
+        }
+        (None, _) => Ok(None),
+    }
+}
+
+/// Whether the output goes to a file or to `/dev/null`, where no runner reads it.
+fn is_redirected(session: &Session) -> Result<bool, CliError> {
+    let metadata = file::own_output(Path::new("-"))?.and_then(|stream| stream.metadata().ok());
+    let is_file = metadata.is_some_and(|found| found.is_file() || found.file_type().is_char_device());
+    Ok(is_file && session.output.out_sink() != Sink::Terminal)
+}
+
+fn for_github(session: &mut Session, variables: &[Variable], path: &Path) -> Result<(), CliError> {
+    let unwritable = |error: std::io::Error| CliError::file(path, "cannot write", &error);
+    let mut file = File::options().append(true).open(path).map_err(unwritable)?;
+
+    // The runner logs a command that follows an unfinished line, and compares each line of its log by itself.
+    session.output.text("\n")?;
+    let lines = variables.iter().filter(|it| it.is_secret).flat_map(|it| it.value.split(['\r', '\n']));
+    for line in lines.map(str::trim).filter(|line| !line.is_empty()) {
+        session.output.text(&Zeroizing::new(format!("::add-mask::{}\n", line.replace('%', "%25"))))?;
+    }
+
+    for Variable { name, value, .. } in variables {
+        // No value can contain its own digest.
+        let end = hex::encode(Sha256::digest(value.as_bytes()));
+        writeln!(file, "{name}<<{end}\n{}\n{end}", value.as_str()).map_err(unwritable)?;
+    }
+    Ok(())
+}

@@ -1,0 +1,131 @@
+//! The flags that choose the variables of `run` and `print env`.
+
+use clap::Args;
+use keyward_agent::run::{Composition, OVERRIDES_VARIABLE, Project, Use, without_overridden};
+
+use crate::command::{Purpose, Session};
+use crate::error::CliError;
+use crate::output::Sink;
+use crate::project::{self, ENVIRONMENT_VARIABLE, Files, LOCAL_FILE, PROJECT_FILE};
+
+/// The variables, if they are not just the project's.
+#[derive(Args, Debug)]
+pub(crate) struct VariableArguments {
+    /// A value or mapping on top of the project's, as in keyward.env; may be repeated
+    #[arg(long = "override", value_name = "NAME:=VALUE")]
+    overrides: Vec<String>,
+    /// One mapping, in place of the project's; may be repeated, and overrides files
+    #[arg(long, value_name = "NAME=SECRET#KEY")]
+    env: Vec<String>,
+    /// A file with one mapping per line; may be repeated [default: the nearest keyward.env, without -env and -use]
+    #[arg(long, value_name = "FILE")]
+    env_file: Vec<String>,
+    /// The environment that `{env}` stands for [env: KEYWARD_ENVIRONMENT] [default: the project's]
+    #[arg(long, value_name = "NAME")]
+    pub(crate) environment: Option<String>,
+    /// Keep the case of keys in the names of a `*` mapping: TF_VAR_db_password
+    #[arg(long)]
+    keep_case: bool,
+}
+
+impl VariableArguments {
+    /// Reads the files and the flags, puts the environment into `uses`, and chooses the server.
+    ///
+    /// # Errors
+    /// A line is malformed, the environment is unknown, or no variable is named.
+    pub(crate) fn load(&self, session: &mut Session, uses: &mut [Use]) -> Result<Project, CliError> {
+        let mut project = self.read(session, uses)?;
+        project.mappings = without_overridden(project.mappings);
+        for used in uses.iter_mut() {
+            used.uri = project.in_environment(&used.uri);
+            used.name = project.in_environment(&used.name);
+            project.remove(&used.variable);
+            session.global.names.add_secret(&used.name);
+        }
+        for mapping in &mut project.mappings {
+            mapping.keeps_case = self.keep_case;
+            session.global.names.add_secret(mapping.secret());
+        }
+
+        if project.is_empty() && uses.is_empty() {
+            return Err(CliError::Usage(format!(
+                "no secret is named: give -env 'NAME=mount/path#key', or write `{PROJECT_FILE}` with `keyward setup SECRET`"
+            )));
+        }
+        if let Some(name) = &self.environment
+            && !project.uses_environment
+        {
+            return Err(CliError::Usage(format!("the environment `{name}` is unknown: no mapping has `{{env}}`")));
+        }
+
+        // -env and -use replace the project's mappings, but only another file replaces its server.
+        let server = match project.server() {
+            None if self.env_file.is_empty() => project::server(session, self.environment.as_deref()),
+            server => Ok(server.map(str::to_owned)),
+        };
+        let purpose = if project.server().is_some() { Purpose::Project } else { Purpose::Cluster };
+        session.choose_server(server, purpose);
+        Ok(project)
+    }
+
+    /// Makes a `run` in the program, such as one in `package.json`, keep the environment and the overrides.
+    pub(super) fn pass_on(&self, session: &Session, composition: &mut Composition) {
+        if let Some(name) = &self.environment {
+            composition.pass_on(ENVIRONMENT_VARIABLE, name);
+        }
+        if !self.overrides.is_empty() {
+            let all = [inherited_overrides(session), self.overrides.clone()].concat();
+            composition.pass_on(OVERRIDES_VARIABLE, &serde_json::Value::from(all).to_string());
+        }
+    }
+
+    fn read(&self, session: &mut Session, uses: &[Use]) -> Result<Project, CliError> {
+        // With -use, too: the program could write the file, and get values in its next run.
+        let has_flags = !(self.env.is_empty() && self.env_file.is_empty() && uses.is_empty());
+        let names = if has_flags { self.env_file.clone() } else { project::find()? };
+        for name in names.iter().filter(|name| name.ends_with(LOCAL_FILE) && project::is_visible_to_git(name)) {
+            session.output.hint(&format!("warning: Git does not ignore `{name}`; add it to .gitignore"));
+        }
+
+        let files = Files::read(&names)?;
+        let mut project = files.settings(session, self.environment.as_deref())?;
+        if names.is_empty() {
+            self.follow_environment(session, uses, &mut project)?;
+        }
+        files.each(|text| project.read_variables(text))?;
+
+        let inherited = if names.is_empty() { Vec::new() } else { inherited_overrides(session) };
+        for (origin, lines) in [(OVERRIDES_VARIABLE, &inherited), ("-env", &self.env), ("-override", &self.overrides)] {
+            for line in lines {
+                project.add(line).map_err(|why| CliError::Usage(format!("{origin}: {why}")))?;
+            }
+        }
+        Ok(project)
+    }
+
+    /// Gives flags that replace the project's variables its environment, and says that they leave the rest out.
+    fn follow_environment(&self, session: &mut Session, uses: &[Use], flags: &mut Project) -> Result<(), CliError> {
+        let Some(files) = project::nearest() else { return Ok(()) };
+        if uses.is_empty() {
+            session
+                .output
+                .hint(&format!("note: -env leaves out the variables of {PROJECT_FILE}; -override adds to them"));
+        } else if session.output.err_sink() == Sink::Terminal {
+            session.output.hint(&format!("note: -use leaves out the variables of {PROJECT_FILE}; -env-file adds them"));
+        }
+
+        let settings = files.settings(session, self.environment.as_deref());
+        let mut lines = self.env.iter().chain(&self.overrides).chain(uses.iter().map(|used| &used.uri));
+        if self.environment.is_some() {
+            flags.uses_environment |= settings.is_ok_and(|project| project.uses_environment);
+        } else if lines.any(|line| Project::needs_environment(line)) {
+            flags.environment = settings?.environment;
+        }
+        Ok(())
+    }
+}
+
+fn inherited_overrides(session: &Session) -> Vec<String> {
+    let Some(found) = session.env.exactly(OVERRIDES_VARIABLE) else { return Vec::new() };
+    serde_json::from_str(&found.value).unwrap_or_else(|_| vec![found.value.clone()])
+}

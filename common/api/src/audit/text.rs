@@ -1,0 +1,144 @@
+//! An audit record in words, for the console and `audit search`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use keyward_model::secret_uri::unescape;
+use serde_json::Value;
+
+use super::{ResolveRequest, Resolved, ResolvedToken};
+use crate::directory::short_name;
+
+/// The scheme of a policy's URI.
+pub const POLICIES: &str = "keyward+policy://";
+
+/// The names behind the references in records. `None` marks a reference that has no name.
+#[derive(Debug, Default)]
+pub struct Names {
+    /// Those of secrets, objects and tokens.
+    pub resolved: Resolved,
+    /// Those of entities, by id.
+    pub entities: BTreeMap<String, Option<String>>,
+}
+
+/// The caller or the target of a record.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Label {
+    /// Its name.
+    Name(String),
+    /// Its reference, hash or id, since the name is not known.
+    Id(String),
+}
+
+impl Names {
+    /// The request for the references and tokens of these records that were not asked for yet, if there are any.
+    pub fn next_request(&mut self, records: &[&Value]) -> Option<ResolveRequest> {
+        let refs = records.iter().flat_map(|record| [&record["resource_ref"], &record["change"]["ref"]]);
+        let refs = mark_new(&mut self.resolved.uris, refs.filter_map(Value::as_str).collect());
+        let tokens = mark_new(&mut self.resolved.tokens, records.iter().copied().filter_map(token_hash).collect());
+        (!refs.is_empty() || !tokens.is_empty()).then(|| ResolveRequest::of_names(refs, tokens))
+    }
+
+    /// The ids of the callers' entities that were not asked for yet.
+    pub fn next_entities(&mut self, records: &[&Value]) -> Vec<String> {
+        mark_new(&mut self.entities, records.iter().copied().filter_map(entity_id).collect())
+    }
+
+    /// Adds the response to [`Names::next_request`].
+    pub fn add(&mut self, found: Resolved) {
+        self.resolved.uris.extend(found.uris);
+        self.resolved.tokens.extend(found.tokens);
+    }
+
+    /// The URI of the record's secret, or its path with the mount.
+    pub fn resource(&self, record: &Value) -> Option<&str> {
+        self.resolved.uris.get(record["resource_ref"].as_str()?)?.as_deref()
+    }
+
+    /// The path of the administered object, and its name if the path has only an id.
+    pub fn object(&self, record: &Value) -> Option<&str> {
+        Some(self.resolved.uris.get(record["change"]["ref"].as_str()?)?.as_deref()?.split_once("://")?.1)
+    }
+
+    /// The caller's token, if it still exists.
+    pub fn token(&self, record: &Value) -> Option<&ResolvedToken> {
+        self.resolved.tokens.get(token_hash(record)?)?.as_ref()
+    }
+
+    /// The caller.
+    pub fn who(&self, record: &Value) -> Label {
+        let entity = entity_id(record).and_then(|id| self.entities.get(id)?.as_ref());
+        let token = self.token(record).filter(|token| !token.display_name.is_empty());
+        let subject = &record["subject"];
+
+        match (entity, token, subject["id"].as_str()) {
+            (Some(name), ..) => Label::Name(short_name(format!("entity:{name}"))),
+            (_, Some(token), _) => Label::Name(short_name(&token.display_name)),
+            (.., Some(id)) => Label::Id(format!("{} {id}", subject["type"].as_str().unwrap_or_default())),
+            _ if record["channel"] == "system" => Label::Name("the server".into()),
+            _ => Label::Name("no valid token".into()),
+        }
+    }
+
+    /// The secret or object.
+    pub fn what(&self, record: &Value) -> Label {
+        let kind = record["change"]["object"].as_str().or(record["engine"].as_str()).unwrap_or_default();
+
+        match (self.resource(record), self.object(record), reference(record)) {
+            (Some(uri), ..) if uri.starts_with(POLICIES) => Label::Name(format!("policy {}", path_of(uri))),
+            (Some(uri), ..) => Label::Name(path_of(uri)),
+            (_, Some(name), _) => Label::Name(format!("{kind} {name}")),
+            (.., Some(id)) if record["resource_ref"].is_string() => Label::Id(id.to_owned()),
+            (.., Some(id)) => Label::Id(format!("{kind} {id}")),
+            _ => Label::Name(kind.to_owned()),
+        }
+    }
+}
+
+/// The action, or the event where the action would mislead: a request for access, too, has the action `read`.
+pub fn action(record: &Value) -> String {
+    let [action, event, verb] =
+        [&record["action"], &record["event"], &record["change"]["verb"]].map(|it| it.as_str().unwrap_or_default());
+
+    let word = match (action, event) {
+        (_, "SYS_CONFIG") if !verb.is_empty() => verb,
+        ("administer", "SYS_READ") => "view",
+        ("" | "administer", "SYS_CONFIG") => "configure",
+        ("", _) => event,
+        (_, "SECRET_PERMIT" | "SECRET_DENY" | "SECRET_ERROR" | "AUTH_SUCCESS" | "AUTH_FAILURE" | "SYS_READ")
+        | (_, "SYS_CONFIG" | "LISTED" | "METADATA_READ")
+        | ("write", "VERSION_CREATED") => action,
+        _ => event,
+    };
+    word.to_lowercase().replace('_', " ")
+}
+
+/// `success`, `denied` or `error`.
+pub fn outcome(record: &Value) -> &str {
+    if record["outcome"] == "deny" { "denied" } else { record["outcome"].as_str().unwrap_or_default() }
+}
+
+/// The reference of the secret, or that of the object without its encrypted name.
+pub fn reference(record: &Value) -> Option<&str> {
+    record["resource_ref"].as_str().or_else(|| Some(record["change"]["ref"].as_str()?.rsplit_once('.')?.0))
+}
+
+/// The id of the caller's entity.
+pub fn entity_id(record: &Value) -> Option<&str> {
+    if record["subject"]["type"] == "entity" { record["subject"]["id"].as_str() } else { None }
+}
+
+/// The mount and path of a URI; a path stays as it is.
+pub fn path_of(uri: &str) -> String {
+    uri.split_once("://").map_or_else(|| uri.to_owned(), |(_, path)| unescape(path).unwrap_or_else(|| path.to_owned()))
+}
+
+fn token_hash(record: &Value) -> Option<&str> {
+    record["auth"]["token_jti_hash"].as_str()
+}
+
+/// Returns the keys that are not known, and enters them without a name.
+fn mark_new<T>(known: &mut BTreeMap<String, Option<T>>, keys: BTreeSet<&str>) -> Vec<String> {
+    let new: Vec<String> = keys.into_iter().filter(|key| !known.contains_key(*key)).map(str::to_owned).collect();
+    known.extend(new.iter().map(|key| (key.clone(), None)));
+    new
+}

@@ -1,0 +1,10 @@
+module keyward.example/pool
+
+go 1.25
+
+require (
+	github.com/lib/pq v1.12.3
+	keyward.example/keyward v0.0.0
+)
+
+replace keyward.example/keyward => ../../sdk/go

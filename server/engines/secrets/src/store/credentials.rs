@@ -1,0 +1,86 @@
+//! Tells credentials from settings, for incidents, deadlines and emergencies alike.
+
+mod endpoints;
+pub(super) mod rules;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+
+use keyward_core::error::Refusal;
+use keyward_core::formats;
+use keyward_core::rows::{Applied, Records, Rows, works};
+use keyward_core::runtime::worker::Worker;
+use keyward_model::{Id, Table, Timestamp};
+use keyward_wire::json::Raw;
+use serde::{Deserialize, Serialize};
+
+pub use self::endpoints::ENDPOINTS;
+
+const CORRECTIONS: Records<Classifier> = Records::new(Table::Works).since(formats::TEAM_LIFECYCLE);
+
+/// The built-in rules with a tenant's corrections, by the names of keys in upper case.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Classifier(BTreeMap<String, Correction>);
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct Correction {
+    /// `None` after a reset.
+    is_credential: Option<bool>,
+    /// Whether this or an earlier correction made the name a credential.
+    was_credential: bool,
+    set_by: String,
+    set_at: Timestamp,
+    /// The origins of the author's token.
+    origins: Vec<Id>,
+    token_created: Timestamp,
+}
+
+impl Classifier {
+    /// Reads the corrections in the applied state.
+    ///
+    /// # Errors
+    /// The node is sealed, or the row cannot be read.
+    pub fn load(worker: &Worker) -> Result<Self, Refusal> {
+        Self::read(&mut Applied::of(worker)?)
+    }
+
+    /// Reads the corrections in any state.
+    ///
+    /// # Errors
+    /// As [`Classifier::load`].
+    pub fn read(rows: &mut dyn Rows) -> Result<Self, Refusal> {
+        Ok(CORRECTIONS.get(rows, works::KEY_CLASSES)?.unwrap_or_default())
+    }
+
+    /// Ignores the corrections by which a principal could hide a credential. `is_principal` gets the origins of the
+    /// author's token, and the time of its creation.
+    #[must_use]
+    pub fn without(mut self, is_principal: &dyn Fn(&[Id], Timestamp) -> bool) -> Self {
+        for correction in self.0.values_mut().filter(|it| is_principal(&it.origins, it.token_created)) {
+            correction.is_credential = correction.was_credential.then_some(true);
+        }
+        self
+    }
+
+    /// Whether the key `name` of a secret holds a credential. In doubt it does.
+    pub fn is_credential(&self, name: &str, value: Raw<'_>) -> bool {
+        rules::any_text(name, value, &|key, text| self.is_secret_text(name, key, text))
+    }
+
+    /// The same for one text of that value, with its innermost key.
+    pub(super) fn is_secret_text(&self, name: &str, key: &str, text: &str) -> bool {
+        match self.correction(name) {
+            _ if rules::is_switch(text) => false,
+            Some(true) => true,
+            // A name such as `REDIS_URL` can have a password in one secret and none in the others.
+            Some(false) => rules::has_password_or_private_key(text),
+            None => rules::may_be_secret(key, text) || (key != name && rules::is_named_secret(name)),
+        }
+    }
+
+    /// Whether the team has made this name a credential or a setting.
+    pub fn correction(&self, name: &str) -> Option<bool> {
+        self.0.get(&name.to_uppercase())?.is_credential
+    }
+}

@@ -1,0 +1,151 @@
+//! Finds out whether a secret still has a credential that was read in an emergency.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use keyward_core::authorization::secret::{Authorizer, OperatorAuthorization, Read, Reason, VersionSelector};
+use keyward_core::error::Refusal;
+use keyward_core::runtime::worker::Worker;
+use keyward_core::tables::mounts::Mount;
+use keyward_kv::keys::{is_kept, members};
+use keyward_kv::{SecretRecord, Status};
+use keyward_model::Timestamp;
+use keyward_providers::kv::RequestedVersion;
+use keyward_wire::json::Raw;
+use serde::{Deserialize, Serialize};
+
+use super::compare::DEPTH_MAX;
+use super::credentials::Classifier;
+use super::leaked::fingerprints::{digest, each_text};
+use super::{SecretStore, external, rows};
+
+/// The most digests for one version.
+const DIGESTS_MAX: usize = 128;
+
+/// A version that was read in an emergency.
+#[derive(Clone, Copy, Debug)]
+pub struct ExposedVersion<'a> {
+    /// Its number.
+    pub number: u64,
+    /// The keys that were read; none if it was read whole.
+    pub only: &'a [String],
+    /// It was last read before this.
+    pub seen: Timestamp,
+    /// They recognise its credentials after it is erased. Older releases stored none.
+    pub digests: &'a KeyDigests,
+}
+
+/// One digest for each key that was read. They allow guesses, so they are only stored in encrypted rows.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub struct KeyDigests(BTreeSet<u64>);
+
+impl SecretStore {
+    /// Whether the current version still has a credential that was exposed.
+    ///
+    /// # Errors
+    /// Sealed, or a row cannot be read.
+    pub fn keeps_a_credential(
+        worker: &Worker,
+        operator: OperatorAuthorization,
+        path: &str,
+        exposed: ExposedVersion<'_>,
+    ) -> Result<bool, Refusal> {
+        let ExposedVersion { number, only, seen, digests } = exposed;
+        let classifier = Classifier::load(worker)?;
+        let keyring = worker.app.barrier.keyring()?;
+        let found = rows::find(worker, &keyring, operator.mount(), path, SecretRecord::decode_unattributed)?;
+        let Some(found) = found else { return Ok(false) };
+        if found.record.current_number() == number {
+            return Ok(true);
+        }
+
+        let open = |number: u64| {
+            let version = found.record.version(number).filter(|version| version.status != Status::Destroyed)?;
+            found.open(&keyring, version).ok()
+        };
+        let Some(current) = open(found.record.current_number()) else { return Ok(true) };
+        if let Some(earlier) = open(number) {
+            return Ok(shares_a_credential(&classifier, earlier.expose(), current.expose(), only));
+        }
+
+        // The version is erased. The ages decide about the keys that have no digest.
+        let current = members(current.expose());
+        let later = found.record.versions.iter().find(|version| version.number > number);
+        let is_old = |at: Timestamp| at <= seen && later.is_none_or(|version| at < version.created);
+        let has_digest = |name: &str| current.get(name).is_some_and(|value| digests.contains(name, *value));
+        let mut keys = Self::key_ages(worker, operator, path, &classifier, None)?;
+        keys.retain(|key| if only.is_empty() { key.is_credential } else { only.contains(&key.name) });
+        Ok(keys.iter().any(|key| has_digest(&key.name) || is_old(key.change.earliest)))
+    }
+
+    /// Like [`SecretStore::keeps_a_credential`], in an external store. The caller must be allowed to read both versions.
+    ///
+    /// # Errors
+    /// The caller may not, or the store does not give them.
+    pub async fn keeps_an_external_credential(
+        caller: Authorizer<'_>,
+        mount: &Arc<Mount>,
+        path: &str,
+        number: u64,
+        only: &[String],
+    ) -> Result<bool, Refusal> {
+        let authorize = |version| caller.try_authorize(mount, path, Read::new(version, Reason::Copy));
+        let earlier = authorize(VersionSelector::Number(number))?.ok_or(Refusal::Denied)?;
+        let current = authorize(VersionSelector::Current)?.ok_or(Refusal::Denied)?;
+        let earlier = external::read_internally(&earlier, RequestedVersion::Version(number)).await?;
+        let current = external::read_internally(&current, RequestedVersion::Current).await?;
+        Ok(shares_a_credential(&Classifier::load(caller.worker())?, earlier.data.expose(), current.data.expose(), only))
+    }
+}
+
+/// The keys `only` count, or without them all credentials.
+fn shares_a_credential(classifier: &Classifier, earlier: &[u8], current: &[u8], only: &[String]) -> bool {
+    let current = members(current);
+    members(earlier).iter().any(|(name, value)| {
+        let counts =
+            if only.is_empty() { classifier.is_credential(name, *value) } else { only.iter().any(|key| key == name) };
+        counts && is_kept(Some(value), current.get(&**name))
+    })
+}
+
+impl KeyDigests {
+    /// `json` is a whole value, or that of the key `only`.
+    pub(super) fn of(json: &[u8], only: Option<&str>) -> Self {
+        if let Some(name) = only {
+            let value = Raw::trusted(std::str::from_utf8(json).unwrap_or("null"));
+            return Self(key_digest(name, value).into_iter().collect());
+        }
+
+        // Settings get the room that is left, since a correction can make them credentials.
+        let (mut keys, settings): (Vec<_>, Vec<_>) =
+            members(json).into_iter().partition(|(name, value)| Classifier::default().is_credential(name, *value));
+        keys.extend(settings);
+        Self(keys.iter().filter_map(|(name, value)| key_digest(name, *value)).take(DIGESTS_MAX).collect())
+    }
+
+    /// Adds the digests of `other`, up to the limit.
+    pub fn add(&mut self, other: &Self) {
+        for digest in &other.0 {
+            if self.0.len() < DIGESTS_MAX {
+                self.0.insert(*digest);
+            }
+        }
+    }
+
+    fn contains(&self, name: &str, value: Raw<'_>) -> bool {
+        key_digest(name, value).is_some_and(|digest| self.0.contains(&digest))
+    }
+}
+
+impl std::fmt::Debug for KeyDigests {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("KeyDigests").finish_non_exhaustive()
+    }
+}
+
+/// A sum, so that the order of nested keys does not matter. `None` for a value without a text or a number.
+fn key_digest(name: &str, value: Raw<'_>) -> Option<u64> {
+    let mut parts = Vec::new();
+    each_text(value, name, DEPTH_MAX, &mut |_, text| parts.push(digest(text.as_bytes())));
+    Some(parts.into_iter().reduce(u64::wrapping_add)?.wrapping_add(digest(name.as_bytes())))
+}

@@ -1,0 +1,194 @@
+//! The walk through all secrets and links.
+
+use std::collections::{HashMap, HashSet};
+use std::hash::BuildHasher as _;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use keyward_core::authorization::secret::Authorizer;
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::wrapping;
+use keyward_core::runtime::app::App;
+use keyward_core::runtime::state::NodeState;
+use keyward_model::{Secret, Table};
+use keyward_secrets::store::SecretStore;
+use keyward_secrets::store::leaked::{self, Contents};
+use keyward_wire::json::Raw;
+use tokio::task::yield_now;
+
+use super::{Findings, Occurrence, is_kv};
+use crate::inventory::each_link;
+use crate::record::Record;
+use crate::secrets::{BATCH, ExposedVersion};
+
+const LINKS_WAIT: &str = "wrapped reads with an exposed value are revoked once every secret is replaced or confirmed";
+/// The time for which a plan looks for copies. Somebody may be waiting to block a thief.
+const PLAN_SEARCH: Duration = Duration::from_secs(1);
+/// The most searches whose results a node remembers.
+const SEARCHES_MAX: usize = 32;
+
+/// For each set of exposed parts, the [stamps](Contents::stamp) of the secrets that have none of them.
+#[derive(Default)]
+struct Unaffected(Mutex<HashMap<u64, HashSet<u64>>>);
+
+impl NodeState for Unaffected {
+    fn new(_: &App) -> Self {
+        Self::default()
+    }
+}
+
+impl Unaffected {
+    fn lock(&self) -> MutexGuard<'_, HashMap<u64, HashSet<u64>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn put(&self, search: u64, stamps: HashSet<u64>) {
+        let mut searches = self.lock();
+        if searches.len() >= SEARCHES_MAX {
+            searches.clear();
+        }
+        searches.insert(search, stamps);
+    }
+}
+
+impl Findings {
+    pub(super) async fn collect(&mut self, caller: Authorizer<'_>, record: &mut Record) -> Result<(), Refusal> {
+        let is_root = caller.rights()?.policies().is_root();
+        for batch in record.lists.secrets.chunks_mut(BATCH) {
+            let paths: Vec<_> = batch.iter().map(|secret| secret.shown.path.clone()).collect();
+            for (secret, contents) in batch.iter_mut().zip(self.examine(caller, &paths, &HashSet::new()).await?) {
+                let Some(mut contents) = contents else { continue };
+                // No policy decides about a mount that is gone.
+                contents.shows_former |= is_root && !contents.is_guarded;
+                self.add_source(secret, &contents, caller.worker().app.barrier.effective_now());
+            }
+        }
+        self.has_all_sources = self.gap.is_none();
+        if !record.is_open() {
+            self.gap = None;
+            return Ok(());
+        }
+
+        let listed: Vec<_> = self.secrets.keys().cloned().collect();
+        for batch in listed.chunks(BATCH) {
+            self.compare(caller, batch, &HashSet::new()).await?;
+        }
+        if self.parts.is_empty() {
+            return Ok(());
+        }
+        self.compare_others(caller, record.summary.id.is_empty()).await?;
+
+        // A link may be from any secret, so the caller must be able to read all.
+        if self.gap.is_none() { self.find_links(caller, &record.lists.secrets).await } else { Ok(()) }
+    }
+
+    async fn compare_others(&mut self, caller: Authorizer<'_>, is_plan: bool) -> Result<(), Refusal> {
+        let worker = caller.worker();
+        let tables = worker.tables()?;
+        let budget = worker.app.barrier.budget(PLAN_SEARCH);
+        let cache = worker.app.state::<Unaffected>();
+        let search = cache.lock().hasher().hash_one(&self.parts);
+        let earlier = cache.lock().get(&search).cloned().unwrap_or_default();
+
+        let mut unaffected = HashSet::new();
+        'mounts: for mount in tables.mounts.iter() {
+            let Some(mut walk) = SecretStore::paths_of(mount) else { continue };
+            loop {
+                let below = walk.next_batch(&*worker.app.barrier.keyring()?, worker.reader(), BATCH)?;
+                if below.is_empty() {
+                    break;
+                }
+                if is_plan && budget.is_spent() {
+                    self.gap = Some("the search for copies goes on after the block".into());
+                    unaffected.extend(earlier.iter().copied());
+                    break 'mounts;
+                }
+
+                let mut paths: Vec<_> = below.iter().map(|path| format!("{}{path}", mount.path)).collect();
+                paths.retain(|path| !self.secrets.contains_key(path));
+                unaffected.extend(self.compare(caller, &paths, &earlier).await?);
+            }
+        }
+        cache.put(search, unaffected);
+        Ok(())
+    }
+
+    /// Returns the stamps of the secrets in which no caller would find anything.
+    async fn compare(
+        &mut self,
+        caller: Authorizer<'_>,
+        paths: &[String],
+        skipped: &HashSet<u64>,
+    ) -> Result<Vec<u64>, Refusal> {
+        let mut unaffected = Vec::new();
+        for (path, contents) in paths.iter().zip(self.examine(caller, paths, skipped).await?) {
+            let Some(contents) = contents else { continue };
+            let is_exposed = |part: u64| self.parts.contains_key(&part) || self.is_from(path, part);
+            let found = contents.find(&is_exposed, &self.classifier);
+            if found.is_empty() {
+                unaffected.extend(contents.stamp);
+            }
+
+            for (content, keys) in found.into_iter().filter(|(_, keys)| !keys.is_empty()) {
+                let occurrence = Occurrence { version: content.version, status: content.status, keys };
+                self.secrets.entry(path.clone()).or_default().push(occurrence);
+            }
+        }
+        Ok(unaffected)
+    }
+
+    async fn examine(
+        &mut self,
+        caller: Authorizer<'_>,
+        paths: &[String],
+        skipped: &HashSet<u64>,
+    ) -> Result<Vec<Option<Contents>>, Refusal> {
+        let tables = caller.worker().tables()?;
+        let one = |path: &String| match tables.mounts.resolve(path) {
+            Some((mount, below)) if SecretStore::paths_of(mount).is_some() => {
+                SecretStore::examine(caller, mount, below, skipped)
+            }
+            _ => Ok(Some(Contents::default())),
+        };
+        let all: Vec<Option<Contents>> = caller.consult(|| paths.iter().map(one).collect()).await?;
+        caller.forget_answers();
+
+        if all.iter().any(Option::is_none) {
+            self.lacks_right();
+        }
+        if all.iter().flatten().any(|contents| contents.is_guarded) {
+            self.notes.insert("the search for copies leaves out secrets that nobody may read".into());
+        }
+        yield_now().await;
+        Ok(all)
+    }
+
+    async fn find_links(&mut self, caller: Authorizer<'_>, secrets: &[ExposedVersion]) -> Result<(), Refusal> {
+        let unversioned = secrets.iter().filter(|it| it.shown.version.is_none() && self.shows(it));
+        let seen: HashMap<_, _> = unversioned.filter_map(|it| Some((it.shown.path.as_str(), it.trace.seen?))).collect();
+        let worker = caller.worker();
+        let tables = worker.tables()?;
+
+        each_link(worker, &mut |session| {
+            // The exposed value may be the caller's guess at any other link.
+            if !is_kv(&tables.mounts, &session.token.path) {
+                return Ok(());
+            }
+            let Some(row) = worker.app.barrier.read(worker.reader(), Table::Wrapped, &session.key)? else {
+                return Ok(());
+            };
+            let wrapped = wrapping::decode(row.body.expose())?;
+            let body = Secret::new(wrapped.body);
+            let Some(data) = Raw::trusted(body.expose()).get("data") else { return Ok(()) };
+
+            self.notes.insert(LINKS_WAIT.into());
+            if let Some(path) = leaked::digests(data).iter().find_map(|digest| self.parts.get(digest)) {
+                self.links.push((session.token.accessor.clone(), path.clone()));
+            } else if seen.get(wrapped.path.as_str()).is_some_and(|at| wrapped.created <= *at) {
+                self.links.push((session.token.accessor.clone(), wrapped.path));
+            }
+            Ok(())
+        })
+        .await
+    }
+}

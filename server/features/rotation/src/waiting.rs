@@ -1,0 +1,100 @@
+//! Finds the rotations that have waited too long for the clients of an old value.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+
+use keyward_api::deadlines::WaitingRotation;
+use keyward_api::directory::short_name;
+use keyward_api::rotations::Usage;
+use keyward_core::authorization::secret::Authorizer;
+use keyward_core::error::Refusal;
+use keyward_model::Timestamp;
+use keyward_model::text::quoted;
+
+use crate::schedules::roles;
+use crate::scope::mount_by_id;
+use crate::target::Right;
+use crate::{Rotation, Scope, State, rows, usage};
+
+/// A wait is too long once it has lasted as long as the overlap before it, or this many seconds.
+const WAIT_MAX_S: i64 = 3600;
+/// The most rotations for which one request asks all members.
+const QUERIES_MAX: usize = 50;
+/// The most of these queries that take over a second, as they do while a member is missing.
+const SLOW_QUERIES_MAX: usize = 3;
+/// The rows that are read before other requests of the thread get a turn.
+const PAGE_ROWS: usize = 100;
+
+/// Lists them. Names are only for a caller who may read the metadata.
+///
+/// # Errors
+/// The server is sealed, or a row cannot be read.
+pub async fn list(caller: Authorizer<'_>) -> Result<Vec<WaitingRotation>, Refusal> {
+    let unused = RefCell::new(caller.audit().borrow().clone());
+    let caller = caller.with_record(&unused);
+    let worker = caller.worker();
+    let now = worker.app.barrier.effective_now();
+    let mut found = Vec::new();
+
+    for mount in roles::mounts(worker)? {
+        for (name, role) in roles::scheduled(worker, &mount)? {
+            if is_too_long(role.rotated, role.waits_since, now) {
+                let scope = Scope::for_caller(caller, &mount, &name)?;
+                found.push(describe(&scope, &role.cause.unwrap_or_default(), "read"));
+            }
+        }
+    }
+
+    let is_late = |rotation: &Rotation| {
+        rotation.state == State::OverlapDone
+            && is_too_long(rotation.entered(State::Promoted), rotation.overlap_until(), now)
+    };
+    let mut late = Vec::new();
+    let mut page = rows::page(worker, None, PAGE_ROWS)?;
+    while let Some(last) = page.last().map(|rotation| rotation.id) {
+        late.extend(page.into_iter().filter(is_late));
+        tokio::task::yield_now().await;
+        page = rows::page(worker, Some(last), PAGE_ROWS)?;
+    }
+
+    let mut slow_queries = 0;
+    for rotation in late.iter().rev().take(QUERIES_MAX) {
+        let Some(mount) = mount_by_id(worker, rotation.mount)? else { continue };
+        let scope = Scope::for_caller(caller, &mount, &rotation.path)?;
+        let asked = worker.app.barrier.now();
+        let usage = usage::of(&scope, rotation).await?.unwrap_or_default();
+        found.extend(cause(&usage).map(|cause| describe(&scope, &cause, "rotate status")));
+
+        slow_queries += usize::from(worker.app.barrier.now() > asked.plus_seconds(1));
+        if slow_queries == SLOW_QUERIES_MAX {
+            break;
+        }
+    }
+    Ok(found)
+}
+
+fn is_too_long(promoted: Option<Timestamp>, overlap_end: Option<Timestamp>, now: Timestamp) -> bool {
+    let Some((start, end)) = promoted.zip(overlap_end) else { return false };
+    now > end.plus_seconds(WAIT_MAX_S.min(end.seconds() - start.seconds()))
+}
+
+/// `None` if no client is known. Other checks report the nodes that do not answer.
+fn cause(usage: &Usage) -> Option<String> {
+    let holders = usage.holders.iter().map(|holder| &holder.subject);
+    let readers = usage.readers.iter().filter(|reader| !reader.moved).map(|reader| &reader.subject);
+    let mut users: BTreeSet<_> = holders.chain(readers).map(short_name).collect();
+    users.extend((usage.connections > 0).then(|| format!("{} of the database's connections", usage.connections)));
+
+    (!users.is_empty()).then(|| format!("the old value is still used by {}", Vec::from_iter(users).join(", ")))
+}
+
+fn describe(scope: &Scope<'_>, cause: &str, command: &str) -> WaitingRotation {
+    if !scope.may(Right::ReadMetadata) {
+        let text = "a rotation that you may not see waits for a program".to_owned();
+        return WaitingRotation { text, fix: "keyward doctor    # as an administrator".to_owned() };
+    }
+
+    let path = scope.typed_path();
+    let fix = format!("keyward {command} {}", quoted(&path));
+    WaitingRotation { text: format!("the rotation of {path} waits: {cause}"), fix }
+}

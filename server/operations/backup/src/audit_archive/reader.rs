@@ -1,0 +1,55 @@
+//! Gives a search the files that retention has removed from this node.
+
+use std::collections::BTreeMap;
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::{fs, io};
+
+use keyward_core::runtime::app::App;
+use keyward_core::runtime::audit_archive::ArchivedFiles;
+
+use super::folder::{self, Listing};
+use crate::destination::Destination;
+
+struct Reader {
+    folder: Destination,
+    sizes: BTreeMap<String, u64>,
+    /// Holds one file of a bucket at a time.
+    download: PathBuf,
+}
+
+pub(super) fn open(app: &App) -> io::Result<Box<dyn ArchivedFiles>> {
+    let location = app.config.backup.destination.as_ref().ok_or(io::ErrorKind::NotFound)?;
+    let folder = folder::open(location, &app.config, Arc::clone(app.barrier.clock()))?;
+
+    let node = app.journal().stream().trim_end_matches(|c: char| c.is_ascii_digit());
+    let sizes = Listing::read(&folder, node)?.into_complete();
+    Ok(Box::new(Reader { folder, sizes, download: app.config.data.join("audit-download.jsonl.gz") }))
+}
+
+impl ArchivedFiles for Reader {
+    fn names(&self) -> Vec<&str> {
+        self.sizes.keys().map(String::as_str).collect()
+    }
+
+    fn fetch(&self, name: &str) -> io::Result<PathBuf> {
+        let (bucket, prefix) = match &self.folder {
+            Destination::Directory(path) => return Ok(path.join(name)),
+            Destination::S3(bucket, prefix) => (bucket, prefix),
+        };
+        let bytes = *self.sizes.get(name).ok_or(io::ErrorKind::NotFound)?;
+
+        // The previous download may still be open.
+        fs::remove_file(&self.download).ok();
+        let mut file = fs::File::options().write(true).create_new(true).mode(0o600).open(&self.download)?;
+        bucket.download(&format!("{prefix}{name}"), bytes, &mut file)?;
+        Ok(self.download.clone())
+    }
+}
+
+impl Drop for Reader {
+    fn drop(&mut self) {
+        fs::remove_file(&self.download).ok();
+    }
+}

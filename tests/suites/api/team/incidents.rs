@@ -1,0 +1,240 @@
+//! Incidents about `.env` files, as a team's administrator handles them.
+
+use keyward_tests::client::{Client, Response};
+use keyward_tests::server::Server;
+use serde_json::{Value, json};
+
+use super::{PASSWORD, accept, administrator, data, entry, invite, log_in, machine, refused};
+
+const LEAKED: &str = "Qm4x81LwZp07aTc2";
+const FRESH: &str = "Ek3r60MvCd47lJo8";
+const LOGIN: &str = "auth/userpass/login/ann";
+
+struct Team {
+    server: Server,
+    olga: Client,
+    ann: Client,
+}
+
+impl Team {
+    /// Ann has read `dev`, which shares only a setting with `prod`.
+    fn start() -> Self {
+        let server = Server::dev();
+        let mut olga = administrator(&mut server.client(), "olga");
+        accept(&mut invite(&mut olga, &json!({ "name": "ann" }))).expect(200);
+        for name in ["olga", "ann"] {
+            olga.post("sys/access/allow", &entry(name, "write", "secret/")).expect(200);
+        }
+        put(&mut olga, "dev", LEAKED).expect(200);
+        put(&mut olga, "prod", "Hj5c73PqWe18oXz6").expect(200);
+
+        let mut ann = log_in(&olga, LOGIN, &json!({ "password": PASSWORD }));
+        ann.get("secret/data/dev").expect(200);
+        Self { server, olga, ann }
+    }
+
+    fn open(&mut self, principal: &str) -> String {
+        let opened = data(self.olga.post("sys/incidents", &json!({ "principal": principal })));
+        format!("sys/incidents/{}", opened["summary"]["id"].as_str().unwrap_or_default())
+    }
+
+    fn step(&mut self, incident: &str, step: &str) -> Value {
+        data(self.olga.post(&format!("{incident}/{step}"), &json!({})))
+    }
+
+    #[track_caller]
+    fn assert_lists(&mut self, incident: &str, names: &[&str]) {
+        let variables: Vec<_> =
+            names.iter().map(|it| json!({ "path": format!("secret/{it}"), "key": "VENDOR" })).collect();
+        assert_eq!(data(self.olga.get(incident))["credentials"], json!([{ "variables": variables }]));
+    }
+
+    fn reported(&mut self) -> Vec<Value> {
+        let report = data(self.olga.get("sys/reports/exposure?principal=ann"));
+        let rows = report["rows"].as_array().into_iter().flatten();
+        rows.filter(|row| row["needs_rotation"] == true).map(|row| row["secret"].clone()).collect()
+    }
+}
+
+fn put(client: &mut Client, name: &str, value: &str) -> Response {
+    client.post(&format!("secret/data/{name}"), &json!({ "data": { "VENDOR": value, "TZ": "Europe/Berlin" } }))
+}
+
+fn make_a_setting(client: &mut Client) {
+    client.post("sys/key-classes", &json!({ "name": "VENDOR", "class": "setting" })).expect(204);
+}
+
+#[test]
+fn a_secret_is_listed_once_it_shares_more_than_a_setting() {
+    let mut team = Team::start();
+    let incident = team.open("ann");
+    team.assert_lists(&incident, &["dev"]);
+
+    put(&mut team.olga, "prod", LEAKED).expect(200);
+    team.assert_lists(&incident, &["dev", "prod"]);
+}
+
+#[test]
+fn an_unchanged_secret_cannot_be_confirmed() {
+    let mut team = Team::start();
+    let confirm = format!("{}/confirm", team.open("ann"));
+
+    refused(team.olga.post(&confirm, &json!({ "secrets": ["secret/dev"], "reason": "noise" })), 400, "kv classify");
+}
+
+#[test]
+fn a_confirmed_copy_has_a_warning_and_keeps_its_versions() {
+    let mut team = Team::start();
+    for _ in 0..2 {
+        put(&mut team.olga, "copy", LEAKED).expect(200);
+    }
+    let incident = team.open("ann");
+    put(&mut team.olga, "dev", FRESH).expect(200);
+    assert!(!data(team.olga.get(&incident))["next"].to_string().contains("confirm"));
+
+    team.olga
+        .post(&format!("{incident}/confirm"), &json!({ "secrets": ["secret/copy"], "reason": "public" }))
+        .expect(200);
+    assert!(team.step(&incident, "close")["warnings"].to_string().contains("secret/copy#VENDOR"));
+    team.olga.get("secret/data/copy?version=1").expect(200);
+}
+
+#[test]
+fn a_correction_applies_to_an_open_incident_and_its_copies() {
+    let mut team = Team::start();
+    put(&mut team.olga, "prod", LEAKED).expect(200);
+    let incident = team.open("ann");
+
+    make_a_setting(&mut team.olga);
+    assert_eq!(team.step(&incident, "close")["secrets"], json!([]));
+}
+
+#[test]
+fn the_principals_own_correction_does_not_count() {
+    let mut team = Team::start();
+    team.olga.post("sys/people/ann", &json!({ "admin": true })).expect(200);
+    make_a_setting(&mut team.ann);
+
+    let incident = team.open("ann");
+    team.assert_lists(&incident, &["dev"]);
+}
+
+#[test]
+fn after_the_close_only_the_leaked_credential_is_refused() {
+    let mut team = Team::start();
+    let incident = team.open("ann");
+    put(&mut team.olga, "dev", FRESH).expect(200);
+    team.step(&incident, "close");
+
+    team.olga.post("secret/data/dev", &json!({ "data": { "LOG_LEVEL": "debug" } })).expect(200);
+    team.olga.get("secret/data/dev?version=2").expect(200);
+    refused(put(&mut team.olga, "dev", LEAKED), 400, "leaked in incident");
+    put(&mut team.olga, "dev", FRESH).expect(200);
+}
+
+#[test]
+fn a_replacement_is_seen_after_the_known_version_is_pushed_out() {
+    let mut team = Team::start();
+    let incident = team.open("ann");
+    for _ in 0..10 {
+        put(&mut team.olga, "dev", LEAKED).expect(200);
+    }
+    team.assert_lists(&incident, &["dev"]);
+
+    put(&mut team.olga, "dev", FRESH).expect(200);
+    team.step(&incident, "close");
+}
+
+#[test]
+fn a_lift_replaces_the_stolen_password_with_an_invitation() {
+    let mut team = Team::start();
+    let incident = team.open("ann");
+    let lifted = team.step(&incident, "lift");
+
+    team.ann.without_token().post(LOGIN, &json!({ "password": PASSWORD })).expect(400);
+    accept(&mut team.ann.with_token(lifted["login"]["invitation"].as_str().unwrap())).expect(200);
+    log_in(&team.ann, LOGIN, &json!({ "password": PASSWORD })).get("secret/data/dev").expect(200);
+}
+
+#[test]
+fn a_new_second_factor_needs_a_review_after_a_theft_but_not_at_a_departure() {
+    for (offboard, expected) in [(false, vec!["second factor"]), (true, vec![])] {
+        let mut team = Team::start();
+        super::second_factor::enrol(&mut team.ann);
+
+        let opened = data(team.olga.post("sys/incidents", &json!({ "principal": "ann", "offboard": offboard })));
+        let changes = opened["changes"].as_array().unwrap().iter().map(|it| it["object"].as_str().unwrap());
+        assert_eq!(changes.filter(|object| object.contains("factor")).collect::<Vec<_>>(), expected);
+    }
+}
+
+#[test]
+fn a_lift_keeps_a_password_that_was_set_during_the_block() {
+    let mut team = Team::start();
+    let incident = team.open("ann");
+    team.olga.post("auth/userpass/users/ann/password", &json!({ "password": FRESH })).expect(204);
+
+    team.step(&incident, "lift");
+    log_in(&team.ann, LOGIN, &json!({ "password": FRESH }));
+}
+
+#[test]
+fn a_lift_gives_a_machine_a_secret_id_that_outlasts_a_retry() {
+    let mut team = Team::start();
+    machine(&mut team.olga, "web");
+    let incident = team.open("web");
+    let new = team.step(&incident, "lift")["login"].take();
+
+    team.step(&incident, "retry");
+    log_in(&team.olga, "auth/approle/login", &json!({ "role_id": new["role_id"], "secret_id": new["secret_id"] }));
+}
+
+#[test]
+fn a_retry_keeps_a_secret_id_that_was_made_during_the_block() {
+    let mut team = Team::start();
+    machine(&mut team.olga, "web");
+    let incident = team.open("web");
+    let mut login = data(team.olga.get("auth/approle/role/web/role-id"));
+    login["secret_id"] = data(team.olga.post("auth/approle/role/web/secret-id", &json!({})))["secret_id"].take();
+
+    team.step(&incident, "retry");
+    team.step(&incident, "lift");
+    log_in(&team.olga, "auth/approle/login", &login);
+}
+
+#[test]
+fn an_administrators_incident_asks_about_root_tokens() {
+    let mut team = Team::start();
+    let mut root = team.server.client();
+    administrator(&mut root, "omar");
+    put(&mut root, "first", FRESH).expect(200);
+
+    let incident = team.open("omar");
+    let status = data(team.olga.get(&incident));
+    assert_eq!(status["verdict"], "exposed");
+
+    team.olga.post(&format!("{incident}/end"), &status["next"][0]["body"]).expect(200);
+    team.assert_lists(&incident, &["first"]);
+}
+
+#[test]
+fn the_report_has_writes_and_copies() {
+    let mut team = Team::start();
+    put(&mut team.ann, "own", FRESH).expect(200);
+    put(&mut team.olga, "prod", LEAKED).expect(200);
+
+    assert_eq!(team.reported(), ["secret/dev", "secret/own", "secret/prod"]);
+}
+
+#[test]
+fn the_report_agrees_with_a_clean_incident() {
+    let mut team = Team::start();
+    put(&mut team.olga, "settings", "off").expect(200);
+    team.ann.get("secret/data/settings").expect(200);
+    let incident = team.open("ann");
+
+    put(&mut team.olga, "dev", FRESH).expect(200);
+    team.olga.post("secret/destroy/dev", &json!({ "versions": [1] })).expect(204);
+    team.step(&incident, "close");
+    assert!(team.reported().is_empty());
+}

@@ -1,0 +1,19 @@
+"""Text for people calls everybody by their name in the team."""
+
+import re
+
+
+def people_and_machines_have_one_name(team):
+    yield 112
+    olga = team.at_work("olga")
+    for line, name in [
+        ("keyward kv metadata get secret/prod/billing", "olga"),
+        ("keyward authz who-can secret/prod/billing", "billing"),
+        ("keyward report reads -by=principal", "deploy"),
+        ("keyward audit search -secret=secret/prod/billing -action=write", "olga"),
+    ]:
+        text = olga.run(line).text
+        assert name in text.split() and not re.search("userpass| role |entity", text), text
+
+
+CHAPTERS = [people_and_machines_have_one_name]
