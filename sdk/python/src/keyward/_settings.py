@@ -15,7 +15,7 @@ from ._login import AppRole, Jwt, Kubernetes, Login, StrPath, Token
 from ._stored import StoredLogins
 from ._time import Clock, Random, system_random
 
-VERSION = "0.18.0"
+VERSION = "0.19.0"
 _SECONDS_MAX = 366 * 86400
 _PREFIXES = ("KEYWARD_", "BAO_", "VAULT_")
 _LOGIN_VARIABLES = {
