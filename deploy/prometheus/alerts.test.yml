@@ -14,7 +14,7 @@ tests:
           - exp_labels: {job: keyward, instance: node1, severity: critical}
             exp_annotations:
               summary: node1 is down, sealed, or cannot write its audit log
-              runbook: docs/operate/incidents.md#a-node-is-lost
+              runbook: docs/operate/runbooks.md#a-node-is-lost
 
   - interval: 1m
     input_series:
@@ -27,7 +27,7 @@ tests:
           - exp_labels: {job: keyward, instance: node1, severity: critical}
             exp_annotations:
               summary: node1 is sealed
-              runbook: docs/operate/incidents.md#a-node-is-sealed
+              runbook: docs/operate/runbooks.md#a-node-is-sealed
 
   - interval: 1m
     input_series:
@@ -43,7 +43,7 @@ tests:
           - exp_labels: {job: keyward, instance: node1, service: awskms, severity: critical}
             exp_annotations:
               summary: "the key service awskms would not unseal node1"
-              runbook: docs/operate/incidents.md#a-key-service-fails
+              runbook: docs/operate/runbooks.md#a-key-service-fails
       - {alertname: KeywardKeyServiceErrors, eval_time: 10m, exp_alerts: []}
       - alertname: KeywardKeyServiceErrors
         eval_time: 20m
@@ -51,7 +51,7 @@ tests:
           - exp_labels: {job: keyward, instance: node1, service: awskms, cause: unreachable, severity: warning}
             exp_annotations:
               summary: "calls of node1 to the key service awskms fail: unreachable"
-              runbook: docs/operate/incidents.md#a-key-service-fails
+              runbook: docs/operate/runbooks.md#a-key-service-fails
       - {alertname: KeywardKeyServiceSlow, eval_time: 10m, exp_alerts: []}
       - alertname: KeywardKeyServiceSlow
         eval_time: 20m
@@ -59,7 +59,7 @@ tests:
           - exp_labels: {job: keyward, instance: node1, service: awskms, severity: warning}
             exp_annotations:
               summary: "the key service awskms takes over 2 seconds to answer node1"
-              runbook: docs/operate/incidents.md#a-key-service-fails
+              runbook: docs/operate/runbooks.md#a-key-service-fails
 
   - interval: 1m
     input_series:
@@ -72,7 +72,7 @@ tests:
           - exp_labels: {job: keyward, instance: node1, severity: critical}
             exp_annotations:
               summary: node1 has no known leader and rejects writes
-              runbook: docs/operate/incidents.md#no-node-leads
+              runbook: docs/operate/runbooks.md#no-node-leads
 
   - interval: 1m
     input_series:
@@ -89,7 +89,7 @@ tests:
           - exp_labels: {job: keyward, severity: critical}
             exp_annotations:
               summary: quorum lost; at least half of the voters of keyward are down
-              runbook: docs/operate/incidents.md#the-quorum-is-lost
+              runbook: docs/operate/runbooks.md#the-quorum-is-lost
 
   - interval: 1m
     input_series:
@@ -102,7 +102,7 @@ tests:
           - exp_labels: {job: keyward, instance: replica1, severity: critical}
             exp_annotations:
               summary: the replica replica1 is cut off from the voters or far behind them
-              runbook: docs/operate/incidents.md#a-replica-is-cut-off
+              runbook: docs/operate/runbooks.md#a-replica-is-cut-off
 
   - interval: 1m
     input_series:
@@ -115,7 +115,7 @@ tests:
           - exp_labels: {job: keyward, instance: node1, name: node2, severity: warning}
             exp_annotations:
               summary: node2 is not responding to the leader, or is lagging
-              runbook: docs/operate/incidents.md#a-node-is-lost
+              runbook: docs/operate/runbooks.md#a-node-is-lost
 
   - interval: 1m
     input_series:
@@ -128,7 +128,7 @@ tests:
           - exp_labels: {job: keyward, severity: warning}
             exp_annotations:
               summary: keyward had more than five elections in 15 minutes
-              runbook: docs/operate/incidents.md#no-node-leads
+              runbook: docs/operate/runbooks.md#no-node-leads
 
   - interval: 1m
     input_series:
@@ -142,7 +142,7 @@ tests:
           - exp_labels: {job: keyward, instance: node1, severity: warning}
             exp_annotations:
               summary: the disk of node1 is almost full
-              runbook: docs/operate/incidents.md#a-disk-is-full
+              runbook: docs/operate/runbooks.md#a-disk-is-full
 
   - interval: 1m
     input_series:
@@ -155,7 +155,7 @@ tests:
           - exp_labels: {job: keyward, instance: node1, severity: critical}
             exp_annotations:
               summary: node1 rejects writes because its disk is full or it cannot write its audit log
-              runbook: docs/operate/incidents.md#a-disk-is-full
+              runbook: docs/operate/runbooks.md#a-disk-is-full
 
   - interval: 1m
     input_series:
@@ -169,7 +169,7 @@ tests:
           - exp_labels: {job: keyward, instance: node1, severity: warning}
             exp_annotations:
               summary: node1 takes over 250 ms to flush its log
-              runbook: docs/operate/incidents.md#a-disk-is-slow
+              runbook: docs/operate/runbooks.md#a-disk-is-slow
 
   - interval: 1m
     input_series:
@@ -182,7 +182,7 @@ tests:
           - exp_labels: {job: keyward, instance: node1, severity: critical}
             exp_annotations:
               summary: node1 read data that failed an integrity check
-              runbook: docs/operate/incidents.md#a-file-is-damaged
+              runbook: docs/operate/runbooks.md#a-file-is-damaged
 
   - interval: 1m
     input_series:
@@ -208,7 +208,7 @@ tests:
           - exp_labels: {job: keyward, instance: node1, of: api, severity: warning}
             exp_annotations:
               summary: the api certificate of node1 was not renewed
-              runbook: docs/operate/incidents.md#a-certificate-is-not-trusted
+              runbook: docs/operate/runbooks.md#a-certificate-is-not-trusted
 
   - interval: 1m
     input_series:
@@ -221,7 +221,7 @@ tests:
           - exp_labels: {job: keyward, instance: node1, kind: dpop, severity: warning}
             exp_annotations:
               summary: node1 received a DPoP proof twice
-              runbook: docs/operate/incidents.md#a-token-leaked
+              runbook: docs/operate/runbooks.md#a-token-leaked
 
   - interval: 1m
     input_series:
@@ -475,7 +475,7 @@ tests:
           - exp_labels: {job: keyward, severity: critical}
             exp_annotations:
               summary: keyward received more than three replayed DPoP proofs in 5 minutes
-              runbook: docs/operate/incidents.md#a-token-leaked
+              runbook: docs/operate/runbooks.md#a-token-leaked
 
   # The health check of a standby or sealed node is no error.
   - interval: 1m
@@ -491,7 +491,7 @@ tests:
           - exp_labels: {job: keyward, instance: node1, severity: warning}
             exp_annotations:
               summary: over 5 % of the requests to node1 fail with a server error
-              runbook: docs/operate/incidents.md
+              runbook: docs/operate/runbooks.md
 
   # One secret. The first minutes of a node do not count.
   - interval: 1m
@@ -609,7 +609,7 @@ tests:
           - exp_labels: {job: keyward, instance: node1, severity: critical}
             exp_annotations:
               summary: node1 rejects requests because of its audit sinks
-              runbook: docs/operate/incidents.md#an-audit-sink-is-down
+              runbook: docs/operate/runbooks.md#an-audit-sink-is-down
       - {alertname: KeywardAuditFailing, eval_time: 10m, exp_alerts: []}
       - alertname: KeywardAuditFailing
         eval_time: 20m
@@ -617,7 +617,7 @@ tests:
           - exp_labels: {job: keyward, instance: node1, sink: kafka, severity: critical}
             exp_annotations:
               summary: node1 failed to write audit records to the sink kafka
-              runbook: docs/operate/incidents.md#an-audit-sink-is-down
+              runbook: docs/operate/runbooks.md#an-audit-sink-is-down
       - {alertname: KeywardAuditSinkBehind, eval_time: 15m, exp_alerts: []}
       - alertname: KeywardAuditSinkBehind
         eval_time: 20m
@@ -625,7 +625,7 @@ tests:
           - exp_labels: {job: keyward, instance: node1, sink: kafka, severity: critical}
             exp_annotations:
               summary: the sink kafka lacks audit records of node1 that are over 5 minutes old
-              runbook: docs/operate/incidents.md#an-audit-sink-is-down
+              runbook: docs/operate/runbooks.md#an-audit-sink-is-down
       - {alertname: KeywardAuditRecordRefused, eval_time: 10m, exp_alerts: []}
       - alertname: KeywardAuditRecordRefused
         eval_time: 20m
@@ -633,7 +633,7 @@ tests:
           - exp_labels: {job: keyward, instance: node1, sink: kafka, severity: warning}
             exp_annotations:
               summary: the sink kafka refused an audit record of node1
-              runbook: docs/operate/incidents.md#an-audit-sink-is-down
+              runbook: docs/operate/runbooks.md#an-audit-sink-is-down
       - {alertname: KeywardAuditBufferFilling, eval_time: 15m, exp_alerts: []}
       - alertname: KeywardAuditBufferFilling
         eval_time: 20m
@@ -641,7 +641,7 @@ tests:
           - exp_labels: {job: keyward, instance: node1, severity: critical}
             exp_annotations:
               summary: node1 has used half of audit.buffer_max, at which it rejects requests
-              runbook: docs/operate/incidents.md#an-audit-sink-is-down
+              runbook: docs/operate/runbooks.md#an-audit-sink-is-down
 
   # A short outage of a sink is routine. One failure of the file is not, nor a skipped record.
   - interval: 1m
@@ -657,7 +657,7 @@ tests:
           - exp_labels: {job: keyward, instance: node1, sink: file, severity: critical}
             exp_annotations:
               summary: node1 failed to write audit records to the sink file
-              runbook: docs/operate/incidents.md#an-audit-sink-is-down
+              runbook: docs/operate/runbooks.md#an-audit-sink-is-down
       - {alertname: KeywardAuditRecordSkipped, eval_time: 10m, exp_alerts: []}
       - alertname: KeywardAuditRecordSkipped
         eval_time: 12m
@@ -665,7 +665,7 @@ tests:
           - exp_labels: {job: keyward, instance: node1, sink: http, severity: critical}
             exp_annotations:
               summary: the sink http will never get audit records of node1 that are damaged or gone
-              runbook: docs/operate/incidents.md#an-audit-sink-is-down
+              runbook: docs/operate/runbooks.md#an-audit-sink-is-down
 
   - interval: 1m
     input_series:
@@ -681,7 +681,7 @@ tests:
           - exp_labels: {job: keyward, instance: node1, severity: critical}
             exp_annotations:
               summary: node1 has refused an audit checkpoint or had one refused, so a log was rewritten or rolled back
-              runbook: docs/operate/incidents.md#audit-proofs-fail
+              runbook: docs/operate/runbooks.md#audit-proofs-fail
       - {alertname: KeywardAuditArchiveFailing, eval_time: 15m, exp_alerts: []}
       - alertname: KeywardAuditArchiveFailing
         eval_time: 20m
@@ -689,7 +689,7 @@ tests:
           - exp_labels: {job: keyward, instance: node1, severity: warning}
             exp_annotations:
               summary: node1 cannot copy its audit files to the backup destination
-              runbook: docs/operate/incidents.md#audit-files-are-not-archived
+              runbook: docs/operate/runbooks.md#audit-files-are-not-archived
       - {alertname: KeywardAuditTreeFailing, eval_time: 15m, exp_alerts: []}
       - alertname: KeywardAuditTreeFailing
         eval_time: 20m
@@ -697,7 +697,7 @@ tests:
           - exp_labels: {job: keyward, instance: node1, severity: warning}
             exp_annotations:
               summary: node1 cannot extend its audit tree, or cannot cosign
-              runbook: docs/operate/incidents.md#audit-proofs-fail
+              runbook: docs/operate/runbooks.md#audit-proofs-fail
       - {alertname: KeywardAuditChainBroken, eval_time: 10m, exp_alerts: []}
       - alertname: KeywardAuditChainBroken
         eval_time: 20m
@@ -735,7 +735,7 @@ tests:
           - exp_labels: {job: keyward, severity: warning}
             exp_annotations:
               summary: the clocks of keyward differ by over 250 ms
-              runbook: docs/operate/incidents.md#a-clock-is-wrong
+              runbook: docs/operate/runbooks.md#a-clock-is-wrong
       - {alertname: KeywardClockSkewHigh, eval_time: 20m, exp_alerts: []}
       - alertname: KeywardClockSkewHigh
         eval_time: 30m
@@ -743,7 +743,7 @@ tests:
           - exp_labels: {job: keyward, severity: critical}
             exp_annotations:
               summary: the clocks of keyward differ by over 500 ms
-              runbook: docs/operate/incidents.md#a-clock-is-wrong
+              runbook: docs/operate/runbooks.md#a-clock-is-wrong
 
   - interval: 1m
     input_series:
@@ -913,7 +913,7 @@ tests:
           - exp_labels: {job: keyward, instance: node1, condition: lost_writes, severity: critical}
             exp_annotations:
               summary: node1 has audit records of writes that were lost
-              runbook: docs/operate/incidents.md#a-write-was-lost
+              runbook: docs/operate/runbooks.md#a-write-was-lost
 
   - interval: 1m
     input_series:
@@ -939,4 +939,4 @@ tests:
           - exp_labels: {job: keyward, instance: node1, condition: disk_filling, severity: warning}
             exp_annotations:
               summary: the disk of node1 will be full within a week
-              runbook: docs/operate/incidents.md#a-disk-is-full
+              runbook: docs/operate/runbooks.md#a-disk-is-full

@@ -16,7 +16,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} is down, sealed, or cannot write its audit log"
-          runbook: docs/operate/incidents.md#a-node-is-lost
+          runbook: docs/operate/runbooks.md#a-node-is-lost
 
       - alert: KeywardSealed
         expr: keyward_sealed == 1
@@ -24,7 +24,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} is sealed"
-          runbook: docs/operate/incidents.md#a-node-is-sealed
+          runbook: docs/operate/runbooks.md#a-node-is-sealed
 
       - alert: KeywardKeyServiceFailing
         expr: keyward_key_service_failing == 1
@@ -32,21 +32,21 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "the key service {{ $labels.service }} would not unseal {{ $labels.instance }}"
-          runbook: docs/operate/incidents.md#a-key-service-fails
+          runbook: docs/operate/runbooks.md#a-key-service-fails
 
       - alert: KeywardKeyServiceErrors
         expr: increase(keyward_key_service_errors_total[1h]) > 5
         labels: {severity: warning}
         annotations:
           summary: "calls of {{ $labels.instance }} to the key service {{ $labels.service }} fail: {{ $labels.cause }}"
-          runbook: docs/operate/incidents.md#a-key-service-fails
+          runbook: docs/operate/runbooks.md#a-key-service-fails
 
       - alert: KeywardKeyServiceSlow
         expr: increase(keyward_key_service_seconds_sum[1h]) / increase(keyward_key_service_seconds_count[1h]) > 2
         labels: {severity: warning}
         annotations:
           summary: "the key service {{ $labels.service }} takes over 2 seconds to answer {{ $labels.instance }}"
-          runbook: docs/operate/incidents.md#a-key-service-fails
+          runbook: docs/operate/runbooks.md#a-key-service-fails
 
       - alert: KeywardNoLeader
         expr: keyward_leader_known == 0
@@ -54,7 +54,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} has no known leader and rejects writes"
-          runbook: docs/operate/incidents.md#no-node-leads
+          runbook: docs/operate/runbooks.md#no-node-leads
 
       - alert: KeywardQuorumLost
         expr: sum by (job) (up unless on (job, instance) keyward_replica == 1) <= max by (job) (keyward_voters) / 2 and max by (job) (keyward_leader_known) == 0
@@ -62,7 +62,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "quorum lost; at least half of the voters of {{ $labels.job }} are down"
-          runbook: docs/operate/incidents.md#the-quorum-is-lost
+          runbook: docs/operate/runbooks.md#the-quorum-is-lost
 
       - alert: KeywardReplicaStale
         expr: keyward_replica_age_seconds > 60
@@ -70,7 +70,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "the replica {{ $labels.instance }} is cut off from the voters or far behind them"
-          runbook: docs/operate/incidents.md#a-replica-is-cut-off
+          runbook: docs/operate/runbooks.md#a-replica-is-cut-off
 
       - alert: KeywardMemberBehind
         expr: keyward_member_silence_seconds > 10 or keyward_member_lag_entries > 10000
@@ -78,7 +78,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.name }} is not responding to the leader, or is lagging"
-          runbook: docs/operate/incidents.md#a-node-is-lost
+          runbook: docs/operate/runbooks.md#a-node-is-lost
 
       - alert: KeywardFrequentElections
         expr: max by (job) (changes(keyward_term[15m])) > 5
@@ -86,7 +86,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }} had more than five elections in 15 minutes"
-          runbook: docs/operate/incidents.md#no-node-leads
+          runbook: docs/operate/runbooks.md#no-node-leads
 
       - alert: KeywardNotServing
         expr: keyward_serving == 0
@@ -117,7 +117,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} has audit records of writes that were lost"
-          runbook: docs/operate/incidents.md#a-write-was-lost
+          runbook: docs/operate/runbooks.md#a-write-was-lost
 
       - alert: KeywardDiskFilling
         expr: keyward_condition{condition="disk_filling"} == 1
@@ -125,7 +125,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "the disk of {{ $labels.instance }} will be full within a week"
-          runbook: docs/operate/incidents.md#a-disk-is-full
+          runbook: docs/operate/runbooks.md#a-disk-is-full
 
       - alert: KeywardDiskLow
         expr: keyward_disk_free_bytes < 1024^3 or keyward_disk_free_bytes / keyward_disk_size_bytes < 0.1
@@ -133,7 +133,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "the disk of {{ $labels.instance }} is almost full"
-          runbook: docs/operate/incidents.md#a-disk-is-full
+          runbook: docs/operate/runbooks.md#a-disk-is-full
 
       - alert: KeywardDiskFull
         expr: keyward_disk_full == 1 or keyward_audit_late == 1
@@ -141,7 +141,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} rejects writes because its disk is full or it cannot write its audit log"
-          runbook: docs/operate/incidents.md#a-disk-is-full
+          runbook: docs/operate/runbooks.md#a-disk-is-full
 
       - alert: KeywardDiskSlow
         expr: keyward_log_flush_seconds > 0.25 and changes(keyward_applied_index[2m]) > 0
@@ -149,21 +149,21 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} takes over 250 ms to flush its log"
-          runbook: docs/operate/incidents.md#a-disk-is-slow
+          runbook: docs/operate/runbooks.md#a-disk-is-slow
 
       - alert: KeywardDataDamaged
         expr: keyward_integrity_errors_total > 0
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} read data that failed an integrity check"
-          runbook: docs/operate/incidents.md#a-file-is-damaged
+          runbook: docs/operate/runbooks.md#a-file-is-damaged
 
       - alert: KeywardCertificateEnds
         expr: keyward_certificate_end_seconds{of="api"} - time() < 14 * 86400 or keyward_certificate_end_seconds{of="node"} - time() < 4 * 3600
         labels: {severity: warning}
         annotations:
           summary: "the {{ $labels.of }} certificate of {{ $labels.instance }} was not renewed"
-          runbook: docs/operate/incidents.md#a-certificate-is-not-trusted
+          runbook: docs/operate/runbooks.md#a-certificate-is-not-trusted
 
       - alert: KeywardDeadline
         # The other subjects have alerts that also work with earlier releases.
@@ -178,7 +178,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} received a DPoP proof twice"
-          runbook: docs/operate/incidents.md#a-token-leaked
+          runbook: docs/operate/runbooks.md#a-token-leaked
 
       - alert: KeywardStoreUnavailable
         expr: keyward_stores_unavailable > 0
@@ -405,7 +405,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.job }} received more than three replayed DPoP proofs in 5 minutes"
-          runbook: docs/operate/incidents.md#a-token-leaked
+          runbook: docs/operate/runbooks.md#a-token-leaked
 
       - alert: KeywardServerErrors
         expr: sum by (job,instance) (rate(keyward_http_requests_total{route!="sys.health",status=~"5.."}[5m])) > 0.05 * sum by (job,instance) (rate(keyward_http_requests_total{route!="sys.health"}[5m])) and sum by (job,instance) (rate(keyward_http_requests_total{route!="sys.health",status=~"5.."}[5m])) > 0.1
@@ -413,7 +413,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "over 5 % of the requests to {{ $labels.instance }} fail with a server error"
-          runbook: docs/operate/incidents.md
+          runbook: docs/operate/runbooks.md
 
       - alert: KeywardStaleServes
         # Clients report an outage in one burst after it, so the window is longer than `for`.
@@ -485,7 +485,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} failed to write audit records to the sink {{ $labels.sink }}"
-          runbook: docs/operate/incidents.md#an-audit-sink-is-down
+          runbook: docs/operate/runbooks.md#an-audit-sink-is-down
 
       - alert: KeywardAuditSinkBehind
         expr: keyward_audit_sink_lag_seconds > 300
@@ -493,21 +493,21 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "the sink {{ $labels.sink }} lacks audit records of {{ $labels.instance }} that are over 5 minutes old"
-          runbook: docs/operate/incidents.md#an-audit-sink-is-down
+          runbook: docs/operate/runbooks.md#an-audit-sink-is-down
 
       - alert: KeywardAuditRecordRefused
         expr: increase(keyward_audit_sink_refused_total[1h]) > 0
         labels: {severity: warning}
         annotations:
           summary: "the sink {{ $labels.sink }} refused an audit record of {{ $labels.instance }}"
-          runbook: docs/operate/incidents.md#an-audit-sink-is-down
+          runbook: docs/operate/runbooks.md#an-audit-sink-is-down
 
       - alert: KeywardAuditRecordSkipped
         expr: increase(keyward_audit_sink_skipped_total[1h]) > 0
         labels: {severity: critical}
         annotations:
           summary: "the sink {{ $labels.sink }} will never get audit records of {{ $labels.instance }} that are damaged or gone"
-          runbook: docs/operate/incidents.md#an-audit-sink-is-down
+          runbook: docs/operate/runbooks.md#an-audit-sink-is-down
 
       - alert: KeywardAuditBufferFilling
         expr: keyward_audit_buffer_bytes > 0.5 * (keyward_audit_buffer_max_bytes > 0)
@@ -515,21 +515,21 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} has used half of audit.buffer_max, at which it rejects requests"
-          runbook: docs/operate/incidents.md#an-audit-sink-is-down
+          runbook: docs/operate/runbooks.md#an-audit-sink-is-down
 
       - alert: KeywardAuditStopped
         expr: keyward_audit_stopped == 1
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} rejects requests because of its audit sinks"
-          runbook: docs/operate/incidents.md#an-audit-sink-is-down
+          runbook: docs/operate/runbooks.md#an-audit-sink-is-down
 
       - alert: KeywardAuditCheckpointRefused
         expr: keyward_audit_checkpoint_refused == 1
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} has refused an audit checkpoint or had one refused, so a log was rewritten or rolled back"
-          runbook: docs/operate/incidents.md#audit-proofs-fail
+          runbook: docs/operate/runbooks.md#audit-proofs-fail
 
       - alert: KeywardAuditArchiveFailing
         expr: keyward_audit_archive_failing == 1
@@ -537,7 +537,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} cannot copy its audit files to the backup destination"
-          runbook: docs/operate/incidents.md#audit-files-are-not-archived
+          runbook: docs/operate/runbooks.md#audit-files-are-not-archived
 
       - alert: KeywardAuditTreeFailing
         expr: keyward_audit_tree_failing == 1
@@ -545,7 +545,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} cannot extend its audit tree, or cannot cosign"
-          runbook: docs/operate/incidents.md#audit-proofs-fail
+          runbook: docs/operate/runbooks.md#audit-proofs-fail
 
       - alert: KeywardAuditChainBroken
         expr: keyward_audit_verify_exit_code == 1
@@ -568,7 +568,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "the clocks of {{ $labels.job }} differ by over 250 ms"
-          runbook: docs/operate/incidents.md#a-clock-is-wrong
+          runbook: docs/operate/runbooks.md#a-clock-is-wrong
 
       - alert: KeywardClockSkewHigh
         expr: max by (job) (keyward_clock_skew_seconds) - min by (job) (keyward_clock_skew_seconds) > 0.5
@@ -576,4 +576,4 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "the clocks of {{ $labels.job }} differ by over 500 ms"
-          runbook: docs/operate/incidents.md#a-clock-is-wrong
+          runbook: docs/operate/runbooks.md#a-clock-is-wrong

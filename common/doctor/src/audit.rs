@@ -7,7 +7,7 @@ use crate::text::{count, size, span};
 
 /// The lag at which the alert fires.
 const LAG_MAX_S: u64 = 300;
-const PAGE: &str = "docs/operate/incidents.md#an-audit-sink-is-down";
+const PAGE: &str = "docs/operate/runbooks.md#an-audit-sink-is-down";
 
 /// Reports nothing about features that are not configured.
 pub(crate) fn check(node: &Node, report: &mut Report) {
@@ -103,7 +103,7 @@ fn retention(node: &Node, report: &mut Report) {
 }
 
 fn trees(node: &Node, report: &mut Report) {
-    let (name, page) = (node.name.as_deref(), "docs/operate/incidents.md#audit-proofs-fail");
+    let (name, page) = (node.name.as_deref(), "docs/operate/runbooks.md#audit-proofs-fail");
     let fix = "keyward audit checkpoint -out=checkpoints    # names the stream and the cause, as does the log";
     if node.metric("audit_checkpoint_refused") == Some(1.0) {
         let what = "the node has refused an audit checkpoint in the last hour, or had one refused";

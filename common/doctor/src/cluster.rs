@@ -99,12 +99,12 @@ fn failed_requests(survey: &Survey, report: &mut Report) {
                 let (why, page) = if error.cause == Cause::CutOff {
                     (
                         "its state is older than replica.stale_max_s allows",
-                        "docs/operate/incidents.md#a-replica-is-cut-off",
+                        "docs/operate/runbooks.md#a-replica-is-cut-off",
                     )
                 } else {
                     (
                         "the node reports its status, but fails other requests; its disk may hang",
-                        "docs/operate/incidents.md",
+                        "docs/operate/runbooks.md",
                     )
                 };
                 report.fail(Check::Server, &error.what, why, LOG).on(name).see(page);
@@ -159,7 +159,7 @@ fn seals(survey: &Survey, report: &mut Report) {
             report
                 .fail(Check::Seal, &what, error, &fix)
                 .on(probe.node.as_deref())
-                .see("docs/operate/incidents.md#a-key-service-fails");
+                .see("docs/operate/runbooks.md#a-key-service-fails");
         }
     }
     for probe in survey.seals.seals.iter().chain(&survey.seals.replica_seals).flat_map(|seal| &seal.probes) {
@@ -175,7 +175,7 @@ fn seals(survey: &Survey, report: &mut Report) {
         report
             .fail(Check::Seal, what, error, LOG)
             .on(probe.node.as_deref())
-            .see("docs/operate/incidents.md#a-key-service-fails");
+            .see("docs/operate/runbooks.md#a-key-service-fails");
     }
     for seal in &survey.seals.seals {
         let rekey = format!("keyward operator rekey -seal={}", seal.name.as_deref().unwrap_or_default());
@@ -202,7 +202,7 @@ fn only_cut_off_replicas(survey: &Survey, report: &mut Report) -> bool {
         let why = "changes get 503, and so do reads after replica.stale_max_s or a restart";
         let fix = "keyward doctor -address=VOTER    # from the voters' region";
         let finding = report.fail(Check::Leader, "the replica is cut off from the voters", why, fix);
-        finding.on(node.name.as_deref()).see("docs/operate/incidents.md#a-replica-is-cut-off");
+        finding.on(node.name.as_deref()).see("docs/operate/runbooks.md#a-replica-is-cut-off");
     }
     true
 }
@@ -214,7 +214,7 @@ fn leader(survey: &Survey, report: &mut Report) {
             let fix = "keyward operator members    # start or unseal those that cannot lead";
             report
                 .fail(Check::Leader, "no node leads", "reads and writes get 503", fix)
-                .see("docs/operate/incidents.md#no-node-leads");
+                .see("docs/operate/runbooks.md#no-node-leads");
         }
         return;
     };
@@ -232,7 +232,7 @@ fn leader(survey: &Survey, report: &mut Report) {
         report
             .fail(Check::Leader, "knows no leader", why, &fix)
             .on(node.name.as_deref())
-            .see("docs/operate/incidents.md#no-node-leads");
+            .see("docs/operate/runbooks.md#no-node-leads");
     }
 }
 
@@ -258,7 +258,7 @@ fn peer(survey: &Survey, member: &Member, report: &mut Report) {
         let why = "a firewall, a wrong cluster.advertise or a wrong clock keeps it from voting";
         report
             .fail(Check::Peers, &what, why, &format!("{LOG}    # on {name}"))
-            .see("docs/operate/incidents.md#no-node-leads")
+            .see("docs/operate/runbooks.md#no-node-leads")
     } else if !is_connected(member) {
         let since = member.last_heard_ms.map(|ms| format!("; last heard {} ago", span(ms / 1000)));
         let mut fix = format!("systemctl restart keyward    # on {name}");
@@ -268,7 +268,7 @@ fn peer(survey: &Survey, member: &Member, report: &mut Report) {
         let what = format!("does not answer{}", since.unwrap_or_default());
         report
             .fail(Check::Peers, &what, "the cluster has one vote less", &fix)
-            .see("docs/operate/incidents.md#a-node-is-lost")
+            .see("docs/operate/runbooks.md#a-node-is-lost")
     } else if !runs && survey.members().len() > 1 && !survey.is_from_within {
         let what = format!(
             "is in the cluster, but cannot be checked from here at {}",
@@ -349,7 +349,7 @@ fn quorum(survey: &Survey, report: &mut Report) {
             let why = format!("a leader needs {} votes", all / 2 + 1);
             report
                 .fail(Check::Peers, &format!("{what}: no quorum"), &why, fix)
-                .see("docs/operate/incidents.md#the-quorum-is-lost")
+                .see("docs/operate/runbooks.md#the-quorum-is-lost")
         }
         Some(0) => {
             let fix = match all {

@@ -6,7 +6,7 @@ use crate::node::{DISK_FIX, LOG};
 use crate::report::{Check, Finding, Report, Status};
 use crate::survey::Survey;
 
-const DISK_PAGE: &str = "docs/operate/incidents.md#a-disk-is-full";
+const DISK_PAGE: &str = "docs/operate/runbooks.md#a-disk-is-full";
 const HEALTH_PAGE: &str = "docs/operate/monitoring.md#health";
 
 pub(crate) fn check(survey: &Survey, report: &mut Report) {
@@ -28,21 +28,19 @@ fn add(condition: Condition, node: Option<&str>, report: &mut Report) {
     let (check, status, why, fix, page) = match condition {
         Condition::Uninitialised | Condition::Sealed => (Check::Seal, Fail, refuses, "keyward status", HEALTH_PAGE),
         Condition::Recovering => (Check::Server, Fail, refuses, LOG, HEALTH_PAGE),
-        Condition::NoLeader => (Check::Leader, Fail, refuses, LOG, "docs/operate/incidents.md#no-node-leads"),
+        Condition::NoLeader => (Check::Leader, Fail, refuses, LOG, "docs/operate/runbooks.md#no-node-leads"),
         Condition::AuditFailing => (Check::Disk, Fail, refuses, DISK_FIX, DISK_PAGE),
-        Condition::AuditStopped => {
-            (Check::Audit, Fail, refuses, LOG, "docs/operate/incidents.md#an-audit-sink-is-down")
-        }
-        Condition::DiskHung => (Check::Disk, Fail, refuses, "dmesg", "docs/operate/incidents.md#a-disk-is-slow"),
+        Condition::AuditStopped => (Check::Audit, Fail, refuses, LOG, "docs/operate/runbooks.md#an-audit-sink-is-down"),
+        Condition::DiskHung => (Check::Disk, Fail, refuses, "dmesg", "docs/operate/runbooks.md#a-disk-is-slow"),
         Condition::DiskFull => (Check::Disk, Fail, "it takes no writes but revocations", DISK_FIX, DISK_PAGE),
         Condition::DiskFilling => (Check::Disk, Warn, "it will refuse writes, and then reads", DISK_FIX, DISK_PAGE),
-        Condition::Damaged => (Check::Data, Fail, no_spare, LOG, "docs/operate/incidents.md#a-file-is-damaged"),
+        Condition::Damaged => (Check::Data, Fail, no_spare, LOG, "docs/operate/runbooks.md#a-file-is-damaged"),
         Condition::LostWrites => (
             Check::Data,
             Fail,
             "the end of its log was damaged after a crash",
             "keyward operator repair -data=DIR show-lost-writes    # repeat them, then: clear-lost-writes",
-            "docs/operate/incidents.md#a-write-was-lost",
+            "docs/operate/runbooks.md#a-write-was-lost",
         ),
         Condition::InitializeIncomplete => (
             Check::Server,

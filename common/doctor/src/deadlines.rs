@@ -28,7 +28,7 @@ const SUBJECTS: [Subject; 5] = [
         past: "the API certificate expired",
         why: "clients refuse an expired certificate",
         fix: "systemctl reload keyward    # with listen.tls = \"files\", replace the files first",
-        page: "docs/operate/incidents.md#a-certificate-is-not-trusted",
+        page: "docs/operate/runbooks.md#a-certificate-is-not-trusted",
     },
     Subject {
         of: "api_ca",
@@ -44,7 +44,7 @@ const SUBJECTS: [Subject; 5] = [
         past: "the node certificate expired",
         why: "it renews itself unless the node is cut off or a clock is wrong",
         fix: LOG,
-        page: "docs/operate/incidents.md#a-clock-is-wrong",
+        page: "docs/operate/runbooks.md#a-clock-is-wrong",
     },
     Subject {
         of: "issuer",

@@ -64,7 +64,7 @@ fn connection(node: &Node, report: &mut Report) {
             report
                 .fail(Check::Certificates, &what, why, &hints)
                 .on(name)
-                .see("docs/operate/incidents.md#a-certificate-is-not-trusted");
+                .see("docs/operate/runbooks.md#a-certificate-is-not-trusted");
         }
         // The peer check decides whether another member is down or only unreachable from here.
         _ if !node.is_entry => {}
@@ -72,7 +72,7 @@ fn connection(node: &Node, report: &mut Report) {
             let origin = hints.lines().last().unwrap_or_default();
             let fix = format!("{LOG}    # on its machine: why it stopped\nsystemctl start keyward\n{origin}");
             let why = "the server is down, hangs or has another address: its clients get no secrets";
-            report.fail(Check::Server, &what, why, &fix).on(name).see("docs/operate/incidents.md");
+            report.fail(Check::Server, &what, why, &fix).on(name).see("docs/operate/runbooks.md");
         }
         _ => {
             let fix = if hints.is_empty() { "keyward doctor -address=URL -ca-cert=FILE" } else { &hints };
@@ -91,7 +91,7 @@ fn seal(node: &Node, report: &mut Report) {
     } else if seal.initialized == Some(false) {
         let why = "it is new, still joining, or was started without its data directory";
         let fix = format!("keyward operator init -address={address}    # only for a new installation");
-        report.fail(Check::Seal, "not initialised", why, &fix).see("docs/operate/incidents.md#a-node-is-sealed")
+        report.fail(Check::Seal, "not initialised", why, &fix).see("docs/operate/runbooks.md#a-node-is-sealed")
     } else if node.is_unsealed() {
         report.ok(Check::Seal, &format!("unsealed ({kind})"))
     } else {
@@ -110,7 +110,7 @@ fn seal(node: &Node, report: &mut Report) {
         let why = seal.keyward_waiting.as_deref().unwrap_or("a sealed node returns 503 and cannot lead");
         report
             .fail(Check::Seal, &format!("sealed ({kind})"), why, &fix)
-            .see("docs/operate/incidents.md#a-node-is-sealed")
+            .see("docs/operate/runbooks.md#a-node-is-sealed")
     };
     finding.on(node.name.as_deref());
 }
@@ -125,7 +125,7 @@ fn clock(node: &Node, report: &mut Report) {
         let what = format!("{} {} this machine", span(apart_s), if ahead_s > 0 { "ahead of" } else { "behind" });
         let why = "tokens and certificates expire at the wrong time";
         let fix = "timedatectl set-ntp true    # on the machine whose clock is wrong";
-        report.add(status, Check::Clock, &what, why, fix).see("docs/operate/incidents.md#a-clock-is-wrong")
+        report.add(status, Check::Clock, &what, why, fix).see("docs/operate/runbooks.md#a-clock-is-wrong")
     };
     finding.on(node.name.as_deref());
 }
@@ -135,9 +135,9 @@ pub fn space(free: u64, total: u64, is_full: Option<bool>, report: &mut Report) 
     let what = format!("{} of {} free", size(free), size(total));
     let why = format!("a node takes no writes below {}, and no reads when nothing is left", size(RESERVE_BYTES));
     if is_full.unwrap_or(free < RESERVE_BYTES) {
-        report.fail(Check::Disk, &what, &why, DISK_FIX).see("docs/operate/incidents.md#a-disk-is-full")
+        report.fail(Check::Disk, &what, &why, DISK_FIX).see("docs/operate/runbooks.md#a-disk-is-full")
     } else if free < (total / 10).clamp(DISK_LOW_BYTES.0, DISK_LOW_BYTES.1) {
-        report.warn(Check::Disk, &what, &why, DISK_FIX).see("docs/operate/incidents.md#a-disk-is-full")
+        report.warn(Check::Disk, &what, &why, DISK_FIX).see("docs/operate/runbooks.md#a-disk-is-full")
     } else {
         report.ok(Check::Disk, &what)
     }
@@ -156,21 +156,21 @@ fn disk(node: &Node, report: &mut Report) {
         report
             .fail(Check::Disk, "full", "the node takes no writes", DISK_FIX)
             .on(name)
-            .see("docs/operate/incidents.md#a-disk-is-full");
+            .see("docs/operate/runbooks.md#a-disk-is-full");
     }
     if node.cause() == Some(&Cause::Audit) || node.metric("audit_late") > Some(0.0) {
         let why = "the disk is full or failing, and the node refuses what it cannot record";
         report
             .fail(Check::Disk, "the audit cannot be written", why, DISK_FIX)
             .on(name)
-            .see("docs/operate/incidents.md#a-disk-is-full");
+            .see("docs/operate/runbooks.md#a-disk-is-full");
     }
     if let Some(seconds) = node.metric("log_flush_seconds").filter(|seconds| *seconds > FLUSH_SLOW_S) {
         let what = format!("the last flush took {seconds:.1} seconds");
         report
             .warn(Check::Disk, &what, "every write waits for a flush", "dmesg; iostat -x 1")
             .on(name)
-            .see("docs/operate/incidents.md#a-disk-is-slow");
+            .see("docs/operate/runbooks.md#a-disk-is-slow");
     }
 }
 
@@ -188,7 +188,7 @@ fn data(node: &Node, report: &mut Report) {
             report
                 .fail(Check::Data, "damaged data was found", why, &fix)
                 .on(name)
-                .see("docs/operate/incidents.md#a-file-is-damaged");
+                .see("docs/operate/runbooks.md#a-file-is-damaged");
         }
         Some(_) => {
             report.ok(Check::Data, "no damage found since the start").on(name);

@@ -119,7 +119,7 @@ impl Machine {
                 let status = if is_sure { Status::Fail } else { Status::Warn };
                 report
                     .add(status, Check::Seal, &format!("the key file {shown} is missing"), why, &put_back)
-                    .see("docs/operate/incidents.md#a-node-is-sealed");
+                    .see("docs/operate/runbooks.md#a-node-is-sealed");
             }
             Ok(Some(_)) if path.starts_with(&config.data) && self.is_personal(survey) => {
                 let what = "a personal server keeps its key with its data: a copy of the directory opens every secret";
@@ -136,7 +136,7 @@ impl Machine {
             Err(KeyFileError::File { source, .. }) if source.kind() == ErrorKind::PermissionDenied => {}
             Err(error) => {
                 let what = split(&CliError::Server(error.to_string())).0;
-                report.fail(Check::Seal, &what, why, &put_back).see("docs/operate/incidents.md#a-node-is-sealed");
+                report.fail(Check::Seal, &what, why, &put_back).see("docs/operate/runbooks.md#a-node-is-sealed");
             }
         }
         if files::permission_warning(&path).is_some() {
@@ -181,7 +181,7 @@ fn folder(data: &Path, report: &mut Report) {
     if (1..parts.len()).contains(&missing.len()) {
         let (what, why) =
             (format!("{shown} lacks {}", missing.join(", ")), "the server needs all parts of its directory");
-        report.fail(Check::Data, &what, why, LOG).see("docs/operate/incidents.md#a-file-is-damaged");
+        report.fail(Check::Data, &what, why, LOG).see("docs/operate/runbooks.md#a-file-is-damaged");
     }
     // A volume may belong to root while the server writes to it as a member of its group.
     let owner = fs::metadata(data.join("state")).ok().filter(|_| found.uid() == 0).unwrap_or_else(|| found.clone());
@@ -234,13 +234,13 @@ fn service(survey: &Survey, report: &mut Report) {
         let (what, fix) = (format!("the service ended with: {what}"), format!("{hints}systemctl {command} keyward"));
         report
             .fail(Check::Server, &what, "it does not start until this is corrected", &fix)
-            .see("docs/operate/incidents.md#the-server-does-not-start");
+            .see("docs/operate/runbooks.md#the-server-does-not-start");
     }
     if output("timedatectl", &["show", "--value", "--property=NTPSynchronized"]).as_deref() == Some("no") {
         let why = "it drifts, and tokens and certificates expire by it";
         report
             .warn(Check::Clock, "this machine's clock is not synchronised", why, "timedatectl set-ntp true")
-            .see("docs/operate/incidents.md#a-clock-is-wrong");
+            .see("docs/operate/runbooks.md#a-clock-is-wrong");
     }
 }
 
