@@ -931,6 +931,7 @@ tests:
   - interval: 1m
     input_series:
       - {series: 'keyward_condition{job="keyward", instance="node1", condition="disk_filling"}', values: 0x10 1x10}
+      - {series: 'keyward_disk_left_seconds{job="keyward", instance="node1"}', values: 31536000x10 302400x10}
     alert_rule_test:
       - {alertname: KeywardDiskFilling, eval_time: 10m, exp_alerts: []}
       - alertname: KeywardDiskFilling
@@ -938,5 +939,5 @@ tests:
         exp_alerts:
           - exp_labels: {job: keyward, instance: node1, condition: disk_filling, severity: warning}
             exp_annotations:
-              summary: the disk of node1 will be full within a week
+              summary: the disk of node1 will be full in about 3.5 days
               runbook: docs/operate/runbooks.md#a-disk-is-full

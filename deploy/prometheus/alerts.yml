@@ -120,11 +120,13 @@ groups:
           runbook: docs/operate/runbooks.md#a-write-was-lost
 
       - alert: KeywardDiskFilling
-        expr: keyward_condition{condition="disk_filling"} == 1
+        expr: |
+          (keyward_condition{condition="disk_filling"} == 1)
+          * ignoring (condition) group_left () keyward_disk_left_seconds / 86400
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "the disk of {{ $labels.instance }} will be full within a week"
+          summary: 'the disk of {{ $labels.instance }} will be full in about {{ printf "%.1f" $value }} days'
           runbook: docs/operate/runbooks.md#a-disk-is-full
 
       - alert: KeywardDiskLow
