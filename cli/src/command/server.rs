@@ -378,7 +378,10 @@ fn check_config(config: &Config, print: bool) -> Result<(), CliError> {
         if let Some(Err(error)) = config.seal.transit.as_ref().map(|transit| transit.service(Arc::new(SystemClock))) {
             return Err(CliError::Server(format!("seal.transit.{}", error.message)));
         }
-        print_stdout(&toml::to_string(config).map_err(|error| wrong(&error))?);
+
+        let mut effective = config.clone();
+        effective.audit.compress = Some(config.audit.compresses(&config.data));
+        print_stdout(&toml::to_string(&effective).map_err(|error| wrong(&error))?);
         return Ok(());
     }
     let warnings = boot::inspect(config, SystemClock.now().seconds()).map_err(|error| wrong(&error))?;

@@ -37,7 +37,7 @@ pub fn write_private(path: &Path, content: &[u8]) -> io::Result<()> {
 /// Keeps a data directory out of Git. A failure is only logged, so that a node still starts on a full disk.
 pub fn exclude_from_git(data: &Path) {
     const HEADING: &str = "# Keyward's keys and data";
-    const OWN_FILES: &str = "/audit/\n/audit-reserve\n/audit-tree/\n/cluster/\n/created-ca\n\
+    const OWN_FILES: &str = "/audit/\n/audit-compress\n/audit-reserve\n/audit-tree/\n/cluster/\n/created-ca\n\
         /identity.json*\n/log/\n/name\n/seal/\n/state/\n/tls/\n/usage/";
     let path = data.join(".gitignore");
     let present = fs::read(&path).unwrap_or_default();

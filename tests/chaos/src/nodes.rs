@@ -74,7 +74,8 @@ impl<'a> Nodes<'a> {
             invariants: Invariants::default(),
             plan,
             library,
-            settings: toml::Table::new(),
+            // The checks read the audit files as text.
+            settings: "audit.compress = false".parse().unwrap(),
             environment: Vec::new(),
             logs: logs.to_owned(),
             proxied: 0,

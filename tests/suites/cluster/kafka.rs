@@ -18,7 +18,8 @@ fn no_record_is_lost_when_the_broker_and_nodes_are_killed() {
     let Some(mut kafka) = Kafka::start() else { return };
     kafka.create_topic(TOPIC);
     let sink = format!("brokers = [{:?}]\ntopic = {TOPIC:?}", kafka.address(Listener::Plain));
-    let mut cluster = Cluster::start_with(3, &format!("[audit]\nsegment_bytes = 1048576\n[audit.kafka]\n{sink}"));
+    let settings = format!("[audit]\ncompress = false\nsegment_bytes = 1048576\n[audit.kafka]\n{sink}");
+    let mut cluster = Cluster::start_with(3, &settings);
     let mut rng = SeededRng::from_env("kafka");
     let kill_and_restart = |cluster: &mut Cluster, node: usize| {
         cluster.kill(node);

@@ -106,7 +106,8 @@ fn a_lost_member_leaves_a_gap_only_after_its_last_copy() {
 
 #[test]
 fn crashes_and_retention_neither_lose_nor_repeat_the_reads_of_a_tenant() {
-    let mut cluster = Cluster::start_with(1, "[audit]\nsegment_bytes = 1048576\nretention.max_size = '1MiB'");
+    let settings = "[audit]\ncompress = false\nsegment_bytes = 1048576\nretention.max_size = '1MiB'";
+    let mut cluster = Cluster::start_with(1, settings);
     let mut root = cluster.client(0);
     let created = root.post("sys/tenants/shop", &json!({})).expect(200).json();
     let mut invited = root.with_token(created["data"]["admin"]["token"].as_str().unwrap());

@@ -33,7 +33,8 @@ fn full_audit_volume_rejects_requests_until_space_is_freed() {
     let Some(disk) = Disk::at(&audit, DISK_MIB) else { return };
     let config = dir.path().join("keyward.toml");
     let text = format!(
-        "data = {data:?}\n[listen]\naddress = \"127.0.0.1:0\"\ntls = \"plain\"\n[audit]\nsegment_bytes = {SEGMENT_BYTES}\n"
+        "data = {data:?}\n[listen]\naddress = \"127.0.0.1:0\"\ntls = \"plain\"\n\
+         [audit]\ncompress = false\nsegment_bytes = {SEGMENT_BYTES}\n"
     );
     fs::write(&config, text).unwrap();
     let mut server = start(&disk, &config);
@@ -86,7 +87,11 @@ fn a_token_is_revoked_on_a_disk_without_a_free_byte() {
     let dir = tempfile::tempdir().unwrap();
     let (config, data) = (dir.path().join("keyward.toml"), disk.folder().join("data"));
     let listen = "listen.address = '127.0.0.1:0'\nlisten.tls = 'plain'";
-    fs::write(&config, format!("data = {data:?}\n{listen}\naudit.segment_bytes = {SEGMENT_BYTES}\n")).unwrap();
+    fs::write(
+        &config,
+        format!("data = {data:?}\n{listen}\n[audit]\ncompress = false\nsegment_bytes = {SEGMENT_BYTES}\n"),
+    )
+    .unwrap();
     let mut server = start(&disk, &config);
     let mut client = Client::new(&server.address, &server.initialise());
     let tokens = [(); 3].map(|()| {

@@ -5,6 +5,7 @@ mod http;
 mod kafka;
 
 use std::collections::BTreeMap;
+use std::io;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
@@ -13,11 +14,14 @@ pub use self::device::AuditDevice;
 pub use self::http::{AuditHttp, HttpFormat};
 pub use self::kafka::{AuditKafka, Compression, SaslMechanism};
 use super::units::{Age, ByteSize};
+use crate::files::write_private;
 
 /// The smallest segment, and the smallest `buffer_max` and `max_size`.
 const BYTES_MIN: u64 = 1 << 20;
 /// The largest `sample_one_in`.
 const SAMPLE_ONE_IN_MAX: u32 = 1_000_000;
+/// An empty file in each data directory that compresses by default. Those created before 0.19 lack it.
+const COMPRESS_MARKER: &str = "audit-compress";
 
 /// The audit trail.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -37,8 +41,8 @@ pub struct Audit {
     /// Whether a request to disable the built-in device gets a warning in place of an error. Set under the name `vault`.
     #[serde(skip)]
     pub tolerates_disabling: bool,
-    /// Whether closed segments are compressed with gzip.
-    pub compress: bool,
+    /// Whether closed segments are compressed with gzip. [`Audit::compresses`] has the default.
+    pub compress: Option<bool>,
     /// Whether closed segments are copied to `backup.destination`. Retention then waits for the copy.
     pub archive: bool,
     /// Size of the records that the Kafka or HTTP sink may lack before requests are refused. The default depends on
@@ -85,7 +89,7 @@ impl Default for Audit {
             stream: None,
             devices: BTreeMap::new(),
             unsafe_allow_api_audit_creation: false,
-            compress: false,
+            compress: None,
             archive: false,
             buffer_max: None,
             sinks_required: 1,
@@ -112,6 +116,20 @@ impl Audit {
             || self.kafka.is_some()
             || self.http.is_some()
             || self.unsafe_allow_api_audit_creation
+    }
+
+    /// Whether the node in `data` compresses closed segments. Without the setting, a directory of an older release
+    /// does not, because its operator's programs may read the plain files.
+    pub fn compresses(&self, data: &Path) -> bool {
+        self.compress.unwrap_or_else(|| is_new(data) || data.join(COMPRESS_MARKER).exists())
+    }
+
+    /// Makes compression the lasting default of `data`, if no node has run there yet.
+    ///
+    /// # Errors
+    /// The directory cannot be written.
+    pub fn mark_if_new(data: &Path) -> io::Result<()> {
+        if is_new(data) { write_private(&data.join(COMPRESS_MARKER), b"") } else { Ok(()) }
     }
 
     /// Validates the settings. An unavailable sink is not an error, because the server must start without it.
@@ -158,6 +176,10 @@ fn check_key_pair(section: &str, has_certificate: bool, has_key: bool) -> Result
         (false, true) => Err(format!("{section}.key_file needs {section}.cert_file")),
         _ => Ok(()),
     }
+}
+
+fn is_new(data: &Path) -> bool {
+    ["state", "log"].iter().all(|part| matches!(data.join(part).try_exists(), Ok(false)))
 }
 
 #[cfg(test)]

@@ -376,6 +376,7 @@ mod tests {
                     [pkcs11]\ntoken_label = 't'\nslot = 0\nkey_label = 'k'\nkey_id = '01'\nmechanism = 'aes_gcm'\n\
                     pin_file = 'p'\nhelper = 'h'";
         (config.seal, config.audit) = (toml::from_str(seal).unwrap(), toml::from_str(audit).unwrap());
+        config.audit.compress = Some(true);
         config.enforcement.require_bound_tokens_class = Some(3);
         config.enforcement.tenant_id = Some("acme".into());
         config.enforcement.tenant_allowed_mounts = Some(vec!["secret".into()]);

@@ -33,7 +33,8 @@ pub const JOB: Job = Job {
     run: |worker, stop| {
         let turn = async |worker: &Worker| {
             let audit = &worker.app.config.audit;
-            if !audit.compress && !audit.may_have_sinks() && audit.retention == config::Retention::default() {
+            let compresses = audit.compress == Some(true);
+            if !compresses && !audit.may_have_sinks() && audit.retention == config::Retention::default() {
                 return Ok(());
             }
             let app = Arc::clone(&worker.app);
@@ -100,7 +101,7 @@ impl Retention {
         };
         let mut compressor = self.compressor.lock().unwrap_or_else(PoisonError::into_inner);
         // `max_size` must not remove files that fit once they are compressed.
-        if app.config.audit.compress && compressor.run(remover.dir, remover.journal) {
+        if app.config.audit.compress == Some(true) && compressor.run(remover.dir, remover.journal) {
             return;
         }
         let removed = if *remover.limits == config::Retention::default() { Ok(()) } else { remover.run() };

@@ -54,3 +54,23 @@ fn rejects_invalid_settings_by_name() {
         assert!(error.contains(why), "{text}: {error}");
     }
 }
+
+#[test]
+fn a_new_directory_compresses_also_after_its_first_start() {
+    let data = tempfile::tempdir().unwrap();
+    Audit::mark_if_new(data.path()).unwrap();
+    std::fs::create_dir(data.path().join("state")).unwrap();
+
+    assert!(Audit::default().compresses(data.path()));
+    assert!(!Audit { compress: Some(false), ..Audit::default() }.compresses(data.path()));
+}
+
+#[test]
+fn a_directory_of_an_older_release_compresses_only_with_the_setting() {
+    let data = tempfile::tempdir().unwrap();
+    std::fs::create_dir(data.path().join("state")).unwrap();
+    Audit::mark_if_new(data.path()).unwrap();
+
+    assert!(!Audit::default().compresses(data.path()));
+    assert!(Audit { compress: Some(true), ..Audit::default() }.compresses(data.path()));
+}

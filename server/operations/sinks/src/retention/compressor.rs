@@ -2,7 +2,7 @@
 
 use std::io;
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use keyward_audit::Journal;
 use keyward_audit::segment::{self, RECOVERY_SEGMENTS, SegmentFile};
@@ -19,6 +19,8 @@ pub(super) struct Compressor {
     failure: Option<(Instant, String)>,
     /// Number of files that the last run had no time for.
     left: Option<usize>,
+    /// The directory's time of modification at the start of the last run.
+    modified: Option<SystemTime>,
 }
 
 impl Compressor {
@@ -27,6 +29,15 @@ impl Compressor {
         if self.failure.as_ref().is_some_and(|(at, _)| at.elapsed() < RETRY_PAUSE) {
             return false;
         }
+
+        // A year's files are too many to list every few seconds.
+        let modified = dir.metadata().and_then(|found| found.modified()).ok();
+        let is_unchanged = modified.is_some() && modified == self.modified;
+        if is_unchanged && self.left == Some(0) && self.failure.is_none() {
+            return false;
+        }
+        self.modified = modified;
+
         let began = Instant::now();
         let failure = |path: &Path, error: io::Error| Some((began, format!("{}: {error}", path.display())));
         self.failure = None;
