@@ -18,9 +18,11 @@ mod wait;
 
 use clap::{Args, Subcommand};
 use keyward_api::rotations::{LATEST, Rotation, Step};
+use keyward_model::secret_uri::Pointer;
 use keyward_sdk::{Client, Response};
 use keyward_wire::duration;
 
+use super::secret::may_be_misread;
 use super::{Session, trim};
 use crate::error::CliError;
 
@@ -99,6 +101,18 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
 }
 
 impl Name {
+    /// The target of a rotation that has begun. `path#key` means the path, unless a secret has that whole name.
+    fn begun(&self, session: &mut Session) -> Result<Target, CliError> {
+        let target = self.target()?;
+        if let Target::Path(path) = &target
+            && let Pointer { name, key: Some(_), query: None } = Pointer::split(path)
+            && target.fetch(&session.client()?.plain()).as_ref().is_err_and(may_be_misread)
+        {
+            return Ok(Target::Path(name.to_owned()));
+        }
+        Ok(target)
+    }
+
     fn target(&self) -> Result<Target, CliError> {
         let (name, path) = (&self.name, trim(&self.name));
         let is_uri = name.split_once("://").is_some_and(|(scheme, _)| !scheme.contains('/'));

@@ -132,3 +132,11 @@ fn a_reference_that_stays_text_is_warned_of_unless_the_project_wants_it() {
         assert!(!error.contains("hunter"), "{error}");
     }
 }
+
+#[test]
+fn an_override_is_not_cut_at_a_hash() {
+    let home = shop();
+    let run = |line| Run::of(&home.path(""), &["run", "-override", line, "--", "printenv", "A"], "", &[]);
+    assert!(run("A:=a #b").err.contains("would start a comment"));
+    assert_eq!(run("A:='a #b'").expect(0).out, "a #b\n");
+}

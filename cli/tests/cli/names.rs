@@ -64,7 +64,8 @@ fn a_grant_takes_a_key_after_the_path() {
 fn a_rotation_takes_a_key_after_the_path() {
     let (_team, ann) = shop();
     ann.run("rotate start secret/shop#A -generate").expect(0);
-    ann.run("rotate promote secret/shop").expect(0);
+    ann.run("rotate status secret/shop#A").expect(0);
+    ann.run("rotate promote secret/shop#A").expect(0);
     let next = ann.run("kv get -format=env secret/shop").expect(0).out;
     assert!(!next.starts_with("A=a\n") && next.ends_with("B=b\n"), "{next}");
 }

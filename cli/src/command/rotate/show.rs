@@ -25,7 +25,7 @@ pub(crate) struct List {
 
 /// `rotate status`.
 pub(super) fn status(session: &mut Session, name: &Name) -> Result<(), CliError> {
-    let answer = name.target()?.fetch(&session.client()?.plain())?;
+    let answer = name.begun(session)?.fetch(&session.client()?.plain())?;
     // The steps alone would hide a credential whose revocation was given up.
     if answer.rotation.state.is_final() {
         session.output.warnings(&answer.body);

@@ -75,13 +75,13 @@ pub(crate) struct End {
 pub(super) fn canary(session: &mut Session, arguments: &Canary) -> Result<(), CliError> {
     let Canary { name, duration, conditions, wait } = arguments;
     let canary = (duration.is_some() || conditions.is_given()).then(|| conditions.canary(*duration));
-    take(session, &name.target()?, (Step::Canary, Goal::Canary), StepRequest { canary, ..wait.request() }, wait)
+    take(session, name, (Step::Canary, Goal::Canary), StepRequest { canary, ..wait.request() }, wait)
 }
 
 /// `rotate promote`.
 pub(super) fn promote(session: &mut Session, arguments: &Promote) -> Result<(), CliError> {
     let Promote { name, wait } = arguments;
-    take(session, &name.target()?, (Step::Promote, Goal::Promoted), wait.request(), wait)
+    take(session, name, (Step::Promote, Goal::Promoted), wait.request(), wait)
 }
 
 /// `rotate rollback`, `complete` or `abort`.
@@ -93,7 +93,7 @@ pub(super) fn end(session: &mut Session, step: Step, arguments: &End) -> Result<
         Step::Rollback => Goal::RolledBack,
         _ => Goal::Aborted,
     };
-    take(session, &name.target()?, (step, goal), StepRequest { force: *force, ..wait.request() }, wait)
+    take(session, name, (step, goal), StepRequest { force: *force, ..wait.request() }, wait)
 }
 
 /// `rotate report`.
@@ -101,7 +101,7 @@ pub(super) fn report(session: &mut Session, arguments: &Report) -> Result<(), Cl
     wait::check_field(session)?;
     let Report { name, ok, errors, purpose } = arguments;
     let request = StepRequest { ok: *ok, errors: *errors, purpose: purpose.clone(), ..StepRequest::default() };
-    let answer = send(&session.client()?.plain(), &name.target()?, Step::Report, request)?;
+    let answer = send(&session.client()?.plain(), &name.begun(session)?, Step::Report, request)?;
     session.output.warnings(&answer.body);
     let rotation = &answer.rotation;
     let mut text = describe::reports(rotation).unwrap_or_else(|| "reported".to_owned());
@@ -113,14 +113,15 @@ pub(super) fn report(session: &mut Session, arguments: &Report) -> Result<(), Cl
 
 fn take(
     session: &mut Session,
-    target: &Target,
+    name: &Name,
     (step, goal): (Step, Goal),
     request: StepRequest,
     wait: &Wait,
 ) -> Result<(), CliError> {
     wait::check_field(session)?;
+    let target = name.begun(session)?;
     let client = session.client()?.plain();
-    let answer = send(&client, target, step, request)?;
+    let answer = send(&client, &target, step, request)?;
     wait::finish(session, &client, answer, goal, wait)
 }
 
@@ -134,7 +135,7 @@ fn send(client: &Client, target: &Target, step: Step, request: StepRequest) -> R
 /// asks again when that has changed; otherwise it names the cause.
 fn complete_when_unused(session: &mut Session, name: &Name, wait: &Wait) -> Result<(), CliError> {
     wait::check_field(session)?;
-    let (client, mut target) = (session.client()?.plain(), name.target()?);
+    let (client, mut target) = (session.client()?.plain(), name.begun(session)?);
     let deadline = Deadline::after(wait.seconds.unwrap_or(0));
     loop {
         let refusal = match send(&client, &target, Step::Complete, wait.request()) {

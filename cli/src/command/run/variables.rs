@@ -34,6 +34,10 @@ impl VariableArguments {
     /// # Errors
     /// A line is malformed, the environment is unknown, or no variable is named.
     pub(crate) fn load(&self, session: &mut Session, uses: &mut [Use]) -> Result<Project, CliError> {
+        if self.overrides.iter().any(|line| has_comment(line)) {
+            return Err(CliError::Usage("-override: ` #` would start a comment; write \"NAME:='a #b'\"".into()));
+        }
+
         let mut project = self.read(session, uses)?;
         project.mappings = without_overridden(project.mappings);
         for used in uses.iter_mut() {
@@ -128,4 +132,9 @@ impl VariableArguments {
 fn inherited_overrides(session: &Session) -> Vec<String> {
     let Some(found) = session.env.exactly(OVERRIDES_VARIABLE) else { return Vec::new() };
     serde_json::from_str(&found.value).unwrap_or_else(|_| vec![found.value.clone()])
+}
+
+/// In a file, that is meant. In a flag, it would cut the value unnoticed.
+fn has_comment(line: &str) -> bool {
+    line.split_once(":=").is_some_and(|(_, value)| value.contains(" #") && !value.trim_start().starts_with(['"', '\'']))
 }
