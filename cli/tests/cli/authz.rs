@@ -29,8 +29,8 @@ fn policy_change_is_previewed_and_needs_confirmation() {
     let text = "\u{feff}permit (\r\n  principal, action, resource);\r\n";
     let server = server(validation(false));
     let run = server.run(&write, text).expect(1);
-    assert!(run.out.contains("policy:ci     gains    read     secret/a    rule `x#0`"), "{}", run.out);
-    assert!(run.out.contains("entity:web    loses"), "{}", run.out);
+    assert!(run.out.contains("policy:ci    gains    read     secret/a    rule `x#0`"), "{}", run.out);
+    assert!(run.out.contains("\nweb          loses"), "{}", run.out);
     assert!(run.err.contains("`team` is read as `group`") && run.err.contains("pass -yes"), "{}", run.err);
     assert_eq!(server.count("POST"), 1, "only the validation request is sent");
 

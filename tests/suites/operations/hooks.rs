@@ -98,6 +98,7 @@ fn a_rotation_by_hand_warns_that_it_leaves_out_the_hook_of_the_schedule() {
         assert_eq!(keyward(&server, dir.path(), line).0, 0, "{line}");
     }
 
-    let (_, output) = keyward(&server, dir.path(), "rotate start secret/key -generate -format=json");
+    assert_eq!(keyward(&server, dir.path(), "rotate start secret/key -generate").0, 0);
+    let (_, output) = keyward(&server, dir.path(), "rotate status secret/key -format=json");
     assert!(output.contains("the hook `app` is not called"), "{output}");
 }
