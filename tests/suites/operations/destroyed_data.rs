@@ -214,10 +214,7 @@ fn a_restore_without_keys_erases_after_a_crash_and_before_it_serves() {
 fn the_list_is_kept_in_s3_and_a_restored_cluster_leaves_it() {
     let Some(minio) = Minio::start() else { return };
     let dir = TempDir::new().unwrap();
-    let key = dir.path().join("credentials");
-    fs::write(&key, format!("[default]\naws_access_key_id = {KEY_ID}\naws_secret_access_key = {SECRET}\n")).unwrap();
-    let access = format!("s3_endpoint = {:?}\ns3_credentials_file = {key:?}", minio.endpoint);
-    let settings = format!("destination = \"s3://backups/prod\"\n{WEEKLY}\n{access}");
+    let settings = bucket_settings(&dir, &minio);
     let old = Node::start(&dir, "old", &settings).initialised();
     put(&mut old.client(), "a", "1");
     old.ok("operator backup -config=old.toml s3://backups/prod/a.snap");
@@ -232,8 +229,20 @@ fn the_list_is_kept_in_s3_and_a_restored_cluster_leaves_it() {
     assert_contains(&new.ok(&format!("{restore} -apply-destructions")), &["are erased again"]);
     assert_eq!(value(&mut new.client(), "a"), None);
     new.ok("operator resume -force");
-    let lists = [&old, &new].map(|node| minio.objects("prod").join(format!("keyward-{}.destroyed", node.cluster_id())));
-    suite::wait_for("each cluster has its list", SETTLE_MAX, || lists.iter().all(|list| list.exists()).then_some(()));
+    suite::wait_for("each cluster has its list", SETTLE_MAX, || only_list(&minio, &old).and(only_list(&minio, &new)));
+}
+
+#[test]
+fn a_list_in_s3_is_superseded_under_a_new_name() {
+    let Some(minio) = Minio::start() else { return };
+    let dir = TempDir::new().unwrap();
+    let node = Node::start(&dir, "node", &bucket_settings(&dir, &minio)).initialised();
+    put(&mut node.client(), "a", "1");
+    let first = suite::wait_for("the first list", SETTLE_MAX, || only_list(&minio, &node)).0;
+
+    node.ok("kv destroy -versions=1 kv/a");
+
+    suite::wait_for("the next list", SETTLE_MAX, || only_list(&minio, &node).filter(|name| *name != first));
 }
 
 #[test]
@@ -324,6 +333,23 @@ fn a_destruction_does_not_change_the_format_in_use() {
     let shown = node.ok("operator raft snapshot restore -apply-destructions a.snap");
     assert_contains(&shown, &["complete only from", "1 secret were", "later/b: version 1"]);
     node.client().get("later/data/b").expect(404);
+}
+
+fn bucket_settings(dir: &TempDir, minio: &Minio) -> String {
+    let key = dir.path().join("credentials");
+    fs::write(&key, format!("[default]\naws_access_key_id = {KEY_ID}\naws_secret_access_key = {SECRET}\n")).unwrap();
+    let access = format!("s3_endpoint = {:?}\ns3_credentials_file = {key:?}", minio.endpoint);
+    format!("destination = \"s3://backups/prod\"\n{WEEKLY}\n{access}")
+}
+
+/// The name of the node's list in the bucket, if there is exactly one.
+fn only_list(minio: &Minio, node: &Node) -> Option<String> {
+    let start = format!("keyward-{}.", node.cluster_id());
+    let objects = fs::read_dir(minio.objects("prod")).ok()?;
+    let mut names: Vec<_> = objects.filter_map(|entry| entry.ok()?.file_name().into_string().ok()).collect();
+    names.retain(|name| name.starts_with(&start));
+
+    if names.len() == 1 { names.pop() } else { None }
 }
 
 fn put(client: &mut Client, name: &str, value: &str) {

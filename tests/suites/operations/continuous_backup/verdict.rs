@@ -36,14 +36,25 @@ fn a_damaged_list_of_destroyed_versions_is_replaced() {
     site.put("1");
     site.await_verdict("ok");
 
-    let mut files = fs::read_dir(site.dir.path().join("backups")).unwrap().map(|entry| entry.unwrap().path());
-    let list = files.find(|file| file.extension().is_some_and(|extension| extension == "destroyed")).unwrap();
+    let list = site.await_list();
     let mut content = fs::read(&list).unwrap();
     *content.last_mut().unwrap() ^= 1;
     fs::write(&list, content).unwrap();
 
     site.await_verdict("ok");
     assert_eq!(site.restored(" -apply-destructions").1, "1");
+}
+
+#[test]
+fn an_intact_list_does_not_hide_damage_to_a_later_one() {
+    let site = Site::start();
+    site.put("1");
+    site.await_verdict("ok");
+
+    fs::write(site.await_list().with_extension("0000000001.destroyed"), "damaged").unwrap();
+
+    site.await_verdict("ok");
+    assert!(site.old.stderr().contains("the list of destroyed versions is damaged"));
 }
 
 #[test]
@@ -146,6 +157,14 @@ impl Site {
     fn put(&self, value: &str) {
         suite::wait_for("the write", SETTLE_MAX, || self.run(&self.old, &format!("kv put kv/a v={value}")).ok());
         self.await_stored();
+    }
+
+    fn await_list(&self) -> PathBuf {
+        suite::wait_for("the list of destroyed versions", SETTLE_MAX, || {
+            let mut files = fs::read_dir(self.dir.path().join("backups")).ok()?.flatten().map(|entry| entry.path());
+            files.find(|file| file.extension().is_some_and(|extension| extension == "destroyed"))
+        })
+        .0
     }
 
     /// Returns the whole status.

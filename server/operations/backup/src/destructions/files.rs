@@ -35,18 +35,18 @@ pub fn name(cluster: Id, scheduled: bool) -> String {
     format!("keyward-{}{}{EXTENSION}", cluster.to_uuid(), if scheduled { "" } else { "-manual" })
 }
 
-/// Splits the name of a list that was added because the destination refused to replace the first.
+/// Splits the name of a numbered list, as buckets and write-once directories have them.
 pub(super) fn split_numbered(file: &str) -> Option<(&str, u64)> {
     let (stem, number) = file.strip_suffix(EXTENSION)?.split_once('.')?;
     Some((stem, number.parse().ok()?))
 }
 
-/// The lists of a cluster's schedule that a restore reads: the last numbered one, and the first. Blocks.
+/// The lists of a cluster's schedule, oldest first. Blocks.
 pub(crate) fn scheduled(destination: &Destination, cluster: Id) -> io::Result<Vec<(String, Revision)>> {
     let mut files = destination.revisions(&format!("keyward-{}.", cluster.to_uuid()), "")?;
     files.retain(|(file, _)| file.ends_with(EXTENSION));
-    files.order_by_key(|(file, _)| file.clone());
-    Ok(files.split_off(files.len().saturating_sub(2)))
+    files.order_by_key(|(file, _)| split_numbered(file).map(|(_, number)| number));
+    Ok(files)
 }
 
 /// Whether a stored list has a wrong checksum or signature. Blocks.

@@ -73,14 +73,12 @@ fn store(app: &App, destination: &Destination, cluster: Id, term: u64, is_unchan
     let signed = List::signed_of(app).map_err(|refusal| io::Error::other(refusal.to_string()))?;
     let signed = signed.ok_or_else(|| io::Error::other(NOT_RECORDED))?;
 
-    let name = files::name(cluster, true);
-    let stem = name.trim_end_matches(files::EXTENSION);
     let stored = files::scheduled(destination, cluster)?;
     // Without the right to read, only the size counts.
     let is_intact = |file: &str, bytes: u64| {
         bytes == signed.len() as u64 && !files::is_damaged(app, destination, file, bytes).unwrap_or(false)
     };
-    if is_unchanged && stored.iter().any(|(file, revision)| is_intact(file, revision.bytes)) {
+    if is_unchanged && stored.last().is_some_and(|(file, revision)| is_intact(file, revision.bytes)) {
         return Ok(());
     }
 
@@ -88,14 +86,23 @@ fn store(app: &App, destination: &Destination, cluster: Id, term: u64, is_unchan
     check_leader(app, term)?;
     let write =
         |file: &str| destination.replace(file, |out| out.write_all(&signed).and_then(|()| check_leader(app, term)));
-    let written = write(&name);
-    if written.is_ok() || stored.is_empty() {
-        return written;
+
+    // An object is never written twice. Some directories also accept each name only once.
+    let mut name = files::name(cluster, true);
+    let is_replaced = matches!(destination, Destination::Directory(_)) && write(&name).is_ok();
+    if !is_replaced {
+        let stem = name.trim_end_matches(files::EXTENSION);
+        let last = stored.last().and_then(|(file, _)| files::split_numbered(file)).map_or(0, |(_, number)| number);
+        name = format!("{stem}.{:010}{}", last.saturating_add(1), files::EXTENSION);
+        write(&name)?;
     }
 
-    // The destination may accept each name only once.
-    let last = stored.iter().filter_map(|(file, _)| files::split_numbered(file)).map(|(_, number)| number).max();
-    write(&format!("{stem}.{:010}{}", last.unwrap_or(0).saturating_add(1), files::EXTENSION))
+    if is_replaced || app.config.backup.keep > 0 {
+        // A list that cannot be removed only takes space.
+        let mut earlier = stored.iter().filter(|(file, _)| *file != name);
+        earlier.try_for_each(|(file, _)| destination.remove(file)).ok();
+    }
+    Ok(())
 }
 
 impl Publication {

@@ -109,18 +109,16 @@ impl DestinationReader {
 
     /// A damaged list stops a restore that erases destroyed versions. A missing one does not.
     fn read_list(&mut self, app: &App, destination: &Destination, cluster: Id) -> Result<(), Problem> {
-        let stored = lists::scheduled(destination, cluster)?;
-        if stored.is_empty() || self.list.as_ref().is_some_and(|known| stored.contains(known)) {
-            return Ok(());
+        let newest = lists::scheduled(destination, cluster)?.pop();
+        if newest != self.list
+            && let Some((file, revision)) = &newest
+            && lists::is_damaged(app, destination, file, revision.bytes)?
+        {
+            return Err(Problem::Damage("the list of destroyed versions is damaged".into()));
         }
 
-        for (file, revision) in stored {
-            if !lists::is_damaged(app, destination, &file, revision.bytes)? {
-                self.list = Some((file, revision));
-                return Ok(());
-            }
-        }
-        Err(Problem::Damage("the list of destroyed versions is damaged".into()))
+        self.list = newest;
+        Ok(())
     }
 
     fn read_backup(
