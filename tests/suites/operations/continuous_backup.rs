@@ -60,6 +60,19 @@ fn going_back_keeps_later_revocations_keys_and_the_trust_of_clients() {
 }
 
 #[test]
+fn going_back_does_not_count_the_seals_that_it_keeps() {
+    let site = Site::start();
+    site.ok("kv put kv/a v=right");
+    let before = SystemClock.now().rfc3339();
+    site.ok("kv put kv/a v=wrong");
+    site.await_stored();
+
+    let new = launch(site.dir.path(), "new");
+    let shown = site.run(&new, &format!("{RESTORE} -until={before}")).unwrap();
+    assert!(shown.contains("  secrets: 1") && !shown.contains("  seals: "), "{shown}");
+}
+
+#[test]
 fn an_unusable_piece_is_reported_with_the_time_that_can_be_reached() {
     let mut site = Site::start();
     site.ok("kv put kv/a v=1");

@@ -107,7 +107,11 @@ impl Revocations {
         let last_keys = last.open(root)?;
         let keys = take_over_seals(app, unpacked, last, &last_keys)?;
         let time = last.summary.manifest.created;
-        let (report, steps) = compare(app, (&keys.keyring, &unpacked.store), (&last_keys.keyring, &last.store), time)?;
+        let (mut report, steps) =
+            compare(app, (&keys.keyring, &unpacked.store), (&last_keys.keyring, &last.store), time)?;
+        // The seals were taken over, which writes empty rows where the last state has none.
+        report.differences.remove("seals");
+
         let mut pending = Vec::new();
         if !steps.is_empty() {
             let format = formats::load(&last_keys.keyring, &last.store.reader().map_err(storage)?)?;
