@@ -7,6 +7,7 @@ mod cache;
 pub mod folder;
 mod json;
 mod source;
+mod walk;
 pub mod works;
 
 use std::marker::PhantomData;
@@ -18,6 +19,7 @@ use serde::de::DeserializeOwned;
 
 pub use self::json::{decode, encode};
 pub use self::source::{ALL, Applied, Rows, StateView};
+pub use self::walk::RowWalk;
 use crate::error::Refusal;
 use crate::formats;
 use crate::runtime::worker::Worker;

@@ -17,19 +17,16 @@ use keyward_core::audit::token_name::TokenAuditId;
 use keyward_core::authorization::secret::OperatorAuthorization;
 use keyward_core::error::Refusal;
 use keyward_core::identity::scopes::Scope::{AuditResolve, SysOperate};
-use keyward_core::identity::token;
+use keyward_core::identity::token::walk::{self, TokenRow};
 use keyward_core::metrics::RouteFamily;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::endpoint::{AuditSpec, Endpoint, Engine, Handler, RunsOn, SYS_QUERY, SYS_READ, ScopeRule};
 use keyward_core::tables::engine::MountPoint;
 use keyward_core::tables::mounts::{Mount, OWN_SCHEME};
 use keyward_crypto::References;
-use keyward_model::Table;
 use keyward_model::event::{EventKind, EventOutcome};
 use keyward_model::secret_uri::{ARN_PREFIX, Form, SecretUri};
 use keyward_secrets::store::{KV2, SecretStore};
-use keyward_state::draft::open;
-use keyward_state::error::storage;
 use keyward_wire::fields::Field;
 use keyward_wire::response::ApiResponse;
 use serde_json::json;
@@ -319,21 +316,15 @@ async fn resolve_tokens(
     context: &Context<'_>,
     mut hashes: BTreeSet<String>,
 ) -> Result<BTreeMap<String, Option<ResolvedToken>>, Refusal> {
-    let keys = context.keys()?;
     let mut found = BTreeMap::new();
-    let mut after: Option<Vec<u8>> = None;
-    while !hashes.is_empty() {
-        let rows = context.reader().scan(Table::Tokens, after.as_deref(), SCAN_BATCH_ROWS).map_err(storage)?;
-        let Some(last) = rows.last() else { break };
-        after = Some(last.key.clone());
-        for row in &rows {
-            let token = token::decode(&open(&keys, Table::Tokens, row)?)?;
-            let name = TokenAuditId::of(&token.accessor).hex;
-            if hashes.remove(&name) {
-                found.insert(name, Some(ResolvedToken { accessor: token.accessor, display_name: token.display_name }));
-            }
+    let mut tokens = walk::all(context.worker);
+    while !hashes.is_empty()
+        && let Some(TokenRow { token, .. }) = tokens.next().await?
+    {
+        let name = TokenAuditId::of(&token.accessor).hex;
+        if hashes.remove(&name) {
+            found.insert(name, Some(ResolvedToken { accessor: token.accessor, display_name: token.display_name }));
         }
-        tokio::task::yield_now().await;
     }
     Ok(found)
 }

@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use keyward_api::deadlines::{SHORT_LIFE_S, warning_s};
 use keyward_core::error::Refusal;
-use keyward_core::identity::token::walk::TokenWalk;
-use keyward_core::identity::token::{self, Session, Token, TokenKind, ttl};
+use keyward_core::identity::token::groups::TokenGroups;
+use keyward_core::identity::token::{self, Session, Token, TokenKind, ttl, walk};
 use keyward_core::rows::{Applied, Rows as _};
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::Mount;
-use keyward_model::{Id, Table, Timestamp};
+use keyward_model::{Table, Timestamp};
 
 use super::renew;
 
@@ -21,18 +21,19 @@ pub async fn due(worker: &Worker) -> Result<Vec<(Arc<Session>, Timestamp)>, Refu
     let Some(store) = worker.tables()?.mounts.get("auth/token/").cloned() else { return Ok(Vec::new()) };
     let mut found = Vec::new();
 
-    let mut tokens = TokenWalk::new(worker);
-    while let Some(row) = tokens.next_row().await? {
-        // The group of a login's token is the id of its auth method.
-        if row.due.is_none() || row.group.len() == size_of::<Id>() {
+    let mut groups = TokenGroups::load(worker).await?;
+    while let Some(group) = groups.next().await? {
+        if group.sample.login.is_some() {
             continue;
         }
 
-        let token = tokens.open(&row)?;
-        if let Some(end) = due_end(worker, &store, &token, &row.group)?
-            && let Some(session) = worker.session_by_accessor(&token.accessor)?
-        {
-            found.push((session, end));
+        for key in &group.keys {
+            if let Some(row) = walk::one(worker, key).await?
+                && let Some(end) = due_end(worker, &store, &row.token, &row.group)?
+                && let Some(session) = worker.session_by_key(key)?
+            {
+                found.push((session, end));
+            }
         }
     }
     Ok(found)

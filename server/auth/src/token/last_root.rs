@@ -1,7 +1,7 @@
 //! Opt-in protection against revoking the last root token.
 
 use keyward_core::error::Refusal;
-use keyward_core::identity::token::walk::TokenWalk;
+use keyward_core::identity::token::walk;
 use keyward_core::pipeline::context::Context;
 
 use crate::token::revoke::RevokeScope;
@@ -22,13 +22,13 @@ pub(super) async fn check_not_last(context: &Context<'_>, key: &[u8; 32], scope:
     }
 
     let mut children = 0_usize;
-    let mut tokens = TokenWalk::new(worker);
-    while let Some(row) = tokens.next_row().await? {
-        let other = tokens.open(&row)?;
+    let mut tokens = walk::all(worker);
+    while let Some(row) = tokens.next().await? {
+        let other = &row.token;
         children += usize::from(row.group == key);
 
         // With scopes, a root token cannot administer the server.
-        let is_another_root = row.key != key && other.is_root() && other.scopes.is_none();
+        let is_another_root = row.key != *key && other.is_root() && other.scopes.is_none();
         if is_another_root && survives_revocation(context, &row.key, key, scope)? {
             return Ok(());
         }

@@ -7,7 +7,7 @@ use keyward_core::error::Refusal;
 use keyward_core::identity::sender::Binding;
 use keyward_core::identity::token;
 use keyward_core::identity::token::Token;
-use keyward_core::identity::token::walk::TokenWalk;
+use keyward_core::identity::token::walk::{self, TokenRow};
 use keyward_core::pipeline::context::Context;
 use keyward_model::event::EventKind;
 use keyward_model::{Id, Timestamp};
@@ -51,8 +51,8 @@ pub(super) async fn accessors(context: &Context<'_>) -> Result<ApiResponse, Refu
 
     // Sorting at the end would hold up other requests.
     let mut accessors = BTreeSet::new();
-    let mut tokens = TokenWalk::new(context.worker);
-    while let Some(token) = tokens.next_token().await? {
+    let mut tokens = walk::all(context.worker);
+    while let Some(TokenRow { token, .. }) = tokens.next().await? {
         if !token.is_expired(now) && token.uses >= 0 {
             accessors.insert(token.accessor);
         }

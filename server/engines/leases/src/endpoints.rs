@@ -280,10 +280,9 @@ async fn list(context: &Context<'_>, folder: &str) -> Result<ApiResponse, Refusa
     let mut add = |id: &str| {
         names.extend(id.strip_prefix(folder).and_then(|rest| rest.split_inclusive('/').next()).map(str::to_owned));
     };
-    let (mut after, mut pages) = (None, Pages::default());
-    while let Some(leases) = tokens::next_page(context, &mut after).await? {
-        leases.iter().filter(|lease| !lease.is_expired).for_each(|lease| add(&lease.id));
-    }
+    tokens::list(context, folder, &mut add).await?;
+
+    let mut pages = Pages::default();
     while !folder.starts_with("auth/")
         && let Some(leases) = pages.next(context.worker).await?
     {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use keyward_core::audit::record::AuditContext;
 use keyward_core::error::Refusal;
-use keyward_core::rows::decode;
+use keyward_core::rows::{RowWalk, decode};
 use keyward_core::runtime::due::{Due, TenantRows};
 use keyward_core::runtime::job::{Job, RunsOn, repeat};
 use keyward_core::runtime::worker::Worker;
@@ -14,7 +14,6 @@ use keyward_model::event::EventKind;
 use keyward_model::{Row, Table};
 use keyward_state::Draft;
 use keyward_state::draft::open;
-use keyward_state::error::storage;
 
 use crate::endpoints::{OBJECT, ROTATE_ACTION};
 use crate::rows::{KEYS, SCHEDULED};
@@ -23,7 +22,6 @@ use crate::{KIND, lifecycle, offload};
 const NAME: &str = "scheduled transit keys";
 /// The time between two searches for work.
 pub(crate) const CHECK_INTERVAL: Duration = Duration::from_secs(60);
-const PAGE_ROWS: usize = 256;
 
 pub(crate) const JOB: Job = Job {
     name: NAME,
@@ -38,19 +36,14 @@ pub async fn rotate_due(worker: &Worker) -> Result<(), Refusal> {
     let (barrier, mut result) = (&worker.app.barrier, Ok(()));
     for mount in worker.tables()?.mounts.iter().filter(|mount| mount.kind == KIND && mount.closed.is_none()) {
         let folder = SCHEDULED.prefix(&*barrier.keyring()?, mount.id);
-        let mut after: Option<Vec<u8>> = None;
-        loop {
-            let page = worker.reader().children(Table::Entries, &folder.0, after.as_deref(), PAGE_ROWS);
-            let (page, now) = (page.map_err(storage)?, barrier.effective_now());
-            for row in page.iter().filter(|row| row.due.is_some_and(|due| due <= now.0)) {
-                match rotate(worker, mount, row).await {
+        let mut rows = RowWalk::new(worker, Table::Entries, &folder.0, |_, row| Ok(row));
+        while let Some(row) = rows.next().await? {
+            if row.due.is_some_and(|due| due <= barrier.effective_now().0) {
+                match rotate(worker, mount, &row).await {
                     Err(refusal @ (Refusal::NotLeader | Refusal::Sealed)) => return Err(refusal),
                     rotated => result = rotated.and(result),
                 }
             }
-            let Some(last) = page.into_iter().nth(PAGE_ROWS - 1) else { break };
-            after = Some(last.key);
-            tokio::task::yield_now().await;
         }
     }
     result

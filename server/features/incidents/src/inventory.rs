@@ -12,13 +12,12 @@ use keyward_core::identity::origins;
 use keyward_core::identity::token::{self, Session, TokenKind};
 use keyward_core::pipeline::author::Author;
 use keyward_core::pipeline::certificates::{Certificates, Enrolment};
-use keyward_core::rows::{decode, works};
+use keyward_core::rows::{RowWalk, decode, works};
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::blocks::Block;
 use keyward_core::tables::mounts::Mount;
 use keyward_model::{Id, Table, Timestamp};
 use keyward_state::draft::open;
-use keyward_state::error::storage;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::task::yield_now;
@@ -175,19 +174,13 @@ pub(crate) async fn each_token(
     worker: &Worker,
     visit: &mut dyn FnMut(&Session) -> Result<(), Refusal>,
 ) -> Result<(), Refusal> {
-    let mut after = None::<Vec<u8>>;
-    loop {
-        let (keys, now) = (worker.app.barrier.keyring()?, worker.app.barrier.effective_now());
-        let rows = worker.reader().scan(Table::Tokens, after.as_deref(), PAGE_ROWS).map_err(storage)?;
-        let Some(last) = rows.last() else { return Ok(()) };
-        after = Some(last.key.clone());
-        for row in rows.iter().filter(|row| row.due.is_none_or(|due| due > now.0)) {
-            let Ok(key) = <[u8; 32]>::try_from(row.key.as_slice()) else { continue };
-            let opened = open(&keys, Table::Tokens, row)?;
-            visit(&Session::new(key, token::decode(&opened)?, opened.group))?;
+    let mut tokens = token::walk::all(worker);
+    while let Some(row) = tokens.next().await? {
+        if !row.token.is_expired(worker.app.barrier.effective_now()) {
+            visit(&Session::new(row.key, row.token, row.group))?;
         }
-        yield_now().await;
     }
+    Ok(())
 }
 
 /// Visits the tokens of the wrapped responses that can still be opened.
@@ -195,20 +188,15 @@ pub(crate) async fn each_link(
     worker: &Worker,
     visit: &mut dyn FnMut(&Session) -> Result<(), Refusal>,
 ) -> Result<(), Refusal> {
-    let mut after = None::<Vec<u8>>;
-    loop {
-        let rows = worker.reader().scan(Table::Wrapped, after.as_deref(), PAGE_ROWS).map_err(storage)?;
-        let Some(last) = rows.last() else { return Ok(()) };
-        after = Some(last.key.clone());
-
-        for key in rows.iter().filter_map(|row| <[u8; 32]>::try_from(row.key.as_slice()).ok()) {
-            let now = worker.app.barrier.effective_now();
-            if let Some(session) = worker.session_to_revoke(&key)?.filter(|it| !it.token.is_expired(now)) {
-                visit(&session)?;
-            }
+    let mut keys = RowWalk::new(worker, Table::Wrapped, &[], |_, row| Ok(row.key));
+    while let Some(key) = keys.next().await? {
+        let Ok(key) = <[u8; 32]>::try_from(key) else { continue };
+        let now = worker.app.barrier.effective_now();
+        if let Some(session) = worker.session_to_revoke(&key)?.filter(|it| !it.token.is_expired(now)) {
+            visit(&session)?;
         }
-        yield_now().await;
     }
+    Ok(())
 }
 
 /// Whether a caller of this tenant has made the wrapped response of a path. Logins and invitations have none.
@@ -472,27 +460,24 @@ impl Scan<'_> {
 
     /// Finds the settings that apply in the principal's name.
     async fn settings(&mut self, kind: &str, prefix: &[u8]) -> Result<(), Refusal> {
-        let (tables, mut after) = (self.worker.tables()?, None::<Vec<u8>>);
-        loop {
-            let rows = record::read_rows(self.worker, prefix, after.as_deref(), PAGE_ROWS)?;
-            let Some((last, _)) = rows.last() else { return Ok(()) };
-            after = Some(last.clone());
-            for (_, body) in &rows {
-                let Setting { mount, path, author, kept } = decode(body)?;
-                let mut authors = kept.iter().map(|earlier| &earlier.author).chain([&author]);
-                // The egress rules of a single secret do not depend on their author.
-                if (kind == SCHEDULE || path.is_empty() || path.ends_with('/'))
-                    && authors.any(|author| self.block.covers(&author.origins(&tables.mounts), author.issued()))
-                    && let Some(mount) = tables.mounts.by_id(mount)
-                {
-                    let name = format!("{}{path}", mount.path);
-                    let is_shared = kind != SCHEDULE || self.record.progress.successor.is_none();
-                    let end = if is_shared { End::Block } else { End::HandOver(Arc::clone(mount), path) };
-                    let shared = (kind == SCHEDULE).then(|| SharedItem::schedule(&name));
-                    self.found.holdings.push(Holding { is_shared, shared, ..Holding::new(kind, &name, end) });
-                }
+        let tables = self.worker.tables()?;
+        let mut rows =
+            RowWalk::new(self.worker, Table::Works, prefix, |keys, row| Ok(open(keys, Table::Works, &row)?.body));
+        while let Some(body) = rows.next().await? {
+            let Setting { mount, path, author, kept } = decode(body.expose())?;
+            let mut authors = kept.iter().map(|earlier| &earlier.author).chain([&author]);
+            // The egress rules of a single secret do not depend on their author.
+            if (kind == SCHEDULE || path.is_empty() || path.ends_with('/'))
+                && authors.any(|author| self.block.covers(&author.origins(&tables.mounts), author.issued()))
+                && let Some(mount) = tables.mounts.by_id(mount)
+            {
+                let name = format!("{}{path}", mount.path);
+                let is_shared = kind != SCHEDULE || self.record.progress.successor.is_none();
+                let end = if is_shared { End::Block } else { End::HandOver(Arc::clone(mount), path) };
+                let shared = (kind == SCHEDULE).then(|| SharedItem::schedule(&name));
+                self.found.holdings.push(Holding { is_shared, shared, ..Holding::new(kind, &name, end) });
             }
-            yield_now().await;
         }
+        Ok(())
     }
 }

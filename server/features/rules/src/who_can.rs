@@ -15,6 +15,7 @@ use keyward_cedar::{Action, ID_PREFIX, Name};
 use keyward_core::authorization::decision::assessment::Assessment;
 use keyward_core::error::Refusal;
 use keyward_core::identity::subjects::rows;
+use keyward_core::identity::token::groups::{TokenGroup, TokenGroups};
 use keyward_core::identity::token::{self, LoginOrigin, Token, TokenKind};
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::names::{self, Directory, Member, Party};
@@ -25,9 +26,7 @@ use keyward_core::request::input::Members;
 use keyward_core::rows::Applied;
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::Tables;
-use keyward_model::{Id, Table};
-use keyward_state::draft::open;
-use keyward_state::error::storage;
+use keyward_model::Id;
 use keyward_wire::response::ApiResponse;
 use serde_json::{Value, json};
 use tokio::task::yield_now;
@@ -105,21 +104,30 @@ impl Search<'_> {
     /// Adds the holders of all live service tokens.
     async fn tokens(&mut self) -> Result<(), Refusal> {
         let worker = self.worker;
-        let mut after: Option<Vec<u8>> = None;
-        loop {
-            let keys = worker.app.barrier.keyring()?;
-            let now = worker.app.barrier.effective_now();
-            let page = worker.reader().scan(Table::Tokens, after.as_deref(), BATCH).map_err(storage)?;
-            let Some(last) = page.last() else { return Ok(()) };
-            after = Some(last.key.clone());
-            for row in page {
-                let token = token::decode(&open(&keys, Table::Tokens, &row)?)?;
-                if token.kind == TokenKind::Service && token.uses >= 0 && !token.is_expired(now) {
-                    self.add(&token, 1)?;
+        let names_a_token = self.decisions.names_a_token();
+
+        let mut groups = TokenGroups::load(worker).await?;
+        while let Some(TokenGroup { sample, is_blocked, keys }) = groups.next().await? {
+            self.pause().await;
+            if sample.kind != TokenKind::Service || sample.uses < 0 {
+                continue;
+            }
+
+            // Only a rule with an accessor tells the tokens of a group apart.
+            let may_be_named = names_a_token && sample.entity.is_none();
+            if !may_be_named {
+                self.count(&sample, keys.len() as u64, is_blocked)?;
+                continue;
+            }
+
+            for key in &keys {
+                if let Some(row) = token::walk::one(worker, key).await? {
+                    self.count(&row.token, 1, is_blocked)?;
                 }
                 self.pause().await;
             }
         }
+        Ok(())
     }
 
     /// Adds users and roles that could log in, whether or not they have tokens.
@@ -142,7 +150,7 @@ impl Search<'_> {
                 let mut token = Token { entity, ..subject::login_token(worker, mount, account) };
                 let key = accounts.metadata_key.unwrap_or("username");
                 token.meta.get_or_insert_default().insert(key.to_owned(), name.clone());
-                self.add(&token, 0)?;
+                self.add(&token)?;
                 if accounts.obstacle.is_some() {
                     self.shared_roles.insert((mount.id, name), token);
                 }
@@ -156,7 +164,7 @@ impl Search<'_> {
         let tables = self.tables;
         for name in tables.policies.keys().filter(|name| *name != "response-wrapping") {
             if !self.attached_policies.contains(name) {
-                self.add(&Token { policies: vec![name.clone()], ..subject::entity_token(self.worker, None) }, 0)?;
+                self.add(&Token { policies: vec![name.clone()], ..subject::entity_token(self.worker, None) })?;
                 self.pause().await;
             }
         }
@@ -183,10 +191,10 @@ impl Search<'_> {
                 token.is_person = token.is_person.or(Some(mount.assumes_person()));
                 token.login = Some(LoginOrigin { mount: mount.id, alias: alias.place.name.clone() });
                 token.meta = Some(alias.metadata.clone());
-                self.add(&token, 0)?;
+                self.add(&token)?;
             }
             if needs_no_login {
-                self.add(&Token { entity: Some(entity.id), ..bare.clone() }, 0)?;
+                self.add(&Token { entity: Some(entity.id), ..bare.clone() })?;
             }
             self.pause().await;
         }
@@ -246,8 +254,13 @@ impl Search<'_> {
         Ok(())
     }
 
+    /// Adds a caller who could get this token.
+    fn add(&mut self, token: &Token) -> Result<(), Refusal> {
+        self.count(token, 0, subject::is_blocked(self.worker, token)?)
+    }
+
     /// Counts `count` tokens like this one, if they are allowed the action.
-    fn add(&mut self, token: &Token, count: u64) -> Result<(), Refusal> {
+    fn count(&mut self, token: &Token, count: u64, is_blocked: bool) -> Result<(), Refusal> {
         let decision = self.decisions.of_token(token)?;
         let policy = decision.policy.as_ref().map(|(name, _)| name).filter(|_| decision.is_allowed);
         for name in token.policies.iter().chain(policy) {
@@ -255,7 +268,7 @@ impl Search<'_> {
                 self.attached_policies.insert(name.clone());
             }
         }
-        if !decision.is_allowed || subject::is_blocked(self.worker, token)? {
+        if !decision.is_allowed || is_blocked {
             return Ok(());
         }
         self.used_rules.extend(decision.rules.iter().cloned());

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use keyward_cluster::health::NodeHealth;
 use keyward_cluster::health::cluster::ClusterHealth;
 use keyward_core::metrics::{Distribution, HttpMethod, Label, RouteFamily, STATUSES, Totals};
+use keyward_core::rows::RowWalk;
 use keyward_core::runtime::app::App;
 use keyward_core::runtime::state::NodeState;
 use keyward_core::runtime::worker::Worker;
@@ -19,8 +20,6 @@ use crate::sys::tenants::gauges;
 
 /// Quantiles cover the time since an earlier scrape that is at least this old.
 const QUANTILE_WINDOW: Duration = Duration::from_secs(60);
-/// Tokens that are counted before other requests get their turn.
-const TOKENS_PER_TURN: usize = 256;
 /// A count of the tokens is reused for this many times as long as it took.
 const COUNT_REUSE_FACTOR: u32 = 100;
 
@@ -198,15 +197,12 @@ async fn count_tokens(worker: &Worker) -> Option<TokenCounts> {
     if let Some((counts, _)) = earlier.filter(|(_, until)| began < *until) {
         return Some(counts);
     }
-    let (mut counts, mut after) = (TokenCounts::default(), None::<Vec<u8>>);
-    loop {
-        let rows = worker.reader().scan(Table::Tokens, after.as_deref(), TOKENS_PER_TURN).ok()?;
-        let Some(last) = rows.last() else { break };
-        after = Some(last.key.clone());
-        let expiring = rows.iter().filter(|row| row.due.is_some()).count();
-        counts.expiring += expiring as u64;
-        counts.permanent += (rows.len() - expiring) as u64;
-        tokio::task::yield_now().await;
+
+    let mut counts = TokenCounts::default();
+    let mut ends = RowWalk::new(worker, Table::Tokens, &[], |_, row| Ok(row.due));
+    while let Some(end) = ends.next().await.ok()? {
+        counts.expiring += u64::from(end.is_some());
+        counts.permanent += u64::from(end.is_none());
     }
     *earlier = Some((counts, began + began.elapsed() * COUNT_REUSE_FACTOR));
     Some(counts)

@@ -1,34 +1,29 @@
 //! The leases of tokens, organised by the path that issued them.
 //!
 //! A token's lease has no row of its own. Its ID is the token's path and row key, so it adds no cost to a login. In
-//! exchange, listing and prefix revocation scan all tokens, one page at a time.
+//! exchange, prefix revocation reads all tokens.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use keyward_core::error::Refusal;
+use keyward_core::identity::token::groups::TokenGroups;
 use keyward_core::identity::token::{self, Session, Token};
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::listing;
 use keyward_core::tables::mounts::MountTable;
-use keyward_model::{Table, Timestamp};
+use keyward_model::Timestamp;
 use keyward_state::Draft;
-use keyward_state::draft::open;
-use keyward_state::error::storage;
 use serde_json::{Value, json};
 
 use crate::lease::is_below;
 use crate::rows::PAGE_ROWS;
 
-pub(super) struct Lease {
-    pub(super) id: String,
-    pub(super) is_expired: bool,
-    token: [u8; 32],
-}
-
-/// Returns a token's lease ID, or `None` for root tokens from init or root generation, which have no lease.
+/// Returns the folder of a token's lease, or `None` for root tokens from init or root generation, which have no lease.
 ///
 /// A prefix must match every token of a user or an auth method, so the ID uses the mount's current path and the user's
 /// canonical name.
-fn lease_id(mounts: &MountTable, key: &[u8; 32], token: &Token) -> Option<String> {
+fn lease_folder(mounts: &MountTable, token: &Token) -> Option<String> {
     token.issued?;
     let mut path = token.path.trim_end_matches('/').to_owned();
     if let Some(login) = &token.login
@@ -40,7 +35,11 @@ fn lease_id(mounts: &MountTable, key: &[u8; 32], token: &Token) -> Option<String
         };
         path = format!("{}{rest}", mount.path);
     }
-    Some(format!("{path}/h{}", hex::encode(key)))
+    Some(path + "/")
+}
+
+fn lease_id(mounts: &MountTable, key: &[u8; 32], token: &Token) -> Option<String> {
+    Some(format!("{}h{}", lease_folder(mounts, token)?, hex::encode(key)))
 }
 
 /// Finds the token whose lease has this ID, even if it has expired.
@@ -69,41 +68,55 @@ pub(super) fn describe(id: &str, token: &Token, now: Timestamp) -> Value {
 /// Revokes the tokens at or below a prefix, with one command per page. That includes expired ones, because the clock
 /// may be ahead.
 pub(super) async fn revoke_prefix(context: &Context<'_>, prefix: &str) -> Result<Vec<String>, Refusal> {
-    let (mut after, mut warnings) = (None, Vec::new());
-    while let Some(mut leases) = next_page(context, &mut after).await? {
-        leases.retain(|lease| is_below(&lease.id, prefix));
-        for lease in &leases {
+    let mut keys = Vec::new();
+    let mut tokens = token::walk::all(context.worker);
+    while let Some(row) = tokens.next().await? {
+        let id = lease_id(&context.worker.tables()?.mounts, &row.key, &row.token);
+        if row.token.expires != Some(Token::REVOKED) && id.is_some_and(|id| is_below(&id, prefix)) {
+            keys.push(row.key);
+        }
+    }
+
+    let mut warnings = Vec::new();
+    for page in keys.chunks(PAGE_ROWS) {
+        for key in page {
             // The warning with the latest time sorts last.
-            warnings = crate::irrevocable::of_owner(context.worker, &lease.token, true).max(warnings);
+            warnings = crate::irrevocable::of_owner(context.worker, key, true).max(warnings);
         }
-        if !leases.is_empty() {
-            let end =
-                |draft: &mut Draft<'_>| leases.iter().try_for_each(|lease| token::revoke_tree(draft, &lease.token));
-            context.write_step(end).await?;
-        }
+        let end = |draft: &mut Draft<'_>| page.iter().try_for_each(|key| token::revoke_tree(draft, key));
+        context.write_step(end).await?;
     }
     Ok(warnings)
 }
 
-/// Returns the leases in the next page of token rows, or `None` after the last row.
-pub(super) async fn next_page(
-    context: &Context<'_>,
-    after: &mut Option<Vec<u8>>,
-) -> Result<Option<Vec<Lease>>, Refusal> {
-    tokio::task::yield_now().await;
-    let rows = context.reader().scan(Table::Tokens, after.as_deref(), PAGE_ROWS).map_err(storage)?;
-    let Some(last) = rows.last() else { return Ok(None) };
-    *after = Some(last.key.clone());
-    let (keys, tables, now) = (context.keys()?, context.worker.tables()?, context.worker.app.barrier.effective_now());
-    let mut leases = Vec::new();
-    for row in &rows {
-        let key =
-            <[u8; 32]>::try_from(row.key.as_slice()).map_err(|_| Refusal::internal("a token's key is too short"))?;
-        let token = token::decode(&open(&keys, Table::Tokens, row)?)?;
-        if token.expires != Some(Token::REVOKED) {
-            let is_expired = token.is_expired(now);
-            leases.extend(lease_id(&tables.mounts, &key, &token).map(|id| Lease { id, is_expired, token: key }));
+/// Visits the IDs of the live leases in `folder` that the requested page may show, and the folders of all others.
+pub(super) async fn list(context: &Context<'_>, folder: &str, visit: &mut dyn FnMut(&str)) -> Result<(), Refusal> {
+    let tables = context.worker.tables()?;
+    let id_of = |key: &[u8; 32]| format!("{folder}h{}", hex::encode(key));
+    let after = format!("{folder}{}", context.params.string("after")?.unwrap_or_default());
+    let limit = if context.permit.keys_filter().is_some() { None } else { listing::limit(context)? };
+
+    let mut page = BTreeSet::new();
+    let mut groups = TokenGroups::load(context.worker).await?;
+    while let Some(group) = groups.next().await? {
+        let Some(own) = lease_folder(&tables.mounts, &group.sample) else { continue };
+        if own != folder {
+            visit(&own);
+            continue;
+        }
+
+        for key in &group.keys[group.keys.partition_point(|key| id_of(key) <= after)..] {
+            page.insert(*key);
+            let is_overfull = limit.is_some_and(|limit| page.len() > limit);
+            if is_overfull && page.pop_last() == Some(*key) {
+                break;
+            }
         }
     }
-    Ok(Some(leases))
+
+    for key in &page {
+        visit(&id_of(key));
+        tokio::task::coop::consume_budget().await;
+    }
+    Ok(())
 }

@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::listing;
+use keyward_core::rows::RowWalk;
 use keyward_core::runtime::pause;
 use keyward_model::{Table, Timestamp};
-use keyward_state::error::storage;
 use keyward_wire::response::{ApiResponse, ResponseBody};
 use serde_json::json;
 
@@ -17,8 +17,6 @@ use crate::chain::{Chain, Validity};
 use crate::x509::{Certificate, colon_hex, to_pem};
 
 const LABEL: &str = "CERTIFICATE";
-/// The rows that are read before other requests of the thread get a turn.
-const PAGE_ROWS: usize = 256;
 
 pub(super) fn read(context: &Context<'_>, serial: &str) -> Result<ApiResponse, Refusal> {
     let worker = context.worker;
@@ -66,18 +64,13 @@ pub(super) fn read_pem(context: &Context<'_>, serial: &str) -> Result<ApiRespons
 
 pub(super) async fn list(context: &Context<'_>, folder: &str) -> Result<ApiResponse, Refusal> {
     let folder = context.keys()?.names().folder(context.mount()?.id, folder.as_bytes());
-    let (mut serials, mut after) = (BTreeSet::new(), None::<Vec<u8>>);
-    loop {
-        let page =
-            context.reader().children(Table::Entries, &folder.0, after.as_deref(), PAGE_ROWS).map_err(storage)?;
+    let mut serials = BTreeSet::new();
+    let mut rows = RowWalk::new(context.worker, Table::Entries, &folder.0, |_, row| Ok(row.key));
+    while let Some(key) = rows.next().await? {
         let keys = context.keys()?;
-        for row in &page {
-            serials.insert(colon_hex(&stored::serial_in_key(&keys, folder, &row.key)?));
-        }
-        let Some(last) = page.into_iter().nth(PAGE_ROWS - 1) else { break };
-        after = Some(last.key);
-        tokio::task::yield_now().await;
+        serials.insert(colon_hex(&stored::serial_in_key(&keys, folder, &key)?));
     }
+
     let mut response = listing::response(context, serials.into_iter().collect())?;
     if let Some(backup) = pause::paused_as_of(context.worker)? {
         response.warn(format!("restored from the backup of {backup}: later certificates and revocations are missing"));

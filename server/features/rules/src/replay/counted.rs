@@ -14,10 +14,8 @@ use keyward_core::pipeline::endpoint::Engine;
 use keyward_core::pipeline::subject::login_session;
 use keyward_core::request::access::AccessRequest;
 use keyward_core::tables::mounts::Mount;
-use keyward_model::{Table, Timestamp};
+use keyward_model::Timestamp;
 use keyward_policy::{AclRequest, Destination, Operation, Verdict};
-use keyward_state::draft::open;
-use keyward_state::error::storage;
 use keyward_usage::decisions::Caller;
 use keyward_usage::{ANONYMOUS, Kind, Name, Query, Subject, Subjects, Target};
 use tokio::task::yield_now;
@@ -27,8 +25,6 @@ use super::{NO_MOUNT, Pair, Replayer, TIME_IS_UP};
 
 /// Most different callers that are tried for one subject. With more, the result is uncertain.
 const CALLERS_MAX: usize = 32;
-/// Tokens read between yields to other tasks.
-const TOKENS_READ_MAX: usize = 32;
 /// The codes of requests that policies or rules denied.
 const POLICY_DENIALS: [Problem; 4] =
     [Problem::ACCESS_DENIED, Problem::STEP_UP_REQUIRED, Problem::TICKET_UNVERIFIED, Problem::OBLIGATION_UNSUPPORTED];
@@ -147,14 +143,12 @@ impl Replayer<'_> {
                 }
             }
         };
-        let mut after: Option<Vec<u8>> = None;
-        while !subjects.is_empty() && self.has_time().await {
-            let page = worker.reader().scan(Table::Tokens, after.as_deref(), TOKENS_READ_MAX).map_err(storage)?;
-            let Some(last) = page.last() else { break };
-            after = Some(last.key.clone());
-            for row in page {
-                add(&mut found, &token::decode(&open(&*self.context.keys()?, Table::Tokens, &row)?)?);
-            }
+        let mut tokens = token::walk::all(worker);
+        while !subjects.is_empty()
+            && !self.budget.is_spent()
+            && let Some(row) = tokens.next().await?
+        {
+            add(&mut found, &row.token);
         }
         let (tables, mut of_accounts) = (worker.tables()?, HashMap::new());
         for mount in tables.mounts.iter().filter(|_| found.len() < subjects.len()) {

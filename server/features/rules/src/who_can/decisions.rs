@@ -99,6 +99,10 @@ impl<'a> Decisions<'a> {
         })
     }
 
+    pub(super) fn names_a_token(&self) -> bool {
+        self.names.iter().any(|name| name.starts_with("token:"))
+    }
+
     pub(super) fn of_session(&mut self, session: &Session) -> Result<Assessment, Refusal> {
         self.count += 1;
         self.worker.assess(session, self.question, &self.other_routes, None, self.worker.app.barrier.effective_now())
