@@ -19,7 +19,7 @@ pub use keyward_api::directory::Kind;
 use keyward_cedar::{Mention, Name};
 use keyward_model::Id;
 
-pub use self::directory::{Directory, Member};
+pub use self::directory::{Directory, Listing, Member, listing};
 pub use self::party::{KIND_KEY, Login, Party, display_name};
 use crate::error::Refusal;
 use crate::identity::subjects::records::AliasName;

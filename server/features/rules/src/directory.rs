@@ -8,10 +8,10 @@ use keyward_core::error::Refusal;
 use keyward_core::identity::subjects::rows;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::endpoint::{Endpoint, Handler, SYS_READ};
-use keyward_core::pipeline::names::{self, Directory, Login, Party};
+use keyward_core::pipeline::names::{self, Directory, Kind, Listing, Login, Party};
 use keyward_core::rows::Applied;
 use keyward_core::runtime::worker::Worker;
-use keyward_model::{Id, OrderBy as _};
+use keyward_model::Id;
 use keyward_wire::fields::Field;
 use keyward_wire::response::ApiResponse;
 use serde_json::json;
@@ -48,33 +48,41 @@ pub static ENDPOINTS: &[Endpoint] = &[
 
 async fn search(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let params = context.params;
-    let kind = params.string("kind")?.unwrap_or_default();
-    if !matches!(&*kind, "" | "person" | "machine" | "group") {
-        return Err(Refusal::malformed("`kind` must be `person`, `machine` or `group`"));
-    }
+    let kind = match &*params.string("kind")?.unwrap_or_default() {
+        "" => None,
+        "person" => Some(Kind::Person),
+        "machine" => Some(Kind::Machine),
+        "group" => Some(Kind::Group),
+        _ => return Err(Refusal::malformed("`kind` must be `person`, `machine` or `group`")),
+    };
     let limit = usize::try_from(params.int("limit")?.unwrap_or(PAGE)).ok().filter(|it| (1..=PAGE_MAX).contains(it));
     let limit = limit.ok_or_else(|| Refusal::malformed(format!("`limit` must be from 1 to {PAGE_MAX}")))?;
-    let found = candidates(context).await?.into_iter().filter(|party| kind.is_empty() || party.kind.name() == kind);
-    let mut found: Vec<_> = found.map(|it| (format!("{} {}", it.name.to_lowercase(), it.reference()), it)).collect();
-    let total = found.len();
+
+    let all = find(context, kind).await?;
     let after = params.string("after")?.unwrap_or_default();
-    found.retain(|(key, _)| key.as_str() > &*after);
-    found.order_by(|one, other| one.0.cmp(&other.0));
+    let found = &all[all.partition_point(|(key, _)| key.as_str() <= &*after)..];
     let next = found.get(limit - 1).filter(|_| found.len() > limit).map(|(key, _)| key.clone());
     let parties: Result<Vec<_>, _> =
         found.iter().take(limit).map(|(_, party)| describe(context.worker, party)).collect();
-    Ok(ApiResponse::data(&json!(Matches { parties: parties?, total, next })))
+    Ok(ApiResponse::data(&json!(Matches { parties: parties?, total: all.len(), next })))
 }
 
-async fn candidates(context: &Context<'_>) -> Result<Vec<Party>, Refusal> {
+async fn find(context: &Context<'_>, kind: Option<Kind>) -> Result<Listing, Refusal> {
     let worker = context.worker;
-    if let Some(name) = context.params.string("name")? {
-        return names::find(worker, &name);
-    }
-    let Some(ids) = context.params.string("ids")? else {
+    let mut found = if let Some(name) = context.params.string("name")? {
+        names::find(worker, &name)?
+    } else if let Some(ids) = context.params.string("ids")? {
+        of_ids(worker, &ids)?
+    } else {
         let text = context.params.string("q")?.unwrap_or_default();
-        return Directory::load(worker).await?.search(worker, &text).await;
+        return Directory::load(worker).await?.search(worker, &text, kind).await;
     };
+
+    found.retain(|party| kind.is_none_or(|kind| party.kind == kind));
+    Ok(names::listing(found))
+}
+
+fn of_ids(worker: &Worker, ids: &str) -> Result<Vec<Party>, Refusal> {
     if ids.split(',').count() > PAGE_MAX {
         return Err(Refusal::malformed(format!("`ids` may have {PAGE_MAX} ids at most")));
     }

@@ -4,19 +4,20 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
 use arc_swap::ArcSwapOption;
-use keyward_model::{Id, Table};
-use tokio::task::yield_now;
+use keyward_model::{Id, OrderBy as _, Table};
+use keyward_state::draft::open;
+use tokio::task::coop::consume_budget;
 
-use super::{Login, Party, accounts};
+use super::{KIND_KEY, Kind, Login, Party, accounts};
 use crate::error::Refusal;
 use crate::identity::subjects::records::{Alias, Entity, Group};
 use crate::identity::subjects::rows::{ALIASES, ENTITIES, ENTITY_MEMBERS, GROUP_MEMBERS, GROUPS};
-use crate::rows::{Applied, Rows, decode};
+use crate::rows::{Applied, RowWalk, Rows, decode};
 use crate::runtime::app::App;
 use crate::runtime::state::NodeState;
 use crate::runtime::worker::Worker;
 
-/// The rows that are read before other requests get a turn.
+/// The rows that a search by address or former name holds at once.
 const BATCH: usize = 256;
 /// The most entities of a directory that stays in memory until the next change. Each takes about a kilobyte.
 const CACHED_ENTITIES_MAX: usize = 50_000;
@@ -30,6 +31,25 @@ pub struct Directory {
     pub groups: HashMap<Id, Group>,
     parents: HashMap<Id, Vec<Id>>,
     generation: u64,
+    /// Kept for its further pages.
+    last_search: ArcSwapOption<Search>,
+}
+
+struct Search {
+    /// The text, the kind, and the generations of the mounts and their accounts.
+    inputs: (String, Option<Kind>, [u64; 2]),
+    found: Listing,
+}
+
+/// Parties, sorted by the cursor that each comes with.
+pub type Listing = Arc<[(String, Party)]>;
+
+/// Sorts parties by name.
+pub fn listing(parties: Vec<Party>) -> Listing {
+    let with_cursor = |party: Party| (format!("{} {}", party.name.to_lowercase(), party.reference()), party);
+    let mut all: Vec<_> = parties.into_iter().map(with_cursor).collect();
+    all.order_by(|one, other| one.0.cmp(&other.0));
+    all.into()
 }
 
 /// An entity with its aliases.
@@ -54,9 +74,11 @@ impl Directory {
         }
         let mut all = Self { generation, ..Self::default() };
         for prefix in [ENTITIES, ALIASES, GROUPS, ENTITY_MEMBERS, GROUP_MEMBERS] {
-            let mut after = None;
-            while read_batch(worker, prefix, &mut after, |key, body| all.add(key, body))? {
-                yield_now().await;
+            let mut rows = RowWalk::new(worker, Table::Subjects, &prefix.0, |keys, row| {
+                Ok((open(keys, Table::Subjects, &row)?.body, row.key))
+            });
+            while let Some((body, key)) = rows.next().await? {
+                all.add(&key, body.expose())?;
             }
         }
         let all = Arc::new(all);
@@ -71,39 +93,57 @@ impl Directory {
         self.parents.get(&id).map(Vec::as_slice).unwrap_or_default()
     }
 
-    /// All parties, in no order.
-    pub async fn parties(&self, worker: &Worker) -> Result<Vec<Party>, Refusal> {
-        self.search(worker, "").await
+    /// The parties that have the text in one of their names, in any case. Includes the accounts without an entity.
+    pub async fn search(&self, worker: &Worker, text: &str, kind: Option<Kind>) -> Result<Listing, Refusal> {
+        let generations = [Table::Mounts, Table::Entries].map(|table| worker.app.barrier.generations().of(table));
+        let inputs = (text.to_owned(), kind, generations);
+        if let Some(last) = self.last_search.load_full().filter(|last| last.inputs == inputs) {
+            return Ok(Arc::clone(&last.found));
+        }
+
+        let mut parties = self.candidates(worker, text, kind).await?;
+        parties.retain(|party| !party.removed && kind.is_none_or(|kind| party.kind == kind));
+        let found = listing(parties);
+        self.last_search.store(Some(Arc::new(Search { inputs, found: Arc::clone(&found) })));
+        Ok(found)
     }
 
-    /// The parties that have the text in one of their names, in any case. Includes the accounts without an entity.
-    pub async fn search(&self, worker: &Worker, text: &str) -> Result<Vec<Party>, Refusal> {
+    /// Leaves out the parties of another kind only where that saves reading their accounts.
+    async fn candidates(&self, worker: &Worker, text: &str, kind: Option<Kind>) -> Result<Vec<Party>, Refusal> {
         let wanted = text.to_lowercase();
         let matches = |name: &str| name.to_lowercase().contains(&wanted);
         let mut found: Vec<_> = self.groups.values().filter(|it| matches(&it.name)).map(Party::of_group).collect();
+        let wants_machines = kind.is_none_or(|kind| kind == Kind::Machine);
+
         let mut known = HashSet::new();
-        for (index, Member { entity, aliases }) in self.members.values().enumerate() {
+        for Member { entity, aliases } in self.members.values() {
+            consume_budget().await;
+            known.extend(aliases.iter().map(|alias| (alias.place.mount, alias.place.name.clone())));
+            if !wants_machines && entity.metadata.get(KIND_KEY).is_some_and(|stated| stated == "machine") {
+                continue;
+            }
+
             let mut logins = aliases.iter().flat_map(|alias| alias.login_names().chain(alias.email.as_deref()));
             if logins.any(matches) || entity.name == text || matches(&super::display_name(entity, aliases)) {
                 found.push(Party::of_entity(worker, entity, aliases)?);
-                known.extend(aliases.iter().map(|alias| (alias.place.mount, alias.place.name.clone())));
-            }
-            if index.is_multiple_of(BATCH) {
-                yield_now().await;
             }
         }
-        found.retain(|party| !party.removed);
 
         let tables = worker.tables()?;
         for mount in tables.mounts.iter() {
             let Some(accounts) = accounts(mount).filter(|accounts| accounts.obstacle.is_none()) else { continue };
+            if !wants_machines && !mount.admits_people() {
+                continue;
+            }
+
             for name in (accounts.names)(worker, mount)? {
+                consume_budget().await;
                 if matches(&name)
                     && !known.contains(&(mount.id, name.clone()))
                     && let Some(login) = Login::of_account(worker, mount, &name)?
+                    && login.alias.clone().is_none_or(|alias| !known.contains(&(mount.id, alias)))
                 {
                     found.extend(Some(Party::of_login(worker, login)?).filter(|party| party.id.is_none()));
-                    yield_now().await;
                 }
             }
         }
