@@ -73,7 +73,7 @@ pub static REGISTRY: Registry = Registry {
         keyward_backup::JOBS,
         &[keyward_sinks::retention::JOB, keyward_sinks::devices::JOB, keyward_audit_search::JOB],
         keyward_usage::JOBS,
-        &[sys::tenants::scheduler::JOB, sys::tenants::deletion::JOB],
+        &[sys::tenants::scheduler::JOB, sys::tenants::deletion::JOB, sys::deadlines::JOB],
     ],
     tenant_jobs: &[
         &[keyward_rules::JOB, identity::oidc::JOB],

@@ -19,6 +19,9 @@ pub struct DueCredentials {
     /// The rotations that have waited too long for the clients of an old value.
     #[serde(default)]
     pub rotations: Vec<WaitingRotation>,
+    /// Only with `quick`: the seconds since the search that found nothing due, and that was not repeated.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub survey_age_s: Option<u64>,
 }
 
 /// A rotation that cannot retire its old value.

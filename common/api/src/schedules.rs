@@ -210,6 +210,10 @@ pub struct OverduePage {
     /// The number of those that may be late too, but whose ages are hidden from a caller who may only write them.
     #[serde(default)]
     pub hidden: u64,
+    /// Only with `quick`: the seconds since the survey whose findings were examined, instead of all secrets. `checked` and
+    /// `hidden` then leave out the secrets that are not listed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub survey_age_s: Option<u64>,
     /// The `after` of the next page; null on the last. A page before the last can be empty.
     pub next: Option<String>,
 }

@@ -1,6 +1,7 @@
 //! Lists of the native API, whose pages can be short or empty although another follows.
 
 use serde::de::DeserializeOwned;
+use serde_json::Value;
 
 use crate::call::{Call, Failure};
 use crate::context::Context;
@@ -24,10 +25,22 @@ pub(crate) async fn fill<T: DeserializeOwned>(
     member: &str,
     after: &str,
 ) -> Result<Rows<T>, Failure> {
+    fill_and_inspect(context, call, member, after, |_| ()).await
+}
+
+/// Like [`fill`], and shows each response to `inspect`.
+pub(crate) async fn fill_and_inspect<T: DeserializeOwned>(
+    context: &Context,
+    call: impl Fn() -> Call,
+    member: &str,
+    after: &str,
+    mut inspect: impl FnMut(&Value),
+) -> Result<Rows<T>, Failure> {
     let mut page = Rows { rows: Vec::new(), next: None };
     for _ in 0..CALLS_MAX {
         let after = page.next.as_deref().unwrap_or(after);
         let body = context.send(call().query("limit", ROWS_MAX - page.rows.len()).query("after", after)).await?;
+        inspect(&body);
         page.rows.extend(keyward_api::parse::<Vec<T>>(&body[member])?);
         page.next = body["next"].as_str().map(str::to_owned);
         if page.next.is_none() || page.rows.len() >= ROWS_MAX {

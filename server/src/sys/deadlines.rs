@@ -10,17 +10,31 @@ use keyward_core::identity::token::Token;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::endpoint::{Endpoint, Handler, SYS_READ};
 use keyward_core::runtime::app::App;
+use keyward_core::runtime::job::{JOB_INTERVAL, Job, RunsOn, repeat};
 use keyward_core::runtime::state::NodeState;
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::Mount;
 use keyward_model::text::quoted;
 use keyward_model::{OrderBy as _, Timestamp};
 use keyward_usage::{Callers, Query, Subject, Subjects};
+use keyward_wire::fields::Field;
 use keyward_wire::response::ApiResponse;
 use serde_json::json;
 
 /// The seconds for which the metrics reuse a result, since a search reads all tokens and secret ids.
 const REUSE_S: u64 = 600;
+/// The fewest documents of rules, which include access entries, for which a quick request reuses it too.
+const QUICK_DOCUMENTS_MIN: usize = 1000;
+/// The seconds after a start in which the job leaves the processor to the first requests.
+const START_DELAY_S: i64 = 5;
+
+/// Keeps the search of a large installation recent, and with it the groups of tokens, even if nobody reads the metrics.
+pub(crate) const JOB: Job = Job {
+    name: "deadlines",
+    run: |worker, stop| {
+        Box::pin(repeat(worker, stop, "deadlines", (RunsOn::EveryNode, JOB_INTERVAL), refresh_if_large))
+    },
+};
 /// The most tokens of one search for which all members are asked about reads. Further ones count as in use.
 const USAGE_QUERIES_MAX: usize = 32;
 
@@ -28,6 +42,7 @@ const USAGE_QUERIES_MAX: usize = 32;
 pub static ENDPOINTS: &[Endpoint] = &[Endpoint {
     name: "sys.deadlines",
     pattern: "deadlines",
+    fields: &[Field::bool("quick").help("A large installation may reuse a recent search that found nothing.")],
     handler: Handler::Async(|context, _| Box::pin(read(context))),
     ..SYS_READ
 }];
@@ -46,6 +61,8 @@ struct Cache(Mutex<LastSearch>);
 struct LastSearch {
     started_s: i64,
     is_any_due: Option<bool>,
+    /// The start of the search that gave that result.
+    result_s: i64,
 }
 
 /// The result of the last search; `None` before the first.
@@ -66,9 +83,23 @@ pub(super) async fn refresh(worker: &Worker) {
     }
 }
 
+async fn refresh_if_large(worker: &Worker) -> Result<(), Refusal> {
+    if worker.app.barrier.now() >= worker.app.started.plus_seconds(START_DELAY_S) && is_large(worker) {
+        refresh(worker).await;
+    }
+    Ok(())
+}
+
+fn is_large(worker: &Worker) -> bool {
+    worker.tables().is_ok_and(|tables| tables.rules.documents.len() >= QUICK_DOCUMENTS_MIN)
+}
+
 async fn read(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    let survey_age_s = if context.params.bool("quick")? == Some(true) { reusable_age_s(context.worker) } else { None };
+    let groups = if survey_age_s.is_some() { Vec::new() } else { search(context.worker).await? };
+
     let mut due = Vec::new();
-    for Group { capability, path, items } in search(context.worker).await? {
+    for Group { capability, path, items } in groups {
         let may_see = context.rights()?.capabilities(&path).iter().any(|held| [capability, "root"].contains(held));
         for mut item in items {
             if !may_see {
@@ -81,11 +112,20 @@ async fn read(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
 
     due.order_by_key(|item| item.at_s);
     let rotations = Box::pin(keyward_rotation::waiting::list(context.authorizer()?)).await?;
-    Ok(ApiResponse::data(&json!(DueCredentials { due, rotations })))
+    Ok(ApiResponse::data(&json!(DueCredentials { due, rotations, survey_age_s })))
+}
+
+/// The age of the last search, if a quick request need not repeat it.
+fn reusable_age_s(worker: &Worker) -> Option<u64> {
+    let is_large = is_large(worker);
+    let last = last_search(&worker.app);
+    let age_s = last.result_s.abs_diff(worker.app.barrier.now().seconds());
+    (is_large && last.is_any_due == Some(false) && age_s < 2 * REUSE_S).then_some(age_s)
 }
 
 async fn search(worker: &Worker) -> Result<Vec<Group>, Refusal> {
-    last_search(&worker.app).started_s = worker.app.barrier.now().seconds();
+    let started_s = worker.app.barrier.now().seconds();
+    last_search(&worker.app).started_s = started_s;
 
     let entries = keyward_team::deadlines::of_entries(worker).await?;
     let mut groups = vec![
@@ -101,7 +141,9 @@ async fn search(worker: &Worker) -> Result<Vec<Group>, Refusal> {
     }
 
     groups.retain(|group| !group.items.is_empty());
-    last_search(&worker.app).is_any_due = Some(!groups.is_empty());
+    let mut last = last_search(&worker.app);
+    last.result_s = started_s;
+    last.is_any_due = Some(!groups.is_empty());
     Ok(groups)
 }
 

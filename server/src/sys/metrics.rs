@@ -98,7 +98,7 @@ pub static ENDPOINTS: &[Endpoint] = &[Endpoint {
     family: Some(RouteFamily::Metrics),
     guard: Guard::PublicIf(|listen| listen.open_metrics),
     runs_on: RunsOn::ThisNode,
-    fields: &[Field::text("format")],
+    fields: &[Field::text("format"), Field::bool("vault").help("`false` leaves out Vault's metrics of the cluster.")],
     handler: Handler::Async(|context, _| Box::pin(serve_metrics(context))),
     ..SYS_READ
 }];
@@ -109,7 +109,9 @@ async fn serve_metrics(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let (worker, barrier) = (context.worker, &context.worker.app.barrier);
     let leads = barrier.node().is_leader() && !barrier.is_sealed();
     let cluster = if leads { Some(ClusterHealth::of(worker).await) } else { None };
-    let of_vault = vault::Samples::collect(worker, cluster.as_ref()).await;
+    // Counting tokens reads them all.
+    let for_vault = if context.params.bool("vault")? == Some(false) { None } else { cluster.as_ref() };
+    let of_vault = vault::Samples::collect(worker, for_vault).await;
     let text = text(worker, cluster.as_ref())?;
     let (kind, text) = match form {
         MetricsFormat::Json => {

@@ -15,3 +15,11 @@ pub(super) const ROUTES: &[Route] = &[
     Route::get("rotation-new", |context| Box::pin(async { start::form(context) })),
     Route::post("rotation-start", |context| Box::pin(start::start(context))),
 ];
+
+/// Says that a list of overdue secrets rests on a survey of this age.
+pub(super) fn survey_note(age_s: u64) -> String {
+    format!(
+        "The search for overdue secrets ran {} min ago. The command keyward rotate overdue searches now.",
+        age_s.div_ceil(60)
+    )
+}

@@ -68,6 +68,8 @@ struct Item {
 /// A line about what was checked.
 enum Remark {
     Well(String),
+    /// The age of a periodic check that stands in for a new one.
+    Earlier(String),
     /// The person may not see it.
     Hidden(String),
     /// The check failed or is incomplete, so the page cannot say that nothing needs attention.

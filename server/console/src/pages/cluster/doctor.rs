@@ -22,11 +22,14 @@ pub(in crate::pages) struct Diagnosis {
     pub(in crate::pages) denied: Vec<String>,
     /// Whether the person may read any of those paths.
     pub(in crate::pages) is_operator: bool,
+    /// Set if an earlier search for credentials that end soon was reused.
+    pub(in crate::pages) survey_age_s: Option<u64>,
     has_peers: bool,
 }
 
-pub(in crate::pages) async fn diagnose(context: &Context) -> Result<Diagnosis, Failure> {
-    let survey = survey(context).await?;
+/// With `is_quick`, the caller must show [`Diagnosis::survey_age_s`].
+pub(in crate::pages) async fn diagnose(context: &Context, is_quick: bool) -> Result<Diagnosis, Failure> {
+    let survey = survey(context, is_quick).await?;
     let mut report = Report::default();
     keyward_doctor::check(&survey, &mut report);
     let errors = survey.nodes.iter().flat_map(|node| &node.error).chain(&survey.errors);
@@ -43,10 +46,11 @@ pub(in crate::pages) async fn diagnose(context: &Context) -> Result<Diagnosis, F
     }
     findings.order_by_key(|finding| std::cmp::Reverse(finding.status));
     let is_operator = [METRICS, MEMBERS, BACKUPS, SEALS].iter().any(|path| !denied.iter().any(|other| other == path));
-    Ok(Diagnosis { findings, denied, is_operator, has_peers: survey.members().len() > 1 })
+    let survey_age_s = survey.credentials.as_ref().and_then(|due| due.survey_age_s);
+    Ok(Diagnosis { findings, denied, is_operator, survey_age_s, has_peers: survey.members().len() > 1 })
 }
 
-async fn survey(context: &Context) -> Result<Survey, Failure> {
+async fn survey(context: &Context, is_quick: bool) -> Result<Survey, Failure> {
     let wanted = [METRICS, MEMBERS, BACKUPS, SEALS, SINKS].map(|path| ("read", path));
     let [metrics, members, backups, seals, sinks] = context.permits(wanted).await;
     let mut node = Node {
@@ -56,7 +60,7 @@ async fn survey(context: &Context) -> Result<Survey, Failure> {
         now_s: context.now().seconds(),
         ..Node::default()
     };
-    let metrics = if metrics { context.decode(Call::get(METRICS)).await } else { Err(denied()) };
+    let metrics = if metrics { context.decode(Call::get(METRICS).query("vault", false)).await } else { Err(denied()) };
     match metrics {
         Ok(metrics) => node.metrics = metrics,
         Err(failure) => node.error = Some(convert(METRICS, &failure)),
@@ -76,6 +80,7 @@ async fn survey(context: &Context) -> Result<Survey, Failure> {
         passwords = read(context, true, path).await.inspect_err(|error| note(path, error)).unwrap_or_default();
     }
     let [may_read_deadlines] = context.permits([("read", deadlines::PATH)]).await;
+    let credentials = Call::get(deadlines::PATH).query("quick", is_quick);
     Ok(Survey {
         nodes: vec![node],
         seal,
@@ -87,7 +92,7 @@ async fn survey(context: &Context) -> Result<Survey, Failure> {
         is_from_within: true,
         engines: read(context, true, keyward_api::engines::PATH).await.unwrap_or_default(),
         passwords,
-        credentials: read(context, may_read_deadlines, deadlines::PATH).await.ok(),
+        credentials: if may_read_deadlines { context.data(credentials).await.ok() } else { None },
         // A page must not wait for other systems.
         services: None,
     })
@@ -121,7 +126,7 @@ struct Findings {
 }
 
 pub(super) async fn fragment(context: &Context) -> Outcome {
-    let Diagnosis { findings, denied, has_peers, .. } = diagnose(context).await?;
+    let Diagnosis { findings, denied, has_peers, .. } = diagnose(context, false).await?;
     let (problems, mut healthy): (_, Vec<_>) = findings.into_iter().partition(|finding| finding.status >= Status::Warn);
     let skipped = healthy.iter().filter(|finding| finding.status == Status::Skipped);
     let skipped = skipped.map(|finding| finding.check.name()).collect();

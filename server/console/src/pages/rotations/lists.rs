@@ -5,6 +5,7 @@ use keyward_api::rotations::Rotation;
 use keyward_api::schedules::{Deadline, Schedule, Settings};
 use keyward_model::OrderBy as _;
 use keyward_model::secret_uri;
+use serde_json::Value;
 
 use super::progress;
 use crate::call::{Call, Failure};
@@ -52,6 +53,7 @@ struct Overdue {
     offers: Vec<bool>,
     /// The filter matches no secret, so an empty list does not mean that all is well.
     is_unchecked: bool,
+    survey_note: Option<String>,
     next: Option<Link>,
 }
 
@@ -89,8 +91,13 @@ pub(super) async fn fragment(context: &Context) -> Outcome {
     match show {
         "overdue" => {
             let prefix = folder_uri(path)?;
-            let call = || Call::get("rotations/overdue").query("prefix", &prefix);
-            let Rows::<Deadline> { mut rows, next } = paging::fill(context, call, "overdue", after).await?;
+            let call = || Call::get("rotations/overdue").query("prefix", &prefix).query("quick", true);
+            let mut survey_age_s = None::<u64>;
+            let note_age = |body: &Value| survey_age_s = survey_age_s.or(body["survey_age_s"].as_u64());
+            let Rows::<Deadline> { mut rows, next } =
+                paging::fill_and_inspect(context, call, "overdue", after, note_age).await?;
+            let survey_note = survey_age_s.map(super::survey_note);
+
             rows.order_by(|a, b| a.deadline.cmp(&b.deadline));
             let is_unchecked = rows.is_empty()
                 && next.is_none()
@@ -98,7 +105,7 @@ pub(super) async fn fragment(context: &Context) -> Outcome {
                 && !path.is_empty()
                 && context.send(call()).await?["checked"] == 0;
             let offers = may_rotate(context, &rows).await;
-            Reply::fragment(&Overdue { rows, offers, is_unchecked, next: next.map(link) })
+            Reply::fragment(&Overdue { rows, offers, is_unchecked, survey_note, next: next.map(link) })
         }
         "schedules" => {
             let prefix = folder_uri(path)?;

@@ -9,7 +9,7 @@ use crate::pages::cluster::doctor::{badge, diagnose};
 use crate::view::Link;
 
 pub(super) async fn part(context: &Context) -> Result<Part, Failure> {
-    let diagnosis = diagnose(context).await?;
+    let diagnosis = diagnose(context, true).await?;
     let mut part = Part::new("Cluster and backups", Link::to("cluster"));
     if !diagnosis.is_operator {
         let text = "Cluster and backups need read on sys/metrics and sys/backups/status.";
@@ -22,7 +22,13 @@ pub(super) async fn part(context: &Context) -> Result<Part, Failure> {
     }
     let backup = diagnosis.findings.iter().find(|finding| finding.check == Check::Backups);
     let backup = backup.map(|finding| format!(", and {}", finding.what)).unwrap_or_default();
-    Ok(part.if_quiet(Remark::Well(format!("Doctor finds no problem from this node{backup}."))))
+    part = part.if_quiet(Remark::Well(format!("Doctor finds no problem from this node{backup}.")));
+
+    if let Some(age_s) = diagnosis.survey_age_s {
+        let text = format!("The search for credentials that end soon ran {} min ago.", age_s.div_ceil(60));
+        part.remarks.push(Remark::Earlier(text));
+    }
+    Ok(part)
 }
 
 fn item(finding: &Finding) -> Item {

@@ -9,6 +9,7 @@ use keyward_model::{OrderBy as _, Timestamp};
 use super::{ITEMS_MAX, Item, Part, Remark};
 use crate::call::{Call, Failure};
 use crate::context::Context;
+use crate::pages::rotations::survey_note;
 use crate::view::{Count, Link, Time};
 
 /// Pages of the overdue report that are read. Each covers up to 10,000 secrets.
@@ -26,15 +27,16 @@ pub(super) async fn part(context: &Context) -> Result<Part, Failure> {
     rotations.extend(active.rotations);
     part.items = rotations.iter().filter_map(of_rotation).collect();
 
-    let (mut late, checked, is_complete) = overdue(context).await?;
+    let OverduePage { overdue: mut late, checked, hidden, survey_age_s, next } = overdue(context).await?;
     late.retain(|late| !part.items.iter().any(|item| item.title == late.path));
     late.order_by(|a, b| a.deadline.cmp(&b.deadline));
     part.items.extend(late.iter().map(of_deadline));
-    if !is_complete || active.next.is_some() {
+    if hidden > 0 || next.is_some() || active.next.is_some() {
         part.remarks.push(Remark::Unsure(
             "Not all secrets were checked. The command keyward rotate overdue checks all.".into(),
         ));
     }
+    part.remarks.extend(survey_age_s.map(survey_note).map(Remark::Earlier));
     Ok(part.if_quiet(match checked {
         0 => Remark::Hidden("Rotations: there is no secret that you may list.".into()),
         1 => Remark::Well("The one secret that you may see is not overdue.".into()),
@@ -64,20 +66,23 @@ async fn failed(context: &Context) -> Result<Vec<Rotation>, Failure> {
     Ok(failed)
 }
 
-/// The late secrets, the number of those checked, and whether these are all.
-async fn overdue(context: &Context) -> Result<(Vec<Deadline>, u64, bool), Failure> {
-    let (mut late, mut checked, mut after) = (Vec::new(), 0, String::new());
-    let mut hidden = 0;
+/// The pages of the overdue report as one.
+async fn overdue(context: &Context) -> Result<OverduePage, Failure> {
+    let mut all = OverduePage::default();
     for _ in 0..OVERDUE_PAGES_MAX {
-        let call = Call::get("rotations/overdue").query("limit", ROWS_MAX).query("after", &after);
-        let page: OverduePage = context.decode(call).await?;
-        late.extend(page.overdue);
-        checked += page.checked;
-        hidden += page.hidden;
-        let Some(next) = page.next else { return Ok((late, checked, hidden == 0)) };
-        after = next;
+        let call = Call::get("rotations/overdue").query("quick", true).query("limit", ROWS_MAX);
+        let page: OverduePage = context.decode(call.query("after", all.next.as_deref().unwrap_or_default())).await?;
+
+        all.overdue.extend(page.overdue);
+        all.checked += page.checked;
+        all.hidden += page.hidden;
+        all.survey_age_s = all.survey_age_s.or(page.survey_age_s);
+        all.next = page.next;
+        if all.next.is_none() {
+            break;
+        }
     }
-    Ok((late, checked, false))
+    Ok(all)
 }
 
 fn of_rotation(rotation: &Rotation) -> Option<Item> {

@@ -49,9 +49,14 @@ pub(super) async fn fragment(context: &Context) -> Outcome {
 }
 
 async fn find(context: &Context) -> Result<Vec<Step>, Failure> {
+    let people: Members = context.data(Call::get(PEOPLE)).await?;
+    // A team that fills more than a page is set up, and the other lists would be long too.
+    if people.next.is_some() {
+        return Ok(Vec::new());
+    }
+
     let mounts = Mounts::read(context).await?;
     let is_empty = mounts.are_empty(context).await;
-    let people: Members = context.data(Call::get(PEOPLE)).await?;
     let machines: Members = context.data(Call::get(MACHINES)).await?;
     let has_access = has_access(context).await?;
     let has_own_login = context.session.as_ref().is_some_and(|session| session.is_own_token);

@@ -124,8 +124,10 @@ async fn list(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
 
 async fn overdue(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let caller = context.authorizer()?;
-    let query = Query::read(&context.request.query, &["prefix", "owner", "after", "limit"])?;
-    respond(&schedules::overdue(caller, &page(context, &query)?).await?)
+    let query = Query::read(&context.request.query, &["prefix", "owner", "after", "limit", "quick"])?;
+    let is_quick = query.get("quick").map_or(Ok(false), str::parse::<bool>);
+    let is_quick = is_quick.map_err(|_| invalid("`quick` must be `true` or `false`"))?;
+    respond(&schedules::overdue(caller, &page(context, &query)?, is_quick).await?)
 }
 
 fn page<'a>(context: &Context<'_>, query: &'a Query) -> Result<PageQuery<'a>, Refusal> {

@@ -297,7 +297,10 @@ impl<'a> Assessor<'a> {
 
         let rotating = schedule.as_deref().filter(|loaded| loaded.rules.timing.is_some());
         let is_young = now < record.created.plus_seconds(max_age_s) && !record.keys.has_change_before(record.created);
-        let skips_keys = is_young && rotating.is_none() && (version == 1 || self.is_survey);
+        // These can make a young secret late, and a viewer then sees its age.
+        let may_be_late = self.has_exposed || is_denied || rotation.is_some();
+        let needs_no_age = self.is_survey && !(may_be_late && viewer.is_some());
+        let skips_keys = is_young && rotating.is_none() && (version == 1 || needs_no_age);
         let viewer = viewer.map(|caller| (caller, &**mount));
         let keys = if skips_keys {
             Vec::new()

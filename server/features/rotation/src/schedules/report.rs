@@ -12,7 +12,8 @@ use keyward_secrets::store::{SearchPosition, Visibility};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::assess::Assessor;
+use super::assess::{self, Assessor};
+use super::survey::{self, Findings};
 use super::walk::{self, BATCH};
 use super::{roles, rows};
 use crate::scope;
@@ -104,23 +105,65 @@ pub async fn list(caller: Authorizer<'_>, query: &PageQuery<'_>) -> Result<Sched
 }
 
 /// Lists what is late and what the caller may see: secrets past their deadline, secrets whose schedule has given up,
-/// exposed secrets that no schedule rotates in time, and static roles.
+/// exposed secrets that no schedule rotates in time, and static roles. `is_quick` permits the use of a survey.
 ///
 /// # Errors
 /// `after` is invalid, or a row cannot be read.
-pub async fn overdue(caller: Authorizer<'_>, query: &PageQuery<'_>) -> Result<OverduePage, Refusal> {
+pub async fn overdue(caller: Authorizer<'_>, query: &PageQuery<'_>, is_quick: bool) -> Result<OverduePage, Refusal> {
     let (worker, mut page) = (caller.worker(), OverduePage::default());
     let mut position = query.open(worker)?.unwrap_or(Position::Secrets(walk::start()));
     if let Position::Secrets(from) = position {
-        position = late_secrets(caller, query, from, &mut page)
-            .await?
-            .map_or(Position::Roles(Default::default()), Position::Secrets);
+        let may_use_survey = is_quick && query.after.is_none() && query.prefix.is_none();
+        let rest = if may_use_survey && let Some(findings) = survey::findings(worker)? {
+            still_late(caller, query, &findings, &mut page).await?
+        } else {
+            late_secrets(caller, query, from, &mut page).await?
+        };
+        position = rest.map_or(Position::Roles(Default::default()), Position::Secrets);
     }
     let next = match position {
         Position::Roles(last) => roles::report(caller, query, last, &mut page).await?.map(Position::Roles),
         secrets => Some(secrets),
     };
     Ok(OverduePage { next: next.map(|next| query.seal(worker, &next)).transpose()?, ..page })
+}
+
+/// Like [`late_secrets`], for the findings of a survey. It counts only what it lists, or the counts would tell a caller
+/// who may not learn the ages of keys that the survey found a secret late.
+async fn still_late(
+    caller: Authorizer<'_>,
+    query: &PageQuery<'_>,
+    findings: &Findings,
+    page: &mut OverduePage,
+) -> Result<Option<SearchPosition>, Refusal> {
+    let worker = caller.worker();
+    let visibility = Visibility::new(caller);
+    let mut assessor = Assessor::for_report(worker)?;
+    page.survey_age_s = Some(worker.app.barrier.effective_now().seconds().abs_diff(findings.started.seconds()));
+
+    for (mount, path) in &findings.secrets {
+        tokio::task::coop::consume_budget().await;
+        let Some(mount) = scope::mount_by_id(worker, *mount)? else { continue };
+        if visibility.of(&mount, path)?.is_some()
+            && let Some(record) = assess::record(worker, &mount, path)?
+            && let Some(secret) = assessor.assess(Some(caller), &mount, path, &record)?
+            && query.owner.is_none_or(|owner| secret.owner.as_deref() == Some(owner))
+            && secret.needs_attention()
+        {
+            page.checked += 1;
+            page.overdue.push(secret.describe(caller, &mount, path));
+        }
+
+        if page.overdue.len() >= query.limit {
+            let (folder, name) = path.rsplit_once('/').unwrap_or(("", path));
+            return Ok(Some(SearchPosition {
+                mount: mount.path.clone(),
+                folder: folder.into(),
+                name: Some(name.into()),
+            }));
+        }
+    }
+    Ok(None)
 }
 
 /// Returns the position of the next page, unless all secrets are examined.
@@ -135,6 +178,7 @@ async fn late_secrets(
         query.covers(mount) && (rights.rule_evaluator().is_some() || rights.has_access_under(&mount.path))
     };
     let (mut assessor, visibility, mut examined) = (Assessor::for_report(worker)?, Visibility::new(caller), 0);
+    assessor.is_survey = true;
     while let Some(batch) = walk::next(worker, is_wanted, &top, &position, BATCH.min(query.limit - page.overdue.len()))?
     {
         examined += batch.records.len() + 1;

@@ -9,6 +9,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use keyward_core::audit::record::AuditContext;
 use keyward_core::error::Refusal;
+use keyward_core::formats;
 use keyward_core::rows::works;
 use keyward_core::runtime::app::App;
 use keyward_core::runtime::due::{Due, TenantRows};
@@ -18,6 +19,7 @@ use keyward_model::event::EventKind;
 use keyward_model::{Id, Table, Timestamp};
 use keyward_secrets::store::SearchPosition;
 use keyward_state::Draft;
+use keyward_state::error::storage;
 use keyward_state::tenant::directory;
 
 use super::assess::Assessor;
@@ -32,6 +34,18 @@ const SURVEY_INTERVAL_S: i64 = 600;
 const IDLE_INTERVAL_S: i64 = 86_400;
 /// Secrets and folders that one step examines.
 const EXAMINED_MAX: usize = 2048;
+/// The fewest secrets for which a quick report relies on a survey. Fewer are examined in time.
+const QUICK_SECRETS_MIN: usize = 2000;
+/// The most late secrets whose names are kept. With more, a report soon fills its page without them.
+const FINDINGS_MAX: usize = 10_000;
+
+/// The secrets that needed attention in one survey.
+#[derive(Clone)]
+pub(super) struct Findings {
+    pub(super) started: Timestamp,
+    /// Their mounts and paths, in the order of the walk.
+    pub(super) secrets: Vec<(Id, String)>,
+}
 
 /// The result of a survey.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -53,6 +67,10 @@ struct Progress {
     running: Option<(SearchPosition, Census)>,
     next_at: Timestamp,
     last: Census,
+    /// Those of the survey that is under way, unless they are incomplete.
+    new_findings: Option<Findings>,
+    /// Those of the last survey, unless a schedule has changed since.
+    findings: Option<Findings>,
     /// Only in `default`: the last result of each other tenant, which may be unloaded, with the term of its survey.
     of_tenants: HashMap<Id, (Option<u64>, Census)>,
 }
@@ -103,6 +121,39 @@ pub fn tenant_census(app: &App, id: Id) -> Census {
     found.filter(|(term, _)| term.is_some() && *term == leading_term(app)).map(|(_, census)| census).unwrap_or_default()
 }
 
+/// The findings of the last survey, if it is recent and there are many secrets.
+///
+/// # Errors
+/// [`Refusal::NotLeader`], since only the leader has them; or a row cannot be read.
+pub(super) fn findings(worker: &Worker) -> Result<Option<Findings>, Refusal> {
+    let app = &worker.app;
+    let secrets = worker.reader().scan(Table::Secrets, None, QUICK_SECRETS_MIN).map_err(storage)?.len();
+    if secrets < QUICK_SECRETS_MIN {
+        return Ok(None);
+    }
+    if !app.barrier.node().is_leader() {
+        // A leader with an earlier release would refuse the request.
+        return if worker.tables()?.format < formats::TEAM_LIFECYCLE { Ok(None) } else { Err(Refusal::NotLeader) };
+    }
+
+    let progress = progress(app);
+    if app.state::<Changes>().schedules.load(Ordering::SeqCst) {
+        return Ok(None);
+    }
+    let oldest = app.barrier.effective_now().plus_seconds(-2 * SURVEY_INTERVAL_S);
+    Ok(progress.findings.clone().filter(|findings| findings.started >= oldest))
+}
+
+/// Whether a change calls for a new survey. The last findings are then dropped.
+fn take_change(app: &App) -> bool {
+    let mut progress = progress(app);
+    let is_changed = app.state::<Changes>().schedules.swap(false, Ordering::SeqCst);
+    if is_changed {
+        progress.findings = None;
+    }
+    is_changed
+}
+
 fn leading_term(app: &App) -> Option<u64> {
     app.barrier.node().settled_term().filter(|_| app.barrier.node().is_leader())
 }
@@ -132,29 +183,40 @@ pub(super) async fn step(worker: &Worker) -> Result<(), Refusal> {
     };
     let (mut position, mut census) = match running {
         Some(running) => running,
-        None if app.state::<Changes>().schedules.swap(false, Ordering::SeqCst) || now >= next_at => {
+        None if take_change(app) || now >= next_at => {
             // Stays due if this step fails.
             progress(app).next_at = now;
             if remove_orphans(worker).await? {
                 return Ok(());
             }
+            progress(app).new_findings = Some(Findings { started: now, secrets: Vec::new() });
             (walk::start(), Census::default())
         }
         None => return Ok(()),
     };
     let (mut assessor, mut examined) = (Assessor::new(worker)?, 0);
     assessor.is_survey = true;
+    // A step that fails drops them, since its repetition would list secrets twice.
+    let mut findings = progress(app).new_findings.take();
     while let Some(batch) = walk::next(worker, |_| true, "", &position, BATCH)? {
         examined += batch.records.len() + 1;
-        examine(worker, &mut assessor, &batch, &mut census).await?;
+        let late = examine(worker, &mut assessor, &batch, &mut census).await?;
+        if let Some(findings) = &mut findings {
+            findings.secrets.extend(late);
+        }
+        findings = findings.filter(|findings| findings.secrets.len() <= FINDINGS_MAX);
+
         let Some(next) = batch.next else { break };
         position = next;
         if examined >= EXAMINED_MAX {
+            progress(app).new_findings = findings;
             progress(app).running = Some((position, census));
             return Ok(());
         }
         tokio::task::yield_now().await;
     }
+
+    progress(app).findings = findings;
     finish(worker, census).await
 }
 
@@ -184,17 +246,22 @@ pub(super) fn audit(worker: &Worker) -> RefCell<AuditContext> {
     RefCell::new(audit)
 }
 
+/// Returns the secrets that need attention.
 async fn examine(
     worker: &Worker,
     assessor: &mut Assessor<'_>,
     batch: &Batch,
     census: &mut Census,
-) -> Result<(), Refusal> {
+) -> Result<Vec<(Id, String)>, Refusal> {
+    let mut late = Vec::new();
     let mut entries = Vec::new();
     for (path, record) in &batch.records {
         let Some(secret) = assessor.assess(None, &batch.mount, path, record)? else { continue };
         if let Some(count) = census.overdue.get_mut(usize::from(secret.classification)) {
             *count += u64::from(secret.is_overdue);
+        }
+        if secret.needs_attention() {
+            late.push((batch.mount.id, path.clone()));
         }
         census.given_up += u64::from(secret.is_given_up);
         let (Some(due), Some(loaded)) = (secret.due, &secret.schedule) else { continue };
@@ -215,7 +282,7 @@ async fn examine(
         };
         worker.write(&audit(worker), put).await?;
     }
-    Ok(())
+    Ok(late)
 }
 
 /// Removes some schedules of removed mounts. Returns whether there were any.
