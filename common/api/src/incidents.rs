@@ -225,7 +225,7 @@ pub struct Event {
 }
 
 /// Something that the principal holds or made. Tokens of one name are one item.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Item {
     /// A noun, such as `token`, `secret id` or `certificate`.
     pub kind: String,
@@ -263,10 +263,11 @@ pub struct Item {
 }
 
 /// The state of an [`Item`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ItemState {
     /// It has not ended yet.
+    #[default]
     Pending,
     /// The step was denied, or failed.
     Refused,
@@ -279,7 +280,7 @@ pub enum ItemState {
 }
 
 /// A version of a secret that is or was exposed.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Secret {
     /// The path with its mount.
     pub path: String,
@@ -309,12 +310,13 @@ pub struct Secret {
 }
 
 /// The state of a [`Secret`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SecretState {
     /// The step `rotate` can replace it.
     Automatic,
     /// A person must replace it, or confirm that it is safe.
+    #[default]
     NeedsOwner,
     /// Its rotation is under way.
     Rotating,
@@ -435,12 +437,7 @@ impl Incident {
         self.secrets.iter().filter(|secret| secret.state.is_exposed() && !is_covered(secret)).collect()
     }
 
-    /// The items in a state, such as `3 tokens, 2 grants`; empty if there are none.
-    pub fn count(&self, state: ItemState) -> String {
-        self.count_if(&|item| item.state == state)
-    }
-
-    /// The same for the items that pass a test.
+    /// The items that pass a test, such as `3 tokens, 2 grants`; empty if there are none.
     pub fn count_if(&self, test: &dyn Fn(&Item) -> bool) -> String {
         let mut counts: Vec<(&str, u64)> = Vec::new();
         for item in self.items.iter().filter(|item| test(item)) {

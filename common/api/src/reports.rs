@@ -222,7 +222,7 @@ pub struct OwnerRotations {
 }
 
 /// One version of a secret that the principal read.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Exposure {
     /// The path with its mount.
     pub secret: String,
@@ -249,7 +249,7 @@ pub struct Exposure {
 }
 
 /// The state of a value that a principal read.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ExposureStatus {
     /// It is the current version.
@@ -269,6 +269,7 @@ pub enum ExposureStatus {
     /// A database role that has a lease from before the principal's last read.
     Leased,
     /// The server cannot tell whether it was replaced.
+    #[default]
     Unknown,
     /// The secret's readers were dropped at a limit, and the principal may be one of them.
     MaybeRead,

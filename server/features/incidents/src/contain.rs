@@ -134,22 +134,7 @@ fn merge(record: &mut Record, holdings: Vec<Holding>, now: &str) -> Remainder {
 }
 
 pub(crate) fn item(kind: String, name: String) -> Item {
-    Item {
-        kind,
-        name,
-        count: 1,
-        state: ItemState::Pending,
-        shared: false,
-        detail: None,
-        expires: None,
-        ended_at: None,
-        request_id: None,
-        id: None,
-        created: None,
-        kept: false,
-        suspended: false,
-        needs_confirmation: false,
-    }
+    Item { kind, name, count: 1, ..Item::default() }
 }
 
 async fn end_all(run: &Run<'_>, record: &mut Record, left: &[(usize, End)]) -> Result<(), Refusal> {

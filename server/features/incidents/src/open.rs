@@ -96,7 +96,8 @@ pub(crate) async fn open(context: &Context<'_>) -> Result<Incident, Refusal> {
         return Err(Refusal::malformed(format!("{OPEN_MAX} incidents are open, which is the limit: close one")));
     }
     record.summary.id = record::name(record.id);
-    if !record.has_principal() && record.progress.disable.is_none() {
+    let rotates = !record.has_principal() && record.progress.disable.is_none();
+    if rotates {
         let generate: Vec<_> =
             input::flag(context.params, "generate")?.then(|| record.summary.target.clone()).into_iter().collect();
         secrets::assess(&run, &mut record).await?;
@@ -107,7 +108,6 @@ pub(crate) async fn open(context: &Context<'_>) -> Result<Incident, Refusal> {
         rotate::order(worker, &mut record, &generate, input::overlap_s(context.params)?)?;
         record.progress.rotator = Some(Author::of(context)?);
     }
-    let rotates = !record.has_principal() && record.progress.disable.is_none();
     let step = if record.timeline.is_empty() { "opened the incident" } else { REPEATED };
     Box::pin(begin(context, &run, &mut record, step, &ended)).await?;
     if rotates {

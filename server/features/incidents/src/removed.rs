@@ -1,4 +1,4 @@
-//! Remembers removed mounts whose credentials outlive them, in one row for each type of engine.
+//! Remembers removed mounts whose certificates outlive them, in one row for each type of engine.
 
 use std::cell::RefCell;
 use std::cmp::Reverse;
@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::certificates::{Certificate, Certificates};
-use keyward_core::rows::{decode, works};
+use keyward_core::rows::{Applied, Records, works};
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::blocks::Block;
 use keyward_core::tables::mounts::{Mount, background_audit_context};
@@ -16,12 +16,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::record;
 
+const REMOVED: Records<RemovedMounts> = Records::new(Table::Works);
 /// The most origins in a row.
 const HOLDERS_MAX: usize = 512;
 
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct RemovedMounts {
-    pub(crate) engine: String,
+    engine: String,
     /// The origins of those who asked for certificates, each with the last expiry.
     holders: Vec<(Id, Timestamp)>,
     /// The last expiry of the holders that did not fit. It counts for every principal.
@@ -30,10 +31,7 @@ pub(crate) struct RemovedMounts {
 
 impl RemovedMounts {
     pub(crate) fn all(worker: &Worker) -> Result<Vec<Self>, Refusal> {
-        record::read_rows(worker, works::REMOVED_MOUNTS, None, usize::MAX)?
-            .iter()
-            .map(|(_, body)| decode(body))
-            .collect()
+        REMOVED.all(&mut Applied::of(worker)?, works::REMOVED_MOUNTS)
     }
 
     pub(crate) fn gap(&self, block: &Block, now: Timestamp) -> Option<String> {
@@ -62,27 +60,23 @@ impl RemovedMounts {
 /// A row cannot be read, or the write fails.
 pub async fn remember_mount(worker: &Worker, mount: &Mount) -> Result<(), Refusal> {
     let Some(engine) = mount.resources().map(|it| it.type_name) else { return Ok(()) };
+    let Some(declared) = Certificates::of(mount) else { return Ok(()) };
+
     let now = worker.app.barrier.effective_now();
     let mut found = RemovedMounts { engine: engine.to_owned(), ..RemovedMounts::default() };
-    if let Some(declared) = Certificates::of(mount) {
-        let mut visit = |certificate: Certificate| {
-            if let Some(requester) = certificate.requester.as_ref().filter(|_| certificate.is_live(now)) {
-                found.holders.extend(requester.origins.iter().map(|id| (*id, certificate.not_after)));
-            }
-            if found.holders.len() > 2 * HOLDERS_MAX {
-                found.merge(&RemovedMounts::default(), now);
-            }
-        };
-        declared.each(worker, mount.id, &mut visit).await?;
-    } else if !keyward_leases::is_irrevocable(&worker.app, engine) {
-        return Ok(());
-    }
+    let mut visit = |certificate: Certificate| {
+        if let Some(requester) = certificate.requester.as_ref().filter(|_| certificate.is_live(now)) {
+            found.holders.extend(requester.origins.iter().map(|id| (*id, certificate.not_after)));
+        }
+        if found.holders.len() > 2 * HOLDERS_MAX {
+            found.merge(&RemovedMounts::default(), now);
+        }
+    };
+    declared.each(worker, mount.id, &mut visit).await?;
+
     let key = [works::REMOVED_MOUNTS, engine.as_bytes()].concat();
     let decide = |draft: &mut Draft<'_>| -> Result<(), Refusal> {
-        let known: RemovedMounts = match draft.get(Table::Works, &key)? {
-            Some(row) => decode(row.body.expose())?,
-            None => RemovedMounts::default(),
-        };
+        let known = REMOVED.get(draft, &key)?.unwrap_or_default();
         let mut merged = found.clone();
         merged.merge(&known, now);
         if merged == known { Ok(()) } else { record::put(draft, &key, &record::encode(&merged)?) }

@@ -24,7 +24,7 @@ use crate::{sessions, untraced};
 pub(crate) const BATCH: usize = 128;
 pub(crate) const READS_UNKNOWN: &str = "its reads are not known";
 
-#[derive(Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize)]
 pub(crate) struct ExposedVersion {
     pub(crate) shown: Secret,
     is_copied: bool,
@@ -65,37 +65,7 @@ pub(crate) struct ExposedVersion {
 
 impl ExposedVersion {
     pub(crate) fn new(path: String, version: Option<u64>, owner: Option<String>, exposure: Status) -> Self {
-        let state = SecretState::NeedsOwner;
-        let shown = Secret {
-            path,
-            version,
-            owner,
-            reads: 0,
-            last_read: None,
-            keys: Vec::new(),
-            exposure,
-            state,
-            detail: None,
-            rotation: None,
-            replaced_at: None,
-            request_id: None,
-        };
-        Self {
-            shown,
-            is_copied: false,
-            keys: SeenKeys::default(),
-            is_written: false,
-            is_rotated: false,
-            order: None,
-            trace: Trace::default(),
-            sessions: None,
-            orphaned_sessions: None,
-            role: None,
-            was_deleted: false,
-            moved: None,
-            current: None,
-            is_visible: false,
-        }
+        Self { shown: Secret { path, version, owner, exposure, ..Secret::default() }, ..Self::default() }
     }
 
     /// Whether the server is certain that it still serves the value.
@@ -234,27 +204,18 @@ pub(crate) async fn discover(run: &Run<'_>, record: &mut Record) -> Result<(), R
     reads
         .sort_unstable_by(|one, other| (&one.row.secret, one.row.version).cmp(&(&other.row.secret, other.row.version)));
     for VersionRead { row, is_copied, keys } in reads {
-        let was_deleted = row.status == Status::Deleted;
-        let key = (row.secret, row.version);
-        if let Some(index) = known.get(&key) {
-            let secret = &mut secrets[*index];
-            secret.is_copied |= is_copied;
-            secret.add_keys(&keys);
-            secret.was_deleted |= was_deleted;
-            secret.shown.reads = secret.shown.reads.max(row.reads);
-            secret.shown.last_read.get_or_insert(row.last_read);
-            continue;
+        let index = *known.entry((row.secret.clone(), row.version)).or_insert(secrets.len());
+        if index == secrets.len() {
+            let new = ExposedVersion::new(row.secret, row.version, row.owner, row.status);
+            secrets.push(ExposedVersion { keys: keys.clone(), is_visible: true, ..new });
         }
-        known.insert(key.clone(), secrets.len());
-        let mut secret = ExposedVersion {
-            is_copied,
-            keys,
-            was_deleted,
-            is_visible: true,
-            ..ExposedVersion::new(key.0, key.1, row.owner, row.status)
-        };
-        (secret.shown.reads, secret.shown.last_read) = (row.reads, Some(row.last_read));
-        secrets.push(secret);
+
+        let secret = &mut secrets[index];
+        secret.is_copied |= is_copied;
+        secret.add_keys(&keys);
+        secret.was_deleted |= row.status == Status::Deleted;
+        secret.shown.reads = secret.shown.reads.max(row.reads);
+        secret.shown.last_read.get_or_insert(row.last_read);
     }
     Ok(())
 }

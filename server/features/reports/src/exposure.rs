@@ -181,18 +181,7 @@ fn row(read: &Read<'_>, version: u64, status: ExposureStatus, reads: u64, last_r
 
 /// The row of a version that the principal has known since `at`.
 fn unread_row(secret: String, version: Option<u64>, at: Timestamp) -> Exposure {
-    Exposure {
-        secret,
-        version,
-        owner: None,
-        classification: None,
-        status: ExposureStatus::Unknown,
-        needs_rotation: true,
-        reads: 0,
-        last_read: time(at),
-        keys: Vec::new(),
-        certificate: None,
-    }
+    Exposure { secret, version, needs_rotation: true, last_read: time(at), ..Exposure::default() }
 }
 
 /// Adds up the rows of an entity's subjects.

@@ -58,7 +58,7 @@ pub struct VersionRead {
 }
 
 /// The state of a version now.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct ValueState {
     /// Whether its value still works.
     pub status: ExposureStatus,
@@ -216,16 +216,7 @@ impl<'a> Inquiry<'a> {
             return Ok(None);
         }
         let (selection, tables) = (&self.selection, self.selection.worker.tables()?);
-        let bare = |status| ValueState {
-            status,
-            owner: None,
-            id: None,
-            role: None,
-            current: None,
-            changed: None,
-            keys: Vec::new(),
-            moved: None,
-        };
+        let bare = |status| ValueState { status, ..ValueState::default() };
         let Some((mount, path)) = tables.mounts.resolve(name) else { return Ok(Some(bare(ExposureStatus::Deleted))) };
         if let Some(resources) = mount.resources().filter(|_| mount.is_local()) {
             let standings = match self.standings.entry(mount.id) {
