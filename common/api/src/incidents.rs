@@ -394,6 +394,16 @@ pub struct Page {
 }
 
 impl Incident {
+    /// Whether the verdict is clean only because somebody confirmed a value that is still served.
+    pub fn has_accepted_risk(&self) -> bool {
+        self.verdict == Verdict::Clean && self.secrets.iter().any(Secret::is_at_risk)
+    }
+
+    /// The verdict for people.
+    pub fn outcome(&self) -> &'static str {
+        if self.has_accepted_risk() { "accepted with exposed values in use" } else { self.verdict.name() }
+    }
+
     /// The step to take next, as the last segment of its route, and the work that comes before it.
     pub fn next_step(&self) -> (&'static str, &'static str) {
         let offers = |step: &str| self.next.iter().any(|next| next.step == step);
@@ -434,7 +444,7 @@ impl Incident {
             let needs_only_a_value = secret.detail.as_deref().is_none_or(|detail| detail.ends_with(STORE_A_NEW_VALUE));
             listed.contains(&secret.path) && needs_only_a_value
         };
-        self.secrets.iter().filter(|secret| secret.state.is_exposed() && !is_covered(secret)).collect()
+        self.secrets.iter().filter(|secret| secret.is_at_risk() && !is_covered(secret)).collect()
     }
 
     /// The items that pass a test, such as `3 tokens, 2 grants`; empty if there are none.
@@ -478,6 +488,19 @@ impl Item {
     /// Whether it may still work for the principal.
     pub const fn is_exposed(&self) -> bool {
         self.state.is_exposed() || self.needs_confirmation
+    }
+}
+
+impl Secret {
+    /// Whether the server is certain that it still serves the value.
+    pub const fn is_served(&self) -> bool {
+        use ExposureStatus::{Current, InUse, PartlyChanged, Unchanged};
+        matches!(self.exposure, Current | Unchanged | PartlyChanged | InUse)
+    }
+
+    /// Whether it is exposed, or was confirmed although it is still served.
+    pub fn is_at_risk(&self) -> bool {
+        self.state.is_exposed() || (self.state == SecretState::Confirmed && self.is_served())
     }
 }
 

@@ -82,7 +82,7 @@ pub(super) fn lines(incident: &Incident, detail: Detail) -> Vec<String> {
     let title = if is_plan {
         format!("plan for {}", summary.name())
     } else {
-        format!("{} for {}: {}; {}", summary.id, summary.name(), state(summary), incident.verdict.name())
+        format!("{} for {}: {}; {}", summary.id, summary.name(), state(summary), incident.outcome())
     };
 
     let mut description = Description { incident, detail, is_plan, lines: vec![title] };
@@ -140,7 +140,7 @@ impl Description<'_> {
             let settings =
                 incident.settings.iter().flat_map(|(path, keys)| keys.iter().map(move |key| format!("{path}#{key}")));
             self.section("settings", settings.collect());
-            self.section("replaced", incident.secrets.iter().filter(|it| !it.state.is_exposed()).map(secret).collect());
+            self.section("replaced", incident.secrets.iter().filter(|it| !it.is_at_risk()).map(secret).collect());
         }
     }
 

@@ -146,6 +146,7 @@ impl<'a> Detail<'a> {
         match self.incident.verdict {
             Verdict::Exposed => ("bad", "Exposed: a credential or a value still works, or a change is not reviewed."),
             Verdict::Incomplete => ("warn", "Incomplete: nothing is known to be exposed, but some facts are missing."),
+            Verdict::Clean if self.incident.has_accepted_risk() => ("warn", "Accepted with exposed values in use."),
             Verdict::Clean => ("ok", "Clean: nothing is exposed."),
         }
     }

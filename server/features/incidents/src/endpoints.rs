@@ -220,7 +220,11 @@ async fn close(context: &Context<'_>, id: &str) -> Result<Incident, Refusal> {
     (update.record.summary.closed_at, update.record.progress.verdict) =
         (Some(time(update.run.now())), Some(shown.verdict));
     update.run.save_lists(&update.record).await?;
-    let notification = update.record.notification("closed", "An incident was closed").field("verdict", verdict);
-    update.commit(&format!("closed the incident as {verdict}"), &[notification], BlockWrite::None).await?;
+
+    let mut notification = update.record.notification("closed", "An incident was closed").field("verdict", verdict);
+    if shown.has_accepted_risk() {
+        notification = notification.field("warning", shown.outcome());
+    }
+    update.commit(&format!("closed the incident as {}", shown.outcome()), &[notification], BlockWrite::None).await?;
     view::of(&update.run, &update.record).await
 }

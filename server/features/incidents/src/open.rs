@@ -68,8 +68,9 @@ pub(crate) async fn plan(context: &Context<'_>) -> Result<Incident, Refusal> {
         (secret.shown.state, secret.shown.detail) =
             (if generates { SecretState::Automatic } else { SecretState::NeedsOwner }, None);
     }
-    let warnings = lockout::warnings(run.worker, &record)?;
-    Ok(Incident { lockouts, warnings, ..view::of(&run, &record).await? })
+    let mut shown = view::of(&run, &record).await?;
+    shown.warnings.extend(lockout::warnings(run.worker, &record)?);
+    Ok(Incident { lockouts, ..shown })
 }
 
 pub(crate) async fn open(context: &Context<'_>) -> Result<Incident, Refusal> {
@@ -116,8 +117,9 @@ pub(crate) async fn open(context: &Context<'_>) -> Result<Incident, Refusal> {
         retire::advance(&run, &mut record).await?;
         run.save(&record).await?;
     }
-    let warnings = lockout::warnings(worker, &record)?;
-    Ok(Incident { warnings, ..view::of(&run, &record).await? })
+    let mut shown = view::of(&run, &record).await?;
+    shown.warnings.extend(lockout::warnings(worker, &record)?);
+    Ok(shown)
 }
 
 /// Applies a repeated request to the open incident. Returns the kept credentials that a longer period ends.

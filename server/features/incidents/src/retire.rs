@@ -82,7 +82,7 @@ fn may_be_in_use(record: &Record) -> bool {
 }
 
 fn unreplaced(record: &Record) -> HashSet<&str> {
-    let served = record.lists.secrets.iter().filter(|it| it.is_served() && it.shown.state.is_exposed());
+    let served = record.lists.secrets.iter().filter(|it| it.shown.is_served() && it.shown.state.is_exposed());
     served.map(|it| it.shown.path.as_str()).collect()
 }
 

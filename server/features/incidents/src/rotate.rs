@@ -56,7 +56,7 @@ pub(crate) fn replacement(
     secret: &ExposedVersion,
 ) -> Result<Replacement, Refusal> {
     let (shown, tables) = (&secret.shown, worker.tables()?);
-    let Some((mount, path)) = tables.mounts.resolve(&shown.path).filter(|_| secret.is_served()) else {
+    let Some((mount, path)) = tables.mounts.resolve(&shown.path).filter(|_| secret.shown.is_served()) else {
         return Ok(Replacement::Manual);
     };
     if shown.exposure == Status::InUse {

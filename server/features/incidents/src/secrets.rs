@@ -68,15 +68,10 @@ impl ExposedVersion {
         Self { shown: Secret { path, version, owner, exposure, ..Secret::default() }, ..Self::default() }
     }
 
-    /// Whether the server is certain that it still serves the value.
-    pub(crate) fn is_served(&self) -> bool {
-        matches!(self.shown.exposure, Status::Current | Status::Unchanged | Status::PartlyChanged | Status::InUse)
-    }
-
     /// Whether it still serves a credential, so that no confirmation is offered.
     pub(crate) fn must_be_replaced(&self) -> bool {
         let is_ordinary = self.trace.value.as_ref().is_some_and(|value| value.all.is_empty());
-        self.is_served() && !is_ordinary
+        self.shown.is_served() && !is_ordinary
     }
 
     /// Whether a confirmation counts. The part that a copy shares, or that a replacement left, may be public.
@@ -119,7 +114,7 @@ impl ExposedVersion {
                 false
             }
             SecretState::Confirmed => !self.may_be_confirmed(),
-            SecretState::Refused => !self.is_served() && value.status != Status::Unknown,
+            SecretState::Refused => !self.shown.is_served() && value.status != Status::Unknown,
             _ => true,
         }
     }

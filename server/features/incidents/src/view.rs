@@ -172,9 +172,10 @@ pub(crate) async fn of(run: &Run<'_>, record: &Record) -> Result<Incident, Refus
 fn confirmed_in_use(record: &Record) -> BTreeSet<String> {
     let mut warnings = BTreeSet::new();
     for secret in record.lists.secrets.iter().filter(|it| it.is_visible && it.shown.state == SecretState::Confirmed) {
+        // Without versions, it may have been replaced before the incident.
+        let verb = if secret.shown.is_served() { "still has" } else { "may still have" };
         for key in record.lists.findings.served_keys(secret) {
-            warnings
-                .insert(format!("{}#{key} was confirmed as safe, but still has the exposed value", secret.shown.path));
+            warnings.insert(format!("{}#{key} was confirmed as safe, but {verb} the exposed value", secret.shown.path));
         }
     }
     warnings

@@ -100,6 +100,21 @@ fn a_confirmed_copy_has_a_warning_and_keeps_its_versions() {
 }
 
 #[test]
+fn a_confirmed_copy_is_called_neither_clean_nor_rotated() {
+    let mut team = Team::start();
+    put(&mut team.olga, "copy", LEAKED).expect(200);
+    let incident = team.open("ann");
+    put(&mut team.olga, "dev", FRESH).expect(200);
+    let confirmation = json!({ "secrets": ["secret/copy"], "reason": "public" });
+    team.olga.post(&format!("{incident}/confirm"), &confirmation).expect(200);
+
+    let closed = team.step(&incident, "close");
+    assert_eq!(closed["verdict"], "clean");
+    assert!(closed["timeline"].to_string().contains("as accepted with exposed values in use"));
+    assert_eq!(team.reported(), ["secret/copy"]);
+}
+
+#[test]
 fn a_correction_applies_to_an_open_incident_and_its_copies() {
     let mut team = Team::start();
     put(&mut team.olga, "prod", LEAKED).expect(200);

@@ -58,7 +58,10 @@ impl Page<'_> {
         let facts = [
             (if is_secret { "Secret" } else { "Principal" }, escape(summary.name())),
             ("Kind", optional((summary.kind == Kind::Offboarding).then_some("offboarding"))),
-            ("Result", state(incident.verdict.name(), None, incident.verdict != Verdict::Clean)),
+            (
+                "Result",
+                state(incident.outcome(), None, incident.verdict != Verdict::Clean || incident.has_accepted_risk()),
+            ),
             ("To replace", optional((incident.totals.exposed > 0).then(|| incident.totals.sentence()).as_deref())),
             ("Logins", optional((!is_secret).then_some(block))),
             ("Reason", optional(summary.reason.as_deref())),
@@ -120,7 +123,7 @@ impl Page<'_> {
                 number((secret.reads > 0).then_some(secret.reads)),
                 time(secret.last_read.as_deref()),
                 self.links(reads.map(|group| text(&group.last["id"])).collect()),
-                state(secret.state.label(), secret.detail.as_deref(), secret.state.is_exposed()),
+                state(secret.state.label(), secret.detail.as_deref(), secret.is_at_risk()),
                 time(secret.replaced_at.as_deref()),
                 self.links(later.map(|group| text(&group.last["id"])).collect()),
             ]);

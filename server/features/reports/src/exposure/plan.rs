@@ -44,8 +44,8 @@ pub(super) fn apply(
     let is_whole = plan.gaps.is_empty() && plan.secrets.len() < SECRETS_MAX;
     for row in rows.iter_mut() {
         match planned.get(&(row.secret.clone(), row.version)) {
-            Some(secret) if secret.state.is_exposed() != row.needs_rotation => {
-                row.needs_rotation = secret.state.is_exposed();
+            Some(secret) if secret.is_at_risk() != row.needs_rotation => {
+                row.needs_rotation = secret.is_at_risk();
                 row.status = secret.exposure;
             }
             // The plan leaves out a version that has only settings.
@@ -59,7 +59,7 @@ pub(super) fn apply(
 
     let tables = selection.worker.tables()?;
     let mut earlier = 0;
-    for secret in planned.into_values().filter(|secret| secret.state.is_exposed()) {
+    for secret in planned.into_values().filter(|secret| secret.is_at_risk()) {
         let Some((mount, path)) = tables.mounts.resolve(&secret.path) else { continue };
         let has_owner = selection.owner.is_none() || selection.owner == secret.owner.as_deref();
         if selection.mount(mount.id).is_none() || !selection.covers("", path) || !has_owner {
