@@ -238,8 +238,11 @@ pub struct Exposure {
     pub needs_rotation: bool,
     /// The principal's reads in the period.
     pub reads: u64,
-    /// The last one.
+    /// The last one, or with `unread` the time of the write.
     pub last_read: String,
+    /// Whether the principal only wrote it, or knows its value from another secret.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub unread: bool,
     /// The only keys that the principal read. Empty if it read all, or if the caller may not know their names.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub keys: Vec<String>,

@@ -163,7 +163,7 @@ impl Row for Exposure {
         ("status", "Status", |row| Cell::Word(row.status.name())),
         ("needs_rotation", "Needs rotation", |row| Cell::Flag(row.needs_rotation)),
         ("reads", "Reads", |row| Cell::Number(row.reads)),
-        ("last_read", "Last read", |row| Cell::Word(&row.last_read)),
+        ("last_read", "Last read", |row| if row.unread { Cell::Empty } else { Cell::Word(&row.last_read) }),
     ];
 
     fn conclusion(rows: &[Self]) -> Option<String> {

@@ -242,6 +242,15 @@ fn the_report_has_writes_and_copies() {
 }
 
 #[test]
+fn the_report_does_not_call_a_copy_read() {
+    let mut team = Team::start();
+    put(&mut team.olga, "prod", LEAKED).expect(200);
+
+    let rows = data(team.olga.get("sys/reports/exposure?principal=ann"))["rows"].take();
+    assert!(rows[0]["unread"].is_null() && rows[1]["unread"] == true, "{rows}");
+}
+
+#[test]
 fn the_report_agrees_with_a_clean_incident() {
     let mut team = Team::start();
     put(&mut team.olga, "settings", "off").expect(200);

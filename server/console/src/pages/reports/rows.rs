@@ -377,7 +377,7 @@ impl Row for Exposure {
                 Cell::styled("muted", "no rotation")
             },
             Cell::count(self.reads),
-            Cell::time(&self.last_read),
+            if self.unread { Cell::styled("muted", "never") } else { Cell::time(&self.last_read) },
         ]
     }
 

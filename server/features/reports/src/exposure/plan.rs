@@ -7,6 +7,7 @@ use keyward_api::reports::Exposure;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::pep::delegate::Delegate;
+use keyward_model::Timestamp;
 use keyward_policy::Operation;
 use serde_json::json;
 
@@ -72,11 +73,13 @@ pub(super) fn apply(
 
         let record = selection.record(mount, path)?;
         let written = record.as_ref().and_then(|record| Some(record.version(secret.version?)?.created));
+        let read = secret.last_read.as_deref().and_then(Timestamp::parse_rfc3339);
         rows.push(Box::new(Exposure {
             owner: secret.owner.clone(),
             classification: record.map(|record| record.attributes.classification),
             status: secret.exposure,
-            ..super::unread_row(secret.path.clone(), secret.version, written.unwrap_or(selection.now))
+            unread: read.is_none(),
+            ..super::unread_row(secret.path.clone(), secret.version, read.or(written).unwrap_or(selection.now))
         }));
     }
 
