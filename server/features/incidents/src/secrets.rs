@@ -210,7 +210,10 @@ pub(crate) async fn discover(run: &Run<'_>, record: &mut Record) -> Result<(), R
         secret.add_keys(&keys);
         secret.was_deleted |= row.status == Status::Deleted;
         secret.shown.reads = secret.shown.reads.max(row.reads);
-        secret.shown.last_read.get_or_insert(row.last_read);
+        secret.is_written |= row.unread;
+        if !row.unread {
+            secret.shown.last_read.get_or_insert(row.last_read);
+        }
     }
     Ok(())
 }

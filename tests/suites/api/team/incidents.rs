@@ -233,6 +233,21 @@ fn an_administrators_incident_asks_about_root_tokens() {
 }
 
 #[test]
+fn a_root_token_may_have_written_any_secret_without_versions() {
+    let mut team = Team::start();
+    let mut root = team.server.client();
+    administrator(&mut root, "omar");
+    root.post("sys/mounts/old", &json!({ "type": "kv" })).expect(204);
+    root.post("old/db", &json!({ "PASSWORD": FRESH })).expect(204);
+    team.olga.post("sys/access/allow", &entry("olga", "write", "old/")).expect(200);
+
+    let incident = team.open("omar");
+    let status = data(team.olga.get(&incident));
+    let ended = data(team.olga.post(&format!("{incident}/end"), &status["next"][0]["body"]));
+    assert_eq!(ended["credentials"], json!([{ "variables": [{ "path": "old/db", "key": "PASSWORD" }] }]));
+}
+
+#[test]
 fn the_report_has_writes_and_copies() {
     let mut team = Team::start();
     put(&mut team.ann, "own", FRESH).expect(200);

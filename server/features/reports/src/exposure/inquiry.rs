@@ -9,9 +9,9 @@ use keyward_core::error::Refusal;
 use keyward_core::tables::resources::Standing;
 use keyward_model::{Id, Timestamp};
 use keyward_policy::Operation;
-use keyward_secrets::store::KV2;
 use keyward_secrets::store::attribution::client_with;
 use keyward_secrets::store::credentials::Classifier;
+use keyward_secrets::store::{KV2, SecretStore};
 use keyward_usage::{Callers, Kind, SeenKeys, Subjects};
 
 use super::compare::{self, Replaced};
@@ -19,7 +19,7 @@ use super::status::{self, Leases};
 use crate::counted;
 use crate::input::{GroupBy, Input};
 use crate::output::Head;
-use crate::selection::Selection;
+use crate::selection::{BATCH, Selection};
 use crate::walk::{State, Stored, Walk};
 
 const ROUTE: &str = "sys/reports/exposure";
@@ -173,18 +173,33 @@ impl<'a> Inquiry<'a> {
         })
         .await?;
 
+        let written = |name, version, at| Exposure { unread: true, ..super::unread_row(name, version, at) };
         let add_written = |stored: Stored<'_>| -> Result<(), Refusal> {
             let Some(record) = selection.record(stored.mount, stored.path)? else { return Ok(()) };
             for (index, version) in record.versions.iter().enumerate().filter(|(_, it)| it.created <= until) {
                 // The oldest version may have kept values of those that are gone.
                 let has_unknown_past = index == 0 && version.number > 1;
                 if has_unknown_past || version.created_by.as_ref().is_none_or(|by| by.client == client_with([ROOT])) {
-                    rows.push(super::unread_row(stored.name(), Some(version.number), version.created));
+                    rows.push(written(stored.name(), Some(version.number), version.created));
                 }
             }
             Ok(())
         };
         Walk::new(selection).visit(add_written).await?;
+
+        // KV version 1 records no authors.
+        let worker = selection.worker;
+        for mount in selection.mounts.iter().filter(|mount| mount.kind != KV2) {
+            let Some(mut walk) = SecretStore::paths_of(mount) else { continue };
+            loop {
+                let paths = walk.next_batch(&*worker.app.barrier.keyring()?, worker.reader(), BATCH)?;
+                if paths.is_empty() {
+                    break;
+                }
+                rows.extend(paths.iter().map(|path| written(format!("{}{path}", mount.path), None, until)));
+                tokio::task::yield_now().await;
+            }
+        }
 
         Ok(rows.into_iter().map(|row| VersionRead { row, is_copied: false, keys: SeenKeys::default() }).collect())
     }
