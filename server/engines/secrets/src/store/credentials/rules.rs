@@ -94,7 +94,8 @@ pub(super) fn may_be_secret(name: &str, text: &str) -> bool {
     let has_setting_form = is_address(text) || is_among(text, SETTING_VALUES);
     let is_address_with_login = text.split_once('@').is_some_and(|(account, _)| account.contains([':', '/']));
     let is_user_with_password = is_noun_among(noun, "user") && text.contains(':');
-    if is_address_with_login || is_user_with_password || (looks_random(text) && !is_identifier) {
+    let has_secret_form = looks_random(text) || looks_like_password(text);
+    if is_address_with_login || is_user_with_password || (has_secret_form && !is_identifier) {
         return true;
     }
     if words.iter().any(|word| is_secret_word(word)) {
@@ -176,6 +177,13 @@ fn looks_random(text: &str) -> bool {
         };
         part.as_bytes().windows(2).filter(is_change).count() >= 4 || part.split('-').any(|word| word.len() >= 24)
     })
+}
+
+/// One word as password rules demand it, such as `Summer2024` or `s3cret!`. Names such as `OAuth2` are shorter.
+fn looks_like_password(text: &str) -> bool {
+    let is_word = text.starts_with(char::is_alphanumeric) && !text.contains([' ', '/', '.', ',', ':', '=', '-', '_']);
+    let is_mixed = text.len() >= 8 && text.contains(char::is_uppercase) && text.contains(char::is_numeric);
+    is_word && text.contains(char::is_lowercase) && (is_mixed || text.contains(['!', '#', '$', '%', '&', '?']))
 }
 
 /// A host, a mail address or the path of a file.

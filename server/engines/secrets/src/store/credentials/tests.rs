@@ -36,6 +36,9 @@ dbname=shop
 AUTH_SERVICE=login.example.com
 AUTH_PROVIDER=google
 POSTGRES_DB=shop
+AUTH_TYPE=OAuth2
+DB_ADAPTER=sqlite3
+THEME_COLOR=#ff0000
 DATABASE_URL=postgres://shop@db/shop?sslmode=require
 SENTRY_TRACES_SAMPLE_RATE=0.25
 NODE_OPTIONS=--max-old-space-size=4096
@@ -84,6 +87,9 @@ db=orange
 AUTH=1234
 AUTH_SERVICE=hunter2
 CREDS_DB=orange
+BACKUP_STORE=Summer2024
+LEGACY_DB=s3cret!
+LOG_IN=P@ssw0rd
 UNHEARD_OF=orange
 value=1234";
 
