@@ -22,6 +22,7 @@ mod http;
 mod inbox;
 mod incidents;
 mod leases;
+mod listings;
 mod native;
 mod notifications;
 mod pki;

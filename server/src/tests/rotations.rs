@@ -2,6 +2,7 @@ mod clients;
 mod holders;
 mod hooks;
 mod keys;
+mod surveys;
 
 use std::rc::Rc;
 
