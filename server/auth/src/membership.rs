@@ -129,7 +129,7 @@ pub(crate) fn gives_policies(mount: &Mount, policies: &[String]) -> bool {
 /// The gate for an alias that is about to be stored: its login gets the groups and policies of its entity.
 pub fn gate_alias(context: &Context<'_>, draft: &mut Draft<'_>, alias: &Alias) -> Result<(), Refusal> {
     let is_unchanged = rows::alias(draft, alias.id)?.is_some_and(|old| old.is_same_login(alias));
-    if is_unchanged || !is_guarded(context, draft)? || !has_rights(context, draft, alias.entity)? {
+    if is_unchanged || !is_guarded(context, draft)? || !has_guarded_logins(context, draft, alias.entity)? {
         return Ok(());
     }
 
@@ -178,11 +178,28 @@ pub(crate) fn is_guarded(context: &Context<'_>, draft: &mut Draft<'_>) -> Result
     Ok(!context.request.parent.is_approved && Settings::load(draft)?.guards_memberships())
 }
 
-/// Whether an entity has a group, a policy or an access entry.
-pub(crate) fn has_rights(context: &Context<'_>, draft: &mut Draft<'_>, entity: Id) -> Result<bool, Refusal> {
+/// Whether an entity has a group, a policy or an access entry, or may be a person. The login of a person without
+/// rights could otherwise change hands between the approval of a right and its use.
+pub(crate) fn has_guarded_logins(context: &Context<'_>, draft: &mut Draft<'_>, entity: Id) -> Result<bool, Refusal> {
     let identity = Identity::of(draft, entity)?;
     let is_member = !identity.policies.is_empty() || !identity.subject.groups.is_empty();
-    Ok(is_member || names::is_permitted_by_rules(context.worker, &identity.ids)?)
+    let is_new = matches!(context.request.parent.endpoint, "sys.people.add" | "sys.machines.add");
+
+    Ok(is_member
+        || (!is_new && may_be_person(context, draft, entity)?)
+        || names::is_permitted_by_rules(context.worker, &identity.ids)?)
+}
+
+fn may_be_person(context: &Context<'_>, draft: &mut Draft<'_>, id: Id) -> Result<bool, Refusal> {
+    let aliases = rows::aliases_of(draft, id)?;
+    if aliases.is_empty() {
+        // Removing a login or the mark of a person needs no approval, so neither may end the guard.
+        let entity = rows::entity(draft, id)?;
+        return Ok(entity.is_some_and(|it| it.metadata.contains_key(names::KIND_KEY) || it.updated != it.created));
+    }
+
+    let tables = context.worker.tables()?;
+    Ok(aliases.iter().any(|alias| tables.mounts.by_id(alias.place.mount).is_none_or(|it| it.type_name() != "approle")))
 }
 
 /// The path of an alias's auth method.

@@ -70,10 +70,10 @@ async fn merge(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
 /// After a merge, each login has the groups of all the entities, and the policies of the target.
 fn gate(context: &Context<'_>, draft: &mut Draft<'_>, target: Id, sources: &[Id]) -> Result<(), Refusal> {
     let mut gains = Gains::default();
-    let mut widens = membership::has_rights(context, draft, target)?;
+    let mut widens = membership::has_guarded_logins(context, draft, target)?;
     let target = gains.name(draft, target)?;
     for source in sources {
-        widens |= membership::has_rights(context, draft, *source)?;
+        widens |= membership::has_guarded_logins(context, draft, *source)?;
         let source = gains.name(draft, *source)?;
         gains.add(format!("merge {source} into {target}"));
     }

@@ -1,4 +1,4 @@
-//! Holds back a person's change with which they could log in as somebody who has rights.
+//! Holds back a person's change with which they could log in as somebody else.
 //!
 //! A program that hands out credentials is not held: a person needs an approval to get its login.
 
@@ -8,7 +8,7 @@ use keyward_core::identity::subjects::rows;
 use keyward_core::pipeline::context::Context;
 use keyward_state::Draft;
 
-use super::{Gains, has_rights, is_guarded};
+use super::{Gains, has_guarded_logins, is_guarded};
 
 /// The gate for a credential of `target`. `has_policies` says whether its user or role may give policies of its own.
 pub(crate) fn gate_credential(
@@ -31,7 +31,7 @@ pub(crate) fn gate_credential(
 
     let mut gains = Gains::default();
     match entity {
-        Some(entity) if has_policies || has_rights(context, draft, entity)? => {
+        Some(entity) if has_policies || has_guarded_logins(context, draft, entity)? => {
             let owner = gains.name(draft, entity)?;
             gains.add(format!("{action} {owner}"));
         }
