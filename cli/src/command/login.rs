@@ -86,7 +86,10 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), Cl
     if arguments.repeats() {
         session.report_choice()?;
         session.find_tunnel();
-        if let Some(last) = session.env.known_server(&session.login_addresses()).and_then(|server| server.method) {
+        if let Some(mut last) = session.env.known_server(&session.login_addresses()).and_then(|server| server.method) {
+            if let Some(chosen) = session.env.choose(session.global.namespace.as_deref(), "", "NAMESPACE") {
+                last.namespace = Some(chosen.value).filter(|name| !name.is_empty());
+            }
             let address = normalise(&session.address().value);
             session.output.hint(&format!("logging in to {address} with {}", last.arguments()));
             let hint =
