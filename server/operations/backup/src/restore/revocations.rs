@@ -265,5 +265,5 @@ fn suspend(draft: &mut Draft<'_>, tenant: &Revocation) -> Result<(), Refusal> {
 }
 
 fn kinds(app: &App) -> impl Iterator<Item = &'static RevocationKind> {
-    Registry::of(app).revocations.iter().copied().flatten().chain([&SUSPENSION, &uses::USE_COUNTS])
+    Registry::of(app).revocations.iter().copied().flatten().chain([&SUSPENSION, &uses::USE_COUNTS, &uses::OVERLAPS])
 }

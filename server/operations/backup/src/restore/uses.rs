@@ -1,17 +1,19 @@
-//! Keeps the uses that credentials have spent since the time of a restore.
+//! Keeps the uses that credentials have spent since the time of a restore, and the ends of replaced secret ids.
 
 use std::collections::BTreeMap;
 
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::revocations::{Comparison, Found, Revocation, RevocationKind};
 use keyward_core::rows::{decode, encode};
-use keyward_model::Table;
+use keyward_model::{Table, Timestamp};
 use keyward_state::tenant::size::Allowance;
 use keyward_state::{Columns, Draft, Opened};
 use serde::Deserialize;
 use serde_json::value::RawValue;
+use serde_json::{Value, json};
 
 pub(super) static USE_COUNTS: RevocationKind = RevocationKind { noun: "use count", find, apply };
+pub(super) static OVERLAPS: RevocationKind = RevocationKind { noun: "replaced secret id", find: find_ends, apply: end };
 
 /// A part of a token, a secret id or a grant.
 #[derive(Deserialize)]
@@ -37,11 +39,33 @@ fn find(states: &Comparison<'_>) -> Found {
     Ok(found)
 }
 
+fn find_ends(states: &Comparison<'_>) -> Found {
+    states.changed(Table::Credentials, &[], &|key, row, later| {
+        let Ok(Counted { accessor, .. }) = serde_json::from_slice(row.body.expose()) else { return Ok(None) };
+        let Some(due) = later.and_then(|later| later.due) else { return Ok(None) };
+
+        let name = format!("{accessor}: its successor is LOST, so repeat `keyward machine rotate`");
+        let data = encode(&due)?.expose().clone();
+        Ok(row.due.is_none_or(|earlier| due < earlier).then(|| Revocation { name, key: key.to_vec(), data }))
+    })
+}
+
 fn apply(draft: &mut Draft<'_>, count: &Revocation) -> Result<(), Refusal> {
-    let (table, uses): (Table, Box<RawValue>) = decode(&count.data)?;
-    let Some(Opened { group, due, head, body }) = draft.get(table, &count.key)? else { return Ok(()) };
+    let (table, uses): (Table, i64) = decode(&count.data)?;
+    set_fields(draft, table, &count.key, None, &json!({ "uses": uses }))
+}
+
+fn end(draft: &mut Draft<'_>, secret_id: &Revocation) -> Result<(), Refusal> {
+    let due: i64 = decode(&secret_id.data)?;
+    let changes = json!({ "expires": Timestamp(due), "rotation": "old" });
+    set_fields(draft, Table::Credentials, &secret_id.key, Some(due), &changes)
+}
+
+fn set_fields(draft: &mut Draft<'_>, table: Table, key: &[u8], end: Option<i64>, new: &Value) -> Result<(), Refusal> {
+    let Some(Opened { group, due, head, body }) = draft.get(table, key)? else { return Ok(()) };
     let mut fields: BTreeMap<String, Box<RawValue>> = decode(body.expose())?;
-    fields.insert("uses".into(), uses);
+    fields.extend(decode::<BTreeMap<String, Box<RawValue>>>(encode(new)?.expose())?);
+
     draft.allow(Allowance::Unlimited);
-    Ok(draft.put(table, &count.key, Columns { group, due, head }, encode(&fields)?.expose())?)
+    Ok(draft.put(table, key, Columns { group, due: end.or(due), head }, encode(&fields)?.expose())?)
 }
