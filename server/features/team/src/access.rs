@@ -6,7 +6,7 @@ pub(crate) mod rule;
 mod target;
 pub(crate) mod until;
 
-use keyward_api::team::{Entries, Entry, EntryChange, EntryResult};
+use keyward_api::team::{Entries, Entry, EntryChange, EntryResult, Level};
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::names;
@@ -43,6 +43,15 @@ pub(crate) async fn list(context: &Context<'_>) -> Result<ApiResponse, Refusal> 
     if let Some(path) = context.params.string("path")? {
         let path = target::normalise(&path);
         found.entries.retain(|entry| covers(&entry.path, &path) || covers(&path, &entry.path));
+    }
+
+    // That command line refuses the whole list for a level that it does not know.
+    if context.request.headers.get("user-agent").is_some_and(|agent| agent.as_bytes().starts_with(b"keyward/0.18.")) {
+        for entry in found.entries.extract_if(.., |entry| entry.level == Level::Rotate) {
+            found
+                .notes
+                .push(format!("only a newer command line lists the entry `{} rotate {}`", entry.who, entry.path));
+        }
     }
     respond(&found)
 }
