@@ -124,6 +124,14 @@ pub(crate) fn check_credentials(survey: &Survey, report: &mut Report) {
 }
 
 pub(crate) fn check_rotations(survey: &Survey, report: &mut Report) {
+    if survey.nodes.iter().any(|node| node.metric("rotation_skipped").is_some_and(|count| count > 0.0)) {
+        let why = "a random value could break their programs, so nothing rotates them";
+        let fix = "keyward rotate overdue    # with tenants, see also `keyward tenant list`";
+        report
+            .warn(Check::Rotations, "a schedule skips secrets that are due", why, fix)
+            .see("docs/reference/rotation.md#what-a-schedule-replaces");
+    }
+
     let why = "the old value stays valid, and no further rotation starts, until that program takes the new one";
     for rotation in survey.credentials.iter().flat_map(|credentials| &credentials.rotations) {
         report

@@ -28,7 +28,7 @@ pub enum Check {
     Certificates,
     /// The ends of the credentials and entries that programs use.
     Credentials,
-    /// The rotations that wait for a program.
+    /// The rotations that wait for a program, or that a schedule skips.
     Rotations,
     /// The releases of the nodes.
     Versions,

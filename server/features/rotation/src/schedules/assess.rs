@@ -90,7 +90,7 @@ pub(super) struct Assessment {
     /// The reason why its schedule leaves it out.
     pub(super) skipped: Option<&'static str>,
     /// It has a credential that the schedule would otherwise have rotated by now.
-    is_missed: bool,
+    pub(super) is_missed: bool,
     /// Its schedule has no retry left, or may not rotate it.
     pub(super) is_given_up: bool,
     /// It has reached its maximum age.

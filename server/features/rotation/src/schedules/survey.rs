@@ -56,6 +56,8 @@ pub struct Census {
     pub given_up: u64,
     /// Secrets that a schedule rotates.
     pub scheduled: u64,
+    /// Secrets that a schedule skips, and would otherwise have rotated by now.
+    pub skipped: u64,
 }
 
 #[derive(Default)]
@@ -100,7 +102,7 @@ impl NodeState for Survey {
 impl Census {
     /// The number of findings that need a person.
     pub fn late(&self) -> u64 {
-        self.given_up + self.overdue.iter().sum::<u64>()
+        self.given_up + self.skipped + self.overdue.iter().sum::<u64>()
     }
 }
 
@@ -112,6 +114,7 @@ pub fn census(app: &App) -> Census {
         overdue: std::array::from_fn(|class| sum.overdue[class] + one.overdue[class]),
         given_up: sum.given_up + one.given_up,
         scheduled: sum.scheduled + one.scheduled,
+        skipped: sum.skipped + one.skipped,
     })
 }
 
@@ -264,6 +267,7 @@ async fn examine(
             late.push((batch.mount.id, path.clone()));
         }
         census.given_up += u64::from(secret.is_given_up);
+        census.skipped += u64::from(secret.is_missed);
         let (Some(due), Some(loaded)) = (secret.due, &secret.schedule) else { continue };
         census.scheduled += 1;
         let revision = loaded.schedule.revision;

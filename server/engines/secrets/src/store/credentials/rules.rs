@@ -32,7 +32,7 @@ const ISSUED_PREFIXES: &str = "sk_live_ sk_test_ rk_live_ whsec_ sk-proj- sk-ant
 const GENERIC_NAMES: &str = "value data key token apikey";
 /// A new value under such a name makes stored data unreadable, or is unknown to the system that issued the old one.
 const IRREPLACEABLE_WORDS: &str = "enc cipher aes fernet kek dek kms master seal unseal signing private ssh tls gpg pgp \
-    keystore truststore salt pepper seed passphrase restic totp otp license oauth client webhook";
+    keystore truststore salt pepper seed passphrase restic totp otp license oauth client webhook smtp imap mail email";
 
 /// Whether `test` accepts a string or number in a value, with its innermost key. Empty texts and switches are left out.
 pub(super) fn any_text(name: &str, value: Raw<'_>, test: &dyn Fn(&str, &str) -> bool) -> bool {
