@@ -2,20 +2,24 @@
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use keyward_api::deadlines::{CREDENTIAL_WARNING_S, DueCredential, DueCredentials};
+use keyward_api::deadlines::{CREDENTIAL_WARNING_S, DueCredential, DueCredentials, warning_s};
 use keyward_core::audit::origins::{OriginFilter, of_all_epochs};
 use keyward_core::error::Refusal;
 use keyward_core::identity::origins;
+use keyward_core::identity::subjects::records::Alias;
+use keyward_core::identity::subjects::rows::ALIASES;
 use keyward_core::identity::token::Token;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::endpoint::{Endpoint, Handler, SYS_READ};
+use keyward_core::rows::{RowWalk, decode};
 use keyward_core::runtime::app::App;
 use keyward_core::runtime::job::{JOB_INTERVAL, Job, RunsOn, repeat};
 use keyward_core::runtime::state::NodeState;
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::Mount;
 use keyward_model::text::quoted;
-use keyward_model::{OrderBy as _, Timestamp};
+use keyward_model::{OrderBy as _, Table, Timestamp};
+use keyward_state::draft::open;
 use keyward_usage::{Callers, Query, Subject, Subjects};
 use keyward_wire::fields::Field;
 use keyward_wire::response::ApiResponse;
@@ -140,6 +144,11 @@ async fn search(worker: &Worker) -> Result<Vec<Group>, Refusal> {
         groups.push(Group { capability: "list", path: format!("{}role/", mount.path), items });
     }
 
+    if tables.mounts.iter().any(|mount| mount.type_name() == "cert") {
+        let items = of_certificates(worker).await?;
+        groups.push(Group { capability: "list", path: "identity/entity-alias/id/".into(), items });
+    }
+
     groups.retain(|group| !group.items.is_empty());
     let mut last = last_search(&worker.app);
     last.result_s = started_s;
@@ -192,6 +201,26 @@ fn describe_token(token: &Token, end: Timestamp) -> DueCredential {
 
     let subject = format!("the token `{}` with the policies {}", token.display_name, token.policies.join(", "));
     DueCredential { subject, at_s: end.seconds(), fix }
+}
+
+async fn of_certificates(worker: &Worker) -> Result<Vec<DueCredential>, Refusal> {
+    let now_s = worker.app.barrier.now().seconds();
+    let mut aliases = RowWalk::<Alias>::new(worker, Table::Subjects, &ALIASES.0, |keys, row| {
+        decode(open(keys, Table::Subjects, &row)?.body.expose())
+    });
+
+    let mut due = Vec::new();
+    while let Some(alias) = aliases.next().await? {
+        let Some((start_s, at_s)) = alias.validity_s else { continue };
+        let is_due = (0..=warning_s(at_s - start_s)).contains(&(at_s - now_s));
+        if is_due && worker.identity_of(alias.entity)?.enabled {
+            let id = alias.entity.to_uuid();
+            let fix =
+                format!("keyward read identity/entity/id/{id}    # let its program log in with a new certificate");
+            due.push(DueCredential { subject: format!("the client certificate of {}", alias.place.name), at_s, fix });
+        }
+    }
+    Ok(due)
 }
 
 fn of_reviewer(worker: &Worker, mount: &Mount) -> Result<Option<DueCredential>, Refusal> {

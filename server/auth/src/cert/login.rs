@@ -9,7 +9,7 @@ use keyward_core::identity::subjects::asserted::IssuerClaims;
 use keyward_core::identity::subjects::rows::entity_at;
 use keyward_core::identity::token::Token;
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::login::{Claim, LoginIdentity, Settings, causes};
+use keyward_core::pipeline::login::{Claim, LoginIdentity, Settings, causes, settings};
 use keyward_core::tables::mounts::Mount;
 use keyward_core::tables::parsed::{self, Parsed};
 use keyward_model::OrderBy as _;
@@ -63,12 +63,17 @@ pub(super) async fn login<'a>(context: &'a Context<'a>) -> Result<Claim<'a>, Ref
     }
     let alias_metadata =
         if config::current(context)?.enable_identity_alias_metadata { metadata.clone() } else { BTreeMap::new() };
+
+    // A login for a batch token writes nothing, so that a read replica can serve it alone.
+    let is_recorded = role.token.kind.resolve(mount.token_type.as_deref()) != settings::Kind::Batch;
+    let validity = leaf.certificate.parsed.validity();
+    let validity_s = is_recorded.then(|| (validity.not_before.timestamp(), validity.not_after.timestamp()));
     let who = LoginIdentity {
         alias,
         display_name: format!("{}-{}", mount.display_name(), role.display_name),
         metadata,
         settings: role.token.clone(),
-        asserted: Some(IssuerClaims { metadata: alias_metadata, ..IssuerClaims::default() }),
+        asserted: Some(IssuerClaims { metadata: alias_metadata, validity_s, ..IssuerClaims::default() }),
         metadata_on_alias: false,
         mfa_at: None,
         source_cluster: None,

@@ -238,7 +238,12 @@ fn identity_from_claims(
     }
     Ok((
         alias.to_owned(),
-        IssuerClaims { metadata, groups: groups.into_iter().map(str::to_owned).collect(), email: email(claims) },
+        IssuerClaims {
+            metadata,
+            groups: groups.into_iter().map(str::to_owned).collect(),
+            email: email(claims),
+            validity_s: None,
+        },
     ))
 }
 

@@ -115,7 +115,7 @@ impl Record {
         Ok(IssuerClaims {
             metadata: metadata.map(|(key, value)| (key.to_owned(), value.clone())).into(),
             groups,
-            email: None,
+            ..IssuerClaims::default()
         })
     }
 

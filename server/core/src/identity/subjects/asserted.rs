@@ -13,6 +13,9 @@ use super::{change, rows, validation};
 use crate::error::Refusal;
 use crate::tables::mounts::Mount;
 
+/// A certificate for a day is meant to end, and not worth a write. Its issuer may date it back by an hour.
+const SHORT_CERTIFICATE_S: i64 = 25 * 3600;
+
 /// The issuer's claims about a caller. Each login replaces those of the previous one.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize)]
 pub struct IssuerClaims {
@@ -22,6 +25,8 @@ pub struct IssuerClaims {
     pub groups: Vec<String>,
     /// The caller's e-mail address, which is shown in place of an opaque alias.
     pub email: Option<String>,
+    /// The start and the end of the caller's certificate, in Unix seconds.
+    pub validity_s: Option<(i64, i64)>,
 }
 
 /// Removes an alias's entity from the groups that its issuer asserted. Without the alias, no login would update them.
@@ -60,6 +65,16 @@ impl IssuerClaims {
         {
             change::put_alias(draft, &Alias { email: self.email.clone(), ..alias })?;
         }
+
+        let long_lived = self.validity_s.filter(|(start_s, end_s)| end_s - start_s > SHORT_CERTIFICATE_S);
+        if self.validity_s.is_some()
+            && let Some(alias) = rows::alias_at(draft, &AliasName::at(mount, name))?
+            && alias.validity_s < self.validity_s
+            && alias.validity_s != long_lived
+        {
+            change::put_alias(draft, &Alias { validity_s: long_lived, ..alias })?;
+        }
+
         if !self.groups.is_empty() || !identity.subject.groups.is_empty() {
             changed |= self.set_groups(draft, mount.id, entity)?;
         }

@@ -69,6 +69,7 @@ mod tests {
             updated: Timestamp(0),
             merged_from: Vec::new(),
             email: None,
+            validity_s: None,
         }
     }
 

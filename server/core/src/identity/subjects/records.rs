@@ -68,6 +68,9 @@ pub struct Alias {
     /// The e-mail address that an identity provider stated at the last login. No decision reads it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub email: Option<String>,
+    /// The start and the end of the newest client certificate that has logged in, in Unix seconds, for its deadline.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub validity_s: Option<(i64, i64)>,
     /// Entities that it belonged to before they were merged.
     pub merged_from: Vec<Id>,
 }
@@ -173,6 +176,7 @@ impl Alias {
             updated: now,
             merged_from: Vec::new(),
             email: None,
+            validity_s: None,
         }
     }
 
