@@ -67,8 +67,8 @@ pub(crate) struct Findings {
     pub(crate) links: Vec<(String, String)>,
     pub(crate) gap: Option<String>,
     pub(crate) notes: BTreeSet<String>,
-    /// Whether this run has tried to disable the older versions.
-    pub(crate) has_retired: bool,
+    /// Whether this run has tried to disable the older versions, or its caller may not.
+    pub(crate) are_versions_left: bool,
     pub(crate) classifier: Classifier,
     sources: HashMap<String, Source>,
     has_all_sources: bool,

@@ -23,6 +23,7 @@ use crate::{contain, copies, sessions, untraced};
 /// The most marks that one command writes.
 const MARKS_MAX: usize = 32;
 const OLDER_VERSION: &str = "older version";
+const DISABLE_RIGHT: &str = "disable it, which `keyward access renew` adds to a `write` entry from before 0.19";
 
 /// An older version or share link, with the request that ends it.
 struct Leftover {
@@ -33,13 +34,30 @@ struct Leftover {
 
 /// The leftovers that this run has found. They are not stored, because their names depend on the caller's rights.
 pub(crate) fn items(record: &Record) -> impl Iterator<Item = Item> {
-    // Every step and the close disable older versions, so they need a person only if that has failed.
-    let shows_versions = record.summary.id.is_empty() || record.lists.findings.has_retired;
+    // Every step and the close disable older versions, so they need a person only if that fails.
+    let shows_versions = record.summary.id.is_empty() || record.lists.findings.are_versions_left;
     leftovers(record).into_iter().map(|it| it.item).filter(move |item| shows_versions || item.kind != OLDER_VERSION)
 }
 
 pub(crate) fn waits_for_close(record: &Record) -> bool {
     items(record).count() < leftovers(record).len()
+}
+
+/// Keeps a status from saying "clean" to a caller whose close would be refused.
+pub(crate) fn check_rights(run: &Run<'_>, findings: &mut copies::Findings) -> Result<(), Refusal> {
+    let tables = run.worker.tables()?;
+    let request = run.caller.local_request();
+    let audit = run.caller.audit(run.worker, &request);
+    let caller = run.caller.authorizer(run.worker, &request, &audit);
+
+    for (path, all) in &findings.secrets {
+        let Some((mount, below)) = tables.mounts.resolve(path) else { continue };
+        for (_, number) in all.iter().filter(|it| it.status == Status::Replaced).filter_map(|it| it.version) {
+            let disable = Change::Lifecycle(Lifecycle::Disable(number, Disable::Ordinary));
+            findings.are_versions_left |= !caller.permits_locally(mount, below, &disable)?;
+        }
+    }
+    Ok(())
 }
 
 /// Acts on the findings of this run. A step that fails leaves its item.
@@ -68,7 +86,7 @@ pub(crate) async fn advance(run: &Run<'_>, record: &mut Record) -> Result<(), Re
     if has_ended_any {
         copies::search(run, record).await?;
     }
-    record.lists.findings.has_retired = true;
+    record.lists.findings.are_versions_left = true;
     if let Some(refusal) = failure {
         let note = format!("an exposed value may stay readable, or come back by a rollback: {}", cause(&refusal)?);
         record.lists.findings.notes.insert(note);
@@ -104,7 +122,7 @@ fn leftovers(record: &Record) -> Vec<Leftover> {
         let due = all.iter().filter(|it| it.parts().any(is_due));
         for (id, number) in due.filter(|it| it.status == Status::Replaced).filter_map(|it| it.version) {
             left.push(Leftover {
-                item: item(OLDER_VERSION, format!("{number} of {path}"), "disable it"),
+                item: item(OLDER_VERSION, format!("{number} of {path}"), DISABLE_RIGHT),
                 route: format!("secrets/{}/versions/{number}/disable", id.to_uuid()),
                 body: json!({}),
             });

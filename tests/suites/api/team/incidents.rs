@@ -148,6 +148,22 @@ fn after_the_close_only_the_leaked_credential_is_refused() {
 }
 
 #[test]
+fn a_status_is_not_clean_for_somebody_who_cannot_disable_the_leaked_version() {
+    let mut team = Team::start();
+    let mut root = team.server.client();
+    let policy = r#"path "*" { capabilities = ["read", "list"] }"#;
+    root.post("sys/policies/acl/reader", &json!({ "policy": policy })).expect(204);
+    let made = root.post("auth/token/create", &json!({ "policies": ["reader"] })).expect(200).json();
+    let mut reader = root.with_token(made["auth"]["client_token"].as_str().unwrap());
+    let incident = team.open("ann");
+    put(&mut team.olga, "dev", FRESH).expect(200);
+
+    let status = data(reader.get(&incident));
+    assert_eq!(status["verdict"], "exposed");
+    assert!(status["items"].to_string().contains("keyward access renew"), "{status}");
+}
+
+#[test]
 fn a_replacement_is_seen_after_the_known_version_is_pushed_out() {
     let mut team = Team::start();
     let incident = team.open("ann");
