@@ -182,7 +182,10 @@ pub(crate) async fn discover(run: &Run<'_>, record: &mut Record) -> Result<(), R
     }
     if untraced::had_root_token(record) {
         match inquire(run, None, async |inquiry| inquiry.known_to_root(record.opened).await).await {
-            Ok(known) => reads.extend(known),
+            Ok((known, gap)) => {
+                reads.extend(known);
+                gaps.extend(gap.map(str::to_owned));
+            }
             Err(refusal) => gaps.push(format!("the reads of root tokens are not known: {}", cause(&refusal)?)),
         }
     }

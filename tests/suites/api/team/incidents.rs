@@ -255,12 +255,15 @@ fn a_root_token_may_have_written_any_secret_without_versions() {
     administrator(&mut root, "omar");
     root.post("sys/mounts/old", &json!({ "type": "kv" })).expect(204);
     root.post("old/db", &json!({ "PASSWORD": FRESH })).expect(204);
-    team.olga.post("sys/access/allow", &entry("olga", "write", "old/")).expect(200);
 
     let incident = team.open("omar");
     let status = data(team.olga.get(&incident));
     let ended = data(team.olga.post(&format!("{incident}/end"), &status["next"][0]["body"]));
-    assert_eq!(ended["credentials"], json!([{ "variables": [{ "path": "old/db", "key": "PASSWORD" }] }]));
+    assert!(ended["gaps"].to_string().contains("root tokens may know secrets"), "{ended}");
+
+    team.olga.post("sys/access/allow", &entry("olga", "write", "old/")).expect(200);
+    let status = data(team.olga.get(&incident));
+    assert_eq!(status["credentials"], json!([{ "variables": [{ "path": "old/db", "key": "PASSWORD" }] }]));
 }
 
 #[test]

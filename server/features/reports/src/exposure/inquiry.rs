@@ -7,6 +7,7 @@ use keyward_api::reports::{Exposure, ExposureStatus};
 use keyward_core::authorization::secret::Authorizer;
 use keyward_core::error::Refusal;
 use keyward_core::tables::resources::Standing;
+use keyward_kv::SecretRecord;
 use keyward_model::{Id, Timestamp};
 use keyward_policy::Operation;
 use keyward_secrets::store::attribution::client_with;
@@ -154,11 +155,11 @@ impl<'a> Inquiry<'a> {
         Ok((found, gaps))
     }
 
-    /// The versions from before `until` that a root token has read or may have written.
+    /// The versions from before `until` that a root token has read or may have written, and why there may be more.
     ///
     /// # Errors
     /// The node is sealed, or a row cannot be read.
-    pub async fn known_to_root(&self, until: Timestamp) -> Result<Vec<VersionRead>, Refusal> {
+    pub async fn known_to_root(&self, until: Timestamp) -> Result<(Vec<VersionRead>, Option<&'static str>), Refusal> {
         let selection = &self.selection;
         let mut rows = Vec::new();
         counted::each(selection, selection.query(Subjects::Containing(vec![ROOT.into()])), |read| {
@@ -173,35 +174,31 @@ impl<'a> Inquiry<'a> {
         })
         .await?;
 
-        let written = |name, version, at| Exposure { unread: true, ..super::unread_row(name, version, at) };
-        let add_written = |stored: Stored<'_>| -> Result<(), Refusal> {
-            let Some(record) = selection.record(stored.mount, stored.path)? else { return Ok(()) };
-            for (index, version) in record.versions.iter().enumerate().filter(|(_, it)| it.created <= until) {
-                // The oldest version may have kept values of those that are gone.
-                let has_unknown_past = index == 0 && version.number > 1;
-                if has_unknown_past || version.created_by.as_ref().is_none_or(|by| by.client == client_with([ROOT])) {
-                    rows.push(written(stored.name(), Some(version.number), version.created));
-                }
-            }
-            Ok(())
-        };
-        Walk::new(selection).visit(add_written).await?;
-
-        // KV version 1 records no authors.
+        let mut gap = None;
         let worker = selection.worker;
-        for mount in selection.mounts.iter().filter(|mount| mount.kind != KV2) {
+        for mount in worker.tables()?.mounts.iter() {
             let Some(mut walk) = SecretStore::paths_of(mount) else { continue };
             loop {
                 let paths = walk.next_batch(&*worker.app.barrier.keyring()?, worker.reader(), BATCH)?;
                 if paths.is_empty() {
                     break;
                 }
-                rows.extend(paths.iter().map(|path| written(format!("{}{path}", mount.path), None, until)));
+                for path in paths {
+                    let name = format!("{}{path}", mount.path);
+                    if !self.sees(&name)? {
+                        gap = Some("root tokens may know secrets whose metadata this token may not list and read");
+                        continue;
+                    }
+                    for version in written_by_root(selection.record(mount, &path)?, until) {
+                        rows.push(Exposure { unread: true, ..super::unread_row(name.clone(), version, until) });
+                    }
+                }
                 tokio::task::yield_now().await;
             }
         }
 
-        Ok(rows.into_iter().map(|row| VersionRead { row, is_copied: false, keys: SeenKeys::default() }).collect())
+        let known = rows.into_iter().map(|row| VersionRead { row, is_copied: false, keys: SeenKeys::default() });
+        Ok((known.collect(), gap))
     }
 
     /// Whether the caller may know the secret or folder at a path with its mount.
@@ -267,6 +264,18 @@ impl<'a> Inquiry<'a> {
             ..bare(status)
         }))
     }
+}
+
+/// The versions from before `until` that a root token may have written. KV version 1 has no record of authors.
+fn written_by_root(record: Option<SecretRecord>, until: Timestamp) -> Vec<Option<u64>> {
+    let Some(record) = record else { return vec![None] };
+    let versions = record.versions.iter().enumerate().filter(|(index, version)| {
+        // The oldest version may have kept values of those that are gone.
+        let has_unknown_past = *index == 0 && version.number > 1;
+        let is_roots = version.created_by.as_ref().is_none_or(|by| by.client == client_with([ROOT]));
+        version.created <= until && (has_unknown_past || is_roots)
+    });
+    versions.map(|(_, version)| Some(version.number)).collect()
 }
 
 /// The time at which a version was made, if that is known.
