@@ -3,7 +3,7 @@
 use std::str::FromStr;
 use std::sync::{Arc, LazyLock};
 
-use cedar_policy::{Entities, EntityId, EntityTypeName, EntityUid, Schema, Validator};
+use cedar_policy::{Entities, EntityId, EntityTypeName, EntityUid, Schema, Validator, pst};
 
 use crate::Action;
 use crate::cedar_text;
@@ -41,12 +41,16 @@ pub(crate) struct BuiltinSchema {
     /// The actions and action groups as entities. Rules about an action group need these to match.
     pub(crate) actions: Entities,
     types: Vec<EntityTypeName>,
+    /// The same types for syntax trees. Cedar starts its parser for each new name, which is slow.
+    tree_types: Vec<pst::EntityType>,
 }
 
 static BUILTIN_SCHEMA: LazyLock<Option<BuiltinSchema>> = LazyLock::new(|| {
     let (schema, _) = Schema::from_cedarschema_str(SCHEMA).ok()?;
     let types = KINDS.iter().map(|kind| EntityTypeName::from_str(&format!("Keyward::{kind}")).ok());
+    let names = KINDS.iter().map(|kind| pst::Name::qualified(["Keyward"], kind).ok());
     Some(BuiltinSchema {
+        tree_types: names.map(|name| name.map(pst::EntityType::from_name)).collect::<Option<_>>()?,
         actions: schema.action_entities().ok()?,
         types: types.collect::<Option<_>>()?,
         validator: Validator::new(schema),
@@ -83,6 +87,10 @@ impl BuiltinSchema {
         &self.types[kind as usize]
     }
 
+    pub(crate) fn tree_type(&self, kind: Kind) -> &pst::EntityType {
+        &self.tree_types[kind as usize]
+    }
+
     /// The entity `<tenant>|<name>` of a kind.
     pub(crate) fn named(&self, kind: Kind, tenant: &str, name: &str) -> EntityUid {
         self.entity(kind, &format!("{tenant}|{name}"))
@@ -94,6 +102,12 @@ impl BuiltinSchema {
 
     /// Expands `listed`, an action or an action group, into a set of actions.
     pub(crate) fn actions_of(&self, listed: &EntityUid) -> Actions {
+        if let Some(action) = Action::named(listed.id().unescaped())
+            && listed.type_name() == self.type_name(Kind::Action)
+        {
+            return Actions::from_iter([action]);
+        }
+
         let below = |action: &Action| {
             let uid = self.entity(Kind::Action, action.name());
             uid == *listed || self.actions.is_ancestor_of(listed, &uid)

@@ -88,7 +88,7 @@ pub(crate) fn finish(
 ) -> Option<Rule> {
     let (terms, obligations, faults) = annotations::read(&policy);
     draft.errors.extend(faults.into_iter().map(|text| origin.source.diagnostic(origin.start, text)));
-    if draft.errors.is_empty() { Rule::new(builtin, policy, terms, obligations) } else { None }
+    draft.errors.is_empty().then(|| Rule::new(builtin, policy, terms, obligations))
 }
 
 /// Validates a policy against the schema, and adds the errors and warnings to the draft.

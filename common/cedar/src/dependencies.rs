@@ -46,7 +46,7 @@ impl Dependencies {
 
     /// The members that a rule reads; all where that cannot be determined.
     pub(crate) fn of(rule: &Rule) -> Self {
-        let Some(policy) = rule.policy().and_then(|policy| policy.to_pst().ok()) else { return Self::ALL };
+        let Ok(policy) = rule.policy().to_pst() else { return Self::ALL };
         let is_context = |expr: &Expr| matches!(expr, Expr::Var(Var::Context));
         let is_emergency =
             |expr: &Expr| matches!(expr, Expr::GetAttr { expr, attr } if is_context(expr) && attr == "emergency");

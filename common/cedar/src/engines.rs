@@ -18,7 +18,7 @@ pub(crate) struct NamedEngines(Vec<String>);
 impl NamedEngines {
     pub(crate) fn of(policy: &Policy, scope: &Scope) -> Self {
         let mut engines = Vec::new();
-        for entity in policy.entity_literals() {
+        for entity in scope.literals(policy) {
             let scheme = entity.id().unescaped().split_once("://").map(|(scheme, _)| scheme);
             let is_resource = matches!(entity.type_name().basename(), "Secret" | "Folder" | "Mount");
             engines.extend(scheme.filter(|_| is_resource).and_then(of_scheme).map(str::to_owned));

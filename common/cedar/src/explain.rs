@@ -222,7 +222,7 @@ impl UnmetConditions {
 }
 
 fn clauses(rule: &Rule) -> Vec<Clause> {
-    let template = rule.policy().and_then(|policy| policy.to_pst().ok());
+    let template = rule.policy().to_pst().ok();
     template.map(|policy| policy.body().clauses().clone()).unwrap_or_default()
 }
 

@@ -30,7 +30,7 @@ impl Compiled {
         let mut named = BTreeSet::new();
         for located in &self.rules {
             let rule = &located.rule;
-            for entity in rule.policy().into_iter().flat_map(|policy| policy.entity_literals()) {
+            for entity in rule.literals() {
                 let kind = entity.type_name().basename();
                 if let ("Secret" | "Folder" | "Mount", Some((_, uri))) = (kind, entity.id().unescaped().split_once('|'))
                 {
@@ -51,7 +51,6 @@ impl Compiled {
 
 /// Returns the warning messages for a rule.
 pub(crate) fn of(rule: &Rule, tenant: &str) -> Vec<String> {
-    let Some(policy) = rule.policy() else { return Vec::new() };
     let mut found = Vec::new();
     let actions = Action::ALL.iter().copied().filter(|action| rule.scope.actions.contains(*action));
     let is_metadata = |action: &Action| matches!(action, Action::ReadMetadata | Action::List);
@@ -66,12 +65,12 @@ pub(crate) fn of(rule: &Rule, tenant: &str) -> Vec<String> {
         }
         let high_risk = actions.clone().find(|action| matches!(action, Action::Destroy | Action::BreakGlass));
         if let Some(action) = high_risk
-            && !policy.to_cedar().is_some_and(|text| text.contains("context.ticket"))
+            && !rule.policy().to_cedar().is_some_and(|text| text.contains("context.ticket"))
         {
             found.push(format!("this permits `{}` without a ticket", action.name()));
         }
     }
-    let foreign = policy.entity_literals().into_iter().filter(|entity| !belongs_to_tenant(entity, tenant));
+    let foreign = rule.literals().into_iter().filter(|entity| !belongs_to_tenant(entity, tenant));
     found.extend(
         foreign.map(|entity| format!("`{entity}` matches nothing in this tenant: names begin with `{tenant}|`")),
     );

@@ -97,7 +97,7 @@ impl Compiled {
     pub fn mentions(&self, tenant: &str) -> BTreeSet<Mention> {
         let mut all = BTreeSet::new();
         for located in &self.rules {
-            for entity in located.rule.policy().into_iter().flat_map(Policy::entity_literals) {
+            for entity in located.rule.literals() {
                 let Some(name) = Name::of(&entity, tenant) else { continue };
                 let restricts = located.rule.only_restricts(&entity);
                 all.insert(Mention { line: located.line, column: located.column, name, restricts });
@@ -174,7 +174,7 @@ impl Names {
         names.add(&in_scope, polarity);
 
         // Few rules have a name in a condition, and the others need no syntax tree.
-        let literals: Vec<_> = policy.entity_literals().into_iter().filter(is_name).collect();
+        let literals: Vec<_> = scope.literals(policy).into_iter().filter(is_name).collect();
         if literals == in_scope {
             return names;
         }

@@ -25,7 +25,7 @@ pub struct Origins {
 
 impl Origins {
     pub(crate) fn of(rule: &Rule) -> Self {
-        let Some(policy) = rule.policy().and_then(|policy| policy.to_pst().ok()) else { return Self::default() };
+        let Ok(policy) = rule.policy().to_pst() else { return Self::default() };
         let all = |visit: &dyn Fn(&Expr) -> Option<Vec<String>>| -> Vec<String> {
             let clauses = policy.body().clauses().iter();
             clauses.flat_map(|(Clause::When(expr) | Clause::Unless(expr))| collect(expr, visit)).collect()

@@ -45,7 +45,7 @@ impl Qualifiers {
         let mut found = Self { has_permit: !rule.forbids, ..Self::default() };
         let obligations = rule.obligations.iter().filter_map(|it| serde_json::from_str(&it.properties).ok());
         found.keys.extend(obligations.flat_map(|KeysObligation { keys }| keys));
-        let Some(policy) = rule.policy().and_then(|policy| policy.to_pst().ok()) else { return found };
+        let Ok(policy) = rule.policy().to_pst() else { return found };
         let clauses = policy.body().clauses().iter();
         let mut mentions: Vec<_> =
             clauses.flat_map(|(Clause::When(expr) | Clause::Unless(expr))| collect(expr, &mentions)).collect();

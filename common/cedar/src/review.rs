@@ -77,11 +77,11 @@ fn is_sensitive(rule: &Rule) -> bool {
 
 /// A rule as text, without the revision that it was compiled for.
 fn definition(rule: &Rule) -> Option<String> {
-    let mut json = rule.policy()?.to_json().ok()?;
-    if let Some(annotations) = json.get_mut("annotations").and_then(|all| all.as_object_mut()) {
-        annotations.remove("source");
-    }
-    Some(json.to_string())
+    let policy = rule.policy();
+    let mut json = policy.to_json().ok()?;
+    json.as_object_mut()?.remove("annotations");
+    let annotations: Vec<_> = policy.annotations().filter(|(name, _)| !matches!(*name, "id" | "source")).collect();
+    Some(format!("{} {annotations:?} {json}", rule.id))
 }
 
 fn reaches_restricted(rule: &Rule) -> bool {
@@ -89,7 +89,7 @@ fn reaches_restricted(rule: &Rule) -> bool {
     if rule.forbids || !gives_value.into_iter().any(|action| rule.scope.actions.contains(action)) {
         return false;
     }
-    let Some(policy) = rule.policy().and_then(|policy| policy.to_pst().ok()) else { return true };
+    let Ok(policy) = rule.policy().to_pst() else { return true };
     !policy.body().clauses().iter().any(|clause| match clause {
         Clause::When(expr) => describe::parts(expr).into_iter().any(excludes_restricted),
         Clause::Unless(_) => false,

@@ -40,8 +40,10 @@ pub(crate) struct Rule {
     pub(crate) keeps_controls: bool,
     /// It is a JSON policy with the principal `owner`.
     pub(crate) is_for_owner: bool,
+    policy: Policy,
     /// A set with only this policy. Cedar evaluates sets, and does not report matching permits if another rule forbids.
-    policy_set: PolicySet,
+    /// It is large, and most rules are never evaluated.
+    policy_set: OnceLock<Option<Box<PolicySet>>>,
     dependencies: OnceLock<Dependencies>,
     qualifiers: OnceLock<Qualifiers>,
     origins: OnceLock<Origins>,
@@ -60,14 +62,9 @@ pub(crate) enum Verdict {
 }
 
 impl Rule {
-    pub(crate) fn new(
-        builtin: &BuiltinSchema,
-        policy: Policy,
-        terms: Terms,
-        obligations: Vec<Obligation>,
-    ) -> Option<Self> {
+    pub(crate) fn new(builtin: &BuiltinSchema, policy: Policy, terms: Terms, obligations: Vec<Obligation>) -> Self {
         let (forbids, scope) = (policy.effect() == Effect::Forbid, Scope::of(builtin, &policy));
-        Some(Self {
+        Self {
             id: Arc::from(AsRef::<str>::as_ref(policy.id())),
             forbids,
             names: Names::of(builtin, &policy, &scope, forbids),
@@ -79,12 +76,13 @@ impl Rule {
             keeps_retention: false,
             keeps_controls: false,
             is_for_owner: false,
-            policy_set: PolicySet::from_policies([policy]).ok()?,
+            policy,
+            policy_set: OnceLock::new(),
             dependencies: OnceLock::new(),
             qualifiers: OnceLock::new(),
             origins: OnceLock::new(),
             conditions: OnceLock::new(),
-        })
+        }
     }
 
     /// The id without the number of a JSON policy's part, which an edit may change.
@@ -102,8 +100,13 @@ impl Rule {
     }
 
     /// Returns the Cedar policy.
-    pub(crate) fn policy(&self) -> Option<&Policy> {
-        self.policy_set.policies().next()
+    pub(crate) fn policy(&self) -> &Policy {
+        &self.policy
+    }
+
+    /// See [`Scope::literals`].
+    pub(crate) fn literals(&self) -> Vec<EntityUid> {
+        self.scope.literals(&self.policy)
     }
 
     /// The members of the context that it reads.
@@ -158,7 +161,10 @@ impl Rule {
     }
 
     fn evaluate_as_given(&self, input: &CedarInput) -> Verdict {
-        let response = Authorizer::new().is_authorized(&input.request, &self.policy_set, &input.entities);
+        let build = || PolicySet::from_policies([self.policy.clone()]).ok().map(Box::new);
+        let Some(policy_set) = self.policy_set.get_or_init(build) else { return Verdict::Failed };
+
+        let response = Authorizer::new().is_authorized(&input.request, policy_set, &input.entities);
         let diagnostics = response.diagnostics();
         if diagnostics.errors().next().is_some() {
             Verdict::Failed
@@ -199,6 +205,14 @@ impl Scope {
             },
             resource: EntityConstraint::of_resource(policy),
         }
+    }
+
+    /// The entities that the scope's policy names, also in conditions. Actions may be missing.
+    pub(crate) fn literals(&self, policy: &Policy) -> Vec<EntityUid> {
+        if policy.has_non_scope_constraint() {
+            return policy.entity_literals();
+        }
+        self.resource.entity.iter().chain(&self.principal.entity).cloned().collect()
     }
 
     /// Whether the scope matches the request, so that the conditions are evaluated.

@@ -88,7 +88,7 @@ impl RuleSet {
 
     fn scope(&self, rule: &Rule) -> RuleScope {
         let tenant = &self.tenant_state.tenant;
-        let literals = rule.policy().map(|policy| policy.entity_literals()).unwrap_or_default();
+        let literals = rule.literals();
         let environment = rule.scope.resource.entity.as_ref().filter(|it| it.type_name().basename() == "Environment");
         RuleScope {
             id: Arc::clone(&rule.id),
@@ -112,7 +112,7 @@ pub(crate) fn uri_of(entity: &EntityUid, tenant: &str) -> Option<String> {
 
 impl Conditions {
     pub(crate) fn of(rule: &Rule) -> Self {
-        let Some(policy) = rule.policy().and_then(|policy| policy.to_pst().ok()) else {
+        let Ok(policy) = rule.policy().to_pst() else {
             return Self { until: None, has_others: true };
         };
         let mut found = Self::default();

@@ -37,7 +37,7 @@ pub(crate) fn of(rule: &Rule) -> Vec<String> {
     {
         found.push("this can never apply: only ACL policies decide about rules and the audit log".to_owned());
     }
-    let Some(policy) = rule.policy().and_then(|policy| policy.to_pst().ok()) else { return found };
+    let Ok(policy) = rule.policy().to_pst() else { return found };
     for clause in policy.body().clauses() {
         let Clause::When(expr) = clause else { continue };
         // The form of a condition on a JSON `deny`.

@@ -85,12 +85,12 @@ pub(crate) fn read(
         let is_valid = reader.errors.is_empty();
         draft.errors.append(&mut reader.errors);
         let mut validated = HashSet::new();
-        for Pair { policy, shape, only_name, keeps_retention, keeps_controls, is_for_owner } in
+        for Pair { policy, key, only_name, keeps_retention, keeps_controls, is_for_owner } in
             policy.into_iter().flatten().filter(|_| is_valid)
         {
             let origin = PolicyOrigin { source, start: node.at };
             let (line, column) = source.position(node.at);
-            if !draft.was_validated && validated.insert(shape) {
+            if !draft.was_validated && validated.insert(Shape::of(builtin, &policy, key)) {
                 validate(builtin, &policy, &origin, &mut draft);
             }
             if let Some(mut rule) = finish(builtin, policy, &origin, &mut draft) {
@@ -126,7 +126,7 @@ pub(crate) fn expansion(source: &Source<'_>) -> Expansion {
 /// The Cedar policy for one principal and one resource.
 struct Pair {
     policy: Policy,
-    shape: Shape,
+    key: Option<String>,
     only_name: Option<Arc<str>>,
     keeps_retention: bool,
     keeps_controls: bool,
@@ -289,7 +289,7 @@ fn policy(
     let listed: Option<Vec<_>> = listed.iter().map(|action| scope::entity(Kind::Action, action.name())).collect();
     let action = ActionConstraint::In(listed?);
     let list = ActionConstraint::In(vec![scope::entity(Kind::Action, Action::List.name())?]);
-    annotations.insert("source".to_owned(), SmolStr::new(format!("json:{id}@{}", compile_context.revision)));
+    let source = SmolStr::new(format!("json:{id}@{}", compile_context.revision));
 
     let pairs = principals.iter().flat_map(|principal| resources.iter().map(move |resource| (principal, resource)));
     let above = principals.iter().flat_map(|principal| parents.iter().map(move |parent| (principal, parent)));
@@ -298,17 +298,20 @@ fn policy(
         let effect = if denies { pst::Effect::Forbid } else { pst::Effect::Permit };
         let scope = if reads_secret { secrets_only(resource.scope.clone())? } else { resource.scope.clone() };
         let mut annotations = annotations.clone();
-        annotations.insert("id".to_owned(), SmolStr::new(&id));
+        // No decision reads these two, and Cedar starts its parser for each.
+        if !draft.was_validated {
+            annotations.insert("id".to_owned(), SmolStr::new(&id));
+            annotations.insert("source".to_owned(), source.clone());
+        }
         let key = resource.key.as_deref().map(|key| of_key(key, denies));
         let clauses = key.into_iter().chain(clauses.iter().cloned()).map(Clause::When);
         let action = if resource.only_name.is_some() { &list } else { &action };
         let template = pst::Template::new(&*id, effect, principal.scope.clone(), action.clone(), scope);
         let template = template.with_annotations(annotations).try_with_clauses(clauses).ok()?;
         let policy = Policy::from_pst(pst::Policy::Static(template.try_into().ok()?)).ok()?;
-        let shape = Shape::of(builtin, &policy, resource.key.clone());
         Some(Pair {
             policy,
-            shape,
+            key: resource.key.clone(),
             only_name: resource.only_name.clone(),
             keeps_retention,
             keeps_controls,

@@ -8,7 +8,7 @@ use keyward_model::secret_uri::{Form, SecretUri, unescape};
 
 use super::reader::{LocatedStr, Reader};
 use crate::Action;
-use crate::builtin::Kind;
+use crate::builtin::{Kind, builtin_schema};
 use crate::document::{CompileContext, ResolvedResource};
 use crate::names::{Bindings, ID_PREFIX, group_of};
 
@@ -16,7 +16,7 @@ use crate::names::{Bindings, ID_PREFIX, group_of};
 const DEFAULT_MOUNT: &str = "secret";
 
 pub(super) fn kind(kind: Kind) -> Option<pst::EntityType> {
-    pst::Name::qualified(["Keyward"], kind.name()).ok().map(pst::EntityType::from_name)
+    Some(builtin_schema()?.tree_type(kind).clone())
 }
 
 pub(super) fn entity(of: Kind, id: &str) -> Option<pst::EntityUID> {

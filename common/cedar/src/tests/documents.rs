@@ -16,8 +16,7 @@ const PAYMENTS: &str = r#"{"id":"payments-api-read","effect":"allow","principal"
 
 #[test]
 fn json_example_compiles_to_first_cedar_example() {
-    let written =
-        |document: &crate::Compiled| -> pst::Policy { document.rules[0].rule.policy().unwrap().to_pst().unwrap() };
+    let written = |document: &crate::Compiled| -> pst::Policy { document.rules[0].rule.policy().to_pst().unwrap() };
     assert_eq!(written(&read(Json, PAYMENTS).unwrap()), written(&cedar(EXAMPLES)));
 }
 

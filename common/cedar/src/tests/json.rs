@@ -24,7 +24,7 @@ fn to_cedar_text(members: &Value) -> String {
         Err(faults) => return faults.iter().map(|fault| fault.text.clone()).collect::<Vec<_>>().join("; "),
     };
     let policies = document.rules.iter().map(|placed| {
-        let text = placed.rule.policy().unwrap().to_cedar().unwrap();
+        let text = placed.rule.policy().to_cedar().unwrap();
         let text: Vec<_> = text.lines().filter(|line| !line.starts_with('@')).map(str::trim).collect();
         text.join(" ").replace("Keyward::", "")
     });

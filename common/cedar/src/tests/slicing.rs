@@ -109,7 +109,7 @@ fn indexed_decisions_match_full_evaluation() {
         assert!(documents.len() > RULES / 2, "most combinations can apply");
         let set = RuleSet::new(tenant_state("acme"), &documents);
         let own = documents.iter().flat_map(|document| &document.rules).map(|placed| &placed.rule);
-        let all = own.chain(guards().unwrap()).map(|rule| rule.policy().unwrap().clone());
+        let all = own.chain(guards().unwrap()).map(|rule| rule.policy().clone());
         let all = PolicySet::from_policies(all).unwrap();
         for _ in 0..REQUESTS {
             let case = &cases[rng.below(cases.len())];
