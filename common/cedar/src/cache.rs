@@ -10,7 +10,7 @@ use keyward_model::Id;
 
 use crate::rule::Rule;
 use crate::scopes::uri_of;
-use crate::{Action, Decision, Name, Principal, PrincipalKind, Resource, RuleRequest, RuleSet, Sender};
+use crate::{Action, Decision, Name, Principal, PrincipalKind, Resource, RuleRequest, Sender};
 
 /// The most decisions of one rule set. At the limit, all are dropped.
 const DECISIONS_MAX: usize = 8192;
@@ -19,19 +19,23 @@ const RECENT_MFA_S: i64 = 3600;
 
 #[derive(Default)]
 pub(crate) struct DecisionCache {
-    rules: Vec<Arc<Rule>>,
-    by_uri: HashMap<String, ByPrincipal>,
-    /// The rules whose scope names no secret, folder or mount.
-    anywhere: ByPrincipal,
+    rules: ByPrincipal,
     decisions: RwLock<HashMap<Key, Decision>>,
 }
 
-/// Positions of rules, by the principal in their scope.
-#[derive(Default)]
+/// The tenant's rules, by the principal in their scope.
+#[derive(Clone, Default)]
 struct ByPrincipal {
-    by_id: HashMap<Id, Vec<usize>>,
-    by_name: HashMap<String, Vec<usize>>,
-    others: Vec<usize>,
+    by_id: HashMap<Id, Arc<ByResource>>,
+    by_name: HashMap<String, Arc<ByResource>>,
+    others: Arc<ByResource>,
+}
+
+#[derive(Clone, Default)]
+struct ByResource {
+    by_uri: HashMap<String, Vec<Arc<Rule>>>,
+    /// The rules whose scope names no secret, folder or mount.
+    anywhere: Vec<Arc<Rule>>,
 }
 
 #[derive(PartialEq, Eq, Hash)]
@@ -44,6 +48,7 @@ struct Key {
 
 #[derive(PartialEq, Eq, Hash)]
 struct Match {
+    /// Its address, which is unique while the cache holds the rule.
     rule: usize,
     relation: Relation,
     /// Whether the rule names the resource, and not a folder around it.
@@ -63,24 +68,27 @@ enum Relation {
     Unknown,
 }
 
+/// A copy is made to change its rules, so it has no decisions.
+impl Clone for DecisionCache {
+    fn clone(&self) -> Self {
+        Self { rules: self.rules.clone(), decisions: RwLock::default() }
+    }
+}
+
 impl DecisionCache {
-    pub(crate) fn new(set: &RuleSet) -> Self {
-        let tenant = &set.tenant_state.tenant;
-        let mut cache = Self { rules: set.index.own_rules().cloned().collect(), ..Self::default() };
-        for (position, rule) in cache.rules.iter().enumerate() {
-            let place = match rule.scope.resource.entity.as_ref().and_then(|entity| uri_of(entity, tenant)) {
-                Some(uri) => cache.by_uri.entry(uri).or_default(),
-                None => &mut cache.anywhere,
-            };
-            match rule.scope.principal.entity.as_ref().and_then(|entity| Name::of(entity, tenant)) {
-                Some(Name::Id(id)) => place.by_id.entry(id).or_default().push(position),
-                Some(Name::Caller(_, name) | Name::Group(name)) => {
-                    place.by_name.entry(name).or_default().push(position)
-                }
-                None => place.others.push(position),
-            }
+    /// The list in which a rule belongs. It must not change after the first decision.
+    pub(crate) fn bucket(&mut self, rule: &Rule, tenant: &str) -> &mut Vec<Arc<Rule>> {
+        let shared = match rule.scope.principal.entity.as_ref().and_then(|entity| Name::of(entity, tenant)) {
+            Some(Name::Id(id)) => self.rules.by_id.entry(id).or_default(),
+            Some(Name::Caller(_, name) | Name::Group(name)) => self.rules.by_name.entry(name).or_default(),
+            None => &mut self.rules.others,
+        };
+
+        let rules = Arc::make_mut(shared);
+        match rule.scope.resource.entity.as_ref().and_then(|entity| uri_of(entity, tenant)) {
+            Some(uri) => rules.by_uri.entry(uri).or_default(),
+            None => &mut rules.anywhere,
         }
-        cache
     }
 
     pub(crate) fn get_or_decide(&self, request: &RuleRequest<'_>, decide: impl FnOnce() -> Decision) -> Decision {
@@ -110,29 +118,32 @@ impl DecisionCache {
             Resource::Folder(location) => (location, None),
             Resource::PolicySet | Resource::AuditLog => return None,
         };
-        let has_action = |position: usize| self.rules[position].scope.actions.contains(action);
-        self.anywhere.each(principal, &mut |position, _| (!has_action(position)).then_some(()))?;
+        let has_action = |rule: &Rule| rule.scope.actions.contains(action);
 
         let slash = if attributes.is_none() && !location.path.is_empty() { "/" } else { "" };
         let uri = [location.scheme, "://", location.mount, "/", location.path, slash].concat();
         let root_bytes = uri.len() - location.path.len() - slash.len();
         let mut matches = Vec::new();
-        for end in (root_bytes..=uri.len()).filter(|end| *end == uri.len() || uri.as_bytes()[end - 1] == b'/') {
-            let Some(place) = self.by_uri.get(&uri[..end]) else { continue };
-            place.each(principal, &mut |rule, relation| {
-                if has_action(rule) {
-                    let conditions = self.rules[rule].conditions();
+        self.rules.each(principal, &mut |rules, relation| {
+            if rules.anywhere.iter().any(|rule| has_action(rule)) {
+                return None;
+            }
+            for end in (root_bytes..=uri.len()).filter(|end| *end == uri.len() || uri.as_bytes()[end - 1] == b'/') {
+                for rule in rules.by_uri.get(&uri[..end]).into_iter().flatten().filter(|rule| has_action(rule)) {
+                    let conditions = rule.conditions();
                     // Cedar's clock is coarser than ours.
                     let ends_now = conditions.until.is_some_and(|it| it.seconds().abs_diff(context.now.seconds()) <= 1);
                     if conditions.has_others || ends_now || relation == Relation::Unknown {
                         return None;
                     }
                     let has_ended = conditions.until.is_some_and(|until| until <= context.now);
+                    let rule = Arc::as_ptr(rule).addr();
                     matches.push(Match { rule, relation, is_exact: end == uri.len(), has_ended });
                 }
-                Some(())
-            })?;
-        }
+            }
+            Some(())
+        })?;
+
         let facts = [
             principal.kind == PrincipalKind::User,
             principal.disabled,
@@ -153,10 +164,10 @@ impl DecisionCache {
 }
 
 impl ByPrincipal {
-    /// Visits each rule that may name the principal, until `visit` returns `None`.
-    fn each(&self, principal: &Principal, visit: &mut dyn FnMut(usize, Relation) -> Option<()>) -> Option<()> {
-        let mut visit_all = |rules: Option<&Vec<usize>>, relation: Relation| {
-            rules.map_or(Some(()), |rules| rules.iter().try_for_each(|rule| visit(*rule, relation)))
+    /// Visits the rules that may name the principal, until `visit` returns `None`.
+    fn each(&self, principal: &Principal, visit: &mut dyn FnMut(&ByResource, Relation) -> Option<()>) -> Option<()> {
+        let mut visit_all = |rules: Option<&Arc<ByResource>>, relation: Relation| {
+            rules.map_or(Some(()), |rules| visit(rules, relation))
         };
         visit_all(Some(&self.others), Relation::Unknown)?;
         for id in &principal.ids {

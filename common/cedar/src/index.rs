@@ -1,7 +1,7 @@
 //! Index of rules by scope. Cedar evaluates every rule of a set; the index skips rules whose scope does not match the
 //! request, which Cedar would reject before evaluating any condition.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use cedar_policy::EntityUid;
@@ -11,16 +11,17 @@ use crate::input::{CedarInput, EntityPath};
 use crate::rule::Rule;
 
 /// Rules indexed by the entity in their principal scope, then by the entity in their resource scope.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Index {
-    rules: ByEntity<ByEntity<Vec<Entry>>>,
-    /// The principals and environments that any rule [restricts by name](crate::names).
-    pub(crate) restricted: HashSet<EntityUid>,
+    /// Versions of the rules share the buckets of the principals that a change does not name.
+    rules: ByEntity<Arc<ByEntity<Vec<Entry>>>>,
+    /// The principals and environments that any rule [restricts by name](crate::names), and how often.
+    pub(crate) restricted: HashMap<EntityUid, usize>,
 }
 
 type Entry = (Actions, Arc<Rule>);
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct ByEntity<T> {
     named: HashMap<EntityUid, T>,
     /// The bucket for scopes that name no entity.
@@ -49,14 +50,33 @@ impl<T: Default> ByEntity<T> {
 impl Index {
     pub(crate) fn add(&mut self, rule: &Arc<Rule>) {
         let scope = &rule.scope;
-        let bucket = self.rules.bucket(scope.principal.entity.as_ref()).bucket(scope.resource.entity.as_ref());
-        bucket.push((scope.actions, Arc::clone(rule)));
-        self.restricted.extend(rule.names.restricted.iter().cloned());
+        let by_resource = Arc::make_mut(self.rules.bucket(scope.principal.entity.as_ref()));
+        let bucket = by_resource.bucket(scope.resource.entity.as_ref());
+        // Explanations name the tenant's own rules before the guards.
+        let position = bucket.partition_point(|(_, other)| rule.is_guard() || !other.is_guard());
+        bucket.insert(position, (scope.actions, Arc::clone(rule)));
+
+        for name in &rule.names.restricted {
+            *self.restricted.entry(name.clone()).or_default() += 1;
+        }
+    }
+
+    /// Removes a rule that was added. Its bucket stays, even if it is empty.
+    pub(crate) fn remove(&mut self, rule: &Arc<Rule>) {
+        let scope = &rule.scope;
+        let by_resource = Arc::make_mut(self.rules.bucket(scope.principal.entity.as_ref()));
+        by_resource.bucket(scope.resource.entity.as_ref()).retain(|(_, other)| !Arc::ptr_eq(other, rule));
+
+        for name in &rule.names.restricted {
+            if let Some((name, count @ 2..)) = self.restricted.remove_entry(name) {
+                self.restricted.insert(name, count - 1);
+            }
+        }
     }
 
     /// Returns the tenant's own rules.
     pub(crate) fn own_rules(&self) -> impl Iterator<Item = &Arc<Rule>> {
-        let rules = self.rules.all().flat_map(ByEntity::all).flatten();
+        let rules = self.rules.all().flat_map(|rules| rules.all()).flatten();
         rules.map(|(_, rule)| rule).filter(|rule| !rule.is_guard())
     }
 

@@ -119,7 +119,7 @@ fn restricted_forms(builtin: &BuiltinSchema, rules: &RuleSet, principal: &Princi
         return Vec::new();
     }
     let tenant = principal.tenant.as_deref().unwrap_or(&rules.tenant_state.tenant);
-    let is_named = |kind, name: &str| rules.index.restricted.contains(&builtin.named(kind, tenant, name));
+    let is_named = |kind, name: &str| rules.index.restricted.contains_key(&builtin.named(kind, tenant, name));
     let kind = principal.kind.other();
     let is_restricted = |name: &&String| match kind {
         PrincipalKind::User => is_named(Kind::User, name),

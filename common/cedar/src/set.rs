@@ -1,7 +1,7 @@
 //! The rule set of a tenant, and its evaluation.
 
 use std::collections::HashMap;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use keyward_model::Timestamp;
 use serde_json::Map;
@@ -42,10 +42,11 @@ pub struct TenantState {
 }
 
 /// All rules of a tenant. Building one only indexes each rule's scope, since the documents are already compiled.
+#[derive(Clone)]
 pub struct RuleSet {
     pub(crate) tenant_state: TenantState,
     pub(crate) index: Index,
-    cache: OnceLock<DecisionCache>,
+    cache: DecisionCache,
     tenant_rules: usize,
     explicit: Option<Box<Self>>,
     /// The tenant's own forbids.
@@ -57,32 +58,62 @@ pub struct RuleSet {
 impl RuleSet {
     /// Builds a set from these documents and the built-in guards.
     pub fn new(tenant_state: TenantState, documents: &[Arc<Compiled>]) -> Self {
-        let rules = || documents.iter().flat_map(|document| &document.rules).map(|located| &located.rule);
-        let explicit = Self::without_guards(tenant_state.clone(), rules().filter(|rule| rule.engines.has_later()));
-        let lenient = lenient_guards().filter(|_| !tenant_state.strict);
-        let mut set = Self::without_guards(tenant_state, rules());
+        let lenient = if tenant_state.strict { None } else { lenient_guards() };
+        let mut set = Self::without_guards(tenant_state);
         guards().into_iter().chain(lenient).flatten().for_each(|guard| set.index.add(guard));
-        set.explicit = (!explicit.is_empty()).then(|| Box::new(explicit));
+        set.changed(&[], documents)
+    }
+
+    /// Returns a set without the documents `removed`, which this one must have, and with those `added`.
+    #[must_use]
+    pub fn changed(&self, removed: &[Arc<Compiled>], added: &[Arc<Compiled>]) -> Self {
+        let mut set = self.clone();
+        let mut explicit =
+            set.explicit.take().unwrap_or_else(|| Self::without_guards(self.tenant_state.clone()).into());
+
+        for located in removed.iter().flat_map(|document| &document.rules) {
+            set.remove(&located.rule);
+            if located.rule.engines.has_later() {
+                explicit.remove(&located.rule);
+            }
+        }
+        for located in added.iter().flat_map(|document| &document.rules) {
+            set.add(&located.rule);
+            if located.rule.engines.has_later() {
+                explicit.add(&located.rule);
+            }
+        }
+
+        set.explicit = (!explicit.is_empty()).then_some(explicit);
         set
     }
 
-    fn without_guards<'a>(tenant_state: TenantState, rules: impl Iterator<Item = &'a Arc<Rule>>) -> Self {
-        let mut set = Self {
+    fn without_guards(tenant_state: TenantState) -> Self {
+        Self {
             tenant_state,
             index: Index::default(),
-            cache: OnceLock::new(),
+            cache: DecisionCache::default(),
             tenant_rules: 0,
             explicit: None,
             forbids: Vec::new(),
             owner_rules: Vec::new(),
-        };
-        for rule in rules {
-            set.index.add(rule);
-            set.tenant_rules += 1;
-            set.owner_rules.extend(rule.is_for_owner.then(|| Arc::clone(rule)));
-            set.forbids.extend(rule.forbids.then(|| Arc::clone(rule)));
         }
-        set
+    }
+
+    fn add(&mut self, rule: &Arc<Rule>) {
+        self.index.add(rule);
+        self.tenant_rules += 1;
+        self.cache.bucket(rule, &self.tenant_state.tenant).push(Arc::clone(rule));
+        self.owner_rules.extend(rule.is_for_owner.then(|| Arc::clone(rule)));
+        self.forbids.extend(rule.forbids.then(|| Arc::clone(rule)));
+    }
+
+    fn remove(&mut self, rule: &Arc<Rule>) {
+        self.index.remove(rule);
+        self.tenant_rules -= 1;
+        for rules in [self.cache.bucket(rule, &self.tenant_state.tenant), &mut self.owner_rules, &mut self.forbids] {
+            rules.retain(|other| !Arc::ptr_eq(other, rule));
+        }
     }
 
     /// Only the rules that name a [later engine](Compiled::later_engines), without guards; `None` if there are none.
@@ -92,7 +123,8 @@ impl RuleSet {
 
     /// Finds rule IDs used in more than one document. Returns the later document's name and the position of each.
     pub fn duplicate_ids(documents: &[Arc<Compiled>]) -> Vec<(String, RuleDiagnostic)> {
-        let mut seen: HashMap<&str, &str> = HashMap::new();
+        let count = documents.iter().map(|document| document.rules.len()).sum();
+        let mut seen: HashMap<&str, &str> = HashMap::with_capacity(count);
         let mut duplicate_ids = Vec::new();
         for document in documents {
             for located in &document.rules {
@@ -137,7 +169,7 @@ impl RuleSet {
         if inherits_denials {
             return self.decide_anew(request);
         }
-        self.cache.get_or_init(|| DecisionCache::new(self)).get_or_decide(request, || self.decide_anew(request))
+        self.cache.get_or_decide(request, || self.decide_anew(request))
     }
 
     pub(crate) fn decide_anew(&self, request: &RuleRequest<'_>) -> Decision {

@@ -28,6 +28,7 @@ pub struct ActiveRules {
     pub set: Option<RuleSet>,
     /// By name.
     pub documents: BTreeMap<String, LoadedDocument>,
+    strict: bool,
     /// Distinguishes this version from one with the same number in a restored state.
     stamp: Option<rows::Version>,
     /// Documents that this node compiled for the next version, by name, each with its text.
@@ -62,7 +63,10 @@ impl ActiveRules {
         }
         let documents = match before {
             Some(before) => match changed(view, before, version)? {
-                Some(names) => before.reload_documents(view, &names)?,
+                Some(names) => {
+                    let changes = before.reload_documents(view, names)?;
+                    return Ok(Arc::new(Self { version, stamp, ..before.changed(changes, strict) }));
+                }
                 None => all(&tenant, view, &before.documents)?,
             },
             None => all(&tenant, view, &BTreeMap::new())?,
@@ -71,6 +75,7 @@ impl ActiveRules {
             tenant,
             version,
             set: set(&tenant, &documents, strict),
+            strict,
             documents,
             stamp,
             precompiled: ArcSwap::default(),
@@ -81,16 +86,25 @@ impl ActiveRules {
     #[must_use]
     pub fn changed(&self, changes: BTreeMap<String, Option<LoadedDocument>>, strict: bool) -> Self {
         let mut documents = self.documents.clone();
+        let mut removed = Vec::new();
+        let mut added = Vec::new();
         for (name, loaded) in changes {
-            match loaded {
-                Some(loaded) => drop(documents.insert(name, loaded)),
-                None => drop(documents.remove(&name)),
+            removed.extend(documents.remove(&name).and_then(|before| before.rules));
+            if let Some(loaded) = loaded {
+                added.push(loaded.rules.clone());
+                documents.insert(name, loaded);
             }
         }
+
+        let set = match (&self.set, added.into_iter().collect::<Option<Vec<_>>>()) {
+            (Some(before), Some(added)) if self.strict == strict => Some(before.changed(&removed, &added)),
+            _ => set(&self.tenant, &documents, strict),
+        };
         Self {
             version: self.version + 1,
             tenant: self.tenant,
-            set: set(&self.tenant, &documents, strict),
+            set,
+            strict,
             documents,
             stamp: None,
             precompiled: ArcSwap::default(),
@@ -114,20 +128,24 @@ impl ActiveRules {
         })
     }
 
-    /// Returns the documents, with those in `names` reloaded.
+    /// Reads the documents `names` again. A removed one is `None`.
     fn reload_documents(
         &self,
         view: &mut StateView<'_>,
-        names: &BTreeSet<String>,
-    ) -> Result<BTreeMap<String, LoadedDocument>, Refusal> {
-        let mut documents = self.documents.clone();
+        names: BTreeSet<String>,
+    ) -> Result<BTreeMap<String, Option<LoadedDocument>>, Refusal> {
+        let mut documents = BTreeMap::new();
         for name in names {
-            match rows::document_entry(view, name)? {
-                Some(entry) => drop(documents.insert(entry.name.clone(), self.read(view, entry)?)),
-                None => drop(documents.remove(name)),
-            }
+            let entry = rows::document_entry(view, &name)?;
+            documents.insert(name, entry.map(|entry| self.read(view, entry)).transpose()?);
         }
         Ok(documents)
+    }
+
+    /// The rules that this version has in the documents that the version `change` wrote or removed.
+    pub fn touched_by(&self, change: &Self) -> Vec<&Compiled> {
+        let changes = change.stamp.iter().flat_map(|stamp| &stamp.changes);
+        changes.filter_map(|changed| self.documents.get(&changed.name)?.rules.as_deref()).collect()
     }
 
     /// The entities that the names in a document are bound to.

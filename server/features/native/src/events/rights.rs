@@ -6,7 +6,6 @@
 use std::cell::OnceCell;
 use std::sync::Arc;
 
-use keyward_cedar::Compiled;
 use keyward_core::authorization::decision::Inheritance;
 use keyward_core::authorization::regions::is_served;
 use keyward_core::authorization::rights::Rights;
@@ -16,7 +15,6 @@ use keyward_core::identity::token::Session;
 use keyward_core::runtime::events::rights::RightsChange;
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::{Closed, Mount};
-use keyward_core::tables::rules::active::ActiveRules;
 use keyward_core::tables::{Tables, policies};
 use keyward_model::{Id, Timestamp};
 use keyward_policy::Policy;
@@ -125,7 +123,7 @@ impl<'a> Snapshot<'a> {
         let is_next = now.version == then.version + 1;
         let evaluator = self.rights.rule_evaluator().or_else(|| earlier.rights.rule_evaluator());
         let Some((set, evaluator)) = now.set.as_ref().zip(evaluator) else { return true };
-        !is_next || set.may_restrict(evaluator.principal, &only_in(then, now), &only_in(now, then))
+        !is_next || set.may_restrict(evaluator.principal, &then.touched_by(now), &now.touched_by(now))
     }
 
     /// The settings of an issuer or a workload apply to the credentials that are already issued.
@@ -199,16 +197,6 @@ impl<'a> Snapshot<'a> {
             ids.filter_map(|id| Id::from_uuid(id)).chain(self.session.token.entity).collect()
         })
     }
-}
-
-/// The documents of `rules` that `other` lacks, or has with another text.
-fn only_in<'a>(rules: &'a ActiveRules, other: &ActiveRules) -> Vec<&'a Compiled> {
-    rules
-        .documents
-        .iter()
-        .filter(|(name, own)| other.documents.get(*name).is_none_or(|theirs| theirs.location != own.location))
-        .filter_map(|(_, own)| own.rules.as_deref())
-        .collect()
 }
 
 /// The names of an entity, its groups and its logins, which rules see.
