@@ -251,6 +251,17 @@ impl Compiled {
         self.rules.iter().map(|located| &*located.rule.id)
     }
 
+    /// Whether the scope of a rule has one of these principals, each written as `id:UUID`.
+    pub fn is_for_any(&self, principals: &[String]) -> bool {
+        let mut named = self.rules.iter().filter_map(|located| located.rule.scope.principal.entity.as_ref());
+        named.any(|entity| principals.iter().any(|principal| principal == entity.id().unescaped()))
+    }
+
+    /// Whether a rule has a condition, such as an end.
+    pub fn has_conditions(&self) -> bool {
+        self.rules.iter().any(|located| located.rule.policy().has_non_scope_constraint())
+    }
+
     /// Whether a JSON policy has no `id`, and is named after the document.
     pub fn has_default_ids(&self) -> bool {
         self.has_default_ids

@@ -10,6 +10,7 @@ use keyward_api::team::{Entries, Entry, EntryChange, EntryResult, Level};
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::names;
+use keyward_core::runtime::worker::Worker;
 use keyward_model::Id;
 use keyward_policy::Operation;
 use keyward_wire::fields::Field;
@@ -17,7 +18,7 @@ use keyward_wire::response::ApiResponse;
 use serde_json::json;
 
 pub(crate) use self::renewal::renew;
-use self::rule::Rule;
+use self::rule::{Rule, Selection};
 use self::target::Target;
 use crate::steps::{Steps, denied};
 use crate::{body, members, respond};
@@ -35,13 +36,15 @@ pub(crate) const FIELDS: &[Field] = &[
 const RULES_PATH: &str = "sys/authz/policies";
 
 pub(crate) async fn list(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    let mut found = visible_entries(context).await?;
-    if let Some(who) = context.params.string("who")? {
-        let principal = principal(context, &found, &who)?;
-        found.entries.retain(|entry| entry.principal == principal);
-    }
-    if let Some(path) = context.params.string("path")? {
-        let path = target::normalise(&path);
+    require_read(context)?;
+    let path = context.params.string("path")?.map(|path| target::normalise(&path));
+    let mut found = match (context.params.string("who")?, &path) {
+        (Some(who), _) => entries_by_name(context.worker, &who).await?,
+        (None, Some(path)) => rule::entries(context.worker, &Selection::Paths(vec![path.clone()])).await?,
+        (None, None) => rule::entries(context.worker, &Selection::All).await?,
+    };
+
+    if let Some(path) = path {
         found.entries.retain(|entry| covers(&entry.path, &path) || covers(&path, &entry.path));
     }
 
@@ -61,7 +64,7 @@ pub(crate) async fn allow(context: &Context<'_>) -> Result<ApiResponse, Refusal>
     let wanted: EntryChange = body(context)?;
     let mut steps = Steps::begin(context).await?;
     steps.require(Operation::Update, RULES_PATH)?;
-    let all = visible_entries(context).await?;
+    require_read(context)?;
     let now = worker.app.barrier.effective_now();
     let until = wanted.until.as_deref().map(|text| until::parse(text, now)).transpose()?;
     let party = names::resolve(worker, &wanted.who)?;
@@ -75,7 +78,8 @@ pub(crate) async fn allow(context: &Context<'_>) -> Result<ApiResponse, Refusal>
     // The new entity of an AppRole has only a generated name until its first login.
     entry.who.clone_from(&party.name);
     context.name_object("sys/access/allow", &format!("{} {} {}", entry.who, entry.level.name(), entry.path));
-    let earlier: Vec<_> = all.entries.iter().filter(|other| is_named(other, &entry.principal, &wanted)).collect();
+    let own = entries_of(worker, &entry.principal).await?;
+    let earlier: Vec<_> = own.entries.iter().filter(|other| is_named(other, &wanted)).collect();
     if let Some(end) = earlier.iter().find_map(|other| other.until.as_ref().filter(|_| other.until != entry.until)) {
         steps.notes.push(format!("this replaces the earlier end, {end}"));
     }
@@ -102,9 +106,9 @@ pub(crate) async fn remove(context: &Context<'_>) -> Result<ApiResponse, Refusal
         return Err(Refusal::malformed("a removal takes no `until`: allow the entry again to change its end"));
     }
     let mut steps = Steps::begin(context).await?;
-    let all = visible_entries(context).await?;
-    let principal = principal(context, &all, &wanted.who)?;
-    let found: Vec<_> = all.entries.iter().filter(|entry| is_named(entry, &principal, &wanted)).collect();
+    require_read(context)?;
+    let own = entries_by_name(context.worker, &wanted.who).await?;
+    let found: Vec<_> = own.entries.iter().filter(|entry| is_named(entry, &wanted)).collect();
     let Some(&entry) = found.first() else {
         return Err(Refusal::malformed(format!(
             "there is no such entry, so nothing was removed: see `keyward access show {}`",
@@ -116,7 +120,7 @@ pub(crate) async fn remove(context: &Context<'_>) -> Result<ApiResponse, Refusal
     let pending = draft::apply(&mut steps, &changes, &reason("remove", entry, &wanted)).await?;
     if pending.is_none()
         && let Ok(target) = Target::of(context.worker, &entry.path, entry.level)
-        && target.is_allowed(&steps, &principal).await == Some(true)
+        && target.is_allowed(&steps, &entry.principal).await == Some(true)
     {
         steps.notes.push(format!("another rule or policy still allows this: see `keyward access show {}`", entry.who));
     }
@@ -125,31 +129,39 @@ pub(crate) async fn remove(context: &Context<'_>) -> Result<ApiResponse, Refusal
 
 /// Removes the entries of an entity.
 pub(crate) async fn remove_all(steps: &mut Steps<'_>, entity: Id) -> Result<(), Refusal> {
-    let mut entries = rule::entries(steps.context.worker).await?.entries;
-    entries.retain(|entry| entry.principal == format!("id:{entity}"));
+    let entries = entries_of(steps.context.worker, &format!("id:{entity}")).await?.entries;
     let Some(first) = entries.first() else { return Ok(()) };
 
     let changes = entries.iter().map(|entry| json!({ "name": entry.document, "remove": true })).collect();
     draft::apply(steps, &changes, &format!("remove {}", first.who)).await.map(drop)
 }
 
-async fn visible_entries(context: &Context<'_>) -> Result<Entries, Refusal> {
+fn require_read(context: &Context<'_>) -> Result<(), Refusal> {
     if !context.rights()?.allows(Operation::Read, RULES_PATH) {
         return Err(denied(RULES_PATH));
     }
-    rule::entries(context.worker).await
+    Ok(())
 }
 
-/// The principal that `who` means. That of an entry counts even if its entity is gone.
-fn principal(context: &Context<'_>, all: &Entries, who: &str) -> Result<String, Refusal> {
-    if all.entries.iter().any(|entry| entry.principal == who) {
-        return Ok(who.to_owned());
+async fn entries_of(worker: &Worker, principal: &str) -> Result<Entries, Refusal> {
+    let mut found = rule::entries(worker, &Selection::of(worker, principal)?).await?;
+    found.entries.retain(|entry| entry.principal == principal);
+    Ok(found)
+}
+
+/// The entries of the party that `who` means. The principal of an entry counts even if its entity is gone.
+async fn entries_by_name(worker: &Worker, who: &str) -> Result<Entries, Refusal> {
+    match names::resolve(worker, who) {
+        Ok(party) => entries_of(worker, &party.reference()).await,
+        Err(refusal) => {
+            let left = entries_of(worker, who).await?;
+            if left.entries.is_empty() { Err(refusal) } else { Ok(left) }
+        }
     }
-    Ok(names::resolve(context.worker, who)?.reference())
 }
 
-fn is_named(entry: &Entry, principal: &str, wanted: &EntryChange) -> bool {
-    entry.principal == principal && entry.level == wanted.level && entry.path == target::normalise(&wanted.path)
+fn is_named(entry: &Entry, wanted: &EntryChange) -> bool {
+    entry.level == wanted.level && entry.path == target::normalise(&wanted.path)
 }
 
 pub(crate) fn covers(outer: &str, inner: &str) -> bool {

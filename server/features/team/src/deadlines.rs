@@ -34,12 +34,18 @@ pub async fn of_secret_ids(worker: &Worker, mount: &Mount) -> Result<Vec<DueCred
 
 /// The entries that are due, and that a machine needs.
 pub async fn of_entries(worker: &Worker) -> Result<Vec<DueCredential>, Refusal> {
-    let all = rule::entries(worker).await?.entries;
     let soon = worker.app.barrier.effective_now().plus_seconds(CREDENTIAL_WARNING_S);
+    let mut ending = rule::entries(worker, &rule::Selection::Ending).await?.entries;
+    ending.retain(|entry| !entry.expired && end_of(entry) <= soon);
+    if ending.is_empty() {
+        return Ok(Vec::new());
+    }
 
+    let paths = ending.iter().map(|entry| entry.path.clone()).collect();
+    let related = rule::entries(worker, &rule::Selection::Paths(paths)).await?.entries;
     let mut due = Vec::new();
-    for entry in all.iter().filter(|entry| !entry.expired && end_of(entry) <= soon) {
-        if is_needed_by_machine(worker, entry, &all)? {
+    for entry in &ending {
+        if is_needed_by_machine(worker, entry, &related)? {
             let words = format!("{} {} {}", quoted(&entry.who), entry.level.name(), quoted(&entry.path));
             due.push(DueCredential {
                 subject: format!("the entry `{words}`"),

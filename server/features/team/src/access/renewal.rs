@@ -7,15 +7,16 @@ use keyward_policy::Operation;
 use keyward_wire::response::ApiResponse;
 use serde_json::json;
 
-use super::rule::{self, Rule};
-use super::{RULES_PATH, draft, visible_entries};
+use super::rule::{self, Rule, Selection};
+use super::{RULES_PATH, draft, require_read};
 use crate::steps::Steps;
 use crate::{admin_policy, respond};
 
 pub(crate) async fn renew(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let mut steps = Steps::begin(context).await?;
     steps.require(Operation::Update, RULES_PATH)?;
-    let all = visible_entries(context).await?;
+    require_read(context)?;
+    let all = rule::entries(context.worker, &Selection::All).await?;
     steps.notes.extend(all.notes);
 
     let mut entries = Vec::new();

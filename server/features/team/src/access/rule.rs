@@ -2,17 +2,20 @@
 
 use keyward_api::team::{Entries, Entry, Level};
 use keyward_core::error::Refusal;
+use keyward_core::identity::subjects::rows::resolve_entity;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::names;
 use keyward_core::pipeline::team::ENTRY_PREFIX;
-use keyward_core::rows::StateView;
+use keyward_core::rows::{Applied, StateView};
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::Tables;
+use keyward_core::tables::rules::active::LoadedDocument;
 use keyward_core::tables::rules::rows;
 use keyward_model::secret_uri::unescape;
 use keyward_model::{Id, OrderBy as _, Timestamp};
 use serde::{Deserialize, Serialize};
 
+use super::covers;
 use super::target::{self, Target};
 use crate::steps::escaped;
 
@@ -106,15 +109,56 @@ impl Rule {
             return None;
         }
         let level = target::level_of(&self.actions).filter(|level| self.keep_retention == (*level == Level::Write))?;
-        Some((id, level, unescape(&target::normalise(resource))?))
+        Some((id, level, path_of(resource)?))
     }
 }
 
-/// All entries. It checks no right.
-pub(crate) async fn entries(worker: &Worker) -> Result<Entries, Refusal> {
+/// The documents that [`entries`] decrypts. It finds them by their compiled rules.
+pub(crate) enum Selection {
+    All,
+    /// Those for one of these principals.
+    Principals(Vec<String>),
+    /// Those at, above or below one of these paths.
+    Paths(Vec<String>),
+    /// Those that may have an end.
+    Ending,
+}
+
+impl Selection {
+    /// The entries of a principal, including those of the entities that were merged into it.
+    pub(super) fn of(worker: &Worker, principal: &str) -> Result<Self, Refusal> {
+        let mut principals = vec![principal.to_owned()];
+        if let Some(id) = principal.strip_prefix("id:").and_then(Id::from_uuid)
+            && let Some(entity) = resolve_entity(&mut Applied::of(worker)?, id)?
+        {
+            principals.extend(entity.merged.iter().map(|id| format!("id:{id}")));
+        }
+        Ok(Self::Principals(principals))
+    }
+
+    fn includes(&self, document: &LoadedDocument) -> bool {
+        let Some(rules) = &document.rules else { return true };
+        match self {
+            Self::All => true,
+            Self::Principals(principals) => rules.is_for_any(principals),
+            Self::Paths(paths) => {
+                let mut named = rules.resolved_resources().iter().filter_map(|it| path_of(&it.given));
+                named.any(|own| paths.iter().any(|path| covers(&own, path) || covers(path, &own)))
+            }
+            Self::Ending => rules.has_conditions(),
+        }
+    }
+}
+
+fn path_of(resource: &str) -> Option<String> {
+    unescape(&target::normalise(resource))
+}
+
+/// The entries in the selected documents. It checks no right.
+pub(crate) async fn entries(worker: &Worker, selection: &Selection) -> Result<Entries, Refusal> {
     let tables = worker.tables()?;
     let mut found = Entries::default();
-    for name in tables.rules.documents.keys() {
+    for (name, _) in tables.rules.documents.iter().filter(|(_, document)| selection.includes(document)) {
         let hash = name.strip_prefix(ENTRY_PREFIX).and_then(|hash| hex::decode(hash).ok());
         if hash.is_none_or(|hash| hash.len() != HASH_BYTES) {
             continue;
