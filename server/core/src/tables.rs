@@ -25,6 +25,7 @@ use keyward_policy::Policy;
 use self::audited_headers::AuditedHeaders;
 use self::blocks::Blocks;
 use self::mounts::MountTable;
+use self::policies::PolicyRows;
 use self::quotas::Quotas;
 use self::rules::active::ActiveRules;
 use self::rules::shadow::ShadowRules;
@@ -68,6 +69,7 @@ pub struct Tables {
     /// The generation at which the rules were loaded.
     pub rules_generation: u64,
     tenants_generation: u64,
+    policy_rows: Arc<Mutex<PolicyRows>>,
 }
 
 /// The tables as they were last loaded.
@@ -125,10 +127,14 @@ impl Worker {
             Some(before) => Arc::clone(&before.mounts),
             None => Arc::new(MountTable::load(&keyring, reader, app)?),
         };
+        let policy_rows = before.as_ref().map(|before| Arc::clone(&before.policy_rows)).unwrap_or_default();
         let policies = match before.as_ref().filter(|before| before.policies_generation == policies_generation) {
             Some(before) if before.mounts_generation == mounts_generation => Arc::clone(&before.policies),
             Some(before) => management::expand(&before.policies, &mounts),
-            None => management::expand(&Arc::new(policies::load(&keyring, reader)?), &mounts),
+            None => {
+                let loaded = policy_rows.lock().unwrap_or_else(PoisonError::into_inner).load(&keyring, reader)?;
+                management::expand(&Arc::new(loaded), &mounts)
+            }
         };
         let mut view = StateView { keyring: &keyring, reader };
         let rules = ActiveRules::load(
@@ -159,6 +165,7 @@ impl Worker {
             policies_generation,
             rules_generation,
             tenants_generation,
+            policy_rows,
         });
         cache.current.store(Some(Arc::clone(&tables)));
         Ok(tables)

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use keyward_crypto::Keyring;
-use keyward_model::{Id, Table, Timestamp};
+use keyward_model::{Id, Row, Table, Timestamp};
 use keyward_policy::{Acl, Policy, Subject};
 use keyward_state::draft::open;
 use keyward_state::error::storage;
@@ -131,18 +131,28 @@ pub fn put(draft: &mut Draft<'_>, stored: &StoredPolicy) -> Result<(), Refusal> 
     Ok(draft.put(Table::Policies, &key, columns, &body)?)
 }
 
-/// Reads, decrypts and parses all policies. One that no longer parses is logged and marked unreadable.
-///
-/// # Errors
-/// A row cannot be read or decrypted.
-pub fn load(keyring: &Keyring, reader: &Reader) -> Result<HashMap<String, Arc<Policy>>, Refusal> {
-    let mut out = HashMap::new();
-    for row in reader.children(Table::Policies, &FOLDER.0, None, usize::MAX).map_err(storage)? {
-        let stored = decode(open(keyring, Table::Policies, &row)?.body.expose())?;
-        let policy = Arc::new(stored.parse());
-        out.insert(stored.name, policy);
+/// The parsed policies with their encrypted rows, in the order of the keys.
+#[derive(Debug, Default)]
+pub(super) struct PolicyRows(Vec<(Row, String, Arc<Policy>)>);
+
+impl PolicyRows {
+    /// Returns all policies, and decrypts and parses only those whose row has changed since the last call. One that no
+    /// longer parses is logged and marked unreadable.
+    pub(super) fn load(&mut self, keyring: &Keyring, reader: &Reader) -> Result<HashMap<String, Arc<Policy>>, Refusal> {
+        let mut known = std::mem::take(&mut self.0).into_iter().peekable();
+        for row in reader.children(Table::Policies, &FOLDER.0, None, usize::MAX).map_err(storage)? {
+            while known.next_if(|(earlier, ..)| earlier.key < row.key).is_some() {}
+            if let Some(unchanged) = known.next_if(|(earlier, ..)| *earlier == row) {
+                self.0.push(unchanged);
+                continue;
+            }
+
+            let stored = decode(open(keyring, Table::Policies, &row)?.body.expose())?;
+            let policy = Arc::new(stored.parse());
+            self.0.push((row, stored.name, policy));
+        }
+        Ok(self.0.iter().map(|(_, name, policy)| (name.clone(), Arc::clone(policy))).collect())
     }
-    Ok(out)
 }
 
 /// Returns the earliest expiry among `policies`, even if it has passed.
