@@ -2,6 +2,7 @@
 
 pub mod app;
 pub mod audit_archive;
+pub mod cache_budget;
 pub mod cancellation;
 pub mod counts;
 pub mod cron;

@@ -44,6 +44,8 @@ pub struct RequestLimiter {
     rate: Option<DefaultKeyedRateLimiter<IpAddr>>,
     clock: DefaultClock,
     passed: AtomicU64,
+    /// The memory limit of the process, if it has one.
+    pub memory_bytes: Option<u64>,
     /// Rejection counters.
     pub rejected: RejectionCounts,
 }
@@ -173,6 +175,7 @@ impl RequestLimiter {
             rate,
             clock: DefaultClock::default(),
             passed: AtomicU64::new(0),
+            memory_bytes,
             rejected: RejectionCounts::default(),
         }
     }

@@ -30,6 +30,9 @@ use inherited::Inheritance;
 use plus::PlusRule;
 use templated::Effect;
 
+/// The estimated memory of a pattern, with its nodes in the tree.
+const ENTRY_BYTES: usize = 400;
+
 /// The compiled form of a set of policies. Cheap to query. It is built once per set and cached until a policy changes,
 /// or a policy or rule expires ([`Acl::is_valid_at`]).
 #[derive(Debug)]
@@ -165,6 +168,13 @@ impl Acl {
         }
         acl.plus.order_by(|a, b| b.rank().cmp(&a.rank()));
         acl
+    }
+
+    /// Estimates its memory.
+    pub fn estimated_bytes(&self) -> usize {
+        let inherited = self.inherited.iter().flat_map(|it| it.exempt.iter().chain([&it.creator]));
+        let parts = inherited.chain(self.restricted.as_deref()).chain(self.additions.as_deref());
+        size_of::<Self>() + self.entries.len() * ENTRY_BYTES + parts.map(Self::estimated_bytes).sum::<usize>()
     }
 
     /// Whether this is the ACL of `root`.

@@ -77,7 +77,10 @@ struct Callers {
 
 impl NodeState for Callers {
     fn new(app: &App) -> Self {
-        Self { trusted: Mutex::default(), verified: RowCache::new(app, "access tokens") }
+        Self {
+            trusted: Mutex::default(),
+            verified: RowCache::new(app, |it| size_of::<Session>() + it.session.heap_bytes()),
+        }
     }
 
     fn on_seal(&self) {

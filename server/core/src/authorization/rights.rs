@@ -15,12 +15,17 @@ use crate::error::Refusal;
 use crate::identity::scopes::{Scope, Scopes};
 use crate::identity::subjects::identity::Identity;
 use crate::identity::token::cache::TokenCache;
-use crate::identity::token::{CompiledAcl, Session, Token};
+use crate::identity::token::{CompiledAcl, Session, SharedAcl, Token};
 use crate::request::Request;
 use crate::request::access::AccessRequest;
+use crate::runtime::cache_budget::CacheBudget;
+use crate::runtime::row_cache::ROW_BYTES;
 use crate::runtime::worker::Worker;
 use crate::tables::mounts::MountTable;
 use crate::tables::{Tables, policies};
+
+/// The estimated memory of the name of a group or policy.
+const NAME_BYTES: usize = 80;
 
 /// The rights of a token, computed from its ACL policies, its identity and the rules.
 #[derive(Debug)]
@@ -60,9 +65,9 @@ impl Worker {
         let is_fresh = |compiled: &Arc<CompiledAcl>| {
             compiled.policies == tables.policies_generation
                 && compiled.mounts == tables.mounts_generation
-                && compiled.acl.is_valid_at(now)
+                && compiled.shared.acl.is_valid_at(now)
                 && compiled.subjects.is_none_or(|read| read == generation())
-                && compiled.identity.as_ref().map(Arc::as_ptr) == identity.as_ref().map(Arc::as_ptr)
+                && compiled.shared.identity.as_ref().map(Arc::as_ptr) == identity.as_ref().map(Arc::as_ptr)
         };
         if let Some(compiled) = session.compiled.load_full().filter(is_fresh) {
             return Rights::new(compiled, self, session, tables);
@@ -71,25 +76,51 @@ impl Worker {
         let mut creators = session.token.restricted_by.iter();
         let subjects = creators.any(|creator| creator.other_entity(&session.token).is_some()).then(generation);
 
-        let shared = &self.app.state::<TokenCache>().acls;
-        let key = sharing_key(&session.token);
-        let equal = key.and_then(|key| shared.get(&key).0?.upgrade()).filter(is_fresh);
-        let acl = match equal {
-            Some(equal) => Arc::clone(&equal.acl),
-            None => Arc::new(self.compile_acl(session, identity.as_deref(), &tables, now)?),
-        };
-
-        let policies = tables.policies_generation;
-        let mounts = tables.mounts_generation;
-        let scopes = self.enforced_scopes(&session.token);
-        let compiled =
-            Arc::new(CompiledAcl { acl, policies, mounts, identity, subjects, scopes, principal: OnceLock::new() });
-        if let Some(key) = key {
-            shared.put(key, Arc::new(Arc::downgrade(&compiled)), shared.generation());
-        }
-
+        // The principal has each group twice.
+        let names = identity.as_ref().map_or(0, |identity| 2 * identity.ids.len() + identity.policies.len());
+        let compiled = Arc::new(CompiledAcl {
+            shared: self.shared_acl(session, identity, &tables, now)?,
+            policies: tables.policies_generation,
+            mounts: tables.mounts_generation,
+            subjects,
+            scopes: self.enforced_scopes(&session.token),
+            principal: OnceLock::new(),
+            _charge: CacheBudget::of(&self.app).charge(size_of::<CompiledAcl>() + names * NAME_BYTES),
+        });
         session.compiled.store(Some(Arc::clone(&compiled)));
         Rights::new(compiled, self, session, tables)
+    }
+
+    /// Compiles an ACL, unless this token or an equal one has it from the same inputs.
+    fn shared_acl(
+        &self,
+        session: &Session,
+        identity: Option<Arc<Identity>>,
+        tables: &Tables,
+        now: Timestamp,
+    ) -> Result<Arc<SharedAcl>, Refusal> {
+        let names = session.token.policies.iter().chain(identity.iter().flat_map(|identity| &identity.policies));
+        let policies: Vec<_> = names.filter_map(|name| tables.policies.get(name)).cloned().collect();
+
+        // A changed policy or identity is a new allocation. The ACL holds the old one, so no address is used again.
+        let cache = &self.app.state::<TokenCache>().acls;
+        let key = sharing_key(&session.token);
+        if let Some(equal) = key.and_then(|key| cache.get(&key).0?.upgrade())
+            && equal.acl.is_valid_at(now)
+            && equal.identity.as_ref().map(Arc::as_ptr) == identity.as_ref().map(Arc::as_ptr)
+            && equal.policies.iter().map(Arc::as_ptr).eq(policies.iter().map(Arc::as_ptr))
+        {
+            return Ok(equal);
+        }
+
+        let acl = self.compile_acl(session, identity.as_deref(), tables, now)?;
+        let identity_bytes = identity.as_ref().map_or(0, |identity| ROW_BYTES + 2 * identity.ids.len() * NAME_BYTES);
+        let charge = CacheBudget::of(&self.app).charge(acl.estimated_bytes() + identity_bytes);
+        let shared = Arc::new(SharedAcl { acl, identity, policies, _charge: charge });
+        if let Some(key) = key {
+            cache.put(key, Arc::new(Arc::downgrade(&shared)), cache.generation());
+        }
+        Ok(shared)
     }
 
     fn compile_acl(
@@ -151,7 +182,7 @@ impl<'a> Rights<'a> {
 
     /// The pattern of the rule that grants `operation`, unless a template made it: callers may choose their own names.
     pub fn literal_grant(&self, session: &Session, operation: Operation, path: &str) -> Option<String> {
-        let of_identity = self.compiled.identity.iter().flat_map(|identity| &identity.policies);
+        let of_identity = self.compiled.shared.identity.iter().flat_map(|identity| &identity.policies);
         let names: Vec<&str> = session.token.policies.iter().chain(of_identity).map(String::as_str).collect();
         let now = self.worker.app.barrier.effective_now();
         let written = policies::compile(&self.tables.policies, &names, &Subject::default(), now);
@@ -184,7 +215,8 @@ impl<'a> Rights<'a> {
                 .nth(mount.matches('/').count())
                 .is_some_and(|segment| segment.trim_end_matches('*') == family)
         };
-        let is_named = self.compiled.acl.is_root() || self.deciding_rule(operation, path).is_some_and(names_family);
+        let is_named =
+            self.compiled.shared.acl.is_root() || self.deciding_rule(operation, path).is_some_and(names_family);
         Some(Extension { mount, secret, is_named })
     }
 
@@ -195,7 +227,7 @@ impl<'a> Rights<'a> {
         verdict: Verdict<'r>,
         extension: &Extension<'_>,
     ) -> Verdict<'r> {
-        let acl = &self.compiled.acl;
+        let acl = &self.compiled.shared.acl;
         let Extension { mount, secret, .. } = extension;
         let metadata = format!("{mount}metadata/{secret}");
         let usual = acl.decide(&AclRequest { path: &metadata, ..*acl_request });
@@ -240,7 +272,7 @@ impl<'a> Rights<'a> {
 
     /// The compiled ACL policies.
     pub fn policies(&self) -> &Acl {
-        &self.compiled.acl
+        &self.compiled.shared.acl
     }
 
     /// Whether an ACL policy has `deny` for the operation.
@@ -250,7 +282,7 @@ impl<'a> Rights<'a> {
 
     /// The ACL verdict for one operation. For secrets, rules apply too: see [`Rights::rule_evaluator`].
     pub fn acl(&self, acl_request: &AclRequest<'_>) -> Verdict<'_> {
-        let verdict = self.compiled.acl.decide(acl_request);
+        let verdict = self.compiled.shared.acl.decide(acl_request);
         match self.extension(acl_request.operation, acl_request.path) {
             Some(extension) if verdict.allowed && !extension.is_named => {
                 self.extension_verdict(acl_request, verdict, &extension)
@@ -261,12 +293,12 @@ impl<'a> Rights<'a> {
 
     /// The ACL rule that decides one operation.
     pub fn deciding_rule(&self, operation: Operation, path: &str) -> Option<DecidingRule> {
-        self.compiled.acl.deciding_rule(operation, path)
+        self.compiled.shared.acl.deciding_rule(operation, path)
     }
 
     /// The ACL policy line that would allow one operation: see [`Acl::missing_rule`].
     pub fn missing_rule(&self, acl_request: &AclRequest<'_>) -> Option<String> {
-        self.compiled.acl.missing_rule(acl_request)
+        self.compiled.shared.acl.missing_rule(acl_request)
     }
 
     /// The evaluator for rules about secrets; `None` if ACL policies decide alone.
@@ -306,7 +338,7 @@ impl<'a> Rights<'a> {
 
     /// The capabilities on a path.
     pub fn capabilities(&self, path: &str) -> Vec<&'static str> {
-        let acl = self.compiled.acl.capabilities(path);
+        let acl = self.compiled.shared.acl.capabilities(path);
         // Routes such as `undelete/` have no read.
         let question = self.rule_evaluator().and_then(|evaluator| {
             let of = |operation| AccessRequest::from_path(evaluator.mounts, operation, path);
@@ -337,7 +369,7 @@ impl<'a> Rights<'a> {
 
     /// Whether anything is permitted at or below a path.
     pub fn has_access_under(&self, path: &str) -> bool {
-        self.compiled.acl.has_access_under(path)
+        self.compiled.shared.acl.has_access_under(path)
     }
 
     /// Whether a listed name passes the key filter of the rule that allowed the listing.
@@ -348,6 +380,6 @@ impl<'a> Rights<'a> {
 
     /// All rules, merged, as `sys/internal/ui/resultant-acl` shows them.
     pub fn resultant(&self) -> Map<String, Value> {
-        self.compiled.acl.resultant()
+        self.compiled.shared.acl.resultant()
     }
 }

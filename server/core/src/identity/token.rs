@@ -28,7 +28,7 @@ use arc_swap::ArcSwapOption;
 use keyward_cedar::Principal;
 use keyward_crypto::Keyring;
 use keyward_model::{Entropy, Id, Secret, Table, Timestamp};
-use keyward_policy::Acl;
+use keyward_policy::{Acl, Policy};
 use keyward_state::barrier::AHEAD_MAX_S;
 use keyward_state::tenant::Tenant;
 use keyward_state::{Columns, Draft, Opened};
@@ -42,7 +42,8 @@ use crate::identity::external::External;
 use crate::identity::scopes::{Scope, Scopes};
 use crate::identity::sender::Binding;
 use crate::identity::subjects::identity::Identity;
-use crate::runtime::row_cache::RowCache;
+use crate::runtime::cache_budget::Charge;
+use crate::runtime::row_cache::{ROW_BYTES, RowCache, text_bytes};
 use crate::runtime::worker::Worker;
 
 /// Length of the random part of a token, an accessor and a lease id.
@@ -357,6 +358,14 @@ impl Session {
         }
     }
 
+    /// Estimates the memory that it points to. Its compiled policies are counted by themselves.
+    pub fn heap_bytes(&self) -> usize {
+        let Token { policies, bound_cidrs, meta, restricted_by, .. } = &self.token;
+        let metadata = meta.iter().flatten().flat_map(|(key, value)| [key, value]);
+        let inherited = restricted_by.iter().flat_map(|creator| creator.policies.iter().chain(&creator.groups));
+        ROW_BYTES + text_bytes(policies.iter().chain(bound_cidrs).chain(metadata).chain(inherited))
+    }
+
     /// Creates the session of a batch token.
     pub fn for_batch(key: [u8; 32], token: Token, parent: Vec<u8>, text: &str) -> Self {
         Self { audit_id: Arc::new(token.audit_id(text)), ..Self::new(key, token, parent) }
@@ -554,19 +563,28 @@ pub fn put_root_token(draft: &mut Draft<'_>, text: &Secret<String>, has_lease: b
 /// The compiled policies of a token, with their inputs.
 #[derive(Debug)]
 pub struct CompiledAcl {
-    pub(crate) acl: Arc<Acl>,
+    pub(crate) shared: Arc<SharedAcl>,
     /// The generation of the policies.
     pub(crate) policies: u64,
     /// The generation of the mounts, from which some rules are derived.
     pub(crate) mounts: u64,
-    /// The token's identity at compile time.
-    pub(crate) identity: Option<Arc<Identity>>,
     /// The generation of the identity store, if the entity of a creator was read.
     pub(crate) subjects: Option<u64>,
     /// The token's scopes, if they are enforced.
     pub(crate) scopes: Option<Scopes>,
     /// The token's principal for rules; built on first use.
     pub(crate) principal: OnceLock<Principal>,
+    pub(crate) _charge: Charge,
+}
+
+/// The ACL that equal tokens share, with its inputs.
+#[derive(Debug)]
+pub(crate) struct SharedAcl {
+    pub(crate) acl: Acl,
+    pub(crate) identity: Option<Arc<Identity>>,
+    /// The policies of the token and its identity that existed.
+    pub(crate) policies: Vec<Arc<Policy>>,
+    pub(crate) _charge: Charge,
 }
 
 #[cfg(test)]

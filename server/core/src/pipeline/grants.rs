@@ -37,7 +37,7 @@ pub use present::PresentedGrant;
 pub use rows::OpenedGrant;
 
 use crate::runtime::app::App;
-use crate::runtime::row_cache::RowCache;
+use crate::runtime::row_cache::{ROW_BYTES, RowCache};
 use crate::runtime::state::NodeState;
 
 /// The first data format that supports grants.
@@ -57,7 +57,7 @@ impl NodeState for GrantState {
     fn new(app: &App) -> Self {
         let of_node = || Arc::clone(&app.default_tenant().state::<Self>().counts);
         let counts = if app.tenant().is_default() { Arc::default() } else { of_node() };
-        Self { opened: RowCache::new(app, "grants"), counts }
+        Self { opened: RowCache::new(app, |_| ROW_BYTES), counts }
     }
 
     fn on_seal(&self) {

@@ -46,7 +46,7 @@ use crate::pipeline::context::Context;
 use crate::pipeline::registry::Registry;
 use crate::request::Reply;
 use crate::runtime::app::App;
-use crate::runtime::row_cache::RowCache;
+use crate::runtime::row_cache::{ROW_BYTES, RowCache, text_bytes};
 use crate::runtime::shared_limit::Share;
 use crate::runtime::state::NodeState;
 use crate::runtime::worker::Worker;
@@ -350,8 +350,8 @@ impl NodeState for Logins {
             failures: lockout::Failures::new(Share::new(app, "failed logins", lockout::FAILING_NAMES_MAX)),
             hash_limiter,
             causes: causes::Causes::new(app),
-            verified: RowCache::new(app, "credentials"),
-            entities: RowCache::new(app, "entities"),
+            verified: RowCache::new(app, |_| 2 * ROW_BYTES),
+            entities: RowCache::new(app, |entity| text_bytes(&entity.policies)),
         }
     }
 

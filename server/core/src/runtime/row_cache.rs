@@ -5,43 +5,51 @@ use std::hash::{BuildHasher, Hasher};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use crate::runtime::app::App;
-use crate::runtime::shared_limit::Share;
+use crate::runtime::cache_budget::{CacheBudget, Charge, EVICTION_PARTS, Evict};
 
-/// Most entries in the cache.
-const ENTRIES_MAX: usize = 65_536;
+/// The memory of an entry besides its value, including the map's spare room.
+const ENTRY_BYTES: usize = 160;
+
+/// The estimate for a decoded row whose size varies little.
+pub const ROW_BYTES: usize = 2048;
+
+/// Estimates the memory of the texts in a collection.
+pub fn text_bytes<'a>(texts: impl IntoIterator<Item = &'a String>) -> usize {
+    texts.into_iter().map(|text| 2 * size_of::<String>() + text.len()).sum()
+}
 
 /// Decrypted rows by key.
 #[derive(Debug)]
-pub struct RowCache<T>(RwLock<Cache<T>>);
+pub struct RowCache<T> {
+    cache: Arc<RwLock<Cache<T>>>,
+    budget: Arc<CacheBudget>,
+    heap_bytes: fn(&T) -> usize,
+}
 
 #[derive(Debug)]
 struct Cache<T> {
-    by_key: HashMap<[u8; 32], Arc<T>, BuildPrefix>,
+    by_key: HashMap<[u8; 32], (Arc<T>, Charge), BuildPrefix>,
     /// Incremented on every row change, so that a value read before the change is not inserted after it.
     generation: u64,
-    share: Share,
 }
 
-impl<T> Default for RowCache<T> {
-    fn default() -> Self {
-        Self::with_share(Share::whole(ENTRIES_MAX))
-    }
-}
-
-impl<T> RowCache<T> {
-    /// Creates a tenant's cache, which shares its limit with the other caches of this name.
-    pub fn new(app: &App, name: &'static str) -> Self {
-        Self::with_share(Share::new(app, name, ENTRIES_MAX))
+impl<T: Send + Sync + 'static> RowCache<T> {
+    /// Creates a cache within the node's budget. `heap_bytes` estimates the memory that a value points to.
+    pub fn new(app: &App, heap_bytes: fn(&T) -> usize) -> Self {
+        Self::within(CacheBudget::of(app), heap_bytes)
     }
 
-    fn with_share(share: Share) -> Self {
-        Self(RwLock::new(Cache { by_key: HashMap::default(), generation: 0, share }))
+    fn within(budget: &Arc<CacheBudget>, heap_bytes: fn(&T) -> usize) -> Self {
+        let cache = Arc::new(RwLock::new(Cache::<T> { by_key: HashMap::default(), generation: 0 }));
+        let registered = Arc::downgrade(&cache);
+        budget.register(registered);
+        Self { cache, budget: Arc::clone(budget), heap_bytes }
     }
 
     /// Returns the cached value, if any, and the generation to pass to [`RowCache::put`] after reading the row.
     pub fn get(&self, key: &[u8; 32]) -> (Option<Arc<T>>, u64) {
         let cache = self.read();
-        (cache.by_key.get(key).cloned(), cache.generation)
+        (cache.by_key.get(key).map(|(value, _)| Arc::clone(value)), cache.generation)
     }
 
     /// The generation of the rows.
@@ -51,12 +59,10 @@ impl<T> RowCache<T> {
 
     /// Inserts a value, unless any row changed since `generation`.
     pub fn put(&self, key: [u8; 32], value: Arc<T>, generation: u64) {
+        let charge = self.budget.charge(ENTRY_BYTES + size_of::<T>() + (self.heap_bytes)(&value));
         let mut cache = self.write();
         if cache.generation == generation {
-            if cache.share.is_full(cache.by_key.len()) {
-                cache.by_key.clear();
-            }
-            cache.by_key.insert(key, value);
+            cache.by_key.insert(key, (value, charge));
         }
     }
 
@@ -77,11 +83,24 @@ impl<T> RowCache<T> {
     }
 
     fn read(&self) -> RwLockReadGuard<'_, Cache<T>> {
-        self.0.read().unwrap_or_else(PoisonError::into_inner)
+        self.cache.read().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn write(&self) -> RwLockWriteGuard<'_, Cache<T>> {
-        self.0.write().unwrap_or_else(PoisonError::into_inner)
+        self.cache.write().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl<T: Send + Sync> Evict for RwLock<Cache<T>> {
+    fn evict(&self, part: u8) {
+        let mut cache = self.write().unwrap_or_else(PoisonError::into_inner);
+        let evicted: Vec<_> = cache.by_key.extract_if(|key, _| key[31] % EVICTION_PARTS == part).collect();
+        let room = 2 * cache.by_key.len();
+        cache.by_key.shrink_to(room);
+
+        // Other threads must not wait while the memory is wiped.
+        drop(cache);
+        drop(evicted);
     }
 }
 
@@ -117,9 +136,38 @@ impl Hasher for Prefix {
 mod tests {
     use super::*;
 
+    /// Returns a cache into which 256 values of 10 kB were put.
+    fn filled(budget: &Arc<CacheBudget>) -> RowCache<()> {
+        let cache = RowCache::<()>::within(budget, |_| 10_000 - ENTRY_BYTES);
+        (0..=u8::MAX).for_each(|byte| cache.put([byte; 32], Arc::new(()), 0));
+        cache
+    }
+
+    fn count(cache: &RowCache<()>) -> usize {
+        cache.read().by_key.len()
+    }
+
+    #[test]
+    fn caches_share_an_eighth_of_the_memory_limit() {
+        let budget = CacheBudget::for_memory(Some(8_000_000));
+        let idle = filled(&budget);
+        let busy = filled(&budget);
+        assert!((90..=100).contains(&(count(&idle) + count(&busy))));
+        assert!(count(&idle) < count(&busy));
+    }
+
+    #[test]
+    fn memory_outside_the_caches_counts_until_it_is_dropped() {
+        let budget = CacheBudget::for_memory(Some(8_000_000));
+        let cache = filled(&budget);
+        drop(budget.charge(900_000));
+        assert!(count(&cache) <= 10);
+        assert!(count(&filled(&budget)) >= 80);
+    }
+
     #[test]
     fn stale_value_is_not_cached() {
-        let cache = RowCache::default();
+        let cache = RowCache::<i32>::within(&CacheBudget::for_memory(None), |_| 0);
         let (key, generation) = ([7; 32], cache.generation());
         cache.put(key, Arc::new(1), generation);
         assert_eq!(cache.get(&key).0.as_deref(), Some(&1));

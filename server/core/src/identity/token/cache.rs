@@ -7,7 +7,7 @@ use keyward_planted::{Bug, is_active};
 use keyward_state::seal;
 
 use super::imported::LongToken;
-use super::{CompiledAcl, Session, Sessions, batch};
+use super::{Session, Sessions, SharedAcl, batch};
 use crate::error::Refusal;
 use crate::identity::external::{self, Credential};
 use crate::identity::subjects::identity::Identity;
@@ -29,16 +29,16 @@ pub struct TokenCache {
     /// The identity that a session of each entity resolved last, which others share if theirs is equal.
     pub(crate) identities: RowCache<Weak<Identity>>,
     /// The same for compiled policies, by a hash of the entity and the names.
-    pub(crate) acls: RowCache<Weak<CompiledAcl>>,
+    pub(crate) acls: RowCache<Weak<SharedAcl>>,
 }
 
 impl NodeState for TokenCache {
     fn new(app: &App) -> Self {
         Self {
-            sessions: Sessions::new(app, "tokens"),
-            batches: Sessions::new(app, "batch tokens"),
-            identities: RowCache::new(app, "identities"),
-            acls: RowCache::new(app, "ACLs"),
+            sessions: Sessions::new(app, Session::heap_bytes),
+            batches: Sessions::new(app, Session::heap_bytes),
+            identities: RowCache::new(app, |_| size_of::<Identity>()),
+            acls: RowCache::new(app, |_| size_of::<SharedAcl>()),
         }
     }
 
