@@ -8,6 +8,8 @@ mod restart;
 
 pub(crate) mod systemd;
 
+pub(crate) mod user;
+
 pub(crate) mod vault;
 
 use std::io::Write as _;
@@ -118,9 +120,9 @@ enum Action {
 /// The configuration is wrong, or the server fails to start or to run.
 pub(crate) fn run(environment: &Environment, mut arguments: Arguments) -> Result<(), CliError> {
     if let Some(Action::CheckConfig { file, print }) = &arguments.action {
-        let (file, print) = (file.clone(), *print);
-        let arguments = Arguments { config: file.or(arguments.config), ..arguments };
-        return check_config(&build_config(arguments)?, print);
+        let print = *print;
+        let file = file.clone().or(arguments.config);
+        return check_config(&build_config(Arguments { config: file.clone(), ..arguments })?, file.as_deref(), print);
     }
     if let Some(Action::CreateKeys { secret }) = &arguments.action {
         return kubernetes_keys::create(secret);
@@ -153,7 +155,11 @@ pub(crate) fn run(environment: &Environment, mut arguments: Arguments) -> Result
     }
     let token = arguments.join.clone();
     let seal = arguments.seal.clone();
+    let file = arguments.config.clone();
     let config = build_config(arguments)?;
+    if !is_personal {
+        leave_root(environment, &config, file.as_deref())?;
+    }
     if let Some(seal) = seal {
         warn_of_other_seal(&config, &seal)?;
     }
@@ -185,6 +191,27 @@ pub(crate) fn run(environment: &Environment, mut arguments: Arguments) -> Result
             Err(error)
         }
     }
+}
+
+/// Continues as the node's user, unless the configuration works only for root.
+fn leave_root(environment: &Environment, config: &Config, file: Option<&Path>) -> Result<(), CliError> {
+    if user::other_than_root(config).is_none() {
+        return Ok(());
+    }
+
+    if config.all_listeners().any(|listen| (1..1024).contains(&listen.address.port())) {
+        tracing::warn!("the server stays root for its port below 1024, and its new files will be root's");
+    } else if let Err(error) = user::check_access(config, file) {
+        tracing::warn!(
+            "the server stays root, and its new files will be root's, after this {}",
+            error.explain().trim_end()
+        );
+    } else {
+        // Root's home directory cannot be written afterwards.
+        environment.record_local_server(&LocalServer::of(config));
+        user::adopt(config)?;
+    }
+    Ok(())
 }
 
 /// Does nothing in a build without the feature `planted-bugs`.
@@ -370,7 +397,7 @@ fn read_config_with(path: &Path, flags: Flags) -> Result<Config, CliError> {
     Config::parse_with(&text, flags).map_err(|error| wrong(error.to_string()))
 }
 
-fn check_config(config: &Config, print: bool) -> Result<(), CliError> {
+fn check_config(config: &Config, file: Option<&Path>, print: bool) -> Result<(), CliError> {
     let wrong = |error: &dyn std::error::Error| CliError::Server(error.to_string());
     config.check().map_err(|error| wrong(&error))?;
     if print {
@@ -384,6 +411,8 @@ fn check_config(config: &Config, print: bool) -> Result<(), CliError> {
         print_stdout(&toml::to_string(&effective).map_err(|error| wrong(&error))?);
         return Ok(());
     }
+
+    user::check_access(config, file)?;
     let warnings = boot::inspect(config, SystemClock.now().seconds()).map_err(|error| wrong(&error))?;
     if warnings.is_empty() {
         print_stdout("the configuration is fine\n");

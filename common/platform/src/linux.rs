@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{MemfdFlags, Mode, OFlags, ResolveFlags, SealFlags, fchmod, fcntl_add_seals, memfd_create, openat2};
 use rustix::io::{DupFlags, Errno, dup3};
-use rustix::process::{DumpableBehavior, Signal, set_dumpable_behavior};
+use rustix::process::{DumpableBehavior, Gid, Signal, Uid, set_dumpable_behavior};
 use rustix_libc_wrappers::process::SignalExt as _;
 
 use crate::Host;
@@ -30,6 +30,14 @@ pub fn hide_process() -> io::Result<()> {
 /// Keeps this thread and its children from gaining privileges through `exec`.
 pub fn forbid_new_privileges() -> io::Result<()> {
     Ok(rustix::thread::set_no_new_privs(true)?)
+}
+
+/// Changes the user and groups of this thread, and of the threads that it starts later. Needs root.
+pub fn set_thread_user(user: u32, group: u32, groups: &[u32]) -> io::Result<()> {
+    let groups: Vec<Gid> = groups.iter().copied().map(Gid::from_raw).collect();
+    rustix::thread::set_thread_groups(&groups)?;
+    rustix::thread::set_thread_gid(Gid::from_raw(group))?;
+    Ok(rustix::thread::set_thread_uid(Uid::from_raw(user))?)
 }
 
 /// The running binary, even after an upgrade has replaced its file.

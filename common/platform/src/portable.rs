@@ -30,6 +30,11 @@ pub fn forbid_new_privileges() -> io::Result<()> {
     Ok(())
 }
 
+/// Does nothing: a thread has no user of its own.
+pub fn set_thread_user(_: u32, _: u32, _: &[u32]) -> io::Result<()> {
+    Ok(())
+}
+
 /// The path that the running binary had at its start, or an empty one, which cannot be run.
 pub fn own_binary() -> PathBuf {
     std::env::current_exe().unwrap_or_default()

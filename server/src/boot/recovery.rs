@@ -195,12 +195,12 @@ pub(super) fn clear_aborted_restore(data: &Path) -> Result<(), BootError> {
 /// Opens the state of a stopped node of this user. The node cannot start until the result is dropped.
 pub(super) fn lock_node(config: &Config) -> Result<Store, BootError> {
     let refuse = |why: &str| Err(ClusterError::Content(format!("{}: {why}", config.data.display())).into());
-    if !config.data.join("state").exists() {
+    if matches!(config.data.join("state").try_exists(), Ok(false)) {
         return refuse(
             "there is no node here: specify its data directory with --data, or its configuration with --config",
         );
     }
-    let dir = fs::metadata(&config.data);
+    let dir = fs::metadata(config.data.join("state"));
     let dir = dir.map_err(|source| BootError::File { path: config.data.clone(), source })?;
     if let Some(why) = owner_mismatch(dir.uid(), rustix::process::geteuid().as_raw()) {
         return refuse(&why);

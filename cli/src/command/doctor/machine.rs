@@ -16,7 +16,7 @@ use keyward_server::boot;
 
 use super::report::split;
 use super::{Arguments, personal};
-use crate::command::server::configuration;
+use crate::command::server::{configuration, user};
 use crate::env::LocalServer;
 use crate::error::CliError;
 
@@ -64,6 +64,17 @@ impl Machine {
             return report.skip(Check::Permissions, "the configuration cannot be used");
         };
         self.key(&config, survey, report);
+        if !report.has(Check::Permissions)
+            && let Err(error) = user::check_access(&config, self.0.config.as_deref())
+        {
+            let (what, fix) = split(&error);
+            report.fail(
+                Check::Permissions,
+                &what,
+                "the server needs it, at the latest after a restart",
+                fix.trim_end(),
+            );
+        }
         folder(&config.data, report);
         let lacks_space = survey.nodes.iter().find(|node| node.is_entry && node.metric("disk_free_bytes").is_none());
         if let (Some(entry), Ok(space)) = (lacks_space, files::space(&config.data)) {

@@ -67,6 +67,7 @@ enum ProbeResult {
 pub(crate) fn run(session: &mut Session, arguments: &Recover) -> Result<(), CliError> {
     let failed = |error: BootError| CliError::Server(error.to_string());
     let config = server::configuration(arguments.config.as_deref(), arguments.data.clone())?;
+    server::user::adopt(&config)?;
     let stopped = StoppedNode::open(&config, Arc::new(OsEntropy)).map_err(failed)?;
     let others: Vec<(OtherMember, ProbeResult)> = stopped
         .other_members()

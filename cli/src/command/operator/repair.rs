@@ -46,6 +46,7 @@ enum Step {
 /// The node must be stopped and is not, or a file is missing or cannot be changed.
 pub(crate) fn run(session: &mut Session, arguments: &Repair) -> Result<(), CliError> {
     let config = server::configuration(arguments.config.as_deref(), arguments.data.clone())?;
+    server::user::adopt(&config)?;
     let repaired = match arguments.step {
         Step::NewAuditStream => repair::begin_audit_stream(&config),
         Step::ResendKafka => repair::resend_audit(&config, "kafka"),
