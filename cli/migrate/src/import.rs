@@ -26,6 +26,8 @@ pub struct Options {
     pub without_mfa: bool,
     /// Whether to leave out database mounts, their leases and those of IAM users.
     pub without_databases: bool,
+    /// Whether to continue although only the root namespace is imported.
+    pub without_namespaces: bool,
     /// Whether to continue although policies, identities or revocation lists are rejected.
     pub partial: bool,
     /// Whether to continue although a later snapshot was imported before.
@@ -118,6 +120,16 @@ fn check(snapshot: &Snapshot, known: &SourceStatus, options: &Options) -> Result
              if that is what you want: -older"
         )));
     }
+
+    let namespaces = snapshot.namespaces()?;
+    if !namespaces.is_empty() && !options.without_namespaces {
+        return Err(Error::Blocked(format!(
+            "the snapshot has namespaces ({}), which cannot be imported; nothing was changed\n\
+             to import everything outside them: -without-namespaces",
+            Report::summarize(&namespaces)
+        )));
+    }
+
     let totp = snapshot.totp_methods().map(|found| Ok(found?.id)).collect::<Result<Vec<_>, Error>>()?;
     let mut enforcements = snapshot.mfa_enforcements().collect::<Result<Vec<_>, _>>()?;
     enforcements.retain(|found| !found.method_ids.iter().all(|id| totp.contains(id)));

@@ -37,6 +37,10 @@ pub(super) fn report(reader: &Reader<'_>, report: &mut Report) -> Result<(), Err
             report.warn(&mount.path, why.into());
         }
     }
+    for path in snapshot.namespaces()? {
+        let why = "a namespace, with its secrets, logins, policies and inner namespaces; keep OpenBao for it, or copy its secrets with `keyward migrate plan`";
+        report.unsupported(&path, why.into());
+    }
     report_settings(reader, report)?;
     let is_imported = reader.imports_lease();
     for lease in snapshot.leases() {

@@ -79,9 +79,9 @@ pub enum Error {
         "the key that the transit server unwrapped does not open this snapshot; check the server and the key's name"
     )]
     WrongUnwrappedKey,
-    /// There are namespaces besides the root.
+    /// Vault Enterprise has namespaces besides the root.
     #[error(
-        "the snapshot has namespaces, which Keyward does not have; move their secrets from the running server with `keyward migrate plan`"
+        "the snapshot has namespaces, which cannot be imported; move their secrets from the running server with `keyward migrate plan`"
     )]
     Namespaces,
     /// Vault Enterprise has wrapped entries with its seal.

@@ -96,7 +96,7 @@ impl Mount {
 /// Reads the `mounts` or `auth` table, including its local mounts.
 pub(crate) fn table(store: &Store, name: &str) -> Result<Vec<Mount>, Error> {
     let prefix = if name == "auth" { "auth" } else { "logical" };
-    let mut mounts = Vec::new();
+    let mut mounts: Vec<Mount> = Vec::new();
     for path in [format!("core/{name}"), format!("core/local-{name}")] {
         let whole = store.json(&path, |mut table| {
             table.take_objects("entries")?.into_iter().map(|entry| mount(prefix, entry)).collect()
@@ -104,7 +104,7 @@ pub(crate) fn table(store: &Store, name: &str) -> Result<Vec<Mount>, Error> {
         // OpenBao stores each mount as a separate entry.
         let single =
             || store.objects(&format!("{path}/"), |_, entry| mount(prefix, entry)).collect::<Result<Vec<_>, _>>();
-        mounts.extend(whole.map_or_else(single, Ok)?);
+        mounts.extend(whole.map_or_else(single, Ok)?.into_iter().flatten());
     }
     if mounts.is_empty() {
         return Err(Error::entry("is missing; the server was never unsealed, or the copy is incomplete")
@@ -114,14 +114,15 @@ pub(crate) fn table(store: &Store, name: &str) -> Result<Vec<Mount>, Error> {
     Ok(mounts)
 }
 
-fn mount(prefix: &str, mut entry: Json) -> Result<Mount, Error> {
+/// Returns `None` for a mount outside the root namespace.
+fn mount(prefix: &str, mut entry: Json) -> Result<Option<Mount>, Error> {
     if !matches!(entry.text("namespace_id")?.as_str(), "" | "root") {
-        return Err(Error::Namespaces);
+        return Ok(None);
     }
     let mut config = entry.take_object("config")?.unwrap_or_default();
     let user_lockout = config.take_object("user_lockout_config")?.map(|lockout| lockout_of(&lockout)).transpose()?;
     let uuid = entry.text("uuid")?;
-    Ok(Mount {
+    Ok(Some(Mount {
         path: entry.text("path")?,
         kind: entry.text("type")?,
         description: entry.text("description")?,
@@ -147,7 +148,7 @@ fn mount(prefix: &str, mut entry: Json) -> Result<Mount, Error> {
         folder: format!("{prefix}/{uuid}/"),
         backend_uuid: entry.text("backend_aware_uuid")?,
         uuid,
-    })
+    }))
 }
 
 fn lockout_of(stored: &Json) -> Result<Lockout, Error> {

@@ -183,7 +183,10 @@ impl Sealed {
         let config = spool.get(SEAL_CONFIG)?.ok_or(UnsupportedInput::File)?;
         let seal =
             Json::parse(&config).and_then(|config| seal(&config, &spool)).map_err(|error| error.at(SEAL_CONFIG))?;
-        if !spool.with_prefix("namespaces/")?.is_empty() || !spool.with_prefix("core/namespaces/")?.is_empty() {
+        // OpenBao stores each namespace apart. Vault Enterprise may keep their identities among those of the root.
+        let has_namespaces =
+            !spool.with_prefix("namespaces/")?.is_empty() || !spool.with_prefix("core/namespaces/")?.is_empty();
+        if has_namespaces && spool.get("core/root-key")?.is_none() {
             return Err(Error::Namespaces);
         }
         if spool.has_seal_wrapped() {

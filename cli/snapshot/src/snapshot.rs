@@ -91,6 +91,14 @@ impl Snapshot {
         &self.auth_mounts
     }
 
+    /// The paths of the namespaces directly below the root. No other method returns their content.
+    ///
+    /// # Errors
+    /// [`Error::Entry`], [`Error::Spool`].
+    pub fn namespaces(&self) -> Result<Vec<String>, Error> {
+        self.store.objects("core/namespaces/", |_, stored| stored.text("path")).collect()
+    }
+
     /// How many entries a mount of any type has stored. Nothing is decrypted.
     ///
     /// # Errors

@@ -57,6 +57,9 @@ pub(crate) struct Open {
     /// Leave out database mounts and leases of IAM users, whose accounts Keyward would drop and rotate; for a trial while Vault still runs
     #[arg(long)]
     without_databases: bool,
+    /// Import only the root namespace of an OpenBao that has others
+    #[arg(long)]
+    without_namespaces: bool,
     /// Continue even if some policies, entities, groups or revocation lists cannot be imported
     #[arg(long)]
     partial: bool,
@@ -99,6 +102,7 @@ pub(super) fn run(session: &mut Session, open: &Open) -> Result<(), CliError> {
         root_tokens: open.root_tokens,
         without_mfa: open.without_mfa,
         without_databases: open.without_databases,
+        without_namespaces: open.without_namespaces,
         partial: open.partial,
         older: open.older,
     };
