@@ -62,6 +62,8 @@ const DEV_RESERVE_BYTES: u64 = 8 << 20;
 const LOG_BYTES_MAX: u64 = 256 << 20;
 /// Log segment size of a development server, whose disk is in memory.
 const DEV_SEGMENT_BYTES: u32 = 4 << 20;
+/// [`LOG_BYTES_MAX`] for a development server, and the limit of its write-ahead log.
+const DEV_LOG_BYTES_MAX: u64 = 6 << 20;
 
 /// A startup error. Each message gives the cause and the remedy.
 #[derive(Debug, thiserror::Error)]
@@ -212,7 +214,10 @@ pub fn start(mut config: Config, dev: Option<&Dev>) -> Result<Running, BootError
     let journal = Arc::new(open_journal(&config, identity)?);
     let archive = || keyward_backup::audit_archive::copy_oldest(&config, &journal, &clock);
     keyward_sinks::retention::free_space_at_start(&config, &journal, clock.now(), &*entropy, &archive);
-    let store_options = keyward_storage::Options::default();
+    let mut store_options = keyward_storage::Options::default();
+    if dev.is_some() {
+        store_options.wal_bytes_max = DEV_LOG_BYTES_MAX;
+    }
     let store = Store::open(&config.data.join("state"), &store_options)?;
     keyward_backup::restore::staging::clean(&store);
     keyward_core::audit::skipped::end(&store);
@@ -239,7 +244,7 @@ pub fn start(mut config: Config, dev: Option<&Dev>) -> Result<Running, BootError
             entropy: Arc::clone(&entropy),
             clock: Arc::clone(&clock),
             log: log_options(dev),
-            log_bytes_max: LOG_BYTES_MAX,
+            log_bytes_max: if dev.is_some() { DEV_LOG_BYTES_MAX } else { LOG_BYTES_MAX },
             timing: Timing { leader_timeout_ms: config.cluster.leader_timeout_ms, ..Timing::default() },
             dialer: Arc::new(MemberDialer(Arc::clone(&cluster))),
             address: cluster.address().unwrap_or_default(),

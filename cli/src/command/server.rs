@@ -23,7 +23,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use keyward_backup::init_guard;
 use keyward_model::{Clock as _, OsEntropy, Secret, SystemClock};
-use keyward_node::config::{Config, Durability, Flags, SealKind, Tls};
+use keyward_node::config::{Config, Flags, SealKind, Tls};
 use keyward_node::{build, config, files, telemetry};
 use keyward_peers::discovery::Discovery;
 use keyward_peers::join_client;
@@ -277,6 +277,9 @@ fn flags() -> Result<Flags, CliError> {
 }
 
 fn dev_config(address: SocketAddr, memory: &Path) -> Config {
+    let free = files::space(memory).map_or(0, |space| space.free);
+    let audit_bytes = (free / 8).clamp(DEV_AUDIT_BYTES_MIN, DEV_AUDIT_BYTES_MAX);
+
     Config {
         data: memory.to_owned(),
         listen: config::Listen {
@@ -286,7 +289,11 @@ fn dev_config(address: SocketAddr, memory: &Path) -> Config {
             ..Config::default().listen
         },
         seal: config::Seal { kind: SealKind::Shamir, ..Default::default() },
-        audit: config::Audit { durability: Durability::Fsync, ..Config::default().audit },
+        audit: config::Audit {
+            segment_bytes: audit_bytes / 4,
+            retention: config::Retention { max_age: None, max_size: Some(config::ByteSize(audit_bytes)) },
+            ..Config::default().audit
+        },
         ..Config::default()
     }
 }
@@ -428,6 +435,9 @@ const PENDING_SIGNAL_WAIT: Duration = Duration::from_millis(10);
 const RESTART_DELAY: Duration = Duration::from_secs(1);
 
 const DEV_FOLDER: &str = "keyward-dev-";
+/// Bounds of the audit log of a development server. It is in memory, of which a container's `/dev/shm` has 64 MiB.
+const DEV_AUDIT_BYTES_MIN: u64 = 4 << 20;
+const DEV_AUDIT_BYTES_MAX: u64 = 128 << 20;
 
 /// Removes the data of killed development servers, recognised by an unlocked state.
 fn remove_stale_dev_data() {

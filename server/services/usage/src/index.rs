@@ -17,6 +17,8 @@ use crate::{entry, file, tenants};
 /// Changes become a new snapshot when they are larger than this and than the last one. So a snapshot costs no more
 /// than the changes before it.
 const CHANGES_BYTES_MIN: u64 = 16 << 20;
+/// The same for a development server, whose files are in memory.
+const DEV_CHANGES_BYTES_MIN: u64 = 2 << 20;
 
 pub(crate) struct Index {
     pub(crate) counter: Counter,
@@ -81,8 +83,9 @@ impl Index {
         !self.counted.is_empty() || self.is_damaged
     }
 
-    pub(crate) fn needs_snapshot(&self) -> bool {
-        self.is_damaged || self.mark.changes_len > self.snapshot_len.max(CHANGES_BYTES_MIN)
+    pub(crate) fn needs_snapshot(&self, app: &App) -> bool {
+        let bytes_min = if app.is_development() { DEV_CHANGES_BYTES_MIN } else { CHANGES_BYTES_MIN };
+        self.is_damaged || self.mark.changes_len > self.snapshot_len.max(bytes_min)
     }
 
     pub(crate) fn write_snapshot(&mut self, app: &App, keyring: &Keyring) -> io::Result<()> {

@@ -199,7 +199,7 @@ fn with_index<T>(app: &App, work: impl FnOnce(&mut Index, &Keyring) -> io::Resul
 }
 
 fn update(app: &App) -> io::Result<()> {
-    with_index(app, |index, keys| if index.needs_snapshot() { index.write_snapshot(app, keys) } else { Ok(()) })
+    with_index(app, |index, keys| if index.needs_snapshot(app) { index.write_snapshot(app, keys) } else { Ok(()) })
         .map(drop)
 }
 
