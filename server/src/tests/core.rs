@@ -13,5 +13,6 @@ mod rows;
 pub(super) mod rules;
 mod sampling;
 mod sender;
+mod shared_rights;
 mod staleness;
 mod token_reaper;

@@ -2,8 +2,8 @@
 
 use serde_json::{Value, json};
 
-use super::read;
-use crate::{Compiled, Language, RuleDiagnostic};
+use super::{compile_context, read};
+use crate::{Bindings, Compiled, Document, Language, RuleDiagnostic};
 
 /// Compiles a policy on one secret, with these members overriding the defaults; `null` removes one.
 fn policy(members: &Value) -> Result<std::sync::Arc<Compiled>, Vec<RuleDiagnostic>> {
@@ -358,8 +358,8 @@ fn policy_without_id_is_named_after_its_document() {
     let mut named = plain.clone();
     named["id"] = json!("own");
     let compile = |name: &str, policies: &Value| {
-        let document = crate::Document { name: name.to_owned(), language: Language::Json, text: policies.to_string() };
-        Compiled::read(&document, &super::compile_context())
+        let document = Document { name: name.to_owned(), language: Language::Json, text: policies.to_string() };
+        Compiled::read(&document, &compile_context())
     };
     for (name, policies, ids, has_default_ids) in [
         ("pay_v1.2", plain.clone(), &["pay_v1.2#0"][..], true),
@@ -371,4 +371,18 @@ fn policy_without_id_is_named_after_its_document() {
         assert_eq!((compiled.ids().collect::<Vec<_>>(), compiled.has_default_ids()), (ids.to_vec(), has_default_ids));
     }
     assert!(compile("guard.x", &plain).unwrap_err()[0].text.contains("needs an `id`"));
+}
+
+#[test]
+fn a_stored_document_has_the_rules_that_were_validated() {
+    let text = json!({
+        "effect": "allow", "principal": "user:alice", "actions": ["secrets:read"], "resources": ["secret/*"],
+        "grant": { "maxUses": 2 },
+    });
+    let document = Document { name: "test".to_owned(), language: Language::Json, text: text.to_string() };
+    let validated = Compiled::read(&document, &compile_context()).unwrap();
+    let stored = Compiled::read_stored(&document, &compile_context(), Bindings::new()).unwrap();
+
+    assert!(Compiled::is_sensitive_change(Some(&stored), None));
+    assert!(!Compiled::is_sensitive_change(Some(&stored), Some(&validated)));
 }

@@ -147,6 +147,28 @@ fn indexed_decisions_match_full_evaluation() {
 }
 
 #[test]
+fn a_changed_set_decides_as_a_new_one() {
+    let rng = Rng(SeededEntropy::new(29));
+    let cases: Vec<_> = (0..100).filter_map(|_| random_request(&rng)).collect();
+    let mut documents: Vec<_> = (0..RULES).filter_map(|n| rule(&rng, n)).collect();
+    let mut set = RuleSet::new(tenant_state("acme"), &documents);
+
+    for added in (RULES..3 * RULES).filter_map(|n| rule(&rng, n)) {
+        let removed = documents.swap_remove(rng.below(documents.len()));
+        documents.push(Arc::clone(&added));
+        set = set.changed(&[removed], &[added]);
+
+        let new = RuleSet::new(tenant_state("acme"), &documents);
+        assert_eq!(set.index.restricted, new.index.restricted);
+        assert_eq!(set.forbids.len(), new.forbids.len());
+        for case in &cases {
+            assert_eq!(set.evaluate(case), new.evaluate(case), "{:?}", case.request);
+        }
+    }
+    assert!(set.changed(&documents, &[]).is_empty());
+}
+
+#[test]
 fn cached_decisions_match_new_ones() {
     let rng = Rng(SeededEntropy::new(23));
     let by_id = format!("principal in Keyward::Group::\"id:{}\"", Id([1; 16]));

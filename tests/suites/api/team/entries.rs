@@ -106,6 +106,41 @@ fn a_change_says_what_it_replaces_and_what_remains() {
 }
 
 #[test]
+fn an_entry_of_a_merged_entity_is_removed_by_the_remaining_name() {
+    let server = Server::dev();
+    let mut root = server.client();
+    let mut job = machine(&mut root, "job");
+    let from = data(root.post("identity/entity", &json!({ "name": "former" })))["id"].take();
+    let to = data(root.get("identity/entity/name/job"))["id"].take();
+    root.post("sys/access/allow", &entry("former", "read", "secret/a")).expect(200);
+    root.post("identity/entity/merge", &json!({ "from_entity_ids": [from], "to_entity_id": to })).expect(204);
+    job.get("secret/data/a").expect(404);
+
+    root.post("sys/access/remove", &entry("job", "read", "secret/a")).expect(200);
+    job.get("secret/data/a").expect(403);
+}
+
+#[test]
+fn a_list_has_the_entries_of_a_party_or_around_a_path() {
+    let server = Server::dev();
+    let mut root = server.client();
+    machine(&mut root, "job");
+    for (who, path) in [("crew", "secret/"), ("job", "secret/a b/c"), ("job", "secret/d")] {
+        root.post("sys/access/allow", &entry(who, "read", path)).expect(200);
+    }
+
+    for (query, expected) in [
+        ("who=job", &["secret/a b/c", "secret/d"][..]),
+        ("path=secret/a%20b/", &["secret/", "secret/a b/c"]),
+        ("who=job&path=secret/d", &["secret/d"]),
+    ] {
+        let found = data(root.get(&format!("sys/access/entries?{query}")));
+        let paths: Vec<_> = found["entries"].as_array().unwrap().iter().map(|it| it["path"].clone()).collect();
+        assert_eq!(paths, expected, "{query}");
+    }
+}
+
+#[test]
 fn a_newcomer_inherits_nothing() {
     let server = Server::dev();
     let mut root = server.client();
