@@ -9,7 +9,7 @@ use crate::runtime::state::NodeState;
 /// The caches get one of this many parts of the memory limit.
 const MEMORY_PARTS: u64 = 8;
 /// The largest budget, enough for about 30,000 tokens. Others are decrypted again when they are used.
-const BYTES_MAX: u64 = 96 << 20;
+const CACHE_BYTES_MAX: u64 = 96 << 20;
 /// An eviction drops one of this many parts of each cache, so that no request waits long for it.
 pub(super) const EVICTION_PARTS: u8 = 64;
 
@@ -46,7 +46,7 @@ impl CacheBudget {
     }
 
     pub(super) fn for_memory(limit_bytes: Option<u64>) -> Arc<Self> {
-        let max = limit_bytes.map_or(BYTES_MAX, |limit| BYTES_MAX.min(limit / MEMORY_PARTS));
+        let max = limit_bytes.map_or(CACHE_BYTES_MAX, |limit| CACHE_BYTES_MAX.min(limit / MEMORY_PARTS));
         Arc::new(Self { max: max as usize, used: AtomicUsize::new(0), eviction: Mutex::default() })
     }
 
