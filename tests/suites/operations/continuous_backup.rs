@@ -60,6 +60,20 @@ fn going_back_keeps_later_revocations_keys_and_the_trust_of_clients() {
 }
 
 #[test]
+fn going_back_keeps_the_end_of_a_replaced_secret_id() {
+    let site = Site::start();
+    site.ok("machine add billing");
+    let before = SystemClock.now().rfc3339();
+    site.ok("machine rotate billing");
+    site.await_stored();
+
+    let new = launch(site.dir.path(), "new");
+    let shown = site.run(&new, &format!("{RESTORE} -until={before}")).unwrap();
+    assert!(shown.contains("repeat `keyward machine rotate`"), "{shown}");
+    assert!(site.run(&new, "machine list").unwrap().contains("active until"));
+}
+
+#[test]
 fn going_back_does_not_count_the_seals_that_it_keeps() {
     let site = Site::start();
     site.ok("kv put kv/a v=right");

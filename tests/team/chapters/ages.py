@@ -1,5 +1,6 @@
 """Only a different value renews an age, and Keyward invents only passwords."""
 
+from fixture.clock import eventually
 from fixture.team import credential
 
 
@@ -26,17 +27,18 @@ def a_password_stays_overdue_until_it_changes(team):
 
 
 def a_folders_schedule_reports_the_url_that_it_skips(team):
-    yield 147
+    yield 140
     olga = team.at_work("olga")
     folder = "secret/dev/queue/"
     url = f"amqp://shop:{credential('queue')}@queue.example"
     olga.run(f"keyward kv put {folder}url AMQP_URL={url}")
     olga.run(f"keyward rotate schedule set {folder} -interval=5d")
 
-    yield 154
+    yield 147
     olga = team.at_work("olga")
     assert olga.read(f"{folder}url", "AMQP_URL") == url
     assert "skipped" in olga.attempt(f"keyward rotate overdue {folder}").text
+    eventually(lambda: olga.attempt("keyward doctor").shows("a schedule skips secrets"))
 
     olga.run(f"keyward rotate schedule delete {folder}")
     olga.run(f"keyward kv metadata delete {folder}url")

@@ -322,6 +322,19 @@ fn the_password_of_a_member_needs_an_approval() {
 }
 
 #[test]
+fn the_login_of_a_person_without_rights_needs_an_approval() {
+    let mut team = Team::new();
+    let alias = json!({ "name": "x", "mount_accessor": team.method("jwt"), "canonical_id": team.id("entity", "carl") });
+    team.held("sys/people/carl/invite", &json!({ "reset": true }));
+    team.held("identity/entity-alias", &alias);
+
+    let own = data(team.olga.get("identity/entity/name/carl"))["aliases"][0]["id"].take();
+    team.olga.delete(&format!("identity/entity-alias/id/{}", own.as_str().unwrap())).expect(204);
+    team.passes("identity/entity/name/carl", &json!({ "metadata": { "a": "b" } }));
+    team.held("identity/entity-alias", &alias);
+}
+
+#[test]
 fn only_the_inviter_replaces_an_open_invitation_at_once() {
     let mut team = Team::new();
     team.passes("sys/people/ann/invite", &json!({}));

@@ -66,6 +66,7 @@ fn a_folders_schedule_lists_its_passwords_and_skips_the_rest() {
         ("db-host", json!({ "value": "db" })),
         ("smtp", json!({ "value": "mail.example.fr" })),
         ("mail", json!({ "MAIL_API_KEY": "first" })),
+        ("relay", json!({ "SMTP_PASSWORD": "first" })),
         ("shop", json!({ "PASSWORD": "first", "PORT": "80" })),
     ];
     for (name, value) in &others {
