@@ -448,6 +448,30 @@ fn sentinel_policy_stops_the_import_before_the_logins() {
 }
 
 #[test]
+fn namespaces_of_openbao_are_named_and_stay_behind() {
+    let keyward = Server::dev();
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("bao.snap");
+    let mut forged = Forged::new(&[], &[]);
+    forged.json("core/cluster/local/info", &json!({ "name": "bao", "id": "6d2f4c1e-0b7a-4a53-9a55-0c1d2e3f4a5b" }));
+    forged.json("core/root-key", &json!({}));
+    forged.json("core/namespaces/1", &json!({ "id": "abcdef", "uuid": "1", "path": "sales/" }));
+    forged.json("core/mounts/2", &json!({ "path": "inner/", "type": "kv", "uuid": "2", "namespace_id": "abcdef" }));
+    forged.json("namespaces/1/sys/policy/inner", &json!({ "Raw": "# none" }));
+    forged.json("sys/policy/outer", &json!({ "Raw": "# none" }));
+    std::fs::write(&file, forged.file()).unwrap();
+    let run = |flags: &[&str]| open(&keyward.address, &keyward.client(), &file, &Forged::key(), flags);
+
+    run(&[]).fails("namespaces (sales/)");
+    let report = run(&["-without-namespaces", "-format=json"]).succeeds().json();
+
+    assert!(remarks(&report, "stays").contains(&"sales/".to_owned()) && report["ready"] == false, "{report}");
+    keyward.client().get("sys/policies/acl/outer").expect(200);
+    keyward.client().get("sys/policies/acl/inner").expect(404);
+    assert!(keyward.client().get("sys/mounts").json()["data"]["inner/"].is_null());
+}
+
+#[test]
 fn name_collisions_do_not_grant_permissions() {
     let Some(mut vault) = Vault::start() else { return };
     let (keyward, key) = (Server::dev(), vault.keys[0].clone());
