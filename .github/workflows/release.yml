@@ -2,34 +2,103 @@ name: Release
 on:
   push:
     tags: ["v*"]
+  workflow_dispatch: # builds and tries everything, and publishes nothing
 permissions:
   contents: read
 concurrency: release-${{ github.ref }}
+env:
+  RUSTUP_TOOLCHAIN: 1.95.0
 jobs:
-  ci:
-    uses: ./.github/workflows/ci.yml
-  publish:
-    needs: ci
-    runs-on: ${{ vars.KEYWARD_RUNNER || 'ubuntu-24.04' }}
-    timeout-minutes: 180
-    permissions:
-      contents: write
-      packages: write
+  # The whole of CI needs a larger runner, and runs when a commit reaches main.
+  test:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.95.0-bookworm
+      options: --privileged --init --tmpfs /dev/shm:exec,size=8g
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0
+          persist-credentials: false
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - name: The tag is on main
+        if: github.event_name == 'push'
+        run: git merge-base --is-ancestor HEAD origin/main
+      - run: ./test.sh
+
+  linux:
+    strategy:
+      matrix:
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 180
+    container:
+      image: rust:1.95.0-bookworm # its glibc decides where the package installs
       options: --privileged --init
     env:
       STORAGE_DRIVER: vfs # buildah cannot use overlays on the container's own overlay
-      IMAGE: ${{ vars.KEYWARD_IMAGE }}
     steps:
-      - run: ': "${IMAGE:?set the repository variable KEYWARD_IMAGE}"'
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-      - uses: ./.github/actions/prepare
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: .ci/release
-      - run: deploy/publish target/released "$GITHUB_REF_NAME" "$IMAGE"
+      - uses: actions/upload-artifact@v6
+        with:
+          name: ${{ matrix.runner }}
+          path: target/released
+
+  macos:
+    runs-on: macos-15
+    timeout-minutes: 180
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install --profile minimal "$RUSTUP_TOOLCHAIN"
+      - run: .ci/release
+      - uses: actions/upload-artifact@v6
+        with:
+          name: macos
+          path: target/released
+
+  libraries:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install --profile minimal "$RUSTUP_TOOLCHAIN"
+      - uses: actions/setup-go@v6
+        with:
+          go-version-file: sdk/go/go.mod
+          cache: false
+      - run: deploy/libraries target/released
+      - uses: actions/upload-artifact@v6
+        with:
+          name: libraries
+          path: target/released
+
+  publish:
+    if: github.event_name == 'push'
+    needs: [test, linux, macos, libraries]
+    runs-on: ubuntu-24.04 # has buildah, helm and gh
+    timeout-minutes: 30
+    permissions:
+      contents: write
+      packages: write
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/download-artifact@v6
+        with:
+          path: target/released
+      - run: deploy/publish target/released "$GITHUB_REF_NAME" "${IMAGE:?set the repository variable KEYWARD_IMAGE}"
         env:
+          IMAGE: ${{ vars.KEYWARD_IMAGE }}
           GH_TOKEN: ${{ github.token }}
           GH_REPO: ${{ github.repository }}
           REGISTRY_USER: ${{ vars.REGISTRY_USER || github.actor }}

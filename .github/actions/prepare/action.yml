@@ -3,7 +3,7 @@ description: Adds to Rust's container image what the scripts of .ci expect.
 runs:
   using: composite
   steps:
-    # A commit, because this action also runs in the job that publishes, and its owner can move a tag.
+    # A commit, because its owner can move a tag.
     - uses: mamba-org/setup-micromamba@d7c9bd84e824b79d2af72a2d4196c7f4300d3476 # v3.0.0
       with:
         init-shell: none
