@@ -13,6 +13,7 @@ use keyward_core::identity::token::{self, Session, TokenKind};
 use keyward_core::pipeline::author::Author;
 use keyward_core::pipeline::certificates::{Certificates, Enrolment};
 use keyward_core::rows::{RowWalk, decode, works};
+use keyward_core::runtime::pause::Restored;
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::blocks::Block;
 use keyward_core::tables::mounts::Mount;
@@ -129,7 +130,11 @@ pub(crate) async fn take(worker: &Worker, record: &Record, scope: Scope) -> Resu
         issued::each(worker, mount, &mut |secret| scan.secret_id(mount, &secret)).await?;
     }
     let secret_ids = std::mem::take(&mut scan.found.holdings);
-    each_token(worker, &mut |session| scan.token(session)).await?;
+    if are_tokens_gone(worker, record)? {
+        each_link(worker, &mut |session| scan.token(session)).await?;
+    } else {
+        each_token(worker, &mut |session| scan.token(session)).await?;
+    }
     scan.found.holdings.extend(secret_ids);
     for mount in tables.mounts.iter() {
         let Some(declared) = Certificates::of(mount) else { continue };
@@ -167,6 +172,14 @@ pub(crate) async fn take(worker: &Worker, record: &Record, scope: Scope) -> Resu
     scan.settings(SCHEDULE, works::SCHEDULES).await?;
     scan.settings(EGRESS_LIST, works::EGRESS_RULES).await?;
     Ok(scan.found)
+}
+
+/// Whether the containment has removed all tokens that matter. The block admits no new ones.
+fn are_tokens_gone(worker: &Worker, record: &Record) -> Result<bool, Refusal> {
+    let restored = Restored::load(worker.reader())?.map(|restored| restored.at);
+    let is_contained = record.progress.blocked_at > restored && !record.progress.is_containing;
+    let has_left_tokens = record.summary.block_only || !record.principal.block.spared.is_empty();
+    Ok(is_contained && !has_left_tokens && !untraced::had_root_token(record))
 }
 
 /// Visits the stored tokens that have not expired, without filling the cache with them.
