@@ -64,12 +64,6 @@ pub(crate) struct Search {
     done: usize,
 }
 
-impl Search {
-    pub(crate) fn new(is_running: bool) -> Self {
-        Self { is_running, ..Self::default() }
-    }
-}
-
 pub(crate) async fn advance(run: &Run<'_>, record: &mut Record) -> Result<(), Refusal> {
     if !record.has_principal() {
         return Ok(());
@@ -203,7 +197,7 @@ async fn start_if_due(run: &Run<'_>, record: &mut Record) {
     let search = &record.progress.search;
     let is_node_back = search.lacks_node && !search.is_running && coverage::all_nodes_answer(run, record).await;
     if search.began.is_none() || is_node_back {
-        record.progress.search = Search { began: Some(run.now()), ..Search::new(true) };
+        record.progress.search = Search { began: Some(run.now()), is_running: true, ..Search::default() };
         return;
     }
     let Some(blocked) = record.progress.blocked_at else { return };

@@ -186,7 +186,8 @@ pub(crate) async fn begin(
     record.progress.block_refusal = record.principal.missing_right(context)?.filter(|_| needs_block);
     let blocks = needs_block && record.progress.block_refusal.is_none();
     (record.progress.responder, record.progress.is_containing) = (Some(Author::of(context)?), true);
-    record.progress.search = Search::new(record.has_principal());
+    record.progress.search = Search::default();
+    record.progress.search.is_running = record.has_principal();
     record.summary.blocked |= blocks;
     let ends_kept = ended.iter().any(|id| record.principal.block.spared.contains(id));
     record.principal.block.spared.retain(|id| !ended.contains(id));

@@ -7,13 +7,11 @@ use keyward_core::error::Refusal;
 use keyward_core::formats;
 use keyward_core::pipeline::author::Author;
 use keyward_core::pipeline::context::Context;
-use keyward_core::rows::{Applied, Records, decode, works};
+use keyward_core::rows::{ALL, Applied, Records, Rows as _, decode, works};
 use keyward_core::runtime::due::AT_ONCE;
 use keyward_core::runtime::worker::Worker;
 use keyward_model::{Id, Table, Timestamp, Ulid};
 use keyward_notifications::Notification;
-use keyward_state::draft::open;
-use keyward_state::error::storage;
 use keyward_state::tenant::size::Allowance;
 use keyward_state::{Columns, Draft};
 use serde::de::DeserializeOwned;
@@ -232,8 +230,10 @@ impl Record {
 
 /// The incidents that are not closed, with the time of their next step.
 pub(crate) fn open_ids(worker: &Worker) -> Result<Vec<(Id, Option<Timestamp>)>, Refusal> {
-    let rows = read_rows(worker, works::OPEN_INCIDENTS, None, usize::MAX)?;
-    rows.iter().map(|(key, body)| Ok((Id(key.last_chunk().copied().unwrap_or_default()), decode(body)?))).collect()
+    let rows = Applied::of(worker)?.page(Table::Works, works::OPEN_INCIDENTS, None, ALL)?;
+    rows.iter()
+        .map(|(key, body)| Ok((Id(key.last_chunk().copied().unwrap_or_default()), decode(body.expose())?)))
+        .collect()
 }
 
 pub(crate) fn items(worker: &Worker, id: Id) -> Result<Vec<Item>, Refusal> {
@@ -266,12 +266,6 @@ pub(crate) fn time(at: Timestamp) -> String {
     Timestamp(0).plus_seconds(at.seconds()).rfc3339()
 }
 
-pub(crate) fn read_rows(worker: &Worker, prefix: &[u8], after: Option<&[u8]>, limit: usize) -> Result<Rows, Refusal> {
-    let keys = worker.app.barrier.keyring()?;
-    let rows = worker.reader().children(Table::Works, prefix, after, limit).map_err(storage)?;
-    rows.iter().map(|row| Ok((row.key.clone(), open(&keys, Table::Works, row)?.body.expose().clone()))).collect()
-}
-
 pub(crate) fn encode<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, Refusal> {
     serde_json::to_vec(value).map_err(|error| Refusal::internal(error.to_string()))
 }
@@ -281,9 +275,7 @@ fn parts<T: Serialize>(list: &[T]) -> Result<Vec<Vec<u8>>, Refusal> {
 }
 
 fn read_parts<T: DeserializeOwned>(worker: &Worker, id: Id, tag: u8) -> Result<Vec<T>, Refusal> {
-    let mut list = Vec::new();
-    for (_, body) in read_rows(worker, &[works::INCIDENT_PARTS, &id.0, &[tag]].concat(), None, usize::MAX)? {
-        list.extend(decode::<Vec<T>>(&body)?);
-    }
-    Ok(list)
+    let prefix = [works::INCIDENT_PARTS, &id.0, &[tag]].concat();
+    let parts = Records::<Vec<T>>::new(Table::Works).all(&mut Applied::of(worker)?, &prefix)?;
+    Ok(parts.into_iter().flatten().collect())
 }

@@ -99,18 +99,14 @@ fn may_be_in_use(record: &Record) -> bool {
     counted_secrets(record).any(|it| it.shown.state.is_exposed())
 }
 
-fn unreplaced(record: &Record) -> HashSet<&str> {
-    let served = record.lists.secrets.iter().filter(|it| it.shown.is_served() && it.shown.state.is_exposed());
-    served.map(|it| it.shown.path.as_str()).collect()
-}
-
 fn leftovers(record: &Record) -> Vec<Leftover> {
     let item = |kind: &str, name: String, right: &str| {
         let item = Item { shared: true, ..contain::item(kind.into(), name) };
         let detail = Some(format!("it has an exposed value: run `keyward incident retry` with the right to {right}"));
         if record.summary.id.is_empty() { item } else { Item { state: ItemState::Refused, detail, ..item } }
     };
-    let unreplaced = unreplaced(record);
+    let served = record.lists.secrets.iter().filter(|it| it.shown.is_served() && it.shown.state.is_exposed());
+    let unreplaced: HashSet<&str> = served.map(|it| it.shown.path.as_str()).collect();
     let findings = &record.lists.findings;
     let ends_copies = record.summary.id.is_empty() || !may_be_in_use(record);
     let mut left = Vec::new();

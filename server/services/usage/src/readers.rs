@@ -72,19 +72,9 @@ impl Cause {
 }
 
 impl Readers {
-    /// The readers of a version whose last read was at or after `since`.
-    pub fn since(&self, version: u64, since: Timestamp) -> impl Iterator<Item = &Reader> {
-        self.readers.iter().filter(move |reader| reader.version.number == version && reader.last_read >= since)
-    }
-
     /// Whether every read at or after `since` is included.
     pub fn is_complete_since(&self, since: Timestamp) -> bool {
         self.missing.is_empty() && self.lost_until < Some(since)
-    }
-
-    /// Whether it is certain that nobody has read a version at or after `since`.
-    pub fn is_unread_since(&self, version: u64, since: Timestamp) -> bool {
-        self.is_complete_since(since) && self.since(version, since).next().is_none()
     }
 
     /// The reasons why reads at or after `since` may be missing, as sentences for a person. Empty if there are none.
@@ -103,18 +93,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_version_is_unread_only_if_nothing_is_missing() {
+    fn readers_are_complete_only_if_nothing_is_missing() {
         let reader = Reader { version: 7.into(), subject: "web".into(), reads: 1, last_read: Timestamp(10) };
         let all = Readers { readers: vec![reader], ..Readers::default() };
-        assert!(!all.is_unread_since(7, Timestamp(10)));
-        assert!(all.is_unread_since(7, Timestamp(11)) && all.is_unread_since(8, Timestamp(0)));
+        assert!(all.is_complete_since(Timestamp(0)));
 
         let lost = Readers { lost_until: Some(Timestamp(20)), ..all.clone() };
-        assert!(!lost.is_unread_since(7, Timestamp(20)) && lost.is_unread_since(7, Timestamp(21)));
+        assert!(!lost.is_complete_since(Timestamp(20)) && lost.is_complete_since(Timestamp(21)));
         assert_eq!((lost.gaps_since(Timestamp(20)).len(), lost.gaps_since(Timestamp(21)).len()), (1, 0));
 
         let silent = Readers { missing: vec![MissingNode { name: "b".into(), cause: Cause::NoAnswer }], ..all };
-        assert!(!silent.is_unread_since(8, Timestamp(99)));
+        assert!(!silent.is_complete_since(Timestamp(99)));
         assert_eq!(silent.gaps_since(Timestamp(99)), ["node `b` did not answer"]);
     }
 }
