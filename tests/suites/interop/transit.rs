@@ -1,6 +1,5 @@
 //! The transit engine with sops, as the seal of a real Vault, and exchanging keys with one.
 
-use std::fs;
 use std::process::Command;
 use std::time::Duration;
 
@@ -22,11 +21,10 @@ fn application_data_is_encrypted_as_in_the_guide() {
     let page = suite::read(suite::root().join("docs/guides").join(GUIDE));
     let block = |language: &str| page.split(&format!("```{language}\n")).nth(1).unwrap().split("```").next().unwrap();
     let (server, folder) = (Server::dev(), tempfile::tempdir().unwrap());
-    fs::write(folder.path().join("orders.hcl"), block("hcl")).unwrap();
     guide::run(GUIDE, &server, folder.path(), &[]);
 
     let program = format!("{}\ndata = os.urandom(1 << 20)\nassert decrypt(*encrypt(data)) == data", block("python"));
-    let token = suite::read(folder.path().join("orders.token"));
+    let token = suite::read(folder.path().join("orders.token")).trim().to_owned();
     let mut command = Command::new(python);
     command.args(["-B", "-c", &program]).env_clear().env("VAULT_ADDR", &server.address).env("VAULT_TOKEN", token);
     let output = command.output().unwrap();

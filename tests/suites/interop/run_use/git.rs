@@ -59,7 +59,6 @@ fn the_guide_works_with_its_sandbox() {
     let page = guide::section(&format!("guides/{part}"));
     let block = |start: &str| page.split(start).nth(1).unwrap().split("```").next().unwrap().to_owned();
     fs::write(fixture.file("sandbox.sh"), block("network.\n\n```sh\n")).unwrap();
-    fs::write(fixture.file("agent.hcl"), block("```hcl\n")).unwrap();
     fs::write(fixture.file("token.txt"), format!("{KEY}\n")).unwrap();
     fs::write(fixture.file(".keyward-token"), &fixture.token).unwrap();
     let (origin, authority) =
