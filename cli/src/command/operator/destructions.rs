@@ -132,7 +132,7 @@ pub(super) fn describe(report: &Report, is_dry_run: bool) -> String {
         let more = report.count.saturating_sub(report.secrets.len());
         lines.extend((more > 0).then(|| format!("  and {more} more")));
         if report.secrets.iter().any(|secret| secret.path.is_none()) {
-            lines.push("Paths are shown only to a root token, or with -key-file.".into());
+            lines.push("Paths are shown only to a root token, or with -key-file, and never those of a tenant.".into());
         }
         if !report.applied {
             lines.push("Destroy them again, or restore with -apply-destructions.".into());
