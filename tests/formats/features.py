@@ -105,16 +105,19 @@ def people(s: Sample) -> tuple[str, str]:
     return alice["client_token"], bob["client_token"]
 
 
-def second_factors(s: Sample) -> None:
-    carol = login(s, "carol")
-    token = carol["client_token"]
-    method = s.post("identity/mfa/method/totp", {"method_name": "app", "issuer": "Example"})["data"]["method_id"]
-    s.check(f"identity/mfa/method/totp/{method}")
+def enrol(s: Sample, token: str) -> None:
     key = base64.b32decode(s.post("sys/mfa/enrol", {}, token)["data"]["secret"])
     digest = hmac.digest(key, ((int(time.time()) + CLOCK_SHIFT_S) // 30).to_bytes(8, "big"), "sha1")
     code = int.from_bytes(digest[digest[-1] & 15 :][:4], "big") % 2**31 % 10**6
     s.post("sys/mfa/confirm", {"code": f"{code:06}"}, token)
     s.check("sys/mfa/status", token=token)
+
+
+def second_factors(s: Sample) -> None:
+    carol = login(s, "carol")
+    method = s.post("identity/mfa/method/totp", {"method_name": "app", "issuer": "Example"})["data"]["method_id"]
+    s.check(f"identity/mfa/method/totp/{method}")
+    enrol(s, carol["client_token"])
     s.store(
         "identity/mfa/login-enforcement/carol",
         {"mfa_method_ids": [method], "identity_entity_ids": [carol["entity_id"]]},

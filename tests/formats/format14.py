@@ -1,7 +1,6 @@
 """The objects that format 14 adds to those of format13.py."""
 
 import json
-import time
 from typing import Any
 
 from features import FOLDER, PASSWORD, Sample
@@ -130,5 +129,3 @@ def incidents(s: Sample) -> None:
     s.secret("marked")
     begin_incident(s, {"secret": "secret/prod/marked", "generate": True})
     s.check("secret/data/prod/marked", {"data": {"password": "first of marked"}}, status=409)
-    # An incident counts the reads once more five seconds after its block.
-    time.sleep(10)

@@ -2,7 +2,7 @@
 
     python3 write.py KEYWARD OUT
 
-KEYWARD is the binary whose data format is recorded, 14 or later.
+KEYWARD is the binary whose data format is recorded, 15 or later.
 OUT gets `data.tar.gz`, `backups/`, `saved.key` and `answers.json`:
 tests/suites/operations/formats.rs opens the data with the binary under test, and compares the responses.
 The server is killed at the end, so that its log holds writes which the state database lacks.
@@ -22,6 +22,7 @@ import time
 import features
 import format13
 import format14
+import format15
 from servers import COUNTERPARTS, FOREVER, Server, keyward, postgres, wait_for
 
 CONFIG = f"""
@@ -61,6 +62,9 @@ def main(binary: str, out: pathlib.Path, work: pathlib.Path) -> None:
         operator(binary, work, sample, "restore", "-key-file=shares", "former.snap")
         operator(binary, work, sample, "resume")
         format14.fill(sample)
+        format15.fill(sample)
+        # An incident counts the reads once more five seconds after its block.
+        time.sleep(10)
         fill_audit(server, root, work / "data/audit")
         server.stop()
     (work / "backups").mkdir()
