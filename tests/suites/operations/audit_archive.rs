@@ -1,4 +1,4 @@
-//! The archive of audit files at the backup destination, and retention on a full disk.
+//! The archive of audit files at the backup destination, their compression, and retention on a full disk.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -49,6 +49,11 @@ fn close_files(client: &mut Client, audit: &Path, count: usize) {
 
 fn wait_for_removal(audit: &Path) {
     wait_for("retention", WAIT_MAX, || (files(audit).len() == 2).then_some(()));
+}
+
+fn compress_first_file(client: &mut Client, audit: &Path) {
+    close_files(client, audit, 2);
+    wait_for("compression", WAIT_MAX, || files(audit)[0].is_compressed().then_some(()));
 }
 
 fn run(arguments: &[&str], path: &Path) -> Output {
@@ -172,6 +177,39 @@ fn the_server_searches_its_archive_and_reports_a_cut_copy() {
 }
 
 #[test]
+fn a_new_node_compresses_its_files_and_they_are_still_searched_and_verified() {
+    let dir = tempfile::tempdir().unwrap();
+    let [data, audit] = ["data", "data/audit"].map(|name| dir.path().join(name));
+    let config = configure(dir.path(), &data, "");
+    let mut server = Server::start(&["--config", config.to_str().unwrap()]);
+    let mut client = Client::new(&server.address, &server.initialise());
+    compress_first_file(&mut client, &audit);
+
+    assert_eq!(search_start(&mut client)["records"][0]["record"]["event"], "SYS_START");
+    assert!(server.stop().success());
+    assert_has_the_start(&audit, &config);
+}
+
+#[test]
+fn an_incident_finds_a_change_in_a_compressed_file() {
+    let dir = tempfile::tempdir().unwrap();
+    let [data, audit] = ["data", "data/audit"].map(|name| dir.path().join(name));
+    let server = Server::start(&["--config", configure(dir.path(), &data, "").to_str().unwrap()]);
+    let mut client = Client::new(&server.address, &server.initialise());
+
+    let policy = json!({ "policy": r#"path "sys/policies/acl/*" { capabilities = ["create", "update"] }"# });
+    client.post("sys/policies/acl/author", &policy).expect(204);
+    let auth = client.post("auth/token/create", &json!({ "policies": ["author"] })).expect(200).json()["auth"].take();
+    client.with_token(auth["client_token"].as_str().unwrap()).post("sys/policies/acl/added", &policy).expect(204);
+    compress_first_file(&mut client, &audit);
+
+    wait_for("the plan lists the change", WAIT_MAX, || {
+        let plan = client.post("sys/incidents/plan", &json!({ "principal": auth["accessor"] })).expect(200).json();
+        plan["data"]["changes"].to_string().contains("acl/added").then_some(())
+    });
+}
+
+#[test]
 fn searches_report_a_file_that_is_missing_between_others() {
     let dir = tempfile::tempdir().unwrap();
     let [data, audit] = ["data", "data/audit"].map(|name| dir.path().join(name));
@@ -202,7 +240,8 @@ fn restart_on_a_full_disk(sink: &str, added: &str) {
     let dir = tempfile::tempdir().unwrap();
     let audit = disk.outside_path().join("data/audit");
     let start = |settings: &str| {
-        let config = configure(dir.path(), &disk.folder().join("data"), settings);
+        // These few files would free too little space if they were compressed.
+        let config = configure(dir.path(), &disk.folder().join("data"), &format!("compress = false\n{settings}"));
         Server::launch(disk.command(binary()).args(["server", "--config"]).arg(config)).unwrap()
     };
     let mut server = start(sink);
