@@ -1,0 +1,45 @@
+"""Makes the requests of a browser that opens the console's pages."""
+
+import contextlib
+import html
+import http.cookies
+import re
+import urllib.parse
+
+from node import Failure, Node
+
+
+class Browser:
+    def __init__(self, node: Node, token: str) -> None:
+        self.node = node
+        self.cookies = http.cookies.SimpleCookie()
+
+        headers = {"Content-Type": "application/x-www-form-urlencoded", "X-Keyward-CSRF": "none"}
+        self._request("login", headers, urllib.parse.urlencode({"method": "token", "token": token}))
+
+    def open(self, link: str) -> str:
+        """Returns a page, and the parts that `base.js` loads into it."""
+        page = self._request(link, {})
+        session = re.search(r'name="csrf-token" content="([^"]+)"', page)
+        if not session:
+            raise Failure(f"{link}: the page has no session")
+        return self._with_parts(page, {"X-Keyward-CSRF": session[1]})
+
+    def _with_parts(self, text: str, headers: dict[str, str]) -> str:
+        for link in re.findall(r'data-load="(.+?)"', text):
+            text += self._with_parts(self._request(html.unescape(link), headers), headers)
+        return text
+
+    def _request(self, link: str, headers: dict[str, str], form: str | None = None) -> str:
+        cookies = "; ".join(f"{name}={cookie.value}" for name, cookie in self.cookies.items() if cookie.value)
+        with contextlib.closing(self.node.connect()) as connection:
+            path = urllib.parse.urljoin("/ui/", link)
+            connection.request("POST" if form else "GET", path, form, headers | {"Cookie": cookies})
+            response = connection.getresponse()
+            text = response.read().decode()
+
+        if response.status >= 300:
+            raise Failure(f"{link}: {response.status} {text[:300]}")
+        for cookie in response.headers.get_all("Set-Cookie", []):
+            self.cookies.load(cookie)
+        return text
