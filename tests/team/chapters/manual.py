@@ -17,17 +17,17 @@ def a_new_service_starts_with_the_command_of_its_unit(team):
     omar = team.at_work("omar")
     follow(omar, "applications.md", "Give secrets to applications").shows("s3cr3t")
 
-    host = Computer(team.folder, "worker")
-    for name in ["worker.sh", "worker.secret-id"]:
+    host = Computer(team.folder, "indexer")
+    for name in ["indexer.sh", "indexer.secret-id"]:
         host.save(name, (omar.home / name).read_text())
-    host.save("keyward.env", "@environment=dev\n*=secret/{env}/worker\n")
+    host.save("keyward.env", "@environment=dev\n*=secret/{env}/indexer\n")
 
     unit = "\n".join(guides.commands("guides/applications.md", "Start a service at boot"))
     start = re.search(r"^ExecStart=(.*)", unit, re.MULTILINE)[1]
-    host.script(start.replace("/usr/local/bin/worker", "printenv DB_PASSWORD")).succeeded().shows("s3cr3t")
+    host.script(start.replace("/usr/local/bin/indexer", "printenv DB_PASSWORD")).succeeded().shows("s3cr3t")
 
-    omar.run("keyward machine remove -yes worker")
-    omar.run("keyward kv metadata delete secret/prod/worker")
+    omar.run("keyward machine remove -yes indexer")
+    omar.run("keyward kv metadata delete secret/prod/indexer")
 
 
 def a_developer_finds_who_changed_a_variable(team):
