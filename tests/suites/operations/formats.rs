@@ -111,6 +111,11 @@ fn restores_a_backup_of_format_14_with_its_changes() {
 }
 
 #[test]
+fn restores_a_backup_of_format_15_with_its_changes() {
+    assert_restores(15, "backups");
+}
+
+#[test]
 fn the_saved_key_of_format_14_restores_the_ca_of_the_api() {
     let sample = suite::data("formats/14");
     let (dir, recorded) = unpack(&sample);
