@@ -174,6 +174,10 @@ impl Trial {
             self.crash(self.leader());
         }
         for report in self.side_by_side(histories, |history, api| history.judge(api, fault == Fault::Loss)) {
+            // A later panic must not lose it.
+            if !report.wrong.is_empty() {
+                eprintln!("{report}");
+            }
             self.report.merge(report);
         }
         eprintln!(
@@ -189,6 +193,10 @@ impl Trial {
             let node = self.cluster.add();
             match self.cluster.join(node, &token) {
                 Ok(()) => return self.report.add("the principal's join token still works", &history, String::new()),
+                // A token lasts 15 minutes at most, so only shorter runs can try it.
+                Err(output) if output.contains("the join token ended") => {
+                    eprintln!("{history}: the join token expired before it was tried");
+                }
                 Err(output) => assert!(output.contains("the join token is not known"), "{output}"),
             }
             std::fs::remove_dir_all(self.cluster.nodes.pop().unwrap().data).ok();
