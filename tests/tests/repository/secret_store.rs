@@ -64,6 +64,7 @@ const RULES: [(&[&str], &[&str]); 6] = [
             "engines/secrets/src/engines/kv2.rs",           // declares the table of its engine
             "core/src/runtime/events/change.rs",            // holds the rows of a command, still encrypted
             "core/src/runtime/events/position.rs",          // writes a name into a command
+            "features/rotation/src/schedules/survey.rs",    // counts rows
             "operations/backup/src/format/manifest.rs",     // counts rows
             "operations/backup/src/restore/differences.rs", // counts rows
             "operations/backup/src/format/unpack.rs",       // checks offline that rows decrypt
@@ -75,6 +76,7 @@ const RULES: [(&[&str], &[&str]); 6] = [
         &[
             "auth/src/",                              // roles and users are entries of their own mounts
             "core/src/pipeline/login/",               // reads those
+            "core/src/pipeline/names/directory.rs",   // asks whether those have changed
             "core/src/rows",                          // the rows of engines and auth methods
             "core/src/tables/parsed.rs",              // caches those
             "core/src/pipeline/listing.rs",           // an engine lists its own roles
