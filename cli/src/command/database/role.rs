@@ -95,9 +95,9 @@ pub(super) fn run(session: &mut Session, client: &Client, arguments: &Role) -> R
     };
     session.output.print_status(&format!("role {name}: {summary}"))?;
     if stored.is_none() {
-        session
-            .output
-            .hint(&format!("{next}\nallow it in a policy:    path \"{path}\" {{ capabilities = [\"read\"] }}"));
+        let level = if is_dynamic { "use" } else { "read" };
+        let allow = format!("keyward access allow NAME {level} {}/{name}", mount.name());
+        session.output.hint(&format!("{next}\ngive access:             {allow}"));
     }
     Ok(())
 }

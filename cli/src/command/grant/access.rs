@@ -215,7 +215,12 @@ fn collect(
     sender: Option<&DpopSigner>,
 ) -> Result<(), CliError> {
     let requested_at = now();
-    let mut response = client.post(&format!("{PATH}/{id}/collect"), &json!({}))?;
+    let response = client.post(&format!("{PATH}/{id}/collect"), &json!({})).map_err(CliError::from);
+    if matches!(&response, Err(CliError::Refused(refusal)) if refusal.status == 404) {
+        session.output.hint("note: only the token that made a request can collect it, and each login gives a new one");
+    }
+
+    let mut response = response?;
     let grant: IssuedGrant = response.parse_data()?;
     let stored = keep(&grant, &issuer(client), Some(grant.ttl_seconds), requested_at, sender);
     handles.keep(session, vec![stored.ok_or_else(|| CliError::Unexpected("it has no grant".into()))?])?;
