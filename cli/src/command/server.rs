@@ -291,6 +291,8 @@ fn dev_config(address: SocketAddr, memory: &Path) -> Config {
         seal: config::Seal { kind: SealKind::Shamir, ..Default::default() },
         audit: config::Audit {
             segment_bytes: audit_bytes / 4,
+            // Removal waits for compression, which falls behind under load.
+            compress: Some(false),
             retention: config::Retention { max_age: None, max_size: Some(config::ByteSize(audit_bytes)) },
             ..Config::default().audit
         },
