@@ -11,6 +11,7 @@ use keyward_core::identity::token::walk::{self, TokenRow};
 use keyward_core::pipeline::context::Context;
 use keyward_model::event::EventKind;
 use keyward_model::{Id, Timestamp};
+use keyward_wire::go_json;
 use keyward_wire::response::ApiResponse;
 use serde_json::{Map, Value, json};
 
@@ -61,7 +62,9 @@ pub(super) async fn accessors(context: &Context<'_>) -> Result<ApiResponse, Refu
     if accessors.is_empty() {
         return Err(Refusal::Absent);
     }
-    Ok(ApiResponse::data(&json!({ "keys": accessors })))
+
+    let encoding = tokio::task::spawn_blocking(move || go_json::to_vec(&json!({ "keys": accessors })));
+    encoding.await.map(ApiResponse::json).map_err(|error| Refusal::internal(error.to_string()))
 }
 
 fn own(context: &Context<'_>) -> Result<ApiResponse, Refusal> {

@@ -7,7 +7,7 @@ use keyward_cedar::{Bindings, Compiled, Document, ID_PREFIX, Mention, Name, Rule
 use keyward_core::error::Refusal;
 use keyward_core::formats;
 use keyward_core::identity::subjects::rows;
-use keyward_core::pipeline::names::{self, Login, Party};
+use keyward_core::pipeline::names::{self, Directory, Login, Party};
 use keyward_core::pipeline::subject;
 use keyward_core::rows::Applied;
 use keyward_core::runtime::worker::Worker;
@@ -33,9 +33,22 @@ pub(crate) struct Readings {
 /// The server is sealed, or a row cannot be read.
 pub async fn unmatched_names(worker: &Worker) -> Result<Vec<String>, Refusal> {
     let tables = worker.tables()?;
+    let directory = Directory::load(worker).await?;
+    let is_known_id = |mention: &Mention| match &mention.name {
+        Name::Id(id) => directory.members.contains_key(id) || directory.groups.contains_key(id),
+        _ => false,
+    };
+
     let mut all = Vec::new();
     for (document, loaded) in &tables.rules.documents {
         let Some(rules) = loaded.rules.as_ref().filter(|_| all.len() < REPORTED_MAX) else { continue };
+        tokio::task::coop::consume_budget().await;
+
+        // This saves several reads for each access entry.
+        let binds_no_name = rules.bindings().iter().all(|(given, _)| given.starts_with(ID_PREFIX));
+        if binds_no_name && rules.mentions(worker.app.tenant().name()).iter().all(is_known_id) {
+            continue;
+        }
         all.extend(unmatched(worker, rules).await?.iter().map(|it| format!("in the rules `{document}`, {}", it.text)));
     }
     Ok(all)

@@ -131,7 +131,8 @@ pub fn tenant_census(app: &App, id: Id) -> Census {
 pub(super) fn findings(worker: &Worker) -> Result<Option<Findings>, Refusal> {
     let app = &worker.app;
     let secrets = worker.reader().scan(Table::Secrets, None, QUICK_SECRETS_MIN).map_err(storage)?.len();
-    if secrets < QUICK_SECRETS_MIN {
+    // A replica also answers while it cannot reach the leader.
+    if secrets < QUICK_SECRETS_MIN || app.is_replica() {
         return Ok(None);
     }
     if !app.barrier.node().is_leader() {
