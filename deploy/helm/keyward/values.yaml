@@ -120,6 +120,7 @@ scaleAfterRemove: false
 # Lets only the nodes reach the node port.
 networkPolicy: true
 
+# The memory is for about 1,000 people and 100,000 tokens: docs/operate/cluster.md#size-a-cluster
 resources:
   requests: {cpu: 250m, memory: 512Mi}
 podSecurityContext:
