@@ -178,8 +178,8 @@ pub(crate) fn explained(
     };
     let blames_token = match &error {
         CliError::Absent(..) => false,
-        // An entry shows only some names of the folders above it, so this folder may well exist.
-        CliError::Refused(refusal) if refusal.method == "LIST" && error.names_remedy() => return Err(error),
+        // An entry shows only some names of the folders above it, so this name may well exist.
+        CliError::Refused(_) if error.names_remedy() => return Err(error),
         CliError::Refused(refusal) if matches!(refusal.status, 400 | 403 | 404) && !refusal.is_about_token() => {
             refusal.path.starts_with(MOUNT_LOOKUP)
         }

@@ -120,3 +120,11 @@ fn a_token_in_place_of_its_accessor_names_no_incident() {
     let error = team.run(&format!("incident open -principal=token:{}", token.trim())).expect(2).err;
     assert!(!error.contains(token.trim()));
 }
+
+#[test]
+fn a_denied_secret_is_not_called_missing() {
+    let (team, ann) = shop();
+    team.out("kv put secret/billing A=a");
+    let denial = ann.run("kv get secret/billing").expect(2).err;
+    assert!(denial.contains("access allow") && !denial.contains("there is no"), "{denial}");
+}
