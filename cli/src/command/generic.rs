@@ -237,7 +237,13 @@ pub(crate) fn unwrap(session: &mut Session, arguments: &Unwrap) -> Result<(), Cl
     if response.body.is_null() {
         return session.output.print_status("the wrapped response was empty");
     }
-    show(session, &response.body)
+
+    // There is no second try, so -field also finds the keys of a KV version 2 secret.
+    let data = &response.body["data"];
+    if session.output.field().is_some_and(|field| data.get(field).is_none() && data["data"].get(field).is_some()) {
+        return session.output.envelope(&response.body, &data["data"]);
+    }
+    show(session, &response.body).inspect_err(|_| session.output.hint("note: the wrapping token is now used up"))
 }
 
 /// Prints the data, token or wrapping token of a response. A bare response, such as that of `sys/health`, gets the

@@ -128,3 +128,10 @@ fn a_denied_secret_is_not_called_missing() {
     let denial = ann.run("kv get secret/billing").expect(2).err;
     assert!(denial.contains("access allow") && !denial.contains("there is no"), "{denial}");
 }
+
+#[test]
+fn unwrap_finds_the_key_of_a_shared_secret() {
+    let (_team, ann) = shop();
+    let token = ann.run("kv get -wrap-ttl=5m -field=wrapping_token secret/shop").expect(0).out;
+    assert_eq!(ann.run(&format!("unwrap -field=A {token}")).expect(0).out, "a");
+}
