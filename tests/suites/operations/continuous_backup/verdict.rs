@@ -185,3 +185,14 @@ impl Site {
         (new, value)
     }
 }
+
+#[test]
+fn a_rehearsal_counts_the_secrets_of_later_changes() {
+    let site = Site::start();
+    site.await_stored();
+    site.put("later");
+    site.await_stored();
+
+    let report = site.ok("operator rehearse -key-file=old/seal/key");
+    assert!(report.contains("  1 with 1 version,"), "{report}");
+}

@@ -135,20 +135,25 @@ impl Manifest {
 
 impl Tally {
     pub(super) fn add(&mut self, item: &Item) {
-        let totals = &mut self.totals;
         let Item::Row(table, row) = item else {
-            totals.versions += 1;
+            self.totals.versions += 1;
             return;
         };
         self.sum = self.sum.plus(row_digest(*table, row));
-        totals.rows += 1;
-        let in_tenant = Scope::split(&row.key).filter(|_| *table == Table::TenantRows);
-        match in_tenant.map_or(*table, |(_, table, _)| table) {
-            Table::Secrets => totals.secrets += 1,
-            Table::Entries => totals.entries += 1,
-            Table::Mounts => totals.mounts += 1,
-            Table::Policies => totals.policies += 1,
-            Table::Tokens => totals.tokens += 1,
+        self.totals.add_row(*table, &row.key);
+    }
+}
+
+impl Totals {
+    pub(super) fn add_row(&mut self, table: Table, key: &[u8]) {
+        self.rows += 1;
+        let in_tenant = Scope::split(key).filter(|_| table == Table::TenantRows);
+        match in_tenant.map_or(table, |(_, table, _)| table) {
+            Table::Secrets => self.secrets += 1,
+            Table::Entries => self.entries += 1,
+            Table::Mounts => self.mounts += 1,
+            Table::Policies => self.policies += 1,
+            Table::Tokens => self.tokens += 1,
             _ => {}
         }
     }

@@ -14,7 +14,7 @@ use keyward_storage::load::Loader;
 use keyward_storage::{Meta, Options, Reader, Scope, Store, StoreError};
 
 use super::read::{Signed, damaged, read};
-use super::{BackupError, Item, Manifest, Summary};
+use super::{BackupError, Item, Manifest, Summary, Totals};
 use crate::changes::replay::AppliedPiece;
 use keyward_node::files;
 
@@ -41,7 +41,10 @@ pub fn rehearse(unpacked: Unpacked, root: &RootKey) -> Result<Summary, BackupErr
     let (keys, reader) = (unpacked.open(root)?, unpacked.store.reader()?);
     // The rows of a tenant are adjacent, so its keys are derived once.
     let mut tenant: Option<Keys> = None;
+    // The totals of the backup lack the changes that were applied to it.
+    let mut totals = Totals::default();
     reader.each_row(|table, row| {
+        totals.add_row(table, &row.key);
         let Some((scope, table, _)) = Scope::split(&row.key).filter(|_| table == Table::TenantRows) else {
             return decrypt(&keys.keyring, &reader, table, &row);
         };
@@ -54,7 +57,12 @@ pub fn rehearse(unpacked: Unpacked, root: &RootKey) -> Result<Summary, BackupErr
         };
         decrypt(tenant.insert(own), &reader, table, &scope.row(table, row))
     })?;
-    Ok(unpacked.summary)
+
+    reader.each_version(|_, _| {
+        totals.versions += 1;
+        Ok::<_, BackupError>(())
+    })?;
+    Ok(Summary { totals, ..unpacked.summary })
 }
 
 impl Unpacked {
