@@ -318,7 +318,13 @@ fn own_node_url(worker: &Worker) -> String {
 fn audit_key(worker: &Worker) -> Value {
     let journal = worker.app.journal();
     let folder = std::path::absolute(worker.app.config.data.join("audit")).unwrap_or_default();
-    json!({ "stream": journal.stream(), "key": worker.app.audit_key(), "algorithm": "ed25519", "folder": folder })
+    json!({
+        "stream": journal.stream(),
+        "key": worker.app.audit_key(),
+        "algorithm": "ed25519",
+        "folder": folder,
+        "members": worker.app.barrier.node().members().len(),
+    })
 }
 
 /// Returns the signed head of each node's audit stream.

@@ -16,4 +16,10 @@ def people_and_machines_have_one_name(team):
         assert name in text.split() and not re.search("userpass| role |entity", text), text
 
 
-CHAPTERS = [people_and_machines_have_one_name]
+def a_search_of_one_node_says_so(team):
+    yield 112
+    text = team.at_work("olga").run("keyward audit search -secret=secret/prod/billing -since=1h 2>&1").text
+    assert "lacks the reads that other nodes served" in text, text
+
+
+CHAPTERS = [people_and_machines_have_one_name, a_search_of_one_node_says_so]

@@ -28,13 +28,21 @@ pub(super) fn folders(session: &mut Session, named: &[PathBuf]) -> Result<Vec<Pa
     let Some(folder) = folder else {
         return Err(CliError::Usage(format!("the server does not report its audit directory; {advice}")));
     };
+    let members = response.and_then(|response| response.body["data"]["members"].as_u64()).unwrap_or(1);
     match folder.try_exists() {
         Ok(false) => Err(CliError::Usage(format!(
             "the server's audit files are in `{}`, which is not on this machine: run this command there, or copy the files \
              here and pass their directory with -from=PATH",
             folder.display()
         ))),
-        Ok(true) | Err(_) => Ok(vec![folder]),
+        Ok(true) | Err(_) => {
+            if members > 1 {
+                session.output.hint(&format!(
+                    "note: this lacks the reads that other nodes served; the console searches all {members} nodes"
+                ));
+            }
+            Ok(vec![folder])
+        }
     }
 }
 
