@@ -308,6 +308,7 @@ pub fn start(mut config: Config, dev: Option<&Dev>) -> Result<Running, BootError
         made.map_or((None, None), |made| (Some(made.root_token), made.keys.into_iter().next()));
     // After the first records, which a development server must be able to write whatever its sinks do.
     keyward_sinks::start(&app).map_err(|source| BootError::File { path: "thread".into(), source })?;
+    load_rules(&app).map_err(|source| BootError::File { path: "thread".into(), source })?;
     let (stop, stopping) = watch::channel(false);
     let serving = ServeContext { app: Arc::clone(&app), runs_jobs: false, stop: stopping };
     let mut workers = Vec::new();
@@ -517,6 +518,13 @@ pub(crate) fn with_local_worker<T>(
         .map_err(|source| BootError::File { path: "runtime".into(), source })?;
     let worker = Worker::new(Arc::clone(app))?;
     runtime.block_on(work(worker))
+}
+
+/// Reads wait for the rules, so "ready" does too. A sealed node loads them later, and requests report a failure.
+fn load_rules(app: &Arc<App>) -> io::Result<()> {
+    let load = || drop(with_local_worker(app, async |worker| Ok(worker.tables())));
+    let thread = std::thread::Builder::new().stack_size(serve::WORKER_STACK_BYTES);
+    std::thread::scope(|scope| thread.spawn_scoped(scope, load).map(drop))
 }
 
 fn store_last_changes(app: &Arc<App>) {
