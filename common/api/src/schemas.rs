@@ -138,6 +138,7 @@ const RESPONSES: &[fn() -> (String, Value)] = &[
     response::<policy_versions::PolicyVersionDetail>,
     response::<policy_versions::PolicyVersionPage>,
     response::<relay::ResponseHead>,
+    response::<schedules::OverduePage>,
     response::<secrets::AddedVersion>,
     response::<secrets::AliasList>,
     response::<secrets::AliasTarget>,
