@@ -120,9 +120,7 @@ groups:
           runbook: docs/operate/runbooks.md#a-write-was-lost
 
       - alert: KeywardDiskFilling
-        expr: |
-          (keyward_condition{condition="disk_filling"} == 1)
-          * ignoring (condition) group_left () keyward_disk_left_seconds / 86400
+        expr: (keyward_condition{condition="disk_filling"} == 1) * ignoring (condition) group_left () keyward_disk_left_seconds / 86400
         for: 5m
         labels: {severity: warning}
         annotations:
