@@ -84,7 +84,7 @@ fn sealed_pods_are_reachable_and_a_wrong_cluster_secret_is_rejected() {
     pods.configure = |text| text.replace("[seal]\n", "[seal]\nkind = \"shamir\"\npeer_unseal = true\n");
     PODS.into_iter().for_each(|pod| pods.start(pod));
     pods.publish_all();
-    await_waiting_reason(&pods, 1, "run `keyward operator init`");
+    await_waiting_reason(&pods, 1, "or else `keyward operator init`");
     let init = pods.exec(1, "", &["operator", "init", "-key-shares=1", "-key-threshold=1", "-format=json"]);
     let init: Value = serde_json::from_str(&succeeds(&init)).unwrap();
     let (root, share) = (init["root_token"].as_str().unwrap(), json!({ "key": init["keys"][0] }));
@@ -127,7 +127,7 @@ fn recovers_from_one_volume_or_a_backup() {
     let Some(mut pods) = Kubelet::new() else { return };
     PODS.into_iter().for_each(|pod| pods.start(pod));
     pods.publish_all();
-    await_waiting_reason(&pods, 0, "run `keyward operator init`");
+    await_waiting_reason(&pods, 0, "or else `keyward operator init`");
     let root = &succeeds(&pods.exec(0, "", &["operator", "init", "-field=root_token"])).trim().to_owned();
     let first = await_healthy(&pods, root, &[]);
     let backup = pods.http.get(url(&pods, 0, "sys/storage/raft/snapshot")).header("X-Vault-Token", root).send();
@@ -171,7 +171,7 @@ fn intact_volumes_form_a_quorum_in_another_namespace() {
     let Some(mut pods) = Kubelet::new() else { return };
     PODS.into_iter().for_each(|pod| pods.start(pod));
     pods.publish_all();
-    await_waiting_reason(&pods, 0, "run `keyward operator init`");
+    await_waiting_reason(&pods, 0, "or else `keyward operator init`");
     let root = &succeeds(&pods.exec(0, "", &["operator", "init", "-field=root_token"])).trim().to_owned();
     succeeds(&pods.exec(0, root, &["secrets", "enable", "-path=secret", "kv-v2"]));
     succeeds(&pods.exec(0, root, &["kv", "put", "secret/app", "word=one"]));

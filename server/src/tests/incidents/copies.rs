@@ -145,6 +145,7 @@ fn a_hidden_copy_does_not_show_in_the_verdict() {
         root.write("source", "second").await;
         let rights = r#"path "sys/incidents*" { capabilities = ["read"] }
                         path "secret/+/prod/source" { capabilities = ["read", "list", "update"] }
+                        path "secret/metadata/prod/source" { capabilities = ["read", "list", "update"] }
                         path "secret/metadata/*" { capabilities = ["read", "list"] }"#;
         let status = with_rights(&root, rights).await.status(&path).await;
         assert!(status["verdict"] == "incomplete" && !status["gaps"].to_string().contains("left out"), "{status}");
