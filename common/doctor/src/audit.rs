@@ -103,7 +103,8 @@ fn retention(node: &Node, report: &mut Report) {
 }
 
 fn trees(node: &Node, report: &mut Report) {
-    let (name, page) = (node.name.as_deref(), "docs/operate/runbooks.md#audit-proofs-fail");
+    let name = node.name.as_deref();
+    let page = "docs/operate/runbooks.md#audit-proofs-fail";
     let fix = "keyward audit checkpoint -out=checkpoints    # names the stream and the cause, as does the log";
     if node.metric("audit_checkpoint_refused") == Some(1.0) {
         let what = "the node has refused an audit checkpoint in the last hour, or had one refused";

@@ -40,7 +40,8 @@ pub(super) fn print(session: &mut Session, client: &Client, location: &SecretPat
     }
     holders.order_by_key(|holder| Reverse(holder.version));
     let row = |of: &Holder| {
-        let (subject, clients) = (printable(&short_name(&of.subject)), printable(&of.clients.join(", ")));
+        let subject = printable(&short_name(&of.subject));
+        let clients = printable(&of.clients.join(", "));
         vec![of.version.to_string(), subject, of.instances.to_string(), clients, ago(of.seconds_ago)]
     };
     let rows: Vec<_> = holders.iter().map(row).collect();

@@ -126,7 +126,8 @@ fn users(rotation: &Rotation) -> Vec<String> {
         return vec![format!("the users of version {from} are shown to those who may read the secret's metadata")];
     };
     let readers = usage.readers.iter().map(|reader| {
-        let (subject, last) = (printable(&short_name(&reader.subject)), ago(reader.seconds_ago));
+        let subject = printable(&short_name(&reader.subject));
+        let last = ago(reader.seconds_ago);
         if reader.moved {
             format!("moved to {}: {subject} (last read of version {from} {last})", new_version(rotation))
         } else {
@@ -134,7 +135,8 @@ fn users(rotation: &Rotation) -> Vec<String> {
         }
     });
     let holders = usage.holders.iter().map(|holder| {
-        let (subject, clients) = (printable(&short_name(&holder.subject)), printable(&holder.clients.join(", ")));
+        let subject = printable(&short_name(&holder.subject));
+        let clients = printable(&holder.clients.join(", "));
         let instances = format!("{} instance{}", holder.instances, if holder.instances == 1 { "" } else { "s" });
         format!(
             "version {from} is cached by {subject} ({instances}; {clients}; last report {})",

@@ -135,7 +135,8 @@ fn send(client: &Client, target: &Target, step: Step, request: StepRequest) -> R
 /// asks again when that has changed; otherwise it names the cause.
 fn complete_when_unused(session: &mut Session, name: &Name, wait: &Wait) -> Result<(), CliError> {
     wait::check_field(session)?;
-    let (client, mut target) = (session.client()?.plain(), name.begun(session)?);
+    let client = session.client()?.plain();
+    let mut target = name.begun(session)?;
     let deadline = Deadline::after(wait.seconds.unwrap_or(0));
     loop {
         let refusal = match send(&client, &target, Step::Complete, wait.request()) {

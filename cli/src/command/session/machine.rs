@@ -23,7 +23,7 @@ impl Session {
     /// secret id. So without `AUTO_LOGIN`, only commands that would fail for lack of a token log in.
     ///
     /// # Errors
-    /// That variable is malformed.
+    /// `AUTO_LOGIN` is malformed.
     pub(crate) fn choose_auto_login(&mut self, command: &Command) -> Result<(), CliError> {
         self.auto_login = match command {
             _ if self.global.is_dry_run() || self.env.find("TOKEN").is_some() => AutoLogin::Never,

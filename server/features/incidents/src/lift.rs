@@ -25,7 +25,8 @@ use crate::view;
 pub(crate) async fn lift(context: &Context<'_>, id: &str) -> Result<Incident, Refusal> {
     let mut update = Update::of(context, id).await?.if_blocking()?.if_independent()?;
     if update.record.principal.login_path.as_deref() == Some(DENY_PATH) {
-        let (rights, path) = (context.rights()?, format!("{DENY_PATH}/{id}"));
+        let rights = context.rights()?;
+        let path = format!("{DENY_PATH}/{id}");
         let verdict =
             rights.decide(&AclRequest { operation: Operation::Delete, path: &path, parameters: None, wrap_ttl: None });
         if !(verdict.allowed && verdict.sudo) {
