@@ -1,14 +1,14 @@
 //! The hash chain of an audit stream. Each hash covers the previous one, so removing or changing a single event is
 //! detectable.
 
-use sha2::{Digest, Sha256};
+use aws_lc_rs::digest::{Context, SHA256};
 
 /// The hash before the first event of the stream: `SHA-256("keyward:audit:genesis:v1" 00 stream)`.
 pub fn genesis(stream: &str) -> [u8; 32] {
-    let mut hash = Sha256::new();
+    let mut hash = Context::new(&SHA256);
     hash.update(b"keyward:audit:genesis:v1\0");
     hash.update(stream.as_bytes());
-    hash.finalize().into()
+    finish(hash)
 }
 
 /// The hash of the next event: `SHA-256("keyward:audit:event:v1" 00 prev event)`.
@@ -16,13 +16,19 @@ pub fn genesis(stream: &str) -> [u8; 32] {
 /// `event` is the event's canonical JSON (RFC 8785) without `hash` and `prev`. It may be split into any number of
 /// slices.
 pub fn next(prev: &[u8; 32], event: &[&[u8]]) -> [u8; 32] {
-    let mut hash = Sha256::new();
+    let mut hash = Context::new(&SHA256);
     hash.update(b"keyward:audit:event:v1\0");
     hash.update(prev);
     for part in event {
         hash.update(part);
     }
-    hash.finalize().into()
+    finish(hash)
+}
+
+fn finish(hash: Context) -> [u8; 32] {
+    let mut digest = [0; 32];
+    digest.copy_from_slice(hash.finish().as_ref());
+    digest
 }
 
 #[cfg(test)]

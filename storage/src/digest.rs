@@ -2,8 +2,8 @@
 
 use std::sync::{Arc, OnceLock};
 
+use aws_lc_rs::digest::{Context, SHA256};
 use keyward_model::{Row, Table};
-use sha2::{Digest, Sha256};
 
 /// Returns the SHA-256 digest of a row with its table and key, the summand of [`keyward_model::StateSum`].
 ///
@@ -65,12 +65,15 @@ impl RowRef<'_> {
         for (slot, field) in numbers.chunks_exact_mut(8).zip(fields) {
             slot.copy_from_slice(&field.to_le_bytes());
         }
-        let mut hash = Sha256::new();
-        hash.update(header);
+        let mut hash = Context::new(&SHA256);
+        hash.update(&header);
         hash.update(key);
         hash.update(self.group);
         hash.update(self.body);
-        hash.finalize().into()
+
+        let mut digest = [0; 32];
+        digest.copy_from_slice(hash.finish().as_ref());
+        digest
     }
 }
 

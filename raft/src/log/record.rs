@@ -13,9 +13,9 @@
 //! after a broken one proves nothing by itself; but a record that was written *after* the broken one was durable proves
 //! that acknowledged bytes were lost.
 
+use aws_lc_rs::digest::{Context, SHA256};
 use bytes::Bytes;
 use openraft::{BasicNode, EntryPayload};
-use sha2::{Digest, Sha256};
 
 use crate::types::{Batch, Entry, LogId, Membership, Vote, log_id};
 
@@ -133,9 +133,13 @@ pub fn fuzz_decode(bytes: &[u8]) {
 
 /// The chain after a record.
 pub fn chain(before: &Chain, kind: u8, body: &[u8]) -> Chain {
-    let digest = Sha256::new().chain_update(before).chain_update([kind]).chain_update(body).finalize();
+    let mut hash = Context::new(&SHA256);
+    hash.update(before);
+    hash.update(&[kind]);
+    hash.update(body);
+
     let mut chain = Chain::default();
-    chain.iter_mut().zip(digest).for_each(|(to, from)| *to = from);
+    chain.iter_mut().zip(hash.finish().as_ref()).for_each(|(to, from)| *to = *from);
     chain
 }
 

@@ -95,5 +95,5 @@ fn part_name(number: u64) -> String {
 
 /// The line of `SHA256SUMS` for a member, as `sha256sum` writes it.
 fn sum_line(name: &str, content: &[u8]) -> String {
-    format!("{}  {name}\n", hex::encode(<sha2::Sha256 as sha2::Digest>::digest(content)))
+    format!("{}  {name}\n", hex::encode(aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, content)))
 }
