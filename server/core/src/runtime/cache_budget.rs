@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use crate::runtime::app::App;
+use crate::runtime::shared_limit::Share;
 use crate::runtime::state::NodeState;
 
 /// The caches get one of this many parts of the memory limit.
@@ -43,6 +44,11 @@ impl CacheBudget {
     /// The node's budget.
     pub fn of(app: &App) -> &Arc<Self> {
         app.state()
+    }
+
+    /// A limit in proportion to the budget, for a cache that can only be dropped whole.
+    pub fn share(app: &App, name: &'static str, percent: usize) -> Share {
+        Share::new(app, name, Self::of(app).max / 100 * percent)
     }
 
     pub(super) fn for_memory(limit_bytes: Option<u64>) -> Arc<Self> {

@@ -11,14 +11,16 @@ use super::walk::{self, TokenRow};
 use crate::error::Refusal;
 use crate::rows::RowWalk;
 use crate::runtime::app::App;
+use crate::runtime::cache_budget::CacheBudget;
+use crate::runtime::shared_limit::Share;
 use crate::runtime::state::NodeState;
 use crate::runtime::worker::Worker;
 use crate::tables::blocks;
 
-/// The most tokens in the index, at about 100 bytes each. With more, each question reads all rows.
-const TOKENS_MAX: usize = 300_000;
-/// The same for the size of the samples as JSON, which is about 600 bytes each.
-const SAMPLE_BYTES_MAX: usize = 8 << 20;
+/// The largest index, as a part of the cache budget. Beyond it, each question reads all rows.
+const BUDGET_PERCENT: usize = 50;
+/// The estimated size of a token in the index.
+const TOKEN_BYTES: usize = 100;
 /// The most changes that are noted between two questions. After more, the index is dropped.
 const CHANGES_MAX: usize = 200_000;
 /// Seconds until an index that was too large is tried again.
@@ -64,6 +66,7 @@ impl<'a> TokenGroups<'a> {
                 }
                 return Ok(Self { worker, indexed, rows: None, now });
             }
+            cache.share.limit(0);
             *retry_at = now.plus_seconds(RETRY_S);
         }
         Ok(Self { worker, indexed: Vec::new(), rows: Some(walk::all(worker)), now })
@@ -89,8 +92,8 @@ impl<'a> TokenGroups<'a> {
     }
 }
 
-#[derive(Default)]
 struct Cache {
+    share: Share,
     /// Its lock admits one update at a time.
     retry_at: tokio::sync::Mutex<Timestamp>,
     /// `None` while changes are not noted.
@@ -156,10 +159,12 @@ impl Index {
         let position = *self.positions.entry(json.into_boxed_slice()).or_insert(self.samples.len());
         if position == self.samples.len() {
             self.samples.push(TokenGroup { sample: Arc::new(sample), is_blocked, keys: Vec::new() });
-            self.sample_bytes += bytes;
+            // A sample is kept as JSON and decoded.
+            self.sample_bytes += 2 * bytes + size_of::<Token>();
         }
         self.tokens.insert(row.key, (end, position));
-        self.is_too_large |= self.tokens.len() > TOKENS_MAX || self.sample_bytes > SAMPLE_BYTES_MAX;
+        self.is_too_large |=
+            worker.app.state::<Cache>().share.is_full(self.tokens.len() * TOKEN_BYTES + self.sample_bytes);
         Ok(())
     }
 
@@ -201,8 +206,9 @@ impl Cache {
 }
 
 impl NodeState for Cache {
-    fn new(_: &App) -> Self {
-        Self::default()
+    fn new(app: &App) -> Self {
+        let share = CacheBudget::share(app, "token groups", BUDGET_PERCENT);
+        Self { share, retry_at: tokio::sync::Mutex::default(), tracking: Mutex::default() }
     }
 
     fn on_seal(&self) {

@@ -12,6 +12,7 @@ use foldhash::quality::RandomState;
 use keyward_core::authorization::secret::VersionSelector;
 use keyward_core::error::Refusal;
 use keyward_core::runtime::app::App;
+use keyward_core::runtime::cache_budget::CacheBudget;
 use keyward_core::runtime::shared_limit::Share;
 use keyward_core::runtime::state::NodeState;
 use keyward_core::runtime::worker::Worker;
@@ -23,8 +24,8 @@ use keyward_storage::{Reader, SecretsStamp};
 use super::SecretStore;
 use super::rows::{self, LoadedRecord, StoredRecord};
 
-/// The estimated size at which the cache is emptied.
-const BYTES_MAX: usize = 8 << 20;
+/// The part of the cache budget at which the cache is emptied.
+const BUDGET_PERCENT: usize = 10;
 /// Maximum size of one entry, so that a few cannot evict all others.
 const ENTRY_BYTES_MAX: usize = 64 << 10;
 /// The number of recent misses that are remembered. A secret enters at its second, so that a scan does not fill the cache.
@@ -59,7 +60,7 @@ impl NodeState for RecordCache {
             entries: RwLock::default(),
             misses: std::iter::repeat_with(AtomicU32::default).take(MISSES_MAX).collect(),
             hasher: RandomState::default(),
-            share: Share::new(app, "secret records", BYTES_MAX),
+            share: CacheBudget::share(app, "secret records", BUDGET_PERCENT),
         }
     }
 
