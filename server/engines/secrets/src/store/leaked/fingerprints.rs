@@ -97,6 +97,12 @@ impl std::fmt::Debug for Fingerprints {
 pub fn digests(value: Raw<'_>) -> HashSet<u64> {
     let mut found = HashSet::new();
     let mut add = |text: &str| {
+        found.insert(digest(text.as_bytes()));
+        // Most values are one word, and a search goes through all values.
+        if text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+-._".contains(&byte)) {
+            return;
+        }
+
         let words = text.as_bytes().split(|byte| b":@/=;&?,\"' \t\r\n".contains(byte));
         let parts = words.chain(text.split_whitespace().map(str::as_bytes));
         // A value may itself contain the separators of words.
@@ -106,7 +112,6 @@ pub fn digests(value: Raw<'_>) -> HashSet<u64> {
         found.extend(private_keys(text));
         found.extend(parts.filter(|part| part.len() < text.len() && is_distinctive(part)).map(digest));
         found.extend(url_passwords(text).chain(assignments(text).map(|(_, value)| value)).map(digest));
-        found.insert(digest(text.as_bytes()));
     };
     each_text(value, "", DEPTH_MAX, &mut |_, text| {
         add(text);
