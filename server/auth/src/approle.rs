@@ -154,7 +154,7 @@ const ENDPOINTS: &[Endpoint] = &[
         pattern: "role/*/secret-id/",
         verbs: &[Operation::List],
         fields: &listing::FIELDS,
-        handler: Handler::Sync(secret_ids::list),
+        handler: Handler::Async(|context, role| Box::pin(secret_ids::list(context, role))),
         ..READS
     },
     Endpoint {

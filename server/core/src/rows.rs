@@ -19,7 +19,7 @@ use serde::de::DeserializeOwned;
 
 pub use self::json::{decode, encode};
 pub use self::source::{ALL, Applied, Rows, StateView};
-pub use self::walk::RowWalk;
+pub use self::walk::{RowFilter, RowWalk};
 use crate::error::Refusal;
 use crate::formats;
 use crate::runtime::worker::Worker;

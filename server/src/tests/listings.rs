@@ -7,6 +7,7 @@ use keyward_core::identity::origins;
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::blocks::Block;
 use keyward_model::Id;
+use keyward_rotation::schedules::walk::{self, Walk};
 use serde_json::{Value, json};
 
 use crate::testing::on_a_node;
@@ -51,6 +52,38 @@ fn who_can_follows_each_change_of_a_token() {
         as_root(worker, "POST", "auth/token/renew-accessor", json!({ "accessor": renewed, "increment": "3h" })).await;
         clock.advance(7200);
         assert_eq!(tokens_that_can_read(worker).await, 1);
+    });
+}
+
+#[test]
+fn a_walk_of_secrets_has_each_once_wherever_it_resumes() {
+    on_a_node(async |worker, _| {
+        as_root(worker, "POST", "sys/mounts/other", json!({ "type": "kv-v2" })).await;
+        let mut expected = Vec::new();
+        // These counts end a query and the first page inside a folder, and at its end.
+        for (mount, folder, count) in
+            [("other", "a/", 1), ("secret", "", 16), ("secret", "a/b/", 130), ("secret", "c/", 17)]
+        {
+            for number in 0..count {
+                as_root(worker, "POST", &format!("{mount}/data/{folder}{number}"), json!({ "data": { "a": 1 } })).await;
+                expected.push(format!("{mount}/{folder}{number}"));
+            }
+        }
+        expected.sort();
+
+        for resumes in [false, true] {
+            let mut found = Vec::new();
+            let mut walk = Walk::new(worker, |_| true, "", &walk::start()).unwrap();
+            while let Some(batch) = walk.next(7).await.unwrap() {
+                found.extend(batch.records.iter().map(|(path, _)| format!("{}{path}", batch.mount.path)));
+                let Some(position) = batch.next else { break };
+                if resumes {
+                    walk = Walk::new(worker, |_| true, "", &position).unwrap();
+                }
+            }
+            found.sort();
+            assert_eq!(found, expected);
+        }
     });
 }
 

@@ -209,7 +209,8 @@ pub(crate) fn name_of(keyring: &Keyring, parent: Id, key: &[u8]) -> Result<Strin
     Ok(String::from_utf8_lossy(&name).into_owned())
 }
 
-pub(crate) fn join(folder: &str, name: &str) -> String {
+/// The path of a name in a folder.
+pub fn join(folder: &str, name: &str) -> String {
     if folder.is_empty() { name.to_owned() } else { format!("{folder}/{name}") }
 }
 

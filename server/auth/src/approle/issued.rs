@@ -38,7 +38,8 @@ pub async fn each(worker: &Worker, mount: &Mount, visit: &mut dyn FnMut(SecretId
         rows::each_secret_id(worker, role.id, &mut |secret| {
             let (accessor, created, lineage) = (secret.accessor, secret.created, secret.lineage);
             visit(SecretIdInfo { role: &name, accessor, created, holder, lineage });
-        })?;
+        })
+        .await?;
         tokio::task::yield_now().await;
     }
     Ok(())

@@ -59,8 +59,7 @@ pub fn summary(worker: &Worker, mount: &Mount, name: &str) -> Result<Option<Summ
         return Ok(None);
     };
 
-    let mut valid = Vec::new();
-    rows::each_secret_id(worker, role.id, &mut |secret| valid.push(secret))?;
+    let mut valid = rows::secret_ids(worker, role.id)?;
     if let Some(blocks) = &worker.tables()?.blocks {
         valid.retain(|secret| !blocks.cover(&secret.lineage, secret.created));
     }
@@ -89,7 +88,7 @@ pub async fn replace(
     others_until: Timestamp,
 ) -> Result<Option<Timestamp>, Refusal> {
     let (_, role) = rows::by_accessor(&mut Applied::of(context.worker)?, mount.id, new)?.ok_or(Refusal::Absent)?;
-    let accessors = rows::accessors(context.worker, role)?;
+    let accessors = rows::accessors(context.worker, role).await?;
 
     context
         .write(|draft| {

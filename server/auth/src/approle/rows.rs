@@ -6,11 +6,11 @@
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use keyward_core::error::Refusal;
 use keyward_core::identity::credentials;
-use keyward_core::rows::{Rows, decode, encode, folder};
+use keyward_core::rows::{ALL, RowFilter, RowWalk, Rows, decode, encode, folder};
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts;
 use keyward_crypto::Keyring;
-use keyward_model::{Id, Secret, SecretBytes, Table};
+use keyward_model::{Id, Row, Secret, SecretBytes, Table};
 use keyward_state::Draft;
 use keyward_state::draft::{Columns, open};
 use keyward_state::error::storage;
@@ -22,8 +22,6 @@ use super::secret_id::SecretId;
 
 /// Folder that holds the role names.
 const ROLES: &str = "role";
-/// Number of secret IDs read per page when listing.
-const PAGE_ROWS: usize = 1024;
 
 /// The key of a row in [`Table::Credentials`].
 pub(super) type Key = [u8; 32];
@@ -173,30 +171,39 @@ pub(super) fn remove_secret_id(draft: &mut Draft<'_>, mount: Id, key: &Key, secr
 ///
 /// # Errors
 /// A row cannot be read.
-pub(super) fn accessors(worker: &Worker, role: Id) -> Result<Vec<String>, Refusal> {
+pub(super) async fn accessors(worker: &Worker, role: Id) -> Result<Vec<String>, Refusal> {
     let mut accessors = Vec::new();
-    each_secret_id(worker, role, &mut |secret| accessors.push(secret.accessor))?;
+    each_secret_id(worker, role, &mut |secret| accessors.push(secret.accessor)).await?;
     accessors.sort_unstable();
     Ok(accessors)
 }
 
 /// Visits a role's unexpired secret IDs.
-pub(super) fn each_secret_id(worker: &Worker, role: Id, visit: &mut dyn FnMut(SecretId)) -> Result<(), Refusal> {
-    let keys = worker.app.barrier.keyring()?;
+pub(super) async fn each_secret_id(worker: &Worker, role: Id, visit: &mut dyn FnMut(SecretId)) -> Result<(), Refusal> {
     let now = worker.app.barrier.effective_now();
-    let mut after = None::<Vec<u8>>;
-    loop {
-        let page = worker.reader().group(Table::Credentials, &role.0, after.as_deref(), PAGE_ROWS).map_err(storage)?;
-        let Some(last) = page.last() else { break };
-        after = Some(last.key.clone());
-        for row in page {
-            let secret: SecretId = decode(open(&keys, Table::Credentials, &row)?.body.expose())?;
-            if !secret.is_expired(now) {
-                visit(secret);
-            }
+    let mut rows =
+        RowWalk::filtered(worker, Table::Credentials, RowFilter::Group(role.0.to_vec()), None, |keys, row| {
+            open_secret_id(keys, &row)
+        });
+    while let Some(secret) = rows.next().await? {
+        if !secret.is_expired(now) {
+            visit(secret);
         }
     }
     Ok(())
+}
+
+/// The same at once, for a caller that cannot wait.
+pub(super) fn secret_ids(worker: &Worker, role: Id) -> Result<Vec<SecretId>, Refusal> {
+    let keys = worker.app.barrier.keyring()?;
+    let now = worker.app.barrier.effective_now();
+    let rows = worker.reader().group(Table::Credentials, &role.0, None, ALL).map_err(storage)?;
+    let all = rows.into_iter().map(|row| open_secret_id(&keys, &row));
+    all.filter(|secret| !secret.as_ref().is_ok_and(|it| it.is_expired(now))).collect()
+}
+
+fn open_secret_id(keys: &Keyring, row: &Row) -> Result<SecretId, Refusal> {
+    decode(open(keys, Table::Credentials, row)?.body.expose())
 }
 
 fn role_path(name: &str) -> String {

@@ -86,9 +86,9 @@ async fn issue(
 }
 
 /// Lists the accessors of a role's secret IDs.
-pub(super) fn list(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
+pub(super) async fn list(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
     let role = find(context, name)?.ok_or_else(|| Refusal::malformed(no_role(&name.to_ascii_lowercase())))?;
-    listing::response(context, rows::accessors(context.worker, role.id)?)
+    listing::response(context, rows::accessors(context.worker, role.id).await?)
 }
 
 pub(super) fn look_up(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {

@@ -45,7 +45,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         pattern: "entity-alias/id/",
         verbs: LIST,
         fields: &listing::FIELDS,
-        handler: Handler::Sync(|context, _| list::by_id(context, rows::ALIASES, response::alias_by_id)),
+        handler: Handler::Async(|context, _| Box::pin(list::by_id(context, rows::ALIASES, response::alias_by_id))),
         ..READ
     },
     Endpoint {

@@ -54,7 +54,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         pattern: "entity/id/",
         verbs: LIST,
         fields: &listing::FIELDS,
-        handler: Handler::Sync(|context, _| list::by_id(context, rows::ENTITIES, response::entity_by_id)),
+        handler: Handler::Async(|context, _| Box::pin(list::by_id(context, rows::ENTITIES, response::entity_by_id))),
         ..READ
     },
     Endpoint {
@@ -87,7 +87,9 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         pattern: "entity/name/",
         verbs: LIST,
         fields: &listing::FIELDS,
-        handler: Handler::Sync(|context, _| list::by_name(context, rows::ENTITY_NAMES, response::entity_by_name)),
+        handler: Handler::Async(|context, _| {
+            Box::pin(list::by_name(context, rows::ENTITY_NAMES, response::entity_by_name))
+        }),
         ..READ
     },
     Endpoint {

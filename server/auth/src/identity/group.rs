@@ -45,7 +45,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         pattern: "group/id/",
         verbs: LIST,
         fields: &listing::FIELDS,
-        handler: Handler::Sync(|context, _| list::by_id(context, rows::GROUPS, response::group_by_id)),
+        handler: Handler::Async(|context, _| Box::pin(list::by_id(context, rows::GROUPS, response::group_by_id))),
         ..READ
     },
     Endpoint {
@@ -78,7 +78,9 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         pattern: "group/name/",
         verbs: LIST,
         fields: &listing::FIELDS,
-        handler: Handler::Sync(|context, _| list::by_name(context, rows::GROUP_NAMES, response::group_by_name)),
+        handler: Handler::Async(|context, _| {
+            Box::pin(list::by_name(context, rows::GROUP_NAMES, response::group_by_name))
+        }),
         ..READ
     },
     Endpoint {

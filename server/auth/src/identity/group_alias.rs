@@ -34,7 +34,9 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         pattern: "group-alias/id/",
         verbs: LIST,
         fields: &listing::FIELDS,
-        handler: Handler::Sync(|context, _| list::by_id(context, rows::GROUP_ALIASES, response::group_alias_by_id)),
+        handler: Handler::Async(|context, _| {
+            Box::pin(list::by_id(context, rows::GROUP_ALIASES, response::group_alias_by_id))
+        }),
         ..READ
     },
     Endpoint {

@@ -5,16 +5,14 @@ use keyward_core::error::Refusal;
 use keyward_core::identity::subjects::rows::{StateView, key};
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::listing;
+use keyward_core::rows::{RowFilter, RowWalk};
 use keyward_core::tables::mounts::MountTable;
 use keyward_model::{Id, Table};
 use keyward_state::draft::open;
-use keyward_state::error::{integrity, storage};
+use keyward_state::error::integrity;
 use keyward_state::keys::Keys;
 use keyward_wire::response::ApiResponse;
 use serde_json::{Map, Value, json};
-
-/// Number of rows read per batch.
-const ROWS_PER_BATCH: usize = 256;
 
 /// Returns the list key and `key_info` of the item with this ID, or `None` if it no longer exists.
 type Describe = fn(&mut StateView<'_>, &MountTable, Id) -> Result<Option<(String, Value)>, Refusal>;
@@ -23,8 +21,8 @@ type Describe = fn(&mut StateView<'_>, &MountTable, Id) -> Result<Option<(String
 ///
 /// # Errors
 /// The list is empty.
-pub(super) fn by_id(context: &Context<'_>, of: Id, describe: Describe) -> Result<ApiResponse, Refusal> {
-    let mut after = match context.params.string("after")?.filter(|after| !after.is_empty()) {
+pub(super) async fn by_id(context: &Context<'_>, of: Id, describe: Describe) -> Result<ApiResponse, Refusal> {
+    let after = match context.params.string("after")?.filter(|after| !after.is_empty()) {
         None => None,
         Some(after) => {
             let id = Id::from_uuid(&after).ok_or(Refusal::malformed("`after` is not an id"))?;
@@ -33,16 +31,14 @@ pub(super) fn by_id(context: &Context<'_>, of: Id, describe: Describe) -> Result
     };
     let keys = context.keys()?;
     let mut page = Page::new(context, &keys, describe)?;
-    while page.has_capacity() {
-        let batch_size = ROWS_PER_BATCH.min(page.remaining);
-        let rows = context.reader().children(Table::Subjects, &of.0, after.as_deref(), batch_size).map_err(storage)?;
-        for row in &rows {
-            if let Some(id) = row.key.get(of.0.len()..).and_then(<[u8]>::first_chunk) {
-                page.add(Id(*id))?;
-            }
+    let filter = RowFilter::Prefix(of.0.to_vec());
+    let mut rows = RowWalk::filtered(context.worker, Table::Subjects, filter, after, |_, row| Ok(row.key));
+    while page.has_capacity()
+        && let Some(key) = rows.next().await?
+    {
+        if let Some(id) = key.get(of.0.len()..).and_then(<[u8]>::first_chunk) {
+            page.add(Id(*id))?;
         }
-        let Some(last) = rows.into_iter().next_back() else { break };
-        after = Some(last.key);
     }
     page.into_response()
 }
@@ -51,11 +47,12 @@ pub(super) fn by_id(context: &Context<'_>, of: Id, describe: Describe) -> Result
 ///
 /// # Errors
 /// The list is empty.
-pub(super) fn by_name(context: &Context<'_>, of: Id, describe: Describe) -> Result<ApiResponse, Refusal> {
+pub(super) async fn by_name(context: &Context<'_>, of: Id, describe: Describe) -> Result<ApiResponse, Refusal> {
     let after = context.params.string("after")?.unwrap_or_default().to_ascii_lowercase().into_bytes();
     let keys = context.keys()?;
     let mut named = Vec::new();
-    for row in context.reader().children(Table::Subjects, &of.0, None, usize::MAX).map_err(storage)? {
+    let mut rows = RowWalk::new(context.worker, Table::Subjects, &of.0, |_, row| Ok(row));
+    while let Some(row) = rows.next().await? {
         let name = keys.names().open(of, row.key.get(of.0.len()..).unwrap_or_default()).map_err(integrity)?;
         if name > after {
             named.push((name, row));
@@ -64,6 +61,7 @@ pub(super) fn by_name(context: &Context<'_>, of: Id, describe: Describe) -> Resu
     named.sort_unstable_by(|a, b| a.0.cmp(&b.0));
     let mut page = Page::new(context, &keys, describe)?;
     for (_, row) in named {
+        tokio::task::coop::consume_budget().await;
         if !page.has_capacity() {
             break;
         }

@@ -2,9 +2,8 @@
 //!
 //! Reports, alerts and incidents learn of them only from [`Engine::certificates`].
 
-use keyward_model::{Id, Table, Timestamp};
+use keyward_model::{Id, SecretBytes, Table, Timestamp};
 use keyward_state::draft::open;
-use keyward_state::error::storage;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -14,6 +13,7 @@ use crate::identity::external::Ids;
 use crate::identity::token::{LoginOrigin, Session};
 use crate::pipeline::context::Context;
 use crate::pipeline::endpoint::Engine;
+use crate::rows::RowWalk;
 use crate::runtime::worker::Worker;
 use crate::tables::mounts::Mount;
 
@@ -29,8 +29,10 @@ pub struct Certificates {
     pub list_route: &'static str,
     /// Lists the mount's own issuers that have an end.
     pub issuers: fn(&Worker, Id) -> Result<Vec<Certificate>, Refusal>,
-    /// Reads the issued certificates; see [`Page::of_folder`].
-    pub page: ReadPage,
+    /// The folder of the mount's [`Table::Entries`] that has the issued certificates.
+    pub folder: &'static str,
+    /// Decodes the bodies of rows in that folder.
+    pub decode: DecodeRows,
     /// Lists the roles whose certificates are not stored, which makes every result incomplete.
     pub unrecorded_roles: fn(&Worker, Id) -> Result<Vec<String>, Refusal>,
     /// The request that revokes one.
@@ -96,19 +98,8 @@ pub struct Enrolment {
     pub created: Timestamp,
 }
 
-/// Reads the first page of a mount, or the one after a [`Page::next`].
-pub type ReadPage = fn(&Worker, Id, Option<&[u8]>) -> Result<Page, Refusal>;
-/// Decodes the body of a row; `None` leaves it out.
-pub type DecodeRow<'a> = dyn FnMut(&[u8]) -> Result<Option<Certificate>, Refusal> + 'a;
-
-/// Some certificates, in no order. They may be revoked or expired.
-#[derive(Debug, Default)]
-pub struct Page {
-    /// The certificates.
-    pub certificates: Vec<Certificate>,
-    /// The position of the next page; `None` at the end.
-    pub next: Option<Vec<u8>>,
-}
+/// Its result may have revoked and expired certificates.
+pub type DecodeRows = fn(&Worker, Id, &[SecretBytes]) -> Result<Vec<Certificate>, Refusal>;
 
 /// The description of a certificate. It contains no key.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -215,39 +206,13 @@ impl Certificates {
     /// # Errors
     /// The server is sealed, or a row cannot be read.
     pub async fn each(&self, worker: &Worker, mount: Id, visit: &mut dyn FnMut(Certificate)) -> Result<(), Refusal> {
-        let mut after: Option<Vec<u8>> = None;
-        loop {
-            let page = (self.page)(worker, mount, after.as_deref())?;
-            page.certificates.into_iter().for_each(&mut *visit);
-            after = page.next;
-            if after.is_none() {
-                return Ok(());
-            }
-            tokio::task::yield_now().await;
+        let folder = worker.app.barrier.keyring()?.names().folder(mount, self.folder.as_bytes());
+        let mut rows =
+            RowWalk::new(worker, Table::Entries, &folder.0, |keys, row| Ok(open(keys, Table::Entries, &row)?.body));
+        while let Some(bodies) = rows.next_batch(PAGE_ROWS).await? {
+            (self.decode)(worker, mount, &bodies)?.into_iter().for_each(&mut *visit);
         }
-    }
-}
-
-impl Page {
-    /// Reads a page of the rows in one folder of a mount's [`Table::Entries`].
-    ///
-    /// # Errors
-    /// The server is sealed, or a row cannot be read.
-    pub fn of_folder(
-        worker: &Worker,
-        mount: Id,
-        folder: &str,
-        after: Option<&[u8]>,
-        decode: &mut DecodeRow<'_>,
-    ) -> Result<Self, Refusal> {
-        let keys = worker.app.barrier.keyring()?;
-        let folder = keys.names().folder(mount, folder.as_bytes());
-        let rows = worker.reader().children(Table::Entries, &folder.0, after, PAGE_ROWS).map_err(storage)?;
-        let mut certificates = Vec::with_capacity(rows.len());
-        for row in &rows {
-            certificates.extend(decode(open(&keys, Table::Entries, row)?.body.expose())?);
-        }
-        Ok(Self { certificates, next: rows.into_iter().nth(PAGE_ROWS - 1).map(|last| last.key) })
+        Ok(())
     }
 }
 

@@ -30,7 +30,7 @@ use serde_json::{Map, Value, json};
 use crate::lease::{Lease, State};
 use crate::renew::RenewError;
 use crate::revoke::{Mode, revoke_all};
-use crate::rows::{self, Pages};
+use crate::rows::{self, PAGE_ROWS};
 use crate::status::Entry;
 
 /// The lease endpoints. Those without `leases/` are Vault's older paths.
@@ -282,9 +282,9 @@ async fn list(context: &Context<'_>, folder: &str) -> Result<ApiResponse, Refusa
     };
     tokens::list(context, folder, &mut add).await?;
 
-    let mut pages = Pages::default();
+    let mut pages = rows::walk(context.worker, None);
     while !folder.starts_with("auth/")
-        && let Some(leases) = pages.next(context.worker).await?
+        && let Some(leases) = pages.next_batch(PAGE_ROWS).await?
     {
         leases.iter().filter(|lease| !matches!(lease.state, State::Pending { .. })).for_each(|lease| add(&lease.id));
     }

@@ -8,7 +8,7 @@ use keyward_state::error::storage;
 
 use crate::backend::is_irrevocable;
 use crate::lease::Lease;
-use crate::rows::{self, Pages};
+use crate::rows::{self, PAGE_ROWS};
 
 /// The most tokens and leases that are read for a warning, because the revocation waits meanwhile.
 const ROWS_MAX: usize = 1024;
@@ -23,9 +23,10 @@ pub async fn of_mount(worker: &Worker, mount: &Mount) -> Result<Vec<String>, Ref
     if mount.is_auth() {
         return Ok(of_owner(worker, &mount.id.0, true));
     }
-    let (mut pages, mut until) = (Pages::default(), None);
+    let mut pages = rows::walk(worker, None);
+    let mut until = None;
     if has_any(worker, mount) {
-        while let Some(page) = pages.next(worker).await? {
+        while let Some(page) = pages.next_batch(PAGE_ROWS).await? {
             let own = page.iter().filter(|lease| lease.mount == mount.id);
             until = own.filter_map(|lease| lease.irrevocable_until(worker)).max().max(until);
         }

@@ -16,7 +16,7 @@ use crate::calls::{self, Attempt};
 use crate::changes::Changes;
 use crate::lease::Lease;
 use crate::node::Node;
-use crate::rows::Pages;
+use crate::rows::PAGE_ROWS;
 use crate::{audit, rows};
 
 /// The way in which a request revokes.
@@ -104,14 +104,15 @@ pub async fn revoke(context: &Context<'_>, lease: &Lease, mode: Mode) -> Result<
 /// # Errors
 /// As [`revoke`].
 pub async fn revoke_all(context: &Context<'_>, selector: &Selector, mode: Mode) -> Result<RevokeOutcome, Refusal> {
-    let (worker, mut pages) = (context.worker, Pages::default());
+    let worker = context.worker;
+    let mut pages = rows::walk(worker, None);
     if let Selector::Mount(mount) = selector
         && !rows::in_mount(worker, *mount)?
     {
         return Ok(RevokeOutcome::default());
     }
     let (mut is_any_selected, mut valid_until) = (false, None);
-    while let Some(page) = pages.next(worker).await? {
+    while let Some(page) = pages.next_batch(PAGE_ROWS).await? {
         for lease in page.iter().filter(|lease| lease.matches(selector)) {
             (is_any_selected, valid_until) = (true, valid_until.max(lease.irrevocable_until(worker)));
         }
@@ -133,8 +134,8 @@ pub async fn revoke_all(context: &Context<'_>, selector: &Selector, mode: Mode) 
     if mode == Mode::Queue {
         return Ok(run.outcome);
     }
-    let mut pages = Pages::default();
-    while let Some(page) = pages.next(worker).await? {
+    let mut pages = rows::walk(worker, None);
+    while let Some(page) = pages.next_batch(PAGE_ROWS).await? {
         let now = worker.app.barrier.effective_now();
         let selected = page.iter().filter(|lease| lease.existed_at(at, now) && lease.matches(selector));
         let keys: Vec<_> = selected.map(|lease| rows::key(lease.native_id)).collect();

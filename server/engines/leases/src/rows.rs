@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 
 use keyward_core::error::Refusal;
 use keyward_core::identity::lease_orders::LEASES;
-use keyward_core::rows::{Records, decode};
+use keyward_core::rows::{Records, RowFilter, RowWalk, decode};
 use keyward_core::runtime::worker::Worker;
 use keyward_crypto::Keyring;
 use keyward_model::event::Ulid;
@@ -159,15 +159,15 @@ pub async fn select(
     limit: usize,
     is_selected: impl Fn(&Lease) -> bool,
 ) -> Result<(Vec<Lease>, Option<Ulid>), Refusal> {
-    let (mut pages, mut found, mut read) = (Pages { group: None, after: after.map(key) }, Vec::new(), 0);
-    while let Some(page) = pages.next(worker).await? {
-        for lease in page {
-            let id = lease.native_id;
-            found.extend(Some(lease).filter(&is_selected));
-            read += 1;
-            if found.len() >= limit || read >= SELECT_ROWS_MAX {
-                return Ok((found, Some(id)));
-            }
+    let mut leases = walk(worker, after);
+    let mut found = Vec::new();
+    let mut read = 0;
+    while let Some(lease) = leases.next().await? {
+        let id = lease.native_id;
+        found.extend(Some(lease).filter(&is_selected));
+        read += 1;
+        if found.len() >= limit || read >= SELECT_ROWS_MAX {
+            return Ok((found, Some(id)));
         }
     }
     Ok((found, None))
@@ -211,30 +211,16 @@ pub(crate) fn open_all<T: DeserializeOwned>(worker: &Worker, rows: &[Row]) -> Re
     rows.iter().map(|row| decode(open(&keys, Table::Leases, row)?.body.expose())).collect()
 }
 
-/// Reads leases in key order, a page at a time, and lets other tasks run in between.
-#[derive(Default)]
-pub(crate) struct Pages {
-    group: Option<Vec<u8>>,
-    after: Option<Vec<u8>>,
+/// Walks the leases that follow a native id.
+pub(crate) fn walk(worker: &Worker, after: Option<Ulid>) -> RowWalk<'_, Lease> {
+    RowWalk::filtered(worker, Table::Leases, RowFilter::Prefix(LEASES.to_vec()), after.map(key), decrypt)
 }
 
-impl Pages {
-    /// Reads only the leases of a row group.
-    pub(crate) fn of_group(group: Vec<u8>) -> Self {
-        Self { group: Some(group), after: None }
-    }
+pub(crate) fn walk_group(worker: &Worker, group: Vec<u8>) -> RowWalk<'_, Lease> {
+    RowWalk::filtered(worker, Table::Leases, RowFilter::Group(group), None, decrypt)
+}
 
-    /// Returns the next page, or `None` after the last.
-    pub(crate) async fn next(&mut self, worker: &Worker) -> Result<Option<Vec<Lease>>, Refusal> {
-        tokio::task::yield_now().await;
-        let (reader, after) = (worker.reader(), self.after.as_deref());
-        let rows = match &self.group {
-            Some(group) => reader.group(Table::Leases, group, after, PAGE_ROWS),
-            None => reader.children(Table::Leases, LEASES, after, PAGE_ROWS),
-        };
-        let rows = rows.map_err(storage)?;
-        let Some(last) = rows.last() else { return Ok(None) };
-        self.after = Some(last.key.clone());
-        open_all(worker, &rows).map(Some)
-    }
+#[expect(clippy::needless_pass_by_value, reason = "a walk passes its rows by value")]
+fn decrypt(keys: &Keyring, row: Row) -> Result<Lease, Refusal> {
+    decode(open(keys, Table::Leases, &row)?.body.expose())
 }

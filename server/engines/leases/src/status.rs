@@ -10,7 +10,7 @@ use keyward_state::error::storage;
 use crate::backend;
 use crate::lease::{Lease, State};
 use crate::node::Node;
-use crate::rows::{self, BACKLOG, Pages, QUEUED, SYSTEMS, System, WAITING};
+use crate::rows::{self, BACKLOG, PAGE_ROWS, QUEUED, SYSTEMS, System, WAITING};
 
 /// The numbers of one backend.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
@@ -98,8 +98,8 @@ pub(crate) fn backlogs(worker: &Worker) -> Result<Vec<(Vec<u8>, System)>, Refusa
 pub(crate) async fn each_entry(worker: &Worker, mut visit: impl FnMut(Entry) -> bool) -> Result<(), Refusal> {
     for (key, system) in backlogs(worker)? {
         for group in [WAITING, QUEUED] {
-            let mut pages = Pages::of_group([group, &key].concat());
-            while let Some(page) = pages.next(worker).await? {
+            let mut pages = rows::walk_group(worker, [group, &key].concat());
+            while let Some(page) = pages.next_batch(PAGE_ROWS).await? {
                 if !page.into_iter().all(|lease| visit(Entry::new(lease, &system))) {
                     return Ok(());
                 }

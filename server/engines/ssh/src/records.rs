@@ -7,7 +7,7 @@ use std::time::Duration;
 use keyward_core::audit::record::AuditContext;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::certificates::{
-    Certificate, Certificates, KeyHolder, Kind, Page, Requester, Revocation, RevocationStatus,
+    Certificate, Certificates, KeyHolder, Kind, Requester, Revocation, RevocationStatus,
 };
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::listing;
@@ -43,9 +43,8 @@ const RECORDS_PER_COMMAND: usize = 128;
 pub(crate) const CERTIFICATES: Certificates = Certificates {
     list_route: "certs/",
     issuers: |_, _| Ok(Vec::new()),
-    page: |worker, mount, after| {
-        Page::of_folder(worker, mount, RECORDS.name, after, &mut |body| Ok(Some(decode::<Record>(body)?.into())))
-    },
+    folder: RECORDS.name,
+    decode: |_, _, bodies| bodies.iter().map(|body| Ok(decode::<Record>(body.expose())?.into())).collect(),
     unrecorded_roles: |_, _| Ok(Vec::new()),
     revocation: |mount, found| Revocation {
         path: format!("sys/ssh/revoke/{}", mount.path.trim_end_matches('/')),

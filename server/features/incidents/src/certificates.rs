@@ -55,24 +55,21 @@ pub(crate) async fn of_principal(
             holder.is_some_and(|entity| block.ids.contains(&entity))
         }));
     }
+
     let mut found = Vec::new();
-    let mut after = None::<Vec<u8>>;
-    loop {
-        let page = (declared.page)(worker, mount, after.as_deref())?;
-        for certificate in page.certificates.into_iter().filter(|it| Some(it.not_after) > since) {
-            if certificate.requester.as_ref().is_some_and(|it| block.covers(&it.origins, Timestamp(0)))
-                || (!taken_over.is_empty()
-                    && taken_over.contains(&shared::item_id(worker, origins::of_accessor(&certificate.serial))?))
-            {
-                found.push(certificate);
-            }
+    let mut visit = |certificate: Certificate| {
+        if Some(certificate.not_after) <= since {
+            return;
         }
-        after = page.next;
-        if after.is_none() {
-            return Ok(found);
+        if certificate.requester.as_ref().is_some_and(|it| block.covers(&it.origins, Timestamp(0))) {
+            found.push(Ok(certificate));
+        } else if !taken_over.is_empty() {
+            let item = shared::item_id(worker, origins::of_accessor(&certificate.serial));
+            found.extend(item.map(|item| taken_over.contains(&item).then_some(certificate)).transpose());
         }
-        tokio::task::yield_now().await;
-    }
+    };
+    declared.each(worker, mount, &mut visit).await?;
+    found.into_iter().collect()
 }
 
 /// Extends the block, in memory, to the logins with certificates that are not kept. Returns whether it grew.

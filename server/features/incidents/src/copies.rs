@@ -103,7 +103,7 @@ pub(crate) async fn search(run: &Run<'_>, record: &mut Record) -> Result<(), Ref
 
 /// Whether a path is in a mount whose values are compared.
 pub(crate) fn is_kv(mounts: &MountTable, path: &str) -> bool {
-    mounts.resolve(path).is_some_and(|(mount, _)| SecretStore::paths_of(mount).is_some())
+    mounts.resolve(path).is_some_and(|(mount, _)| SecretStore::is_kv(mount))
 }
 
 impl Occurrence {

@@ -21,7 +21,6 @@ use keyward_model::{Id, Table, Timestamp};
 use keyward_state::draft::open;
 use serde::Deserialize;
 use serde_json::{Value, json};
-use tokio::task::yield_now;
 
 use crate::principal::{DENY_PATH, REVOKE_PATH, counted_name};
 use crate::record::{self, Record};
@@ -327,11 +326,10 @@ impl Scan<'_> {
     async fn grants(&mut self) -> Result<(), Refusal> {
         // A grant names only its token, which may be gone by now.
         let known: HashSet<&str> = self.record.lists.items.iter().map(|item| item.name.as_str()).collect();
-        let mut after = None::<Vec<u8>>;
-        loop {
-            let (grants, next) = self.worker.grants_of(None, after.as_deref(), PAGE_ROWS)?;
+        let mut walk = self.worker.walk_grants(None);
+        while let Some(grants) = walk.next_batch(PAGE_ROWS).await? {
             // The clock may be ahead, so only a stored end counts. After a lift, a new login could use the grant.
-            for (_, grant) in grants.iter().filter(|(_, grant)| !grant.revoked && !grant.expired) {
+            for (_, grant) in grants.iter().flatten().filter(|(_, grant)| !grant.revoked && !grant.expired) {
                 let (name, holder) =
                     (grant.name(), Id(grant.holder.group().first_chunk().copied().unwrap_or_default()));
                 let is_shared =
@@ -344,12 +342,8 @@ impl Scan<'_> {
                     self.found.holdings.push(Holding { is_shared, ..Holding::new("grant", &name, end) });
                 }
             }
-            after = next;
-            if after.is_none() {
-                return Ok(());
-            }
-            yield_now().await;
         }
+        Ok(())
     }
 
     async fn leases(&mut self) -> Result<(), Refusal> {

@@ -11,7 +11,6 @@ use keyward_core::tables::mounts::Mount;
 use keyward_core::tables::resources::Standing;
 use keyward_kv::{Attributes, SecretRecord};
 use keyward_rotation::schedules::{self, walk};
-use keyward_secrets::store::SearchPosition;
 use keyward_usage::SecretKey;
 use tokio::task::yield_now;
 
@@ -23,8 +22,8 @@ const AHEAD_MAX: usize = 60_000;
 /// One walk. Its secrets must be [admitted](Selection::admits) before they are used.
 pub(crate) struct Walk<'s, 'a> {
     pub(crate) selection: &'s Selection<'a>,
-    /// `None` at the end.
-    position: Option<SearchPosition>,
+    /// `None` before the first batch.
+    records: Option<walk::Walk<'a>>,
     ahead: VecDeque<walk::Batch>,
 }
 
@@ -78,21 +77,18 @@ impl<'s> Stored<'s> {
 
 impl<'s, 'a> Walk<'s, 'a> {
     pub(crate) const fn new(selection: &'s Selection<'a>) -> Self {
-        Self { selection, position: Some(walk::start()), ahead: VecDeque::new() }
+        Self { selection, records: None, ahead: VecDeque::new() }
     }
 
     /// Reads records while other threads and nodes do `work`.
     pub(crate) async fn read_ahead<T>(&mut self, work: impl Future<Output = Result<T, Refusal>>) -> Result<T, Refusal> {
         let read = async {
-            let (mut size, mut examined) = (0, 0);
+            let mut size = 0;
             while size < AHEAD_MAX
-                && let Some(batch) = self.read()?
+                && let Some(batch) = self.read().await?
             {
                 size += 1 + batch.records.iter().map(|(_, record)| 1 + record.versions.len()).sum::<usize>();
-                // This future may be dropped at the `await`, so the batch is stored first.
-                let count = batch.records.len();
                 self.ahead.push_back(batch);
-                pace(&mut examined, count).await;
             }
             pending::<Result<T, Refusal>>().await
         };
@@ -113,12 +109,13 @@ impl<'s, 'a> Walk<'s, 'a> {
         {
             visit(Stored { mount, path, state: State::Secret(&record) })?;
         }
-        let mut examined = 0;
-        while let Some(batch) = self.ahead.pop_front().map_or_else(|| self.read(), |batch| Ok(Some(batch)))? {
+        loop {
+            let batch = if self.ahead.is_empty() { self.read().await? } else { self.ahead.pop_front() };
+            let Some(batch) = batch else { break };
             for (path, record) in &batch.records {
                 visit(Stored { mount: &batch.mount, path, state: State::Secret(record) })?;
             }
-            pace(&mut examined, batch.records.len()).await;
+            yield_now().await;
         }
         for mount in &selection.mounts {
             let Some(resources) = mount.resources() else { continue };
@@ -132,21 +129,13 @@ impl<'s, 'a> Walk<'s, 'a> {
         Ok(())
     }
 
-    fn read(&mut self) -> Result<Option<walk::Batch>, Refusal> {
-        let (selection, Some(position)) = (self.selection, self.position.take()) else { return Ok(None) };
+    async fn read(&mut self) -> Result<Option<walk::Batch>, Refusal> {
+        if let Some(records) = &mut self.records {
+            return records.next(BATCH).await;
+        }
+        let selection = self.selection;
         let top = selection.below.as_deref().unwrap_or_default().trim_end_matches('/');
-        let mut batch =
-            walk::next(selection.worker, |mount| selection.mount(mount.id).is_some(), top, &position, BATCH)?;
-        self.position = batch.as_mut().and_then(|batch| batch.next.take());
-        Ok(batch)
-    }
-}
-
-/// Lets other requests run after about [`BATCH`] secrets and folders.
-async fn pace(examined: &mut usize, secrets: usize) {
-    *examined += secrets + 1;
-    if *examined >= BATCH {
-        *examined = 0;
-        yield_now().await;
+        let records = walk::Walk::new(selection.worker, |it| selection.mount(it.id).is_some(), top, &walk::start())?;
+        self.records.insert(records).next(BATCH).await
     }
 }

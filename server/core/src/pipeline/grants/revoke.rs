@@ -51,21 +51,16 @@ impl Selector {
 /// # Errors
 /// The errors of [`Context::write_step`]. Grants revoked before the error stay revoked.
 pub async fn revoke(context: &Context<'_>, selector: &Selector) -> Result<u64, Refusal> {
-    let (mut after, mut revoked) = (None, 0);
-    loop {
-        let (found, next) = context.worker.grants_of(selector.holder.as_ref(), after.as_deref(), ROWS_MAX)?;
+    let mut grants = context.worker.walk_grants(selector.holder.as_ref());
+    let mut revoked = 0;
+    while let Some(found) = grants.next_batch(ROWS_MAX).await? {
         let matching: Vec<_> =
-            found.into_iter().filter(|(_, grant)| selector.matches(grant)).map(|(key, _)| key).collect();
+            found.into_iter().flatten().filter(|(_, grant)| selector.matches(grant)).map(|(key, _)| key).collect();
         if !matching.is_empty() {
             revoked += revoke_rows(context, &matching).await?;
         }
-        if next.is_none() {
-            return Ok(revoked);
-        }
-        after = next;
-        // A page without a match awaits nothing, and the scan would block the worker's other requests.
-        tokio::task::yield_now().await;
     }
+    Ok(revoked)
 }
 
 /// Revokes the grants with these row keys in one command, with an audit record for each, and returns how many were

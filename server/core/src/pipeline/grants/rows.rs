@@ -4,8 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64};
 
 use arc_swap::ArcSwapOption;
+use keyward_crypto::Keyring;
 use keyward_model::event::Ulid;
-use keyward_model::{Id, Table};
+use keyward_model::{Id, Row, Table};
 use keyward_policy::grant::{Grant, Holder};
 use keyward_state::draft::open;
 use keyward_state::error::storage;
@@ -19,7 +20,7 @@ use crate::formats;
 use crate::identity::token::Session;
 use crate::metrics::Cache;
 use crate::pipeline::grants::GrantState;
-use crate::rows::{Records, decode};
+use crate::rows::{Records, RowFilter, RowWalk, decode};
 use crate::runtime::worker::Worker;
 
 const GRANTS: Records<Grant> = Records::new(Table::Grants);
@@ -141,12 +142,21 @@ impl Worker {
         };
         let rows = rows.map_err(storage)?;
         let last = rows.last().filter(|_| rows.len() >= limit).map(|row| row.key.clone());
-        let grants = rows.iter().filter(|row| !row.group.is_empty()).filter_map(|row| {
-            let key = <[u8; 32]>::try_from(row.key.as_slice()).ok()?;
-            let opened = open(&keys, Table::Grants, row).map_err(Refusal::from);
-            Some(opened.and_then(|opened| Ok((key, decode(opened.body.expose())?))))
-        });
+        let grants = rows.iter().filter_map(|row| decrypt(&keys, row).transpose());
         Ok((grants.collect::<Result<_, _>>()?, last))
+    }
+
+    /// Walks the grants of one holder, or of all, with their row keys. A `jti` row gives `None`.
+    pub fn walk_grants(&self, holder: Option<&Holder>) -> RowWalk<'_, Option<([u8; 32], Grant)>> {
+        let filter = holder.map_or(RowFilter::Prefix(Vec::new()), |holder| RowFilter::Group(holder.group().to_vec()));
+        RowWalk::filtered(self, Table::Grants, filter, None, |keys, row| decrypt(keys, &row))
+    }
+}
+
+fn decrypt(keys: &Keyring, row: &Row) -> Result<Option<([u8; 32], Grant)>, Refusal> {
+    match row.key.as_slice().try_into() {
+        Ok(key) if !row.group.is_empty() => Ok(Some((key, decode(open(keys, Table::Grants, row)?.body.expose())?))),
+        _ => Ok(None),
     }
 }
 

@@ -2,6 +2,7 @@
 
 use keyward_core::error::Refusal;
 use keyward_core::identity::lease_orders::{GROUP_ORDERS, Order, SCAN_ORDERS};
+use keyward_core::rows::RowWalk;
 use keyward_core::runtime::queue::RowLock;
 use keyward_core::runtime::worker::Worker;
 use keyward_model::{Table, Timestamp};
@@ -12,7 +13,7 @@ use crate::calls::{self, LEASE_BYTES};
 use crate::changes::Changes;
 use crate::lease::{Lease, State};
 use crate::node::Node;
-use crate::rows::{PAGE_ROWS, PENDING, Pages};
+use crate::rows::{PAGE_ROWS, PENDING};
 use crate::{audit, rows};
 
 /// The most orders that one scan carries out.
@@ -33,7 +34,7 @@ pub(super) async fn end_interrupted(worker: &Worker, term: u64) -> Result<(), Re
     let own = State::Pending { term, process: Node::of(worker).process };
     let is_interrupted =
         |lease: &Lease, _: Timestamp| matches!(lease.state, State::Pending { .. }) && lease.state != own;
-    end_matching(worker, Pages::of_group(PENDING.to_vec()), is_interrupted).await
+    end_matching(worker, rows::walk_group(worker, PENDING.to_vec()), is_interrupted).await
 }
 
 /// Ends a page of leases whose token or auth method is gone. Returns whether there may be more.
@@ -74,17 +75,17 @@ pub(super) async fn end_selected(worker: &Worker) -> Result<(), Refusal> {
         !lease.is_revoking()
             && orders.iter().any(|order| lease.existed_at(order.at, now) && lease.matches(&order.selector))
     };
-    end_matching(worker, Pages::default(), is_ordered).await?;
+    end_matching(worker, rows::walk(worker, None), is_ordered).await?;
     let remove = |draft: &mut Draft<'_>| stored.iter().try_for_each(|row| Ok(draft.remove(Table::Leases, &row.key)?));
     worker.write(&audit::background(worker), remove).await.map(drop)
 }
 
 async fn end_matching(
     worker: &Worker,
-    mut pages: Pages,
+    mut pages: RowWalk<'_, Lease>,
     is_meant: impl Fn(&Lease, Timestamp) -> bool,
 ) -> Result<(), Refusal> {
-    while let Some(page) = pages.next(worker).await? {
+    while let Some(page) = pages.next_batch(PAGE_ROWS).await? {
         let now = worker.app.barrier.effective_now();
         let keys: Vec<_> =
             page.iter().filter(|lease| is_meant(lease, now)).map(|lease| rows::key(lease.native_id)).collect();

@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::certificates::{
-    Certificate, CertificateId, Certificates, KeyHolder, Kind, Page, Revocation, RevocationStatus,
+    Certificate, CertificateId, Certificates, KeyHolder, Kind, Revocation, RevocationStatus,
 };
 use keyward_core::runtime::worker::Worker;
-use keyward_model::{Id, Timestamp};
+use keyward_model::{Id, SecretBytes, Timestamp};
 use serde_json::json;
 
 use super::expired;
@@ -22,7 +22,8 @@ use crate::x509::{self, der, oid};
 pub(crate) static DECLARATION: Certificates = Certificates {
     list_route: "certs/",
     issuers,
-    page,
+    folder: CERTS,
+    decode,
     unrecorded_roles: |worker, mount| roles(worker, mount, &|name, role| role.no_store.then_some(name)),
     revocation: |mount, found| Revocation {
         path: format!("{}revoke", mount.path),
@@ -97,13 +98,15 @@ fn issuers(worker: &Worker, mount: Id) -> Result<Vec<Certificate>, Refusal> {
     Ok(all)
 }
 
-fn page(worker: &Worker, mount: Id, after: Option<&[u8]>) -> Result<Page, Refusal> {
+fn decode(worker: &Worker, mount: Id, bodies: &[SecretBytes]) -> Result<Vec<Certificate>, Refusal> {
     let authority = Authority::find(worker, mount)?;
     let authorities = authorities(worker)?;
     let now_s = worker.app.barrier.effective_now().seconds();
     let mut by_issuer: BTreeMap<_, Option<Validity>> = BTreeMap::new();
-    Page::of_folder(worker, mount, CERTS, after, &mut |body| {
-        let StoredCertificate { der, role, requester, revoked, .. } = StoredCertificate::decode(body)?;
+
+    let mut all = Vec::new();
+    for body in bodies {
+        let StoredCertificate { der, role, requester, revoked, .. } = StoredCertificate::decode(body.expose())?;
         let parsed = x509::Certificate::from_der(&der).map_err(Refusal::internal)?;
         // A root that was deleted from the mount needs no successor.
         let is_superseded = parsed.is_ca && parsed.is_self_issued();
@@ -122,8 +125,9 @@ fn page(worker: &Worker, mount: Id, after: Option<&[u8]>) -> Result<Page, Refusa
             key_holder: key_holder(&parsed, &authorities),
             ..describe(&parsed)
         };
-        Ok((!is_own).then_some(found))
-    })
+        all.extend((!is_own).then_some(found));
+    }
+    Ok(all)
 }
 
 fn key_holder(certificate: &x509::Certificate, authorities: &[(Id, Arc<Authority>)]) -> KeyHolder {

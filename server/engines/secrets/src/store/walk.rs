@@ -2,6 +2,7 @@
 
 use keyward_core::authorization::secret::OperatorAuthorization;
 use keyward_core::error::Refusal;
+use keyward_core::rows::RowWalk;
 use keyward_core::runtime::worker::Worker;
 use keyward_kv::SecretRecord;
 
@@ -9,6 +10,18 @@ use super::path::join;
 use super::{SearchPosition, SecretStore, rows};
 
 impl SecretStore {
+    /// Walks the KV version 2 records below the folder `top` that follow `position`, with their paths.
+    pub fn records_after<'a>(
+        worker: &'a Worker,
+        operator: OperatorAuthorization,
+        top: &str,
+        position: SearchPosition,
+    ) -> RowWalk<'a, (String, SecretRecord)> {
+        RowWalk::of_tree(worker, rows::records(operator.mount()), top, &position.folder, position.name, |keys, row| {
+            rows::open_record(keys, &row, SecretRecord::decode_unattributed)
+        })
+    }
+
     /// Returns up to `limit` KV version 2 records that follow `position` in its folder, with their paths, and the next
     /// position below the folder `top`, if there is one. A batch may be empty before the end.
     ///

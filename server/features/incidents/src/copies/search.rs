@@ -27,7 +27,7 @@ const PLAN_SEARCH: Duration = Duration::from_secs(1);
 /// The most searches whose results a node remembers.
 const SEARCHES_MAX: usize = 32;
 
-/// For each set of exposed parts, the [stamps](Contents::stamp) of the secrets that have none of them.
+/// For each set of exposed parts, the [stamps](SecretStore::paths_of) of the secrets that have none of them.
 #[derive(Default)]
 struct Unaffected(Mutex<HashMap<u64, HashSet<u64>>>);
 
@@ -56,7 +56,7 @@ impl Findings {
         let is_root = caller.rights()?.policies().is_root();
         for batch in record.lists.secrets.chunks_mut(BATCH) {
             let paths: Vec<_> = batch.iter().map(|secret| secret.shown.path.clone()).collect();
-            for (secret, contents) in batch.iter_mut().zip(self.examine(caller, &paths, &HashSet::new()).await?) {
+            for (secret, contents) in batch.iter_mut().zip(self.examine(caller, &paths, &|_| false).await?) {
                 let Some(mut contents) = contents else { continue };
                 // No policy decides about a mount that is gone.
                 contents.shows_former |= is_root && !contents.is_guarded;
@@ -71,7 +71,7 @@ impl Findings {
 
         let listed: Vec<_> = self.secrets.keys().cloned().collect();
         for batch in listed.chunks(BATCH) {
-            self.compare(caller, batch, &HashSet::new()).await?;
+            self.compare(caller, batch, &|_| false).await?;
         }
         if self.parts.is_empty() {
             return Ok(());
@@ -92,41 +92,39 @@ impl Findings {
 
         let mut unaffected = HashSet::new();
         'mounts: for mount in tables.mounts.iter() {
-            let Some(mut walk) = SecretStore::paths_of(mount) else { continue };
-            loop {
-                let below = walk.next_batch(&*worker.app.barrier.keyring()?, worker.reader(), BATCH)?;
-                if below.is_empty() {
-                    break;
-                }
+            let Some(mut walk) = SecretStore::paths_of(worker, mount) else { continue };
+            while let Some(batch) = walk.next_batch(BATCH).await? {
                 if is_plan && budget.is_spent() {
                     self.gap = Some("the search for copies goes on after the block".into());
                     unaffected.extend(earlier.iter().copied());
                     break 'mounts;
                 }
 
-                let mut paths: Vec<_> = below.iter().map(|path| format!("{}{path}", mount.path)).collect();
-                paths.retain(|path| !self.secrets.contains_key(path));
-                unaffected.extend(self.compare(caller, &paths, &earlier).await?);
+                let named = batch.into_iter().map(|(path, stamp)| (format!("{}{path}", mount.path), stamp));
+                let (paths, stamps): (Vec<_>, Vec<_>) =
+                    named.filter(|(path, _)| !self.secrets.contains_key(path)).unzip();
+                let positions = self.compare(caller, &paths, &|at| earlier.contains(&stamps[at])).await?;
+                unaffected.extend(positions.into_iter().map(|at| stamps[at]));
             }
         }
         cache.put(search, unaffected);
         Ok(())
     }
 
-    /// Returns the stamps of the secrets in which no caller would find anything.
+    /// Returns the positions of the secrets in which no caller would find anything.
     async fn compare(
         &mut self,
         caller: Authorizer<'_>,
         paths: &[String],
-        skipped: &HashSet<u64>,
-    ) -> Result<Vec<u64>, Refusal> {
+        is_known: &dyn Fn(usize) -> bool,
+    ) -> Result<Vec<usize>, Refusal> {
         let mut unaffected = Vec::new();
-        for (path, contents) in paths.iter().zip(self.examine(caller, paths, skipped).await?) {
+        for ((at, path), contents) in paths.iter().enumerate().zip(self.examine(caller, paths, is_known).await?) {
             let Some(contents) = contents else { continue };
             let is_exposed = |part: u64| self.parts.contains_key(&part) || self.is_from(path, part);
             let found = contents.find(&is_exposed, &self.classifier);
-            if found.is_empty() {
-                unaffected.extend(contents.stamp);
+            if found.is_empty() && contents.is_whole {
+                unaffected.push(at);
             }
 
             for (content, keys) in found.into_iter().filter(|(_, keys)| !keys.is_empty()) {
@@ -141,16 +139,16 @@ impl Findings {
         &mut self,
         caller: Authorizer<'_>,
         paths: &[String],
-        skipped: &HashSet<u64>,
+        is_known: &dyn Fn(usize) -> bool,
     ) -> Result<Vec<Option<Contents>>, Refusal> {
         let tables = caller.worker().tables()?;
-        let one = |path: &String| match tables.mounts.resolve(path) {
-            Some((mount, below)) if SecretStore::paths_of(mount).is_some() => {
-                SecretStore::examine(caller, mount, below, skipped)
+        let one = |(at, path): (usize, &String)| match tables.mounts.resolve(path) {
+            Some((mount, below)) if SecretStore::is_kv(mount) => {
+                SecretStore::examine(caller, mount, below, is_known(at))
             }
             _ => Ok(Some(Contents::default())),
         };
-        let all: Vec<Option<Contents>> = caller.consult(|| paths.iter().map(one).collect()).await?;
+        let all: Vec<Option<Contents>> = caller.consult(|| paths.iter().enumerate().map(one).collect()).await?;
         caller.forget_answers();
 
         if all.iter().any(Option::is_none) {

@@ -177,13 +177,9 @@ impl<'a> Inquiry<'a> {
         let mut gap = None;
         let worker = selection.worker;
         for mount in worker.tables()?.mounts.iter() {
-            let Some(mut walk) = SecretStore::paths_of(mount) else { continue };
-            loop {
-                let paths = walk.next_batch(&*worker.app.barrier.keyring()?, worker.reader(), BATCH)?;
-                if paths.is_empty() {
-                    break;
-                }
-                for path in paths {
+            let Some(mut walk) = SecretStore::paths_of(worker, mount) else { continue };
+            while let Some(paths) = walk.next_batch(BATCH).await? {
+                for (path, _) in paths {
                     let name = format!("{}{path}", mount.path);
                     if !self.sees(&name)? {
                         gap = Some("root tokens may know secrets whose metadata this token may not list and read");
@@ -193,7 +189,6 @@ impl<'a> Inquiry<'a> {
                         rows.push(Exposure { unread: true, ..super::unread_row(name.clone(), version, until) });
                     }
                 }
-                tokio::task::yield_now().await;
             }
         }
 

@@ -10,7 +10,7 @@ use keyward_core::tables::mounts::Mount;
 use keyward_secrets::store::Visibility;
 
 use super::assess::{self, Assessor, Loaded};
-use super::walk::{self, BATCH};
+use super::walk::{self, BATCH, Walk};
 
 /// Secrets and folders that one preview examines.
 const EXAMINED_MAX: usize = 1000;
@@ -33,12 +33,11 @@ pub(super) async fn of(
     if position.is_none() {
         records.extend(assess::record(worker, mount, top)?.map(|record| (top.clone(), record)));
     }
-    let mut examined = 0;
-    while examined < EXAMINED_MAX
-        && let Some(from) = position.take()
-        && let Some(batch) = walk::next(worker, |it| it.id == mount.id, top.trim_end_matches('/'), &from, BATCH)?
+    let mut walk = Walk::new(worker, |it| it.id == mount.id, top.trim_end_matches('/'), &walk::start())?;
+    while records.len() < EXAMINED_MAX
+        && position.take().is_some()
+        && let Some(batch) = walk.next(BATCH).await?
     {
-        examined += batch.records.len() + 1;
         records.extend(batch.records);
         position = batch.next;
     }

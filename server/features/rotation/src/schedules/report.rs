@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::assess::{self, Assessor};
 use super::survey::{self, Findings};
-use super::walk::{self, BATCH};
+use super::walk::{self, BATCH, Walk};
 use super::{roles, rows};
 use crate::scope;
 use crate::start::invalid;
@@ -179,8 +179,8 @@ async fn late_secrets(
     };
     let (mut assessor, visibility, mut examined) = (Assessor::for_report(worker)?, Visibility::new(caller), 0);
     assessor.is_survey = true;
-    while let Some(batch) = walk::next(worker, is_wanted, &top, &position, BATCH.min(query.limit - page.overdue.len()))?
-    {
+    let mut walk = Walk::new(worker, is_wanted, &top, &position)?;
+    while let Some(batch) = walk.next(BATCH.min(query.limit - page.overdue.len())).await? {
         examined += batch.records.len() + 1;
         for (path, record) in &batch.records {
             if visibility.of(&batch.mount, path)?.is_some()
@@ -197,7 +197,6 @@ async fn late_secrets(
         if examined >= EXAMINED_MAX || page.overdue.len() >= query.limit {
             return Ok(Some(position));
         }
-        tokio::task::yield_now().await;
     }
     Ok(None)
 }

@@ -26,7 +26,7 @@ use super::assess::Assessor;
 use super::roles;
 use super::rows::{self, Changes, Entry, EntryState};
 use super::settings::age_limits;
-use super::walk::{self, BATCH, Batch};
+use super::walk::{self, BATCH, Batch, Walk};
 
 /// Seconds from the end of one survey to the start of the next, unless a schedule changes.
 const SURVEY_INTERVAL_S: i64 = 600;
@@ -202,7 +202,8 @@ pub(super) async fn step(worker: &Worker) -> Result<(), Refusal> {
     assessor.is_survey = true;
     // A step that fails drops them, since its repetition would list secrets twice.
     let mut findings = progress(app).new_findings.take();
-    while let Some(batch) = walk::next(worker, |_| true, "", &position, BATCH)? {
+    let mut walk = Walk::new(worker, |_| true, "", &position)?;
+    while let Some(batch) = walk.next(BATCH).await? {
         examined += batch.records.len() + 1;
         let late = examine(worker, &mut assessor, &batch, &mut census).await?;
         if let Some(findings) = &mut findings {
@@ -217,7 +218,6 @@ pub(super) async fn step(worker: &Worker) -> Result<(), Refusal> {
             progress(app).running = Some((position, census));
             return Ok(());
         }
-        tokio::task::yield_now().await;
     }
 
     progress(app).findings = findings;

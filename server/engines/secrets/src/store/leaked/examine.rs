@@ -1,17 +1,17 @@
 //! Opens the versions of a secret for a comparison, if the caller could read them. No read is counted.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 
 use keyward_api::reports::ExposureStatus;
 use keyward_core::authorization::secret::{Authorizer, Reason, VersionSelector};
 use keyward_core::error::Refusal;
+use keyward_core::rows::RowWalk;
+use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::Mount;
 use keyward_kv::{SecretRecord, Status, from_stored};
 use keyward_model::{Id, SecretBytes, Timestamp};
-use keyward_state::error::storage;
-use keyward_state::tree::Walk;
 use keyward_usage::SeenKeys;
 
 use super::fingerprints::{can_have_copy, keys};
@@ -32,8 +32,8 @@ pub struct Contents {
     pub shows_former: bool,
     /// Whether its attributes forbid every plain read.
     pub is_guarded: bool,
-    /// A digest of its encrypted row, which changes with every write. `None` if versions are hidden from the caller.
-    pub stamp: Option<u64>,
+    /// Whether no version is hidden from the caller.
+    pub is_whole: bool,
 }
 
 /// One version.
@@ -95,14 +95,23 @@ impl Content {
 }
 
 impl SecretStore {
-    /// A walk through the paths of a KV mount of this server. They reach a caller only after a decision of their own.
-    pub fn paths_of(mount: &Mount) -> Option<Walk> {
-        let is_stored = mount.is_local() && mount.has_secrets() && !mount.is_fixed();
-        is_stored.then(|| Walk::new(mount.id, rows::tree_of(mount).leaves))
+    /// Whether it is a KV mount of this server.
+    pub fn is_kv(mount: &Mount) -> bool {
+        mount.is_local() && mount.has_secrets() && !mount.is_fixed()
+    }
+
+    /// Walks the paths of such a mount, each with a stamp that changes with every write.
+    /// They reach a caller only after a decision of their own.
+    pub fn paths_of<'a>(worker: &'a Worker, mount: &Mount) -> Option<RowWalk<'a, (String, u64)>> {
+        Self::is_kv(mount).then(|| {
+            RowWalk::of_tree(worker, rows::tree_of(mount), "", "", None, |_, row| {
+                Ok(BuildHasherDefault::<DefaultHasher>::default().hash_one(row.body))
+            })
+        })
     }
 
     /// The contents at a path of such a mount. `None` if the caller may not read a version that is served.
-    /// A secret with one of the `skipped` stamps is not opened.
+    /// If it `is_known`, only that right is checked.
     ///
     /// # Errors
     /// The node is sealed, or a row cannot be read.
@@ -110,20 +119,16 @@ impl SecretStore {
         caller: Authorizer<'_>,
         mount: &Arc<Mount>,
         path: &str,
-        skipped: &HashSet<u64>,
+        is_known: bool,
     ) -> Result<Option<Contents>, Refusal> {
         let Some(current) = caller.try_authorize(mount, path, read(VersionSelector::Current))? else { return Ok(None) };
-        let worker = caller.worker();
-        let keys = worker.app.barrier.keyring()?;
-        let tree = rows::tree_of(mount);
-        let row = worker.reader().row(tree.leaves, &tree.key(&keys, path)).map_err(storage)?;
-        let stamp = row.map(|row| BuildHasherDefault::<DefaultHasher>::default().hash_one(row.body));
-
-        let mut contents = Contents { stamp, ..Contents::default() };
-        if stamp.is_some_and(|stamp| skipped.contains(&stamp)) {
+        let mut contents = Contents { is_whole: true, ..Contents::default() };
+        if is_known {
             return Ok(Some(contents));
         }
 
+        let worker = caller.worker();
+        let keys = worker.app.barrier.keyring()?;
         contents.shows_former = mount.kind != KV2 || may_revive(&current, 1);
         if mount.kind != KV2 {
             let status = ExposureStatus::Current;
@@ -150,7 +155,7 @@ impl SecretStore {
             let status = match is_live(record, number, now) {
                 false if may_revive(&current, number) => ExposureStatus::Deleted,
                 false => {
-                    contents.stamp = None;
+                    contents.is_whole = false;
                     continue;
                 }
                 true if number == record.current_number() => ExposureStatus::Current,
