@@ -1,7 +1,11 @@
 //! `access show`: the rights of a person, machine or group, with their reasons, ends and last reads.
 
+use std::collections::BTreeMap;
+
+use keyward_api::bulk::{SearchPage, SearchRequest};
 use keyward_api::directory::{Access, Right};
 use keyward_model::text::printable;
+use keyward_sdk::{Client, Error, Refusal};
 use serde_json::json;
 
 use crate::command::Session;
@@ -10,12 +14,18 @@ use crate::error::CliError;
 use crate::output::Format;
 
 pub(super) fn run(session: &mut Session, who: &str) -> Result<(), CliError> {
-    let Some(response) = session.client()?.plain().get("sys/directory/access", &[("name", who)])? else {
+    let client = session.client()?.plain();
+    let is_text = session.output.format() == Format::Table && session.output.field().is_none();
+    let response = match client.get("sys/directory/access", &[("name", who)]) {
+        Err(Error::Refused(refusal)) if is_text && is_caller(&refusal, who) => return show_own(session, &client),
+        response => response?,
+    };
+    let Some(response) = response else {
         let hint = "see `keyward people list` and `keyward machine list`";
         return Err(CliError::Absent("no person, machine or group has this name".into(), Some(hint.into())));
     };
     let access: Access = response.parse_data()?;
-    if session.output.format() != Format::Table || session.output.field().is_some() {
+    if !is_text {
         return session.output.document(&json!(access));
     }
     print_notes(session, &access.gaps);
@@ -26,6 +36,40 @@ pub(super) fn run(session: &mut Session, who: &str) -> Result<(), CliError> {
     }
     let rows: Vec<_> = access.rights.iter().map(row).collect();
     session.output.rows(&json!(access), &["Path", "Access", "Why", "Until", "Last used"], &rows)
+}
+
+fn is_caller(refusal: &Refusal, who: &str) -> bool {
+    refusal.details.advice.as_ref().is_some_and(|advice| advice.who.as_deref() == Some(who))
+}
+
+/// The directory reveals everybody's access, so this asks only what any token may ask about itself.
+fn show_own(session: &mut Session, client: &Client) -> Result<(), CliError> {
+    let mut query = SearchRequest::default();
+    let mut rows = Vec::new();
+    loop {
+        let page: SearchPage = client.post("secrets/search", &query)?.parse()?;
+        for mount in &page.unavailable {
+            session.output.hint(&format!("{} could not be searched", printable(mount)));
+        }
+
+        // A URI implies a mount without a slash in its name.
+        let versioned = page.secrets.iter().filter(|it| it.uri.as_ref().is_some_and(|uri| uri.contains("+kv2://")));
+        let paths: Vec<_> = versioned.map(|secret| secret.path.replacen('/', "/data/", 1)).collect();
+        if !paths.is_empty() {
+            let mut rights: BTreeMap<String, Vec<String>> =
+                client.post("sys/capabilities-self", &json!({ "paths": paths }))?.parse_data()?;
+            for path in paths {
+                let access = rights.remove(&path).unwrap_or_default().join(", ");
+                rows.push(vec![printable(&path.replacen("/data/", "/", 1)), printable(&access)]);
+            }
+        }
+        let Some(next) = page.next else { break };
+        query.after = Some(next);
+    }
+
+    rows.sort_unstable();
+    session.output.hint("only versioned secrets that you may list are shown; an administrator sees all your access");
+    session.output.rows(&json!(rows), &["Secret", "Access"], &rows)
 }
 
 fn row(right: &Right) -> Vec<String> {

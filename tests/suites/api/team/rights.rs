@@ -80,6 +80,16 @@ fn the_level_rotate_rotates_without_reading() {
 }
 
 #[test]
+fn a_member_sees_only_their_own_access() {
+    Team::new().run(
+        "$ keyward access allow job read secret/prod/
+         $ job access show job
+         secret/prod/app…read
+         $ job access show olga # exit code 2",
+    );
+}
+
+#[test]
 fn an_entry_disables_versions_but_changes_no_control() {
     for level in ["write", "rotate"] {
         let mut team = Team::new();
