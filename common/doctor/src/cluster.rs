@@ -103,7 +103,7 @@ fn failed_requests(survey: &Survey, report: &mut Report) {
                     )
                 } else {
                     (
-                        "the node reports its status, but fails other requests; its disk may hang",
+                        "the node reports only its status; its disk may hang, or it needs -timeout=30s",
                         "docs/operate/runbooks.md",
                     )
                 };

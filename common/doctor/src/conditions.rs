@@ -2,7 +2,7 @@
 
 use keyward_api::health::Condition;
 
-use crate::node::{DISK_FIX, LOG};
+use crate::node::{DISK_FIX, FORECAST, LOG};
 use crate::report::{Check, Finding, Report, Status};
 use crate::survey::Survey;
 
@@ -72,5 +72,11 @@ fn add(condition: Condition, node: Option<&str>, report: &mut Report) {
         other => other == Status::Skipped,
     };
     report.findings.retain(|finding| !(is_about(finding) && is_contradicted(finding)));
-    report.add(status, check, condition.text(), why, fix).on(node).see(page);
+
+    let forecast = report.findings.iter().position(|finding| is_about(finding) && finding.what.contains(FORECAST));
+    let what = match forecast {
+        Some(index) if condition == Condition::DiskFilling => report.findings.remove(index).what,
+        _ => condition.text().to_owned(),
+    };
+    report.add(status, check, &what, why, fix).on(node).see(page);
 }

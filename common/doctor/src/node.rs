@@ -18,6 +18,8 @@ const DISK_LOW_BYTES: (u64, u64) = (1 << 30, 10 << 30);
 /// A flush of the log that takes longer is slow.
 const FLUSH_SLOW_S: f64 = 1.0;
 
+/// Introduces the forecast in a finding about free space.
+pub(crate) const FORECAST: &str = "full in about";
 /// The command that shows a server's log.
 pub const LOG: &str = "journalctl -u keyward -n 50";
 pub(crate) const DISK_FIX: &str =
@@ -71,7 +73,7 @@ fn connection(node: &Node, report: &mut Report) {
         Cause::Down => {
             let origin = hints.lines().last().unwrap_or_default();
             let fix = format!("{LOG}    # on its machine: why it stopped\nsystemctl start keyward\n{origin}");
-            let why = "the server is down, hangs or has another address: its clients get no secrets";
+            let why = "the server is down, hangs or has another address; if it is only slow, give -timeout=30s";
             report.fail(Check::Server, &what, why, &fix).on(name).see("docs/operate/runbooks.md");
         }
         _ => {
@@ -133,11 +135,13 @@ fn clock(node: &Node, report: &mut Report) {
 /// Checks the free space of a data directory. `is_full` is the server's own verdict, if available.
 pub fn space(free: u64, total: u64, is_full: Option<bool>, report: &mut Report) -> &mut Finding {
     let what = format!("{} of {} free", size(free), size(total));
-    let why = format!("a node takes no writes below {}, and no reads when nothing is left", size(RESERVE_BYTES));
+    let why = "a node takes no writes when its disk is nearly full, and no reads when nothing is left";
+    // Only a development server takes writes on a disk that is smaller than the reserve.
+    let low = if total < RESERVE_BYTES { total / 4 } else { (total / 10).clamp(DISK_LOW_BYTES.0, DISK_LOW_BYTES.1) };
     if is_full.unwrap_or(free < RESERVE_BYTES) {
-        report.fail(Check::Disk, &what, &why, DISK_FIX).see("docs/operate/runbooks.md#a-disk-is-full")
-    } else if free < (total / 10).clamp(DISK_LOW_BYTES.0, DISK_LOW_BYTES.1) {
-        report.warn(Check::Disk, &what, &why, DISK_FIX).see("docs/operate/runbooks.md#a-disk-is-full")
+        report.fail(Check::Disk, &what, why, DISK_FIX).see("docs/operate/runbooks.md#a-disk-is-full")
+    } else if free < low {
+        report.warn(Check::Disk, &what, why, DISK_FIX).see("docs/operate/runbooks.md#a-disk-is-full")
     } else {
         report.ok(Check::Disk, &what)
     }
@@ -150,7 +154,7 @@ fn disk(node: &Node, report: &mut Report) {
         let finding = space(free as u64, size as u64, is_full, report).on(name);
         let left_s = node.metric("disk_left_seconds").map_or(0, |left_s| left_s as u64);
         if (1..DISK_LEFT_MAX_S).contains(&left_s) {
-            finding.what += &format!("; full in about {} at the present rate", span(left_s));
+            finding.what += &format!("; {FORECAST} {} at the present rate", span(left_s));
         }
     } else if is_full == Some(true) {
         report

@@ -81,6 +81,35 @@ fn free_space_thresholds_depend_on_disk_size() {
 }
 
 #[test]
+fn the_small_disk_of_a_development_server_is_judged_by_its_size() {
+    for (free_mib, is_full, status) in [
+        (60_u64, Some(false), Status::Ok),
+        (12, Some(false), Status::Warn),
+        (60, Some(true), Status::Fail),
+        (60, None, Status::Fail),
+    ] {
+        assert_eq!(super::check_space(free_mib << 20, 64 << 20, is_full, &mut Report::default()).status, status);
+    }
+}
+
+#[test]
+fn a_filling_disk_is_one_warning_with_the_forecast() {
+    let mut survey = with_gauges(&json!([
+        {"Name": "keyward_disk_free_bytes", "Value": 40_u64 << 30},
+        {"Name": "keyward_disk_size_bytes", "Value": 50_u64 << 30},
+        {"Name": "keyward_disk_left_seconds", "Value": 86_400},
+    ]));
+    survey.nodes[0].seal.keyward_conditions.push("disk_filling".into());
+    let mut report = Report::default();
+    super::check(&survey, &mut report);
+
+    report.findings.retain(|finding| finding.check == Check::Disk);
+    assert_eq!(report.findings.len(), 1);
+    assert_eq!(report.findings[0].status, Status::Warn);
+    assert!(report.findings[0].what.contains("full in about"));
+}
+
+#[test]
 fn an_open_circuit_to_the_decision_point_is_a_failure() {
     for (state, status) in [(0, Status::Ok), (1, Status::Fail), (2, Status::Fail)] {
         let gauges = json!([{"Name": "keyward_pdp_circuit_state", "Value": state}]);
