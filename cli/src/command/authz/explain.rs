@@ -4,6 +4,8 @@ use clap::Args;
 use keyward_api::directory::short_name;
 use keyward_api::explanations::{AclExplanation, AclMatch, Explanation};
 use keyward_api::questions::AccessQuestion;
+use keyward_api::team::Level;
+use keyward_core::pipeline::team::allow_command;
 use keyward_model::text::printable;
 
 use super::secret;
@@ -113,11 +115,26 @@ fn lines(response: &Explanation) -> Vec<String> {
         lines.push(format!("nearly: rule `{}` wants {wants}", printable(&rule.id)));
     }
     if !is_allowed {
-        lines.extend(response.needs.get().map(|rule| format!("it would need: {}", printable(rule))));
+        let needs = response.needs.get().map(|rule| entry(response).unwrap_or_else(|| rule.clone()));
+        lines.extend(needs.map(|needs| format!("it would need: {}", printable(&needs))));
         lines.extend(hint.filter(|_| lines.len() == 1));
         lines.extend(response.engine.as_ref().map(|_| "the remote decision point was not asked".to_owned()));
     }
     lines
+}
+
+/// The command that adds the missing entry, if the subject is a person, machine or group.
+fn entry(response: &Explanation) -> Option<String> {
+    let level = Level::named(response.action.as_deref()?)?;
+    let path = response.uri.as_deref()?.strip_prefix("keyward+kv2://")?;
+    let who = short_name(&response.subject);
+    let name = ["user:", "machine:", "group:"].iter().find_map(|kind| who.strip_prefix(*kind)).unwrap_or(&who);
+    let is_member = name != "self" && !name.starts_with("token") && !name.contains([':', ' ']);
+
+    // An entry cannot override a policy's denial, or name a key or version.
+    let has_acl_rule = response.acl.as_ref()?.policies.iter().any(|policy| policy.rule.is_some());
+    let is_enough = !has_acl_rule && response.other_route.is_none() && !path.contains(['#', '?', '%']);
+    (is_member && is_enough).then(|| format!("`{}`", allow_command(&who, level, path)))
 }
 
 /// Describes the result of the ACL policies.

@@ -5,12 +5,14 @@ use keyward_api::directory::short_name;
 use keyward_api::explanations::{PermittedSubject, WhoCanPage};
 use keyward_api::parse;
 use keyward_api::questions::AccessQuestion;
+use keyward_api::team::Entries;
 use keyward_model::text::printable;
 use serde_json::{Value, json};
 
 use super::secret;
 use crate::command::Session;
 use crate::command::grant::destination::DestinationFlag;
+use crate::command::people::fetch;
 use crate::error::CliError;
 use crate::output::Format;
 
@@ -65,7 +67,19 @@ pub(super) fn run(session: &mut Session, arguments: &WhoCan) -> Result<(), CliEr
     if who.is_empty() {
         return session.output.print_status(&format!("nobody may {action} {}", secret::format_server_uri(&uri)));
     }
-    session.output.text(&table(parse(&who.into())?))
+
+    let mut who: Vec<PermittedSubject> = parse(&who.into())?;
+    if who.iter().any(|one| one.by.starts_with("rule access-")) {
+        // A caller who may not list the entries still gets the ids of their rules.
+        let Entries { entries, .. } = fetch(&client, "sys/access/entries", &[]).unwrap_or_default();
+        for entry in entries {
+            let rule = format!("rule {}#", entry.document);
+            for one in who.iter_mut().filter(|one| one.by.starts_with(&rule)) {
+                one.by = format!("entry: {} {} {}", entry.who, entry.level.name(), entry.path);
+            }
+        }
+    }
+    session.output.text(&table(who))
 }
 
 /// Formats the subject, policy and token count as columns.

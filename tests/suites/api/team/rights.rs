@@ -90,6 +90,17 @@ fn a_member_sees_only_their_own_access() {
 }
 
 #[test]
+fn explanations_speak_of_entries() {
+    Team::new().run(
+        "$ keyward authz explain secret/prod/app -for=job
+         …it would need: `keyward access allow job read secret/prod/app`
+         $ keyward access allow job read secret/prod/
+         $ keyward authz who-can secret/prod/app
+         job…entry: job read secret/prod/…",
+    );
+}
+
+#[test]
 fn an_entry_disables_versions_but_changes_no_control() {
     for level in ["write", "rotate"] {
         let mut team = Team::new();
