@@ -70,6 +70,7 @@ fn going_back_keeps_the_end_of_a_replaced_secret_id() {
     let new = launch(site.dir.path(), "new");
     let shown = site.run(&new, &format!("{RESTORE} -until={before}")).unwrap();
     assert!(shown.contains("repeat `keyward machine rotate`"), "{shown}");
+    assert!(shown.contains("entries, when the backup was made"), "{shown}");
     assert!(site.run(&new, "machine list").unwrap().contains("active until"));
 }
 
