@@ -172,6 +172,7 @@ fn secrets_are_found_copied_and_moved() {
     run(&["kv", "copy", "-overwrite", "secret/app/db", "team/db"]).expect(0);
     let folder = run(&["kv", "copy", "secret/app", "team/app"]).expect(2).err;
     assert!(folder.contains("kv copy -r secret/app team/app"), "{folder}");
+    assert_eq!(folder.matches("no such secret").count(), 1, "{folder}");
 
     run(&["kv", "put", "team/app/api", "x=other"]).expect(0);
     let part = run(&["kv", "copy", "-r", "-all-versions", "secret/app", "team/app"]).expect(2);

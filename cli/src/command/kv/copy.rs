@@ -127,7 +127,7 @@ fn why(result: &OperationResult) -> String {
     if result.code.as_deref() == Some("CAS_MISMATCH") {
         return format!("the destination has a different value; -overwrite writes a new version{stage}");
     }
-    if result.code.as_deref() == Some("PROVIDER_NOT_SUPPORTED") && !result.detail.is_empty() {
+    if matches!(result.code.as_deref(), Some("PROVIDER_NOT_SUPPORTED" | "SECRET_NOT_FOUND")) && !detail.is_empty() {
         return format!("{}{stage}", result.detail);
     }
     if result.code.as_deref() == Some("TENANT_MOUNT_MISMATCH") {

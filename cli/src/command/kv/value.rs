@@ -1,6 +1,7 @@
 //! `kv put`, `kv get` and `kv patch`.
 
 use clap::{Args, ValueEnum};
+use keyward_agent::run::ENVIRONMENT_MARK;
 use keyward_api::kv::{DROPPED_KEYS_HEADER, SecretVersion, WriteOptions};
 use keyward_api::{SecretData, parse};
 use keyward_model::secret_uri::Pointer;
@@ -151,6 +152,11 @@ pub(super) fn put(session: &mut Session, arguments: &Put) -> Result<(), CliError
     let response = kv::write(&client, location.engine, &location.value(), &SecretData::new(given.members), options)?;
     empty(session, &given.empty);
 
+    if location.name().contains(ENVIRONMENT_MARK) {
+        session.output.hint(&format!(
+            "warning: `{ENVIRONMENT_MARK}` is stored as part of the name; only a project's mappings replace it"
+        ));
+    }
     if let Pointer { name, key: Some(key), .. } = Pointer::split(&location.name())
         && !session.output.has_vault_words()
     {
@@ -217,12 +223,20 @@ pub(super) fn patch(session: &mut Session, arguments: &Patch) -> Result<(), CliE
 
 fn values(session: &mut Session, arguments: &[String]) -> Result<input::ParsedArguments, CliError> {
     let mut notes = Vec::new();
-    let given = input::secret_members(arguments, &mut notes)?;
+    let mut given = input::secret_members(arguments, &mut notes)?;
     for note in notes {
         session.output.hint(&note);
     }
+    given.exposed.retain(|name| !given.members.get(name).is_some_and(|value| is_port_or_switch(name, value)));
     session.warn_exposed(&given.exposed, "`name=-` and `name=@file` avoid this");
     Ok(given)
+}
+
+/// Any other number may be a PIN.
+fn is_port_or_switch(name: &str, value: &Value) -> bool {
+    let text = value.as_str().unwrap_or_default();
+    let is_port = name.to_uppercase().ends_with("PORT") && text.parse::<u16>().is_ok();
+    is_port || matches!(text, "0" | "1" | "true" | "false")
 }
 
 /// Reports empty values, which may come from an unset variable in a script.
@@ -330,4 +344,14 @@ fn describe(session: &mut Session, name: &str, data: &SecretVersion) -> Result<(
         session.output.hint(&format!("bring it back: keyward kv undelete -versions={version} {name}"));
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn only_ports_and_switches_are_harmless_on_the_command_line() {
+        for (name, text, is_harmless) in [("DB_PORT", "5432", true), ("DEBUG", "1", true), ("PIN", "5432", false)] {
+            assert_eq!(super::is_port_or_switch(name, &text.into()), is_harmless, "{name}");
+        }
+    }
 }

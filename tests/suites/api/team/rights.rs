@@ -101,6 +101,15 @@ fn explanations_speak_of_entries() {
 }
 
 #[test]
+fn a_placeholder_in_a_new_name_is_pointed_out() {
+    Team::new().run(
+        "$ keyward access allow olga write secret/
+         $ keyward kv put secret/{env}/app PORT=1 2>&1
+         warning: …is stored as part of the name…",
+    );
+}
+
+#[test]
 fn an_entry_disables_versions_but_changes_no_control() {
     for level in ["write", "rotate"] {
         let mut team = Team::new();
