@@ -93,6 +93,7 @@ class Benchmark:
         self.commands(token)
         self.requests(token)
         self.row("an idle minute", lambda: self.cost(lambda: time.sleep(IDLE_SECONDS)), rounds=1)
+        self.incident(token)
 
         print("\nMB on disk:", ", ".join(f"{name} {self.megabytes(name):,.0f}" for name in ("state", "log", "audit")))
 
@@ -132,6 +133,8 @@ class Benchmark:
     def requests(self, token: str) -> None:
         listing = Call(self.company.root_token, "auth/token/accessors?list=true")
         self.row("longest read while accessors are listed", lambda: self.longest_read_during(listing))
+        report = Call(token, "sys/reports/stale")
+        self.row("longest read during a report of all secrets", lambda: self.longest_read_during(report))
 
         def writes() -> list[Call]:
             return [Call(token, f"secret/data/scratch/{number}", {"data": dotenv()}) for number in range(REQUESTS)]
@@ -139,6 +142,25 @@ class Benchmark:
         logins = [Call("", "auth/approle/login", login) for login in self.company.logins[:REQUESTS]]
         self.row("a single client's write", lambda: self.cost_of_each(writes()))
         self.row("a single client's login", lambda: self.cost_of_each(logins))
+
+    def incident(self, token: str) -> None:
+        """One of the machines has leaked its secret id."""
+        name = "an incident: opening, then each status"
+        if not self.only.search(name):
+            return
+
+        machine = self.secret.split("/")[3]
+        before = self.node.processor_seconds()
+        opened = self.node.send(Call(token, "sys/incidents", {"principal": machine}))["data"]
+        if not opened["credentials"]:
+            raise Failure(f"the incident of {machine} lists no credential")
+        results = [self.node.processor_seconds() - before]
+
+        status = Call(token, f"sys/incidents/{opened['summary']['id']}")
+        for _ in range(self.rounds):
+            self.node.await_quiet()
+            results.append(self.cost(lambda: self.node.send(status)))
+        self.print_row(name, results)
 
     def longest_read_during(self, call: Call) -> float:
         """The server's processor time that passes during a read, which other programs disturb less than its latency."""
