@@ -28,6 +28,7 @@ use super::{SecretStore, rows};
 const MARKS: Records<Mark> = Records::new(Table::Works).since(formats::EVIDENCE);
 /// The label that names the incidents whose marks a secret ignores.
 const ACCEPT_LABEL: &str = "accept_leak";
+const REFUSAL: &str = "this would bring back a value that leaked in incident";
 
 /// The leaked credentials that one incident has found at one path.
 #[derive(Default, Serialize, Deserialize)]
@@ -177,9 +178,14 @@ pub fn is_in_use(record: &SecretRecord, number: u64) -> bool {
     is_pending || is_held || record.aliases.references(number)
 }
 
+/// Whether a [`Guard`] has refused the change. Its code is shared with other refusals, so the text decides.
+pub(super) fn is_refusal(refusal: &Refusal) -> bool {
+    matches!(refusal, Refusal::Described(_, text) if text.starts_with(REFUSAL))
+}
+
 fn refusal(Mark { incident, .. }: &Mark) -> Refusal {
     let text = format!(
-        "this would bring back a value that leaked in incident {incident}: store a new one, or accept the risk with \
+        "{REFUSAL} {incident}: store a new one, or accept the risk with \
          `keyward kv metadata patch -custom-metadata={ACCEPT_LABEL}={incident} PATH`"
     );
     Refusal::Described(Problem::INVALID_FIELD, text.into())

@@ -170,10 +170,13 @@ impl Restore<'_> {
             Ok(_) if destroyed.is_some() && self.backup.skips_destroyed => {
                 (Outcome::Skipped("its value was destroyed since the backup"), None)
             }
-            Ok(Some((earlier, value))) => (
-                self.restore(&read, earlier.as_ref(), value, is_hidden).await?,
-                earlier.and_then(|(_, source)| source.note()),
-            ),
+            Ok(Some((earlier, value))) => match self.restore(&read, earlier.as_ref(), value, is_hidden).await {
+                // An error would hide that a part of the folder is already restored.
+                Err(refusal) if !is_named && super::leaked::is_refusal(&refusal) => {
+                    (Outcome::Failed("it has a leaked value in the backup: restore it alone to see the incident"), None)
+                }
+                outcome => (outcome?, earlier.and_then(|(_, source)| source.note())),
+            },
             Ok(None) => {
                 (Outcome::Skipped("each of its versions was deleted, destroyed or disabled in the backup"), None)
             }
