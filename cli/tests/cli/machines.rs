@@ -139,6 +139,15 @@ impl Drop for Machine {
 }
 
 #[test]
+fn a_rotation_says_when_it_drops_the_end() {
+    let machine = Machine::new();
+    for (flags, drops) in [("", false), (" -until=10d", false), (" -until=20d", false), ("", true)] {
+        let notes = machine.attempt(&format!("machine rotate shop -field=secret_id{flags}")).expect(0).err;
+        assert_eq!(notes.contains("has no end"), drops, "{flags}: {notes}");
+    }
+}
+
+#[test]
 fn run_logs_in_again_with_a_replaced_secret_id() {
     let mut machine = Machine::new();
     machine.watch("current");

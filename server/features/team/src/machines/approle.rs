@@ -60,6 +60,11 @@ pub(crate) async fn rotate(context: &Context<'_>, name: &str) -> Result<ApiRespo
     let issued = steps.post(&format!("{path}/secret-id"), &restrictions).await?;
     let secret_id = role.set_ends(&mut steps, &issued, until, overlap_end).await?;
 
+    if before.last_end.is_some()
+        && lifetime::summary(worker, role.mount, role.name)?.is_some_and(|after| after.last_end.is_none())
+    {
+        steps.notes.push("unlike the old secret id, the new one has no end: for one, rotate with -until".into());
+    }
     if overlap_end <= now {
         let incident = format!("keyward incident open -principal={}", quoted(&party.name));
         steps
