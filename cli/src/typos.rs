@@ -46,7 +46,7 @@ const ALWAYS: &[Row] = &[
     (&["grant create"], "names", Kind::Secret),
     // Looking up the secret would add a record to the result.
     (&["audit search"], "secret", Kind::Mount),
-    (&["report reads"], "prefix", Kind::SecretOrFolder),
+    (&["report reads", "report denied"], "prefix", Kind::SecretOrFolder),
     (&["policy delete"], "name", Kind::Policy),
     (&["secrets disable"], "path", Kind::Mount),
     (&["auth disable"], "path", Kind::AuthMount),
@@ -67,6 +67,7 @@ const AFTER_FAILURE: &[Row] = &[
     (&["kv search"], "prefix", Kind::Folder),
     (&["rotate start", "rotate status", "rotate promote", "rotate rollback", "rotate complete"], "name", Kind::Secret),
     (&["access request"], "name", Kind::Secret),
+    (&["incident open"], "secret", Kind::Secret),
     (&["egress allow", "watch"], "name", Kind::Mount),
     (&["setup"], "secrets", Kind::Secret),
     (&["exec http", "exec sql"], "secret", Kind::Mapping),
@@ -85,6 +86,8 @@ pub(crate) struct Names {
     /// The versions and keys that a secret must have.
     versions: Vec<String>,
     keys: Vec<String>,
+    /// Whether the command has no effect on a destroyed version, although it succeeds.
+    needs_values: bool,
     is_checked_first: bool,
 }
 
@@ -101,6 +104,7 @@ impl Names {
             objects: Vec::new(),
             versions: [values("version"), values("versions")].concat(),
             keys: [values("key"), values("remove_data")].concat(),
+            needs_values: command == "kv undelete",
             is_checked_first: ALWAYS.iter().any(|row| applies(&row)) || !values("remove_data").is_empty(),
         };
         for &(_, id, kind) in ALWAYS.iter().chain(AFTER_FAILURE).filter(applies) {

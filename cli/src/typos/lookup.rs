@@ -129,6 +129,13 @@ impl Lookup {
             (Kind::Secret, false, true) => Some(format!("`{name}` is a folder, not a secret; see `keyward kv list`")),
             (Kind::Folder, true, false) => Some(format!("`{name}` is a secret, not a folder; see `keyward kv get`")),
             (_, false, false) => {
+                let whole = Pointer::split(last).name;
+                if kind != Kind::Folder && siblings.iter().any(|other| other == whole) {
+                    return Some(format!(
+                        "there is no secret `{name}`; this command takes a whole secret, without a key or version"
+                    ));
+                }
+
                 let noun = if kind == Kind::Folder { "folder" } else { "secret" };
                 Some(format!("there is no {noun} `{name}`{}", self.nearest(root, path, siblings).unwrap_or_default()))
             }
@@ -151,6 +158,11 @@ impl Lookup {
         let (name, versions) = (secret.name(), keys(&metadata["versions"]));
         if let Some(version) = names.versions.iter().find(|version| *version != "0" && !versions.contains(version)) {
             return Some(format!("`{name}` has no version {version}; its newest is {}", metadata["current_version"]));
+        }
+        if names.needs_values {
+            let version =
+                names.versions.iter().find(|version| metadata["versions"][version.as_str()]["destroyed"] == true)?;
+            return Some(format!("version {version} of `{name}` stays destroyed; only a backup can bring it back"));
         }
         if names.keys.is_empty() || !names.versions.is_empty() {
             return None;

@@ -14,6 +14,10 @@ fn a_typing_error_gets_its_cause() {
         ("kv delete secret/app/bd", 0, secret),
         ("rotate status secret/app/bd", 2, secret),
         ("authz who-can secret/app/bd", 0, secret),
+        ("report denied secret/app/bd", 0, secret),
+        ("incident open -plan -secret=secret/app/bd", 2, secret),
+        ("incident open -plan -secret=secret/app/db#password", 2, "takes a whole secret"),
+        ("kv delete secret/app/db#password", 0, "takes a whole secret"),
         ("run -env A=secret/ap/db#password -- true", 2, "did you mean `secret/app/`?"),
         ("kv get secrt/app/db", 2, "there is no mount `secrt/`; did you mean `secret/`?"),
         ("kv delete secret/app", 0, "is a folder"),
@@ -39,6 +43,9 @@ fn a_typing_error_gets_its_cause() {
         assert!(error.lines().any(|line| line.contains(cause)), "{line}: {error}");
     }
     assert_eq!(home.run("kv delete secret/app/db").expect(0).err, "");
+    assert_eq!(home.run("kv undelete -versions=1 secret/app/db").expect(0).err, "");
+    home.out("kv destroy -versions=1 secret/app/db");
+    assert!(home.run("kv undelete -versions=1 secret/app/db").expect(0).err.contains("stays destroyed"));
     home.out("token create -policy=default -ttl=24h");
     assert!(home.run("lease revoke auth/token/create").expect(0).err.contains("-prefix revokes"));
     assert_eq!(home.run("lease revoke -prefix auth/token/create").expect(0).err, "");

@@ -167,7 +167,7 @@ pub(crate) const HEADERS: &[&str] = &[
     "Last Heard",
     "Node Address",
     "API Address",
-    "Certificate Ends",
+    "Certificate Renews By",
     "Version",
     "Round Trip",
 ];
