@@ -156,6 +156,27 @@ fn an_unusable_list_is_named_and_stops_a_restore_that_needs_it() {
 }
 
 #[test]
+fn a_leaked_value_does_not_stop_the_restore_of_its_folder() {
+    let dir = TempDir::new().unwrap();
+    let node = Node::start(&dir, "node", "").initialised();
+    node.ok("kv put kv/prod/a password=Leaked-123");
+    // A subfolder is restored after the secrets beside it.
+    node.ok("kv put kv/prod/more/b v=right");
+    node.ok("operator backup first.snap");
+
+    let shown = node.ok("incident open -secret=kv/prod/a -yes -field=id");
+    let id = shown.split_whitespace().find(|word| word.starts_with("inc_")).unwrap();
+    node.ok("kv put kv/prod/a password=Fresh-456");
+    node.ok(&format!("incident close {id}"));
+    node.ok("kv put kv/prod/more/b v=wrong");
+
+    let shown = node.refused("operator restore -path=kv/prod/ first.snap");
+    assert_contains(&shown, &[id, "1 failed, 1 restored", "kv/prod/a: it has a leaked value"]);
+    assert_contains(&node.ok("kv get kv/prod/a"), &["Fresh-456"]);
+    assert_contains(&node.ok("kv get kv/prod/more/b"), &["right"]);
+}
+
+#[test]
 fn a_running_node_uses_its_own_record_and_follows_the_setting() {
     let dir = TempDir::new().unwrap();
     let node = Node::start(&dir, "node", "apply_destructions = true").initialised();

@@ -28,7 +28,8 @@ use super::{SecretStore, rows};
 const MARKS: Records<Mark> = Records::new(Table::Works).since(formats::EVIDENCE);
 /// The label that names the incidents whose marks a secret ignores.
 const ACCEPT_LABEL: &str = "accept_leak";
-const REFUSAL: &str = "this would bring back a value that leaked in incident";
+/// The start of the refusal, which has no code of its own.
+pub(super) const REFUSAL: &str = "this would bring back a value that leaked in incident";
 
 /// The leaked credentials that one incident has found at one path.
 #[derive(Default, Serialize, Deserialize)]
@@ -176,11 +177,6 @@ pub fn is_in_use(record: &SecretRecord, number: u64) -> bool {
     let is_pending = record.version(number).is_some_and(|version| version.status == Status::Pending);
     let is_held = record.rotation.is_some_and(|rotation| [rotation.from, rotation.to].contains(&number));
     is_pending || is_held || record.aliases.references(number)
-}
-
-/// Whether a [`Guard`] has refused the change. Its code is shared with other refusals, so the text decides.
-pub(super) fn is_refusal(refusal: &Refusal) -> bool {
-    matches!(refusal, Refusal::Described(_, text) if text.starts_with(REFUSAL))
 }
 
 fn refusal(Mark { incident, .. }: &Mark) -> Refusal {

@@ -14,12 +14,13 @@ use keyward_core::authorization::secret::{
     Authorization, Authorizer, Change, List, OperatorAuthorization, Read, ReadMetadata, Reason, SecretOperation,
     SecretSettings, VersionSelector, Versions,
 };
-use keyward_core::error::Refusal;
+use keyward_core::error::{Problem, Refusal};
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::Mount;
 use keyward_crypto::{CryptoError, Keyring};
 use keyward_kv::{Attributes, Operation, Resolution, SecretRecord, Selector, Version, is_same};
 use keyward_model::event::{EventKind, EventOutcome};
+use keyward_model::text::printable;
 use keyward_model::{Id, OrderBy as _, Row, SecretBytes, Table, Timestamp};
 use keyward_state::Draft;
 use keyward_state::tree::Tree;
@@ -81,6 +82,8 @@ pub struct RestoreReport {
     pub secrets: Vec<Value>,
     /// The number of restored values that had been destroyed since the backup.
     pub revived: usize,
+    /// The last refusal of a leaked value, which becomes the response once the folder is done.
+    leak: Option<(Problem, Box<str>)>,
 }
 
 /// The result for one secret.
@@ -109,7 +112,7 @@ impl SecretStore {
     /// Restores the secret `top`, unless `only_below`, and all secrets below it. `mount` must have the KV version of `backup`.
     ///
     /// # Errors
-    /// The backup is damaged, the mount is closed, or nothing can be written. Secrets that were restored before stay.
+    /// The backup is damaged, the mount is closed, a value has leaked, or nothing can be written. Restored secrets stay.
     pub async fn restore(
         by: Restorer<'_>,
         backup: &BackupMount<'_>,
@@ -141,7 +144,17 @@ impl SecretStore {
             tokio::task::yield_now().await;
         }
         report.secrets.order_by(|a, b| a["path"].as_str().cmp(&b["path"].as_str()));
-        Ok(report)
+
+        let Some((problem, cause)) = report.leak.take() else { return Ok(report) };
+        let counts: Vec<_> = report.counts.iter().map(|(result, count)| format!("{count} {result}")).collect();
+        let mut lines =
+            vec![cause.into_string(), format!("the restore went on with the folder: {}", counts.join(", "))];
+        for secret in &report.secrets {
+            if let (Some(path), Some(reason)) = (secret["path"].as_str(), secret["reason"].as_str()) {
+                lines.push(format!("{}: {reason}", printable(path)));
+            }
+        }
+        Err(Refusal::Described(problem, lines.join("\n").into()))
     }
 }
 
@@ -171,9 +184,10 @@ impl Restore<'_> {
                 (Outcome::Skipped("its value was destroyed since the backup"), None)
             }
             Ok(Some((earlier, value))) => match self.restore(&read, earlier.as_ref(), value, is_hidden).await {
-                // An error would hide that a part of the folder is already restored.
-                Err(refusal) if !is_named && super::leaked::is_refusal(&refusal) => {
-                    (Outcome::Failed("it has a leaked value in the backup: restore it alone to see the incident"), None)
+                // One leak must not keep the rest of the folder from being restored.
+                Err(Refusal::Described(problem, text)) if !is_named && text.starts_with(super::leaked::REFUSAL) => {
+                    report.leak = Some((problem, text));
+                    (Outcome::Failed("it has a leaked value in the backup"), None)
                 }
                 outcome => (outcome?, earlier.and_then(|(_, source)| source.note())),
             },

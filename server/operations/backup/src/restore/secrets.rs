@@ -89,7 +89,7 @@ pub(super) async fn restore(context: &Context<'_>) -> Result<ApiResponse, Refusa
     let by = tenant.as_ref().map_or(Restorer::Caller(context.authorizer()?), |tenant| tenant.restorer(mount.id));
     context.audit_before_effect().await?;
     let backup = BackupMount { reader, keyring, created, id, destroyed: &destroyed, skips_destroyed: lists.applied };
-    let RestoreReport { counts, secrets, revived } =
+    let RestoreReport { counts, secrets, revived, .. } =
         SecretStore::restore(by, &backup, &mount, (&top, path.ends_with('/')), dry_run).await?;
     if counts.is_empty() {
         return Err(no_secrets());
