@@ -6,6 +6,7 @@ use foldhash::fast::FixedState;
 use keyward_core::error::Refusal;
 use keyward_core::tables::resources::Resources;
 use keyward_usage::{Counted, Coverage, Kind, Query, SecretKey, SecretReads};
+use tokio::task::coop::consume_budget;
 use tokio::task::yield_now;
 
 use crate::output::off_thread;
@@ -14,6 +15,8 @@ use crate::walk::{State, Stored, Walk};
 
 /// Stands for the path of a secret that release 0.9.0 counted, and that this server no longer stores.
 const UNNAMED: &str = "(unnamed)";
+/// Up to this many secrets are looked up by their names, which may spare the walk.
+const LOOKUPS_MAX: usize = 2048;
 
 /// The keys are random or digests.
 pub(crate) type ByKey = HashMap<SecretKey, Box<SecretReads>, FixedState>;
@@ -71,6 +74,12 @@ pub(crate) async fn join(
     mut visit: impl FnMut(Read<'_>) -> Result<(), Refusal>,
 ) -> Result<(), Refusal> {
     let selection = walk.selection;
+    if by_key.len() <= LOOKUPS_MAX {
+        for (key, counts) in std::mem::take(&mut by_key) {
+            consume_budget().await;
+            by_key.extend(by_name(selection, *counts, &mut visit)?.map(|counts| (key, Box::new(counts))));
+        }
+    }
     if by_key.is_empty() {
         return Ok(());
     }
@@ -100,20 +109,32 @@ fn stored(
     }
 }
 
-fn not_walked(
+/// Visits a secret that still has the name of its counts. Returns the counts of any other.
+fn by_name(
     selection: &Selection<'_>,
     counts: SecretReads,
     visit: &mut impl FnMut(Read<'_>) -> Result<(), Refusal>,
-) -> Result<(), Refusal> {
-    // It may have been created after the walk had passed its folder.
+) -> Result<Option<SecretReads>, Refusal> {
     if let Some(name) = counts.name.as_ref().filter(|name| selection.covers("", name.path()))
         && let Some(mount) = selection.mount(name.mount)
         && let Some(record) = selection.record(mount, name.path())?
         && SecretKey::of_id(record.id) == counts.key
     {
         let path = name.path().to_owned();
-        return stored(selection, Stored { mount, path: &path, state: State::Secret(&record) }, counts, visit);
+        stored(selection, Stored { mount, path: &path, state: State::Secret(&record) }, counts, visit)?;
+        return Ok(None);
     }
+    Ok(Some(counts))
+}
+
+fn not_walked(
+    selection: &Selection<'_>,
+    counts: SecretReads,
+    visit: &mut impl FnMut(Read<'_>) -> Result<(), Refusal>,
+) -> Result<(), Refusal> {
+    // It may have been created after the walk had passed its folder.
+    let Some(counts) = by_name(selection, counts, visit)? else { return Ok(()) };
+
     let mount = counts.name.as_ref().and_then(|name| selection.mount(name.mount));
     // A role in another store never has a row here.
     let is_removed = counts.kind == Some(Kind::Versioned)

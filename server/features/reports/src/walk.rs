@@ -14,10 +14,12 @@ use keyward_rotation::schedules::{self, walk};
 use keyward_usage::SecretKey;
 use tokio::task::yield_now;
 
-use crate::selection::{BATCH, Selection};
+use crate::selection::Selection;
 
 /// The most records and versions that a walk reads ahead, which is about 12 MB.
 const AHEAD_MAX: usize = 60_000;
+/// The secrets between two turns of other requests. Finding the ages of one can take a millisecond.
+const BATCH: usize = 8;
 
 /// One walk. Its secrets must be [admitted](Selection::admits) before they are used.
 pub(crate) struct Walk<'s, 'a> {
