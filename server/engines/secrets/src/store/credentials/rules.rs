@@ -205,13 +205,13 @@ fn is_noun_among(noun: &str, list: &str) -> bool {
 }
 
 fn is_among(text: &str, list: &str) -> bool {
-    list.split(' ').any(|word| word.eq_ignore_ascii_case(text))
+    list.split_ascii_whitespace().any(|word| word.eq_ignore_ascii_case(text))
 }
 
 fn starts_with_any(text: &str, list: &str) -> bool {
-    list.split(' ').any(|start| text.starts_with(start))
+    list.split_ascii_whitespace().any(|start| text.starts_with(start))
 }
 
 fn ends_with_any(text: &str, list: &str) -> bool {
-    list.split(' ').any(|end| text.ends_with(end))
+    list.split_ascii_whitespace().any(|end| text.ends_with(end))
 }
