@@ -68,10 +68,21 @@ fn going_back_keeps_the_end_of_a_replaced_secret_id() {
     site.await_stored();
 
     let new = launch(site.dir.path(), "new");
-    let shown = site.run(&new, &format!("{RESTORE} -until={before}")).unwrap();
+    let (shown, notes) = site.run_with_notes(&new, &format!("{RESTORE} -until={before}")).unwrap();
     assert!(shown.contains("repeat `keyward machine rotate`"), "{shown}");
-    assert!(shown.contains("entries, when the backup was made"), "{shown}");
+    assert!(notes.contains("totals above do not count the changes"), "{notes}");
     assert!(site.run(&new, "machine list").unwrap().contains("active until"));
+}
+
+#[test]
+fn a_rehearsal_says_that_its_totals_include_the_changes() {
+    let site = Site::start();
+    site.ok("kv put kv/a v=1");
+    site.await_stored();
+
+    let (shown, notes) = site.run_with_notes(&site.old, "operator rehearse -key-file=old/seal/key backups").unwrap();
+    assert!(shown.contains("1 with 1 version"), "{shown}");
+    assert!(notes.contains("totals above include the changes"), "{notes}");
 }
 
 #[test]
@@ -329,6 +340,11 @@ impl Site {
 
     /// Runs a command that trusts the CA of the first node. Returns standard output, or standard error if it fails.
     fn run(&self, server: &Server, line: &str) -> Result<String, String> {
+        self.run_with_notes(server, line).map(|(shown, _)| shown)
+    }
+
+    /// Like `run`, but a success returns standard error too.
+    fn run_with_notes(&self, server: &Server, line: &str) -> Result<(String, String), String> {
         let mut command = Command::new(binary());
         command.current_dir(self.dir.path()).env_clear().env("TMPDIR", self.dir.path()).stdin(Stdio::null());
         command.env("KEYWARD_ADDR", &server.address).env("KEYWARD_TOKEN", &self.root);
@@ -336,7 +352,7 @@ impl Site {
         let shown = String::from_utf8_lossy(&output.stdout).trim().to_owned();
         let errors = String::from_utf8_lossy(&output.stderr).into_owned();
         eprintln!("$ keyward {line}\n{shown}\n{errors}");
-        if output.status.success() { Ok(shown) } else { Err(errors) }
+        if output.status.success() { Ok((shown, errors)) } else { Err(errors) }
     }
 
     #[track_caller]

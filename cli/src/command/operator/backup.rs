@@ -162,7 +162,7 @@ pub(crate) fn show(session: &mut Session, name: &str, summary: &Summary) -> Resu
         ("Backup", format!("{name} ({:.1} MiB)", (*bytes as f64 / 1_048_576.0).max(0.1))),
         ("Made", format!("{made} by keyward {}, format {}", printable(&manifest.release), manifest.data_format())),
         ("Cluster ID", format!("{}, at entry {}", manifest.cluster.to_uuid(), manifest.index)),
-        ("Secrets", format!("{secrets} with {versions}, {entries}, when the backup was made")),
+        ("Secrets", format!("{secrets} with {versions}, {entries}")),
         ("Access", access.join(", ")),
         ("Opened By", manifest.required_keys()),
     ];

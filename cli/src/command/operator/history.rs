@@ -107,11 +107,7 @@ impl History {
     }
 
     pub(super) fn describe(&self) -> String {
-        format!(
-            "With {} changes after the backup, which its totals do not count, the state is that of {}.",
-            self.count,
-            self.reached.rfc3339()
-        )
+        format!("With {} changes after the backup, the state is that of {}.", self.count, self.reached.rfc3339())
     }
 
     fn new(

@@ -151,7 +151,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Rehearse) -> Result<(), Cli
     if let Ok(summary) = &restored {
         show(session, &fetched.name, summary, duration_ms as f64 / 1000.0, recorded.is_ok())?;
         if let Some(changes) = &changes {
-            session.output.hint(changes);
+            session.output.hint(&format!("{changes} The time and totals above include the changes."));
         }
     }
     if let Err(why) = recorded {

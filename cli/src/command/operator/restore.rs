@@ -111,7 +111,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Restore) -> Result<(), CliE
     let is_latest = history.is_some() && arguments.until.is_none();
     let mut document = backup::document(&fetched.name, &summary);
     if let Some(history) = &history {
-        session.output.hint(&history.describe());
+        session.output.hint(&format!("{} The totals above do not count the changes.", history.describe()));
         document["changes"] = json!({ "count": history.count, "until": history.reached.rfc3339() });
     } else {
         session.output.hint(&format!("The state is that of the backup, {}.", manifest.created.rfc3339()));
