@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 
 use super::Reach::Mounts;
+use super::history::Act;
 use super::history::Caller::{Colleague, Derived};
-use super::history::{Act, Plot};
 use super::{Api, History, Outcome, Request, text};
 
 pub(super) const ACTS: &[Act] = &[
@@ -96,13 +96,9 @@ impl History {
             data = data["data"].take();
         }
 
-        // A handed-over login may end after a replacement. Without versions, nothing shows which value it has read.
-        let may_know_replacement =
-            self.plot == Plot::Dismissal && !path.contains("/data/") && self.values.touched.contains(&path);
-
         if SETTINGS.iter().any(|(name, _)| *name == key) {
             self.wrong("the incident lists a setting", &format!("{path}#{key}"));
-        } else if !self.values.is_touched(&data[&key]) && !may_know_replacement {
+        } else if !self.values.is_touched(&data[&key]) {
             self.wrong("the incident lists a secret that the principal never touched", &format!("{path}#{key}"));
         }
 
