@@ -167,7 +167,7 @@ pub(crate) const HEADERS: &[&str] = &[
     "Last Heard",
     "Node Address",
     "API Address",
-    "Certificate Renews By",
+    "Certificate Ends",
     "Version",
     "Round Trip",
 ];
