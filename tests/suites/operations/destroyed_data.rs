@@ -170,6 +170,11 @@ fn a_leaked_value_does_not_stop_the_restore_of_its_folder() {
     node.ok(&format!("incident close {id}"));
     node.ok("kv put kv/prod/more/b v=wrong");
 
+    let plan = node.refused("operator restore -dry-run -path=kv/prod/ first.snap");
+    assert_contains(&plan, &[id, "nothing was changed", "1 failed, 1 restored", "kv/prod/a: it has a leaked value"]);
+    assert_contains(&node.refused("operator restore -dry-run -path=kv/prod/a first.snap"), &[id]);
+    assert_contains(&node.ok("kv get kv/prod/more/b"), &["wrong"]);
+
     let shown = node.refused("operator restore -path=kv/prod/ first.snap");
     assert_contains(&shown, &[id, "1 failed, 1 restored", "kv/prod/a: it has a leaked value"]);
     assert_contains(&node.ok("kv get kv/prod/a"), &["Fresh-456"]);

@@ -150,7 +150,7 @@ impl Guard {
     }
 
     /// A leaked credential may stay until it is replaced, so that a secret can be repaired key by key.
-    fn check(&self, value: Option<SecretBytes>) -> Result<(), Refusal> {
+    pub(super) fn check(&self, value: Option<SecretBytes>) -> Result<(), Refusal> {
         let digests = self.credential_digests(value);
         for mark in &self.marks {
             let before: HashSet<_> = self.digests.iter().filter(|part| mark.has(**part)).collect();

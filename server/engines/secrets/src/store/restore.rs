@@ -147,8 +147,8 @@ impl SecretStore {
 
         let Some((problem, cause)) = report.leak.take() else { return Ok(report) };
         let counts: Vec<_> = report.counts.iter().map(|(result, count)| format!("{count} {result}")).collect();
-        let mut lines =
-            vec![cause.into_string(), format!("the restore went on with the folder: {}", counts.join(", "))];
+        let effect = if dry_run { "nothing was changed; a restore would go on" } else { "the restore went on" };
+        let mut lines = vec![cause.into_string(), format!("{effect} with the folder: {}", counts.join(", "))];
         for secret in &report.secrets {
             if let (Some(path), Some(reason)) = (secret["path"].as_str(), secret["reason"].as_str()) {
                 lines.push(format!("{}: {reason}", printable(path)));
@@ -337,9 +337,14 @@ impl Restore<'_> {
         if found.as_ref().is_some_and(|(_, present)| present.rotation.is_some()) {
             return Ok(Outcome::Failed("it is being rotated: end the rotation first"));
         }
+
+        let guard = super::leaked::Guard::before(draft, write)?;
         if self.dry_run {
+            let value = versions.values.first().map(|(_, value)| SecretBytes::new(value.expose().clone()));
+            guard.map_or(Ok(()), |guard| guard.check(value))?;
             return Ok(Outcome::Restored(None));
         }
+
         let (key, record) = match found {
             Some(found) => found,
             None => {
@@ -359,7 +364,6 @@ impl Restore<'_> {
         };
         let caller = Caller::of(write.worker(), write.session())?;
         let writer = Writer { authorization: write, config: self.mount.kv.unwrap_or_default(), caller, mount, path };
-        let guard = super::leaked::Guard::before(draft, write)?;
         let version = writer.append_all(draft, &key, record, Operation::Update, versions)?.versions.pop();
         guard.map_or(Ok(()), |guard| guard.enforce(draft, write))?;
         write.audit().borrow_mut().version = version;
