@@ -146,7 +146,8 @@ def the_contractors_access_ends(team):
     team.at_work("carl").run("keyward kv get secret/staging/shop")
 
     yield 91
-    team.at_work("carl").attempt("keyward kv get secret/staging/shop").refused("carl may do nothing")
+    denial = team.at_work("carl").attempt("keyward kv get secret/staging/shop")
+    denial.refused("carl may do nothing").shows("your access may have ended")
 
 
 CHAPTERS = [

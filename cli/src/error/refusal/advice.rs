@@ -27,6 +27,7 @@ pub(super) fn personalise(refusal: &Refusal, message: &mut String, hints: &mut V
         let command = format!("keyward access allow {} read {}{slash}", quoted(who), quoted(path));
         hints.retain(|hint| !hint.contains("keyward token lookup"));
         hints.insert(0, printable(&format!("an administrator can allow `read` or `write`: `{command}`")));
+        hints.insert(0, "if this worked before, your access may have ended".into());
         hints.extend(advice.command.iter().map(|renew| printable(&format!("to manage engines, run `{renew}`"))));
     } else if advice.command.is_some() {
         hints.retain(|hint| !hint.starts_with(POLICY_HINT) && !hint.contains("keyward token capabilities"));
