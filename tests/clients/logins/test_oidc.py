@@ -80,7 +80,11 @@ class Oidc(Case):
             url = wait_for(lambda: re.search(r"(http\S+state=\S+)\n", login.log()))[1]
             wait_for(lambda: http_call("GET", f"http://localhost:{PORT}/favicon.ico").status_code == 404)
             with socket.create_connection(("localhost", PORT)):
-                self.assertTrue(http_call("GET", REDIRECT, params=browse(url)).ok)
+                with http_call("GET", REDIRECT, params=browse(url), stream=True) as page:
+                    self.assertEqual(page.status_code, 200)
+                    # Vault's command can exit before it has sent the end of its page.
+                    if command == KEYWARD:
+                        self.assertIn("You can close this page", page.text)
             self.assertEqual(login.wait(60), 0, login.log())
             self.assertTrue(self.reads(login.log().split()[-1]))
         oidc = self.node.client().auth.oidc
