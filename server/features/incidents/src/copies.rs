@@ -106,6 +106,13 @@ pub(crate) fn is_kv(mounts: &MountTable, path: &str) -> bool {
     mounts.resolve(path).is_some_and(|(mount, _)| SecretStore::is_kv(mount))
 }
 
+impl Trace {
+    /// The time of the write, if it was in the future when the incident first had the value.
+    pub(crate) fn written_ahead(&self) -> Option<Timestamp> {
+        self.written.filter(|written| self.seen.is_some_and(|seen| seen < *written))
+    }
+}
+
 impl Occurrence {
     pub(crate) fn parts(&self) -> impl Iterator<Item = u64> {
         self.keys.values().flatten().copied()

@@ -227,8 +227,9 @@ pub(crate) async fn assess(run: &Run<'_>, record: &mut Record) -> Result<(), Ref
     let asked = inquire(run, None, async |mut inquiry| {
         let mut states = Vec::new();
         for batch in record.lists.secrets.chunks(BATCH) {
-            for ExposedVersion { shown, keys, .. } in batch {
-                let seen = shown.last_read.as_deref().and_then(Timestamp::parse_rfc3339).unwrap_or(record.opened);
+            for ExposedVersion { shown, keys, trace, .. } in batch {
+                let read = shown.last_read.as_deref().and_then(Timestamp::parse_rfc3339);
+                let seen = read.or_else(|| trace.written_ahead()).unwrap_or(record.opened);
                 let version = (shown.version.unwrap_or_default(), seen);
                 states.push(inquiry.state(&shown.path, version, keys, &record.lists.findings.classifier)?);
             }

@@ -147,14 +147,18 @@ fn one_search_finds_the_requests_of_an_origin_and_the_writes_of_others() {
     });
 }
 
+async fn note_restore(root: &Client<'_>) {
+    let audit = RefCell::new(AuditContext::for_server(&root.worker.app.barrier));
+    let now = root.worker.app.barrier.now();
+    let restored = Restored { at: now, backup: now, paused: false, revoked_until_s: None };
+    root.worker.write(&audit, |draft| restored.put(draft)).await.unwrap();
+}
+
 #[test]
 fn a_restore_is_a_gap_in_the_changes_of_earlier_principals() {
     with_alice(async |root, _, clock| {
         clock.advance(10);
-        let audit = RefCell::new(AuditContext::for_server(&root.worker.app.barrier));
-        let now = root.worker.app.barrier.now();
-        let restored = Restored { at: now, backup: now, paused: false, revoked_until_s: None };
-        root.worker.write(&audit, |draft| restored.put(draft)).await.unwrap();
+        note_restore(&root).await;
         clock.advance(7200);
         let later = root.token("auth/token/create", json!({})).await;
         for (principal, has_gap) in [("alice", true), (later.token.as_str(), false)] {
@@ -221,6 +225,48 @@ fn every_opening_without_a_login_needs_a_review_also_after_the_block() {
             assert_eq!(root.status(&path).await["verdict"], "exposed", "{route}");
             root.confirm_all(&path).await;
             assert_eq!(root.status(&path).await["verdict"], "clean", "{route}");
+        });
+    }
+}
+
+#[test]
+fn a_version_from_a_fast_clock_can_be_replaced() {
+    for ahead_s in [120, 3600] {
+        with_alice(async |root, alice, clock| {
+            clock.advance(ahead_s);
+            root.write("read", "known to alice").await;
+            alice.write("written", "chosen by alice").await;
+            clock.advance(-ahead_s);
+            alice.read("read").await;
+            let path = root.open(json!({ "principal": "alice" })).await;
+            assert_eq!(states(&root.status(&path).await), "read needs_owner, written needs_owner");
+
+            root.write("read", "another").await;
+            root.write("written", "a third").await;
+            assert_eq!(states(&root.status(&path).await), "read replaced, written replaced");
+        });
+    }
+}
+
+#[test]
+fn a_version_whose_number_may_have_been_reused_stays_exposed() {
+    for is_restored in [false, true] {
+        with_alice(async |root, alice, clock| {
+            // After a restore, a version that is newer than its read may be another one.
+            clock.advance(120);
+            root.write("b", "known to alice").await;
+            clock.advance(-120);
+            alice.read("b").await;
+            clock.advance(200);
+            if is_restored {
+                note_restore(&root).await;
+            } else {
+                Box::pin(send_request(root.worker, "root", "DELETE", "secret/metadata/prod/b", "")).await;
+            }
+
+            root.write("b", "another").await;
+            root.write("b", "a third").await;
+            assert_eq!(states(&contain(&root, "alice").await), "b needs_owner");
         });
     }
 }

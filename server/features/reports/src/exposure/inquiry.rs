@@ -130,7 +130,7 @@ impl<'a> Inquiry<'a> {
                     version,
                     status::of(selection, &leases, &read, reader)?,
                     reader.reads,
-                    reader.last_read,
+                    status::read_time(selection, &read, version, reader.last_read)?,
                 );
                 match found[first..].iter_mut().find(|other| other.row.version == row.version) {
                     Some(other) => {

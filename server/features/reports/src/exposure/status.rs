@@ -6,6 +6,7 @@ use keyward_api::reports::ExposureStatus;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::credential::Ending;
 use keyward_core::pipeline::endpoint::Engine;
+use keyward_core::runtime::pause::Restored;
 use keyward_core::tables::resources::Standing;
 use keyward_kv::{Operation, Resolution, SecretRecord, Selector, Version};
 use keyward_model::{Id, Timestamp};
@@ -52,6 +53,7 @@ pub(super) fn of(
 ) -> Result<ExposureStatus, Refusal> {
     let Some(last_seen) = reader.last_seen else { return Ok(ExposureStatus::NotSeen) };
     let version = reader.version.number;
+    let last_seen = read_time(selection, read, version, last_seen)?;
     let status = match (read.stored, &read.counts.name) {
         (Some(Stored { mount, path, state: State::Secret(record) }), _) => {
             match of_version(record, (version, last_seen), selection.now) {
@@ -77,6 +79,21 @@ pub(super) fn of(
     };
     let is_replaced = matches!(status, ExposureStatus::Patched | ExposureStatus::Replaced | ExposureStatus::Rotated);
     Ok(if reader.is_copied && is_replaced { ExposureStatus::Copied } else { status })
+}
+
+/// A version is older than its reads, whatever two clocks say, unless a later restore has freed its number.
+pub(super) fn read_time(
+    selection: &Selection<'_>,
+    read: &Read<'_>,
+    number: u64,
+    counted: Timestamp,
+) -> Result<Timestamp, Refusal> {
+    let Some(Stored { state: State::Secret(record), .. }) = read.stored else { return Ok(counted) };
+    let Some(version) = record.version(number).filter(|it| it.created > counted) else { return Ok(counted) };
+
+    let restored = Restored::load(selection.worker.reader())?;
+    let may_be_reused = restored.is_some_and(|it| it.at.plus_seconds(CLOCK_TOLERANCE_S) >= counted);
+    Ok(if may_be_reused { counted } else { version.created })
 }
 
 /// For a mount whose credentials have no lease and only expire.
