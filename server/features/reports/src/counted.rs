@@ -75,7 +75,10 @@ pub(crate) async fn join(
 ) -> Result<(), Refusal> {
     let selection = walk.selection;
     if by_key.len() <= LOOKUPS_MAX {
-        by_key = look_up(selection, by_key, &mut visit).await?;
+        for (key, counts) in std::mem::take(&mut by_key) {
+            consume_budget().await;
+            by_key.extend(by_name(selection, *counts, &mut visit)?.map(|counts| (key, Box::new(counts))));
+        }
     }
     if by_key.is_empty() {
         return Ok(());
@@ -91,20 +94,6 @@ pub(crate) async fn join(
         }
     }
     Ok(())
-}
-
-/// Visits the admitted secrets that their names lead to. Returns the counts of the others.
-pub(crate) async fn look_up(
-    selection: &Selection<'_>,
-    by_key: ByKey,
-    visit: &mut impl FnMut(Read<'_>) -> Result<(), Refusal>,
-) -> Result<ByKey, Refusal> {
-    let mut others = ByKey::default();
-    for (key, counts) in by_key {
-        consume_budget().await;
-        others.extend(by_name(selection, *counts, visit)?.map(|counts| (key, Box::new(counts))));
-    }
-    Ok(others)
 }
 
 fn stored(

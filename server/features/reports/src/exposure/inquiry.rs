@@ -117,7 +117,7 @@ impl<'a> Inquiry<'a> {
             !secret.readers.is_empty() && secret.kind != Some(Kind::DynamicRole)
         });
         let (mut unseen, mut found, leases) = (counts.len(), Vec::<VersionRead>::new(), Leases::default());
-        let mut add = |read: counted::Read<'_>| {
+        counted::join(walk, counts, |read| {
             let first = found.len();
             unseen = unseen.saturating_sub(1);
             for reader in &read.counts.readers {
@@ -143,11 +143,8 @@ impl<'a> Inquiry<'a> {
                 }
             }
             Ok(())
-        };
-        // An incident opens each of these secrets anyway, so lookups cost it less than a walk through all.
-        let others = counted::look_up(selection, counts, &mut add).await?;
-        counted::join(walk, others, add).await?;
-
+        })
+        .await?;
         let mut gaps = Head::new(selection).with_times(&coverage).with_uncounted_mounts()?.summary.gaps;
         if has_dropped {
             gaps.push("some readers were dropped at a limit: see `maybe_read` in `keyward report exposure`".into());
