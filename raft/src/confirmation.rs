@@ -5,7 +5,7 @@
 //! argument.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::StreamExt;
@@ -14,6 +14,7 @@ use keyward_planted::{Bug, is_active};
 use openraft::raft::AppendEntriesRequest;
 use openraft::{Raft, RaftState, ServerState};
 use tokio::sync::Semaphore;
+use tokio::time::{Instant, sleep};
 
 use crate::link::ConnectionTable;
 use crate::link::frame::Kind;
@@ -29,6 +30,10 @@ use crate::types::{StoredMembership, Types, Vote};
 const PROBES_MAX: usize = 64;
 /// Delay before a voter that has not confirmed is asked again.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
+/// Delay before a round asks the voters that were not in the last majority.
+const OTHERS_DELAY: Duration = Duration::from_millis(10);
+/// Interval at which a round asks all voters at once, so that the fastest ones become the majority again.
+const ASK_ALL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A leader's read index, which is valid only once a majority has confirmed the leader's vote.
 pub(crate) struct Claim {
@@ -77,41 +82,72 @@ pub(crate) fn is_probe(request: &AppendEntriesRequest<Types>) -> bool {
 /// Asks the voters to confirm claims.
 pub(crate) struct Prober {
     connections: Arc<ConnectionTable>,
+    state: Mutex<ProberState>,
+}
+
+#[derive(Default)]
+struct ProberState {
     /// The probes that may still be sent to each voter.
-    slots: Mutex<BTreeMap<u64, Arc<Semaphore>>>,
+    slots: BTreeMap<u64, Arc<Semaphore>>,
+    /// The nodes that confirmed the last round.
+    last_majority: BTreeSet<u64>,
+    asked_all_at: Option<Instant>,
 }
 
 impl Prober {
     pub(crate) fn new(connections: Arc<ConnectionTable>) -> Self {
-        Self { connections, slots: Mutex::default() }
+        Self { connections, state: Mutex::default() }
+    }
+
+    fn state(&self) -> MutexGuard<'_, ProberState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the read index of `claim` once a majority has confirmed it. Without a majority it never completes.
     pub(crate) async fn confirm(&self, claim: Claim) -> u64 {
-        let (own, membership) = (claim.vote.leader_id.node_id, claim.membership.membership());
-        let voters: BTreeSet<u64> = membership.voter_ids().filter(|node| *node != own).collect();
-        let mut asking: FuturesUnordered<_> = {
-            let mut slots = self.slots.lock().unwrap_or_else(PoisonError::into_inner);
-            slots.retain(|node, _| voters.contains(node));
-            let ask = |node: &u64| {
-                let slots = slots.entry(*node).or_insert_with(|| Arc::new(Semaphore::new(PROBES_MAX)));
-                self.ask(*node, claim.vote, Arc::clone(slots))
-            };
-            voters.iter().map(ask).collect()
-        };
+        let own = claim.vote.leader_id.node_id;
+        let membership = claim.membership.membership();
+        let voters = membership.voter_ids().filter(|node| *node != own).collect();
+        let mut asking = self.ask_voters(&voters, claim.vote);
+
         let mut confirmed = BTreeSet::from([own]);
         while !is_majority(membership, &confirmed) && !is_active(Bug::ReadUnconfirmed) {
             let Some(node) = asking.next().await else { return std::future::pending().await };
             confirmed.insert(node);
         }
+
+        self.state().last_majority = confirmed;
         claim.index
     }
 
+    /// Yields each voter once it has confirmed `vote`. The last majority usually suffices, so it is asked first.
+    fn ask_voters(&self, voters: &BTreeSet<u64>, vote: Vote) -> FuturesUnordered<impl Future<Output = u64> + use<'_>> {
+        let mut state = self.state();
+        state.slots.retain(|node, _| voters.contains(node));
+
+        let asks_all = state.asked_all_at.is_none_or(|at| at.elapsed() >= ASK_ALL_INTERVAL);
+        if asks_all {
+            state.asked_all_at = Some(Instant::now());
+        }
+
+        let asking = FuturesUnordered::new();
+        for &node in voters {
+            let is_delayed = !asks_all && !state.last_majority.contains(&node);
+            let slots = state.slots.entry(node).or_insert_with(|| Arc::new(Semaphore::new(PROBES_MAX)));
+            asking.push(self.ask(node, vote, Arc::clone(slots), is_delayed));
+        }
+        asking
+    }
+
     /// Probes `node` until it confirms `vote`, and returns `node`.
-    async fn ask(&self, node: u64, vote: Vote, slots: Arc<Semaphore>) -> u64 {
+    async fn ask(&self, node: u64, vote: Vote, slots: Arc<Semaphore>, is_delayed: bool) -> u64 {
+        if is_delayed {
+            sleep(OTHERS_DELAY).await;
+        }
+
         // openraft learns of a higher vote from its next heartbeat, and the caller then gives up.
         while self.probe(node, vote, &slots).await != Some(AppendResult::All) {
-            tokio::time::sleep(RETRY_DELAY).await;
+            sleep(RETRY_DELAY).await;
         }
         node
     }

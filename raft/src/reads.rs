@@ -1,7 +1,7 @@
 //! Linearizable reads, using Raft's read index.
 
 use std::future::Future;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -10,7 +10,7 @@ use keyward_planted::{Bug, is_active};
 use openraft::Raft;
 use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::applier::AppliedState;
 use crate::completion::{CompletionQueue, Waiter, complete_all};
@@ -25,10 +25,11 @@ use crate::types::Types;
 
 /// Timeout for reaching a read point on a fast network.
 const WAIT_MAX: Duration = Duration::from_secs(2);
-/// Time after which the next round starts beside an unfinished one, so that a read does not wait for two rounds.
-const OVERLAP_AFTER: Duration = Duration::from_millis(1);
+/// Time after which the next round starts beside an unfinished one, so that a read does not wait for two rounds of a
+/// slow link. A shorter delay usually comes from a busy processor, to which more rounds would only add work.
+const OVERLAP_AFTER: Duration = Duration::from_millis(5);
 /// Number of unfinished rounds that add [`OVERLAP_AFTER`] once more, so that few pile up while nobody responds.
-const ROUNDS_PER_STEP: usize = 8;
+const ROUNDS_PER_STEP: usize = 16;
 /// The longest time before the next round starts.
 const OVERLAP_AFTER_MAX: Duration = Duration::from_millis(25);
 /// Delay before checking for a leader again if no change is announced.
@@ -159,17 +160,24 @@ impl Rounds {
     /// Runs a round whenever requests are queued.
     pub(crate) async fn run(self: Arc<Self>) {
         let mut unfinished = JoinSet::new();
+        // Postponing one timer is free, while a new one for each round would cost two system calls.
+        let mut overlap = pin!(sleep(Duration::ZERO));
         loop {
             self.reads.wake.notified().await;
             let waiting = self.reads.take();
             if waiting.is_empty() {
                 continue;
             }
-            let mut round = Box::pin(Arc::clone(&self).round(waiting));
+
             while unfinished.try_join_next().is_some() {}
             let steps = u32::try_from(1 + unfinished.len() / ROUNDS_PER_STEP).unwrap_or(u32::MAX);
-            if timeout((OVERLAP_AFTER * steps).min(OVERLAP_AFTER_MAX), &mut round).await.is_err() {
-                unfinished.spawn(round);
+            overlap.as_mut().reset(Instant::now() + (OVERLAP_AFTER * steps).min(OVERLAP_AFTER_MAX));
+
+            let mut round = Box::pin(Arc::clone(&self).round(waiting));
+            tokio::select! {
+                biased;
+                () = &mut round => {}
+                () = &mut overlap => drop(unfinished.spawn(round)),
             }
         }
     }
@@ -208,7 +216,7 @@ impl Rounds {
 
     /// Awaits `future` until the round that `began` times out. The timeout grows if a link turns out to be slow meanwhile.
     async fn in_time<T>(&self, began: Instant, future: impl Future<Output = T>) -> Option<T> {
-        let mut future = std::pin::pin!(future);
+        let mut future = pin!(future);
         loop {
             match timeout_at(began + self.wait_max(), &mut future).await {
                 Ok(value) => return Some(value),

@@ -84,6 +84,23 @@ async fn far_voter_confirms_reads_once_the_near_one_is_gone() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn leader_reads_while_either_follower_is_cut_off() {
+    let timing = Timing { leader_timeout_ms: Some(5000), ..Timing::default() };
+    let cluster = Cluster::with_timing(3, timing).await;
+    cluster.assert_converged(cluster.write().await).await;
+    let leader = cluster.leader().await;
+
+    // From the second cut on, the follower that is lost has confirmed the last read.
+    for follower in (1..=3).filter(|id| *id != leader).cycle().take(6) {
+        cluster.net.cut(leader, follower);
+        for _ in 0..3 {
+            assert_eq!(cluster.node(leader).read_point().await, Ok(()));
+        }
+        cluster.net.heal(leader, follower);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn applied_index_includes_an_acknowledged_command() {
     let cluster = Cluster::of(3).await;
     cluster.write().await;
