@@ -59,3 +59,21 @@ fn cached_records_follow_changes_and_leave_with_the_keys() {
         assert_eq!(SecretStore::cached_records(&worker.app), 0);
     });
 }
+
+#[test]
+fn secrets_that_are_read_in_turn_are_cached_at_their_second_read() {
+    on_a_node(async |worker, _| {
+        let names: Vec<String> = (0..300).map(|number| format!("service{number}")).collect();
+        for name in names.iter().map(String::as_str).chain(["last"]) {
+            change(worker, "PUT", &format!("secret/data/{name}"), r#"{"data":{"n":1}}"#).await;
+        }
+        read_until_cached(worker, &[("last", 1)]).await;
+
+        for cached in [1, 1 + names.len()] {
+            for name in &names {
+                assert_eq!(read(worker, name).await, Some(1));
+            }
+            assert_eq!(SecretStore::cached_records(&worker.app), cached);
+        }
+    });
+}

@@ -3,10 +3,9 @@
 //! Each use of an entry asks the storage whether its row and blob are unchanged, so a cached read is never older than
 //! an uncached one.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::hash::BuildHasher;
-use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use foldhash::quality::RandomState;
 use keyward_core::authorization::secret::VersionSelector;
@@ -29,11 +28,11 @@ const BUDGET_PERCENT: usize = 10;
 /// Maximum size of one entry, so that a few cannot evict all others.
 const ENTRY_BYTES_MAX: usize = 64 << 10;
 /// The number of recent misses that are remembered. A secret enters at its second, so that a scan does not fill the cache.
-const MISSES_MAX: usize = 4096;
+const MISSES_MAX: usize = 14_000;
 
 struct RecordCache {
     entries: RwLock<Entries>,
-    misses: Box<[AtomicU32]>,
+    misses: Mutex<HashSet<u32, RandomState>>,
     hasher: RandomState,
     share: Share,
 }
@@ -58,7 +57,7 @@ impl NodeState for RecordCache {
     fn new(app: &App) -> Self {
         Self {
             entries: RwLock::default(),
-            misses: std::iter::repeat_with(AtomicU32::default).take(MISSES_MAX).collect(),
+            misses: Mutex::default(),
             hasher: RandomState::default(),
             share: CacheBudget::share(app, "secret records", BUDGET_PERCENT),
         }
@@ -145,8 +144,11 @@ impl RecordCache {
 
     /// Returns whether the same secret was missed recently.
     fn note_miss(&self, hash: u64) -> bool {
-        let (slot, tag) = (hash as usize % MISSES_MAX, (hash >> 32) as u32);
-        self.misses[slot].swap(tag, Ordering::Relaxed) == tag
+        let mut misses = self.misses.lock().unwrap_or_else(PoisonError::into_inner);
+        if misses.len() >= MISSES_MAX {
+            misses.clear();
+        }
+        !misses.insert((hash >> 32) as u32)
     }
 
     /// Drops the entries of another stamp, which may hold deleted data, and adds `entry`.
