@@ -45,9 +45,9 @@ pub async fn dispatch(worker: &Rc<Worker>, router: &Router, line: &RequestLine, 
                 let (parts, body) = answered.into_parts();
                 // A later subrequest sees the same state or a newer one.
                 age = age.or_else(|| parts.headers.get(forward::AGE).cloned());
-                let body = body.collect().await.map(http_body_util::Collected::to_bytes).unwrap_or_default();
+                let Ok(body) = body.collect().await else { return incomplete(request) };
                 // The handler may have stopped waiting.
-                drop(to.send(Subresponse { status: parts.status, headers: parts.headers, body }));
+                drop(to.send(Subresponse { status: parts.status, headers: parts.headers, body: body.to_bytes() }));
             }
             Ok(response) = &mut routed => break response,
         }
@@ -66,7 +66,8 @@ pub async fn dispatch(worker: &Rc<Worker>, router: &Router, line: &RequestLine, 
         None => {
             let status = response.status().as_u16();
             let kind = response.headers().get(header::CONTENT_TYPE).cloned();
-            let body = response.into_body().collect().await.map(|body| body.to_bytes().to_vec()).unwrap_or_default();
+            let Ok(body) = response.into_body().collect().await else { return incomplete(request) };
+            let body = body.to_bytes().to_vec();
             let form = if body.is_empty() { ResponseBody::Empty } else { ResponseBody::Bare(body) };
             let mut response = ApiResponse::new(status, form).into_response(request.id, request.head);
             if let Some(kind) = kind {
@@ -78,6 +79,11 @@ pub async fn dispatch(worker: &Rc<Worker>, router: &Router, line: &RequestLine, 
             response
         }
     }
+}
+
+/// The response if a body breaks off, which must not pass for an empty one.
+fn incomplete(request: &Request) -> Response<Body> {
+    problem_response(request, &Refusal::internal("the body of a response could not be read"))
 }
 
 /// Strips trailing slashes, which are insignificant here.
@@ -145,6 +151,7 @@ fn to_v1_request(
         // The name is not a valid path.
         _ => Refusal::Absent,
     })?;
+    let head = head.with_strings_max(worker.app.config.limits.body_strings_max);
 
     let mut headers = request.headers.clone();
     for name in [header::CONTENT_LENGTH, header::CONTENT_TYPE] {
