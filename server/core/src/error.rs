@@ -13,8 +13,8 @@ use std::borrow::Cow;
 
 use keyward_api::conditions::{ENTITY_DISABLED, STEP_UP_TEXT, TICKET_TEXT};
 use keyward_kv::KvError;
+use keyward_kv::external::Fault;
 use keyward_model::{Ulid, UriError};
-use keyward_providers::Fault;
 use keyward_state::StateError;
 use keyward_wire::fields::FieldError;
 pub use no_decision::NoDecision;

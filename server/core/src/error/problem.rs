@@ -1,7 +1,7 @@
 //! The fixed list of typed problems, each with a code, status, title and retry flag.
 
+use keyward_kv::external::Fault;
 use keyward_model::UriError;
-use keyward_providers::Fault;
 
 /// A typed problem (RFC 9457).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

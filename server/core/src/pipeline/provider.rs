@@ -8,8 +8,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Instant;
 
-use keyward_providers::Fault;
-use keyward_providers::kv::{Change, ChangeResult, Metadata, RequestedVersion, Value};
+use keyward_kv::external::{Change, ChangeResult, Fault, Metadata, RequestedVersion, Value};
 
 pub use self::external::{ExternalStore, ValidatedSettings};
 use crate::error::Refusal;

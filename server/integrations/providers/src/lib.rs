@@ -2,7 +2,6 @@
 //!
 //! All share the types in [`kv`] and the error [`Fault`]. Authorisation is the caller's job.
 
-mod fault;
 #[cfg(test)]
 #[path = "../../outbound/src/testing.rs"]
 #[expect(dead_code, reason = "only the tests of `outbound` use all of the mock server")]
@@ -12,8 +11,6 @@ pub mod file;
 
 mod folder;
 
-pub mod kv;
-
 mod only_version;
 
 mod text;
@@ -22,4 +19,4 @@ pub mod vault;
 
 pub mod yaml;
 
-pub use fault::Fault;
+pub use keyward_kv::external::{self as kv, Fault};

@@ -1,8 +1,14 @@
-//! Requests and responses common to all key-value stores.
+//! Requests, responses and errors common to all external stores.
+//!
+//! They are not in `keyward_providers`, so that an edit of a provider does not rebuild `keyward_core`.
+
+mod fault;
 
 use std::collections::BTreeMap;
 
 use keyward_model::{SecretBytes, Timestamp};
+
+pub use fault::Fault;
 
 /// Selects the version to read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
