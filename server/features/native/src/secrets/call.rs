@@ -45,7 +45,7 @@ pub(super) struct NativeRequest {
     /// The request that policies evaluate.
     kv: KvEquivalent,
     /// A value fetched from an external store, held until it may be returned.
-    pub(super) prefetched: RefCell<Option<keyward_providers::kv::Value>>,
+    pub(super) prefetched: RefCell<Option<keyward_kv::external::Value>>,
 }
 
 /// The location of a secret or folder.

@@ -8,10 +8,10 @@ use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::endpoint::{Endpoint, Engine, Handler};
 use keyward_core::request::input::invalid;
 use keyward_core::tables::engine::MountPoint;
+use keyward_kv::external::Fault;
 use keyward_model::SecretUri;
 use keyward_model::event::EventKind;
 use keyward_model::secret_uri::Form;
-use keyward_providers::Fault;
 use keyward_wire::response::ApiResponse;
 
 use super::cache::Guidance;

@@ -3,8 +3,7 @@
 use keyward_core::authorization::secret::Read;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
-use keyward_providers::Fault;
-use keyward_providers::kv::Value;
+use keyward_kv::external::{Fault, Value};
 use keyward_secrets::store::SecretStore;
 use keyward_wire::response::ApiResponse;
 

@@ -11,10 +11,10 @@ use keyward_core::pipeline::endpoint::{AuditSpec, Endpoint, Engine, Guard, Handl
 use keyward_core::pipeline::pep;
 use keyward_core::pipeline::registry::Registry;
 use keyward_core::tables::mounts::Mount;
+use keyward_kv::external::Fault;
 use keyward_kv::{Disable, MetadataChange, Verb, to_stored};
 use keyward_model::SecretBytes;
 use keyward_policy::Operation;
-use keyward_providers::Fault;
 use keyward_secrets::store::SecretStore;
 
 use super::*;
