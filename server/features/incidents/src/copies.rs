@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use keyward_api::incidents::{Credential, SecretState, Variable};
 use keyward_api::reports::ExposureStatus as Status;
 use keyward_api::verdict::Gap;
+use keyward_core::authorization::secret::Authorizer;
 use keyward_core::error::Refusal;
 use keyward_core::formats;
 use keyward_core::runtime::enforcement;
@@ -21,7 +22,7 @@ use keyward_model::{Id, Timestamp};
 use keyward_reports::SeenKeys;
 use keyward_secrets::store::credentials::Classifier;
 use keyward_secrets::store::leaked::{Contents, Fingerprints};
-use keyward_secrets::store::{Fetched, SecretStore, Unexamined};
+use keyward_secrets::store::{Fetched, SecretStore, Unexamined, Visibility};
 use serde::{Deserialize, Serialize};
 
 use crate::edits;
@@ -31,6 +32,10 @@ use crate::secrets::ExposedVersion;
 
 const UNMARKED: &str = "a rollback can bring an exposed value back: to prevent that, run `keyward operator formats -upgrade` \
     before you close the incident";
+const LACKS_RIGHT: &str = "copies may be missing, because this token may not read and undelete every KV secret: \
+    ask with a `write` entry for each KV mount of `keyward secrets list`";
+/// The most mounts that one sentence names.
+const MOUNTS_NAMED_MAX: usize = 10;
 
 /// The credentials of one exposed version.
 #[derive(Default, Serialize, Deserialize)]
@@ -103,6 +108,8 @@ pub(crate) struct Findings {
     /// The secrets of the incident that are in external stores.
     pub(crate) fetched: Fetched,
     unexamined: Unexamined,
+    /// The mounts with a secret that the caller may not read.
+    unread_mounts: BTreeSet<Id>,
     sources: HashMap<String, Source>,
     has_all_sources: bool,
     /// The path of each distinctive part of the sources.
@@ -131,6 +138,7 @@ pub(crate) async fn search(run: &Run<'_>, record: &mut Record) -> Result<(), Ref
     found.fetch_listed(caller, record).await?;
     if record.is_open() {
         found.gaps.extend(found.unexamined.gaps(caller)?);
+        found.name_unread_mounts(caller)?;
     }
 
     let tables = run.worker.tables()?;
@@ -286,9 +294,33 @@ impl Findings {
     }
 
     fn lacks_right(&mut self) {
-        let text = "copies may be missing, because this token may not read and undelete every KV secret: \
-                    ask with a `write` entry for each KV mount of `keyward secrets list`";
-        self.gap = Some(text.into());
+        self.gap = Some(LACKS_RIGHT.into());
+    }
+
+    /// Says where the right is missing, as far as the caller may know the names.
+    fn name_unread_mounts(&mut self, caller: Authorizer<'_>) -> Result<(), Refusal> {
+        if self.gap.as_deref() != Some(LACKS_RIGHT) {
+            return Ok(());
+        }
+
+        let tables = caller.worker().tables()?;
+        let visibility = Visibility::new(caller);
+        let mut names = Vec::new();
+        for mount in tables.mounts.iter().filter(|mount| self.unread_mounts.contains(&mount.id)) {
+            if names.len() < MOUNTS_NAMED_MAX && visibility.of_mount(mount)? {
+                names.push(mount.path.as_str());
+            }
+        }
+
+        if !names.is_empty() {
+            let more = if names.len() < self.unread_mounts.len() { " and other mounts" } else { "" };
+            self.gap = Some(format!(
+                "copies may be missing in {}{more}, where this token may not read every secret: \
+                 ask with a `write` entry there",
+                names.join(", ")
+            ));
+        }
+        Ok(())
     }
 
     fn add_source(&mut self, secret: &mut ExposedVersion, contents: &Contents, opened: Timestamp, now: Timestamp) {

@@ -154,6 +154,23 @@ fn a_hidden_copy_does_not_show_in_the_verdict() {
 }
 
 #[test]
+fn a_mount_that_was_not_read_is_named_if_the_caller_may_know_it() {
+    with_alice(async |root, alice, _| {
+        for mount in ["listed", "unseen"] {
+            root.post(&format!("sys/mounts/{mount}"), json!({ "type": "kv" })).await;
+            root.post(&format!("{mount}/db"), json!({ "password": "other" })).await;
+        }
+        let path = leak(&root, &alice).await;
+        let rights = r#"path "sys/incidents*" { capabilities = ["read"] }
+                        path "secret/*" { capabilities = ["read", "list", "update"] }
+                        path "listed/*" { capabilities = ["list"] }"#;
+
+        let gaps = with_rights(&root, rights).await.status(&path).await["gaps"].to_string();
+        assert!(gaps.contains("missing in listed/ and other mounts") && !gaps.contains("unseen"), "{gaps}");
+    });
+}
+
+#[test]
 fn a_stored_guess_is_not_confirmed_while_the_value_is_in_use() {
     with_alice(async |root, alice, _| {
         root.write("guess", LEAKED).await;

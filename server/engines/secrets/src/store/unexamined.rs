@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use keyward_api::verdict::Gap;
-use keyward_core::authorization::secret::{Authorizer, List};
+use keyward_core::authorization::secret::Authorizer;
 use keyward_core::error::Refusal;
 use keyward_model::Id;
 use keyward_model::text::{printable, quoted};
@@ -32,9 +32,7 @@ impl Unexamined {
 
         for (id, (path, refusal)) in &self.0 {
             let Some(mount) = tables.mounts.by_id(*id) else { continue };
-            if !caller.rights()?.has_access_under(&mount.path)
-                && caller.try_authorize(mount, "", List::Folder)?.is_none()
-            {
+            if !visibility.of_mount(mount)? {
                 gaps.push(Gap::new("a mount that this token may not see was not examined", "keyward doctor"));
                 continue;
             }

@@ -27,6 +27,15 @@ impl<'a> Visibility<'a> {
         Self { caller, last: RefCell::new(None) }
     }
 
+    /// Whether the caller may know the name of a KV mount.
+    ///
+    /// # Errors
+    /// The server is sealed, or a row cannot be read.
+    pub fn of_mount(&self, mount: &Arc<Mount>) -> Result<bool, Refusal> {
+        let has_access = self.caller.rights()?.has_access_under(&mount.path);
+        Ok(has_access || self.caller.try_authorize(mount, "", List::Folder)?.is_some())
+    }
+
     /// The authorization to read the metadata of a secret or folder in a KV mount, if the caller may also find its name
     /// in a listing. A search by label decides in the same way.
     ///

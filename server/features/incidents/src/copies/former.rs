@@ -41,6 +41,7 @@ impl Findings {
         sentences.extend(former.describe_places());
         self.gap = self.gap.take().or(former.gap);
         self.unexamined = former.unexamined;
+        self.unread_mounts.extend(former.unread_mounts);
         Ok(())
     }
 

@@ -179,8 +179,9 @@ impl Findings {
             let secret = tables.mounts.resolve(&paths[at]);
             secret.is_some_and(|(mount, below)| caller.serves(mount) && !has_answer(at, mount, below))
         };
-        if all.iter().enumerate().any(|(at, contents)| contents.is_none() && !is_stores_fault(at)) {
+        for (at, _) in all.iter().enumerate().filter(|(at, contents)| contents.is_none() && !is_stores_fault(*at)) {
             self.lacks_right();
+            self.unread_mounts.extend(tables.mounts.resolve(&paths[at]).map(|(mount, _)| mount.id));
         }
         if all.iter().flatten().any(|contents| contents.is_guarded) {
             self.doubts.insert("secrets that nobody may read were not compared, and may have a copy".into());
