@@ -1,7 +1,7 @@
 //! A rotation in words.
 
 use keyward_api::directory::short_name;
-use keyward_api::rotations::{Rotation, State};
+use keyward_api::rotations::{Rotation, State, Strategy};
 use keyward_model::Timestamp;
 use keyward_model::text::{printable, quoted};
 
@@ -49,14 +49,22 @@ pub(super) fn result(rotation: &Rotation, goal: Goal) -> String {
     let was_promoted = rotation.entered(State::Promoted).is_some();
     let kept = rotation.current_version.unwrap_or(from);
     let current = rotation.current_version.map_or_else(|| new.clone(), |number| format!("version {number}"));
+    // After an edit, the rotation does not know which version was current before this step.
+    let is_edited = rotation.current_version.is_some();
+
     match (goal, rotation.state) {
         (Goal::Completed, _) => format!("version {from} is retired; {current} is current"),
-        (Goal::RolledBack | Goal::Aborted, _) if was_promoted => format!("current: {to} → {kept}"),
+        (Goal::RolledBack | Goal::Aborted, _) if was_promoted => match rotation.strategy {
+            Strategy::ProviderManaged => format!("{new} is withdrawn; a further version has the old value again"),
+            _ if is_edited => format!("{new} is withdrawn; {current} is current"),
+            _ => format!("current: {to} → {from}"),
+        },
         (Goal::RolledBack | Goal::Aborted, _) => format!("{new} is withdrawn; version {kept} stays current"),
         (_, State::Canary) => format!("{new} is pending; readers of the alias `next` get it now"),
         (_, State::Ready) => {
             format!("{new} is pending; `keyward rotate promote {}` makes it current", argument(rotation))
         }
+        _ if is_edited => format!("version {from} is replaced; {current} is current"),
         _ => format!("current: {from} → {to}"),
     }
 }
@@ -246,6 +254,21 @@ mod tests {
         ] {
             assert_eq!(steps(&after(states)), line);
         }
+    }
+
+    #[test]
+    fn a_result_calls_only_a_version_current_that_is_or_was() {
+        let undone = || after(&[Ready, Promoted, RolledBack]);
+        assert_eq!(result(&undone(), Goal::RolledBack), "current: 8 → 7");
+
+        let edited = Rotation { current_version: Some(10), ..undone() };
+        assert_eq!(result(&edited, Goal::RolledBack), "version 8 is withdrawn; version 10 is current");
+
+        let external = Rotation { strategy: Strategy::ProviderManaged, ..undone() };
+        assert!(result(&external, Goal::RolledBack).ends_with("a further version has the old value again"));
+
+        let merged = Rotation { to_version: Some(10), current_version: Some(10), ..after(&[Ready, Promoted]) };
+        assert_eq!(result(&merged, Goal::Promoted), "version 7 is replaced; version 10 is current");
     }
 
     #[test]
