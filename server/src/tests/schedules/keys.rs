@@ -86,6 +86,19 @@ fn generated_only_follows_the_value_through_edits_and_months() {
 }
 
 #[test]
+fn generated_only_warns_of_a_credential_that_it_leaves_beside_a_rotated_one() {
+    on_a_node(async |worker, clock| {
+        let root = Caller::root(worker, clock);
+        root.put("app", json!({ "own": "1", "SESSION_SECRET": "Qm4x81LwZp07aTc2" })).await;
+        root.ok("POST", "rotations", json!({ "uri": uri("app"), "keys": ["own"], "auto_promote": true })).await;
+
+        let (_, shown) = root.try_schedule("", json!({ "interval": "70d", "generated_only": true })).await;
+        assert_eq!(shown["rotates"][0]["path"], "secret/app", "{shown}");
+        assert!(shown["warnings"].to_string().contains("in 1 of its secrets it leaves values alone"), "{shown}");
+    });
+}
+
+#[test]
 fn a_schedule_goes_on_with_a_key_that_it_has_rotated_whatever_its_name() {
     for has_rotation_row in [true, false] {
         on_a_node(async |worker, clock| {

@@ -116,6 +116,8 @@ pub(super) struct Assessment {
     pub(super) is_overdue: bool,
     /// The keys that its schedule replaces.
     pub(super) selection: Selection,
+    /// It has a credential besides those.
+    pub(super) has_other_credential: bool,
     /// It has a credential that the schedule would otherwise have rotated by now.
     pub(super) is_missed: bool,
     /// Its schedule has no retry left, or may not rotate it.
@@ -394,6 +396,7 @@ impl<'a> Assessor<'a> {
         keys.retain(|key| is_covered(&key.name));
         let has_deadline =
             is_rotated || are_keys_unknown || keys.iter().any(|key| key.is_credential || named.contains(&key.name));
+        let has_other_credential = keys.iter().any(|key| key.is_credential && !named.contains(&key.name));
         let is_hidden = has_deadline && !is_young && keys.iter().any(|key| key.is_hidden);
 
         let OldestKeys { scheduled, credential: oldest, has_newer_key } =
@@ -487,6 +490,7 @@ impl<'a> Assessor<'a> {
             has_rotation,
             is_overdue,
             selection,
+            has_other_credential,
             is_missed: is_due && skipped.is_some(),
             is_given_up,
             is_stale,

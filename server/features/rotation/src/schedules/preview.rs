@@ -80,13 +80,17 @@ pub(super) async fn add(
             _ if !is_visible => is_partial |= path != top,
             Selection::Nothing => left_alone += 1,
             Selection::Skipped(cause) => shown.warnings.push(format!("{}{path}: {cause}", mount.path)),
-            Selection::Keys(_) | Selection::Given(_) => shown.rotates.push(secret.describe(mount, path)),
+            Selection::Keys(_) | Selection::Given(_) => {
+                left_alone += usize::from(secret.has_other_credential && loaded.schedule.settings.keys.is_empty());
+                shown.rotates.push(secret.describe(mount, path));
+            }
         }
     }
 
     if left_alone > 0 && loaded.schedule.generated_only {
         shown.warnings.push(format!(
-            "it leaves {left_alone} of its secrets alone: to add a key, run `keyward rotate start PATH#KEY -generate -promote` once"
+            "in {left_alone} of its secrets it leaves values alone that no rotation generated, also those of \
+             `keyward set -generate`: to add a key, run `keyward rotate start PATH#KEY -generate -promote` once"
         ));
     }
     if is_partial {
