@@ -101,7 +101,9 @@ pub async fn set(
             return Err(invalid("name the keys either in `keys` or in the URI"));
         }
         if settings.interval.is_none() && settings.cron.is_none() && !settings.paused {
-            return Err(invalid("the schedule of a key needs `interval`, `cron` or `paused`"));
+            let text = "the schedule of a key needs `interval`, `cron` or `paused`, since it takes the place of its \
+                        folder's: for only a deadline, give `paused` with `max_age`";
+            return Err(invalid(text));
         }
         settings.keys = vec![key.clone()];
     }
