@@ -440,6 +440,12 @@ impl MountTable {
         self.0.get(&format!("{name}/")).map_or(OWN_SCHEME, |mount| mount.scheme())
     }
 
+    /// The scheme that rules use for the mount with this name; `None` unless it holds secrets or database roles.
+    pub fn scheme_in_rules(&self, name: &str) -> Option<String> {
+        let mount = self.0.get(&format!("{name}/"))?;
+        (mount.has_secrets() || mount.has_resources()).then(|| mount.scheme().to_owned())
+    }
+
     /// Returns whether a URI with this scheme can refer to the mount `name`, regardless of what exists there.
     pub fn accepts_scheme(&self, scheme: &str, name: &str) -> bool {
         let is_own = || scheme.split_once('+').is_some_and(|(provider, _)| provider == LOCAL_PROVIDER);

@@ -188,7 +188,7 @@ impl CheckedChange {
             self.errors.push(Diagnostic { line: Some(1), column: Some(1), ..about(&name, text) });
             return;
         }
-        match Text::bound(&self.base.tenant, document, version, &|name| scheme_of(mounts, name), bindings) {
+        match Text::bound(&self.base.tenant, document, version, &|name| mounts.scheme_in_rules(name), bindings) {
             Ok((text, rules)) => {
                 if !self.check_satisfiable(&name, &rules) {
                     return;
@@ -257,7 +257,7 @@ impl CheckedChange {
             // Last, because a mount may have changed while this request was waiting.
             let tables = context.worker.tables()?;
             for (name, (text, _)) in &checked.documents {
-                let found = find_mismatch(text, &|mount| scheme_of(&tables.mounts, mount));
+                let found = find_mismatch(text, &|mount| tables.mounts.scheme_in_rules(mount));
                 checked.errors.extend(found.map(|found| scheme_mismatch(name, &text.document.text, &found)));
             }
             if checked.errors.is_empty() {
@@ -376,12 +376,6 @@ fn over_limit(changes: &[ProposedChange]) -> Option<Diagnostic> {
         return Some(about(&document.name, &text));
     }
     None
-}
-
-/// The scheme of a mount that holds secrets or database roles.
-fn scheme_of(mounts: &MountTable, name: &str) -> Option<String> {
-    let mount = mounts.get(&format!("{name}/"))?;
-    (mount.has_secrets() || mount.has_resources()).then(|| mount.scheme().to_owned())
 }
 
 /// The error for a URI whose scheme does not match its mount's.

@@ -27,6 +27,7 @@ pub struct ShadowRules {
     /// The active rules with its changes. They deny everything if one of its documents no longer compiles.
     pub rules: ActiveRules,
     base: Arc<ActiveRules>,
+    mounts: Arc<MountTable>,
     changes: Vec<ProposedChange>,
 }
 
@@ -52,14 +53,15 @@ pub fn end(draft: &mut Draft<'_>, id: &str) -> Result<(), Refusal> {
 }
 
 impl ShadowRules {
-    /// Loads the draft in shadow mode, if there is one. It is compiled only if it or the active rules have changed.
+    /// Loads the draft in shadow mode, if there is one. It is compiled only if it, the active rules or the mounts have
+    /// changed.
     ///
     /// # Errors
     /// A row cannot be read.
     pub(in crate::tables) fn load(
         view: &mut StateView<'_>,
         before: Option<&Arc<Self>>,
-        (base, mounts): (&Arc<ActiveRules>, &MountTable),
+        (base, mounts): (&Arc<ActiveRules>, &Arc<MountTable>),
         strict: bool,
     ) -> Result<Option<Arc<Self>>, Refusal> {
         let Some(draft) = rows::records::<String>().get(view, SHADOW)? else { return Ok(None) };
@@ -68,16 +70,16 @@ impl ShadowRules {
             found => found?.changes,
         };
 
-        let is_same = |it: &&Arc<Self>| it.draft == draft && it.changes == changes && Arc::ptr_eq(&it.base, base);
+        // A draft's short names are bound to mounts only when it is activated. Until then they follow the mounts.
+        let is_same = |it: &&Arc<Self>| {
+            it.draft == draft && it.changes == changes && Arc::ptr_eq(&it.base, base) && Arc::ptr_eq(&it.mounts, mounts)
+        };
         if let Some(same) = before.filter(is_same) {
             return Ok(Some(Arc::clone(same)));
         }
 
         let version = base.version + 1;
-        let scheme_of = |name: &str| {
-            let mount = mounts.get(&format!("{name}/"))?;
-            (mount.has_secrets() || mount.has_resources()).then(|| mount.scheme().to_owned())
-        };
+        let scheme_of = |name: &str| mounts.scheme_in_rules(name);
         let compile = |change: &ProposedChange| {
             let ProposedChange::Write(document) = change else { return None };
             let compiled =
@@ -88,6 +90,7 @@ impl ShadowRules {
         };
 
         let edits: BTreeMap<_, _> = changes.iter().map(|change| (change.name().to_owned(), compile(change))).collect();
-        Ok(Some(Arc::new(Self { draft, rules: base.changed(edits, strict), base: Arc::clone(base), changes })))
+        let rules = base.changed(edits, strict);
+        Ok(Some(Arc::new(Self { draft, rules, base: Arc::clone(base), mounts: Arc::clone(mounts), changes })))
     }
 }

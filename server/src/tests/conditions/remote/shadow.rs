@@ -44,6 +44,27 @@ fn a_draft_records_what_it_would_refuse_and_decides_nothing() {
 }
 
 #[test]
+fn the_short_names_of_a_draft_follow_the_mounts() {
+    on_a_node(async |worker, _| {
+        let root = Client::root(worker).await;
+        let ann = root.person("ann", ALL).await;
+        let mut forbid = allow("ann", &["read"], json!({}));
+        forbid["effect"] = json!("deny");
+        let id = root.draft("pay", &forbid).await;
+        root.post(&format!("policies/drafts/{id}/shadow"), json!({})).await.ok();
+        ann.get(DB).await.ok();
+
+        // From now on, `prod/payments/*` is in this mount and no longer in the default one.
+        root.post("sys/mounts/prod", json!({ "type": "kv-v2" })).await.ok();
+        ann.get(DB).await.ok();
+        assert_eq!(denied(&root, "?shadow=true").await, ["secret/prod/payments/db SHADOW_RULES 1"]);
+
+        root.post(&format!("policies/drafts/{id}/activate"), json!({ "force": true })).await.ok();
+        ann.get(DB).await.ok();
+    });
+}
+
+#[test]
 fn a_missing_scope_is_recorded_and_the_request_is_served() {
     let set = |config: &mut Config| config.enforcement.shadow_scopes = true;
     on_a_node_with(set, async |worker, _| {
