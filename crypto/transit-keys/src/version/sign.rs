@@ -196,6 +196,8 @@ impl KeyVersion {
                     Some(_) => self.ed25519(context)?.verifying_key(),
                     None => VerifyingKey::try_from(public).map_err(KeyError::damaged)?,
                 };
+                // Not `verify_strict`: Vault verifies with Go's `ed25519.Verify`, which accepts points of small order.
+                // Both refuse a signature that was altered, and only an imported public key can be of small order.
                 let signature = ed25519_dalek::Signature::from_slice(&signature);
                 Ok(signature.is_ok_and(|signature| key.verify(input, &signature).is_ok()))
             }
