@@ -134,7 +134,7 @@ impl Log {
     /// Opens the log in `env.dir`, creating it if necessary.
     ///
     /// # Errors
-    /// [`OpenError`] if the existing log is damaged or incomplete. Nothing is changed.
+    /// [`OpenError`] if the existing log is damaged or incomplete. No segment that is in use is changed.
     pub fn open(env: LogEnv, options: Options) -> Result<Self, OpenError> {
         if !SEGMENT_BYTES.contains(&options.segment_bytes) {
             let (min, max) = (u64::from(*SEGMENT_BYTES.start()), u64::from(*SEGMENT_BYTES.end()));
@@ -149,6 +149,9 @@ impl Log {
 
         fs.create_dir(&dir).map_err(io("create the directory", &dir))?;
         let names = fs.list(&dir).map_err(io("list the directory", &dir))?;
+
+        // This is safe even if the log is refused below: a segment is renamed for erasure only after its purge is
+        // durable, and recovery never reads it. Its entries must not stay on the disk of a node that cannot start.
         segment::finish_erasing(&*fs, &dir, &names).map_err(io("erase old segments in", &dir))?;
         let blanks = segment::blanks(&*fs, &dir, &names, options.segment_bytes);
         let blanks = blanks.map_err(io("inspect erased segments in", &dir))?;
