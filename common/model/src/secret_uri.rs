@@ -135,6 +135,11 @@ impl SecretUri {
         self.key.as_deref()
     }
 
+    /// The decoded key, as used in storage.
+    pub fn stored_key(&self) -> Option<String> {
+        self.key().map(|key| unescape(key).unwrap_or_else(|| key.to_owned()))
+    }
+
     /// The version selector; `None` for the current version.
     pub fn selector(&self) -> Option<&Selector> {
         self.selector.as_ref()

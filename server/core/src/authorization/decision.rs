@@ -44,7 +44,7 @@ use keyward_cedar::{
     Sender, Terms,
 };
 use keyward_model::event::Ulid;
-use keyward_model::secret_uri::{escape, unescape};
+use keyward_model::secret_uri::escape;
 use keyward_model::{Id, SecretUri, Timestamp};
 use keyward_policy::{Acl, AclRequest, Operation, Verdict};
 pub(crate) use missing::{can_step_up, step_up_refusal};
@@ -103,7 +103,7 @@ impl AccessRequest<'static> {
             scheme: Some(uri.scheme().into()),
             mount: mount.into(),
             path: path.into(),
-            key: uri.key().map(|key| unescape(key).unwrap_or_else(|| key.to_owned()).into()),
+            key: uri.stored_key().map(Into::into),
             selector: uri.selector().cloned(),
             purpose: None,
             destination: None,

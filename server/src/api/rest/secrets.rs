@@ -12,7 +12,7 @@ use http::{Extensions, Method};
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::pipeline::router::{Dispatcher, EarlyExit, Json, Query, Subrequest, Subresponse};
 use keyward_model::SecretUri;
-use keyward_model::secret_uri::{Form, Selector, unescape};
+use keyward_model::secret_uri::{Form, Selector};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use utoipa::{IntoParams, ToSchema};
@@ -132,7 +132,7 @@ async fn write(
         )
         .into());
     }
-    let (method, data) = match key_of(&uri) {
+    let (method, data) = match uri.stored_key() {
         Some(key) => (Method::PATCH, json!({ key: write.value })),
         None if write.value.is_object() => (Method::POST, write.value),
         None if write.value.is_string() => (Method::POST, json!({ "value": write.value })),
@@ -186,7 +186,7 @@ async fn delete(
     Query(delete): Query<Delete>,
 ) -> Result<Subresponse, EarlyExit> {
     let uri = SecretUri::parse(&delete.uri, Form::Secret)?;
-    if let Some(key) = key_of(&uri).filter(|_| development::is_yaml_key(&extensions, &uri)) {
+    if let Some(key) = uri.stored_key().filter(|_| development::is_yaml_key(&extensions, &uri)) {
         return development::remove_key(&dispatcher, &uri, key).await;
     }
     let family = if delete.destroy { "metadata" } else { "data" };
@@ -261,11 +261,6 @@ async fn events(Query(watch): Query<Watch>) -> EarlyExit {
     let pairs = pairs.into_iter().filter_map(|(name, value)| Some(format!("{name}={}", encoded(&value?))));
     let query = pairs.collect::<Vec<_>>().join("&");
     EarlyExit::Stream(Box::new(Subrequest::new(Method::GET, format!("events?{query}").trim_end_matches('?'))))
-}
-
-/// The key that a URI names, without escapes.
-fn key_of(uri: &SecretUri) -> Option<String> {
-    uri.key().map(|key| unescape(key).unwrap_or_else(|| key.to_owned()))
 }
 
 fn encoded(text: &str) -> String {

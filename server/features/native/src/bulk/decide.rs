@@ -19,7 +19,7 @@ use keyward_model::{SecretBytes, SecretUri};
 use keyward_rotation::{Scope, Start};
 use keyward_secrets::store::{SecretStore, is_kv1};
 
-use super::input::{Copy, Operation, key};
+use super::input::{Copy, Operation};
 
 /// The audit contexts of one operation, one per action on a secret.
 pub(super) struct Records([RefCell<AuditContext>; 5]);
@@ -135,7 +135,7 @@ impl<'c, 'a> BatchAuthorizer<'c, 'a> {
             }
             Operation::Set { uri, value, expected } => {
                 let cas = expected.map(signed);
-                let change = match key(uri) {
+                let change = match uri.stored_key() {
                     Some(key) => Change::SetKey { key, value: SecretBytes::new(value.text().as_bytes().to_vec()), cas },
                     None => Change::write(to_stored(whole_value(*value).expose()), cas),
                 };

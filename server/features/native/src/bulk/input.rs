@@ -11,7 +11,7 @@ use keyward_core::authorization::secret::{ReadMetadata, SecretOperation, Version
 use keyward_core::error::Refusal;
 use keyward_core::request::input::{check_purpose, invalid, is_version, message};
 use keyward_model::SecretUri;
-use keyward_model::secret_uri::{Form, Selector, unescape};
+use keyward_model::secret_uri::{Form, Selector};
 use keyward_rotation::endpoints::input::{self as rotations, Named};
 use keyward_wire::fields::Params;
 use keyward_wire::json::{Kind, Object, Raw};
@@ -138,7 +138,7 @@ impl<'a> Operation<'a> {
                 let item: BulkRollback = parse_text(item.text(), Null::Invalid)?;
                 let uri = uri(&item.uri)?;
                 check_selector(&uri)?;
-                let Some(key) = key(&uri).filter(|_| is_version(item.version)) else {
+                let Some(key) = uri.stored_key().filter(|_| is_version(item.version)) else {
                     return Err(invalid("`rollback` needs a `uri` with `#key`, and the number of a `version`"));
                 };
                 Self::Rollback { uri, key, version: item.version }
@@ -245,11 +245,6 @@ fn check_selector(uri: &SecretUri) -> Result<(), Refusal> {
         Some(_) => Err(invalid("the URI must not name a version here: use `versions` if the operation supports it")),
         None => Ok(()),
     }
-}
-
-/// The unescaped key in a URI's fragment.
-pub(super) fn key(uri: &SecretUri) -> Option<String> {
-    uri.key().map(|key| unescape(key).unwrap_or_else(|| key.to_owned()))
 }
 
 fn versions(numbers: Vec<u64>) -> Result<Vec<u64>, Refusal> {
