@@ -2,6 +2,7 @@
 
 use keyward_api::Null;
 use keyward_api::policy_steps::{ActivatedVersion, ActivationRequest};
+use keyward_cedar::Compiled;
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::formats;
 use keyward_core::pipeline::context::Context;
@@ -90,7 +91,7 @@ pub(super) fn apply(
     checked: &CheckedChange,
     info: &VersionInfo,
 ) -> Result<Version, Refusal> {
-    if checked.has_default_ids() {
+    if checked.any_document(Compiled::has_default_ids) {
         formats::require(draft, DEFAULT_IDS_FORMAT).map_err(|refusal| match refusal {
             Refusal::Malformed(_) => invalid(
                 "not every member of the cluster can read a policy without `id`: add one, or upgrade keyward there; `keyward operator formats` shows where",
@@ -99,7 +100,7 @@ pub(super) fn apply(
         })?;
     }
     // An older node could not read the document, and would reject all requests for secrets.
-    if checked.waives_approval() {
+    if checked.any_document(Compiled::waives_approval) {
         formats::require(draft, formats::APPROVALS).map_err(|refusal| match refusal {
             Refusal::Malformed(_) => invalid(
                 "not every member of the cluster can read `approvals` of 0: upgrade keyward there; `keyward operator formats` shows where",
@@ -107,13 +108,13 @@ pub(super) fn apply(
             other => other,
         })?;
     }
-    if checked.has_entry_members() {
+    if checked.any_document(Compiled::has_entry_members) {
         formats::require(draft, formats::PEOPLE)?;
     }
-    if checked.has_value_purpose() {
+    if checked.any_document(Compiled::has_value_purpose) {
         formats::require(draft, formats::PURPOSES)?;
     }
-    if checked.has_keep_controls() {
+    if checked.any_document(Compiled::has_keep_controls) {
         formats::require(draft, formats::TEAM_LIFECYCLE)?;
     }
     let sentences = super::sentences::of(context.worker, draft, checked)?;

@@ -274,29 +274,9 @@ impl CheckedChange {
         Ok(Self { permit: Some(permit), ..checked })
     }
 
-    /// Whether a JSON policy of the change has no `id`.
-    pub(super) fn has_default_ids(&self) -> bool {
-        self.documents.values().filter_map(|(_, loaded)| loaded.rules.as_ref()).any(|rules| rules.has_default_ids())
-    }
-
-    /// Whether a JSON policy of the change has `"approvals": 0`.
-    pub(super) fn waives_approval(&self) -> bool {
-        self.documents.values().filter_map(|(_, loaded)| loaded.rules.as_ref()).any(|rules| rules.waives_approval())
-    }
-
-    /// Whether a JSON policy of the change has `listParents`, `keepRetention` or `owner`.
-    pub(super) fn has_entry_members(&self) -> bool {
-        self.documents.values().filter_map(|(_, loaded)| loaded.rules.as_ref()).any(|rules| rules.has_entry_members())
-    }
-
-    /// Whether a JSON policy of the change has `valuePurpose`.
-    pub(super) fn has_value_purpose(&self) -> bool {
-        self.documents.values().filter_map(|(_, loaded)| loaded.rules.as_ref()).any(|rules| rules.has_value_purpose())
-    }
-
-    /// Whether a JSON policy of the change has `keepControls`.
-    pub(super) fn has_keep_controls(&self) -> bool {
-        self.documents.values().filter_map(|(_, loaded)| loaded.rules.as_ref()).any(|rules| rules.has_keep_controls())
+    /// Whether `test` holds for a document that the change writes.
+    pub(super) fn any_document(&self, test: fn(&Compiled) -> bool) -> bool {
+        self.documents.values().filter_map(|(_, loaded)| loaded.rules.as_deref()).any(test)
     }
 
     /// The mounts that the short names in the documents were resolved to, with their schemes, and likewise the
