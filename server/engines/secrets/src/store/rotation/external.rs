@@ -16,6 +16,7 @@ use keyward_state::Draft;
 use super::edits::{check_external, may_compare, with_keys_of};
 use super::lock::{self, Lock};
 use super::{NewKey, Rotate, replace_keys};
+use crate::migration::source::unless_absent;
 use crate::store::external::read_internally;
 use crate::store::{Fetched, SecretStore, leaked};
 
@@ -258,11 +259,6 @@ async fn read(
     authorization: &Authorization<'_, Rotate>,
     version: RequestedVersion,
 ) -> Result<Option<(u64, SecretBytes)>, Refusal> {
-    match read_internally(authorization, version).await {
-        Ok(found) => Ok(found.version.map(|version| (version.number, found.data))),
-        Err(Refusal::Store(fault)) if matches!(*fault, Fault::Absent | Fault::Deleted(_) | Fault::Destroyed(_)) => {
-            Ok(None)
-        }
-        Err(refusal) => Err(refusal),
-    }
+    let Some(found) = unless_absent(read_internally(authorization, version).await)? else { return Ok(None) };
+    Ok(found.version.map(|version| (version.number, found.data)))
 }
