@@ -12,6 +12,7 @@ use std::rc::Rc;
 
 use keyward_audit::Journal;
 use keyward_audit::follow::streams;
+use keyward_audit::tlog::node_of;
 use keyward_node::files::write_private;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
@@ -169,11 +170,6 @@ pub(crate) fn probe(path: &Path, mode: Option<u32>) -> io::Result<()> {
     let mut target = Target::new(path);
     target.set_mode(mode);
     target.open()
-}
-
-/// Returns the node part of a stream name.
-fn node_of(stream: &str) -> &str {
-    stream.rsplit_once('-').map_or(stream, |(node, _)| node)
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@ use std::cell::{Cell, OnceCell};
 
 use keyward_api::egress::Connector;
 use keyward_api::execute::SLOTS_MAX;
+use keyward_cedar::is_purpose;
 use keyward_core::audit::record::AuditContext;
 use keyward_core::audit::references;
 use keyward_core::error::{Problem, Refusal};
@@ -288,10 +289,4 @@ impl std::fmt::Debug for SlotUse<'_> {
 
 pub(super) fn check_purpose(purpose: Option<&str>) -> Result<(), Refusal> {
     if purpose.is_none_or(is_purpose) { Ok(()) } else { Err(Refusal::explained(Problem::INVALID_FIELD, BAD_PURPOSE)) }
-}
-
-fn is_purpose(text: &str) -> bool {
-    (2..=64).contains(&text.len())
-        && text.starts_with(|first: char| first.is_ascii_lowercase())
-        && text.bytes().all(|b| matches!(b, b'a'..=b'z' | b'0'..=b'9' | b'-'))
 }
