@@ -9,18 +9,21 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use keyward_policy::text::{Entry, entries};
-use keyward_sdk::{Error, Setting, files};
+use keyward_sdk::{DpopSigner, Error, Setting, files};
 
 pub(super) use self::block::{Block, find_id, octal_mode};
 use super::log::LogSettings;
 use super::method::CertFiles;
 use super::proxy::{self, AutoAuthTokenUse};
-use super::template::Templates;
+use super::template::{Persist, Templates};
 use super::token::AutoAuth;
 
 /// Files that map user and group names to IDs.
 pub(super) const USERS: &str = "/etc/passwd";
 pub(super) const GROUPS: &str = "/etc/group";
+
+/// Vault's injector always writes this sink, on a volume that no other container mounts.
+const INJECTOR_SINK: &str = "/home/vault/.vault-token";
 
 /// Settings of the `vault` block, each with the environment variable that overrides it.
 const CONNECTION: [(&str, &str); 10] = [
@@ -116,12 +119,23 @@ impl Config {
 
     /// Whether the token goes to other programs, or comes from one.
     pub fn shares_token(&self) -> bool {
-        self.auth.as_ref().is_some_and(|auth| !auth.sinks.is_empty() || auth.method.is_token_file())
+        self.auth.as_ref().is_some_and(|auth| {
+            auth.method.is_token_file() || auth.sinks.iter().any(|sink| sink.path != Path::new(INJECTOR_SINK))
+        })
     }
 
     /// Whether no other program gets the token, or acts with it through the proxy.
     pub fn is_token_private(&self) -> bool {
-        !self.shares_token() && self.proxy.token_use == AutoAuthTokenUse::Never
+        let has_sink = self.auth.as_ref().is_some_and(|auth| !auth.sinks.is_empty());
+        !has_sink && !self.shares_token() && self.proxy.token_use == AutoAuthTokenUse::Never
+    }
+
+    /// With `cache.persist`, the key for bound tokens that goes from one agent to the next.
+    ///
+    /// # Errors
+    /// A new key cannot be stored.
+    pub fn persisted_key(&self) -> Result<Option<DpopSigner>, Error> {
+        self.proxy.persist.as_ref().filter(|_| self.auth.is_some()).map(Persist::key).transpose()
     }
 
     /// The destinations of the sinks and the templates.
@@ -182,6 +196,17 @@ mod tests {
 
     fn read(text: &str) -> Result<Config, String> {
         Config::from_entries(entries(text).unwrap(), false).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn only_the_sink_of_the_injector_is_not_shared() {
+        let method = r#"method "kubernetes" { config = { role = "app" } }"#;
+        for (path, is_shared) in [(INJECTOR_SINK, false), ("/vault/secrets/token", true)] {
+            let sink = format!(r#"sink "file" {{ config = {{ path = "{path}" }} }}"#);
+            let config = read(&format!("auto_auth {{ {method} {sink} }}")).unwrap();
+            assert_eq!(config.shares_token(), is_shared, "{path}");
+            assert!(!config.is_token_private(), "{path}");
+        }
     }
 
     #[test]

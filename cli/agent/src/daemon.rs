@@ -59,7 +59,8 @@ impl Agent {
         if let Some(mut auth) = config.auth {
             if let Some(persist) = &mut persist {
                 let namespace = client.target().namespace.as_deref().unwrap_or_default();
-                auth.inherited = persist.import(format!("{} {namespace} {}", address.value, auth.method.identity()))?;
+                let login = format!("{} {namespace} {}", address.value, auth.method.identity());
+                auth.inherited = persist.import(login, &login_client)?;
             }
             pending_steps = vec![Progress::SinksWritten, Progress::FilesWritten, Progress::CommandsRun];
             if !config.exit_after_auth && (!config.templates.all.is_empty() || state.cache.is_some()) {

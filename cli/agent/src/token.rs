@@ -193,9 +193,7 @@ fn login(auth: &mut AutoAuth, client: &Client) -> Result<(Arc<Token>, Auth), Err
                 auth.inherited = Some(token);
                 return Err(error);
             }
-            _ => tracing::warn!(
-                "the token in `cache.persist` has ended, has limited uses or needs a `dpop_key`: its leases are replaced"
-            ),
+            _ => tracing::warn!("the token in `cache.persist` has ended or has limited uses: its leases are replaced"),
         }
     }
     token_of(&client, auth.method.login(&client)?)

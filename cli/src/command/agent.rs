@@ -72,14 +72,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), Cl
         session.env.fall_back(name, found);
     }
 
-    if session.choose_login_key()? && config.shares_token() {
-        return Err(CliError::Usage(
-            "a `sink` or `token_file` shares a bound token, so its key must be in a file: make one with \
-             `keyward token key FILE`, and give it to each program as KEYWARD_DPOP_KEY"
-                .into(),
-        ));
-    }
-
+    choose_key(session, &config)?;
     let client = session.client_with(None)?.plain().with_failover(&session.addresses())?;
     let login_client = match config.cert_files() {
         Some(files) => cert_client(session, files)?,
@@ -87,6 +80,26 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), Cl
     };
     let login_client = session.bind_logins(login_client, config.is_token_private())?;
     Ok(Agent { config, client, login_client, explain, on_ready: systemd::notify_ready }.run()?)
+}
+
+/// Finds a key if tokens are to be bound and no file is named.
+fn choose_key(session: &Session, config: &Config) -> Result<(), CliError> {
+    if !session.needs_login_key()? {
+        return Ok(());
+    }
+
+    if config.shares_token() {
+        return Err(CliError::Usage(
+            "a `sink` or `token_file` shares a bound token, so its key must be in a file: make one with \
+             `keyward token key FILE`, and give it to each program as KEYWARD_DPOP_KEY"
+                .into(),
+        ));
+    }
+
+    if let Some(signer) = config.persisted_key()? {
+        session.use_key(signer);
+    }
+    session.choose_login_key()
 }
 
 /// Flags take precedence over variables, and those over the configuration.

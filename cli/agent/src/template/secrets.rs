@@ -20,7 +20,7 @@ use url::Url;
 
 use super::certificate::{CertificateUse, StoredCertificate};
 use super::certificate_check::{CHECK_INTERVAL_MAX, CertificateCheck, Status};
-use super::persist::{Handover, SavedLease};
+use super::persist::{Handover, SavedLease, thumbprint};
 use crate::describe::{self, Explain};
 use crate::file::Destination;
 use crate::lease::{HeldLease, until_rotation};
@@ -304,7 +304,9 @@ impl Secrets {
                 leases.push(SavedLease { call: call.clone(), path: cached.path.clone(), response, due_at });
             }
         }
-        Handover { login: login.to_owned(), token: Hidden::new(self.token.secret.expose()), leases }
+
+        let token = Hidden::new(self.token.secret.expose());
+        Handover { login: login.to_owned(), token, thumbprint: thumbprint(&self.token.client), leases }
     }
 
     /// Continues the leases of an earlier agent, unless they end with a token that this one does not renew.

@@ -29,18 +29,24 @@ impl Session {
         Arc::clone(self.signer.get_or_init(|| Arc::new(signer)))
     }
 
-    /// If `BIND_TOKEN` asks for bound logins and no file is named, takes the user's key, or else makes one in memory.
-    /// Returns whether it did.
+    /// Whether `BIND_TOKEN` asks for bound logins, and the command has no key yet.
     ///
     /// # Errors
     /// The variable or the named file is malformed.
-    pub(crate) fn choose_login_key(&self) -> Result<bool, CliError> {
-        let needs_key = self.env.flag("BIND_TOKEN")? && self.dpop_key()?.is_none();
-        if needs_key {
+    pub(crate) fn needs_login_key(&self) -> Result<bool, CliError> {
+        Ok(self.env.flag("BIND_TOKEN")? && self.dpop_key()?.is_none())
+    }
+
+    /// If the logins need a key, takes the user's, or else makes one in memory.
+    ///
+    /// # Errors
+    /// The variable or the named file is malformed.
+    pub(crate) fn choose_login_key(&self) -> Result<(), CliError> {
+        if self.needs_login_key()? {
             let stored = self.env.login_key();
             self.use_key(stored.as_deref().map_or_else(DpopSigner::generate, DpopSigner::from_file)?);
         }
-        Ok(needs_key)
+        Ok(())
     }
 
     /// Makes the client's logins ask for bound tokens if `BIND_TOKEN` is set. A key alone does that only if the token

@@ -68,7 +68,7 @@ impl Session {
     /// As there.
     pub(crate) fn start_login(&self, issued: Option<IssuedToken>) -> Result<Option<Login>, keyward_sdk::Error> {
         let connect = || {
-            let client = self.choose_login_key().and_then(|_| self.connect(None, None));
+            let client = self.choose_login_key().and_then(|()| self.connect(None, None));
             client.and_then(|client| self.bind_logins(client, self.is_token_private)).map_err(into_client_error)
         };
         Login::start(&|name| self.env.find(name), &connect, issued)
