@@ -30,3 +30,4 @@ pub use self::describe::Explain;
 pub use self::log::{LogFile, LogSettings};
 pub use self::method::CertFiles;
 pub use self::template::{fuzz_parsers, fuzz_template};
+pub use self::token::has_token_ended;

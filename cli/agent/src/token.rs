@@ -177,7 +177,7 @@ pub(super) fn run(
 }
 
 /// Whether either API has rejected the token itself.
-pub(super) fn has_token_ended(error: &Error) -> bool {
+pub fn has_token_ended(error: &Error) -> bool {
     error.is_invalid_token() || matches!(error, Error::Refused(refusal) if refusal.status == 401)
 }
 

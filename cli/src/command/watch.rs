@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use clap::Args;
+use keyward_agent::has_token_ended;
 use keyward_api::events::EventDetails;
 use keyward_api::parse;
 use keyward_model::text::printable;
-use keyward_sdk::Event;
 use keyward_sdk::time::pause;
+use keyward_sdk::{Client, Error, Event};
 use serde_json::{Value, json};
 
 use super::secret;
@@ -21,7 +22,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Arguments of `watch`.
 #[derive(Args, Debug)]
 #[command(
-    after_help = "A token receives events for the secrets that it may read; no extra policy is needed. The command runs until it is\nstopped, across server restarts and leader changes. With -format=json each change is one line.\n\nExamples:\n  keyward watch secret/prod/\n  keyward watch -types=version_created,secret_deleted\n  keyward watch -format=json secret/app/db | while read -r change; do systemctl reload app; done"
+    after_help = "A token receives events for the secrets that it may read; no extra policy is needed. The command runs until it is\nstopped, across server restarts and leader changes. A machine logs in again when its token ends.\nWith -format=json each change is one line.\n\nExamples:\n  keyward watch secret/prod/\n  keyward watch -types=version_created,secret_deleted\n  keyward watch -format=json secret/app/db | while read -r change; do systemctl reload app; done"
 )]
 pub(crate) struct Arguments {
     /// Only these comma-separated event types
@@ -38,11 +39,13 @@ pub(crate) struct Arguments {
 /// Prints events until the server rejects the request or the output is closed.
 ///
 /// # Errors
-/// The first connection fails, the server rejects the request, or the output cannot be written.
+/// The first connection fails, the server rejects the request or a new login, or the output cannot be written.
 pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), CliError> {
     let client = session.client()?;
     let prefix = arguments.name.as_deref().map(|name| secret::folder_or_one_at(&client, name)).transpose()?;
-    let client = client.plain();
+    let mut client = client.plain();
+    let has_login = session.take_login().is_some();
+
     let mut query: Vec<(&str, &str)> = prefix.iter().map(|prefix| ("prefix", prefix.as_str())).collect();
     query.extend(arguments.types.as_deref().map(|types| ("types", types)));
     let mut last = arguments.after.clone();
@@ -58,7 +61,14 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), Cl
             }
         }
         stream = loop {
-            match client.events(&query, last.as_deref()) {
+            let mut opened = client.events(&query, last.as_deref());
+            if has_login && opened.as_ref().is_err_and(has_token_ended) {
+                // Tokens that end at once must not cause a flood of logins.
+                pause(RETRY_DELAY);
+                opened = log_in_again(session, &mut client).and_then(|()| client.events(&query, last.as_deref()));
+            }
+
+            match opened {
                 Ok(stream) => break stream,
                 Err(error) if !error.is_transient() => return Err(error.into()),
                 Err(_) if is_lost => {}
@@ -70,6 +80,13 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), Cl
             pause(RETRY_DELAY);
         };
     }
+}
+
+fn log_in_again(session: &Session, client: &mut Client) -> Result<(), Error> {
+    if let Some(login) = session.start_login(None)? {
+        *client = client.with_token(&login.issued.token.0)?;
+    }
+    Ok(())
 }
 
 fn show(session: &mut Session, change: &Value) -> Result<(), CliError> {

@@ -177,6 +177,25 @@ fn run_binds_each_login_and_follows_events() {
 }
 
 #[test]
+fn watch_logs_in_again_until_its_login_is_refused() {
+    let mut machine = Machine::added_by(ADD_BOUND);
+    machine.start(r#"keyward watch secret/; echo "ended with $?.""#);
+    suite::wait_for("a first change", WAIT_MAX, || {
+        machine.admin("kv put secret/hook key=new");
+        suite::read(machine.home.path().join("output")).contains("secret/hook").then_some(())
+    });
+
+    machine.admin(REVOKE_TOKENS);
+    machine.admin("kv put secret/other key=two");
+    machine.wait("secret/other  version 2");
+
+    machine.admin("machine rotate shop -overlap=0 -field=secret_id");
+    machine.admin(REVOKE_TOKENS);
+    machine.wait("the secret id is wrong, expired or used up");
+    machine.wait("ended with 2.");
+}
+
+#[test]
 fn the_companion_reports_with_the_key_of_run() {
     let mut machine = Machine::added_by(ADD_BOUND);
     machine.start(&format!("exec keyward run -- {SHOW}"));
