@@ -120,6 +120,22 @@ class Install(unittest.TestCase):
         self.assertIn("is another key", node.configure("localhost", other_files, HOSTS[0], "-overwrite", status=1))
         self.assertEqual((node.config.parent / "seal/key").read_text(), (files / "seal.key").read_text())
 
+    def test_replaced_settings_are_named_and_saved(self):
+        files, node = prepare_files("again"), Computer("edited")
+        node.configure("localhost", files, HOSTS[0])
+        written = node.config.read_text()
+        edited = written.replace("[audit]", "[audit]\ncompress = false") + '[backup]\ndestination = "/var/backups/own"\n'
+
+        for number in (1, 2):
+            node.config.write_text(edited)
+            self.assertIn("(audit.compress, backup)", node.configure("localhost", files, HOSTS[0], status=1))
+
+            copy = node.config.with_name(f"keyward.toml.old.{number}")
+            printed = node.configure("localhost", files, HOSTS[0], "-overwrite", "2>&1")
+            self.assertIn(f"(audit.compress, backup) are now only in {copy}", printed)
+            self.assertEqual((copy.read_text(), copy.stat().st_mode & 0o777), (edited, 0o600))
+            self.assertEqual(node.config.read_text(), written)
+
     def test_a_node_that_has_run_alone_is_refused(self):
         node = Computer("alone")
         (node.home / "data/state").mkdir()

@@ -9,10 +9,12 @@ use keyward_model::{Clock as _, Secret, SystemClock};
 use keyward_node::config::{self, Config, Listen};
 use keyward_node::{files, key_file, tls};
 use serde_json::json;
+use toml::{Table, Value};
 
 use super::{check_config, print_stdout};
 use crate::env::SERVICE_CONFIG;
 use crate::error::CliError;
+use crate::output::print_warning;
 
 /// The configuration that the package installs. Nobody's work is lost if it is replaced.
 const PACKAGED: &str = include_str!("../../../../deploy/deb/keyward.toml");
@@ -43,7 +45,7 @@ pub(super) struct Arguments {
     /// The folder with fullchain.pem, privkey.pem, seal.key and cluster.key
     #[arg(long, default_value = ".", value_name = "DIR")]
     files: PathBuf,
-    /// Replace a configuration that has been changed, and another cluster.key
+    /// Replace another cluster.key, and a configuration that has been changed, of which a copy stays
     #[arg(long)]
     overwrite: bool,
 }
@@ -64,7 +66,9 @@ pub(super) fn run(given: &Arguments, file: Option<&Path>, data: Option<&Path>) -
     check_certificate(&config, &given.files)?;
     check_key(&given.files.join(SEAL_KEY), &config.key_file(), false)?;
     check_key(&given.files.join(CLUSTER_KEY), &folder.join(CLUSTER_KEY), given.overwrite)?;
-    check_replaceable(&file, &config, &packaged, given.overwrite)?;
+    if let Some(present) = other_settings(&file, &config, &packaged)? {
+        set_aside(&file, present.expose(), &text, given.overwrite)?;
+    }
 
     let read = |name: &str| {
         let path = given.files.join(name);
@@ -207,12 +211,14 @@ fn check_key(source: &Path, target: &Path, may_replace: bool) -> Result<(), CliE
     )))
 }
 
-fn check_replaceable(file: &Path, config: &Config, packaged: &Config, overwrite: bool) -> Result<(), CliError> {
-    let present = match files::read_text(file) {
-        Ok(text) => Config::parse(&text).ok(),
-        Err(_) if !file.exists() => Some(packaged.clone()),
+/// Returns the text of `file` if somebody has changed its settings. Fails if the node cannot become a member.
+fn other_settings(file: &Path, config: &Config, packaged: &Config) -> Result<Option<Secret<String>>, CliError> {
+    let text = match files::read_text(file) {
+        Ok(text) => Secret::new(text),
+        Err(_) if !file.exists() => Secret::new(PACKAGED.to_owned()),
         Err(error) => return Err(CliError::file(file, "cannot read", &error)),
     };
+    let present = Config::parse(text.expose()).ok();
 
     // Such a node would never accept the invitation of the others.
     let has_run_alone =
@@ -226,10 +232,51 @@ fn check_replaceable(file: &Path, config: &Config, packaged: &Config, overwrite:
         )));
     }
 
-    if overwrite || present.is_some_and(|present| present == *packaged || present == *config) {
-        return Ok(());
+    let is_unchanged = present.is_some_and(|present| present == *packaged || present == *config);
+    Ok((!is_unchanged).then_some(text))
+}
+
+/// Names the settings that `wanted` would change. With `overwrite` it saves a copy of them, and otherwise it fails.
+fn set_aside(file: &Path, present: &str, wanted: &str, overwrite: bool) -> Result<(), CliError> {
+    let table = |text: &str| toml::from_str::<Table>(text).unwrap_or_default();
+    let names = changed_names(&table(present), &table(wanted));
+    let listed = if names.is_empty() { String::new() } else { format!(" ({})", names.join(", ")) };
+    if !overwrite {
+        return Err(CliError::Usage(format!(
+            "{} has other settings{listed}; -overwrite replaces them all, and keeps a copy of the file",
+            file.display()
+        )));
     }
-    Err(CliError::Usage(format!("{} has other settings; -overwrite replaces them all", file.display())))
+
+    let copy_path = |number: u32| file.with_added_extension(format!("old.{number}"));
+    let mut number = 1;
+    while copy_path(number).exists() {
+        number += 1;
+    }
+
+    // The settings may include a password.
+    let copy = copy_path(number);
+    files::write_private(&copy, present.as_bytes()).map_err(|error| CliError::file(&copy, "cannot write", &error))?;
+    print_warning(&format!(
+        "the earlier settings{listed} are now only in {}; add those that you still need before you start the node",
+        copy.display()
+    ));
+    Ok(())
+}
+
+/// The settings of `present` that `wanted` lacks, or has with another value.
+fn changed_names(present: &Table, wanted: &Table) -> Vec<String> {
+    let mut names = Vec::new();
+    for (name, value) in present {
+        match (value, wanted.get(name)) {
+            (Value::Table(present), Some(Value::Table(wanted))) => {
+                names.extend(changed_names(present, wanted).iter().map(|inner| format!("{name}.{inner}")));
+            }
+            (_, Some(other)) if other == value => {}
+            _ => names.push(name.clone()),
+        }
+    }
+    names
 }
 
 fn print_next_steps(config: &Config, file: &Path) {
