@@ -152,7 +152,7 @@ fn names(certificate: &X509Certificate<'_>) -> Vec<String> {
 pub(super) fn pem(path: &Path) -> Result<String, TlsError> {
     let file = |source| TlsError::File { path: path.to_owned(), source };
     match files::read_text(path) {
-        Ok(text) => Ok(text.lines().map(str::trim).collect::<Vec<_>>().join("\n")),
+        Ok(text) => Ok(separate_blocks(&text).lines().map(str::trim).collect::<Vec<_>>().join("\n")),
         Err(error) if error.kind() == io::ErrorKind::InvalidData => Err(TlsError::Content {
             path: path.to_owned(),
             why: "not PEM, which is text that begins with `-----BEGIN`: `openssl x509` (for a certificate), `openssl pkey` \
@@ -161,6 +161,11 @@ pub(super) fn pem(path: &Path) -> Result<String, TlsError> {
         }),
         Err(error) => Err(file(error)),
     }
+}
+
+/// In joined files, a byte-order mark or a missing line break precedes a block, which the parser would skip silently.
+fn separate_blocks(text: &str) -> String {
+    text.replace('\u{feff}', "").replace("----------BEGIN ", "-----\n-----BEGIN ")
 }
 
 /// Describes a PEM file that lacks the `wanted` item.
@@ -221,6 +226,17 @@ mod tests {
         for (number, form) in forms.into_iter().enumerate() {
             let read = read(&form(&certificate), &form(&key));
             assert_eq!(read.map(|pair| pair.not_after_s()), Ok(Some(NOW_S + DAY_S)), "form {number}");
+        }
+    }
+
+    #[test]
+    fn finds_every_certificate_of_joined_files() {
+        let (certificate, _) = generate();
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for joint in ["\r\n\u{feff}", "\u{feff}", ""] {
+            fs::write(file.path(), [certificate.trim_end(), certificate.as_str()].join(joint)).unwrap();
+            let text = pem(file.path()).unwrap();
+            assert_eq!(CertificateDer::pem_slice_iter(text.as_bytes()).flatten().count(), 2, "{joint:?}");
         }
     }
 
