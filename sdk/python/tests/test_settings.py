@@ -2,8 +2,10 @@
 
 import hashlib
 import json
+import sys
 
 import pytest
+from conftest import REFERENCE
 
 import keyward
 from keyward import _login
@@ -49,6 +51,21 @@ def test_a_stored_token_goes_only_to_its_server(settings, tmp_path):
     assert _login.credential(settings({}, address="https://team").login) == "earlier"
     with pytest.raises(keyward.ConfigurationError, match="another server"):
         settings({}, address="http://127.0.0.1:2")
+
+
+def test_a_missing_cryptography_is_named_and_stops_only_what_needs_it(connect, monkeypatch, caplog):
+    monkeypatch.delitem(sys.modules, "keyward._dpop", raising=False)
+    monkeypatch.setitem(sys.modules, "cryptography.exceptions", None)
+    monkeypatch.setenv("KEYWARD_DPOP_KEY", "of-another-program.key")
+
+    client = connect()
+    assert "KEYWARD_DPOP_KEY is ignored: grants and bound tokens need" in caplog.text
+    assert client.get(REFERENCE).version == 1
+
+    with pytest.raises(keyward.ConfigurationError, match="need the package `cryptography`"):
+        client.grant(REFERENCE)
+    with pytest.raises(keyward.ConfigurationError, match="need the package `cryptography`"):
+        connect(login=keyward.Jwt("a"), bind_token=True)
 
 
 def test_two_logins_are_named(settings):

@@ -5,15 +5,20 @@ import hashlib
 import secrets
 import time
 
-from cryptography.exceptions import UnsupportedAlgorithm
-from cryptography.hazmat.primitives.asymmetric import ec
-from cryptography.hazmat.primitives.asymmetric.utils import decode_dss_signature
-from cryptography.hazmat.primitives.hashes import SHA256
-from cryptography.hazmat.primitives.serialization import load_pem_private_key
-
 from . import _json
 from ._errors import ConfigurationError
 from ._login import StrPath, read_file
+
+try:
+    from cryptography.exceptions import UnsupportedAlgorithm
+    from cryptography.hazmat.primitives.asymmetric import ec
+    from cryptography.hazmat.primitives.asymmetric.utils import decode_dss_signature
+    from cryptography.hazmat.primitives.hashes import SHA256
+    from cryptography.hazmat.primitives.serialization import load_pem_private_key
+except ImportError as error:
+    raise ConfigurationError(
+        f"grants and bound tokens need the package `cryptography`; install it with pip: {error}"
+    ) from None
 
 
 def _base64(octets: bytes) -> str:

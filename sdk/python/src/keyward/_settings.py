@@ -244,9 +244,9 @@ def _key_file_from_environment() -> str | None:
     if not file:
         return None
 
-    from ._dpop import Signer  # noqa: PLC0415  # Other programs need not load `cryptography`.
-
     try:
+        from ._dpop import Signer  # noqa: PLC0415  # Other programs need not load `cryptography`.
+
         Signer(file)
     except ConfigurationError as error:
         # Unlike the library's logger, the root logger also prints in a program that has set up no logging.
