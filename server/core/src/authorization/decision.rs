@@ -530,6 +530,8 @@ impl RuleEvaluator<'_> {
         escape(question.path.trim_end_matches('/'), &mut path);
         let mount = mount.replace('/', "%2F");
 
+        // A folder has no attributes, so no row is read for it.
+        let assumed = assumed.or_else(|| question.is_about_folder().then_some(Attributes::DEFAULT));
         let attributes = assumed.map_or_else(|| attributes(self.worker, self.mounts, question), Ok)?;
         let scheme = found.map_or(OWN_SCHEME, |mount| mount.scheme());
         let resource = question.resource(SecretLocation { scheme, mount: &mount, path: &path }, &attributes);
@@ -549,11 +551,10 @@ impl RuleEvaluator<'_> {
 }
 
 /// The attributes of the question's secret, as rules see them.
-pub(crate) fn attributes(
-    worker: &Worker,
-    mounts: &MountTable,
-    question: &AccessRequest<'_>,
-) -> Result<Attributes, Refusal> {
+///
+/// # Errors
+/// The server is sealed, or the secret's row cannot be read.
+pub fn attributes(worker: &Worker, mounts: &MountTable, question: &AccessRequest<'_>) -> Result<Attributes, Refusal> {
     let mount = mounts.get(&[&*question.mount, "/"].concat());
     let attributes_of = mount.and_then(|mount| Some((mount, mount.engine?.attributes()?)));
     attributes_of.map_or(Ok(Attributes::DEFAULT), |(mount, attributes_of)| attributes_of(worker, mount, &question.path))

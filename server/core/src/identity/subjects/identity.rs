@@ -9,7 +9,7 @@ use keyward_wire::response::ApiResponse;
 use sha2::{Digest, Sha256};
 
 use super::ancestors;
-use super::records::login_names;
+use super::records::{Alias, Entity, Group, login_names};
 use super::rows::{self, Rows, StateView};
 use crate::error::Refusal;
 use crate::identity::token::cache::TokenCache;
@@ -44,20 +44,29 @@ impl Identity {
             return Ok(Self { enabled: false, policies: Vec::new(), ids: Vec::new(), subject: Subject::default() });
         };
 
+        let mut groups = Vec::new();
+        for id in ancestors::all(entity.id, |of| Ok::<_, Refusal>(rows::relations(rows, of)?.groups))? {
+            // A membership row implies its group: both are removed in one command.
+            groups.push(rows::group(rows, id)?.ok_or_else(|| Refusal::internal("a member of a group that is gone"))?);
+        }
+        let aliases = rows::aliases_of(rows, entity.id)?;
+        Ok(Self::new(entity, aliases, groups))
+    }
+
+    /// The identity of an entity with its aliases and its direct and indirect groups, both sorted by id.
+    pub(crate) fn new(entity: Entity, aliases: Vec<Alias>, all_groups: Vec<Group>) -> Self {
         let open = !entity.disabled;
         let mut policies = BTreeSet::from_iter(entity.policies);
         let mut groups = Vec::new();
         let mut ids = entity.merged;
         ids.push(entity.id);
-        for id in ancestors::all(entity.id, |of| Ok::<_, Refusal>(rows::relations(rows, of)?.groups))? {
-            // A membership row implies its group: both are removed in one command.
-            let group = rows::group(rows, id)?.ok_or_else(|| Refusal::internal("a member of a group that is gone"))?;
-            ids.push(id);
+        for group in all_groups {
+            ids.push(group.id);
             policies.extend(group.policies);
-            groups.push(template::Group { id: id.to_uuid(), name: group.name, metadata: group.metadata });
+            groups.push(template::Group { id: group.id.to_uuid(), name: group.name, metadata: group.metadata });
         }
 
-        let aliases = rows::aliases_of(rows, entity.id)?.into_iter().map(|alias| template::Alias {
+        let aliases = aliases.into_iter().map(|alias| template::Alias {
             mount_accessor: alias.place.accessor,
             id: alias.id.to_uuid(),
             name: alias.place.name,
@@ -72,7 +81,7 @@ impl Identity {
         };
 
         let subject = Subject { entity: Some(entity), groups };
-        Ok(Self { enabled: open, policies: policies.into_iter().collect(), ids, subject })
+        Self { enabled: open, policies: policies.into_iter().collect(), ids, subject }
     }
 
     /// The names with which the entity logs in.
@@ -141,7 +150,7 @@ impl Worker {
     }
 
     /// Returns the equal identity of another session, if there is one.
-    fn share_identity(&self, entity: Id, found: Identity) -> Arc<Identity> {
+    pub(crate) fn share_identity(&self, entity: Id, found: Identity) -> Arc<Identity> {
         let identities = &self.app.state::<TokenCache>().identities;
         let key = Sha256::digest(entity.0).into();
         let (last, generation) = identities.get(&key);

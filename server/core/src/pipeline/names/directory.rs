@@ -10,8 +10,11 @@ use tokio::task::coop::consume_budget;
 
 use super::{KIND_KEY, Kind, Login, Party, accounts};
 use crate::error::Refusal;
+use crate::identity::subjects::ancestors;
+use crate::identity::subjects::identity::Identity;
 use crate::identity::subjects::records::{Alias, Entity, Group};
 use crate::identity::subjects::rows::{ALIASES, ENTITIES, ENTITY_MEMBERS, GROUP_MEMBERS, GROUPS};
+use crate::identity::token::{Session, Token};
 use crate::rows::{Applied, RowWalk, Rows, decode};
 use crate::runtime::app::App;
 use crate::runtime::state::NodeState;
@@ -91,6 +94,40 @@ impl Directory {
     /// The groups of which an entity or group is a direct member.
     pub fn parents(&self, id: Id) -> &[Id] {
         self.parents.get(&id).map(Vec::as_slice).unwrap_or_default()
+    }
+
+    /// Like [`of_id`](super::of_id), without reading the entity or group again.
+    pub fn party(&self, worker: &Worker, id: Id) -> Result<Option<Party>, Refusal> {
+        if let Some(Member { entity, aliases }) = self.members.get(&id) {
+            return Party::of_entity(worker, entity, aliases).map(Some);
+        }
+        match self.groups.get(&id) {
+            Some(group) => Ok(Some(Party::of_group(group))),
+            None => super::of_id(worker, id),
+        }
+    }
+
+    /// A session for a hypothetical request. Its identity is read again only if the identity store has changed.
+    pub fn session(&self, worker: &Worker, token: Token) -> Result<Session, Refusal> {
+        let session = Session::new([0; 32], token, Vec::new());
+        let token = &session.token;
+        let Some(Member { entity, aliases }) = token.entity.and_then(|id| self.members.get(&id)) else {
+            return Ok(session);
+        };
+
+        let ancestors = ancestors::all(entity.id, |of| Ok::<_, Refusal>(self.parents(of).to_vec()))?;
+        let groups: Option<Vec<Group>> = ancestors.iter().map(|id| self.groups.get(id).cloned()).collect();
+        // Otherwise the alias may belong to another entity, which can block the token.
+        let has_own_alias = token.login.as_ref().is_none_or(|login| {
+            aliases.iter().any(|alias| alias.place.mount == login.mount && alias.place.name == login.alias)
+        });
+
+        if let Some(groups) = groups.filter(|_| has_own_alias && !entity.disabled) {
+            let mut identity = Identity::new(entity.clone(), aliases.clone(), groups);
+            identity.use_login_metadata(&worker.tables()?.mounts, token);
+            session.identity.store(Some(Arc::new((self.generation, worker.share_identity(entity.id, identity)))));
+        }
+        Ok(session)
     }
 
     /// The parties that have the text in one of their names, in any case. Includes the accounts without an entity.
