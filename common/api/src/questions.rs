@@ -12,7 +12,7 @@ use crate::grant_requests::RequestedDestination;
 pub const EXPLAIN: &[&str] =
     &["uri", "action", "purpose", "destination", "resource", "subject", "context", "decision_id"];
 /// The members of `POST policies/who-can`.
-pub const WHO_CAN: &[&str] = &["uri", "action", "purpose", "destination", "resource", "all", "after"];
+pub const WHO_CAN: &[&str] = &["uri", "action", "purpose", "destination", "resource", "all", "limit", "after"];
 /// The members of a test case of a draft.
 pub const TEST: &[&str] = &["uri", "action", "purpose", "destination", "subject", "context", "expect"];
 
@@ -54,6 +54,10 @@ pub struct AccessQuestion {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schema(value_type = Option<bool>))]
     pub all: Option<Value>,
+    /// The most lines on a page. It overrides `all`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schema(minimum = 1, maximum = 1000, format = Int32))]
+    pub limit: Option<usize>,
     /// The `next` of the previous page.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub after: Option<String>,

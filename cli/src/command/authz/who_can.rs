@@ -1,11 +1,13 @@
 //! `authz who-can`: the subjects that may use a secret, the policy that allows it, and their current token counts.
 
+use std::collections::HashMap;
+
 use clap::Args;
 use keyward_api::directory::short_name;
 use keyward_api::explanations::{PermittedSubject, WhoCanPage};
 use keyward_api::parse;
 use keyward_api::questions::AccessQuestion;
-use keyward_api::team::Entries;
+use keyward_api::team::{Entries, Entry};
 use keyward_model::text::printable;
 use serde_json::{Value, json};
 
@@ -69,17 +71,28 @@ pub(super) fn run(session: &mut Session, arguments: &WhoCan) -> Result<(), CliEr
     }
 
     let mut who: Vec<PermittedSubject> = parse(&who.into())?;
-    if who.iter().any(|one| one.by.starts_with("rule access-")) {
-        // A caller who may not list the entries still gets the ids of their rules.
-        let Entries { entries, .. } = fetch(&client, "sys/access/entries", &[]).unwrap_or_default();
-        for entry in entries {
-            let rule = format!("rule {}#", entry.document);
-            for one in who.iter_mut().filter(|one| one.by.starts_with(&rule)) {
-                one.by = format!("entry: {} {} {}{}", entry.who, entry.level.name(), entry.path, entry.limits());
-            }
+    let around = [("path", uri.split_once("://").map_or(uri.as_str(), |(_, path)| path))];
+    // All entries are needed only if one writes the path differently than the URI.
+    for query in [around.as_slice(), &[]] {
+        if !who.iter().any(|one| one.by.starts_with("rule access-")) {
+            break;
         }
+        // A caller who may not list the entries still gets the ids of their rules.
+        let Ok(found) = fetch::<Entries>(&client, "sys/access/entries", query) else { break };
+        name_entries(&mut who, &found.entries);
     }
     session.output.text(&table(who))
+}
+
+/// Replaces the id of each entry's rule with the entry.
+fn name_entries(who: &mut [PermittedSubject], entries: &[Entry]) {
+    let by_document: HashMap<&str, &Entry> = entries.iter().map(|entry| (entry.document.as_str(), entry)).collect();
+    for one in who {
+        let rule = one.by.strip_prefix("rule ").and_then(|rule| rule.split_once('#'));
+        if let Some(entry) = rule.and_then(|(document, _)| by_document.get(document).copied()) {
+            one.by = format!("entry: {} {} {}{}", entry.who, entry.level.name(), entry.path, entry.limits());
+        }
+    }
 }
 
 /// Formats the subject, policy and token count as columns.

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use keyward_api::explanations::{PermittedSubject, WhoCanPage};
 use keyward_api::questions::{self, AccessQuestion};
 use keyward_auth::external::issuers;
-use keyward_cedar::{Action, ID_PREFIX, Name};
+use keyward_cedar::{Action, ID_PREFIX, Name, RuleScope};
 use keyward_core::authorization::decision::assessment::Assessment;
 use keyward_core::error::Refusal;
 use keyward_core::identity::subjects::rows;
@@ -35,7 +35,7 @@ use self::decisions::Decisions;
 use super::explain::{action, question, uri};
 use super::{principals, require_read};
 
-/// Entries per page.
+/// Entries per page, and the highest `limit`.
 const PAGE: usize = 1000;
 /// Entries on a page if `all` is set. Each page examines every caller.
 const LARGE_PAGE: usize = 50_000;
@@ -73,20 +73,23 @@ pub(super) async fn who_can(context: &Context<'_>) -> Result<ApiResponse, Refusa
     let action = action(context, &body, &uri)?;
     let purpose = body.purpose.clone().map(input::check_purpose).transpose()?;
     let question = AccessRequest { purpose: purpose.as_deref(), ..question(context, &body, &uri, action)? };
+    let limit = page_size(&body)?;
+
     let directory = Directory::load(worker).await?;
     let tables = worker.tables()?;
+    let rules = worker.rules_about(&question)?;
     let mut search = Search {
         worker,
         tables: &tables,
         directory: &directory,
-        decisions: Decisions::new(worker, &directory, &question)?,
+        decisions: Decisions::new(worker, &directory, &question, &rules)?,
         after: body.after,
         lines: BTreeMap::new(),
         attached_policies: HashSet::new(),
         used_rules: HashSet::new(),
         shared_roles: HashMap::new(),
         callers: 0,
-        limit: if body.all == Some(Value::Bool(true)) { LARGE_PAGE } else { PAGE },
+        limit,
     };
     // Only rules permit break-glass, and only with approvals.
     if action != Action::BreakGlass {
@@ -96,8 +99,17 @@ pub(super) async fn who_can(context: &Context<'_>) -> Result<ApiResponse, Refusa
         search.entities().await?;
         search.groups().await?;
     }
-    search.rules(&question).await?;
+    search.rules(rules, action).await?;
     Ok(ApiResponse::bare(200, &search.into_json()))
+}
+
+fn page_size(body: &AccessQuestion) -> Result<usize, Refusal> {
+    match body.limit {
+        Some(limit @ 1..=PAGE) => Ok(limit),
+        Some(_) => Err(input::invalid("`limit` must be a number from 1 to 1000")),
+        None if body.all == Some(Value::Bool(true)) => Ok(LARGE_PAGE),
+        None => Ok(PAGE),
+    }
 }
 
 impl Search<'_> {
@@ -221,17 +233,19 @@ impl Search<'_> {
     }
 
     /// Adds the principals of permits, unless it is certain that a permit allows nobody.
-    async fn rules(&mut self, question: &AccessRequest<'_>) -> Result<(), Refusal> {
-        let now = self.worker.app.barrier.now();
-        for rule in self.worker.rules_about(question)? {
+    async fn rules(&mut self, rules: Vec<RuleScope>, action: Action) -> Result<(), Refusal> {
+        let worker = self.worker;
+        let directory = self.directory;
+        let now = worker.app.barrier.now();
+        for rule in rules {
             self.pause().await;
             if rule.forbids || rule.until.is_some_and(|end| end <= now) {
                 continue;
             }
-            let is_undecided = rule.is_conditional || question.action == Action::BreakGlass;
+            let is_undecided = rule.is_conditional || action == Action::BreakGlass;
             let may_apply = is_undecided || self.used_rules.contains(&rule.id);
             let subject = match rule.names.as_slice() {
-                [Name::Id(id)] if rule.principals.ends_with(&id.to_uuid()) => match names::of_id(self.worker, *id)? {
+                [Name::Id(id)] if rule.principals.ends_with(&id.to_uuid()) => match directory.party(worker, *id)? {
                     Some(party)
                         if may_apply && party.kind != names::Kind::Group && !rule.principals.starts_with("group ") =>
                     {
@@ -243,7 +257,7 @@ impl Search<'_> {
                     _ => continue,
                 },
                 [Name::Group(name)] if !may_apply && !name.starts_with("policy:") => continue,
-                [Name::Caller(_, name)] if !may_apply && !principals::is_external(self.worker, name)? => continue,
+                [Name::Caller(_, name)] if !may_apply && !principals::is_external(worker, name)? => continue,
                 _ => rule.principals,
             };
             self.put(

@@ -13,6 +13,9 @@ use crate::context::Context;
 use crate::reply::{Outcome, Page, Reply};
 use crate::view::{Command, Count, Link};
 
+/// The subjects on a page. Each page examines every caller.
+const SUBJECTS_MAX: usize = 200;
+
 #[derive(Template)]
 #[template(path = "access/who_can.html")]
 struct Form<'a> {
@@ -34,6 +37,8 @@ struct Subjects<'a> {
     action: String,
     rows: Vec<Row>,
     next: Option<Link>,
+    /// Whether earlier pages have subjects.
+    is_continued: bool,
 }
 
 struct Row {
@@ -51,6 +56,7 @@ pub(super) async fn result(context: &Context) -> Outcome {
     let question = Question::read(context);
     let mut body = question.body(context).await?;
     let action = body.action.as_deref().unwrap_or_default().replace('_', " ");
+    body.limit = Some(SUBJECTS_MAX);
     if !context.param("after").is_empty() {
         body.after = Some(context.param("after").into());
     }
@@ -69,5 +75,5 @@ pub(super) async fn result(context: &Context) -> Outcome {
         }
     });
     let (rows, next) = (rows.collect(), page.next.map(|after| question.link("who-can").with("after", after)));
-    Reply::fragment(&Subjects { question, action, rows, next })
+    Reply::fragment(&Subjects { question, action, rows, next, is_continued: !context.param("after").is_empty() })
 }

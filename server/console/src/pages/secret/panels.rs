@@ -90,11 +90,10 @@ pub(super) async fn access(context: &Context) -> Outcome {
     if let Some(note) = denied(context, "who can read it", "sys/authz/policies").await {
         return note;
     }
-    let body = json!({"uri": uri(&place)?, "action": "read"});
+    let body = json!({"uri": uri(&place)?, "action": "read", "limit": SUBJECTS_SHOWN});
     let page: WhoCanPage = context.decode(Call::ask("policies/who-can").body(body)).await?;
-    let has_more = page.next.is_some() || page.who.len() > SUBJECTS_SHOWN;
-    let subjects = page.who.iter().take(SUBJECTS_SHOWN).map(keyward_api::parse).collect::<Result<_, _>>()?;
-    Reply::fragment(&Access { place: &place, subjects, has_more })
+    let subjects = page.who.iter().map(keyward_api::parse).collect::<Result<_, _>>()?;
+    Reply::fragment(&Access { place: &place, subjects, has_more: page.next.is_some() })
 }
 
 fn uri(place: &SecretAddress) -> Result<String, Failure> {

@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::rc::Rc;
 
-use keyward_cedar::{Name, RuleScope};
+use keyward_cedar::{Attributes, Name, RuleScope};
+use keyward_core::authorization::decision;
 use keyward_core::authorization::decision::assessment::Assessment;
 use keyward_core::error::Refusal;
 use keyward_core::identity::token::{Creator, Exemption, Session, Token};
@@ -21,6 +22,8 @@ pub(super) struct Decisions<'a> {
     directory: &'a Directory,
     question: &'a AccessRequest<'a>,
     other_routes: Vec<AccessRequest<'a>>,
+    /// Those of the secret, which are the same for all callers.
+    attributes: Attributes,
     /// The callers and ids that the rules about the question name.
     names: HashSet<String>,
     ids: HashSet<Id>,
@@ -63,18 +66,19 @@ impl<'a> Decisions<'a> {
         worker: &'a Worker,
         directory: &'a Directory,
         question: &'a AccessRequest<'a>,
+        rules: &[RuleScope],
     ) -> Result<Self, Refusal> {
         let tables = worker.tables()?;
-        let mut rules: Vec<RuleScope> = worker.rules_about(question)?;
+        let mut about_reads: Vec<RuleScope> = Vec::new();
         for read in question.disclosing_reads(&tables.mounts) {
-            rules.extend(worker.rules_about(&read)?);
+            about_reads.extend(worker.rules_about(&read)?);
         }
         let mut names = HashSet::new();
         let mut ids = HashSet::new();
-        for name in rules.into_iter().flat_map(|rule| rule.names) {
+        for name in rules.iter().chain(&about_reads).flat_map(|rule| &rule.names) {
             match name {
-                Name::Id(id) => ids.insert(id),
-                Name::Caller(_, name) => names.insert(name),
+                Name::Id(id) => ids.insert(*id),
+                Name::Caller(_, name) => names.insert(name.clone()),
                 Name::Group(_) => false,
             };
         }
@@ -86,6 +90,7 @@ impl<'a> Decisions<'a> {
             directory,
             question,
             other_routes: question.on_other_routes(&tables),
+            attributes: decision::attributes(worker, &tables.mounts, question)?,
             names,
             ids,
             groups_have_templates: directory
@@ -105,7 +110,8 @@ impl<'a> Decisions<'a> {
 
     pub(super) fn of_session(&mut self, session: &Session) -> Result<Assessment, Refusal> {
         self.count += 1;
-        self.worker.assess(session, self.question, &self.other_routes, None, self.worker.app.barrier.effective_now())
+        let now = self.worker.app.barrier.effective_now();
+        self.worker.assess(session, self.question, &self.other_routes, Some(&self.attributes), now)
     }
 
     pub(super) fn of_token(&mut self, token: &Token) -> Result<Rc<Assessment>, Refusal> {
@@ -113,7 +119,8 @@ impl<'a> Decisions<'a> {
         if let Some(known) = self.known.get(&key) {
             return Ok(Rc::clone(known));
         }
-        let found = Rc::new(self.of_session(&Session::new([0; 32], token.clone(), Vec::new()))?);
+        let session = self.directory.session(self.worker, token.clone())?;
+        let found = Rc::new(self.of_session(&session)?);
         if self.known.len() >= CACHED_MAX {
             self.known.clear();
         }
