@@ -152,7 +152,7 @@ fn list(session: &mut Session, who: Option<&str>, path: Option<&str>) -> Result<
     // An entry covers all keys of a secret.
     let path = path.map(|path| Pointer::split(path).name);
     let query: Vec<_> = who.map(|who| ("who", who)).into_iter().chain(path.map(|path| ("path", path))).collect();
-    let Entries { entries, notes } = fetch(&session.client()?.plain(), "sys/access/entries", &query)?;
+    let Entries { entries, notes, .. } = fetch(&session.client()?.plain(), "sys/access/entries", &query)?;
     print_notes(session, &notes);
     let row = |entry: &Entry| {
         let end = format!("{}{}", entry.until.as_deref().unwrap_or("-"), if entry.expired { " (ended)" } else { "" });

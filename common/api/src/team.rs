@@ -15,7 +15,7 @@
 //! | `POST sys/machines/NAME/branch` | [`BranchChange`] | [`MemberResult`] |
 //! | `GET sys/invitation`, with the invitation as the token | | [`Invitee`] |
 //! | `POST sys/invitation`, likewise | [`Acceptance`] | [`Invitee`] |
-//! | `GET sys/access/entries`, with `who` and `path` | | [`Entries`] |
+//! | `GET sys/access/entries`, with `who`, `path`, `limit` and `after` | | [`Entries`] |
 //! | `POST sys/access/allow`, `POST sys/access/remove` | [`EntryChange`] | [`EntryResult`] |
 //! | `POST sys/access/renew` | | [`Renewal`] |
 //!
@@ -351,6 +351,9 @@ pub struct Entries {
     pub entries: Vec<Entry>,
     /// Warnings, to show to the caller.
     pub notes: Vec<String>,
+    /// The `after` of the next page, if the request has a `limit` and more entries follow.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next: Option<String>,
 }
 
 /// The result of an [`EntryChange`].

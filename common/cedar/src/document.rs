@@ -260,6 +260,11 @@ impl Compiled {
         named.any(|entity| principals.iter().any(|principal| principal == entity.id().unescaped()))
     }
 
+    /// The id of the principal in the scope of the first rule, if that names one by its id.
+    pub fn principal_id(&self) -> Option<keyward_model::Id> {
+        crate::names::id_of(self.rules.first()?.rule.scope.principal.entity.as_ref()?)
+    }
+
     /// Whether a permit's scope is any principal, so that only its conditions say whom it favours.
     pub fn has_open_permit(&self) -> bool {
         let mut open = self.rules.iter().filter(|located| located.rule.scope.principal.entity.is_none());

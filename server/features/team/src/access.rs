@@ -35,21 +35,37 @@ pub(crate) const FIELDS: &[Field] = &[
     Field::NO_OTHERS,
 ];
 
+pub(crate) const LIST_FIELDS: &[Field] =
+    &[Field::text("who"), Field::text("path"), Field::int("limit"), Field::text("after"), Field::NO_OTHERS];
+
 /// The ACL path of the rules.
 const RULES_PATH: &str = "sys/authz/policies";
 
 pub(crate) async fn list(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     require_read(context)?;
-    let path = context.params.string("path")?.map(|path| target::normalise(&path));
-    let mut found = match (context.params.string("who")?, &path) {
-        (Some(who), _) => entries_by_name(context.worker, &who).await?,
-        (None, Some(path)) => rule::entries(context.worker, &Selection::Paths(vec![path.clone()])).await?,
-        (None, None) => rule::entries(context.worker, &Selection::All).await?,
+    let worker = context.worker;
+    let after = context.params.string("after")?.unwrap_or_default();
+    let limit = match context.params.int("limit")? {
+        Some(limit @ 1..) => usize::try_from(limit).unwrap_or(usize::MAX),
+        Some(_) => return Err(Refusal::malformed("`limit` must be at least 1")),
+        None => usize::MAX,
     };
 
-    if let Some(path) = path {
-        found.entries.retain(|entry| covers(&entry.path, &path) || covers(&path, &entry.path));
-    }
+    let path = context.params.string("path")?.map(|path| target::normalise(&path));
+    let principal = match context.params.string("who")? {
+        Some(who) => Some(principal_named(worker, &who).await?),
+        None => None,
+    };
+    let selection = match (&principal, &path) {
+        (Some(principal), _) => Selection::of(worker, principal)?,
+        (None, Some(path)) => Selection::Paths(vec![path.clone()]),
+        (None, None) => Selection::All,
+    };
+    let is_wanted = |entry: &Entry| {
+        principal.as_ref().is_none_or(|principal| entry.principal == *principal)
+            && path.as_ref().is_none_or(|path| covers(&entry.path, path) || covers(path, &entry.path))
+    };
+    let mut found = rule::page(worker, &selection, &is_wanted, &after, limit).await?;
 
     // That command line refuses the whole list for a level that it does not know.
     if context.request.headers.get("user-agent").is_some_and(|agent| agent.as_bytes().starts_with(b"keyward/0.18.")) {
@@ -80,7 +96,7 @@ pub(crate) async fn allow(context: &Context<'_>) -> Result<ApiResponse, Refusal>
     target.check_name(&mut steps).await?;
 
     let mut rule = Rule::new(members::ensure_entity(&steps, &party).await?, &target, until);
-    let entry = rule.entry(worker, &rule.document_name(context)?)?;
+    let entry = rule.entry(worker, None, &rule.document_name(context)?)?;
     let mut entry = entry.ok_or_else(|| Refusal::internal("a new rule is no entry"))?;
     // The new entity of an AppRole has only a generated name until its first login.
     entry.who.clone_from(&party.name);
@@ -137,7 +153,8 @@ pub(crate) async fn remove(context: &Context<'_>) -> Result<ApiResponse, Refusal
     }
     let mut steps = Steps::begin(context).await?;
     require_read(context)?;
-    let own = entries_by_name(context.worker, &wanted.who).await?;
+    let principal = principal_named(context.worker, &wanted.who).await?;
+    let own = entries_of(context.worker, &principal).await?;
     let found: Vec<_> = own.entries.iter().filter(|entry| is_named(entry, &wanted)).collect();
     let Some(&entry) = found.first() else {
         return Err(Refusal::malformed(format!(
@@ -179,13 +196,13 @@ async fn entries_of(worker: &Worker, principal: &str) -> Result<Entries, Refusal
     Ok(found)
 }
 
-/// The entries of the party that `who` means. The principal of an entry counts even if its entity is gone.
-async fn entries_by_name(worker: &Worker, who: &str) -> Result<Entries, Refusal> {
+/// The principal that `who` means. That of an entry counts even if its entity is gone.
+async fn principal_named(worker: &Worker, who: &str) -> Result<String, Refusal> {
     match names::resolve(worker, who) {
-        Ok(party) => entries_of(worker, &party.reference()).await,
+        Ok(party) => Ok(party.reference()),
         Err(refusal) => {
             let left = entries_of(worker, who).await?;
-            if left.entries.is_empty() { Err(refusal) } else { Ok(left) }
+            if left.entries.is_empty() { Err(refusal) } else { Ok(who.to_owned()) }
         }
     }
 }

@@ -45,6 +45,7 @@ pub async fn of_entries(worker: &Worker) -> Result<Vec<DueCredential>, Refusal> 
     let related = rule::entries(worker, &rule::Selection::Paths(paths)).await?.entries;
     let mut due = Vec::new();
     for entry in &ending {
+        tokio::task::yield_now().await;
         if is_needed_by_machine(worker, entry, &related)? {
             let words = format!("{} {} {}", quoted(&entry.who), entry.level.name(), quoted(&entry.path));
             let mut fix = format!("keyward access allow {words} -until=90d    # unless it should end");

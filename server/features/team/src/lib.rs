@@ -185,7 +185,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
     },
     Endpoint {
         name: "sys.access.entries",
-        fields: &[Field::text("who"), Field::text("path"), Field::NO_OTHERS],
+        fields: access::LIST_FIELDS,
         handler: Handler::Async(|context, _| Box::pin(access::list(context))),
         ..reads("access/entries", "access entry")
     },

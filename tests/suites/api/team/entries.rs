@@ -152,6 +152,35 @@ fn a_list_has_the_entries_of_a_party_or_around_a_path() {
 }
 
 #[test]
+fn pages_of_entries_add_up_to_the_whole_list() {
+    let server = Server::dev();
+    let mut root = server.client();
+    machine(&mut root, "job");
+    // With this many, the names of the holders come from the directory.
+    for number in 0..130 {
+        let who = if number % 2 == 0 { "job" } else { "crew" };
+        root.post("sys/access/allow", &entry(who, "read", &format!("secret/{}/{number}", number % 3))).expect(200);
+    }
+
+    for (query, count) in [("", 130), ("who=job&", 65), ("path=secret/1/&", 43), ("who=crew&path=secret/1/&", 22)] {
+        let whole = data(root.get(&format!("sys/access/entries?{query}")));
+        assert!(whole.get("next").is_none());
+        let whole = whole["entries"].as_array().unwrap();
+        assert_eq!(whole.len(), count, "{query}");
+        assert!(whole.is_sorted_by_key(|it| (it["who"].as_str(), it["path"].as_str())), "{query}");
+
+        let mut after = String::new();
+        for (number, expected) in whole.chunks(13).enumerate() {
+            let page = data(root.get(&format!("sys/access/entries?{query}limit=13&after={after}")));
+            assert_eq!(page["entries"], json!(expected), "{query}");
+            after = page["next"].as_str().unwrap_or_default().to_owned();
+            assert_eq!(after.is_empty(), (number + 1) * 13 >= count, "{query}");
+        }
+    }
+    root.get("sys/access/entries?limit=0").expect(400);
+}
+
+#[test]
 fn a_newcomer_inherits_nothing() {
     let server = Server::dev();
     let mut root = server.client();

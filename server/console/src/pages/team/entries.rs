@@ -17,6 +17,8 @@ use crate::reply::{Outcome, Page, Reply};
 use crate::view::{Command, Link, Time};
 
 const REMOVE: &str = "sys/access/remove";
+/// The entries on a page.
+const ENTRIES_MAX: usize = 100;
 
 #[derive(Template)]
 #[template(path = "team/give.html")]
@@ -34,6 +36,9 @@ struct List {
     found: Entries,
     /// `None` if the person may not remove an entry.
     action: Option<Link>,
+    next: Option<Link>,
+    /// Whether earlier pages have entries.
+    is_continued: bool,
 }
 
 pub(super) async fn page(context: &Context) -> Outcome {
@@ -46,7 +51,7 @@ pub(super) async fn page(context: &Context) -> Outcome {
         who: context.typed("who"),
         path,
         parties: known.parties,
-        entries: with_selection(context, "access-entries"),
+        entries: with_selection(context, "access-entries").with("after", context.param("after")),
         action: with_selection(context, "access-allow"),
     };
     let mut page = Page::new("Give access", &view)?;
@@ -62,8 +67,11 @@ pub(super) async fn list(context: &Context) -> Outcome {
         return Reply::fragment(&Denied { what: "the given access", capability: "read", path: ENTRIES });
     }
     let call = Call::get(ENTRIES).query("who", context.typed("who")).query("path", context.typed("path"));
-    let found = context.data(call).await?;
-    Reply::fragment(&List { found, action: may_remove.then(|| with_selection(context, "access-remove")) })
+    let found: Entries = context.data(call.query("limit", ENTRIES_MAX).query("after", context.param("after"))).await?;
+
+    let action = may_remove.then(|| with_selection(context, "access-remove"));
+    let next = found.next.as_ref().map(|after| with_selection(context, "access").with("after", after));
+    Reply::fragment(&List { found, action, next, is_continued: !context.param("after").is_empty() })
 }
 
 pub(super) async fn allow(context: &Context) -> Outcome {

@@ -114,5 +114,5 @@ async fn has_access(context: &Context) -> Result<bool, Failure> {
     if !policies.iter().all(is_provided) {
         return Ok(true);
     }
-    Ok(!context.data::<Entries>(Call::get(ENTRIES)).await?.entries.is_empty())
+    Ok(!context.data::<Entries>(Call::get(ENTRIES).query("limit", 1)).await?.entries.is_empty())
 }

@@ -1,10 +1,12 @@
 //! The JSON rule of an entry. Entries are read back from the active rules, so a rollback applies to them too.
 
+use std::collections::BTreeMap;
+
 use keyward_api::team::{Entries, Entry, Level};
 use keyward_core::error::Refusal;
 use keyward_core::identity::subjects::rows::resolve_entity;
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::names;
+use keyward_core::pipeline::names::{self, Directory, Party};
 use keyward_core::pipeline::team::ENTRY_PREFIX;
 use keyward_core::rows::{Applied, StateView};
 use keyward_core::runtime::worker::Worker;
@@ -12,8 +14,9 @@ use keyward_core::tables::Tables;
 use keyward_core::tables::rules::active::LoadedDocument;
 use keyward_core::tables::rules::rows;
 use keyward_model::secret_uri::unescape;
-use keyward_model::{Id, OrderBy as _, Timestamp};
+use keyward_model::{Id, Timestamp};
 use serde::{Deserialize, Serialize};
+use tokio::task::coop::consume_budget;
 
 use super::covers;
 use super::target::{self, Target};
@@ -21,6 +24,8 @@ use crate::steps::escaped;
 
 /// The size of the hash in the name of an entry's document.
 const HASH_BYTES: usize = 8;
+/// With more documents than this, the names of their holders come from the [`Directory`].
+const FEW_DOCUMENTS: usize = 128;
 
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
@@ -80,13 +85,18 @@ impl Rule {
     }
 
     /// `None` if no entry has such a rule.
-    pub(super) fn entry(&self, worker: &Worker, document: &str) -> Result<Option<Entry>, Refusal> {
+    pub(super) fn entry(
+        &self,
+        worker: &Worker,
+        directory: Option<&Directory>,
+        document: &str,
+    ) -> Result<Option<Entry>, Refusal> {
         let Some((id, level, path)) = self.parts() else { return Ok(None) };
-        let party = names::of_id(worker, id)?;
+        let party = holder(worker, directory, id)?;
         let Conditions { not_after: until, value_purpose: purposes } = self.conditions.clone().unwrap_or_default();
         let end = until.as_deref().and_then(Timestamp::parse_rfc3339);
         Ok(Some(Entry {
-            principal: party.as_ref().map_or_else(|| self.principal.clone(), names::Party::reference),
+            principal: party.as_ref().map_or_else(|| self.principal.clone(), Party::reference),
             who: party.map_or_else(|| self.principal.clone(), |party| party.name),
             level,
             path,
@@ -167,22 +177,89 @@ fn path_of(resource: &str) -> Option<String> {
 
 /// The entries in the selected documents. It checks no right.
 pub(crate) async fn entries(worker: &Worker, selection: &Selection) -> Result<Entries, Refusal> {
+    page(worker, selection, &|_| true, "", usize::MAX).await
+}
+
+/// Up to `limit` wanted entries after the cursor `after`. It decrypts no document of another page, except one entry.
+pub(super) async fn page(
+    worker: &Worker,
+    selection: &Selection,
+    is_wanted: &dyn Fn(&Entry) -> bool,
+    after: &str,
+    limit: usize,
+) -> Result<Entries, Refusal> {
     let tables = worker.tables()?;
-    let mut found = Entries::default();
-    for (name, _) in tables.rules.documents.iter().filter(|(_, document)| selection.includes(document)) {
-        let hash = name.strip_prefix(ENTRY_PREFIX).and_then(|hash| hex::decode(hash).ok());
-        if hash.is_none_or(|hash| hash.len() != HASH_BYTES) {
-            continue;
+    let mut documents = Vec::new();
+    for (name, document) in &tables.rules.documents {
+        if selection.includes(document) && is_entry_name(name) {
+            documents.push((name, document));
         }
-        let rule = Rule::stored(worker, &tables, name)?;
-        match rule.map(|rule| rule.entry(worker, name)).transpose()?.flatten() {
-            Some(entry) => found.entries.push(entry),
-            None => found.notes.push(edited(name)),
-        }
-        tokio::task::coop::consume_budget().await;
+        consume_budget().await;
     }
-    found.entries.order_by_key(|entry| (entry.who.clone(), entry.path.clone()));
+    let directory = if documents.len() > FEW_DOCUMENTS { Some(Directory::load(worker).await?) } else { None };
+    let directory = directory.as_deref();
+
+    let mut ordered = BTreeMap::new();
+    for (name, document) in documents {
+        let cursor = cursor(worker, directory, name, document)?;
+        if cursor.as_str() > after {
+            ordered.insert(cursor, name);
+        }
+        consume_budget().await;
+    }
+
+    let mut found = Entries::default();
+    // The cursor of the last entry, and the number of notes before it. Later notes belong to the next page.
+    let mut last = None;
+    let mut earlier_notes = 0;
+    for (cursor, name) in ordered {
+        let rule = Rule::stored(worker, &tables, name)?;
+        match rule.map(|rule| rule.entry(worker, directory, name)).transpose()?.flatten() {
+            None => found.notes.push(edited(name)),
+            Some(entry) if !is_wanted(&entry) => {}
+            Some(_) if found.entries.len() == limit => {
+                found.next = last;
+                found.notes.truncate(earlier_notes);
+                break;
+            }
+            Some(entry) => {
+                found.entries.push(entry);
+                last = Some(cursor);
+                earlier_notes = found.notes.len();
+            }
+        }
+        consume_budget().await;
+    }
     Ok(found)
+}
+
+fn is_entry_name(name: &str) -> bool {
+    let hash = name.strip_prefix(ENTRY_PREFIX).and_then(|hash| hex::decode(hash).ok());
+    hash.is_some_and(|hash| hash.len() == HASH_BYTES)
+}
+
+/// A text that sorts a document by its holder's name and its path, which it takes from the compiled rule.
+fn cursor(
+    worker: &Worker,
+    directory: Option<&Directory>,
+    name: &str,
+    document: &LoadedDocument,
+) -> Result<String, Refusal> {
+    let Some(rules) = &document.rules else { return Ok(hex::encode(name)) };
+    let who = match rules.principal_id() {
+        Some(id) => holder(worker, directory, id)?.map_or_else(|| format!("id:{id}"), |party| party.name),
+        None => String::new(),
+    };
+    let path = rules.resolved_resources().first().and_then(|it| path_of(&it.given)).unwrap_or_default();
+    // Hexadecimal keeps the order, and needs no escapes in a URL.
+    Ok(hex::encode([who.as_str(), path.as_str(), name].join("\0")))
+}
+
+fn holder(worker: &Worker, directory: Option<&Directory>, id: Id) -> Result<Option<Party>, Refusal> {
+    match directory {
+        Some(directory) => directory.party(worker, id),
+        None => names::of_id(worker, id),
+    }
 }
 
 pub(super) fn edited(document: &str) -> String {
