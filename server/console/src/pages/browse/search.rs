@@ -86,7 +86,7 @@ pub(super) async fn page(context: &Context) -> Outcome {
         query: &query,
         secrets: Link::to("search-secrets").with("q", &query).with("in", scope).with("after", after).with("by", by),
         variables: (is_first && !name.is_empty() && !name.contains('/'))
-            .then(|| Link::to("search-secrets").with("q", &query).with("by", "key")),
+            .then(|| Link::to("search-secrets").with("q", &query).with("by", "key").with("brief", true)),
         is_by_key: !by.is_empty(),
         principals: (is_first && mount.is_none()).then(|| Link::to("search-principals").with("q", &query)),
     };
@@ -140,6 +140,10 @@ pub(super) async fn results(context: &Context) -> Outcome {
         results.unavailable.extend(page.unavailable);
         after = page.next.unwrap_or_default();
         index += usize::from(after.is_empty());
+        // Every search includes variables, so it opens only the first values. The next page has the others.
+        if !after.is_empty() && !context.param("brief").is_empty() {
+            break;
+        }
     }
     results.found.order_by(|a, b| (&a.folder, &a.name).cmp(&(&b.folder, &b.name)));
     let next = Link::to("search").with("q", query).with("after", after).with("by", context.param("by"));

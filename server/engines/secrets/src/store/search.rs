@@ -20,8 +20,12 @@ use super::{Fetched, KV2, SecretStore, rows};
 
 /// Secrets and folders of one mount that one request examines. The next page continues from there.
 const EXAMINED_MAX: usize = 20_000;
-/// Number examined before yielding to other requests.
+/// The same for a [brief](SearchQuery::is_brief) search.
+const BRIEFLY_EXAMINED_MAX: usize = 2_500;
+/// The names that are read at once, and that are compared before yielding to other requests.
 const BATCH: usize = 128;
+/// The number of names that take as long to compare as one decision about a folder or a secret.
+const DECISION_COST: usize = 8;
 /// Requests that one search sends to an external store. The next page continues from there.
 const STORE_REQUESTS_MAX: usize = 100;
 
@@ -36,6 +40,8 @@ pub struct SearchQuery {
     pub key: Option<String>,
     /// Labels with their values.
     pub labels: BTreeMap<String, String>,
+    /// Whether a request examines fewer secrets, because it opens their values and the caller has asked for a page.
+    pub is_brief: bool,
 }
 
 /// A position between two secrets. It may name what the caller may not list, so it leaves the server only encrypted.
@@ -119,7 +125,13 @@ impl<'a> Search<'a> {
         mut position: SearchPosition,
         page: &mut SearchPage,
     ) -> Result<Option<SearchPosition>, Refusal> {
-        let (worker, tree, mut examined) = (self.authorizer.worker(), rows::tree_of(self.mount), 0);
+        let worker = self.authorizer.worker();
+        let tree = rows::tree_of(self.mount);
+        let examined_max = if self.query.is_brief { BRIEFLY_EXAMINED_MAX } else { EXAMINED_MAX };
+        let secret_cost = if self.query.key.is_none() && self.query.labels.is_empty() { 1 } else { DECISION_COST };
+        let mut examined = 0;
+        let mut work = 0;
+
         loop {
             let keys = worker.app.barrier.keyring()?;
             let listing = self.listing(&position.folder)?;
@@ -149,24 +161,22 @@ impl<'a> Search<'a> {
                         page.secrets.push((Arc::clone(self.mount), path));
                     }
                     position.name = Some(name);
+                    pause(&mut work, secret_cost).await;
                 }
-                tokio::task::yield_now().await;
                 if is_last {
                     break;
                 }
-                if examined >= EXAMINED_MAX {
+                if examined >= examined_max {
                     return Ok(Some(position));
                 }
             }
             examined += 1;
-            if examined.is_multiple_of(BATCH) {
-                tokio::task::yield_now().await;
-            }
+            pause(&mut work, DECISION_COST).await;
             let descend = listing.is_some() || self.may_list_below(&position.folder)?;
             let next = tree.folder_after(&keys, worker.reader(), &self.query.folder, &position.folder, descend)?;
             let Some(folder) = next else { return Ok(None) };
             position = SearchPosition { mount: position.mount, folder, name: None };
-            if examined >= EXAMINED_MAX {
+            if examined >= examined_max {
                 return Ok(Some(position));
             }
         }
@@ -251,5 +261,15 @@ impl<'a> Search<'a> {
             Err(Refusal::Store(fault)) if *fault == Fault::Absent => Ok(false),
             Err(refusal) => Err(refusal),
         }
+    }
+}
+
+/// Yields to other requests once there was enough work. A yield ends the read transaction, and the next one costs
+/// about as much as a small folder.
+async fn pause(work: &mut usize, cost: usize) {
+    *work += cost;
+    if *work >= BATCH {
+        *work = 0;
+        tokio::task::yield_now().await;
     }
 }

@@ -76,6 +76,7 @@ impl Search {
         let folder = prefix.as_ref().map(Uri::stored_path).unwrap_or_default();
         let query = SearchQuery {
             folder,
+            is_brief: key.is_some() && limit.is_some(),
             name: name.map(|name| name.to_lowercase()),
             key: key.map(|key| key.to_lowercase()),
             labels: label,
