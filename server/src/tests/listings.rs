@@ -56,6 +56,42 @@ fn who_can_follows_each_change_of_a_token() {
 }
 
 #[test]
+fn a_page_of_who_can_is_a_part_of_the_whole_list() {
+    on_a_node(async |worker, _| {
+        as_root(worker, "POST", "sys/auth/approle", json!({ "type": "approle" })).await;
+        policy(worker, "reader", r#"path "secret/*" { capabilities = ["read"] }"#).await;
+        for name in ["web", "cron", "worker"] {
+            as_root(worker, "POST", &format!("auth/approle/role/{name}"), json!({ "token_policies": ["reader"] }))
+                .await;
+        }
+
+        let mut question = json!({ "uri": "keyward+kv2://secret/app" });
+        let whole = as_root(worker, "POST", "policies/who-can", question.clone()).await;
+        let whole = whole["who"].as_array().unwrap();
+        assert!(whole.len() >= 4);
+
+        question["limit"] = json!(1);
+        for (number, line) in whole.iter().enumerate() {
+            let page = as_root(worker, "POST", "policies/who-can", question.clone()).await;
+            assert_eq!(page["who"], json!([line]));
+            assert_eq!(page["next"].is_null(), number + 1 == whole.len());
+            question["after"] = page["next"].clone();
+        }
+    });
+}
+
+#[test]
+fn a_large_folder_is_listed_whole() {
+    on_a_node(async |worker, _| {
+        let expected: Vec<_> = (0..1030).map(|number| format!("{number:04}")).collect();
+        for name in &expected {
+            as_root(worker, "POST", &format!("secret/data/large/{name}"), json!({ "data": { "a": 1 } })).await;
+        }
+        assert_eq!(json!(keys(worker, "secret/metadata/large/?list=true").await), json!(expected));
+    });
+}
+
+#[test]
 fn a_walk_of_secrets_has_each_once_wherever_it_resumes() {
     on_a_node(async |worker, _| {
         as_root(worker, "POST", "sys/mounts/other", json!({ "type": "kv-v2" })).await;

@@ -87,10 +87,24 @@ impl Tree {
     /// # Errors
     /// A row cannot be read or a name cannot be decrypted.
     pub fn list(self, keyring: &Keyring, reader: &Reader, folder: &str) -> Result<Vec<String>, StateError> {
+        self.list_some(keyring, reader, folder, usize::MAX)
+    }
+
+    /// Like [`Tree::list`], with at most `limit` leaves and as many folders. Fewer than `limit` names are all.
+    ///
+    /// # Errors
+    /// As [`Tree::list`].
+    pub fn list_some(
+        self,
+        keyring: &Keyring,
+        reader: &Reader,
+        folder: &str,
+        limit: usize,
+    ) -> Result<Vec<String>, StateError> {
         let parent = keyring.names().folder(self.mount, folder.as_bytes());
         let mut out = Vec::new();
         for (table, suffix) in [(self.leaves, ""), (Table::Folders, "/")] {
-            for row in reader.children(table, &parent.0, None, usize::MAX).map_err(storage)? {
+            for row in reader.children(table, &parent.0, None, limit).map_err(storage)? {
                 out.push(name_of(keyring, parent, &row.key)? + suffix);
             }
         }

@@ -1,9 +1,13 @@
 //! Listings. Names leave the store only after the filters of the caller's policies.
 
+use std::sync::Arc;
+
 use keyward_kv::SecretRecord;
 use keyward_policy::Operation;
 use keyward_providers::Fault;
+use keyward_state::error::storage;
 use tokio::task::coop::consume_budget;
+use tokio::task::spawn_blocking;
 
 use super::path::join;
 use super::{SecretStore, canonical_folder, external, rows};
@@ -11,6 +15,9 @@ use keyward_core::authorization::secret::Authorization;
 use keyward_core::authorization::secret::List;
 use keyward_core::authorization::secret::ReadMetadata;
 use keyward_core::error::Refusal;
+
+/// A folder with this many names is read on a blocking thread.
+const LARGE_FOLDER_NAMES: usize = 1024;
 
 impl SecretStore {
     /// Returns the sorted names in a folder of any mount. Subfolders end with a slash. A recursive listing, which
@@ -25,7 +32,7 @@ impl SecretStore {
                 names => names?,
             },
             (None, _) => Vec::new(),
-            (Some(top), List::Folder) if !authorization.includes_metadata() => stored_names(authorization, top)?,
+            (Some(top), List::Folder) if !authorization.includes_metadata() => stored_names(authorization, top).await?,
             (Some(top), List::Folder) => visible_names(authorization, top).await?,
             (Some(top), List::Recursive) => scan(authorization, top).await?,
         };
@@ -97,9 +104,24 @@ fn detailed_path(authorization: &Authorization<'_, List>, path: &str) -> String 
     format!("{}detailed-metadata/{path}", authorization.mount().path)
 }
 
-fn stored_names(authorization: &Authorization<'_, List>, folder: &str) -> Result<Vec<String>, Refusal> {
+/// The names in a folder, all from one state.
+async fn stored_names(authorization: &Authorization<'_, List>, folder: &str) -> Result<Vec<String>, Refusal> {
     let worker = authorization.worker();
-    Ok(rows::tree(authorization)?.list(&*worker.app.barrier.keyring()?, worker.reader(), folder)?)
+    let tree = rows::tree(authorization)?;
+    let keys = worker.app.barrier.keyring()?;
+    let names = tree.list_some(&keys, worker.reader(), folder, LARGE_FOLDER_NAMES)?;
+    if names.len() < LARGE_FOLDER_NAMES {
+        return Ok(names);
+    }
+
+    let app = Arc::clone(&worker.app);
+    let folder = folder.to_owned();
+    let reading = spawn_blocking(move || -> Result<Vec<String>, Refusal> {
+        let reader = app.store.reader().map_err(storage)?.with_scope(app.tenant().scope());
+        reader.pin().map_err(storage)?;
+        Ok(tree.list(&keys, &reader, &folder)?)
+    });
+    reading.await.map_err(|error| Refusal::internal(format!("listing a folder failed: {error}")))?
 }
 
 /// The names in a folder, as far as its own `LIST` would show them.
@@ -107,7 +129,7 @@ fn stored_names(authorization: &Authorization<'_, List>, folder: &str) -> Result
 /// As in OpenBao, an ACL rule that allows the request covers the folders below without a `list` on each, unless a policy or a
 /// rule refuses one.
 async fn visible_names(authorization: &Authorization<'_, List>, folder: &str) -> Result<Vec<String>, Refusal> {
-    let Some(authorizer) = authorization.authorizer() else { return stored_names(authorization, folder) };
+    let Some(authorizer) = authorization.authorizer() else { return stored_names(authorization, folder).await };
     let (mount, listed) = (authorization.mount(), join(folder, ""));
     if authorization.includes_metadata()
         && authorizer.rights()?.is_denied(Operation::List, &detailed_path(authorization, &listed))
@@ -115,10 +137,10 @@ async fn visible_names(authorization: &Authorization<'_, List>, folder: &str) ->
         return Ok(Vec::new());
     }
     match authorizer.try_authorize(mount, &listed, List::Folder)? {
-        Some(own) if own.is_partial() && authorization.is_by_acl() => stored_names(authorization, folder),
-        Some(own) => own.filter_names(stored_names(authorization, folder)?).await,
+        Some(own) if own.is_partial() && authorization.is_by_acl() => stored_names(authorization, folder).await,
+        Some(own) => own.filter_names(stored_names(authorization, folder).await?).await,
         None if authorization.is_by_acl() && !authorizer.is_explicitly_denied(mount, &listed, &List::Folder)? => {
-            stored_names(authorization, folder)
+            stored_names(authorization, folder).await
         }
         None => Ok(Vec::new()),
     }
