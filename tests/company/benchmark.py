@@ -9,6 +9,7 @@ import contextlib
 import dataclasses
 import json
 import re
+import resource
 import shutil
 import signal
 import sys
@@ -31,6 +32,11 @@ from population import ADMINISTRATOR, DEVELOPER, PEOPLE_PER_TEAM, Company, doten
 READERS = 8
 REQUESTS = 200
 IDLE_SECONDS = 60
+MAINTENANCE = "longest read during the maintenance of the first minute"
+# Every machine may read it.
+COMMON = "secret/common"
+# No path and no key has this word, so a search for it is not cut short by a full page.
+ABSENT = "nowhere"
 
 
 def main() -> None:
@@ -50,10 +56,19 @@ def main() -> None:
         work = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="company-", dir=cache_folder())))
         original = (arguments.data or work / "original").resolve()
         company = load_or_build(arguments.binary, original, arguments.people)
-        shutil.copytree(original, work / "copy")
 
-        node = Node(stack, arguments.binary, work / "copy")
-        Benchmark(node, company, arguments.only, arguments.rounds).run()
+        def start(running: contextlib.ExitStack) -> Benchmark:
+            running.callback(shutil.rmtree, work / "copy")
+            shutil.copytree(original, work / "copy")
+            return Benchmark(Node(running, arguments.binary, work / "copy"), company, arguments.only, arguments.rounds)
+
+        print(f"{len(company.logins):,} machines and {len(company.readers):,} tokens\n")
+        print("| task | processor ms in each round | kB | MiB afterwards | peak so far |\n|---|--:|--:|--:|--:|")
+        # Its reads would count towards the restart of the other tasks, so it has a start of its own.
+        if re.search(arguments.only, MAINTENANCE, re.IGNORECASE):
+            with contextlib.ExitStack() as running:
+                start(running).maintenance()
+        start(stack).run()
 
 
 def load_or_build(binary: Path, home: Path, people: int) -> Company:
@@ -78,10 +93,10 @@ class Benchmark:
         self.rounds = rounds
         self.reads = [Call(token, f"secret/data/{path}") for token, path in company.readers.items()]
         self.secret = f"secret/{next(iter(company.readers.values()))}"
+        # The size of the last page or output, if the current task has one.
+        self.received_bytes: int | None = None
 
     def run(self) -> None:
-        print(f"{len(self.company.logins):,} machines and {len(self.reads):,} tokens\n")
-        print("| task | processor ms in each round | MiB afterwards | peak so far |\n|---|--:|--:|--:|")
         self.restart()
 
         # The other tasks thus meet full caches.
@@ -97,11 +112,19 @@ class Benchmark:
 
         print("\nMB on disk:", ", ".join(f"{name} {self.megabytes(name):,.0f}" for name in ("state", "log", "audit")))
 
-    def restart(self) -> None:
+    def maintenance(self) -> None:
+        """After a start, a node makes a backup and searches for overdue secrets and ending credentials."""
+        self.await_first_read()
+        self.print_row(MAINTENANCE, [self.longest_read_while(lambda: time.sleep(IDLE_SECONDS))])
+
+    def await_first_read(self) -> None:
         for _ in self.node.attempts("serve a read"):
             with contextlib.suppress(Failure):
                 self.node.send(self.reads[0])
                 break
+
+    def restart(self) -> None:
+        self.await_first_read()
         self.print_row("restart to first read", [self.node.processor_seconds()])
 
         self.node.await_quiet()
@@ -111,12 +134,17 @@ class Benchmark:
         browser = Browser(self.node, token)
         links = {
             "an administrator opens a secret": f"secret?path={self.secret}",
+            "a secret that all machines may read": f"secret?path={COMMON}",
+            "its *Who can*": f"who-can?path={COMMON}",
+            "*Access*": "access",
+            "*Search*": f"search?q={ABSENT}",
+            "*Search*, only its secrets": f"search?q={ABSENT}*&in=secret/",
             "*Today*": "today",
             "*Rotations*": "rotations",
             "*Leases*": "leases",
         }
         for name, link in links.items():
-            self.row(name, lambda: self.cost(lambda: browser.open(link)))
+            self.row(name, lambda: self.cost_of_text(lambda: browser.open(link)))
 
     def commands(self, token: str) -> None:
         def change(command: str, undo: str) -> float:
@@ -128,11 +156,22 @@ class Benchmark:
 
         entry = f"{DEVELOPER} read {self.secret}"
         self.row("`people list`", lambda: self.cost(lambda: self.node.run(token, "people list")))
+        for command in (f"authz who-can {COMMON}", f"kv search {self.secret.split('/')[3]}/"):
+            self.row(f"`{command}`, with the command's own time", lambda: self.cost_of_command(token, command))
         self.row("`access allow`", lambda: change(f"access allow {entry}", f"access remove {entry}"))
 
     def requests(self, token: str) -> None:
         listing = Call(self.company.root_token, "auth/token/accessors?list=true")
         self.row("longest read while accessors are listed", lambda: self.longest_read_during(listing))
+        others = {
+            "while entries are listed": Call(token, "sys/access/entries"),
+            "while all secrets are listed": Call(token, "secret/metadata/?scan=true"),
+            "during a search by name": Call(token, "secrets/search", {"name": ABSENT}),
+            "during a search by key": Call(token, "secrets/search", {"key": ABSENT}),
+            "during `who-can`": Call(token, "policies/who-can", {"uri": f"keyward+kv2://{COMMON}"}),
+        }
+        for name, call in others.items():
+            self.row(f"longest read {name}", lambda: self.longest_read_during(call))
         report = Call(token, "sys/reports/stale")
         self.row("longest read during a report of all secrets", lambda: self.longest_read_during(report))
 
@@ -163,6 +202,9 @@ class Benchmark:
         self.print_row(name, results)
 
     def longest_read_during(self, call: Call) -> float:
+        return self.longest_read_while(lambda: self.node.send_all([call]))
+
+    def longest_read_while(self, work: Callable[[], object]) -> float:
         """The server's processor time that passes during a read, which other programs disturb less than its latency."""
         has_ended = threading.Event()
 
@@ -171,7 +213,7 @@ class Benchmark:
             response = connection.getresponse()
             body = response.read()
             if response.status != 200:
-                raise Failure(f"a read beside {call.path}: {response.status} {body!r}")
+                raise Failure(f"a read beside other work: {response.status} {body!r}")
 
         def keep_reading(connection: HTTPSConnection) -> float:
             with contextlib.closing(connection):
@@ -183,7 +225,7 @@ class Benchmark:
         with ThreadPoolExecutor(READERS) as pool:
             longest = pool.map(keep_reading, [self.node.connect() for _ in range(READERS)])
             try:
-                self.node.send_all([call])
+                work()
             finally:
                 has_ended.set()
             return max(longest)
@@ -192,6 +234,20 @@ class Benchmark:
         before = self.node.processor_seconds()
         work()
         return self.node.processor_seconds() - before
+
+    def cost_of_text(self, fetch: Callable[[], str]) -> float:
+        before = self.node.processor_seconds()
+        self.received_bytes = len(fetch().encode())
+        return self.node.processor_seconds() - before
+
+    def cost_of_command(self, token: str, command: str) -> float:
+        def of_commands() -> float:
+            usage = resource.getrusage(resource.RUSAGE_CHILDREN)
+            return usage.ru_utime + usage.ru_stime
+
+        before = of_commands()
+        of_server = self.cost_of_text(lambda: self.node.run(token, command))
+        return of_server + of_commands() - before
 
     def cost_of_each(self, calls: list[Call]) -> float:
         """Includes the work that follows the responses."""
@@ -210,7 +266,9 @@ class Benchmark:
     def print_row(self, name: str, results: list[float]) -> None:
         times = "; ".join(f"{seconds * 1000:,.{2 if seconds < 0.01 else 0}f}" for seconds in results)
         memory = " | ".join(f"{self.node.mebibytes(field):,.0f}" for field in ("VmRSS", "VmHWM"))
-        print(f"| {name} | {times} | {memory} |", flush=True)
+        size = "" if self.received_bytes is None else f"{self.received_bytes / 1000:,.1f}"
+        self.received_bytes = None
+        print(f"| {name} | {times} | {size} | {memory} |", flush=True)
 
     def megabytes(self, folder: str) -> float:
         return sum(file.stat().st_size for file in (self.node.home / "data" / folder).iterdir()) / 1e6
