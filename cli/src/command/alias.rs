@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use clap::{Args, Subcommand};
 use keyward_api::kv::Aliases;
-use keyward_api::parse;
+use keyward_api::{parse, texts};
 use keyward_model::OrderBy as _;
 use keyward_sdk::{Client, Refusal};
 use serde_json::{Value, json};
@@ -166,10 +166,7 @@ fn aliases(body: &Value) -> Result<BTreeMap<String, u64>, CliError> {
 }
 
 fn explain_race(error: CliError, name: &str, alias: &str, expected: Option<u64>) -> CliError {
-    let moved = |refusal: &Refusal| {
-        refusal.status == 409
-            || refusal.errors.iter().any(|error| error.contains("does not point to the expected version"))
-    };
+    let moved = |refusal: &Refusal| refusal.status == 409 || refusal.mentions(texts::ALIAS_MISMATCH);
     match error {
         CliError::Refused(refusal) if moved(&refusal) => {
             let expected = expected.map_or_else(|| "that it does not exist".to_owned(), |v| format!("version {v}"));

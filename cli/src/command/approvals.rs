@@ -4,6 +4,7 @@ mod display;
 
 use clap::{Args, Subcommand};
 use keyward_api::approvals::{Answer, CONFIG_PATH, Config, ConfigChange, PATH, Request, RequestPage};
+use keyward_api::texts;
 use keyward_sdk::Response;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -161,7 +162,8 @@ fn enable(session: &mut Session, settings: &Settings) -> Result<(), CliError> {
         return configure(session, &change);
     }
 
-    let needs_upgrade = |error: &String| error.contains("needs format") || error.contains("unknown parameter");
+    let needs_upgrade =
+        |error: &String| error.contains(texts::NEEDS_FORMAT) || error.contains(texts::UNKNOWN_PARAMETER);
     match configure(session, &ConfigChange { memberships: Some(true), ..change.clone() }) {
         Err(CliError::Refused(refusal)) if refusal.errors.iter().any(needs_upgrade) => {
             configure(session, &change)?;

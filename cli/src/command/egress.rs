@@ -9,6 +9,7 @@ mod test;
 
 use clap::{Args, Subcommand};
 use keyward_api::egress::{Rule, RuleChange, RuleStatus};
+use keyward_api::texts;
 use keyward_model::SecretUri;
 use keyward_model::secret_uri::Form;
 use keyward_model::text::printable;
@@ -118,7 +119,7 @@ fn route(path: &str) -> String {
 
 /// Reads a response strictly: writing back a rule without a member that this release lacks could widen it.
 fn data<T: DeserializeOwned>(response: Result<Option<Response>, Error>) -> Result<T, CliError> {
-    let is_unknown_route = |errors: &[String]| errors.iter().any(|error| error.contains("unsupported path"));
+    let is_unknown_route = |errors: &[String]| errors.iter().any(|error| error.contains(texts::UNSUPPORTED_PATH));
     let response = match response {
         Err(Error::Refused(refusal)) if refusal.status == 404 && is_unknown_route(&refusal.errors) => None,
         response => response?,

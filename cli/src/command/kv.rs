@@ -29,6 +29,7 @@ pub(crate) mod update;
 pub(crate) mod staged;
 
 use clap::{Args, Subcommand};
+use keyward_api::texts;
 use keyward_sdk::kv::{SecretPath, locate};
 use serde_json::json;
 
@@ -180,7 +181,7 @@ impl Name {
     /// Like [`Name::locate`], but a refusal advises the right to write.
     fn locate_to_write(&self, client: &keyward_sdk::Client) -> Result<SecretPath, CliError> {
         self.locate(client).map_err(|error| match error {
-            CliError::Refused(refusal) if refusal.mentions("preflight") => {
+            CliError::Refused(refusal) if refusal.mentions(texts::PREFLIGHT) => {
                 CliError::Refused(keyward_sdk::Refusal { method: "PUT", ..refusal })
             }
             other => other,

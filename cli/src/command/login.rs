@@ -21,7 +21,7 @@ mod store;
 use std::path::PathBuf;
 
 use keyward_api::token::TokenInfo;
-use keyward_api::{Envelope, Hidden, parse};
+use keyward_api::{Envelope, Hidden, parse, texts};
 use keyward_model::Secret;
 use keyward_model::text::{pasted, quoted};
 use keyward_sdk::Login;
@@ -320,7 +320,8 @@ fn by_method(session: &mut Session, attempt: &Attempt, arguments: &Arguments) ->
     match outcome(&response) {
         Some(Login::NeedsCode(requirement)) => {
             second_factor::validate(&client, &requirement, &codes).map_err(|error| {
-                let is_blocked = matches!(&error, CliError::Refused(refusal) if refusal.mentions("permission denied"));
+                let is_blocked =
+                    matches!(&error, CliError::Refused(refusal) if refusal.mentions(texts::PERMISSION_DENIED));
                 if is_blocked { failure::explain(&client.plain(), attempt, error) } else { error }
             })
         }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use keyward_api::mounts::{MountEntry, MountTable, Remount};
+use keyward_api::texts;
 use keyward_sdk::time::pause;
 use keyward_sdk::{Client, Error};
 use serde_json::json;
@@ -62,7 +63,7 @@ pub(super) fn relocate(session: &mut Session, client: &Client, from: &str, to: &
     let reply = client.post("sys/remount", &json!({"from": from, "to": to}))?;
     // The notice that the move is queued is needless, since this waits for it.
     let all = reply.body["warnings"].as_array().into_iter().flatten().filter_map(serde_json::Value::as_str);
-    let warnings: Vec<&str> = all.filter(|text| !text.starts_with("Mount move has been queued")).collect();
+    let warnings: Vec<&str> = all.filter(|text| !text.starts_with(texts::MOVE_QUEUED)).collect();
     session.output.warnings(&json!({ "warnings": warnings }));
     let id = reply.parse_data::<Remount>()?.migration_id;
     let status = format!("sys/remount/status/{id}");

@@ -1,6 +1,7 @@
 //! `path-help`: the server's help for an API path.
 
 use keyward_api::help::PathHelp;
+use keyward_api::texts;
 use keyward_sdk::{Error, Refusal};
 
 use super::{Session, trim};
@@ -53,6 +54,6 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), Cl
 
 /// Whether the error may be caused by the `help` parameter rather than by the path or the caller.
 fn is_about_help(refusal: &Refusal) -> bool {
-    let no_mount = refusal.errors.iter().any(|error| error.contains("no handler for route"));
+    let no_mount = refusal.mentions(texts::NO_ROUTE);
     matches!(refusal.status, 400 | 404 | 405) && !no_mount
 }

@@ -4,7 +4,7 @@ use std::io::{self, IsTerminal as _};
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
-use keyward_api::Envelope;
+use keyward_api::{Envelope, texts};
 use keyward_sdk::Error;
 use serde::de::IgnoredAny;
 use serde_json::{Map, Value, json};
@@ -182,7 +182,7 @@ fn create(session: &mut Session, arguments: &Create) -> Result<(), CliError> {
     // Another server only warns of a parameter that it does not know, and its token has no such limit.
     let warnings = response.parse::<Envelope<IgnoredAny>>()?.warnings.unwrap_or_default();
     let is_ignored = |name: &&str| {
-        !body[*name].is_null() && warnings.iter().any(|text| text.contains("unrecognized") && text.contains(*name))
+        !body[*name].is_null() && warnings.iter().any(|text| text.contains(texts::UNRECOGNIZED) && text.contains(*name))
     };
     if let Some(name) = ["scopes", "bound_jkt", "bound_x5t"].into_iter().find(is_ignored) {
         let hint = "see the release of each node: `keyward operator members`".to_owned();
@@ -233,9 +233,8 @@ fn renew(session: &mut Session, arguments: &Renew) -> Result<(), CliError> {
     print_token(session, &response.body)
 }
 
-/// The header that makes Keyward refuse to revoke the last root token, and the prefix of the resulting error.
+/// The header that makes Keyward refuse to revoke the last root token.
 const SPARE: (&str, &str) = ("x-keyward-spare-last-root", "true");
-const IS_LAST: &str = "this is the last token with the policy root";
 
 fn revoke(session: &mut Session, arguments: &Revoke) -> Result<(), CliError> {
     let client = session.client()?.with_header(SPARE.0, SPARE.1);
@@ -248,7 +247,7 @@ fn revoke(session: &mut Session, arguments: &Revoke) -> Result<(), CliError> {
     };
     let path = format!("auth/token/{path}");
     let response = match client.plain().put(&path, &body) {
-        Err(Error::Refused(refusal)) if refusal.errors.iter().any(|text| text.starts_with(IS_LAST)) => {
+        Err(Error::Refused(refusal)) if refusal.errors.iter().any(|text| text.starts_with(texts::LAST_ROOT_TOKEN)) => {
             accept_loss(session, arguments, &refusal.errors.join("\n"))?;
             session.client()?.plain().put(&path, &body)?
         }
@@ -256,7 +255,7 @@ fn revoke(session: &mut Session, arguments: &Revoke) -> Result<(), CliError> {
     };
     session.output.warnings(&response.body);
     let warnings = response.parse::<Envelope<IgnoredAny>>()?.warnings.unwrap_or_default();
-    if warnings.iter().any(|warning| warning.starts_with("No token found")) {
+    if warnings.iter().any(|warning| warning.starts_with(texts::NO_TOKEN_FOUND)) {
         return Ok(());
     }
     session.output.print_outcome("revoked the token (if it was there)", "Success! Revoked token (if it existed)")

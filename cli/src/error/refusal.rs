@@ -9,12 +9,14 @@ mod tenants;
 
 use keyward_api::conditions::ENTITY_DISABLED;
 use keyward_api::mounts::MOUNT_LOOKUP;
+use keyward_api::texts;
 use keyward_sdk::{Refusal, TokenSent};
 
 pub(crate) use self::advice::additions;
-use self::advice::{POLICY_HINT, REQUEST_HINT};
+use self::advice::{POLICY_HINT, REQUEST_HINT, TOKEN_MAY_NOT};
 use self::details::explain_problem;
 pub(crate) use self::details::{lacks_mount, lower, server_hints};
+pub(crate) use self::tenants::CLUSTER_ONLY;
 use crate::rule;
 
 /// The hint for keys that may belong to another seal than the one that was tried.
@@ -54,35 +56,37 @@ fn explain_status(refusal: &Refusal) -> (String, Vec<String>) {
                 "if it was never initialised: `keyward operator init`".into(),
             ],
         ),
-        404 if server_message.contains("no handler for route") && path.split('/').next() == Some("rotations") => (
+        404 if server_message.contains(texts::NO_ROUTE) && path.split('/').next() == Some("rotations") => (
             "the server, or the leader of its cluster, runs a release without rotations".into(),
             vec!["see the release of each node: `keyward operator members`".into()],
         ),
-        404 if server_message.contains("no handler for route") => {
+        404 if server_message.contains(texts::NO_ROUTE) => {
             let command = if path.starts_with("auth/") { "auth" } else { "secrets" };
             (format!("nothing is mounted at `{path}`"), vec![format!("see what is mounted: `keyward {command} list`")])
         }
-        404 if server_message == "unsupported path" => (format!("this server does not offer `{path}`"), Vec::new()),
+        404 if server_message == texts::UNSUPPORTED_PATH => {
+            (format!("this server does not offer `{path}`"), Vec::new())
+        }
         404 => (message_or(&format!("there is nothing at `{path}`")), Vec::new()),
-        405 if server_message.contains("the store cannot") => (server_message.clone(), Vec::new()),
+        405 if server_message.contains(texts::STORE_CANNOT) => (server_message.clone(), Vec::new()),
         405 => (format!("`{path}` does not take {}", refusal.method), Vec::new()),
-        400 if server_message.contains("check-and-set parameter did not match") => (
+        400 if server_message.contains(texts::CAS_MISMATCH) => (
             format!("`{path}` is not at the version given by --cas; nothing was written"),
             vec!["see the current version: `keyward kv metadata get`, then decide again".into()],
         ),
-        400 if server_message.contains("check-and-set parameter required") => (
+        400 if server_message.contains(texts::CAS_REQUIRED) => (
             format!("`{path}` demands --cas, the version that the write replaces; nothing was written"),
             vec!["--cas 0 writes only if the secret does not exist".into()],
         ),
-        400 if server_message.contains("root generation aborted")
-            || server_message.contains("failed to read root key") =>
+        400 if server_message.contains(texts::ROOT_GENERATION_ABORTED)
+            || server_message.contains(texts::ROOT_KEY_UNREADABLE) =>
         {
             (
                 "the key material does not open this server; the shares given so far were discarded".into(),
                 vec!["give all of them again".into(), OTHER_SEAL.into()],
             )
         }
-        400 if server_message.contains("failed to decrypt keys from storage") => (
+        400 if server_message.contains(texts::KEYS_UNDECRYPTABLE) => (
             "the key material does not open this server; the shares given so far were discarded".into(),
             // A further line says that the root key was rotated.
             refusal
@@ -93,37 +97,37 @@ fn explain_status(refusal: &Refusal) -> (String, Vec<String>) {
                 .collect(),
         ),
         // With a cause, it is about the node's peers.
-        400 if server_message.contains("already initialized: ") => {
+        400 if server_message.contains(&format!("{}: ", texts::ALREADY_INITIALIZED)) => {
             (server_message, vec!["`keyward status` shows what this node waits for".into()])
         }
-        400 if server_message.contains("already initialized") && !path.starts_with("sys/restore") => (
+        400 if server_message.contains(texts::ALREADY_INITIALIZED) && !path.starts_with("sys/restore") => (
             "the server is initialised already; its keys and its root token were shown then".into(),
             vec![
                 "log in: `keyward login`".into(),
                 "if the root token is lost: `keyward operator generate-root`".into(),
             ],
         ),
-        400 if server_message.contains("lease is not renewable") && path.starts_with("auth/token/renew") => (
+        400 if server_message.contains(texts::NOT_RENEWABLE) && path.starts_with("auth/token/renew") => (
             "the token cannot be renewed".into(),
             vec!["see when it expires: `keyward token lookup`; a root token usually never does".into()],
         ),
-        400 if server_message.contains("wrapping token is not valid or does not exist") => invalid_wrapping_token(),
-        400 if server_message.contains("sudo privileges required") => (
+        400 if server_message.contains(texts::INVALID_WRAPPING_TOKEN) => invalid_wrapping_token(),
+        400 if server_message.contains(texts::NEEDS_SUDO) => (
             server_message.clone(),
             vec![format!("{POLICY_HINT}{}", rule::line(refusal.method, path, &["sudo".to_owned()]))],
         ),
-        400 if server_message.contains("plugin not found in the catalog") => not_offered(path, &server_message),
+        400 if server_message.contains(texts::NO_PLUGIN) => not_offered(path, &server_message),
         413 => ("the request is larger than the server accepts".into(), Vec::new()),
         429 => ("the server asks to slow down".into(), vec!["wait a little, then try again".into()]),
         300..=399 => (
             format!("the server redirects the request for `{path}`"),
             refusal.location.iter().map(|to| format!("it names {to}: use that with --address")).collect(),
         ),
-        500 if server_message.contains("does not exist during renewal") => (
+        500 if server_message.contains(texts::ROLE_GONE) => (
             "the token cannot be renewed: the role that it came from was deleted".into(),
             vec!["see when it expires: `keyward token lookup`".into()],
         ),
-        503 if server_message.contains("this replica is cut off") => {
+        503 if server_message.contains(texts::REPLICA_CUT_OFF) => {
             (server_message.clone(), vec!["use -address with a voter, or wait until the link is back".into()])
         }
         502 | 503 if server_message.contains("the store") => {
@@ -165,7 +169,7 @@ fn explain_denied(refusal: &Refusal, server_message: &str) -> (String, Vec<Strin
     };
     let token = origin.map_or_else(|| "the token".to_owned(), |origin| format!("the token from {origin}"));
     if let Some(path) = refusal.path.strip_prefix(MOUNT_LOOKUP) {
-        if server_message.contains("preflight") {
+        if server_message.contains(texts::PREFLIGHT) {
             return (
                 format!("no mount for `{path}`, or {token} may do nothing there"),
                 vec![
@@ -178,15 +182,15 @@ fn explain_denied(refusal: &Refusal, server_message: &str) -> (String, Vec<Strin
         return invalid_token(&token, origin, path);
     }
     // The server says this of the token in the body, and only after it accepted the caller's.
-    if server_message == "bad token" && refusal.path == "auth/token/lookup" {
+    if server_message == texts::BAD_TOKEN && refusal.path == "auth/token/lookup" {
         return (
             "the token to look up is unknown, expired or revoked".into(),
             vec!["if it is an accessor: `keyward token lookup -accessor ACCESSOR`".into()],
         );
     }
     // The token is valid, and the server names the cause.
-    let has_cause = refusal.is_about_token() && server_message.starts_with("permission denied: ");
-    if has_cause || server_message.starts_with("permission denied: this needs `") {
+    let has_cause = refusal.is_about_token() && server_message.starts_with(&format!("{}: ", texts::PERMISSION_DENIED));
+    if has_cause || server_message.starts_with(texts::NEEDS_RIGHT) {
         return (server_message.to_owned(), Vec::new());
     }
     if refusal.is_about_token() {
@@ -210,7 +214,7 @@ fn explain_denied(refusal: &Refusal, server_message: &str) -> (String, Vec<Strin
             )],
         );
     }
-    if server_message.contains("permission denied") {
+    if server_message.contains(texts::PERMISSION_DENIED) {
         let verb = match refusal.method {
             "GET" => "read",
             "LIST" => "list",
@@ -228,7 +232,7 @@ fn explain_denied(refusal: &Refusal, server_message: &str) -> (String, Vec<Strin
             hints.push(format!("{REQUEST_HINT}`keyward access request {name} -wait`"));
         }
         hints.extend(origin.map(|origin| format!("the token comes from {origin}")));
-        return (format!("the token may not {verb} `{}`", refusal.path), hints);
+        return (format!("{TOKEN_MAY_NOT}{verb} `{}`", refusal.path), hints);
     }
     (if server_message.is_empty() { "permission denied".into() } else { server_message.to_owned() }, Vec::new())
 }

@@ -1,6 +1,7 @@
 //! Finds out whether a name exists, without reading a value, using up a token or causing a denial by its policies.
 
 use keyward_api::mounts::MOUNT_LOOKUP;
+use keyward_api::texts;
 use keyward_model::secret_uri::Pointer;
 use keyward_sdk::kv::{self, Engine, SecretPath};
 use keyward_sdk::{Client, Error};
@@ -92,7 +93,7 @@ impl Lookup {
     fn lease(&self, kind: Kind, id: &str) -> Option<String> {
         self.require("update", LEASES)?;
         let Err(Error::Refused(refusal)) = self.client.put(LEASES, &json!({"lease_id": id})) else { return None };
-        if refusal.errors != ["invalid lease"] {
+        if refusal.errors != [texts::INVALID_LEASE] {
             return None;
         }
         let folder = format!("{LEASES}/{id}");

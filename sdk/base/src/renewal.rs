@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use keyward_api::auth::Auth;
 use keyward_api::renewal::{Lease, RenewAfter};
+use keyward_api::texts;
 use keyward_model::OsEntropy;
 
 use crate::time::{Backoff, jitter, now, pause};
@@ -103,5 +104,5 @@ impl Renewer {
 }
 
 fn is_from_cut_off_replica(error: &Error) -> bool {
-    matches!(error, Error::Refused(refusal) if refusal.errors.iter().any(|text| text.contains("replica is cut off")))
+    matches!(error, Error::Refused(refusal) if refusal.mentions(texts::REPLICA_CUT_OFF))
 }

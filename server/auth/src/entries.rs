@@ -4,6 +4,7 @@ mod trust;
 
 use std::sync::Arc;
 
+use keyward_api::texts::ROLE_GONE;
 use keyward_approvals::administration::Administrator;
 use keyward_core::error::Refusal;
 use keyward_core::formats;
@@ -251,8 +252,7 @@ pub(super) fn check_source(context: &Context<'_>, name: &str, token: &Settings) 
 /// The role that the metadata of a token names under `key`.
 pub(super) fn role_of<T: Entry>(draft: &mut Draft<'_>, mount: &Mount, token: &Token, key: &str) -> Result<T, Refusal> {
     let name = token.meta.as_ref().and_then(|meta| meta.get(key)).map_or("", String::as_str);
-    let gone =
-        || Refusal::MalformedAs500(format!("failed to renew entry: role {name} does not exist during renewal").into());
+    let gone = || Refusal::MalformedAs500(format!("failed to renew entry: role {name} {ROLE_GONE}").into());
     get(draft, mount.id, &path::<T>(name))?.ok_or_else(gone)
 }
 

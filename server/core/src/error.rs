@@ -12,6 +12,10 @@ pub mod replay;
 use std::borrow::Cow;
 
 use keyward_api::conditions::{ENTITY_DISABLED, STEP_UP_TEXT, TICKET_TEXT};
+use keyward_api::texts::{
+    AUDIT_UNWRITABLE, IDEMPOTENCY_LIMIT, INVALID_TOKEN, NO_LEADER, NO_ROUTE, NOTHING_CHANGED, NOTHING_DONE,
+    OUTCOME_UNKNOWN, PERMISSION_DENIED, RATE_LIMIT, SEALED, UNKNOWN_ROLE, UNSUPPORTED_PATH,
+};
 use keyward_kv::KvError;
 use keyward_kv::external::Fault;
 use keyward_model::{Ulid, UriError};
@@ -35,6 +39,8 @@ pub enum Refusal {
     MalformedAs500(Cow<'static, str>),
     /// 400 without a text.
     MalformedSilent,
+    /// A database engine has no role of this name: 400, as in Vault.
+    UnknownRole(String),
     /// A missing or invalid token: 403, whether or not the resource exists.
     Unauthenticated,
     /// A valid token without permission: 403, whether or not the resource exists.
@@ -145,15 +151,10 @@ pub struct ErrorParts {
     pub retry_after: Option<u64>,
 }
 
-/// The Vault API's error for a token that is invalid for any reason.
-///
-/// HashiCorp's Agent and Proxy log in again only if they see `invalid token`. This reveals nothing new: a valid token
-/// is denied with a different text anyway.
-const INVALID_TOKEN: &str = "2 errors occurred:\n\t* permission denied\n\t* invalid token\n\n";
-
 /// The message for a request whose outcome is unknown.
-pub(crate) const OUTCOME_UNKNOWN: &str = "it is not known whether this was done: read before you try again, or send it again with the \
-                       Idempotency-Key that it came with";
+pub(crate) fn outcome_unknown() -> String {
+    format!("{OUTCOME_UNKNOWN}: read before you try again, or send it again with the Idempotency-Key that it came with")
+}
 
 /// Renders one error as Vault renders an error of a handler.
 pub fn multierror(text: &str) -> String {
@@ -211,6 +212,14 @@ impl Refusal {
         Self::Unavailable("this mount is being changed and is briefly unavailable; try again".into())
     }
 
+    /// 503 for a write with an idempotency key when no more keys can be stored.
+    pub fn idempotency_limit() -> Self {
+        let advice = "retry in a few minutes, or without the header";
+        Self::Unavailable(
+            format!("{IDEMPOTENCY_LIMIT}, for this token or in total: {NOTHING_CHANGED}; {advice}").into(),
+        )
+    }
+
     /// A typed problem with a constant text.
     pub fn explained(problem: Problem, text: &'static str) -> Self {
         Self::Explained(problem, Detail::Text(text))
@@ -220,7 +229,12 @@ impl Refusal {
     pub fn parts_with_token(&self) -> ErrorParts {
         let parts = self.parts();
         match self {
-            Self::Unauthenticated => ErrorParts { body: Some(json!({ "errors": [INVALID_TOKEN] })), ..parts },
+            // HashiCorp's Agent and Proxy log in again only if they see `invalid token`. This reveals nothing new: a
+            // valid token is denied with a different text anyway.
+            Self::Unauthenticated => {
+                let text = format!("2 errors occurred:\n\t* {PERMISSION_DENIED}\n\t* {INVALID_TOKEN}\n\n");
+                ErrorParts { body: Some(json!({ "errors": [text] })), ..parts }
+            }
             _ => parts,
         }
     }
@@ -239,18 +253,21 @@ impl Refusal {
             Self::MalformedList(text) => errors(400, "INVALID_FIELD", vec![multierror(text)]),
             Self::MalformedAs500(text) => errors(500, "INVALID_FIELD", vec![multierror(text)]),
             Self::MalformedSilent => errors(400, "INVALID_FIELD", vec![]),
-            Self::Unauthenticated => errors(403, "INVALID_TOKEN", vec!["permission denied".into()]),
-            Self::Denied => errors(403, "ACCESS_DENIED", vec![multierror("permission denied")]),
-            Self::Forbidden(text) if text == ENTITY_DISABLED => errors(403, "ACCESS_DENIED", vec!["permission denied".into()]),
+            Self::UnknownRole(name) => errors(400, "INVALID_FIELD", vec![format!("{UNKNOWN_ROLE}: {name}")]),
+            Self::Unauthenticated => errors(403, "INVALID_TOKEN", vec![PERMISSION_DENIED.into()]),
+            Self::Denied => errors(403, "ACCESS_DENIED", vec![multierror(PERMISSION_DENIED)]),
+            Self::Forbidden(text) if text == ENTITY_DISABLED => {
+                errors(403, "ACCESS_DENIED", vec![PERMISSION_DENIED.into()])
+            }
             Self::Forbidden(text) => errors(403, "ACCESS_DENIED", vec![text.to_string()]),
             Self::LoginFailed(text) => errors(400, Problem::AUTH_FAILED.code, vec![(*text).to_owned()]),
             Self::Absent => errors(404, "SECRET_NOT_FOUND", vec![]),
             Self::AbsentBecause(text) => errors(404, "SECRET_NOT_FOUND", vec![text.to_string()]),
             Self::AbsentSilent => ErrorParts { status: 404, body: None, code: "SECRET_NOT_FOUND", retry_after: None },
             Self::NoRoute(path) => {
-                errors(404, "NO_ROUTE", vec![format!("no handler for route \"{path}\". route entry not found.")])
+                errors(404, "NO_ROUTE", vec![format!("{NO_ROUTE} \"{path}\". route entry not found.")])
             }
-            Self::UnsupportedPath => errors(404, "NO_ROUTE", vec![multierror("unsupported path")]),
+            Self::UnsupportedPath => errors(404, "NO_ROUTE", vec![multierror(UNSUPPORTED_PATH)]),
             Self::UnsupportedOperation => errors(405, "METHOD_NOT_ALLOWED", vec![multierror("unsupported operation")]),
             Self::UnsupportedOperationPublic => errors(405, "METHOD_NOT_ALLOWED", vec!["unsupported operation".into()]),
             Self::UnknownVerb => errors(405, "METHOD_NOT_ALLOWED", vec![]),
@@ -269,9 +286,9 @@ impl Refusal {
             ),
             Self::TooMany(seconds) => ErrorParts {
                 retry_after: Some(*seconds),
-                ..errors(429, "RATE_LIMITED", vec!["rate limit quota exceeded".into()])
+                ..errors(429, "RATE_LIMITED", vec![format!("{RATE_LIMIT} quota exceeded")])
             },
-            Self::Sealed => errors(503, "SEALED", vec!["Vault is sealed".into()]),
+            Self::Sealed => errors(503, "SEALED", vec![SEALED.into()]),
             Self::Unavailable(text) => {
                 ErrorParts { retry_after: Some(1), ..errors(503, "UNAVAILABLE", vec![text.to_string()]) }
             }
@@ -279,16 +296,16 @@ impl Refusal {
                 ErrorParts { retry_after: Some(1), ..errors(503, cause.code(), vec![cause.text().into()]) }
             }
             Self::NotLeader => {
-                Self::Unavailable("there is no leader at the moment: nothing was changed; try again".into()).parts()
+                Self::Unavailable(format!("{NO_LEADER} at the moment: {NOTHING_CHANGED}; try again").into()).parts()
             }
-            Self::OutcomeUnknown => Self::Unavailable(OUTCOME_UNKNOWN.into()).parts(),
+            Self::OutcomeUnknown => Self::Unavailable(outcome_unknown().into()).parts(),
             Self::Repeated(done) => errors(409, Problem::ALREADY_DONE.code, vec![done.message()]),
             Self::AuditUnavailable => ErrorParts {
                 retry_after: Some(1),
                 ..errors(
                     503,
                     "AUDIT_UNAVAILABLE",
-                    vec!["the audit record could not be written, so nothing was done; free disk space for the audit directory".into()],
+                    vec![format!("the {AUDIT_UNWRITABLE}, so {NOTHING_DONE}; free disk space for the audit directory")],
                 )
             },
             Self::Internal(_) | Self::Integrity(_) => errors(500, "INTERNAL", vec![multierror("internal error")]),
@@ -310,13 +327,20 @@ impl Refusal {
                 code: problem.code,
                 retry_after: None,
             },
-            Self::Explained(problem, Detail::Rotation(id)) => errors(problem.status, problem.code, vec![rotation_active(*id)]),
+            Self::Explained(problem, Detail::Rotation(id)) => {
+                errors(problem.status, problem.code, vec![rotation_active(*id)])
+            }
             // Vault's clients know only 403 for a denial.
-            Self::Explained(problem @ (Problem::STEP_UP_REQUIRED | Problem::TICKET_UNVERIFIED), Detail::Text(advice)) => {
+            Self::Explained(
+                problem @ (Problem::STEP_UP_REQUIRED | Problem::TICKET_UNVERIFIED),
+                Detail::Text(advice),
+            ) => {
                 let text = if *problem == Problem::STEP_UP_REQUIRED { STEP_UP_TEXT } else { TICKET_TEXT };
                 errors(403, problem.code, vec![multierror(&format!("{text}: {advice}"))])
             }
-            Self::Explained(problem, Detail::Approval(id)) => errors(problem.status, problem.code, vec![approval_required(*id)]),
+            Self::Explained(problem, Detail::Approval(id)) => {
+                errors(problem.status, problem.code, vec![approval_required(*id)])
+            }
             Self::Held(_) => Self::Problem(Problem::APPROVAL_REQUIRED).parts(),
             Self::Described(problem, text) => errors(problem.status, problem.code, vec![text.to_string()]),
             Self::Explained(problem, _) | Self::Items(problem, _) => Self::Problem(*problem).parts(),
@@ -331,6 +355,15 @@ impl Refusal {
             | Self::Explained(problem, _)
             | Self::Described(problem, _)
             | Self::Items(problem, _) => problem.is_denial(),
+            _ => false,
+        }
+    }
+
+    /// Returns whether a database engine lacks the role. An external store says so only in words.
+    pub fn is_unknown_role(&self) -> bool {
+        match self {
+            Self::UnknownRole(_) => true,
+            Self::Store(fault) => matches!(&**fault, Fault::Invalid(text) if text.contains(UNKNOWN_ROLE)),
             _ => false,
         }
     }
@@ -357,9 +390,11 @@ impl Refusal {
             | Self::Explained(problem, _)
             | Self::Described(problem, _)
             | Self::Items(problem, _) => *problem,
-            Self::Malformed(_) | Self::MalformedList(_) | Self::MalformedAs500(_) | Self::MalformedSilent => {
-                Problem::INVALID_FIELD
-            }
+            Self::Malformed(_)
+            | Self::MalformedList(_)
+            | Self::MalformedAs500(_)
+            | Self::MalformedSilent
+            | Self::UnknownRole(_) => Problem::INVALID_FIELD,
             Self::Store(fault) => Problem::from(&**fault),
             Self::Unauthenticated => Problem::INVALID_TOKEN,
             Self::Denied | Self::Forbidden(_) => Problem::ACCESS_DENIED,
@@ -394,7 +429,7 @@ impl std::fmt::Display for Refusal {
             Self::NotLeader => f.write_str("there is no leader at the moment"),
             Self::OutcomeUnknown => f.write_str("the outcome of a write is not known"),
             Self::Sealed => f.write_str("the node is sealed"),
-            Self::Denied => f.write_str("permission denied"),
+            Self::Denied => f.write_str(PERMISSION_DENIED),
             Self::Store(fault) => write!(f, "{fault}"),
             _ => {
                 let parts = self.parts();

@@ -6,6 +6,7 @@
 //! use; without that row it is 1. A command that writes newer data calls [`require`] first. After that, no node can be
 //! downgraded, so `Context::write` commits it only for an operator.
 
+use keyward_api::texts::NEEDS_FORMAT;
 use keyward_crypto::Keyring;
 use keyward_model::Table;
 use keyward_node::build;
@@ -96,7 +97,7 @@ pub fn require(draft: &mut Draft<'_>, format: u32) -> Result<(), Refusal> {
     if !lacking.is_empty() {
         let names: Vec<String> = lacking.iter().map(|(_, row)| format!("`{}`", row.name)).collect();
         return Err(Refusal::malformed(format!(
-            "this needs format {format} of the data, which not every member knows: {}\n\
+            "this {NEEDS_FORMAT} {format} of the data, which not every member knows: {}\n\
              upgrade keyward there, then try again; `keyward operator formats` shows what each member knows",
             names.join(", ")
         )));

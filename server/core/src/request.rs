@@ -26,6 +26,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Uri, header};
+use keyward_api::texts::NOT_IN_NAMESPACES;
 use keyward_model::{Id, Timestamp};
 use keyward_node::limits::BodyReservation;
 use keyward_node::tls::client::ClientCertificate;
@@ -404,7 +405,7 @@ impl Head {
         source: IpAddr,
     ) -> Result<Request, Refusal> {
         if self.api == Api::Vault && is_server_wide(&self.path) && namespace(&headers).is_some() {
-            return Err(Refusal::malformed("operation unavailable in namespaces"));
+            return Err(Refusal::malformed(format!("operation {NOT_IN_NAMESPACES}")));
         }
         if self.patch {
             check_patch_type(&headers)?;

@@ -3,6 +3,7 @@
 //! A method that returns an error leaves the record unchanged. Authorisation, reasons and tickets are the caller's
 //! responsibility.
 
+use keyward_api::texts::ALIAS_MISMATCH;
 use keyward_model::Timestamp;
 pub use keyward_model::secret_uri::is_alias;
 
@@ -30,7 +31,7 @@ pub enum LifecycleError {
     #[error("an alias points to the version; move it first")]
     Referenced,
     /// The alias does not point where the caller expects.
-    #[error("alias does not point to the expected version")]
+    #[error("alias {ALIAS_MISMATCH}")]
     AliasMismatch {
         /// The version that the alias points to.
         actual: Option<u64>,

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use keyward_api::texts::ALREADY_INITIALIZED;
 use keyward_cluster::ceremony::UnsealCeremony;
 use keyward_cluster::key_services::{self, KeyServices};
 use keyward_cluster::root_rotation::catch_up;
@@ -172,7 +173,7 @@ fn already_initialised_error(context: &Context<'_>, kind: SealKind) -> Result<Re
     let requested = if by_service { None } else { share_config(context, "secret_shares", "secret_threshold")? };
     Ok(match requested {
         None if kind == SealKind::Shamir => invalid_config("shares must be at least one"),
-        _ => Refusal::malformed("Vault is already initialized"),
+        _ => Refusal::malformed(format!("Vault is {ALREADY_INITIALIZED}")),
     })
 }
 

@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 
 use super::report::split;
 use crate::env::probe;
-use crate::error::CliError;
+use crate::error::{CLUSTER_ONLY, CliError};
 
 /// A cluster has at most 9 members, and some that join or leave.
 const NODES_MAX: usize = 32;
@@ -56,7 +56,7 @@ pub(super) fn collect(client: &Client) -> Survey {
 }
 
 fn is_cluster_only(error: &Failure) -> bool {
-    error.what.ends_with("belongs to the cluster, not to a tenant")
+    error.what.ends_with(CLUSTER_ONLY)
 }
 
 /// The survey of an address that could not be queried.

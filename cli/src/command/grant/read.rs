@@ -2,6 +2,7 @@
 
 use clap::Args;
 use keyward_api::grants::GrantedRead;
+use keyward_api::texts;
 use keyward_model::text::{printable, quoted};
 use keyward_model::{Secret, SecretUri, Timestamp};
 use keyward_sdk::{Fault, Refusal};
@@ -276,7 +277,7 @@ fn explain(error: CliError, uri: &SecretUri, stored_grant: Option<&StoredGrant>)
         "BINDING_DRIFT" | "BINDING_REQUIRED" => grant("is bound to a key that this command does not have"),
         "USE_ALREADY_CONSUMED" | "ALREADY_DONE" => lost(),
         "ACCESS_DENIED" => denied(&refusal, &name, uri),
-        "UNAVAILABLE" if refusal.errors.iter().any(|text| text.starts_with("it is not known")) => lost(),
+        "UNAVAILABLE" if refusal.errors.iter().any(|text| text.starts_with(texts::OUTCOME_UNKNOWN)) => lost(),
         code if code.starts_with("SECRET_") && uri.engine() != Some("db") => {
             let what = lower(&refusal.errors.join("; "));
             let hint = match uri.stored_path().strip_prefix("data/") {

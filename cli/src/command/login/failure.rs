@@ -1,6 +1,7 @@
 //! Explanations of failed logins.
 
 use keyward_api::mounts::VisibleMounts;
+use keyward_api::texts;
 use keyward_sdk::{Client, Error, Refusal};
 
 use super::method::{Attempt, is_known, offered};
@@ -20,14 +21,14 @@ pub(super) fn explain(client: &Client, attempt: &Attempt, error: CliError) -> Cl
     let has_message = |text: &str| refusal.errors.iter().any(|error| error.contains(text));
     let who = attempt.who.as_deref().unwrap_or_default();
     match refusal.status {
-        400 if has_message("invalid username or password") || has_message("invalid credentials") => {
+        400 if has_message(texts::WRONG_PASSWORD) || has_message(texts::WRONG_LDAP_PASSWORD) => {
             CliError::Absent("the user name or the password is wrong".into(), why)
         }
-        400 if has_message("invalid role or secret ID") => {
+        400 if has_message(texts::WRONG_SECRET_ID) => {
             CliError::Absent("the role id or the secret id is wrong, expired or used up".into(), why)
         }
         _ if why.is_some() => CliError::Absent(format!("the login at `auth/{}/` was refused", attempt.mount), why),
-        400 if has_message("missing secret_id") => {
+        400 if has_message(texts::MISSING_SECRET_ID) => {
             CliError::Absent("this role needs a secret id, and none was given".into(), None)
         }
         500 if has_message("failed to determine alias name") => no_name(who),

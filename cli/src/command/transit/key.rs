@@ -2,6 +2,7 @@
 
 use clap::Args;
 use keyward_api::mounts::{MOUNT_LOOKUP, MountInfo};
+use keyward_api::texts;
 use keyward_model::text::{printable, quoted};
 use keyward_sdk::{Client, Error, Refusal, Response};
 use serde_json::Value;
@@ -53,7 +54,7 @@ impl KeyName {
 pub(super) fn check_mount(client: &Client, mount: &str, key: &str) -> Result<(), CliError> {
     // An entry for one key shows the mount only on that key's path.
     let found = match client.plain().get(&format!("{MOUNT_LOOKUP}{mount}/keys/{key}"), &[]) {
-        Err(Error::Refused(refusal)) if refusal.status == 403 && says(&refusal, "preflight") => {
+        Err(Error::Refused(refusal)) if refusal.status == 403 && refusal.mentions(texts::PREFLIGHT) => {
             let who = refusal.details.advice.as_ref().and_then(|advice| advice.who.as_deref()).unwrap_or("NAME");
             let entry = printable(&format!("{} use {}", quoted(who), quoted(&format!("{mount}/{key}"))));
             return Err(CliError::Absent(
@@ -119,20 +120,20 @@ impl Key {
     }
 
     fn explain(&self, mut refusal: Refusal, way_out: &str) -> CliError {
-        if says(&refusal, "key not found") || says(&refusal, "unknown key type") {
+        if refusal.mentions(texts::KEY_NOT_FOUND) || refusal.mentions(texts::UNKNOWN_KEY_TYPE) {
             return self.absent();
         }
         // Vault limits each string of a body.
-        if refusal.status == 413 || says(&refusal, "exceeds allowed length") {
+        if refusal.status == 413 || refusal.mentions("exceeds allowed length") {
             return CliError::Absent("the input is larger than this server accepts".into(), Some(way_out.to_owned()));
         }
         let hint = &mut refusal.details.hint;
-        if refusal.errors.iter().any(|error| error.contains("message authentication failed")) {
+        if refusal.errors.iter().any(|error| error.contains(texts::NOT_AUTHENTIC)) {
             *hint = Some(
                 "the ciphertext was changed, or made with another key, another -context or other -associated-data"
                     .into(),
             );
-        } else if refusal.errors.iter().any(|error| error.contains("missing 'context'")) {
+        } else if refusal.errors.iter().any(|error| error.contains(texts::MISSING_CONTEXT)) {
             *hint = Some("give it with -context".into());
         } else if is_denied_by_policy(&refusal) {
             refusal.details.hint = Some(format!(
@@ -150,10 +151,6 @@ impl Key {
             Some(format!("see the keys: `keyward list {keys}`\ncreate it: `keyward write {key} type=TYPE`")),
         )
     }
-}
-
-fn says(refusal: &Refusal, text: &str) -> bool {
-    refusal.errors.iter().any(|error| error.contains(text))
 }
 
 fn is_denied_by_policy(refusal: &Refusal) -> bool {

@@ -1,11 +1,13 @@
 //! Denials in the words of a team: a name, a secret, and the command that allows the access.
 
 use keyward_api::mounts::MOUNT_LOOKUP;
+use keyward_api::texts;
 use keyward_model::text::{printable, quoted};
 use keyward_sdk::Refusal;
 
 use crate::rule;
 
+pub(super) const TOKEN_MAY_NOT: &str = "the token may not ";
 pub(super) const POLICY_HINT: &str = "a policy that allows it: ";
 pub(super) const REQUEST_HINT: &str = "ask a person for one read: ";
 
@@ -27,13 +29,13 @@ pub(super) fn personalise(refusal: &Refusal, message: &mut String, hints: &mut V
 
     let Some(who) = &advice.who else { return };
 
-    if let Some(refused) = message.strip_prefix("the token may not ") {
+    if let Some(refused) = message.strip_prefix(TOKEN_MAY_NOT) {
         *message = printable(&format!("{who} may not {}", advice.what.as_deref().unwrap_or(refused)));
         hints.retain(|hint| !hint.contains("keyward token lookup"));
     }
 
     if let Some(path) = refusal.path.strip_prefix(MOUNT_LOOKUP)
-        && refusal.mentions("preflight")
+        && refusal.mentions(texts::PREFLIGHT)
     {
         *message = printable(&format!("no mount for `{path}`, or {who} may do nothing there"));
         let slash = if path.contains('/') { "" } else { "/" };

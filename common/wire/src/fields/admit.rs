@@ -1,5 +1,7 @@
 //! Compares the parameters of a request with those that its endpoint declares.
 
+use keyward_api::texts::{UNKNOWN_PARAMETER, UNRECOGNIZED};
+
 use super::schema::{Field, Support, Type};
 use super::{FieldError, Input, Params, Source, coerce};
 use crate::gotext::quote;
@@ -75,7 +77,7 @@ impl Params<'_> {
         let (unknown, overridden): (Vec<_>, Vec<_>) = unused.partition(|name| Field::named(fields, name).is_none());
         let mut warnings = Vec::new();
         if !unknown.is_empty() {
-            warnings.push(format!("Endpoint ignored these unrecognized parameters: [{}]", unknown.join(" ")));
+            warnings.push(format!("Endpoint ignored these {UNRECOGNIZED} parameters: [{}]", unknown.join(" ")));
         }
         if !overridden.is_empty() {
             warnings.push(format!(
@@ -184,7 +186,7 @@ fn misspelling(unknown: &str, input: Input<'_>, fields: &[Field]) -> Option<Stri
             && (field.restricts || is_set(input))
     };
     let meant = Field::find(fields, &is_meant)?;
-    Some(format!("unknown parameter {}: did you mean \"{}\"?", quote(unknown), meant.name))
+    Some(format!("{UNKNOWN_PARAMETER} {}: did you mean \"{}\"?", quote(unknown), meant.name))
 }
 
 fn misspelt_member(field: &Field, input: Input<'_>) -> Option<String> {
@@ -219,7 +221,7 @@ fn ignored_member(params: &Params<'_>, field: &Field, input: Input<'_>) -> Optio
 fn no_others(fields: &[Field]) -> Option<String> {
     fields.last().filter(|last| matches!(last.kind, Type::NoOthers))?;
     let known: Vec<_> = Field::flatten(fields).into_iter().map(Field::name).collect();
-    Some(format!("unknown parameter: this endpoint takes [{}]", known.join(", ")))
+    Some(format!("{UNKNOWN_PARAMETER}: this endpoint takes [{}]", known.join(", ")))
 }
 
 fn is_near(declared: &str, given: &str) -> bool {

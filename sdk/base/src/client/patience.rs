@@ -3,6 +3,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use keyward_api::texts;
 use keyward_model::OsEntropy;
 
 use crate::time::{Backoff, now, pause};
@@ -107,19 +108,19 @@ impl Client {
             Error::Refused(refusal) if refusal.status == 429 => {
                 // Lockouts and the health of a standby have this status too.
                 let is_rate_limit =
-                    refusal.is("RATE_LIMITED") || refusal.mentions("rate limit") || refusal.errors.is_empty();
+                    refusal.is("RATE_LIMITED") || refusal.mentions(texts::RATE_LIMIT) || refusal.errors.is_empty();
                 return (is_rate_limit && refusal.path != "sys/health").then_some(RATE_LIMIT_WAIT_MAX);
             }
             _ if self.is_lost(error) => is_read && progress.was_served,
             // A node is briefly sealed after a restart. A single server that is found sealed needs its operator.
-            Error::Refused(refusal) if refusal.is("SEALED") || refusal.mentions("Vault is sealed") => {
+            Error::Refused(refusal) if refusal.is("SEALED") || refusal.mentions(texts::SEALED) => {
                 progress.failing_since.is_some() || (progress.was_served && self.failover.is_some())
             }
             Error::Refused(refusal) => {
                 // The native API gives a detail for every cause but a missing leader.
                 let was_not_started =
                     (refusal.details.is_problem && refusal.is("UNAVAILABLE") && refusal.details.detail.is_none())
-                        || refusal.mentions("there is no leader")
+                        || refusal.mentions(texts::NO_LEADER)
                         || refusal.mentions("active cluster node not found");
                 was_not_started || (is_read && refusal.mentions("leader"))
             }

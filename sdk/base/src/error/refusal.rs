@@ -6,6 +6,7 @@ use keyward_api::conditions::Missing;
 use keyward_api::denial::Advice;
 use keyward_api::error::Problem;
 use keyward_api::mfa::{LOCKED, NOT_ENROLLED, WRONG_CODE};
+use keyward_api::texts;
 use serde_json::Value;
 
 /// An HTTP error response.
@@ -68,7 +69,7 @@ impl Refusal {
 
     /// Whether the code of a second factor was refused or is lacking. The server's message says why.
     pub fn is_about_code(&self) -> bool {
-        [WRONG_CODE, LOCKED, NOT_ENROLLED, "failed to satisfy enforcement"].iter().any(|text| self.mentions(text))
+        [WRONG_CODE, LOCKED, NOT_ENROLLED, texts::ENFORCEMENT_UNMET].iter().any(|text| self.mentions(text))
     }
 
     /// For a refused login: the command with which an administrator sees the cause.
@@ -96,8 +97,8 @@ impl Refusal {
     /// Returns whether the server rejected the token itself, regardless of policy. Only policy denials are wrapped in a
     /// one-element error list ("1 error occurred").
     pub fn is_about_token(&self) -> bool {
-        let bare = self.mentions("permission denied") && !self.mentions("error occurred");
-        self.status == 403 && (bare || self.mentions("bad token") || self.mentions("invalid token"))
+        let bare = self.mentions(texts::PERMISSION_DENIED) && !self.mentions("error occurred");
+        self.status == 403 && (bare || self.mentions(texts::BAD_TOKEN) || self.mentions(texts::INVALID_TOKEN))
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use keyward_api::texts;
 use keyward_model::text::printable;
 use keyward_sdk::{Authority, Fault, Unreachable, diagnose};
 use reqwest::Response;
@@ -17,19 +18,17 @@ const RETRY_AFTER_S_MAX: u64 = 3600;
 
 /// Errors on Vault's paths have no code. These texts stand for one.
 const CODES: [(u16, &str, &str); 8] = [
-    (400, "check-and-set parameter did not match", "CAS_MISMATCH"),
-    (400, "alias does not point to the expected version", "ALIAS_CAS_MISMATCH"),
-    (401, "DPoP proof needs the nonce", "USE_DPOP_NONCE"),
-    (401, "DPoP proof is not valid", "INVALID_DPOP_PROOF"),
-    (403, "invalid token", "INVALID_TOKEN"),
-    (409, "taken before", "ALREADY_DONE"),
+    (400, texts::CAS_MISMATCH, "CAS_MISMATCH"),
+    (400, texts::ALIAS_MISMATCH, "ALIAS_CAS_MISMATCH"),
+    (401, texts::DPOP_NONCE_NEEDED, "USE_DPOP_NONCE"),
+    (401, texts::DPOP_PROOF_INVALID, "INVALID_DPOP_PROOF"),
+    (403, texts::INVALID_TOKEN, "INVALID_TOKEN"),
+    (409, texts::TAKEN_BEFORE, "ALREADY_DONE"),
     (429, "", "RATE_LIMITED"),
-    (503, "Vault is sealed", "SEALED"),
+    (503, texts::SEALED, "SEALED"),
 ];
 const CODES_WITHOUT_EFFECT: [&str; 3] = ["EGRESS_CONNECT_FAILED", "EGRESS_TLS_FAILED", "REPLAY_STORE_FULL"];
-const TEXTS_WITHOUT_EFFECT: [&str; 3] = ["nothing was changed", "nothing was done", "too many writes with an"];
-/// An external store may have made the change, and knows no `Idempotency-Key`.
-const UNCONFIRMED: &str = "the store did not confirm the change";
+const TEXTS_WITHOUT_EFFECT: [&str; 3] = [texts::NOTHING_CHANGED, texts::NOTHING_DONE, texts::IDEMPOTENCY_LIMIT];
 
 pub(super) struct Failure {
     pub(super) error: Error,
@@ -145,7 +144,7 @@ impl Failure {
             _ if TEXTS_WITHOUT_EFFECT.iter().any(|part| text.contains(part)) => Effect::Denied,
             _ => Effect::Possible,
         };
-        let is_final = status >= 500 && (document.retryable == Some(false) || text.contains(UNCONFIRMED));
+        let is_final = status >= 500 && (document.retryable == Some(false) || text.contains(texts::STORE_UNCONFIRMED));
         let name = code.as_deref().map(|code| format!(" {}", printable(code))).unwrap_or_default();
         let separator = if text.is_empty() { "" } else { ": " };
         let mut error = Error::new(kind, format!("{} responded {status}{name}{separator}{text}", node.address));

@@ -8,6 +8,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use keyward_api::texts::{MISSING_SECRET_ID, ROLE_GONE, WRONG_SECRET_ID};
 use keyward_core::error::Refusal;
 use keyward_core::identity::token::Token;
 use keyward_core::metrics::Cache;
@@ -96,9 +97,7 @@ pub(super) fn renew(draft: &mut Draft<'_>, mount: &Mount, token: &Token, _: &Con
     let role = rows::role(draft, mount.id, name)?;
     let settings = |role: Role| role.token.with_policies_of(token);
     role.map(settings).ok_or_else(|| {
-        Refusal::MalformedAs500(
-            format!("failed to renew entry: role {} does not exist during renewal", gotext::quote(name)).into(),
-        )
+        Refusal::MalformedAs500(format!("failed to renew entry: role {} {ROLE_GONE}", gotext::quote(name)).into())
     })
 }
 
@@ -145,7 +144,7 @@ fn check(
     request: &LoginRequest,
     now: Timestamp,
 ) -> Result<Authenticated, Refusal> {
-    let wrong = |cause: &str| causes::reject(context, Refusal::LoginFailed("invalid role or secret ID"), cause);
+    let wrong = |cause: &str| causes::reject(context, Refusal::LoginFailed(WRONG_SECRET_ID), cause);
     let role = rows::role_by_id(rows, mount, &request.role_id)?;
     if role.is_none() {
         rows::dummy_lookup(rows, mount)?;
@@ -155,7 +154,7 @@ fn check(
         return Ok((role.clone(), None));
     }
     if request.secret_id.expose().is_empty() {
-        return Err(Refusal::malformed("missing secret_id"));
+        return Err(Refusal::malformed(MISSING_SECRET_ID));
     }
     let key = rows::secret_id_key(rows.keyring(), role.as_ref(), request.secret_id.expose());
     let secret = rows::secret_id(rows, &key)?;

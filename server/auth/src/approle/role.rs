@@ -144,13 +144,16 @@ fn networks(params: &Params<'_>, field: &str) -> Result<Option<Option<Vec<String
     Ok(Some(Some(given)))
 }
 
+/// The start of the error of [`check_networks`].
+pub(super) const INVALID_NETWORKS: &str = "failed to validate CIDR blocks";
+
 /// Checks that each string is a CIDR block. An address without a prefix length is rejected.
 ///
 /// # Errors
 /// [`Refusal::MalformedAs500`] with Vault's message.
 pub(super) fn check_networks(given: &[String]) -> Result<(), Refusal> {
     let why = given.iter().find_map(|text| Cidr::parse_network(text).err());
-    why.map_or(Ok(()), |why| Err(Refusal::MalformedAs500(format!("failed to validate CIDR blocks: {why}").into())))
+    why.map_or(Ok(()), |why| Err(Refusal::MalformedAs500(format!("{INVALID_NETWORKS}: {why}").into())))
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@ use keyward_wire::fields::Field;
 use keyward_wire::response::ApiResponse;
 use serde_json::{Map, Value, json};
 
+use super::role::INVALID_NETWORKS;
 use super::roles::{body_with_only, find, parse_params, update_role};
 use super::{READS, WRITES};
 
@@ -142,7 +143,7 @@ async fn write(context: &Context<'_>, name: &str, setting: &Setting) -> Result<A
     let body = body_with_only(context.params, setting.fields);
     match update_role(context, name, &parse_params(&body)?, false).await {
         // On this endpoint an invalid CIDR block is a client error, as in Vault.
-        Err(Refusal::MalformedAs500(text)) if text.contains("CIDR") => Err(Refusal::Malformed(text)),
+        Err(Refusal::MalformedAs500(text)) if text.starts_with(INVALID_NETWORKS) => Err(Refusal::Malformed(text)),
         changed => changed,
     }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use keyward_api::Hidden;
 use keyward_api::mfa::{ENROLMENT_METADATA, NOT_ENROLLED};
+use keyward_api::texts::{ENFORCEMENT_UNMET, LOGIN_EXPIRED};
 use keyward_core::audit::record::{self, AuditContext};
 use keyward_core::error::Refusal;
 use keyward_core::formats;
@@ -170,7 +171,7 @@ async fn validate(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
         .map_err(|_| Refusal::malformed(r#"invalid mfa payload: expected {"METHOD": ["CODE"]}"#))?;
     let issued = attempt::write(context, |draft, attempt| {
         let pending = Pending::for_request(draft, &id);
-        let login = pending.get(draft)?.ok_or(Refusal::LoginFailed("invalid request ID"))?;
+        let login = pending.get(draft)?.ok_or(Refusal::LoginFailed(LOGIN_EXPIRED))?;
         audit_login(context, &login)?;
         let (mount, entity) = (pending::check_again(context, draft, &login)?, entity_of(draft, &login)?);
         let config = Config::cached(context, draft)?;
@@ -257,7 +258,7 @@ fn select(
                 Some(method) => format!("there is no code for the method {method}"),
                 None => format!("{NOT_ENROLLED} for it: log in without a code to enrol, or ask an operator for a key"),
             };
-            return Err(Refusal::Forbidden(format!("failed to satisfy enforcement {name}: {cause}").into()));
+            return Err(Refusal::Forbidden(format!("{ENFORCEMENT_UNMET} {name}: {cause}").into()));
         };
         selected.push(code.clone());
     }

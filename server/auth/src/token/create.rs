@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use keyward_api::deadlines::SHORT_LIFE_S;
+use keyward_api::texts::NEEDS_SUDO;
 use keyward_approvals::person::creator_of_child;
 use keyward_core::error::Refusal;
 use keyward_core::formats;
@@ -120,7 +121,7 @@ pub(super) async fn create(context: &Context<'_>, parentage: Parentage<'_>) -> R
         Parentage::Role(_) => role.orphan,
         Parentage::Orphan => true,
         Parentage::Child if request.no_parent && !sudo => {
-            return Err(Refusal::malformed("root or sudo privileges required to create orphan token"));
+            return Err(Refusal::malformed(format!("root or {NEEDS_SUDO} to create orphan token")));
         }
         Parentage::Child => request.no_parent,
     };
@@ -169,7 +170,7 @@ pub(super) async fn create(context: &Context<'_>, parentage: Parentage<'_>) -> R
     };
     // Otherwise the thief of an unbound token could bind a child to a key of their own.
     if template.binding.is_some() && !sudo && context.worker.unbound_class_limit(parent).is_some() {
-        return Err(Refusal::malformed("root or sudo privileges required to create a bound token with an unbound one"));
+        return Err(Refusal::malformed(format!("root or {NEEDS_SUDO} to create a bound token with an unbound one")));
     }
     if template.role.is_some() && is_blocked(context.worker, &template)? {
         return Err(Refusal::Forbidden("permission denied: an incident blocks this role".into()));
@@ -306,7 +307,7 @@ impl CreateRequest {
             return Err(Refusal::malformed("'entity_alias' is only allowed in combination with token role"));
         }
         if self.custom_id.is_some() && !sudo {
-            return Err(Refusal::malformed("root or sudo privileges required to specify token id"));
+            return Err(Refusal::malformed(format!("root or {NEEDS_SUDO} to specify token id")));
         }
         Ok(kind)
     }
@@ -333,7 +334,7 @@ impl CreateRequest {
         let explicit_max = nanos("explicit_max_ttl", &self.explicit_max_ttl)?;
         let period = nanos("period", &self.period)?;
         if period > 0 && !sudo {
-            return Err(Refusal::malformed("root or sudo privileges required to create periodic token"));
+            return Err(Refusal::malformed(format!("root or {NEEDS_SUDO} to create periodic token")));
         }
         let ttl = if self.ttl.is_empty() { nanos("lease", &self.lease)? } else { nanos("ttl", &self.ttl)? };
         Ok(Lifetimes { explicit_max, period, ttl })

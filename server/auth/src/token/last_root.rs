@@ -1,5 +1,6 @@
 //! Opt-in protection against revoking the last root token.
 
+use keyward_api::texts::LAST_ROOT_TOKEN;
 use keyward_core::error::Refusal;
 use keyward_core::identity::token::walk;
 use keyward_core::pipeline::context::Context;
@@ -39,7 +40,7 @@ pub(super) async fn check_not_last(context: &Context<'_>, key: &[u8; 32], scope:
         (_, 1) => "; its child token would also be revoked".to_owned(),
         (_, many) => format!("; its {many} child tokens would also be revoked"),
     };
-    Err(Refusal::malformed(format!("this is the last token with the policy root{children_note}")))
+    Err(Refusal::malformed(format!("{LAST_ROOT_TOKEN}{children_note}")))
 }
 
 /// Returns whether the token `other` is valid and survives the revocation of `revoked`.

@@ -1,5 +1,6 @@
 //! Token renewal.
 
+use keyward_api::texts;
 use keyward_core::error::Refusal;
 use keyward_core::identity::token;
 use keyward_core::identity::token::ttl::{SECOND, TtlLimits};
@@ -58,10 +59,7 @@ pub(super) async fn renew_accessor(context: &Context<'_>) -> Result<ApiResponse,
 
 impl RenewErrors {
     fn by_token() -> Self {
-        Self {
-            unknown: Refusal::malformed("token not found"),
-            not_renewable: Refusal::malformed("lease is not renewable"),
-        }
+        Self { unknown: Refusal::malformed("token not found"), not_renewable: Refusal::malformed(texts::NOT_RENEWABLE) }
     }
 }
 

@@ -1,5 +1,6 @@
 //! Token revocation.
 
+use keyward_api::texts::{NEEDS_SUDO, NO_TOKEN_FOUND};
 use keyward_core::error::Refusal;
 use keyward_core::identity::token;
 use keyward_core::identity::token::{TokenKind, expired, reaper};
@@ -14,7 +15,6 @@ use keyward_wire::response::ApiResponse;
 use super::{accessor_parameter, last_root, refuse_batch, token_parameter};
 
 const BATCH: &str = "batch tokens cannot be revoked";
-const NOT_FOUND: &str = "No token found with this accessor";
 
 /// The scope of a revocation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -29,7 +29,7 @@ pub(super) enum RevokeScope {
 pub(super) async fn revoke(context: &Context<'_>, scope: RevokeScope) -> Result<ApiResponse, Refusal> {
     let given = token_parameter(context)?.ok_or(Refusal::malformed("missing token ID"))?;
     if scope == RevokeScope::TokenOnly && !context.permit.sudo() {
-        return Err(Refusal::malformed("root or sudo privileges required to revoke and orphan"));
+        return Err(Refusal::malformed(format!("root or {NEEDS_SUDO} to revoke and orphan")));
     }
     refuse_batch(context, given.expose(), BATCH)?;
     let key = token::key_of(&*context.keys()?, given.expose());
@@ -69,7 +69,7 @@ pub(super) async fn revoke_accessor(context: &Context<'_>) -> Result<ApiResponse
         context.update_audit(|audit| audit.set(EventKind::TokenRevoked, "revoke", "token"));
         context.write_step(|draft| expired::forget(draft, &accessor)).await?;
     }
-    Ok(ApiResponse::with_warnings(vec![NOT_FOUND.into()]))
+    Ok(ApiResponse::with_warnings(vec![not_found()]))
 }
 
 /// Removes expired tokens before responding. The response is Vault's, although Vault only starts the cleanup.
@@ -104,9 +104,13 @@ async fn revoke_link(context: &Context<'_>, key: &[u8; 32]) -> Result<ApiRespons
     let revoke = |draft: &mut Draft<'_>| {
         let is_unopened = draft.get(Table::Wrapped, key)?.is_some();
         token::revoke_tree(draft, key)?;
-        Ok(if is_unopened { Vec::new() } else { vec![NOT_FOUND.to_owned()] })
+        Ok(if is_unopened { Vec::new() } else { vec![not_found()] })
     };
     context.write_with_response(revoke, |warnings| Ok(ApiResponse::with_warnings(warnings))).await
+}
+
+fn not_found() -> String {
+    format!("{NO_TOKEN_FOUND} with this accessor")
 }
 
 /// Orphans the children, in as many commands as needed, and revokes the token in the last one.

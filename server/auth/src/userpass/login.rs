@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
 
+use keyward_api::texts;
 use keyward_core::error::Refusal;
 use keyward_core::identity::token::Token;
 use keyward_core::pipeline::context::Context;
@@ -21,7 +22,7 @@ use super::user::{self, PASSWORD_BYTES_MAX};
 
 pub(super) const FIELDS: &[Field] = &[Field::captured("username"), Field::text("password")];
 /// The error for any invalid credentials, so that usernames cannot be enumerated.
-const INVALID_CREDENTIALS: Refusal = Refusal::LoginFailed("invalid username or password");
+const INVALID_CREDENTIALS: Refusal = Refusal::LoginFailed(texts::WRONG_PASSWORD);
 
 /// Verified in place of an unknown user's hash, so that the work is the same.
 static DUMMY_HASH: LazyLock<PasswordHash> =
@@ -38,7 +39,7 @@ pub(super) async fn login<'a>(context: &'a Context<'a>, name: &str) -> Result<Cl
     // A password can be guessed, and only the leader knows all failures.
     context.request.staleness.prefer_leader()?;
     if !is_valid_name(name) {
-        return Err(Refusal::AbsentBecause("unsupported path".into()));
+        return Err(Refusal::AbsentBecause(texts::UNSUPPORTED_PATH.into()));
     }
     let password = user::password_param(context.params)?.ok_or(Refusal::malformed("missing password"))?;
     // Replace an overlong password with the empty one: no user can have either.

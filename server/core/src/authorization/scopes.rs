@@ -3,6 +3,7 @@
 //! A request for a missing scope is refused by [`Worker::check_scope`]. Lists, events and other queries leave out what
 //! the scopes do not cover, through [`Rights::has_scope`].
 
+use keyward_api::texts::{INSUFFICIENT_SCOPE, NEEDS_BINDING};
 use keyward_cedar::Action;
 use keyward_node::config::BOUND_CLASS_DEFAULT;
 use keyward_policy::AclRequest;
@@ -42,9 +43,9 @@ impl Worker {
         }
         // Clients take a bare "permission denied" for a token that has ended, and log in again.
         let text = match any_of.names().as_slice() {
-            [] => "insufficient scope: no scope covers this, so it needs a token without scopes".to_owned(),
-            [name] => format!("insufficient scope: this needs the scope {name}"),
-            names => format!("insufficient scope: this needs one of the scopes {}", names.join(", ")),
+            [] => format!("{INSUFFICIENT_SCOPE}: no scope covers this, so it needs a token without scopes"),
+            [name] => format!("{INSUFFICIENT_SCOPE}: this needs the scope {name}"),
+            names => format!("{INSUFFICIENT_SCOPE}: this needs one of the scopes {}", names.join(", ")),
         };
         Err(Refusal::Described(Problem::INSUFFICIENT_SCOPE, text.into()))
     }
@@ -90,7 +91,7 @@ impl Worker {
 }
 
 fn binding_required() -> Refusal {
-    Refusal::Described(Problem::BINDING_REQUIRED, "a secret of this class needs a token that is bound to a key".into())
+    Refusal::Described(Problem::BINDING_REQUIRED, format!("a secret of this class {NEEDS_BINDING} to a key").into())
 }
 
 impl Authorization<'_, Change> {

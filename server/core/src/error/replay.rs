@@ -1,5 +1,6 @@
 //! The stored result of a write, returned when the write is repeated with the same idempotency key.
 
+use keyward_api::texts::TAKEN_BEFORE;
 use keyward_model::{Id, Timestamp};
 use keyward_wire::response::{ApiResponse, Envelope, ResponseBody};
 use serde::{Deserialize, Serialize};
@@ -47,7 +48,7 @@ impl CompletedWrite {
         let version = self.version.map(|number| format!(", version {number}")).unwrap_or_default();
         let (at, request) = (self.at.rfc3339(), Id(self.request).to_uuid());
         format!(
-            "this request was taken before ({at}, request {request}{version}): nothing was done again, and its response was not stored"
+            "this request was {TAKEN_BEFORE} ({at}, request {request}{version}): nothing was done again, and its response was not stored"
         )
     }
 }

@@ -4,6 +4,7 @@ use std::cell::{Cell, OnceCell, RefCell};
 use std::sync::Arc;
 
 use futures_util::future::LocalBoxFuture;
+use keyward_api::texts::NEEDS_FORMAT;
 use keyward_model::Table;
 use keyward_model::event::{EventKind, EventOutcome};
 use keyward_planted::{Bug, is_active};
@@ -28,10 +29,6 @@ use crate::runtime::idempotency::RequestFingerprint;
 use crate::runtime::worker::{Transaction, Worker, no_result};
 use crate::tables::mounts;
 use crate::tables::mounts::Mount;
-
-/// Error message for a write with an idempotency key when no more keys can be stored.
-pub const IDEMPOTENCY_LIMIT_MESSAGE: &str = "too many writes with an Idempotency-Key are remembered, for this token or in total: nothing was changed; \
-                    retry in a few minutes, or without the header";
 
 /// A permitted request, as passed to its handler.
 pub struct Context<'a> {
@@ -372,7 +369,7 @@ impl<'a> Context<'a> {
                         fingerprint.store(draft, self.request.id, version, response)?;
                     } else if kind != EventKind::TokenRevoked {
                         // A revocation is never rejected for this reason: repeating it is harmless.
-                        return Err(Refusal::Unavailable(IDEMPOTENCY_LIMIT_MESSAGE.into()));
+                        return Err(Refusal::idempotency_limit());
                     }
                 }
                 Ok(())
@@ -413,7 +410,7 @@ impl<'a> Context<'a> {
             return Ok(());
         }
         Err(Refusal::malformed(format!(
-            "this needs format {format} of the data, which is not in use yet\n\
+            "this {NEEDS_FORMAT} {format} of the data, which is not in use yet\n\
              ask an operator to finish the upgrade with `keyward operator formats -upgrade`"
         )))
     }

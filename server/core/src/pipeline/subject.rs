@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use keyward_api::texts;
 use keyward_model::{Id, Table};
 use keyward_policy::{Subject, sanitize_policies, template};
 
@@ -19,14 +20,12 @@ use crate::rows::Applied;
 use crate::runtime::worker::Worker;
 use crate::tables::mounts::Mount;
 
-const NOT_FOUND: &str = "`subject` does not exist";
-
 /// Resolves a subject such as `policy:app` to a session: for somebody with several logins, that of the first.
 ///
 /// # Errors
 /// The subject is ambiguous or does not exist, or a row cannot be read.
 pub fn resolve(context: &Context<'_>, subject: &str) -> Result<Arc<Session>, Refusal> {
-    resolve_all(context, subject)?.into_iter().next().ok_or_else(|| invalid(NOT_FOUND))
+    resolve_all(context, subject)?.into_iter().next().ok_or_else(|| invalid(texts::NO_SUBJECT))
 }
 
 /// Like [`resolve`], but takes a login that is allowed an access, if there is one.
@@ -43,7 +42,7 @@ pub fn resolve_for(
             return Ok(Arc::clone(session));
         }
     }
-    sessions.into_iter().next().ok_or_else(|| invalid(NOT_FOUND))
+    sessions.into_iter().next().ok_or_else(|| invalid(texts::NO_SUBJECT))
 }
 
 fn resolve_all(context: &Context<'_>, subject: &str) -> Result<Vec<Arc<Session>>, Refusal> {

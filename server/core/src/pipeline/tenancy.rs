@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use http::HeaderName;
+use keyward_api::texts::{NAMESPACE_NOT_FOUND, ROOT_NAMESPACE_ONLY};
 use keyward_model::Timestamp;
 use keyward_state::tenant::counts::{Counts, over_limit};
 use keyward_state::tenant::{Tenant, directory};
@@ -87,7 +88,7 @@ const SECOND: i64 = 1_000_000_000;
 
 /// The error for something that only the tenant `default` can do.
 pub fn cluster_only() -> Refusal {
-    Refusal::malformed("operation only available in root namespace")
+    Refusal::malformed(format!("operation {ROOT_NAMESPACE_ONLY}"))
 }
 
 /// Whether a tenant other than `default` has this endpoint of Vault's API.
@@ -108,9 +109,11 @@ pub(super) fn check(worker: &Worker, request: &Request) -> Result<(), Refusal> {
         match (request.api == Api::Vault, directory::has_tenants(worker.reader())?) {
             // Not 404: Terraform would take it to mean that the resource is gone.
             (true, true) if request.token().is_some() => {
-                return Err(Refusal::Forbidden("namespace not found, or the token belongs to another".into()));
+                return Err(Refusal::Forbidden(
+                    format!("{NAMESPACE_NOT_FOUND}, or the token belongs to another").into(),
+                ));
             }
-            (true, _) => return Err(Refusal::AbsentBecause("namespace not found".into())),
+            (true, _) => return Err(Refusal::AbsentBecause(NAMESPACE_NOT_FOUND.into())),
             (false, true) => return Err(Refusal::Problem(Problem::TENANT_HEADER_MISMATCH)),
             // Keyward's own APIs ignored the header before there were tenants.
             (false, false) => {}

@@ -8,7 +8,7 @@ use keyward_wire::response::{ApiResponse, ResponseBody};
 use serde_json::json;
 
 use crate::error::held::{approval_required, change_id};
-use crate::error::{Detail, ErrorParts, ItemError, OUTCOME_UNKNOWN, Problem, Refusal, rotation_active, rotation_id};
+use crate::error::{Detail, ErrorParts, ItemError, Problem, Refusal, outcome_unknown, rotation_active, rotation_id};
 use crate::request::{Api, Request};
 
 /// The `Retry-After` seconds for errors that do not specify any.
@@ -90,7 +90,7 @@ pub fn problem(request: Id, presented: bool, refusal: &Refusal) -> ApiResponse {
         // Constant server messages, including the one for an unknown outcome.
         Refusal::Unavailable(text) => body.detail = Some(text.to_string()),
         Refusal::NoDecision(cause) => body.detail = Some(cause.text().into()),
-        Refusal::OutcomeUnknown => body.detail = Some(OUTCOME_UNKNOWN.into()),
+        Refusal::OutcomeUnknown => body.detail = Some(outcome_unknown()),
         _ => {}
     }
 

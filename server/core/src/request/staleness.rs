@@ -2,6 +2,8 @@
 
 use std::cell::Cell;
 
+use keyward_api::texts::{NOTHING_CHANGED, REPLICA_CUT_OFF};
+
 use crate::error::Refusal;
 
 /// The lowest classification whose values are never served stale.
@@ -71,7 +73,7 @@ impl Staleness {
         if !self.is_final() {
             return Ok(());
         }
-        let text = format!("this replica is cut off from the voters, and {cause} needs them: nothing was changed");
+        let text = format!("{REPLICA_CUT_OFF} from the voters, and {cause} needs them: {NOTHING_CHANGED}");
         Err(Refusal::Unavailable(text.into()))
     }
 

@@ -4,6 +4,7 @@
 //! response unless that contains a secret. A retry by the same caller with the same key is served from that row, on
 //! whichever node is then the leader. Writes without a key have no overhead.
 
+use keyward_api::texts;
 use keyward_crypto::Keyring;
 use keyward_model::{Id, Table, Timestamp};
 use keyward_state::idempotency::CALLER_BYTES;
@@ -18,8 +19,6 @@ use crate::runtime::worker::Worker;
 
 /// Lifetime of an idempotency record, in seconds.
 pub const RECORD_TTL_S: i64 = 600;
-/// The text that identifies the error response to a repeated request. Nodes match it, so it must not change.
-const REPEATED_TEXT: &[u8] = b"taken before";
 
 /// Identifies a repeated request by its caller, key and content.
 #[derive(Clone, Copy, Debug)]
@@ -141,7 +140,7 @@ impl RequestFingerprint {
 pub fn is_conclusive(status: u16, body: &[u8]) -> bool {
     match status {
         200..=299 | 422 => true,
-        409 => body.windows(REPEATED_TEXT.len()).any(|text| text == REPEATED_TEXT),
+        409 => body.windows(texts::TAKEN_BEFORE.len()).any(|text| text == texts::TAKEN_BEFORE.as_bytes()),
         _ => false,
     }
 }

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
 
+use keyward_api::texts::ALREADY_IN_USE;
 use keyward_crypto::Keyring;
 use keyward_model::event::EventKind;
 use keyward_model::{Entropy, Id, Table, Timestamp};
@@ -489,7 +490,7 @@ pub fn put(draft: &mut Draft<'_>, mount: &Mount) -> Result<(), Refusal> {
         tenant => tenant.name() == first,
     };
     if is_taken {
-        return Err(Refusal::malformed(format!("path is already in use at {first}/: it is the name of a tenant")));
+        return Err(Refusal::malformed(format!("path is {ALREADY_IN_USE} at {first}/: it is the name of a tenant")));
     }
     Ok(draft.put(Table::Mounts, &key_of(mount.id), Columns::default(), &mount.encode()?)?)
 }

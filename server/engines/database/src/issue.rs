@@ -70,8 +70,8 @@ struct PendingAccount {
 /// written with the lease.
 ///
 /// # Errors
-/// [`unknown_role`]; the connection is missing or does not allow the role; the role has its most accounts; the cluster
-/// is paused; the database or a write fails. No account is left behind.
+/// [`Refusal::UnknownRole`]; the connection is missing or does not allow the role; the role has its most accounts;
+/// the cluster is paused; the database or a write fails. No account is left behind.
 pub fn issue<'a>(
     context: &'a Context<'_>,
     mount: &'a Mount,
@@ -80,7 +80,7 @@ pub fn issue<'a>(
 ) -> LocalBoxFuture<'a, Result<Issued, Refusal>> {
     Box::pin(async move {
         let role = if is_valid_name(name) { ROLES.parsed(context.worker, mount.id, name)? } else { None };
-        let role = role.ok_or_else(|| unknown_role(name))?;
+        let role = role.ok_or_else(|| Refusal::UnknownRole(name.to_owned()))?;
         let check = |draft: &mut Draft<'_>| {
             let max = role.accounts_max();
             if keyward_leases::count(draft, mount.id, Scope::Role(name))? >= max {
@@ -95,11 +95,6 @@ pub fn issue<'a>(
         keyward_usage::count_account(context, mount, name);
         Ok(Issued { username: made.username, password: made.password, terms })
     })
-}
-
-/// Vault's error for a role that does not exist.
-pub fn unknown_role(name: &str) -> Refusal {
-    Refusal::malformed(format!("unknown role: {name}"))
 }
 
 /// The handler of `creds/<role>`.

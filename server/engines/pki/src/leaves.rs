@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use keyward_api::texts::UNKNOWN_ROLE;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::certificates::Requester;
 use keyward_core::pipeline::context::Context;
@@ -134,7 +135,7 @@ pub(crate) async fn create(context: &Context<'_>, mode: Mode, role_name: &str) -
 fn find_role(context: &Context<'_>, mode: Mode, name: &str) -> Result<Arc<Role>, Refusal> {
     let found =
         if name.is_empty() { Some(Arc::default()) } else { Role::find(context.worker, context.mount()?.id, name)? };
-    let stored: Arc<Role> = found.ok_or_else(|| Refusal::malformed(format!("unknown role: {name}")))?;
+    let stored: Arc<Role> = found.ok_or_else(|| Refusal::malformed(format!("{UNKNOWN_ROLE}: {name}")))?;
     if mode != Mode::Verbatim {
         return Ok(stored);
     }

@@ -1,5 +1,6 @@
 //! Creates, rotates, configures, trims and deletes keys.
 
+use keyward_api::texts::{KEY_NOT_FOUND, UNKNOWN_KEY_TYPE};
 use keyward_approvals::changes::{self, Change};
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
@@ -57,7 +58,7 @@ pub(crate) async fn create(context: &Context<'_>, name: &str) -> Result<ApiRespo
     let (exportable, allow_plaintext_backup) = (flag(params, "exportable")?, flag(params, "allow_plaintext_backup")?);
     let key_type = params.string("type")?.unwrap_or(DEFAULT_TYPE.into());
     let key_type =
-        KeyType::parse(&key_type).ok_or_else(|| Refusal::malformed(format!("unknown key type {key_type}")))?;
+        KeyType::parse(&key_type).ok_or_else(|| Refusal::malformed(format!("{UNKNOWN_KEY_TYPE} {key_type}")))?;
     let size = params.int("key_size")?.unwrap_or(0);
     let size = usize::try_from(size).map_err(|_| Refusal::malformed(format!("invalid key_size {size}")))?;
     let parameters = Parameters::new(key_type, flag(params, "derived")?, flag(params, "convergent_encryption")?, size);
@@ -89,7 +90,7 @@ pub(crate) async fn create(context: &Context<'_>, name: &str) -> Result<ApiRespo
 
 pub(crate) async fn rotate(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
     let mount = context.mount()?.id;
-    let found = cache::find(context.worker, mount, name)?.ok_or(Refusal::malformed("key not found"))?;
+    let found = cache::find(context.worker, mount, name)?.ok_or(Refusal::malformed(KEY_NOT_FOUND))?;
     found.check_rotatable().map_err(refusal)?;
     let version = offload::generate(context.worker, found.parameters).await?;
     let decide = |draft: &mut Draft<'_>| {
@@ -214,7 +215,7 @@ fn oldest_to_keep(key: &Key, requested: Option<i64>) -> Result<u32, &'static str
 pub(crate) async fn set_soft_deleted(context: &Context<'_>, name: &str, deleted: bool) -> Result<ApiResponse, Refusal> {
     let mount = context.mount()?.id;
     let decide = |draft: &mut Draft<'_>| {
-        let mut key = KEYS.get(draft, mount, name)?.ok_or(Refusal::malformed("key not found"))?;
+        let mut key = KEYS.get(draft, mount, name)?.ok_or(Refusal::malformed(KEY_NOT_FOUND))?;
         if key.soft_deleted == deleted {
             let warning = if deleted { "key was already marked as soft deleted" } else { "key was already restored" };
             return Ok((key, Some(warning)));

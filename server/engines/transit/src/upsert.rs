@@ -3,6 +3,7 @@
 use std::cell::RefCell;
 use std::sync::Arc;
 
+use keyward_api::texts::UNKNOWN_KEY_TYPE;
 use keyward_cedar::Action;
 use keyward_core::audit::record::AuditContext;
 use keyward_core::error::Refusal;
@@ -79,6 +80,6 @@ fn parameters(context: &Context<'_>, derived: bool) -> Result<Parameters, Refusa
         Some(KeyType::EcdsaP256 | KeyType::EcdsaP384 | KeyType::EcdsaP521) => {
             Err(Refusal::malformed(format!("key type {name} not supported for this operation")))
         }
-        _ => Err(Refusal::malformed(format!("unknown key type {name}"))),
+        _ => Err(Refusal::malformed(format!("{UNKNOWN_KEY_TYPE} {name}"))),
     }
 }

@@ -8,6 +8,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
+use keyward_api::texts::ROOT_GENERATION_ABORTED;
 use keyward_core::error::Refusal;
 use keyward_core::identity::token;
 use keyward_core::pipeline::context::Context;
@@ -223,7 +224,7 @@ async fn update(context: &Context<'_>) -> Result<Value, Refusal> {
     };
     if seal_keys::unlock(&seals, approving_seal, keys).await?.is_none() {
         return Err(Refusal::malformed(format!(
-            "root generation aborted: unable to authenticate: unable to retrieve stored keys: {}",
+            "{ROOT_GENERATION_ABORTED}: unable to authenticate: unable to retrieve stored keys: {}",
             seal_keys::INVALID_KEY
         )));
     }

@@ -1,6 +1,7 @@
 //! The checks of a caller who answers a request. Call them outside a command.
 
 use keyward_api::approvals as api;
+use keyward_api::texts::NEEDS_RIGHT;
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::pipeline::context::Context;
 use keyward_core::runtime::worker::Worker;
@@ -32,10 +33,7 @@ pub fn require_right(context: &Context<'_>, path: &str) -> Result<(), Refusal> {
     if has_right(context, path)? {
         return Ok(());
     }
-    Err(Refusal::Described(
-        Problem::ACCESS_DENIED,
-        format!("permission denied: this needs `update` on `{path}`").into(),
-    ))
+    Err(Refusal::Described(Problem::ACCESS_DENIED, format!("{NEEDS_RIGHT} `update` on `{path}`").into()))
 }
 
 /// Returns the caller if their token comes straight from a person's login. Every approver needs such a token.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use keyward_api::texts::{ALREADY_IN_USE, NO_PLUGIN};
 use keyward_approvals::changes;
 use keyward_core::error::Refusal;
 use keyward_core::formats;
@@ -63,7 +64,7 @@ pub(super) async fn enable(context: &Context<'_>, auth: bool, mount_path: &str) 
                 if let Some(taken) =
                     table.iter().find(|m| m.path.starts_with(&mount_path) || mount_path.starts_with(&m.path))
                 {
-                    return Err(Refusal::malformed(format!("path is already in use at {}", api_mount_path(taken))));
+                    return Err(Refusal::malformed(format!("path is {ALREADY_IN_USE} at {}", api_mount_path(taken))));
                 }
                 let kind = settled.as_ref().map_or(&*mount.kind, |settled| settled.kind);
                 if let Some(engine) = Registry::of(&context.worker.app).engine(kind) {
@@ -127,7 +128,7 @@ fn mount_from_request(context: &Context<'_>, auth: bool, mount_path: &str) -> Re
     }
     // The path is checked before the type.
     if let Some(taken) = context.worker.tables()?.mounts.conflict(mount_path) {
-        return Err(Refusal::malformed(format!("path is already in use at {}", api_mount_path(taken))));
+        return Err(Refusal::malformed(format!("path is {ALREADY_IN_USE} at {}", api_mount_path(taken))));
     }
     let kind = engine(Registry::of(&context.worker.app), auth, name, version(&options))?;
     check_reachable(mount_path, kind)?;
@@ -190,7 +191,7 @@ fn check_plugin_version(auth: bool, name: &str, requested: &str) -> Result<(), R
         (false, "cubbyhole") => "secrets plugin cubbyhole",
         (true, "token") => "auth plugin token",
         (_, other) => {
-            return Err(Refusal::malformed(format!("plugin not found in the catalog: {other}, version={version}")));
+            return Err(Refusal::malformed(format!("{NO_PLUGIN}: {other}, version={version}")));
         }
     };
     Err(Refusal::malformed(format!("cannot select non-builtin version of {built_in}")))

@@ -1,5 +1,6 @@
 //! `sys/internal/ui/mounts[/<path>]`: the preflight request that clients send before using a mount.
 
+use keyward_api::texts::PREFLIGHT;
 use keyward_cedar::{Action, Attributes};
 use keyward_core::authorization::rights::Rights;
 use keyward_core::error::Refusal;
@@ -21,7 +22,7 @@ pub(super) fn read_mount(context: &Context<'_>, path: &str) -> Result<ApiRespons
     let refused = || {
         Refusal::Forbidden(
             format!(
-                "preflight capability check returned 403, please ensure client's policies grant access to path \"{path}\""
+                "{PREFLIGHT} capability check returned 403, please ensure client's policies grant access to path \"{path}\""
             )
             .into(),
         )

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use keyward_api::texts::NO_PLUGIN;
 use keyward_approvals::changes;
 use keyward_core::error::Refusal;
 use keyward_core::formats;
@@ -268,7 +269,7 @@ fn change(mount: &mut Mount, params: &TuneParams, locks: bool) -> Result<Option<
         && let Some(version) = plugin::non_builtin_version(requested)?
     {
         let name = mount.type_name();
-        return Err(Refusal::malformed(format!("plugin not found in the catalog: {name}, version={version}")));
+        return Err(Refusal::malformed(format!("{NO_PLUGIN}: {name}, version={version}")));
     }
     if let Some(visibility) = &params.listing_visibility {
         if !["", "hidden", "unauth"].contains(&visibility.as_str()) {

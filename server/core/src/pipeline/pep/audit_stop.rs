@@ -5,6 +5,7 @@
 
 use std::sync::atomic::Ordering;
 
+use keyward_api::texts::{AUDIT_SINK_DOWN, NOTHING_DONE};
 use keyward_wire::response::ApiResponse;
 
 use crate::error::{Problem, Refusal};
@@ -12,7 +13,6 @@ use crate::pipeline::endpoint::Endpoint;
 use crate::request::{Request, error_response};
 use crate::runtime::app::App;
 
-const MESSAGE: &str = "an audit sink is down or too far behind, so nothing was done; `keyward doctor` shows the cause";
 const RETRY_AFTER_S: u64 = 5;
 
 /// Whether a request for `endpoint` is refused. A sealed node gives its own answer.
@@ -27,6 +27,7 @@ pub(super) fn applies(app: &App, endpoint: &Endpoint) -> bool {
 
 #[cold]
 pub(super) fn response(request: &Request) -> ApiResponse {
-    let response = error_response::render(request, &Refusal::Described(Problem::AUDIT_UNAVAILABLE, MESSAGE.into()));
+    let text = format!("{AUDIT_SINK_DOWN} or too far behind, so {NOTHING_DONE}; `keyward doctor` shows the cause");
+    let response = error_response::render(request, &Refusal::Described(Problem::AUDIT_UNAVAILABLE, text.into()));
     ApiResponse { retry_after_s: Some(RETRY_AFTER_S), ..response }
 }

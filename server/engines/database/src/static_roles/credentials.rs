@@ -38,7 +38,7 @@ struct Data<'a> {
 pub fn credentials(authorization: &Authorization<'_, Read>) -> Result<Credentials, Refusal> {
     let (worker, mount, name) = (authorization.worker(), authorization.mount().id, authorization.path());
     let role = STATIC_ROLES.parsed(worker, mount, name)?.filter(|role| !role.is_abandoned());
-    let role = role.ok_or_else(|| Refusal::malformed(format!("unknown role: {name}")))?;
+    let role = role.ok_or_else(|| Refusal::UnknownRole(name.to_owned()))?;
     link::check_allowed(worker, mount, name, &role.settings)?;
     if role.phase == Phase::Creating {
         return Err(Refusal::Unavailable("the password of the static role is not set yet; try again".into()));

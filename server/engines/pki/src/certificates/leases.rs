@@ -4,6 +4,7 @@ use std::cell::RefCell;
 use std::future::ready;
 use std::time::Duration;
 
+use keyward_api::texts;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::runtime::worker::Worker;
@@ -85,5 +86,5 @@ async fn revoke(worker: &Worker, lease: &Lease) -> Result<(), Refusal> {
 }
 
 fn not_renewable() -> Refusal {
-    Refusal::malformed("lease is not renewable")
+    Refusal::malformed(texts::NOT_RENEWABLE)
 }

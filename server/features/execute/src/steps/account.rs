@@ -130,11 +130,5 @@ async fn static_credentials(authorization: &Authorization<'_, Read>) -> Result<S
 
 /// Gives the native code to the error that Vault's API has for a missing role.
 fn unknown_role(refusal: Refusal) -> Refusal {
-    let is_unknown = |text: &str| text.contains("unknown role");
-    match &refusal {
-        Refusal::Store(fault) if matches!(&**fault, Fault::Invalid(text) if is_unknown(text)) => {}
-        Refusal::Malformed(text) if is_unknown(text) => {}
-        _ => return refusal,
-    }
-    Refusal::explained(Problem::SECRET_NOT_FOUND, NO_ROLE)
+    if refusal.is_unknown_role() { Refusal::explained(Problem::SECRET_NOT_FOUND, NO_ROLE) } else { refusal }
 }

@@ -5,7 +5,6 @@ use std::rc::Rc;
 
 use keyward_core::audit::record::AuditContext;
 use keyward_core::error::{Problem, Refusal};
-use keyward_core::pipeline::context::IDEMPOTENCY_LIMIT_MESSAGE;
 use keyward_core::pipeline::pep;
 use keyward_core::pipeline::uses::{UseWatch, Uses};
 use keyward_core::runtime::idempotency::RequestFingerprint;
@@ -127,7 +126,7 @@ impl Permitted<'_> {
         let store = |draft: &mut Draft<'_>| {
             fingerprint.reject_if_repeated(draft)?;
             if !context.worker.app.barrier.generations().idempotency_counts().has_capacity(fingerprint.key()) {
-                return Err(Refusal::Unavailable(IDEMPOTENCY_LIMIT_MESSAGE.into()));
+                return Err(Refusal::idempotency_limit());
             }
             fingerprint.store(draft, context.request.id, None, None)
         };

@@ -92,7 +92,7 @@ pub(super) async fn write_audited<T>(
         if let Some(fingerprint) = fingerprint.filter(|_| draft.has_changes()) {
             let (request, version) = (audit_context.borrow().request, audit_context.borrow().version);
             if !worker.app.barrier.generations().idempotency_counts().has_capacity(fingerprint.key()) {
-                return Err(Refusal::Unavailable(keyward_core::pipeline::context::IDEMPOTENCY_LIMIT_MESSAGE.into()));
+                return Err(Refusal::idempotency_limit());
             }
             fingerprint.store(draft, request, version, None)?;
         }

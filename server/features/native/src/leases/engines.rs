@@ -78,11 +78,5 @@ pub(super) async fn static_credentials(context: &Context<'_>) -> Result<StaticCr
 
 /// Gives the native code to the error that Vault's API has for a missing role.
 fn unknown_role(refusal: Refusal, hint: &'static str) -> Refusal {
-    let is_unknown = |text: &str| text.contains("unknown role");
-    match &refusal {
-        Refusal::Store(fault) if matches!(&**fault, Fault::Invalid(text) if is_unknown(text)) => {}
-        Refusal::Malformed(text) if is_unknown(text) => {}
-        _ => return refusal,
-    }
-    Refusal::explained(Problem::SECRET_NOT_FOUND, hint)
+    if refusal.is_unknown_role() { Refusal::explained(Problem::SECRET_NOT_FOUND, hint) } else { refusal }
 }

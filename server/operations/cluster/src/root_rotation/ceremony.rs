@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use keyward_api::texts::ROOT_KEY_UNREADABLE;
 use keyward_core::error::Refusal;
 use keyward_core::formats;
 use keyward_core::pipeline::context::Context;
@@ -204,7 +205,7 @@ impl Ceremony {
         }
         let seals = Seals::load(context.reader())?;
         if seal_keys::unlock(&seals, with, keys).await?.is_none() {
-            return Err(Refusal::malformed(format!("failed to read root key: {}", seal_keys::INVALID_KEY)));
+            return Err(Refusal::malformed(format!("{ROOT_KEY_UNREADABLE}: {}", seal_keys::INVALID_KEY)));
         }
         let (domain, mut records, mut made) = (context.keys()?.domain(), Vec::new(), Vec::new());
         for &PlannedShares { seal, field, shares, threshold } in &self.planned {
