@@ -6,6 +6,7 @@ use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 use keyward_api::conditions::{Missing, STEP_UP_REQUIRED};
 use keyward_api::error::{Problem, messages};
+use keyward_api::texts;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 
@@ -170,7 +171,7 @@ impl Failure {
         // Vault's API joins several errors as "2 errors occurred:", followed by a list.
         let lines = text.lines().map(|line| line.trim().trim_start_matches("* "));
         let lines: Vec<_> = lines.filter(|line| !line.is_empty() && !line.ends_with(" occurred:")).collect();
-        let is_invalid = status == StatusCode::FORBIDDEN && lines == ["permission denied", "invalid token"];
+        let is_invalid = status == StatusCode::FORBIDDEN && lines == [texts::PERMISSION_DENIED, texts::INVALID_TOKEN];
         let code = match Missing::from_body(&body) {
             _ if is_invalid => INVALID_TOKEN.to_owned(),
             Some(Missing::SecondFactor) => STEP_UP_REQUIRED.to_owned(),
@@ -181,7 +182,7 @@ impl Failure {
             (false, true) => (status, status.canonical_reason().unwrap_or("The request failed").to_owned()),
             (false, false) => (status, lines.join("; ")),
         };
-        let needs_binding = status == StatusCode::UNAUTHORIZED && message.contains("needs a token that is bound");
+        let needs_binding = status == StatusCode::UNAUTHORIZED && message.contains(texts::NEEDS_BINDING);
         let hint = if needs_binding { NO_BINDING.to_owned() } else { problem.hint.unwrap_or_default() };
         Self { status, code, message, hint, body: Box::new(body) }
     }
@@ -196,7 +197,7 @@ impl Failure {
 
     /// The tenant of the call does not exist, or its token belongs to another.
     pub(crate) fn is_unknown_tenant(&self) -> bool {
-        (self.is_absent() || self.is_denied()) && self.message.contains("namespace not found")
+        (self.is_absent() || self.is_denied()) && self.message.contains(texts::NAMESPACE_NOT_FOUND)
     }
 
     /// The request that a refused change has created.

@@ -3,6 +3,7 @@
 use askama::Template;
 use http::StatusCode;
 use keyward_api::policies::AclWarnings;
+use keyward_api::texts;
 use serde_json::{Value, json};
 
 use super::editor::{Edit, Finding, Line, conflict, difference, fingerprint};
@@ -92,7 +93,7 @@ async fn require_changeable(context: &Context, edit: &Edit) -> Result<(), Failur
 }
 
 fn is_cas_mismatch(failure: &Failure) -> bool {
-    failure.message.starts_with("check-and-set parameter")
+    [texts::CAS_MISMATCH, texts::CAS_REQUIRED, texts::CAS_EXISTS].iter().any(|text| failure.message.starts_with(text))
 }
 
 /// Finds the line of an error. Vault's messages have a position, a line, or only the strings that they quote.

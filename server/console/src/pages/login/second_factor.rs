@@ -1,9 +1,9 @@
 //! The second phase of a login: codes, or an enrolment if the person has no factor yet.
 
 use askama::Template;
-use keyward_api::Hidden;
 use keyward_api::auth::Auth;
 use keyward_api::mfa::{self, Requirement, Status};
+use keyward_api::{Hidden, texts};
 use keyward_model::OrderBy as _;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, json};
@@ -144,7 +144,7 @@ pub(super) async fn confirm(context: &Context) -> Outcome {
 }
 
 fn explain(failure: Failure) -> Failure {
-    let has_expired = failure.is_invalid_token() || failure.message.contains("invalid request ID");
+    let has_expired = failure.is_invalid_token() || failure.message.contains(texts::LOGIN_EXPIRED);
     if has_expired { expired() } else { factors::explain(failure) }
 }
 

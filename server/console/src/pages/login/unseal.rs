@@ -2,6 +2,7 @@
 
 use askama::Template;
 use keyward_api::status::SealStatus;
+use keyward_api::texts;
 use serde_json::{Value, json};
 
 use super::next;
@@ -75,7 +76,7 @@ pub(super) async fn submit(context: &Context) -> Outcome {
     }
     let key = if seal == "passphrase" { context.param("key").trim() } else { share(context.typed("key")) };
     let after = match send(context, json!({ "key": key, "with": seal })).await {
-        Err(failure) if failure.message.contains("message authentication failed") => {
+        Err(failure) if failure.message.contains(texts::NOT_AUTHENTIC) => {
             if seal == "passphrase" {
                 return Err(Failure::invalid("The passphrase is wrong."));
             }

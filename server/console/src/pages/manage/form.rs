@@ -4,6 +4,7 @@ use askama::Template;
 use futures_util::future::BoxFuture;
 use http::StatusCode;
 use keyward_api::Hidden;
+use keyward_api::texts::UNSUPPORTED_PATH;
 use serde_json::{Map, Value};
 
 use super::field::{Field, Input, METHOD_TYPE, POLICY_FOLDER, display_as};
@@ -143,7 +144,7 @@ impl Submission {
             _ => Call::post(&path).raw_body(self.body.to_string()),
         };
         context.send(call).await.map_err(|failure| {
-            if self.form.verb == Verb::Create && failure.message.contains("unsupported path") {
+            if self.form.verb == Verb::Create && failure.message.contains(UNSUPPORTED_PATH) {
                 return Failure::invalid("This name is not valid. Use letters and digits, with - _ or . between them.");
             }
             needs(failure, self.form.capabilities()[0], &path)

@@ -2,6 +2,7 @@
 
 use keyward_api::directory::LoginKey;
 use keyward_api::mfa::Status;
+use keyward_api::texts::WRONG_PASSWORD;
 use serde_json::{Value, json};
 
 use super::field::{Field, Input, OTHERS, POLICY_FOLDER, split};
@@ -265,7 +266,7 @@ async fn change_own_password(context: &Context, submission: Submission) -> Outco
     // An unattended browser must not be enough to take over the account.
     let login = Call::post("auth").path(mount).path("login").segment(user).body(json!({"password": body["current"]}));
     let proof = context.send_as(None, login.in_tenant(context.tenant())?).await.map_err(|failure| {
-        let is_wrong = failure.message.contains("invalid username or password");
+        let is_wrong = failure.message.contains(WRONG_PASSWORD);
         if is_wrong { Failure::invalid("The current password is wrong.") } else { failure }
     })?;
     let issued = proof["auth"]["client_token"].as_str().unwrap_or_default();

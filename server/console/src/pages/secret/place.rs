@@ -2,6 +2,7 @@
 
 use http::StatusCode;
 use keyward_api::mounts::MountInfo;
+use keyward_api::texts;
 use keyward_model::secret_uri;
 use serde_json::Value;
 
@@ -210,7 +211,7 @@ pub(super) fn conflict(message: impl Into<String>, hint: &str) -> Failure {
 
 /// Whether a write failed by its compare-and-swap.
 pub(super) fn is_cas_mismatch(failure: &Failure) -> bool {
-    failure.code == "CAS_MISMATCH" || failure.message.contains("check-and-set parameter did not match")
+    failure.code == "CAS_MISMATCH" || failure.message.contains(texts::CAS_MISMATCH)
 }
 
 /// A parameter that is a version; `None` if it is empty.
