@@ -7,6 +7,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use http::{HeaderMap, HeaderName, HeaderValue, Response};
+use keyward_api::texts::REPLICA_CUT_OFF;
 use keyward_core::error::Refusal;
 use keyward_core::identity::token::batch;
 use keyward_core::pipeline::endpoint::{Guard, Handler, RunsOn};
@@ -33,11 +34,11 @@ const MFA: HeaderName = HeaderName::from_static("x-vault-mfa");
 /// How long a request waits for a replica that has just started to reach the voters, or to load its saved contact.
 const RESTART_WAIT: Duration = Duration::from_secs(3);
 
-const CUT_OFF: &str = "this replica is cut off from the voters, and this request needs them: nothing was changed";
-const TOO_OLD: &str = "this replica is cut off from the voters, and its state is too old for this request";
-const RESTARTED: &str = "this replica is cut off from the voters, and its state is too old for this request: its age is \
-                         unknown after a restart (see `replica.serve_after_restart`)";
-const UNKNOWN_TOKEN: &str = "this replica is cut off from the voters, and cannot tell whether this token is valid";
+const CUT_OFF: &str = "this request needs them: nothing was changed";
+const TOO_OLD: &str = "its state is too old for this request";
+const RESTARTED: &str =
+    "its state is too old for this request: its age is unknown after a restart (see `replica.serve_after_restart`)";
+const UNKNOWN_TOKEN: &str = "cannot tell whether this token is valid";
 
 /// Handles a request that is not about this node itself.
 pub(super) async fn dispatch(
@@ -120,7 +121,11 @@ async fn on_own_state(
             }
         }
     };
-    Err(Refusal::Unavailable(cause.into()))
+    Err(cut_off(cause))
+}
+
+fn cut_off(cause: &str) -> Refusal {
+    Refusal::Unavailable(format!("{REPLICA_CUT_OFF} from the voters, and {cause}").into())
 }
 
 /// Whether a request about this node itself is subject to the staleness bound. Metrics are not, because they report
@@ -136,7 +141,7 @@ pub(super) async fn check_age(worker: &Worker) -> Result<(), Refusal> {
         return Ok(());
     }
     let has_leader = node.leadership().borrow().leader.is_some();
-    if has_leader && node.read_point().await.is_ok() { Ok(()) } else { Err(Refusal::Unavailable(TOO_OLD.into())) }
+    if has_leader && node.read_point().await.is_ok() { Ok(()) } else { Err(cut_off(TOO_OLD)) }
 }
 
 /// Whether a request can be tried on this node's own state.
