@@ -18,5 +18,6 @@ mod parameters;
 mod rules;
 mod system;
 mod team;
+mod texts;
 mod true_answers;
 mod warnings;
