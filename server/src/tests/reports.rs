@@ -122,6 +122,8 @@ fn reads_are_summed_by_secret_principal_and_control() {
             ("&prefix=keyward%2Bkv2://secret/app/", &["token-web 2 1", "token-job 1 1"]),
             ("&prefix=old", &["token-job 1 1"]),
             ("&prefix=absent", &[]),
+            ("&containing=WEB", &["token-web 4 3"]),
+            ("&containing=nobody", &[]),
         ] {
             assert_eq!(root.rows(&format!("reads?by=principal{query}"), "principal reads secrets").await, expected);
         }
@@ -486,6 +488,7 @@ fn pages_belong_to_one_result_and_one_token() {
         for (query, part) in [
             ("reads?by=owner", "secret or principal"),
             ("rotations?by=principal", "owner or secret"),
+            ("reads?containing=web", "needs `by=principal`"),
             ("reads?sinse=1d", "unknown parameter"),
             ("unowned?owner=a", "unknown parameter"),
             ("unread?since=30", "like 30d"),

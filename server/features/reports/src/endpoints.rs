@@ -64,7 +64,7 @@ async fn respond(context: &Context<'_>, name: &'static str, kind: Kind) -> Resul
     // A caller without any right causes no work, and so takes no turn.
     let _turn = if selection.is_empty() { None } else { Some(worker.app.state::<Turns>().take(subject).await?) };
     let report = match (kind, input.by) {
-        (Kind::Reads, GroupBy::Principal) => reads::by_principal(&selection).await,
+        (Kind::Reads, GroupBy::Principal) => reads::by_principal(&selection, &input.containing).await,
         (Kind::Reads, _) => reads::by_secret(&selection).await,
         (Kind::Controls, _) => reads::controls(&selection).await,
         (Kind::BreakGlass, _) => Box::pin(break_glass::report(context, &selection)).await,

@@ -45,6 +45,8 @@ pub(crate) struct Input {
     pub(crate) by: GroupBy,
     /// Empty for reports other than `exposure`.
     pub(crate) principal: String,
+    /// The text that the principals of `reads` have in their names, in lower case; empty for all.
+    pub(crate) containing: String,
     /// Whether `denied` lists the refusals of shadow mode instead.
     pub(crate) shadow: bool,
     /// The latest end of the certificates to list.
@@ -63,7 +65,8 @@ impl Kind {
         const SHADOW: Field = Field::bool("shadow").checked_by_handler();
         const DUE: Field = Field::bool("due").checked_by_handler();
         match self {
-            Self::Reads | Self::Rotations => const { &[Field::text("by"), FILTERS, Field::NO_OTHERS] },
+            Self::Reads => const { &[Field::text("by"), Field::text("containing"), FILTERS, Field::NO_OTHERS] },
+            Self::Rotations => const { &[Field::text("by"), FILTERS, Field::NO_OTHERS] },
             Self::Exposure => const { &[Field::text("principal"), FILTERS, Field::NO_OTHERS] },
             Self::Denied => &[SHADOW, FILTERS, Field::NO_OTHERS],
             Self::Unread | Self::Stale | Self::Controls | Self::BreakGlass => &[FILTERS, Field::NO_OTHERS],
@@ -88,6 +91,11 @@ impl Input {
             (Kind::Reads, _) => return Err(Refusal::malformed("`by` must be secret or principal")),
             _ => return Err(Refusal::malformed("`by` must be owner or secret")),
         };
+        let containing = text("containing")?.unwrap_or_default().to_lowercase();
+        if !containing.is_empty() && by != GroupBy::Principal {
+            return Err(Refusal::malformed("`containing` needs `by=principal`"));
+        }
+
         let since = match (text("since")?, kind) {
             (Some(since), _) => Some(start(pasted(&since), now)?),
             (None, Kind::Stale | Kind::Unowned | Kind::Exposure | Kind::Certificates) => None,
@@ -110,6 +118,7 @@ impl Input {
             owner: text("owner")?,
             by,
             principal,
+            containing,
             shadow: flag("shadow")?,
             expiring: text("expiring")?.map(|within| end(pasted(&within), now)).transpose()?,
             due: flag("due")?,

@@ -19,7 +19,7 @@ const TOP_PRINCIPALS: usize = 3;
 
 pub(crate) async fn by_secret(selection: &Selection<'_>) -> Result<Encoded, Refusal> {
     let (mut rows, mut others) = (Vec::new(), 0);
-    let coverage = renames::each(selection, |read| {
+    let coverage = renames::each(selection, "", |read| {
         let owner = read.owner();
         let classification = read.classification();
         let deleted = read.is_removed;
@@ -48,9 +48,9 @@ pub(crate) async fn by_secret(selection: &Selection<'_>) -> Result<Encoded, Refu
     head.encode(rows, |a, b| b.reads.cmp(&a.reads).then_with(|| a.secret.cmp(&b.secret))).await
 }
 
-pub(crate) async fn by_principal(selection: &Selection<'_>) -> Result<Encoded, Refusal> {
+pub(crate) async fn by_principal(selection: &Selection<'_>, containing: &str) -> Result<Encoded, Refusal> {
     let (mut sums, mut others) = (HashMap::<Arc<str>, (u64, u64, Timestamp)>::new(), 0);
-    let coverage = renames::each(selection, |read| {
+    let coverage = renames::each(selection, containing, |read| {
         others += read.counts.others;
         for (name, reads, last_read) in principals(read.counts) {
             let sum = sums.entry(name).or_insert((0, 0, last_read));
@@ -65,7 +65,9 @@ pub(crate) async fn by_principal(selection: &Selection<'_>) -> Result<Encoded, R
         secrets,
         last_read: time(last_read),
     };
-    let rows: Vec<PrincipalReads> = off_thread(move || sums.into_iter().map(row).collect()).await?;
+    let containing = containing.to_owned();
+    let wanted = sums.into_iter().filter(move |(name, _)| name.to_lowercase().contains(&containing));
+    let rows: Vec<PrincipalReads> = off_thread(move || wanted.map(row).collect()).await?;
     let mut head = Head::new(selection).with_numbers(&coverage);
     head.name_people(rows.iter().map(|row| &row.principal).collect()).await?;
     head.summary.gaps.extend(dropped(others));

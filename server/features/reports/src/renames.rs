@@ -72,6 +72,16 @@ impl Holders {
         Arc::clone(holder.and_then(|holder| holder.new_name.as_ref()).unwrap_or(subject))
     }
 
+    /// Selects at least the readers whose present names contain a text in lower case.
+    fn subjects_containing(&self, text: &str) -> Subjects {
+        // The counts know no new names, and ignore the case of ASCII letters only.
+        let mut new_names = self.0.values().flatten().filter_map(|holder| holder.new_name.as_ref());
+        if text.is_empty() || !text.is_ascii() || new_names.any(|name| name.to_lowercase().contains(text)) {
+            return Subjects::All;
+        }
+        Subjects::Containing(vec![text.to_owned()])
+    }
+
     fn of(&self, subject: &str) -> &[Holder] {
         let found = match subject.split(' ').nth(1) {
             Some("user") => self.0.get(subject),
@@ -82,15 +92,18 @@ impl Holders {
     }
 }
 
-/// Visits the admitted secrets that were read in the period, with the readers under their present names.
+/// Visits the admitted secrets that were read in the period, with the readers under their present names. It may
+/// leave out the readers whose names lack the text `containing`, and the secrets that only those have read.
 pub(crate) async fn each(
     selection: &Selection<'_>,
+    containing: &str,
     visit: impl FnMut(Read<'_>) -> Result<(), Refusal>,
 ) -> Result<Coverage, Refusal> {
     let mut walk = Walk::new(selection);
     let worker = selection.worker;
     let holders = Holders::load(worker).await?;
-    let (mut counts, coverage) = counted::fetch(&mut walk, selection.query(Subjects::All)).await?;
+    let query = selection.query(holders.subjects_containing(containing));
+    let (mut counts, coverage) = counted::fetch(&mut walk, query).await?;
 
     // The holders of one name share its counts, which only their origins can divide.
     let subjects = counts.values().flat_map(|secret| &secret.readers).map(|reader| &reader.subject);

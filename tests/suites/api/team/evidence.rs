@@ -58,6 +58,10 @@ fn a_renamed_machine_is_reported_by_its_new_name() {
     olga.post("sys/machines/search/rename", &json!({ "name": "catalogue" })).expect(200);
 
     assert_eq!(readers(&mut olga), ["catalogue 1", "userpass user ann 1"]);
+    for (text, expected) in [("catalog", &["catalogue 1"][..]), ("search", &[])] {
+        let report = data(olga.get(&format!("sys/reports/reads?by=principal&containing={text}")));
+        assert_eq!(pairs(&report["rows"], "principal", "reads"), expected);
+    }
 }
 
 #[test]

@@ -39,10 +39,11 @@ pub(super) async fn results(context: &Context) -> Outcome {
     let query = context.param("q");
     let call = |name: &str| Call::get("sys/reports").segment(name).query("limit", SEARCHED_ROWS_MAX);
     let denied: Report<Denials> = fetch(context, call("denied")).await?;
-    let reads: Report<PrincipalReads> = fetch(context, call("reads").query("by", "principal")).await?;
+    let matching = call("reads").query("by", "principal").query("containing", query);
+    let reads: Report<PrincipalReads> = fetch(context, matching).await?;
     let wanted = query.to_lowercase();
     let mut by_name = BTreeMap::<&str, Principal<'_>>::new();
-    for row in reads.rows.iter().filter(|row| row.principal.to_lowercase().contains(&wanted)) {
+    for row in &reads.rows {
         by_name.entry(&row.principal).or_default().reads = row.reads;
     }
     for row in denied.rows.iter().filter(|row| row.principal.to_lowercase().contains(&wanted)) {

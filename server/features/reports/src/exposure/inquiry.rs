@@ -34,6 +34,7 @@ static EVERYTHING: Input = Input {
     owner: None,
     by: GroupBy::Secret,
     principal: String::new(),
+    containing: String::new(),
     shadow: false,
     expiring: None,
     due: false,
