@@ -40,6 +40,8 @@ pub(super) async fn run(worker: Rc<Worker>, stop: Stop) {
             if !progress.step(worker).await? {
                 break;
             }
+            // A batch without an old row writes nothing, and so never waits.
+            tokio::task::yield_now().await;
         }
         Ok(())
     })

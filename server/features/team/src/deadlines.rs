@@ -46,7 +46,7 @@ pub async fn of_entries(worker: &Worker) -> Result<Vec<DueCredential>, Refusal> 
     let mut due = Vec::new();
     for entry in &ending {
         tokio::task::yield_now().await;
-        if is_needed_by_machine(worker, entry, &related)? {
+        if is_needed_by_machine(worker, entry, &related).await? {
             let words = format!("{} {} {}", quoted(&entry.who), entry.level.name(), quoted(&entry.path));
             let mut fix = format!("keyward access allow {words} -until=90d    # unless it should end");
             if entry.expired {
@@ -96,7 +96,7 @@ fn of_role(worker: &Worker, mount: &Mount, role: &str) -> Result<Option<DueCrede
 }
 
 /// Whether the entry applies to a machine that no other entry gives the same for longer.
-fn is_needed_by_machine(worker: &Worker, entry: &Entry, all: &[Entry]) -> Result<bool, Refusal> {
+async fn is_needed_by_machine(worker: &Worker, entry: &Entry, all: &[Entry]) -> Result<bool, Refusal> {
     let Some(holder) = holder_of(entry) else { return Ok(false) };
     let outlasts = |other: &&Entry| {
         let has_level = other.level == entry.level || (other.level == Level::Write && entry.level == Level::Read);
@@ -105,14 +105,15 @@ fn is_needed_by_machine(worker: &Worker, entry: &Entry, all: &[Entry]) -> Result
     };
     let longer_holders: Vec<_> = all.iter().filter(outlasts).filter_map(holder_of).collect();
 
-    let mut state = Applied::of(worker)?;
-    let subgroups = ancestors::all(holder, |group| subjects::members(&mut state, subjects::GROUP_MEMBERS, group))?;
+    let members_of = |kind: Id, group: Id| subjects::members(&mut Applied::of(worker)?, kind, group);
+    let subgroups = ancestors::all(holder, |group| members_of(subjects::GROUP_MEMBERS, group))?;
     let mut ids = vec![holder];
     for group in subgroups.into_iter().chain([holder]) {
-        ids.extend(subjects::members(&mut state, subjects::ENTITY_MEMBERS, group)?);
+        ids.extend(members_of(subjects::ENTITY_MEMBERS, group)?);
     }
 
     for id in ids {
+        tokio::task::coop::consume_budget().await;
         let Some(machine) = names::of_id(worker, id)?.filter(|party| party.kind == Kind::Machine) else { continue };
         let keeps_access = worker.identity_of(id)?.ids.iter().any(|own| longer_holders.contains(own));
         if !keeps_access && !members::describe(worker, &machine)?.blocked {

@@ -7,6 +7,7 @@ use keyward_core::pipeline::team::is_admin_policy_outdated;
 use keyward_policy::Operation;
 use keyward_wire::response::ApiResponse;
 use serde_json::json;
+use tokio::task::coop::consume_budget;
 
 use super::rule::{self, Rule, Selection};
 use super::{RULES_PATH, draft, require_read};
@@ -22,7 +23,7 @@ pub(crate) async fn renew(context: &Context<'_>) -> Result<ApiResponse, Refusal>
 
     let mut entries = Vec::new();
     let mut changes = Vec::new();
-    for (entry, renewed) in outdated(context, &all.entries)? {
+    for (entry, renewed) in outdated(context, &all.entries).await? {
         let document = renewed.document_name(context)?;
         if context.worker.tables()?.rules.documents.contains_key(&document) {
             return Err(Refusal::malformed(rule::edited(&document)));
@@ -47,16 +48,18 @@ pub(crate) async fn renew(context: &Context<'_>) -> Result<ApiResponse, Refusal>
 /// The server is sealed, or a row cannot be read.
 pub async fn has_outdated_access(context: &Context<'_>) -> Result<bool, Refusal> {
     let all = rule::entries(context.worker, &Selection::All).await?;
-    Ok(is_admin_policy_outdated(&*context.worker.tables()?) || !outdated(context, &all.entries)?.is_empty())
+    let has_outdated_entry = !outdated(context, &all.entries).await?.is_empty();
+    Ok(has_outdated_entry || is_admin_policy_outdated(&*context.worker.tables()?))
 }
 
 /// The entries in force that give less than new ones, each with its new rule.
-fn outdated<'e>(context: &Context<'_>, entries: &'e [Entry]) -> Result<Vec<(&'e Entry, Rule)>, Refusal> {
+async fn outdated<'e>(context: &Context<'_>, entries: &'e [Entry]) -> Result<Vec<(&'e Entry, Rule)>, Refusal> {
     let tables = context.worker.tables()?;
     let mut found = Vec::new();
     for entry in entries.iter().filter(|entry| entry.level == Level::Write && !entry.expired) {
         let stored = Rule::stored(context.worker, &tables, &entry.document)?;
         found.extend(stored.and_then(|rule| rule.renewed(context.worker)).map(|renewed| (entry, renewed)));
+        consume_budget().await;
     }
     Ok(found)
 }
