@@ -11,6 +11,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use keyward_planted::{Bug, is_active};
+use openraft::async_runtime::watch::WatchReceiver;
 use openraft::raft::AppendEntriesRequest;
 use openraft::{Raft, RaftState, ServerState};
 use tokio::sync::Semaphore;
@@ -19,6 +20,7 @@ use tokio::time::{Instant, sleep};
 use crate::link::ConnectionTable;
 use crate::link::frame::Kind;
 use crate::link::message::{AppendResult, Lane, decode_append_response, encode_append};
+use crate::log::Log;
 use crate::machine::Machine;
 use crate::network::HEARTBEAT_MAX;
 use crate::reads::ReadError;
@@ -47,8 +49,31 @@ impl Claim {
     ///
     /// # Errors
     /// The node is stopping.
-    pub(crate) async fn current(raft: &Raft<Types, Machine>) -> Result<Option<Self>, ReadError> {
-        raft.with_raft_state(Self::of).await.map_err(|_| ReadError::Stopped)
+    pub(crate) async fn current(raft: &Raft<Types, Machine>, log: &Log) -> Result<Option<Self>, ReadError> {
+        match Self::of_committed_log(raft, log) {
+            Some(claim) => Ok(Some(claim)),
+            None => raft.with_raft_state(Self::of).await.map_err(|_| ReadError::Stopped),
+        }
+    }
+
+    /// The claim of a leader that has committed its whole log, which needs no step of openraft's core.
+    fn of_committed_log(raft: &Raft<Types, Machine>, log: &Log) -> Option<Self> {
+        let metrics = raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let vote = metrics.vote;
+        let committed = metrics.local_committed?;
+        let was_leader =
+            metrics.state == ServerState::Leader && vote.committed && committed.leader_id == vote.leader_id;
+
+        // The metrics may lag. But a vote is in the log before it is granted, and an entry before it is replicated,
+        // so there is no later vote, commit or membership.
+        let is_current = log.vote().is_some_and(|own| own.leader_id == vote.leader_id) && log.last() == Some(committed);
+
+        (was_leader && is_current).then(|| Self {
+            vote,
+            index: committed.index,
+            membership: Arc::clone(&metrics.membership_config),
+        })
     }
 
     fn of(state: &RaftState<Types>) -> Option<Self> {

@@ -266,7 +266,7 @@ impl Rounds {
     /// Confirms this node's leadership and returns its read index, or `None` if it is not the leader.
     async fn own_index(&self) -> Result<Option<u64>, ReadError> {
         // No lease reads: a lease relies on a clock, and a suspended process cannot tell how long it was suspended.
-        let Some(claim) = Claim::current(&self.raft).await? else { return Ok(None) };
+        let Some(claim) = Claim::current(&self.raft, &self.log).await? else { return Ok(None) };
         Ok(Some(self.prober.confirm(claim).await))
     }
 

@@ -242,8 +242,13 @@ impl LinkServer {
                 Box::pin(async move { Ok((kind, id, vec![candidacy.encode()])) })
             }
             Kind::ReadPoint => {
-                let (reads, vote) = (Arc::clone(&self.reads), decode_read_request(&body));
-                Box::pin(async move { Ok((kind, id, encode_read_point(read_index(&raft, &reads, peer, vote).await))) })
+                let log = self.log.clone();
+                let reads = Arc::clone(&self.reads);
+                let vote = decode_read_request(&body);
+                Box::pin(async move {
+                    let index = read_index(&raft, &log, &reads, peer, vote).await;
+                    Ok((kind, id, encode_read_point(index)))
+                })
             }
             Kind::Sums => {
                 let sums = decode_sums(&body).ok_or_else(protocol_error)?;
@@ -258,12 +263,13 @@ impl LinkServer {
 /// Returns the read index for `peer`, which sent `vote`. No round is needed if the two nodes are a majority.
 async fn read_index(
     raft: &Raft<Types, Machine>,
+    log: &Log,
     reads: &Reads,
     peer: u64,
     vote: Option<Vote>,
 ) -> Result<u64, ReadError> {
     if let Some(vote) = vote
-        && let Some(index) = Claim::current(raft).await?.and_then(|claim| claim.confirmed_by(peer, vote))
+        && let Some(index) = Claim::current(raft, log).await?.and_then(|claim| claim.confirmed_by(peer, vote))
     {
         return Ok(index);
     }
