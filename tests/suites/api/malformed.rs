@@ -1,5 +1,6 @@
 //! Malformed HTTP is rejected and the connection closed, without affecting the node.
 
+use keyward_tests::cluster::Cluster;
 use keyward_tests::server::Server;
 
 struct Case {
@@ -91,6 +92,17 @@ fn rejects_deep_and_wide_json_with_bounded_work() {
         assert!(response.text().contains(message), "{}", response.text());
     }
     server.client().get("secret/data/x").expect(404);
+}
+
+#[test]
+fn a_raised_limit_on_strings_holds_for_the_api_by_uri() {
+    let cluster = Cluster::start_with(1, "limits.body_strings_max = 100000");
+    let headers = [("X-Vault-Token", cluster.root.as_str()), ("Content-Type", "application/json")];
+    let list = ["\"a\""].repeat(70_000).join(",");
+    let body = format!(r#"{{"uri":"keyward+kv2://secret/wide","value":{{"list":[{list}]}}}}"#);
+
+    let response = cluster.client(0).send("POST", "/api/secrets", &headers, Some(body.as_bytes())).unwrap();
+    assert!(response.status < 300, "{}", response.text());
 }
 
 #[test]
