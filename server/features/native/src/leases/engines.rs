@@ -8,7 +8,6 @@ use keyward_core::runtime::pause;
 use keyward_database::issue::{self, LeaseTerms};
 use keyward_database::role::ROLES;
 use keyward_database::static_roles;
-use keyward_kv::external::Fault;
 use keyward_leases::Terms;
 use keyward_model::SecretBytes;
 use keyward_secrets::engines::external::database as external;
