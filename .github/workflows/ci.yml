@@ -3,42 +3,35 @@ on:
   push:
     branches: [main]
   pull_request:
-  workflow_call:
-    inputs:
-      stage:
-        description: An argument of .ci/run.
-        type: string
 permissions:
   contents: read
 jobs:
-  run:
-    runs-on: ${{ vars.KEYWARD_RUNNER || 'ubuntu-24.04' }}
-    timeout-minutes: 300
+  # CONTRIBUTING's commands. Their unoptimised build fits the 14 GB of a default runner.
+  check:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
     container:
-      image: rust:1.95-bookworm
-      # Tests make namespaces and mounts, and keep their files in memory.
+      image: rust:1.95.0-bookworm
       options: --privileged --init --tmpfs /dev/shm:exec,size=8g
-    env:
-      KEYWARD_CACHE: /var/cache/keyward-build
-      STAGE: ${{ inputs.stage }}
-      # Go's race detector needs cgo, which is off in the Go of .ci/install.
-      CGO_ENABLED: "1"
-      CC: gcc
     steps:
       - uses: actions/checkout@v5
         with:
-          fetch-depth: 0 # older releases are built from the history
           persist-credentials: false
-      - uses: ./.github/actions/prepare
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: rustup component add clippy rustfmt
+      # No `restore-keys`: cargo never removes the builds of earlier versions, so the cache would grow.
       - uses: actions/cache@v5
         with:
-          path: ${{ env.KEYWARD_CACHE }}/releases
-          key: releases-${{ runner.arch }}-${{ hashFiles('tests/older-releases.txt') }}
-      - run: .ci/run ${STAGE:+"$STAGE"}
-      - uses: actions/upload-artifact@v6
-        if: failure() || cancelled() # the time limit cancels a job
-        with:
-          name: logs
           path: |
-            ${{ env.KEYWARD_CACHE }}/logs
-            ${{ env.KEYWARD_CACHE }}/fuzz/findings
+            /usr/local/cargo/registry
+            target
+          key: check-1.95.0-${{ runner.arch }}-${{ hashFiles('Cargo.lock', 'Cargo.toml', '.cargo/config.toml') }}
+      - run: cargo fmt --all --check
+      - run: cargo clippy --all-targets --locked -- -D warnings
+      - run: ./test.sh
+      # A checkout gives each file a new time, so only the builds of dependencies can be used again.
+      - run: cargo clean --workspace --locked
+
+  all:
+    needs: check
+    uses: ./.github/workflows/stage.yml

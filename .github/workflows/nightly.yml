@@ -11,8 +11,9 @@ jobs:
       fail-fast: false
       matrix:
         # Together they would exceed the time limit of one job.
-        stage: [advisories, compatibility, readme, seeds, benchmarks, chaos, backups, regions, fuzzing]
-    uses: ./.github/workflows/ci.yml
+        stage:
+          [advisories, compatibility, upgrade, readme, unit, seeds, benchmarks, chaos, planted, backups, regions, fuzzing]
+    uses: ./.github/workflows/stage.yml
     with:
       stage: ${{ matrix.stage }}
   # The stage's own node needs cgroup v1, which these runners lack, so it gets a cluster from their kind.

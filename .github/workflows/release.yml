@@ -81,9 +81,42 @@ jobs:
           name: libraries
           path: target/released
 
+  bill-of-materials:
+    runs-on: ubuntu-24.04 # has jq
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install --profile minimal "$RUSTUP_TOOLCHAIN"
+      - run: cargo install --locked cargo-cyclonedx@0.5.9
+      - run: deploy/bill-of-materials target/released
+      - uses: actions/upload-artifact@v6
+        with:
+          name: bill-of-materials
+          path: target/released
+
+  # A job of its own, so that no build script of a dependency has the right to sign.
+  provenance:
+    if: github.event_name == 'push'
+    needs: [test, linux, macos, libraries, bill-of-materials]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    permissions:
+      contents: read
+      id-token: write
+      attestations: write
+    steps:
+      - uses: actions/download-artifact@v6
+        with:
+          path: target/released
+      - uses: actions/attest@v4
+        with:
+          subject-path: target/released/*/keyward*
+
   publish:
     if: github.event_name == 'push'
-    needs: [test, linux, macos, libraries]
+    needs: provenance
     runs-on: ubuntu-24.04 # has buildah, helm and gh
     timeout-minutes: 30
     permissions:
