@@ -127,5 +127,5 @@ def incidents(s: Sample) -> None:
     s.check("auth/token/lookup-self", token=service)
 
     s.secret("marked")
-    begin_incident(s, {"secret": "secret/prod/marked", "generate": True})
+    begin_incident(s, {"secret": "secret/prod/marked", "generate": True, "overlap": "24h"})
     s.check("secret/data/prod/marked", {"data": {"password": "first of marked"}}, status=409)

@@ -1,5 +1,7 @@
 """The objects that format 15 adds to those of format14.py."""
 
+import time
+
 from features import FOLDER, PASSWORD, Sample, enrol
 from format13 import CLOSE, begin_incident
 
@@ -35,6 +37,8 @@ def lifted_block(s: Sample) -> None:
     incident = begin_incident(s, {"principal": "trent"})
     s.post(f"{incident}/close", CLOSE)
     s.post(f"{incident}/lift", {})
+    # Batch tokens are dated in whole seconds, so the block also covers a later one of its own second.
+    time.sleep(1)
     s.check("auth/token/lookup-self", token=batch_token())
 
 

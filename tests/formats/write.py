@@ -2,7 +2,7 @@
 
     python3 write.py KEYWARD OUT
 
-KEYWARD is the binary whose data format is recorded, 15 or later.
+KEYWARD is the binary whose data format is recorded, 16 or later.
 OUT gets `data.tar.gz`, `backups/`, `saved.key` and `answers.json`:
 tests/suites/operations/formats.rs opens the data with the binary under test, and compares the responses.
 The server is killed at the end, so that its log holds writes which the state database lacks.
@@ -23,6 +23,7 @@ import features
 import format13
 import format14
 import format15
+import format16
 from servers import COUNTERPARTS, FOREVER, Server, keyward, postgres, wait_for
 
 CONFIG = f"""
@@ -53,6 +54,7 @@ def main(binary: str, out: pathlib.Path, work: pathlib.Path) -> None:
         sample = features.Sample(server, root)
         features.fill(sample, store, database)
         format13.fill(sample, recovery_keys)
+        format16.external_rotations(sample, store)
         operator(binary, work, sample, "backup", "former.snap")
     # A restore by recovery shares makes the key file that of a former node. The new log also keeps the sample small.
     former = (work / "data").rename(work / "former")
@@ -63,6 +65,7 @@ def main(binary: str, out: pathlib.Path, work: pathlib.Path) -> None:
         operator(binary, work, sample, "resume")
         format14.fill(sample)
         format15.fill(sample)
+        format16.fill(sample, work)
         # An incident counts the reads once more five seconds after its block.
         time.sleep(10)
         fill_audit(server, root, work / "data/audit")
