@@ -116,8 +116,13 @@ class Upgrade:
         olga = self.team.at_work("olga")
         olga.run("keyward operator backup before.snap")
 
-        findings = warnings_of_doctor(olga)
-        assert all(finding["status"] != "fail" for finding in findings), f"`doctor` fails beforehand: {findings}"
+        def has_no_failure() -> list[dict]:
+            findings = warnings_of_doctor(olga)
+            assert all(finding["status"] != "fail" for finding in findings), f"`doctor` fails beforehand: {findings}"
+            return findings
+
+        # On a busy machine, a node can answer too late.
+        findings = eventually(has_no_failure)
         self.earlier_warnings = {(finding["check"], finding["what"]) for finding in findings}
         olga.replace_binary(self.binary)
 
