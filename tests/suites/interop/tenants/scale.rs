@@ -14,12 +14,11 @@ use super::word;
 
 /// Clients that create tenants at once, so that they share flushes.
 const CREATORS: usize = 10;
-/// Compared loads take turns this often, so that a drift of the machine affects both.
-const ROUNDS: usize = 10;
 
 #[test]
 fn many_tenants_start_idle_and_leave_each_other_alone() {
-    let (count, reads) = if suite::long() { (10_000, 5000) } else { (30, 20) };
+    // Compared loads take many short turns, so that a drift of the machine affects both.
+    let (count, rounds, reads) = if suite::long() { (10_000, 200, 100) } else { (30, 10, 20) };
     let folder = tempfile::tempdir().unwrap();
     let (mut servers, mut tokens, mut starts, mut memory) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
     for tenants in [0, count] {
@@ -45,7 +44,7 @@ fn many_tenants_start_idle_and_leave_each_other_alone() {
 
     let (mut single, mut one_of_many) = (Client::new(&servers[0].address, &tokens[0].0), client(&admins[0]));
     let (mut alone, mut among) = (Vec::new(), Vec::new());
-    for _ in 0..ROUNDS {
+    for _ in 0..rounds {
         alone.extend(time_reads(&mut single, reads));
         among.extend(time_reads(&mut one_of_many, reads));
     }
@@ -53,7 +52,7 @@ fn many_tenants_start_idle_and_leave_each_other_alone() {
 
     client(root).post("sys/tenants/t1/tune", &json!({ "rate_max": rate_max() })).expect(200);
     let (mut busy, mut quiet, mut beside) = (client(&admins[1]), Vec::new(), Vec::new());
-    for _ in 0..ROUNDS {
+    for _ in 0..rounds {
         quiet.extend(time_reads(&mut one_of_many, reads));
         beside.extend(beside_a_limited_tenant(&mut busy, || time_reads(&mut one_of_many, reads)));
     }
