@@ -184,6 +184,9 @@ impl History {
 
             if !name.split('/').any(|part| part == self.name) {
                 self.wrong("the incident asks to replace a secret that the principal never had", &name);
+            } else if text(&secret["detail"]).contains("complete its rotation") {
+                let body = json!({ "path": name, "force": true, "reason": "it holds a leaked value" });
+                Request::post(&operator, "rotations/latest/complete", body).attempt(api)?;
             } else if is_unknown && credentials.is_empty() {
                 self.count("version that the store has erased");
                 self.values.leave_to_person(&route);

@@ -84,6 +84,8 @@ struct Source {
 pub(crate) struct Findings {
     /// By path. Every secret of the incident that was examined has an entry.
     pub(crate) secrets: BTreeMap<String, Vec<Occurrence>>,
+    /// The exposed parts that only erased versions had, by path. Such a secret needs no step, only a mark.
+    pub(crate) erased: BTreeMap<String, BTreeSet<u64>>,
     /// The known keys that are no credentials, by path.
     pub(crate) settings: BTreeMap<String, BTreeSet<String>>,
     /// The accessor of each share link, with the path of its value.
@@ -207,9 +209,14 @@ impl Findings {
 
     /// The keys of its secret that still have a credential of this version.
     pub(crate) fn served_keys(&self, secret: &ExposedVersion) -> BTreeSet<&str> {
+        self.keys_in(secret, &[Status::Current, Status::InUse])
+    }
+
+    /// Like [`Findings::served_keys`], in the versions with these statuses.
+    fn keys_in(&self, secret: &ExposedVersion, statuses: &[Status]) -> BTreeSet<&str> {
         let value = self.value_of(secret);
         let mut names = BTreeSet::new();
-        for occurrence in self.served(&secret.shown.path) {
+        for occurrence in self.served(&secret.shown.path).filter(|it| statuses.contains(&it.status)) {
             // The version itself may also have the credential of another secret.
             let is_itself = occurrence.number() == secret.shown.version;
             for (name, parts) in &occurrence.keys {
@@ -233,7 +240,15 @@ impl Findings {
         let is_served = !self.served_keys(secret).is_empty();
         let has_current = self.sources.get(&shown.path).is_some_and(|source| source.has_current);
         let is_compared = self.value_of(secret).is_some_and(|value| !value.is_partial && !value.all.is_empty());
+        // A rotation, also one of another key, holds a version. A further new value would not end that.
+        let is_only_held = is_served && self.keys_in(secret, &[Status::Current]).is_empty();
+
         match stored {
+            Status::Deleted | Status::Replaced | Status::Patched | Status::Rotated | Status::PartlyChanged
+                if is_only_held =>
+            {
+                Status::InUse
+            }
             Status::Deleted | Status::Replaced | Status::Patched | Status::Rotated if is_served => {
                 Status::PartlyChanged
             }
@@ -269,9 +284,12 @@ impl Findings {
         credentials
     }
 
-    /// The exposed parts that each source or copy has had, by its path. Later writes may have erased those versions.
-    pub(crate) fn former_parts<'a>(&self, secrets: &'a [ExposedVersion]) -> HashMap<&'a str, Vec<u64>> {
+    /// The exposed parts that each secret has had, by its path. Later writes may have erased those versions.
+    pub(crate) fn former_parts<'a>(&'a self, secrets: &'a [ExposedVersion]) -> HashMap<&'a str, Vec<u64>> {
         let mut former = HashMap::<&str, Vec<u64>>::new();
+        for (path, parts) in &self.erased {
+            former.insert(path, parts.iter().copied().collect());
+        }
         for secret in secrets.iter().filter(|it| self.shows(it)) {
             let parts = secret.trace.value.iter().flat_map(|value| &value.distinctive).copied();
             let exposed = parts.filter(|part| self.parts.contains_key(part));

@@ -1,6 +1,6 @@
 //! Ends the older versions and share links that have an exposed value, and marks its secrets against a rollback.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 
 use keyward_api::incidents::{Item, ItemState};
 use keyward_api::reports::ExposureStatus as Status;
@@ -207,11 +207,13 @@ async fn mark(run: &Run<'_>, record: &Record) -> Result<(), Refusal> {
     let mut result = Ok(());
     let findings = &record.lists.findings;
     let mut former = findings.former_parts(&record.lists.secrets);
-    for (path, all) in &findings.secrets {
+    let paths: BTreeSet<&String> = findings.secrets.keys().chain(findings.erased.keys()).collect();
+    for path in paths {
         let Some((mount, below)) = tables.mounts.resolve(path).filter(|(mount, _)| SecretStore::has_history(mount))
         else {
             continue;
         };
+        let all = findings.secrets.get(path).map(Vec::as_slice).unwrap_or_default();
         let parts =
             all.iter().flat_map(copies::Occurrence::parts).chain(former.remove(path.as_str()).unwrap_or_default());
         let mark: Fingerprints = parts.filter(|part| !is_in_use || findings.is_from(path, *part)).collect();

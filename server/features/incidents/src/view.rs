@@ -4,8 +4,9 @@ use std::collections::{BTreeSet, HashSet};
 
 use http::Method;
 use keyward_api::directory::short_name;
-use keyward_api::incidents::{Change, Incident, Item, ItemState, Kind, SecretState, Summary, Totals, Verdict};
+use keyward_api::incidents::{Change, Incident, Item, ItemState, Kind, Secret, SecretState, Summary, Totals, Verdict};
 use keyward_api::readers::SecretReaders;
+use keyward_api::reports::ExposureStatus as Status;
 use keyward_api::verdict::Verdict as Answer;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::names;
@@ -145,6 +146,8 @@ pub(crate) async fn of(run: &Run<'_>, record: &Record) -> Result<Incident, Refus
         let listed = lists.secrets.iter().filter(move |it| it.is_visible && record.is_listed(it));
         listed.filter(move |it| it.shown.state.is_exposed() == is_exposed)
     };
+    let is_replaced_but_held = |it: &Secret| it.exposure == Status::InUse && it.state == SecretState::NeedsOwner;
+    let to_replace = part(true).take(SECRETS_MAX).map(|it| &it.shown).filter(|it| !is_replaced_but_held(it));
     let visible = lists.secrets.iter().filter(|it| it.is_visible).take(SECRETS_MAX);
     let settings = visible.filter_map(|it| lists.findings.settings.get_key_value(&it.shown.path));
 
@@ -156,9 +159,7 @@ pub(crate) async fn of(run: &Run<'_>, record: &Record) -> Result<Incident, Refus
         timeline: record.timeline.clone(),
         items,
         secrets: part(true).chain(part(false)).take(SECRETS_MAX).map(|secret| secret.shown.clone()).collect(),
-        credentials: lists
-            .findings
-            .credentials(part(true).take(SECRETS_MAX).map(|it| it.shown.path.as_str()).collect()),
+        credentials: lists.findings.credentials(to_replace.map(|it| it.path.as_str()).collect()),
         settings: settings.map(|(path, keys)| (path.clone(), keys.clone())).collect(),
         login: None,
         totals: totals(part(true)),

@@ -79,6 +79,48 @@ fn a_leaked_value_comes_back_only_with_the_label() {
 }
 
 #[test]
+fn a_leaked_value_does_not_come_back_to_a_secret_whose_copy_was_pruned() {
+    with_alice(async |root, alice, _| {
+        root.post("secret/data/prod/copy", json!({ "data": { "API_KEY": LEAKED } })).await;
+        for port in 8000..8012 {
+            root.post("secret/data/prod/copy", json!({ "data": { "PORT": port.to_string() } })).await;
+        }
+
+        let path = leak(&root, &alice).await;
+        assert_eq!(pairs(&root.status(&path).await["secrets"], "path", "state"), "secret/prod/source needs_owner");
+        root.write("source", "second").await;
+        root.post(&format!("{path}/close"), json!({})).await;
+
+        root.fails("secret/data/prod/copy", json!({ "data": { "API_KEY": LEAKED } }), REFUSAL).await;
+    });
+}
+
+#[test]
+fn a_replaced_value_that_the_rotation_of_another_key_holds_needs_no_further_value() {
+    with_alice(async |root, _, _| {
+        let data = |api_key: &str, port: &str, password: &Value| json!({ "data": { "API_KEY": api_key, "PORT": port, "PASSWORD": password } });
+        let password = json!("pw-3Jd8wQ2zLm");
+        root.post(SOURCE, data(LEAKED, "8000", &password)).await;
+        let path = root.open(json!({ "secret": "secret/prod/source#API_KEY" })).await;
+        root.post(SOURCE, data(LEAKED, "8001", &password)).await;
+
+        let password = json!("pw-9Xc4tR7vBn");
+        let start = json!({ "path": "secret/prod/source", "keys": ["PASSWORD"], "value": password });
+        let rotation = root.post("rotations", start).await["id"].take();
+        let rotation = format!("rotations/{}", rotation.as_str().unwrap());
+        root.post(&format!("{rotation}/promote"), json!({})).await;
+        root.post(SOURCE, data("sk-5Tn8bY3kQe", "8001", &password)).await;
+
+        let status = root.status(&path).await;
+        assert!(status["secrets"].to_string().contains("complete its rotation"), "{status}");
+        assert!(status["credentials"].as_array().is_none_or(Vec::is_empty), "{status}");
+
+        root.post(&format!("{rotation}/complete"), json!({ "force": true, "reason": "leaked" })).await;
+        assert_eq!(root.post(&format!("{path}/close"), json!({})).await["data"]["verdict"], "clean");
+    });
+}
+
+#[test]
 fn native_ways_back_are_refused_with_the_cause() {
     with_alice(async |root, alice, _| {
         let path = leak(&root, &alice).await;

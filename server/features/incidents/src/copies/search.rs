@@ -139,8 +139,12 @@ impl Findings {
             let Some(contents) = contents else { continue };
             let is_exposed = |part: u64| self.parts.contains_key(&part) || self.is_from(path, part);
             let found = contents.find(&is_exposed, &self.classifier);
-            if found.is_empty() && contents.is_whole {
+            let erased = contents.erased_parts(&is_exposed);
+            if found.is_empty() && erased.is_empty() && contents.is_whole {
                 unaffected.push(at);
+            }
+            if contents.shows_former && !erased.is_empty() {
+                self.erased.insert(path.clone(), erased);
             }
 
             for (content, keys) in found.into_iter().filter(|(_, keys)| !keys.is_empty()) {

@@ -90,6 +90,12 @@ impl Contents {
         found
     }
 
+    /// The wanted parts of the credentials that erased versions had. Only a caller who may know former values may learn them.
+    pub fn erased_parts(&self, is_wanted: &dyn Fn(u64) -> bool) -> BTreeSet<u64> {
+        let replaced = self.record.iter().flat_map(|record| record.replaced_credentials());
+        replaced.flat_map(distinctive).filter(|part| is_wanted(*part)).collect()
+    }
+
     fn replaced<'a>(
         &'a self,
         seen: &SeenKeys,
