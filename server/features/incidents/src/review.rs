@@ -81,6 +81,9 @@ pub(crate) fn describe(record: &Record, item: &Item) -> Item {
         shown.needs_confirmation = !record.lists.confirmed.contains(id);
         let advice = untraced::advice(item);
         shown.detail = advice.map(str::to_owned).or(shown.detail);
+        if item.kind == untraced::LINK && record.has_principal() {
+            shown.detail = advice.map(|advice| format!("{}; {advice}", untraced::LINK_REASON));
+        }
         match record.progress.choices.get(id) {
             Some(Choice::HandOver(name)) => shown.detail = shown.detail.or_else(|| Some(format!("to {name}"))),
             _ => shown.kept = advice.is_some() || record.progress.successor.is_none(),
@@ -176,6 +179,9 @@ pub(crate) fn next_steps(record: &Record, shown: &Incident) -> Vec<NextStep> {
         let Some(id) = item.id.as_deref() else { continue };
         let (to_end, to_confirm) = match item.kind.as_str() {
             untraced::ROOT => ("if so", "if not"),
+            untraced::LINK if record.has_principal() => {
+                ("if the principal may have got it, or it has an exposed value", "if the principal cannot use it")
+            }
             _ => ("once nothing depends on it", "if the principal cannot use it"),
         };
         let can_end = record.lists.items.iter().any(|item| item.id.as_deref() == Some(id) && untraced::can_end(item));

@@ -23,6 +23,10 @@ pub(crate) const ACCOUNT: &str = "untraced account";
 pub(crate) const ROOT: &str = "root token";
 const ROOT_NAME: &str = "of this server";
 
+/// Why the incident of a principal lists a link that is not the principal's.
+pub(crate) const LINK_REASON: &str =
+    "nothing shows that the principal made or got this link, but no record says to whom it was sent";
+
 /// The check that comes before a confirmation; `None` for other items.
 pub(crate) fn advice(item: &Item) -> Option<&'static str> {
     match item.kind.as_str() {

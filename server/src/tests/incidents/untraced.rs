@@ -24,6 +24,20 @@ fn an_unopened_link_of_another_is_ended_or_confirmed() {
 }
 
 #[test]
+fn a_link_of_another_is_not_presented_as_the_principals() {
+    with_alice(async |root, _, _| {
+        share(&root, "for-a-machine").await;
+        let path = root.open(json!({ "principal": "alice" })).await;
+        let incident = root.status(&path).await;
+
+        let link = incident["items"].as_array().unwrap().iter().find(|it| it["kind"] == "untraced link").unwrap();
+        assert!(link["detail"].as_str().unwrap().starts_with("nothing shows that the principal made"), "{link}");
+        let end = &incident["next"][0];
+        assert!(end["text"].as_str().unwrap().starts_with("if the principal may have got it"), "{end}");
+    });
+}
+
+#[test]
 fn a_link_that_is_opened_meanwhile_still_needs_a_confirmation() {
     with_alice(async |root, _, _| {
         let link = share(&root, "for-alice").await;
