@@ -116,7 +116,6 @@ pub(crate) fn run(session: &mut Session, command: Command) -> Result<(), CliErro
             | Command::Read(_)
             | Command::Kv(kv::Command::Get(_) | kv::Command::Put(_) | kv::Command::Patch(_))
     );
-    session.reads_at_any_node = matches!(command, Command::Kv(kv::Command::Get(_)));
 
     // There, the flag is a part of an entry or of a question.
     if !matches!(
@@ -243,8 +242,11 @@ fn patience(command: &Command) -> Option<Patience> {
         // These have their own retries, or must show every refusal.
         Command::Agent(_) | Command::Bench(_) | Command::Exec(_) | Command::Watch(_) => None,
         // A script can repeat a command that makes one change or reads one value.
-        Command::Kv(kv::Command::Get(_) | kv::Command::Put(_) | kv::Command::Patch(_))
-        | Command::Read(_)
+        Command::Kv(kv::Command::Get(_) | kv::Command::Put(_) | kv::Command::Patch(_)) => {
+            Some(Patience::for_stopping_nodes())
+        }
+        // These also stay with their node, because a request may describe that node, or issue a credential each time.
+        Command::Read(_)
         | Command::Write(_)
         | Command::Patch(_)
         | Command::List(_)

@@ -44,8 +44,6 @@ pub(crate) struct Session {
     pub(crate) patience: Option<Patience>,
     /// Whether it passes over named nodes that are sealed or silent, because it would not wait for them.
     pub(crate) needs_healthy_node: bool,
-    /// Whether it goes on at another node if its node fails, although it waits for no failover.
-    pub(crate) reads_at_any_node: bool,
     /// The CA that a link names, in PEM. No other is trusted then.
     pub(crate) pinned_ca: Option<String>,
     choice: Choice,
@@ -100,7 +98,6 @@ impl Session {
             output,
             patience: None,
             needs_healthy_node: false,
-            reads_at_any_node: false,
             pinned_ca: None,
             choice: Choice::default(),
             auto_login: AutoLogin::Never,
@@ -249,8 +246,10 @@ impl Session {
 
         let signer = self.signer_for(token.as_ref())?;
         let mut client = self.client_at(self.address(), token, token_origin)?.with_patience(self.patience.clone());
-        let waits_for_failover = self.patience.as_ref().is_some_and(Patience::includes_failover);
-        if waits_for_failover || (self.reads_at_any_node && self.may_connect_again()) {
+        if let Some(patience) = &self.patience
+            && patience.changes_nodes()
+            && (patience.includes_failover() || self.may_connect_again())
+        {
             client = client.with_failover(&self.addresses())?;
         }
         Ok(client.with_dpop(signer).on_warning(Some(crate::output::print_warning)))

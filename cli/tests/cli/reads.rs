@@ -187,3 +187,24 @@ fn a_get_moves_on_from_a_node_that_fails_after_the_lookup() {
     assert_eq!(first.run(&words(&line), "").expect(0).out, "1");
     assert_eq!(first.count(read), 1);
 }
+
+#[test]
+fn a_put_leaves_a_failing_node_unless_that_may_have_written() {
+    let write = "PUT /v1/secret/data/pay";
+    let written = envelope(&json!({"version": 1}));
+    let serving = Responder::start().on(write, 200, written).otherwise(200, preflight("secret/", "2"));
+    let put = |first: &Responder| {
+        let line = format!("kv put -address={},{} secret/pay a=1", first.address(), serving.address());
+        first.run(&words(&line), "")
+    };
+
+    let losing = Responder::start().on(write, 502, Value::Null).otherwise(200, preflight("secret/", "2"));
+    put(&losing).expect(2);
+    assert_eq!([losing.count(write), serving.count(write)], [1, 0]);
+
+    let stopping =
+        Responder::start().on("GET /v1/sys/health?standbyok=true", 200, json!({})).otherwise(502, Value::Null);
+    put(&stopping).expect(0);
+    assert_eq!([stopping.count(write), serving.count(write)], [0, 1]);
+    assert_eq!(stopping.count(LOOKUP), 1);
+}

@@ -403,8 +403,8 @@ impl Client {
         timeout: Option<Duration>,
     ) -> Result<HttpResponse, Error> {
         let has_key = extra_header.is_some_and(|(name, _)| name == "idempotency-key");
-        // A client that waits for failovers first asks whether the key protects this write.
-        let is_safe = if has_key { !self.waits_for_failover() } else { native::is_read(method, path) };
+        // Vault and external stores ignore the key, so a command repeats a write only after it has checked the mount.
+        let is_safe = if has_key { !self.changes_nodes() } else { native::is_read(method, path) };
         let is_repeatable = self.retries_max > 0 && is_safe;
         self.on_any_node(is_repeatable, |node, has_next| {
             let timeout = timeout.or(has_next.then_some(self.target.timeout.min(ATTEMPT_TIME_MAX)));

@@ -20,6 +20,7 @@ const WARN_AFTER: Duration = Duration::from_secs(3);
 /// The failures that a client waits for. Clones share the time, so a lasting outage delays only the first request.
 #[derive(Clone)]
 pub struct Patience {
+    changes_nodes: bool,
     includes_failover: bool,
     waits_at_start: bool,
     progress: Arc<Mutex<Progress>>,
@@ -36,18 +37,28 @@ struct Progress {
 impl Patience {
     /// Repeats requests that a rate limit refuses.
     pub fn for_rate_limits() -> Self {
-        Self { includes_failover: false, waits_at_start: false, progress: Arc::default() }
+        Self { changes_nodes: false, includes_failover: false, waits_at_start: false, progress: Arc::default() }
+    }
+
+    /// Also goes on at another node, without waiting for one. A write that may have arrived is not repeated.
+    pub fn for_stopping_nodes() -> Self {
+        Self { changes_nodes: true, ..Self::for_rate_limits() }
     }
 
     /// Also waits for a leader or another node. A write that may have arrived is repeated only where its idempotency
     /// key makes that safe.
     pub fn for_failovers() -> Self {
-        Self { includes_failover: true, waits_at_start: true, progress: Arc::default() }
+        Self { includes_failover: true, waits_at_start: true, ..Self::for_stopping_nodes() }
     }
 
     /// Like [`Patience::for_failovers`], but an outage that the first request finds is an error at once.
     pub fn for_later_failovers() -> Self {
         Self { waits_at_start: false, ..Self::for_failovers() }
+    }
+
+    /// Whether requests go on at another node if theirs fails.
+    pub const fn changes_nodes(&self) -> bool {
+        self.changes_nodes
     }
 
     /// Whether it waits for failovers.
@@ -60,6 +71,10 @@ impl Client {
     /// Sets the failures that requests wait for; by default none. A request with a grant never waits.
     pub fn with_patience(self, patience: Option<Patience>) -> Self {
         Self { patience, ..self }
+    }
+
+    pub(super) fn changes_nodes(&self) -> bool {
+        self.patience.as_ref().is_some_and(Patience::changes_nodes)
     }
 
     pub(super) fn waits_for_failover(&self) -> bool {
