@@ -570,7 +570,7 @@ fn restores_secrets_as_new_versions_subject_to_policies() {
     let root = std::mem::replace(&mut node.token, token(&mut client, "team", acl, "service"));
     let cli_output = node.keyward("operator restore -path=secret/prod/app a.snap").unwrap_err();
     assert_contains(&cli_output, &["restored as version 2", "2 restored, 1 unchanged, 1 skipped, 2 denied"]);
-    assert_contains(&cli_output, &["secrets newer than the backup stay"]);
+    assert_contains(&cli_output, &["secrets newer than the backup stay", "-recursive secret/prod/app/`"]);
     assert!(!cli_output.contains("hidden"));
     let values = ["app/db", "app/tls/key", "app/api", "app/hidden", "app/new", "apple"]
         .map(|name| get(&mut client, &format!("prod/{name}")));

@@ -6,7 +6,7 @@ use keyward_api::Envelope;
 use keyward_api::backup::{RestoredSecret, RestoredSecrets};
 use keyward_backup::destructions::files::ListFile;
 use keyward_backup::format::Manifest;
-use keyward_model::text::printable;
+use keyward_model::text::{printable, quoted};
 
 use super::{Restore, keys};
 use crate::command::Session;
@@ -58,9 +58,10 @@ pub(super) fn run(
     session.output.hint(&format!("\n{}{ending}", counts.join(", ")));
     let folder = format!("{}/", path.trim_matches('/'));
     if restored.secrets.iter().filter_map(|secret| secret.path.as_deref()).any(|name| name.starts_with(&folder)) {
-        session.output.hint(
-            "secrets newer than the backup stay and are not shown above; compare with `keyward kv list -recursive FOLDER`",
-        );
+        let list = format!("keyward kv list -recursive {}", quoted(&folder));
+        session
+            .output
+            .hint(&format!("secrets newer than the backup stay and are not shown above; compare with `{list}`"));
     }
     if let Some(report) = destructions::report_in(&data) {
         session.output.hint(&destructions::describe_for_secrets(&report, arguments.dry_run));
