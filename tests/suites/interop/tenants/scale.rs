@@ -50,13 +50,21 @@ fn many_tenants_start_idle_and_leave_each_other_alone() {
     }
     let rate_ratio = alone.iter().sum::<Duration>().div_duration_f64(among.iter().sum());
 
-    client(root).post("sys/tenants/t1/tune", &json!({ "rate_max": rate_max() })).expect(200);
-    let (mut busy, mut quiet, mut beside) = (client(&admins[1]), Vec::new(), Vec::new());
+    // The busy client also takes processor time on this machine. To measure only what sharing a server costs, the same
+    // load at the other server is the baseline.
+    let limit = json!({ "rate_max": rate_max() });
+    client(root).post("sys/tenants/t1/tune", &limit).expect(200);
+    let mut busy_here = client(&admins[1]);
+    let mut busy_elsewhere = tenant::create(&mut single, "busy", &limit);
+    fill(&mut busy_elsewhere, "busy");
+
+    let (mut quiet, mut apart, mut beside) = (Vec::new(), Vec::new(), Vec::new());
     for _ in 0..rounds {
         quiet.extend(time_reads(&mut one_of_many, reads));
-        beside.extend(beside_a_limited_tenant(&mut busy, || time_reads(&mut one_of_many, reads)));
+        apart.extend(beside_a_limited_tenant(&mut busy_elsewhere, || time_reads(&mut one_of_many, reads)));
+        beside.extend(beside_a_limited_tenant(&mut busy_here, || time_reads(&mut one_of_many, reads)));
     }
-    let (p99_quiet, p99_beside) = (p99(quiet), p99(beside));
+    let [p99_quiet, p99_apart, p99_beside] = [quiet, apart, beside].map(p99);
 
     for (number, admin) in admins.iter().enumerate().skip(2) {
         assert_eq!(word(&mut client(admin)), format!("t{number}"));
@@ -64,12 +72,13 @@ fn many_tenants_start_idle_and_leave_each_other_alone() {
     let used_kb = servers[1].resident_kib().saturating_sub(memory[0]) as f64 / count as f64;
     eprintln!(
         "tenants: {count} start in {:.2?} (none: {:.2?}); {idle_kb:.1} KB for an idle one, {used_kb:.1} KB after a read; \
-         reads at {rate_ratio:.3} of a single tenant's rate; p99 {p99_quiet:.2?}, beside a limited tenant {p99_beside:.2?}",
+         reads at {rate_ratio:.3} of a single tenant's rate; p99 {p99_quiet:.2?}, \
+         beside a limited tenant {p99_beside:.2?}, beside that of another server {p99_apart:.2?}",
         starts[1], starts[0],
     );
     if suite::long() {
         assert!(starts[1] < Duration::from_secs(5) && idle_kb < 20.0);
-        assert!(rate_ratio >= 0.95 && p99_beside <= p99_quiet.mul_f64(1.1));
+        assert!(rate_ratio >= 0.95 && p99_beside <= p99_apart.mul_f64(1.1));
     }
 }
 
@@ -151,7 +160,8 @@ fn time_reads(client: &mut Client, count: usize) -> Vec<Duration> {
         client.get("secret/data/app").expect(200);
         began.elapsed()
     };
-    (0..count).map(read).collect()
+    // A refusal takes 250 ms. The first read after such a pause is slow, and would be one of every hundred.
+    (0..=count).map(read).collect::<Vec<_>>().split_off(1)
 }
 
 fn p99(mut times: Vec<Duration>) -> Duration {
