@@ -55,8 +55,12 @@ impl Machine {
     }
 
     fn attempt(&self, line: &str) -> Run {
+        self.attempt_as("root", line)
+    }
+
+    fn attempt_as(&self, token: &str, line: &str) -> Run {
         let address = self.server.word_after("Address:");
-        let variables = [("KEYWARD_ADDR", address.as_str()), ("KEYWARD_TOKEN", "root")];
+        let variables = [("KEYWARD_ADDR", address.as_str()), ("KEYWARD_TOKEN", token)];
         Run::of(self.admin_home.path(), &line.split(' ').collect::<Vec<_>>(), "", &variables)
     }
 
@@ -207,6 +211,30 @@ fn a_later_command_of_a_bound_machine_uses_its_grant() {
     let mut machine = Machine::added_by(ADD_BOUND);
     machine.start(r#"keyward grant create secret/hook && echo "has $(keyward grant read -field=key secret/hook).""#);
     machine.wait("has old.");
+}
+
+#[test]
+fn a_bound_machine_asks_for_access_without_naming_a_key_file() {
+    let mut machine = Machine::added_by(ADD_BOUND);
+    machine.admin("access remove shop read secret/");
+    machine.admin("auth enable userpass");
+    fs::write(machine.admin_home.path().join("all.hcl"), r#"path "*" { capabilities = ["read", "update"] }"#).unwrap();
+    machine.admin("policy write all all.hcl");
+    machine.admin("write auth/userpass/users/olga password=secret token_policies=all");
+    let approver = machine.admin("write -field=token auth/userpass/login/olga password=secret");
+
+    machine.start(
+        r#"keyward access request secret/hook -reason=a -wait && echo "has $(keyward kv get -field=key secret/hook).""#,
+    );
+    machine.wait("waiting for an answer");
+    let requests = machine.json("approvals list");
+    machine
+        .attempt_as(approver.trim(), &format!("approvals approve -yes {}", requests[0]["id"].as_str().unwrap()))
+        .expect(0);
+    machine.wait("has old.");
+
+    machine.start("keyward access request secret/other -reason=a");
+    machine.wait("ask again with -wait");
 }
 
 #[test]

@@ -140,7 +140,8 @@ fn request(session: &mut Session, arguments: &Ask) -> Result<(), CliError> {
     let sender = needs_key.then(DpopSigner::generate).transpose()?.map(Arc::new);
     let proving = session.client()?.plain().with_dpop(sender.clone());
 
-    let has_key_file = session.global.dpop_key.is_some() || session.env.find("DPOP_KEY").is_some();
+    let names_key_file = session.global.dpop_key.is_some() || session.env.find("DPOP_KEY").is_some();
+    let has_key_file = names_key_file || session.env.login_key().is_some();
     if !has_key_file && session.dpop_key()?.is_some() && session.take_login().is_some() {
         return Err(CliError::Usage(
             "the grant would be bound to a key that ends with this command: name a key file in KEYWARD_DPOP_KEY".into(),
@@ -155,7 +156,11 @@ fn request(session: &mut Session, arguments: &Ask) -> Result<(), CliError> {
         let details =
             [("request", id.clone()), ("for", escaped(&made.summary).into_owned()), ("state", printable(&made.state))];
         session.output.print_details(&response.body["data"].take(), &details)?;
-        session.output.hint(&format!("{approve}\nthen get the grant: `keyward access collect {id}`"));
+        let advice = match session.take_login() {
+            Some(_) => "only this command's own login could collect the grant: ask again with -wait".to_owned(),
+            None => format!("{approve}\nthen get the grant: `keyward access collect {id}`"),
+        };
+        session.output.hint(&advice);
         return Ok(());
     };
     session.output.hint(&format!("waiting for an answer to {id}; {approve}"));
