@@ -43,12 +43,8 @@ fn many_tenants_start_idle_and_leave_each_other_alone() {
     let idle_kb = memory[1].saturating_sub(memory[0]) as f64 / count as f64;
 
     let (mut single, mut one_of_many) = (Client::new(&servers[0].address, &tokens[0].0), client(&admins[0]));
-    let (mut alone, mut among) = (Vec::new(), Vec::new());
-    for _ in 0..rounds {
-        alone.extend(time_reads(&mut single, reads));
-        among.extend(time_reads(&mut one_of_many, reads));
-    }
-    let rate_ratio = alone.iter().sum::<Duration>().div_duration_f64(among.iter().sum());
+    // A new leader examines every tenant once, with a quarter of one worker's time. So the first rate has no bound.
+    let first_ratio = compare_rates(&mut one_of_many, &mut single, rounds, reads);
 
     // The busy client also takes processor time on this machine. To measure only what sharing a server costs, the same
     // load at the other server is the baseline.
@@ -65,6 +61,7 @@ fn many_tenants_start_idle_and_leave_each_other_alone() {
         beside.extend(beside_a_limited_tenant(&mut busy_here, || time_reads(&mut one_of_many, reads)));
     }
     let [p99_quiet, p99_apart, p99_beside] = [quiet, apart, beside].map(p99);
+    let rate_ratio = compare_rates(&mut one_of_many, &mut single, rounds, reads);
 
     for (number, admin) in admins.iter().enumerate().skip(2) {
         assert_eq!(word(&mut client(admin)), format!("t{number}"));
@@ -72,8 +69,8 @@ fn many_tenants_start_idle_and_leave_each_other_alone() {
     let used_kb = servers[1].resident_kib().saturating_sub(memory[0]) as f64 / count as f64;
     eprintln!(
         "tenants: {count} start in {:.2?} (none: {:.2?}); {idle_kb:.1} KB for an idle one, {used_kb:.1} KB after a read; \
-         reads at {rate_ratio:.3} of a single tenant's rate; p99 {p99_quiet:.2?}, \
-         beside a limited tenant {p99_beside:.2?}, beside that of another server {p99_apart:.2?}",
+         reads at {rate_ratio:.3} of a single tenant's rate, and at {first_ratio:.3} after the start; \
+         p99 {p99_quiet:.2?}, beside a limited tenant {p99_beside:.2?}, beside that of another server {p99_apart:.2?}",
         starts[1], starts[0],
     );
     if suite::long() {
@@ -152,6 +149,16 @@ fn beside_a_limited_tenant<T>(busy: &mut Client, work: impl FnOnce() -> T) -> T 
         is_done.store(true, Ordering::Relaxed);
         result
     })
+}
+
+/// The rate of `client`'s reads as a share of `baseline`'s.
+fn compare_rates(client: &mut Client, baseline: &mut Client, rounds: usize, reads: usize) -> f64 {
+    let (mut own, mut other) = (Vec::new(), Vec::new());
+    for _ in 0..rounds {
+        other.extend(time_reads(baseline, reads));
+        own.extend(time_reads(client, reads));
+    }
+    other.iter().sum::<Duration>().div_duration_f64(own.iter().sum())
 }
 
 fn time_reads(client: &mut Client, count: usize) -> Vec<Duration> {
