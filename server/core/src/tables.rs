@@ -35,7 +35,6 @@ use self::rules::shadow::ShadowRules;
 use crate::error::Refusal;
 use crate::formats;
 use crate::rows::StateView;
-use crate::runtime::app::App;
 use crate::runtime::changed_keys::ChangedKeys;
 use crate::runtime::state::NodeState;
 use crate::runtime::worker::Worker;
@@ -97,10 +96,6 @@ struct TableCache {
 }
 
 impl NodeState for TableCache {
-    fn new(_: &App) -> Self {
-        Self::default()
-    }
-
     fn on_seal(&self) {
         self.current.store(None);
     }

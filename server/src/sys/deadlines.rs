@@ -293,8 +293,4 @@ fn last_search(app: &App) -> MutexGuard<'_, LastSearch> {
     app.state::<Cache>().0.lock()
 }
 
-impl NodeState for Cache {
-    fn new(_: &App) -> Self {
-        Self::default()
-    }
-}
+impl NodeState for Cache {}

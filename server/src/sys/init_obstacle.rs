@@ -37,13 +37,10 @@ impl Obstacle {
     }
 }
 
+#[derive(Default)]
 struct LastObstacle(Mutex<Option<Obstacle>>);
 
-impl NodeState for LastObstacle {
-    fn new(_: &App) -> Self {
-        Self(Mutex::default())
-    }
-}
+impl NodeState for LastObstacle {}
 
 /// The public reason why the last attempt founded no cluster.
 pub(super) fn waiting(app: &App) -> Option<String> {

@@ -63,11 +63,7 @@ pub(super) struct Client {
 }
 
 /// The mounts without a configuration share the default one.
-impl NodeState for Client {
-    fn new(_: &App) -> Self {
-        Self::default()
-    }
-}
+impl NodeState for Client {}
 
 impl Client {
     pub(super) fn or_default<'a>(stored: Option<&'a Parsed<Self>>, app: &'a App) -> &'a Self {

@@ -13,7 +13,7 @@ use keyward_core::metrics::Cache;
 use keyward_core::runtime::app::App;
 use keyward_core::runtime::job::{self, Job, RunsOn};
 use keyward_core::runtime::row_cache::RowCache;
-use keyward_core::runtime::state::NodeState;
+use keyward_core::runtime::state::{FromApp, NodeState};
 use keyward_core::runtime::worker::Worker;
 use keyward_model::{Table, Timestamp};
 use parking_lot::Mutex;
@@ -76,14 +76,16 @@ struct Callers {
     verified: RowCache<Verified>,
 }
 
-impl NodeState for Callers {
-    fn new(app: &App) -> Self {
+impl FromApp for Callers {
+    fn from_app(app: &App) -> Self {
         Self {
             trusted: Mutex::default(),
             verified: RowCache::new(app, |it| size_of::<Session>() + it.session.heap_bytes()),
         }
     }
+}
 
+impl NodeState for Callers {
     fn on_seal(&self) {
         *self.trusted.lock() = None;
         self.verified.clear();

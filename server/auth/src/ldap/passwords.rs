@@ -8,7 +8,7 @@ use keyward_core::identity::token::ttl::SECOND;
 use keyward_core::pipeline::login::settings::Kind;
 use keyward_core::runtime::app::App;
 use keyward_core::runtime::shared_limit::Share;
-use keyward_core::runtime::state::NodeState;
+use keyward_core::runtime::state::{FromApp, NodeState};
 use keyward_core::tables::mounts::Mount;
 use keyward_model::{Id, Timestamp};
 use parking_lot::{Mutex, MutexGuard};
@@ -104,11 +104,13 @@ fn term(app: &App) -> u64 {
     app.barrier.node().leadership().borrow().term
 }
 
-impl NodeState for Passwords {
-    fn new(app: &App) -> Self {
+impl FromApp for Passwords {
+    fn from_app(app: &App) -> Self {
         Self { state: Mutex::default(), share: Share::new(app, "directory passwords", PASSWORDS_MAX) }
     }
+}
 
+impl NodeState for Passwords {
     fn on_seal(&self) {
         self.state.lock().by_alias.clear();
     }

@@ -6,7 +6,6 @@ use keyward_api::Hidden;
 use keyward_connectors::ldap::{Password, SUCCESS};
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
-use keyward_core::runtime::app::App;
 use keyward_core::runtime::pause;
 use keyward_core::runtime::state::NodeState;
 use keyward_core::tables::password_policies;
@@ -22,6 +21,7 @@ use crate::text::random_alphanumeric;
 const PASSWORD_CHARS: usize = 64;
 
 /// Held during a rotation, so that a slow one cannot overwrite the password of a later one.
+#[derive(Default)]
 struct RotationLock(tokio::sync::Mutex<()>);
 
 pub(super) async fn rotate(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
@@ -106,8 +106,4 @@ pub(super) async fn rotate(context: &Context<'_>) -> Result<ApiResponse, Refusal
     context.write_no_content(finish).await
 }
 
-impl NodeState for RotationLock {
-    fn new(_: &App) -> Self {
-        Self(tokio::sync::Mutex::new(()))
-    }
-}
+impl NodeState for RotationLock {}

@@ -31,10 +31,6 @@ pub(super) struct Attempt(Option<Outcome>);
 struct Counts([AtomicU64; 4]);
 
 impl NodeState for Counts {
-    fn new(_: &App) -> Self {
-        Self::default()
-    }
-
     fn is_shared() -> bool {
         true
     }

@@ -10,7 +10,6 @@ use keyward_core::identity::subjects::rows::{Rows, resolve_entity};
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::names::KIND_KEY;
 use keyward_core::rows::{Applied, encode};
-use keyward_core::runtime::app::App;
 use keyward_core::runtime::state::NodeState;
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::Mount;
@@ -69,10 +68,6 @@ pub(super) struct Enforcement {
 struct Cache(Mutex<Option<(u64, Arc<Config>)>>);
 
 impl NodeState for Cache {
-    fn new(_: &App) -> Self {
-        Self::default()
-    }
-
     fn on_seal(&self) {
         *self.0.lock() = None;
     }

@@ -20,7 +20,6 @@ use crate::error::Refusal;
 use crate::identity::token::Session;
 use crate::request::Request;
 pub use crate::request::is_jwt;
-use crate::runtime::app::App;
 use crate::runtime::state::NodeState;
 use crate::runtime::worker::Worker;
 
@@ -107,14 +106,10 @@ pub enum Rejection {
 pub type Verify = fn(&Worker, Credential<'_>, Keys) -> Result<Arc<Session>, Rejection>;
 
 /// The verifier of the registry.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Installed(pub(crate) Option<Verify>);
 
 impl NodeState for Installed {
-    fn new(_: &App) -> Self {
-        Self(None)
-    }
-
     fn is_shared() -> bool {
         true
     }

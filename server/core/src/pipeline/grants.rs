@@ -38,7 +38,7 @@ pub use rows::OpenedGrant;
 
 use crate::runtime::app::App;
 use crate::runtime::row_cache::{ROW_BYTES, RowCache};
-use crate::runtime::state::NodeState;
+use crate::runtime::state::{FromApp, NodeState};
 
 /// This node's cache of decrypted grants, and its grant counters.
 #[derive(Debug)]
@@ -48,13 +48,15 @@ pub struct GrantState {
     pub counts: Arc<counts::Counts>,
 }
 
-impl NodeState for GrantState {
-    fn new(app: &App) -> Self {
+impl FromApp for GrantState {
+    fn from_app(app: &App) -> Self {
         let of_node = || Arc::clone(&app.default_tenant().state::<Self>().counts);
         let counts = if app.tenant().is_default() { Arc::default() } else { of_node() };
         Self { opened: RowCache::new(app, |_| ROW_BYTES), counts }
     }
+}
 
+impl NodeState for GrantState {
     fn on_seal(&self) {
         self.opened.clear();
     }

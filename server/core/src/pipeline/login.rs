@@ -47,7 +47,7 @@ use crate::request::Reply;
 use crate::runtime::app::App;
 use crate::runtime::row_cache::{ROW_BYTES, RowCache, text_bytes};
 use crate::runtime::shared_limit::Share;
-use crate::runtime::state::NodeState;
+use crate::runtime::state::{FromApp, NodeState};
 use crate::runtime::worker::Worker;
 use crate::tables::engine::LoginForm;
 use crate::tables::mounts;
@@ -337,8 +337,8 @@ pub fn renewal_settings(
     Ok(Some((settings, mount)))
 }
 
-impl NodeState for Logins {
-    fn new(app: &App) -> Self {
+impl FromApp for Logins {
+    fn from_app(app: &App) -> Self {
         let hash_limiter = if app.tenant().is_default() {
             let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
             hash_limiter::HashLimiter::new((cores / 2).max(1))
@@ -353,7 +353,9 @@ impl NodeState for Logins {
             entities: RowCache::new(app, |entity| text_bytes(&entity.policies)),
         }
     }
+}
 
+impl NodeState for Logins {
     fn on_seal(&self) {
         self.clear();
     }

@@ -65,8 +65,8 @@ pub struct Registry {
 /// The registry of a node.
 struct Installed(&'static Registry);
 
-impl NodeState for Installed {
-    fn new(_: &App) -> Self {
+impl Default for Installed {
+    fn default() -> Self {
         Self(&Registry {
             engines: &[],
             native: &[],
@@ -83,7 +83,9 @@ impl NodeState for Installed {
             revocations: &[],
         })
     }
+}
 
+impl NodeState for Installed {
     fn is_shared() -> bool {
         true
     }

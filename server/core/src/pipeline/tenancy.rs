@@ -13,7 +13,6 @@ use crate::error::{Problem, Refusal};
 use crate::identity::token;
 use crate::pipeline::endpoint::{Endpoint, Handler};
 use crate::request::{Api, Request};
-use crate::runtime::app::App;
 use crate::runtime::state::NodeState;
 use crate::runtime::worker::Worker;
 
@@ -161,11 +160,7 @@ pub fn is_reserved_name(name: &str) -> bool {
 #[derive(Default)]
 struct Rate([AtomicI64; 2]);
 
-impl NodeState for Rate {
-    fn new(_: &App) -> Self {
-        Self::default()
-    }
-}
+impl NodeState for Rate {}
 
 impl Worker {
     /// Counts a request against its tenant's rate. Returns the time until the next one passes if this one is refused.

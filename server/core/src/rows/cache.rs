@@ -13,7 +13,7 @@ use super::folder::{join, tree};
 use crate::error::Refusal;
 use crate::runtime::app::App;
 use crate::runtime::shared_limit::Share;
-use crate::runtime::state::NodeState;
+use crate::runtime::state::{FromApp, NodeState};
 use crate::runtime::worker::Worker;
 
 /// The most values in the cache, of all mounts. Others are read again.
@@ -93,11 +93,13 @@ impl Slots {
     }
 }
 
-impl NodeState for Cache {
-    fn new(app: &App) -> Self {
+impl FromApp for Cache {
+    fn from_app(app: &App) -> Self {
         Self { slots: RwLock::default(), share: Share::new(app, "rows of mounts", CACHED_ROWS_MAX) }
     }
+}
 
+impl NodeState for Cache {
     fn on_seal(&self) {
         *self.slots.write() = Slots::default();
     }

@@ -128,7 +128,7 @@ impl App {
     /// The tenant's instance of `T`, or the node's if it is shared. It is created on first use.
     pub fn state<T: NodeState>(&self) -> &T {
         let owner = if T::is_shared() { self.default_tenant() } else { self };
-        owner.states.get_or_insert_with(|| T::new(owner))
+        owner.states.get_or_insert_with(|| T::from_app(owner))
     }
 
     /// Like [`App::state`], if the instance was used before.
@@ -139,7 +139,7 @@ impl App {
     /// Sets the node's instance of `T`. Must come before its first use.
     pub(crate) fn set_state<T: NodeState>(&self, state: T) {
         let mut unused = Some(state);
-        self.states.get_or_insert_with(|| unused.take().unwrap_or_else(|| T::new(self)));
+        self.states.get_or_insert_with(|| unused.take().unwrap_or_else(|| T::from_app(self)));
         assert!(unused.is_none(), "the state was used before it was set");
     }
 

@@ -51,10 +51,6 @@ impl ArchiveProgress {
 }
 
 impl NodeState for ArchiveProgress {
-    fn new(_: &App) -> Self {
-        Self::default()
-    }
-
     fn is_shared() -> bool {
         true
     }

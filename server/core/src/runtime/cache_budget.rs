@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 
 use crate::runtime::app::App;
 use crate::runtime::shared_limit::Share;
-use crate::runtime::state::NodeState;
+use crate::runtime::state::{FromApp, NodeState};
 
 /// The caches get one of this many parts of the memory limit.
 const MEMORY_PARTS: u64 = 8;
@@ -45,7 +45,7 @@ struct Eviction {
 impl CacheBudget {
     /// The node's budget.
     pub fn of(app: &App) -> &Arc<Self> {
-        app.state()
+        &app.state::<NodeBudget>().0
     }
 
     /// A limit in proportion to the budget, for a cache that can only be dropped whole.
@@ -77,11 +77,15 @@ impl CacheBudget {
     }
 }
 
-impl NodeState for Arc<CacheBudget> {
-    fn new(app: &App) -> Self {
-        CacheBudget::for_memory(app.gate.memory_bytes)
-    }
+struct NodeBudget(Arc<CacheBudget>);
 
+impl FromApp for NodeBudget {
+    fn from_app(app: &App) -> Self {
+        Self(CacheBudget::for_memory(app.gate.memory_bytes))
+    }
+}
+
+impl NodeState for NodeBudget {
     fn is_shared() -> bool {
         true
     }

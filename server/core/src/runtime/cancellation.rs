@@ -28,11 +28,7 @@ pub const CANCEL: NodeCall = NodeCall {
 #[derive(Default)]
 struct OpenCalls(Mutex<HashMap<Id, Arc<Notify>>>);
 
-impl NodeState for OpenCalls {
-    fn new(_: &App) -> Self {
-        Self::default()
-    }
-}
+impl NodeState for OpenCalls {}
 
 fn open(app: &App) -> MutexGuard<'_, HashMap<Id, Arc<Notify>>> {
     app.state::<OpenCalls>().0.lock()

@@ -5,7 +5,6 @@ use std::collections::VecDeque;
 use keyward_model::Table;
 use parking_lot::Mutex;
 
-use crate::runtime::app::App;
 use crate::runtime::state::NodeState;
 
 /// The most changes that are remembered. After more than these, a table is read whole.
@@ -41,10 +40,6 @@ impl ChangedKeys {
 }
 
 impl NodeState for ChangedKeys {
-    fn new(_: &App) -> Self {
-        Self::default()
-    }
-
     fn on_snapshot(&self) {
         self.0.lock().clear();
     }

@@ -100,6 +100,7 @@ pub fn deletion_time(app: &App) -> Timestamp {
 }
 
 /// Empty until the first look at the clock.
+#[derive(Default)]
 struct Jumps(Mutex<Option<Offsets>>);
 
 /// Differences between the clock and the monotonic time, which change only if the clock jumps.
@@ -111,20 +112,18 @@ struct Offsets {
 }
 
 impl NodeState for Jumps {
-    fn new(_: &App) -> Self {
-        Self(Mutex::new(None))
-    }
-
     fn is_shared() -> bool {
         true
     }
 }
 
-impl NodeState for Comparison {
-    fn new(_: &App) -> Self {
+impl Default for Comparison {
+    fn default() -> Self {
         Self { at_s: AtomicI64::new(NEVER), is_wrong: AtomicBool::new(false) }
     }
+}
 
+impl NodeState for Comparison {
     fn is_shared() -> bool {
         true
     }

@@ -57,8 +57,8 @@ impl CountsIndex {
     }
 }
 
-impl NodeState for CountsIndex {
-    fn new(_: &App) -> Self {
+impl Default for CountsIndex {
+    fn default() -> Self {
         Self {
             store: |_, _| Ok(()),
             add_loss: |_| {},
@@ -67,7 +67,9 @@ impl NodeState for CountsIndex {
             is_handed_over: |_| false,
         }
     }
+}
 
+impl NodeState for CountsIndex {
     fn is_shared() -> bool {
         true
     }

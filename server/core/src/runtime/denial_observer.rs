@@ -20,11 +20,13 @@ impl DenialObserver {
     }
 }
 
-impl NodeState for DenialObserver {
-    fn new(_: &App) -> Self {
+impl Default for DenialObserver {
+    fn default() -> Self {
         Self(|_, _, _| {})
     }
+}
 
+impl NodeState for DenialObserver {
     fn is_shared() -> bool {
         true
     }

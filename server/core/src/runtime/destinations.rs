@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 
 use crate::error::Refusal;
 use crate::runtime::app::App;
-use crate::runtime::state::NodeState;
+use crate::runtime::state::{FromApp, NodeState};
 
 /// Time after which the machine's own addresses are listed again.
 pub const INTERFACES_TTL: Duration = Duration::from_secs(30);
@@ -80,8 +80,8 @@ fn cluster_addresses(config: &Config, store: &Store) -> Result<ClusterAddresses,
     Ok(addresses)
 }
 
-impl NodeState for ForTenants {
-    fn new(app: &App) -> Self {
+impl FromApp for ForTenants {
+    fn from_app(app: &App) -> Self {
         let config = Arc::clone(&app.config);
         let store = app.store.clone();
         let generations = Arc::clone(app.barrier.generations());
@@ -100,7 +100,9 @@ impl NodeState for ForTenants {
         };
         Self(Restriction::new(current, app.config.tenants.internal_addresses()))
     }
+}
 
+impl NodeState for ForTenants {
     fn is_shared() -> bool {
         true
     }

@@ -3,13 +3,10 @@
 use super::app::App;
 use super::state::NodeState;
 
+#[derive(Default)]
 struct Development(bool);
 
 impl NodeState for Development {
-    fn new(_: &App) -> Self {
-        Self(false)
-    }
-
     fn is_shared() -> bool {
         true
     }

@@ -134,10 +134,6 @@ impl NoticedMove {
 }
 
 impl NodeState for NoticedMove {
-    fn new(_: &App) -> Self {
-        Self::default()
-    }
-
     fn is_shared() -> bool {
         true
     }

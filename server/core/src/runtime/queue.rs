@@ -302,10 +302,6 @@ impl Drop for RowLock {
 }
 
 impl NodeState for Queues {
-    fn new(_: &App) -> Self {
-        Self::default()
-    }
-
     fn on_row_change(&self, table: Table, key: &[u8]) {
         if self.tables.load(Ordering::SeqCst) & bit(table) == 0 {
             return;

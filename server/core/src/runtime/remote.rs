@@ -69,8 +69,8 @@ pub struct RemoteEngine {
     health: Mutex<Option<(Instant, bool)>>,
 }
 
-impl NodeState for RemoteEngine {
-    fn new(_: &App) -> Self {
+impl Default for RemoteEngine {
+    fn default() -> Self {
         Self {
             endpoints: Endpoints::default(),
             credentials: Credentials::default(),
@@ -79,7 +79,9 @@ impl NodeState for RemoteEngine {
             shadow_places: Arc::new(Semaphore::new(SHADOW_QUESTIONS_MAX)),
         }
     }
+}
 
+impl NodeState for RemoteEngine {
     fn is_shared() -> bool {
         true
     }

@@ -56,10 +56,6 @@ pub struct Freshness {
 }
 
 impl NodeState for Freshness {
-    fn new(_: &App) -> Self {
-        Self::default()
-    }
-
     fn is_shared() -> bool {
         true
     }

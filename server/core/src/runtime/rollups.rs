@@ -56,10 +56,6 @@ impl App {
 }
 
 impl NodeState for Rollups {
-    fn new(_: &App) -> Self {
-        Self::default()
-    }
-
     fn is_shared() -> bool {
         true
     }

@@ -121,10 +121,6 @@ impl Common {
 }
 
 impl NodeState for Common {
-    fn new(_: &App) -> Self {
-        Self::default()
-    }
-
     fn is_shared() -> bool {
         true
     }

@@ -13,12 +13,7 @@ use crate::runtime::app::App;
 const SLOTS: usize = 128;
 
 /// State of which a node has one instance for each tenant; see [`App::state`].
-pub trait NodeState: Any + Send + Sync {
-    /// Creates the instance on first use. Under a race it may be called twice, and one result dropped.
-    fn new(app: &App) -> Self
-    where
-        Self: Sized;
-
+pub trait NodeState: FromApp + Any + Send + Sync {
     /// Whether all tenants use the instance of `default`, which learns only of that tenant's rows.
     fn is_shared() -> bool
     where
@@ -43,6 +38,20 @@ pub trait NodeState: Any + Send + Sync {
 
     /// A snapshot replaced the state, so any row may have changed.
     fn on_snapshot(&self) {}
+}
+
+/// How a [`NodeState`] is created. One that needs nothing of the [`App`] implements [`Default`] instead.
+pub trait FromApp {
+    /// Creates the instance on first use. Under a race it may be called twice, and one result dropped.
+    fn from_app(app: &App) -> Self
+    where
+        Self: Sized;
+}
+
+impl<T: Default> FromApp for T {
+    fn from_app(_: &App) -> Self {
+        Self::default()
+    }
 }
 
 /// The instances of a node. They are only ever added, so requests read them without a lock.
@@ -160,13 +169,10 @@ mod tests {
 
     use super::*;
 
+    #[derive(Default)]
     struct Numbered<const N: usize>(usize);
 
-    impl<const N: usize> NodeState for Numbered<N> {
-        fn new(_: &App) -> Self {
-            Self(0)
-        }
-    }
+    impl<const N: usize> NodeState for Numbered<N> {}
 
     #[test]
     fn racing_threads_get_the_same_instance_of_each_type() {

@@ -10,7 +10,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::Refusal;
 use crate::rows::{Records, Rows};
-use crate::runtime::app::App;
 use crate::runtime::state::NodeState;
 use crate::runtime::worker::Worker;
 
@@ -73,11 +72,13 @@ pub(crate) fn capture(worker: &Worker, sent: &HeaderMap) -> Option<Vec<(String, 
 /// The last generation in which no header was audited. While it lasts, a request costs one comparison.
 struct EmptyGeneration(AtomicU64);
 
-impl NodeState for EmptyGeneration {
-    fn new(_: &App) -> Self {
+impl Default for EmptyGeneration {
+    fn default() -> Self {
         Self(AtomicU64::new(u64::MAX))
     }
+}
 
+impl NodeState for EmptyGeneration {
     fn on_seal(&self) {
         self.0.store(u64::MAX, Ordering::Relaxed);
     }

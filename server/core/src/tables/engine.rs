@@ -9,7 +9,6 @@ use keyward_model::secret_uri::Selector;
 use keyward_policy::Operation;
 
 use crate::error::Refusal;
-use crate::runtime::app::App;
 use crate::runtime::state::NodeState;
 use crate::runtime::worker::Worker;
 use crate::tables::mounts::Mount;
@@ -133,10 +132,6 @@ impl EngineTypes {
 }
 
 impl NodeState for EngineTypes {
-    fn new(_: &App) -> Self {
-        Self::default()
-    }
-
     fn is_shared() -> bool {
         true
     }

@@ -16,7 +16,6 @@ use serde::de::DeserializeOwned;
 use crate::error::Refusal;
 use crate::rows;
 use crate::rows::folder::{Folder, tree};
-use crate::runtime::app::App;
 use crate::runtime::state::NodeState;
 use crate::runtime::worker::Worker;
 
@@ -43,10 +42,6 @@ pub struct Parsed<T> {
 }
 
 impl NodeState for Cache {
-    fn new(_: &App) -> Self {
-        Self::default()
-    }
-
     fn on_seal(&self) {
         self.0.write().clear();
     }

@@ -178,10 +178,6 @@ impl Worker {
 struct QuotaCache(ArcSwap<(Option<u64>, Option<Arc<Quotas>>)>);
 
 impl NodeState for QuotaCache {
-    fn new(_: &App) -> Self {
-        Self::default()
-    }
-
     /// Unloading would end a window or a block early.
     fn is_in_use(&self, app: &App) -> bool {
         let cached = self.0.load();

@@ -109,11 +109,7 @@ struct UserLease {
 }
 
 /// The mounts without a configuration share the default one.
-impl NodeState for Root {
-    fn new(_: &App) -> Self {
-        Self::default()
-    }
-}
+impl NodeState for Root {}
 
 impl Root {
     pub(crate) fn find(worker: &Worker, mount: &Mount) -> Result<Option<Arc<Parsed<Self>>>, Refusal> {

@@ -4,7 +4,6 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use keyward_core::error::Refusal;
-use keyward_core::runtime::app::App;
 use keyward_core::runtime::destinations;
 use keyward_core::runtime::pause;
 use keyward_core::runtime::state::NodeState;
@@ -38,13 +37,10 @@ pub(crate) struct Login<'a> {
 }
 
 /// The pools by the key of their row.
+#[derive(Default)]
 struct Pools(Mutex<HashMap<Vec<u8>, Connected>>);
 
 impl NodeState for Pools {
-    fn new(_: &App) -> Self {
-        Self(Mutex::default())
-    }
-
     fn on_seal(&self) {
         self.0.lock().clear();
     }

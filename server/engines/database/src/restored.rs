@@ -9,7 +9,6 @@ use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::endpoint::{Endpoint, Handler, RunsOn};
 use keyward_core::rows::folder;
-use keyward_core::runtime::app::App;
 use keyward_core::runtime::pause::{self, Restored};
 use keyward_core::runtime::state::NodeState;
 use keyward_core::runtime::worker::Worker;
@@ -44,10 +43,6 @@ pub static ENDPOINTS: &[Endpoint] = &[Endpoint {
 struct Confirmed(Mutex<HashSet<String>>);
 
 impl NodeState for Confirmed {
-    fn new(_: &App) -> Self {
-        Self::default()
-    }
-
     fn on_snapshot(&self) {
         self.0.lock().clear();
     }

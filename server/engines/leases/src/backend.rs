@@ -87,13 +87,10 @@ impl Limits {
 }
 
 /// The backends of a node.
+#[derive(Default)]
 struct Backends(Mutex<Vec<&'static Backend>>);
 
 impl NodeState for Backends {
-    fn new(_: &App) -> Self {
-        Self(Mutex::default())
-    }
-
     fn is_shared() -> bool {
         true
     }

@@ -7,7 +7,6 @@ use std::collections::HashMap;
 
 use keyward_core::error::Refusal;
 use keyward_core::identity::lease_orders::LEASES;
-use keyward_core::runtime::app::App;
 use keyward_core::runtime::state::NodeState;
 use keyward_core::runtime::worker::Worker;
 use keyward_model::Table;
@@ -21,6 +20,7 @@ use crate::rows::{LEASE, PAGE_ROWS};
 const KNOWN_MAX: usize = 65_536;
 
 /// The ids of leases that are not pending, by the keys of their rows.
+#[derive(Default)]
 struct Known(Mutex<HashMap<Vec<u8>, String>>);
 
 /// Calls `visit` with the id of each lease that is not pending.
@@ -69,10 +69,6 @@ impl Known {
 }
 
 impl NodeState for Known {
-    fn new(_: &App) -> Self {
-        Self(Mutex::default())
-    }
-
     fn on_seal(&self) {
         self.0.lock().clear();
     }

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use keyward_core::identity::lease_orders::{GROUP_ORDERS, SCAN_ORDERS};
 use keyward_core::runtime::app::App;
-use keyward_core::runtime::state::NodeState;
+use keyward_core::runtime::state::{FromApp, NodeState};
 use keyward_core::runtime::worker::Worker;
 use keyward_model::Table;
 use parking_lot::{Mutex, MutexGuard};
@@ -26,8 +26,8 @@ pub(crate) struct Node {
     failures: Mutex<BTreeMap<String, u64>>,
 }
 
-impl NodeState for Node {
-    fn new(app: &App) -> Self {
+impl FromApp for Node {
+    fn from_app(app: &App) -> Self {
         let mut random = [0; 8];
         app.barrier.entropy().fill(&mut random);
         Self {
@@ -39,7 +39,9 @@ impl NodeState for Node {
             failures: Mutex::default(),
         }
     }
+}
 
+impl NodeState for Node {
     fn on_row_change(&self, table: Table, key: &[u8]) {
         if matches!(table, Table::Policies | Table::PolicySets | Table::Subjects) {
             self.right_changes.fetch_add(1, Ordering::SeqCst);

@@ -3,7 +3,7 @@
 use keyward_core::error::Refusal;
 use keyward_core::runtime::app::App;
 use keyward_core::runtime::offload::CryptoQueue;
-use keyward_core::runtime::state::NodeState;
+use keyward_core::runtime::state::{FromApp, NodeState};
 use keyward_core::runtime::worker::Worker;
 
 use crate::x509::{KeyKind, PrivateKey};
@@ -39,8 +39,8 @@ pub(crate) async fn generate(worker: &Worker, kind: KeyKind) -> Result<PrivateKe
     generated.map_err(Refusal::malformed)
 }
 
-impl NodeState for Queues {
-    fn new(app: &App) -> Self {
+impl FromApp for Queues {
+    fn from_app(app: &App) -> Self {
         Self {
             operations: CryptoQueue::for_operations(app, "PKI signatures"),
             generations: CryptoQueue::for_generations(app, "PKI keys", WAITING_RSA_KEYS_MAX),
@@ -48,3 +48,5 @@ impl NodeState for Queues {
         }
     }
 }
+
+impl NodeState for Queues {}

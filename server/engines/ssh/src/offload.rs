@@ -3,7 +3,7 @@
 use keyward_core::error::Refusal;
 use keyward_core::runtime::app::App;
 use keyward_core::runtime::offload::CryptoQueue;
-use keyward_core::runtime::state::NodeState;
+use keyward_core::runtime::state::{FromApp, NodeState};
 use keyward_core::runtime::worker::Worker;
 use keyward_model::Entropy;
 
@@ -35,11 +35,13 @@ pub(crate) async fn run<T: Send + 'static>(
     if is_slow { worker.app.state::<Queues>().signatures.run(worker, move |_| work()).await? } else { work() }
 }
 
-impl NodeState for Queues {
-    fn new(app: &App) -> Self {
+impl FromApp for Queues {
+    fn from_app(app: &App) -> Self {
         Self {
             signatures: CryptoQueue::for_operations(app, "SSH signatures"),
             generations: CryptoQueue::for_generations(app, "SSH keys", RSA_GENERATIONS_MAX),
         }
     }
 }
+
+impl NodeState for Queues {}

@@ -13,7 +13,6 @@ use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::listing;
 use keyward_core::rows::decode;
 use keyward_core::rows::folder::Folder;
-use keyward_core::runtime::app::App;
 use keyward_core::runtime::due::{Due, TenantRows};
 use keyward_core::runtime::job::{Job, RunsOn, repeat};
 use keyward_core::runtime::state::NodeState;
@@ -76,6 +75,7 @@ pub(crate) struct Record {
 }
 
 /// The time of the last search, in seconds.
+#[derive(Default)]
 struct LastSearch(AtomicI64);
 
 /// Removes the records of certificates that ended days ago, unless that was done in the last hours.
@@ -203,8 +203,4 @@ impl From<Record> for Certificate {
     }
 }
 
-impl NodeState for LastSearch {
-    fn new(_: &App) -> Self {
-        Self(AtomicI64::new(0))
-    }
-}
+impl NodeState for LastSearch {}

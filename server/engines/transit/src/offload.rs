@@ -3,7 +3,7 @@
 use keyward_core::error::Refusal;
 use keyward_core::runtime::app::App;
 use keyward_core::runtime::offload::CryptoQueue;
-use keyward_core::runtime::state::NodeState;
+use keyward_core::runtime::state::{FromApp, NodeState};
 use keyward_core::runtime::worker::Worker;
 use keyward_model::Entropy;
 use keyward_transit_keys::{KeyVersion, Parameters};
@@ -46,11 +46,13 @@ pub(crate) async fn generate(worker: &Worker, parameters: Parameters) -> Result<
     generated.map_err(refusal)
 }
 
-impl NodeState for Queues {
-    fn new(app: &App) -> Self {
+impl FromApp for Queues {
+    fn from_app(app: &App) -> Self {
         Self {
             operations: CryptoQueue::for_operations(app, "slow transit operations"),
             generations: CryptoQueue::for_generations(app, "transit keys", RSA_GENERATIONS_MAX),
         }
     }
 }
+
+impl NodeState for Queues {}

@@ -4,7 +4,6 @@ use std::collections::HashMap;
 
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
-use keyward_core::runtime::app::App;
 use keyward_core::runtime::state::NodeState;
 use keyward_model::Id;
 use parking_lot::Mutex;
@@ -24,11 +23,7 @@ struct Callers {
     swept: i64,
 }
 
-impl NodeState for Rates {
-    fn new(_: &App) -> Self {
-        Self::default()
-    }
-}
+impl NodeState for Rates {}
 
 /// Counts evaluations against the caller's rate. A new token of the same entity or subject gives no new rate.
 pub(crate) fn count(context: &Context<'_>, evaluations: usize) -> Result<(), Refusal> {

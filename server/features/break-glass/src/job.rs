@@ -10,7 +10,6 @@ use keyward_approvals::Applied;
 use keyward_core::audit::record::AuditContext;
 use keyward_core::error::Refusal;
 use keyward_core::rows::works;
-use keyward_core::runtime::app::App;
 use keyward_core::runtime::due::{Due, TenantJob, TenantRows, earliest};
 use keyward_core::runtime::job::{self, COMMANDS_PER_RUN, JOB_INTERVAL, RunsOn};
 use keyward_core::runtime::state::NodeState;
@@ -177,8 +176,8 @@ impl Changes {
     }
 }
 
-impl NodeState for Changes {
-    fn new(_: &App) -> Self {
+impl Default for Changes {
+    fn default() -> Self {
         Self {
             open_prefix: keyward_approvals::rows::key(ID_PREFIX),
             wake_at: AtomicI64::new(0),
@@ -186,7 +185,9 @@ impl NodeState for Changes {
             swept_at: AtomicI64::new(0),
         }
     }
+}
 
+impl NodeState for Changes {
     fn on_row_change(&self, table: Table, key: &[u8]) {
         if table == Table::Works && key.starts_with(&self.open_prefix) {
             self.wake_at.store(0, Ordering::SeqCst);

@@ -4,7 +4,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use keyward_api::break_glass::State;
 use keyward_approvals::Applied;
-use keyward_core::runtime::app::App;
 use keyward_core::runtime::state::NodeState;
 use keyward_core::runtime::worker::Worker;
 
@@ -26,10 +25,6 @@ pub struct Metrics {
 struct Counts([AtomicU64; Notice::ALL.len()]);
 
 impl NodeState for Counts {
-    fn new(_: &App) -> Self {
-        Self::default()
-    }
-
     fn is_shared() -> bool {
         true
     }

@@ -2,7 +2,6 @@
 
 use keyward_api::egress::Connector;
 use keyward_core::error::{Detail, Problem, Refusal};
-use keyward_core::runtime::app::App;
 use keyward_core::runtime::state::NodeState;
 use keyward_core::runtime::worker::Worker;
 use keyward_egress::rule::Mismatch;
@@ -35,10 +34,6 @@ struct Calls {
 }
 
 impl NodeState for Metrics {
-    fn new(_: &App) -> Self {
-        Self::default()
-    }
-
     fn is_shared() -> bool {
         true
     }

@@ -121,10 +121,6 @@ impl State {
 }
 
 impl NodeState for State {
-    fn new(_: &App) -> Self {
-        Self::default()
-    }
-
     fn on_seal(&self) {
         self.invalidate();
         *self.cached.lock() = None;

@@ -14,7 +14,7 @@ use keyward_core::identity::token::Session;
 use keyward_core::runtime::app::App;
 use keyward_core::runtime::node_call::{self, NodeCall, NodeResponse};
 use keyward_core::runtime::shared_limit::Share;
-use keyward_core::runtime::state::NodeState;
+use keyward_core::runtime::state::{FromApp, NodeState};
 use keyward_core::runtime::worker::Worker;
 use keyward_model::{Id, Timestamp};
 use keyward_usage::Subject;
@@ -75,11 +75,13 @@ struct Results {
     bytes: Share,
 }
 
-impl NodeState for Results {
-    fn new(app: &App) -> Self {
+impl FromApp for Results {
+    fn from_app(app: &App) -> Self {
         Self { kept: Mutex::default(), bytes: Share::new(app, "results of reports", KEPT_BYTES_MAX) }
     }
+}
 
+impl NodeState for Results {
     fn on_seal(&self) {
         self.kept.lock().clear();
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use keyward_core::error::Refusal;
 use keyward_core::runtime::app::App;
 use keyward_core::runtime::shared_limit::{Permit, Permits};
-use keyward_core::runtime::state::NodeState;
+use keyward_core::runtime::state::{FromApp, NodeState};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
@@ -26,11 +26,13 @@ pub(crate) struct Turns {
 /// Ends when it is dropped.
 pub(crate) type Turn = (OwnedSemaphorePermit, Permit);
 
-impl NodeState for Turns {
-    fn new(app: &App) -> Self {
+impl FromApp for Turns {
+    fn from_app(app: &App) -> Self {
         Self { node: Permits::new(app, "reports", RUNNING_MAX), subjects: Mutex::default() }
     }
 }
+
+impl NodeState for Turns {}
 
 impl Turns {
     pub(crate) async fn take(&self, subject: u64) -> Result<Turn, Refusal> {

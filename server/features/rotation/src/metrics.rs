@@ -32,10 +32,6 @@ pub struct Metrics {
 struct Counts(Mutex<Metrics>);
 
 impl NodeState for Counts {
-    fn new(_: &App) -> Self {
-        Self::default()
-    }
-
     fn is_shared() -> bool {
         true
     }

@@ -56,10 +56,6 @@ async fn search(app: Arc<App>, open: OpenArchive, query: Query) -> io::Result<An
 }
 
 impl NodeState for Turn {
-    fn new(_: &App) -> Self {
-        Self::default()
-    }
-
     fn is_shared() -> bool {
         true
     }

@@ -11,7 +11,6 @@ use futures_util::future::join_all;
 use keyward_api::audit::Proofs;
 use keyward_audit::Journal;
 use keyward_audit::tlog::{Note, Progress, TreeId, TrustedKey, WitnessResponse};
-use keyward_core::runtime::app::App;
 use keyward_core::runtime::job::{Job, Stop};
 use keyward_core::runtime::node_call::{NodeCall, NodeResponse};
 use keyward_core::runtime::state::NodeState;
@@ -49,10 +48,6 @@ struct CosignedNote {
 }
 
 impl NodeState for Notes {
-    fn new(_: &App) -> Self {
-        Self::default()
-    }
-
     fn is_shared() -> bool {
         true
     }

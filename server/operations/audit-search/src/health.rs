@@ -38,10 +38,6 @@ impl TreeHealth {
 }
 
 impl NodeState for TreeHealth {
-    fn new(_: &App) -> Self {
-        Self::default()
-    }
-
     fn is_shared() -> bool {
         true
     }

@@ -7,7 +7,7 @@ use keyward_core::error::Refusal;
 use keyward_core::runtime::app::App;
 use keyward_core::runtime::node_call::{self, NodeCall};
 use keyward_core::runtime::shared_limit::Permits;
-use keyward_core::runtime::state::NodeState;
+use keyward_core::runtime::state::{FromApp, NodeState};
 use keyward_core::runtime::worker::Worker;
 use keyward_peers::rows;
 use serde::de::DeserializeOwned;
@@ -77,11 +77,13 @@ pub(crate) async fn ask_within<T: DeserializeOwned>(
 
 struct Turns(Permits);
 
-impl NodeState for Turns {
-    fn new(app: &App) -> Self {
+impl FromApp for Turns {
+    fn from_app(app: &App) -> Self {
         Self(Permits::new(app, "audit readers", AUDIT_READERS_MAX))
     }
 }
+
+impl NodeState for Turns {}
 
 /// Runs `read` on a thread for blocking work, when it is its turn.
 pub(crate) async fn read_files<T: Send + 'static>(

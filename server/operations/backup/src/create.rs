@@ -182,8 +182,10 @@ fn cancelled(why: &str) -> io::Error {
 /// Limits the number of concurrent backups.
 struct BackupPermits(Arc<Semaphore>);
 
-impl NodeState for BackupPermits {
-    fn new(_: &App) -> Self {
+impl Default for BackupPermits {
+    fn default() -> Self {
         Self(Arc::new(Semaphore::new(CONCURRENT_BACKUPS_MAX)))
     }
 }
+
+impl NodeState for BackupPermits {}

@@ -112,8 +112,10 @@ struct ReadPermits {
     destination: Arc<Semaphore>,
 }
 
-impl NodeState for ReadPermits {
-    fn new(_: &App) -> Self {
+impl Default for ReadPermits {
+    fn default() -> Self {
         Self { record: Semaphore::new(CONCURRENT_READS), destination: Arc::new(Semaphore::new(CONCURRENT_READS)) }
     }
 }
+
+impl NodeState for ReadPermits {}

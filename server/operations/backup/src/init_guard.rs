@@ -111,8 +111,4 @@ struct Listings {
     has_backups: Arc<AtomicBool>,
 }
 
-impl NodeState for Listings {
-    fn new(_: &App) -> Self {
-        Self::default()
-    }
-}
+impl NodeState for Listings {}

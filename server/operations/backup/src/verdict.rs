@@ -225,8 +225,4 @@ struct Turns {
     reader: Arc<Mutex<DestinationReader>>,
 }
 
-impl NodeState for Turns {
-    fn new(_: &App) -> Self {
-        Self::default()
-    }
-}
+impl NodeState for Turns {}

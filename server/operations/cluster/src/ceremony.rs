@@ -7,7 +7,6 @@ use std::num::NonZeroU32;
 use governor::clock::{Clock as _, DefaultClock};
 use governor::{DefaultKeyedRateLimiter, Quota, RateLimiter};
 use keyward_core::error::Refusal;
-use keyward_core::runtime::app::App;
 use keyward_core::runtime::state::NodeState;
 use keyward_model::{Entropy, Id, Secret, SecretBytes, Timestamp};
 use keyward_state::seal::SealName;
@@ -218,20 +217,12 @@ fn not_in_progress() -> Refusal {
 }
 
 impl NodeState for UnsealCeremony {
-    fn new(_: &App) -> Self {
-        Self::default()
-    }
-
     fn on_seal(&self) {
         self.reset();
     }
 }
 
 impl NodeState for RootCeremony {
-    fn new(_: &App) -> Self {
-        Self::default()
-    }
-
     fn on_seal(&self) {
         self.cancel();
     }

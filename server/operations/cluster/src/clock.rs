@@ -37,11 +37,7 @@ pub const TIME: NodeCall = NodeCall {
 #[derive(Default)]
 struct Skew(AtomicI64);
 
-impl NodeState for Skew {
-    fn new(_: &App) -> Self {
-        Self::default()
-    }
-}
+impl NodeState for Skew {}
 
 /// The seconds by which this node's clock is at least ahead of the leader's; negative if it is behind. 0 on the leader,
 /// and until a leader has responded.

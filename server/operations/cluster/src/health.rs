@@ -213,10 +213,6 @@ fn observations(app: &App) -> MutexGuard<'_, Observations> {
 }
 
 impl NodeState for Monitor {
-    fn new(_: &App) -> Self {
-        Self::default()
-    }
-
     fn is_shared() -> bool {
         true
     }

@@ -13,7 +13,7 @@ use std::time::Duration;
 use keyward_core::error::Refusal;
 use keyward_core::metrics::{Distribution, Histogram, Milliseconds};
 use keyward_core::runtime::app::App;
-use keyward_core::runtime::state::NodeState;
+use keyward_core::runtime::state::{FromApp, NodeState};
 use keyward_core::runtime::worker::Worker;
 use keyward_crypto::RootKey;
 use keyward_kms::{Cause, KeyService, KmsError, Warnings};
@@ -211,8 +211,8 @@ impl KeyServices {
     }
 }
 
-impl NodeState for KeyServices {
-    fn new(app: &App) -> Self {
+impl FromApp for KeyServices {
+    fn from_app(app: &App) -> Self {
         let service = |name: SealName| Service {
             name,
             client: app.config.seal.key_service(name.as_str(), app.barrier.clock()),
@@ -224,6 +224,8 @@ impl NodeState for KeyServices {
         Self { services: SealName::KEY_SERVICES.map(service), is_held: AtomicBool::new(false) }
     }
 }
+
+impl NodeState for KeyServices {}
 
 impl Service {
     fn record_in<'a>(&self, records: &'a [SealRecord]) -> Option<&'a SealRecord> {

@@ -447,10 +447,6 @@ pub(crate) async fn write_as<T>(
 }
 
 impl NodeState for SelfSigned {
-    fn new(_: &App) -> Self {
-        Self::default()
-    }
-
     fn is_shared() -> bool {
         true
     }

@@ -20,7 +20,7 @@ use futures_util::future::join_all;
 use keyward_core::error::Refusal;
 use keyward_core::runtime::app::App;
 use keyward_core::runtime::job::Stop;
-use keyward_core::runtime::state::NodeState;
+use keyward_core::runtime::state::{FromApp, NodeState};
 use keyward_core::runtime::worker::Worker;
 use keyward_crypto::RootKey;
 use keyward_model::{Secret, SecretBytes};
@@ -102,8 +102,8 @@ impl Joiner {
     }
 }
 
-impl NodeState for Joiner {
-    fn new(app: &App) -> Self {
+impl FromApp for Joiner {
+    fn from_app(app: &App) -> Self {
         let state = State {
             stage: if pending::exists(&app.config.data) { Stage::Joining } else { Stage::Empty },
             requested: None,
@@ -115,7 +115,9 @@ impl NodeState for Joiner {
         };
         Self { state: Mutex::new(state), turn: Arc::default(), joined: watch::Sender::new(false) }
     }
+}
 
+impl NodeState for Joiner {
     fn is_shared() -> bool {
         true
     }

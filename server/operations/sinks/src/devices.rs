@@ -14,7 +14,7 @@ use keyward_core::error::Refusal;
 use keyward_core::rows::{Records, decode};
 use keyward_core::runtime::app::App;
 use keyward_core::runtime::job::{JOB_INTERVAL, Job, RunsOn, repeat};
-use keyward_core::runtime::state::NodeState;
+use keyward_core::runtime::state::{FromApp, NodeState};
 use keyward_core::runtime::worker::Worker;
 use keyward_model::{Table, Timestamp};
 use keyward_node::config::{Audit, AuditDevice, Config};
@@ -234,12 +234,14 @@ impl Device {
     }
 }
 
-impl NodeState for NodeDevices {
-    fn new(app: &App) -> Self {
+impl FromApp for NodeDevices {
+    fn from_app(app: &App) -> Self {
         let applied = tokio::sync::Mutex::new((None, app.journal().opened_at()));
         Self { applied, running: Mutex::default(), not_allowed: Mutex::default() }
     }
+}
 
+impl NodeState for NodeDevices {
     fn is_shared() -> bool {
         true
     }

@@ -20,10 +20,6 @@ const HTTP: &str = "http";
 struct NodeSinks(OnceLock<Sinks>);
 
 impl NodeState for NodeSinks {
-    fn new(_: &App) -> Self {
-        Self::default()
-    }
-
     fn is_shared() -> bool {
         true
     }

@@ -141,11 +141,7 @@ impl Retention {
     }
 }
 
-impl NodeState for Retention {
-    fn new(_: &App) -> Self {
-        Self::default()
-    }
-}
+impl NodeState for Retention {}
 
 #[cfg(test)]
 mod tests;

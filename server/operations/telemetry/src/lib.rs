@@ -40,6 +40,7 @@ pub struct Status {
 }
 
 /// Set if the node has a collector.
+#[derive(Default)]
 struct Traces(OnceLock<Running>);
 
 struct Running {
@@ -50,10 +51,6 @@ struct Running {
 }
 
 impl NodeState for Traces {
-    fn new(_: &App) -> Self {
-        Self(OnceLock::new())
-    }
-
     fn is_shared() -> bool {
         true
     }

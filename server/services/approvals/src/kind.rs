@@ -75,6 +75,7 @@ impl OpenRequest {
     }
 }
 
+#[derive(Default)]
 struct Kinds(OnceLock<&'static [&'static Kind]>);
 
 /// Gives a node its kinds of requests, before it serves.
@@ -112,10 +113,6 @@ pub fn state_conflict(state: &str, event: &str) -> Refusal {
 }
 
 impl NodeState for Kinds {
-    fn new(_: &App) -> Self {
-        Self(OnceLock::new())
-    }
-
     fn is_shared() -> bool {
         true
     }

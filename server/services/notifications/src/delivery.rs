@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use keyward_core::audit::record::AuditContext;
 use keyward_core::error::Refusal;
-use keyward_core::runtime::app::App;
 use keyward_core::runtime::due::TenantJob;
 use keyward_core::runtime::job::RunsOn;
 use keyward_core::runtime::queue::{Items, Key, Outcome, Work};
@@ -171,10 +170,6 @@ impl Deliveries {
 }
 
 impl NodeState for Deliveries {
-    fn new(_: &App) -> Self {
-        Self::default()
-    }
-
     fn on_seal(&self) {
         self.0.lock().clear();
     }

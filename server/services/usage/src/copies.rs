@@ -245,10 +245,6 @@ fn answer(app: &App, owner: u64, question: &Question) -> io::Result<Vec<u8>> {
 }
 
 impl NodeState for Copies {
-    fn new(_: &App) -> Self {
-        Self::default()
-    }
-
     fn is_shared() -> bool {
         true
     }

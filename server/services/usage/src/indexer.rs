@@ -11,7 +11,7 @@ use keyward_audit::follow::{Follower, Next};
 use keyward_audit::tlog::if_present;
 use keyward_core::runtime::app::App;
 use keyward_core::runtime::counts;
-use keyward_core::runtime::state::NodeState;
+use keyward_core::runtime::state::{FromApp, NodeState};
 use keyward_model::{Id, Timestamp};
 use keyward_node::config::Durability;
 use keyward_node::files;
@@ -254,11 +254,13 @@ fn is_of_older_release(record: &[u8]) -> bool {
     has(r#""token_jti_hash":"#) && !has(r#""origins":"#) && !has(r#""index":"#)
 }
 
-impl NodeState for Indexer {
-    fn new(app: &App) -> Self {
+impl FromApp for Indexer {
+    fn from_app(app: &App) -> Self {
         Self { root: app.config.data.join("usage"), progress: Mutex::default(), writes: Mutex::default() }
     }
+}
 
+impl NodeState for Indexer {
     fn is_shared() -> bool {
         true
     }

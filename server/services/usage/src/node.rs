@@ -13,7 +13,7 @@ use keyward_core::runtime::app::App;
 use keyward_core::runtime::counts::CountsIndex;
 use keyward_core::runtime::denial_observer::DenialObserver;
 use keyward_core::runtime::job::{Job, Stop};
-use keyward_core::runtime::state::NodeState;
+use keyward_core::runtime::state::{FromApp, NodeState};
 use keyward_core::runtime::worker::Worker;
 use keyward_crypto::Keyring;
 use keyward_model::{Clock, Table, Timestamp};
@@ -274,8 +274,8 @@ impl Turn {
     }
 }
 
-impl NodeState for Usage {
-    fn new(app: &App) -> Self {
+impl FromApp for Usage {
+    fn from_app(app: &App) -> Self {
         Self {
             index: Mutex::default(),
             removed: Mutex::default(),
@@ -284,7 +284,9 @@ impl NodeState for Usage {
             clock: Arc::clone(app.barrier.clock()),
         }
     }
+}
 
+impl NodeState for Usage {
     fn on_unload(&self, app: &App) {
         if app.config.usage.enabled {
             save_all(app);

@@ -1,7 +1,6 @@
 //! The time after a restore in which the users of a value are unknown, since a backup has neither reads nor reports.
 
 use keyward_core::error::Refusal;
-use keyward_core::runtime::app::App;
 use keyward_core::runtime::pause::Restored;
 use keyward_core::runtime::state::NodeState;
 use keyward_core::runtime::worker::Worker;
@@ -38,8 +37,4 @@ pub(crate) fn gap(worker: &Worker, created: Timestamp) -> Result<Option<String>,
     Ok(Some(format!("the cluster was restored, and programs have until {until} to report what they have cached")))
 }
 
-impl NodeState for LastPause {
-    fn new(_: &App) -> Self {
-        Self::default()
-    }
-}
+impl NodeState for LastPause {}

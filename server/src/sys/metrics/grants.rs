@@ -10,7 +10,6 @@ use std::time::Duration;
 use keyward_core::error::Refusal;
 use keyward_core::metrics::{Label, Replay, Totals};
 use keyward_core::pipeline::grants::GrantState;
-use keyward_core::runtime::app::App;
 use keyward_core::runtime::state::NodeState;
 use keyward_core::runtime::worker::Worker;
 use keyward_policy::grant::GrantStatus;
@@ -29,11 +28,7 @@ struct ActiveGrants {
     is_counting: AtomicBool,
 }
 
-impl NodeState for ActiveGrants {
-    fn new(_: &App) -> Self {
-        Self::default()
-    }
-}
+impl NodeState for ActiveGrants {}
 
 impl Collector {
     pub(super) fn grants(&mut self, worker: &Worker, totals: &Totals, gauges: &Gauges) {

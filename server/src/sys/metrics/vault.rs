@@ -227,11 +227,7 @@ async fn count_tokens(worker: &Worker) -> Option<TokenCounts> {
     Some(counts)
 }
 
-impl NodeState for Earlier {
-    fn new(_: &App) -> Self {
-        Self::default()
-    }
-}
+impl NodeState for Earlier {}
 
 #[cfg(test)]
 mod tests {

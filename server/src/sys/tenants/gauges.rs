@@ -304,10 +304,6 @@ impl Cache {
 }
 
 impl NodeState for Cache {
-    fn new(_: &App) -> Self {
-        Self::default()
-    }
-
     fn on_seal(&self) {
         *self.values.lock() = Values::default();
     }

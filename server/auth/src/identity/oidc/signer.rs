@@ -15,7 +15,7 @@ use keyward_api::import::content::Jwk;
 use keyward_core::error::Refusal;
 use keyward_core::runtime::app::App;
 use keyward_core::runtime::shared_limit::Permits;
-use keyward_core::runtime::state::NodeState;
+use keyward_core::runtime::state::{FromApp, NodeState};
 use keyward_model::{Id, SecretBytes};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -140,11 +140,13 @@ impl Pair {
     }
 }
 
-impl NodeState for Generations {
-    fn new(app: &App) -> Self {
+impl FromApp for Generations {
+    fn from_app(app: &App) -> Self {
         Self(Permits::new(app, "identity token keys", 1))
     }
 }
+
+impl NodeState for Generations {}
 
 fn curve(algorithm: &str) -> Option<(&'static str, &'static EcdsaSigningAlgorithm)> {
     match algorithm {

@@ -17,7 +17,7 @@ use crate::request::Request;
 use crate::request::access::AccessRequest;
 use crate::runtime::app::App;
 use crate::runtime::shared_limit::Share;
-use crate::runtime::state::NodeState;
+use crate::runtime::state::{FromApp, NodeState};
 use crate::runtime::tenants::TENANT_DENIAL_KEPT_S;
 use crate::runtime::worker::Worker;
 
@@ -217,11 +217,13 @@ fn truncate(text: &str) -> String {
     text.get(..end.unwrap_or(0)).unwrap_or_default().to_owned()
 }
 
-impl NodeState for RecentDenials {
-    fn new(app: &App) -> Self {
+impl FromApp for RecentDenials {
+    fn from_app(app: &App) -> Self {
         Self { denials: Mutex::default(), share: Share::new(app, "denials", DENIALS_MAX) }
     }
+}
 
+impl NodeState for RecentDenials {
     fn on_seal(&self) {
         self.clear();
     }

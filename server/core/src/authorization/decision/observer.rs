@@ -43,11 +43,13 @@ impl DecisionObserver {
     }
 }
 
-impl NodeState for DecisionObserver {
-    fn new(_: &App) -> Self {
+impl Default for DecisionObserver {
+    fn default() -> Self {
         Self(|_, _| {})
     }
+}
 
+impl NodeState for DecisionObserver {
     fn is_shared() -> bool {
         true
     }

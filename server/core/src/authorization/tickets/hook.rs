@@ -16,7 +16,7 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
 
 use crate::runtime::app::App;
-use crate::runtime::state::NodeState;
+use crate::runtime::state::{FromApp, NodeState};
 
 /// Time for one answer, including the wait for other calls.
 const TIMEOUT: Duration = Duration::from_secs(3);
@@ -47,11 +47,13 @@ pub(super) struct TicketHook {
     cache: Mutex<HashMap<Ticket, (Answer, Timestamp)>>,
 }
 
-impl NodeState for TicketHook {
-    fn new(app: &App) -> Self {
+impl FromApp for TicketHook {
+    fn from_app(app: &App) -> Self {
         Self { target: target(app), calls: Semaphore::new(CALLS_MAX), cache: Mutex::default() }
     }
+}
 
+impl NodeState for TicketHook {
     fn is_shared() -> bool {
         true
     }

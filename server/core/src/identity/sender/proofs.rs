@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use sha2::{Digest as _, Sha256};
 
 use crate::runtime::app::App;
-use crate::runtime::state::NodeState;
+use crate::runtime::state::{FromApp, NodeState};
 
 /// Lifetime of a nonce.
 const NONCE_TTL_MS: u64 = 120_000;
@@ -200,11 +200,13 @@ fn short_hash(texts: &[&str]) -> ShortHash {
     truncated
 }
 
-impl NodeState for Proofs {
-    fn new(app: &App) -> Self {
+impl FromApp for Proofs {
+    fn from_app(app: &App) -> Self {
         Self::new(app.barrier.entropy())
     }
+}
 
+impl NodeState for Proofs {
     fn is_shared() -> bool {
         true
     }

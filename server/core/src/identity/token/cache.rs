@@ -16,7 +16,7 @@ use crate::metrics::Cache;
 use crate::runtime::app::App;
 use crate::runtime::pause;
 use crate::runtime::row_cache::RowCache;
-use crate::runtime::state::NodeState;
+use crate::runtime::state::{FromApp, NodeState};
 use crate::runtime::worker::Worker;
 use crate::tables::mounts::Closed;
 
@@ -33,8 +33,8 @@ pub struct TokenCache {
     pub(crate) acls: RowCache<Weak<SharedAcl>>,
 }
 
-impl NodeState for TokenCache {
-    fn new(app: &App) -> Self {
+impl FromApp for TokenCache {
+    fn from_app(app: &App) -> Self {
         Self {
             sessions: Sessions::new(app, Session::heap_bytes),
             batches: Sessions::new(app, Session::heap_bytes),
@@ -42,7 +42,9 @@ impl NodeState for TokenCache {
             acls: RowCache::new(app, |_| size_of::<SharedAcl>()),
         }
     }
+}
 
+impl NodeState for TokenCache {
     fn on_seal(&self) {
         self.sessions.clear();
         self.batches.clear();

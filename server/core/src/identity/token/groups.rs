@@ -14,7 +14,7 @@ use crate::rows::RowWalk;
 use crate::runtime::app::App;
 use crate::runtime::cache_budget::CacheBudget;
 use crate::runtime::shared_limit::Share;
-use crate::runtime::state::NodeState;
+use crate::runtime::state::{FromApp, NodeState};
 use crate::runtime::worker::Worker;
 use crate::tables::blocks;
 
@@ -207,12 +207,14 @@ impl Cache {
     }
 }
 
-impl NodeState for Cache {
-    fn new(app: &App) -> Self {
+impl FromApp for Cache {
+    fn from_app(app: &App) -> Self {
         let share = CacheBudget::share(app, "token groups", BUDGET_PERCENT);
         Self { share, retry_at: tokio::sync::Mutex::default(), tracking: Mutex::default() }
     }
+}
 
+impl NodeState for Cache {
     fn on_seal(&self) {
         *self.tracking() = None;
     }

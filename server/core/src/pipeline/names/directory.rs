@@ -16,7 +16,6 @@ use crate::identity::subjects::records::{Alias, Entity, Group};
 use crate::identity::subjects::rows::{ALIASES, ENTITIES, ENTITY_MEMBERS, GROUP_MEMBERS, GROUPS};
 use crate::identity::token::{Session, Token};
 use crate::rows::{Applied, RowWalk, Rows, decode};
-use crate::runtime::app::App;
 use crate::runtime::state::NodeState;
 use crate::runtime::worker::Worker;
 
@@ -264,10 +263,6 @@ fn read_batch(
 }
 
 impl NodeState for Cache {
-    fn new(_: &App) -> Self {
-        Self::default()
-    }
-
     fn on_seal(&self) {
         self.0.store(None);
     }

@@ -30,11 +30,13 @@ impl UseObserver {
     }
 }
 
-impl NodeState for UseObserver {
-    fn new(_: &App) -> Self {
+impl Default for UseObserver {
+    fn default() -> Self {
         Self(|_, _, _, _| {})
     }
+}
 
+impl NodeState for UseObserver {
     fn is_shared() -> bool {
         true
     }

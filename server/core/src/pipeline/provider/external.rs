@@ -17,7 +17,6 @@ use crate::pipeline::context::Context;
 use crate::pipeline::provider::ProviderOf;
 use crate::request::Reply;
 use crate::rows::works;
-use crate::runtime::app::App;
 use crate::runtime::state::NodeState;
 use crate::runtime::worker::Worker;
 use crate::tables::mounts::Mount;
@@ -197,10 +196,6 @@ impl ProviderCache {
 }
 
 impl NodeState for ProviderCache {
-    fn new(_: &App) -> Self {
-        Self::default()
-    }
-
     fn on_seal(&self) {
         self.clear();
     }

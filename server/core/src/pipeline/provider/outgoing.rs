@@ -7,7 +7,6 @@ use keyward_model::Id;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
-use crate::runtime::app::App;
 use crate::runtime::state::NodeState;
 
 /// Maximum number of changed paths tracked per mount. Beyond it tracking stops, and the migration starts over.
@@ -119,11 +118,7 @@ impl Drop for WriteGuard<'_> {
     }
 }
 
-impl NodeState for Outgoing {
-    fn new(_: &App) -> Self {
-        Self::default()
-    }
-}
+impl NodeState for Outgoing {}
 
 #[cfg(test)]
 mod tests {

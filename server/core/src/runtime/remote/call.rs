@@ -18,7 +18,7 @@ use crate::metrics::RemoteError;
 use crate::request::consultation::{Answer, Question};
 use crate::runtime::app::App;
 use crate::runtime::shared_limit::{Permit, Permits};
-use crate::runtime::state::NodeState;
+use crate::runtime::state::{FromApp, NodeState};
 use crate::runtime::worker::Worker;
 
 /// Time to connect, including the TLS handshake.
@@ -67,8 +67,8 @@ enum Failure {
     Credentials(String),
 }
 
-impl NodeState for Bulkhead {
-    fn new(app: &App) -> Self {
+impl FromApp for Bulkhead {
+    fn from_app(app: &App) -> Self {
         Self {
             running: Semaphore::new(CALLS_MAX),
             queued: Semaphore::new(QUEUED_MAX),
@@ -77,6 +77,8 @@ impl NodeState for Bulkhead {
         }
     }
 }
+
+impl NodeState for Bulkhead {}
 
 impl Bulkhead {
     async fn enter(&self) -> Option<(SemaphorePermit<'_>, Permit)> {

@@ -7,7 +7,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use crate::error::Refusal;
 use crate::runtime::app::App;
 use crate::runtime::shared_limit::{Permit, Permits};
-use crate::runtime::state::NodeState;
+use crate::runtime::state::{FromApp, NodeState};
 
 /// Most requests in one queue, including the one that runs. One more is refused with 429.
 const QUEUED_MAX: usize = 32;
@@ -63,12 +63,14 @@ impl CompilePermit {
     }
 }
 
-impl NodeState for Compiler {
-    fn new(app: &App) -> Self {
+impl FromApp for Compiler {
+    fn from_app(app: &App) -> Self {
         let queue = |name| Queue::new(Permits::new(app, name, 1));
         Self { validations: queue("validations of rules"), changes: queue("changes of rules") }
     }
 }
+
+impl NodeState for Compiler {}
 
 #[cfg(test)]
 mod tests {

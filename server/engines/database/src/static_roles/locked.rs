@@ -7,7 +7,6 @@ use std::sync::{Arc, Weak};
 
 use keyward_core::audit::record::AuditContext;
 use keyward_core::error::Refusal;
-use keyward_core::runtime::app::App;
 use keyward_core::runtime::events::mark_secret_path;
 use keyward_core::runtime::state::NodeState;
 use keyward_core::runtime::worker::Worker;
@@ -53,11 +52,7 @@ type RoleMutex = tokio::sync::Mutex<()>;
 #[derive(Default)]
 struct Locks(Mutex<HashMap<(Id, String), Weak<RoleMutex>>>);
 
-impl NodeState for Locks {
-    fn new(_: &App) -> Self {
-        Self::default()
-    }
-}
+impl NodeState for Locks {}
 
 impl Lock {
     /// Waits for the task that has the lock, whose calls all have timeouts.

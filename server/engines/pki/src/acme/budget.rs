@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use keyward_core::rows::folder::Folder;
-use keyward_core::runtime::app::App;
 use keyward_core::runtime::state::NodeState;
 use keyward_state::Draft;
 use parking_lot::Mutex;
@@ -96,8 +95,4 @@ impl Ledger {
     }
 }
 
-impl NodeState for Sources {
-    fn new(_: &App) -> Self {
-        Self::default()
-    }
-}
+impl NodeState for Sources {}

@@ -8,7 +8,6 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use http::header::LINK;
-use keyward_core::runtime::app::App;
 use keyward_core::runtime::destinations;
 use keyward_core::runtime::state::NodeState;
 use keyward_model::{Entropy, Id};
@@ -300,8 +299,4 @@ impl Drop for AttemptPermit<'_> {
     }
 }
 
-impl NodeState for Attempts {
-    fn new(_: &App) -> Self {
-        Self::default()
-    }
-}
+impl NodeState for Attempts {}

@@ -5,7 +5,7 @@
 
 use aws_lc_rs::hmac;
 use keyward_core::runtime::app::App;
-use keyward_core::runtime::state::NodeState;
+use keyward_core::runtime::state::{FromApp, NodeState};
 use parking_lot::Mutex;
 
 use super::{decode, encode};
@@ -50,13 +50,15 @@ fn position(number: u64) -> (usize, u8) {
     ((number % WINDOW / 8) as usize, 1 << (number % 8))
 }
 
-impl NodeState for Nonces {
-    fn new(app: &App) -> Self {
+impl FromApp for Nonces {
+    fn from_app(app: &App) -> Self {
         let mut key = [0; 32];
         app.barrier.entropy().fill(&mut key);
         Self { key: hmac::Key::new(hmac::HMAC_SHA256, &key), unused: Mutex::new((0, vec![0; (WINDOW / 8) as usize])) }
     }
+}
 
+impl NodeState for Nonces {
     fn is_shared() -> bool {
         true
     }

@@ -13,7 +13,7 @@ use keyward_core::rows::StateView;
 use keyward_core::rows::folder::get_body;
 use keyward_core::runtime::app::App;
 use keyward_core::runtime::shared_limit::Permits;
-use keyward_core::runtime::state::NodeState;
+use keyward_core::runtime::state::{FromApp, NodeState};
 use keyward_core::runtime::worker::Worker;
 use keyward_model::{Id, Table};
 use keyward_state::draft::open;
@@ -348,11 +348,13 @@ fn sequence_unless_empty(members: &[u8]) -> Vec<u8> {
     if members.is_empty() { Vec::new() } else { der::sequence(&[members]) }
 }
 
-impl NodeState for Cache {
-    fn new(app: &App) -> Self {
+impl FromApp for Cache {
+    fn from_app(app: &App) -> Self {
         Self { lists: Mutex::default(), builder: Permits::new(app, "CRLs", 1) }
     }
+}
 
+impl NodeState for Cache {
     fn on_seal(&self) {
         self.lists.lock().clear();
     }

@@ -10,7 +10,7 @@ use keyward_core::pipeline::context::Context;
 use keyward_core::rows::{Applied, folder};
 use keyward_core::runtime::app::App;
 use keyward_core::runtime::shared_limit::Permits;
-use keyward_core::runtime::state::NodeState;
+use keyward_core::runtime::state::{FromApp, NodeState};
 use keyward_core::runtime::worker::Worker;
 use keyward_model::Id;
 use keyward_wire::response::{ApiResponse, ResponseBody};
@@ -208,9 +208,11 @@ impl<'a> CertId<'a> {
     }
 }
 
-impl NodeState for Signers {
-    fn new(app: &App) -> Self {
+impl FromApp for Signers {
+    fn from_app(app: &App) -> Self {
         let cores = std::thread::available_parallelism().map_or(1, NonZero::get);
         Self { waiting: Semaphore::new(WAITING_MAX), running: Permits::new(app, "OCSP", cores.div_ceil(4)) }
     }
 }
+
+impl NodeState for Signers {}

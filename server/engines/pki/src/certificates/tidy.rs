@@ -366,8 +366,4 @@ impl Status {
     }
 }
 
-impl NodeState for Scans {
-    fn new(_: &App) -> Self {
-        Self::default()
-    }
-}
+impl NodeState for Scans {}

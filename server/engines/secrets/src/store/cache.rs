@@ -16,7 +16,7 @@ use keyward_core::error::Refusal;
 use keyward_core::runtime::app::App;
 use keyward_core::runtime::cache_budget::CacheBudget;
 use keyward_core::runtime::shared_limit::Share;
-use keyward_core::runtime::state::NodeState;
+use keyward_core::runtime::state::{FromApp, NodeState};
 use keyward_core::runtime::worker::Worker;
 use keyward_kv::SecretRecord;
 use keyward_model::{Id, Table};
@@ -56,8 +56,8 @@ struct Entry {
     stored: Arc<StoredRecord>,
 }
 
-impl NodeState for RecordCache {
-    fn new(app: &App) -> Self {
+impl FromApp for RecordCache {
+    fn from_app(app: &App) -> Self {
         Self {
             entries: RwLock::default(),
             misses: Mutex::default(),
@@ -65,7 +65,9 @@ impl NodeState for RecordCache {
             share: CacheBudget::share(app, "secret records", BUDGET_PERCENT),
         }
     }
+}
 
+impl NodeState for RecordCache {
     fn on_seal(&self) {
         *self.entries.write() = Entries::default();
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use keyward_core::error::Refusal;
 use keyward_core::runtime::app::App;
 use keyward_core::runtime::row_cache::{RowCache, text_bytes};
-use keyward_core::runtime::state::NodeState;
+use keyward_core::runtime::state::{FromApp, NodeState};
 use keyward_core::runtime::worker::Worker;
 use keyward_crypto::Keyring;
 use keyward_model::{Id, Table};
@@ -94,11 +94,13 @@ fn cache_key(table: Table, folder: &[u8; 16]) -> [u8; 32] {
     key
 }
 
-impl NodeState for FolderCache {
-    fn new(app: &App) -> Self {
+impl FromApp for FolderCache {
+    fn from_app(app: &App) -> Self {
         Self(RowCache::<Names>::new(app, |names| text_bytes(names.iter().flatten())))
     }
+}
 
+impl NodeState for FolderCache {
     fn on_seal(&self) {
         self.0.clear();
     }

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use keyward_core::error::Refusal;
-use keyward_core::runtime::app::App;
 use keyward_core::runtime::state::NodeState;
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::Mount;
@@ -111,10 +110,6 @@ impl KeptListings {
 }
 
 impl NodeState for KeptListings {
-    fn new(_: &App) -> Self {
-        Self::default()
-    }
-
     fn on_seal(&self) {
         self.0.lock().clear();
     }

@@ -12,7 +12,7 @@ use keyward_core::error::Refusal;
 use keyward_core::runtime::app::App;
 use keyward_core::runtime::cache_budget::CacheBudget;
 use keyward_core::runtime::shared_limit::Share;
-use keyward_core::runtime::state::NodeState;
+use keyward_core::runtime::state::{FromApp, NodeState};
 use keyward_core::runtime::worker::Worker;
 use keyward_model::{Id, SecretBytes, Timestamp, VersionBlob};
 use keyward_providers::kv::{RequestedVersion, Version};
@@ -154,11 +154,13 @@ fn bytes_of(key: &Key, entry: &Entry) -> usize {
     size_of::<(Key, Entry)>() + key.1.len() + value
 }
 
-impl NodeState for KnownVersions {
-    fn new(app: &App) -> Self {
+impl FromApp for KnownVersions {
+    fn from_app(app: &App) -> Self {
         Self { entries: Mutex::default(), share: CacheBudget::share(app, "versions of other stores", BUDGET_PERCENT) }
     }
+}
 
+impl NodeState for KnownVersions {
     fn on_seal(&self) {
         *self.entries.lock() = Entries::default();
     }

@@ -434,17 +434,9 @@ impl<'a> Viewer<'a> {
     }
 }
 
-impl NodeState for Examined {
-    fn new(_: &App) -> Self {
-        Self::default()
-    }
-}
+impl NodeState for Examined {}
 
-impl NodeState for Unaffected {
-    fn new(_: &App) -> Self {
-        Self::default()
-    }
-}
+impl NodeState for Unaffected {}
 
 impl Unaffected {
     fn key(&self, search: impl Hash) -> u64 {

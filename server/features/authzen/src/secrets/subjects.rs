@@ -23,7 +23,7 @@ use keyward_core::pipeline::login::{Account, is_valid_name};
 use keyward_core::pipeline::{names, subject};
 use keyward_core::runtime::app::App;
 use keyward_core::runtime::shared_limit::Share;
-use keyward_core::runtime::state::NodeState;
+use keyward_core::runtime::state::{FromApp, NodeState};
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::mounts::Mount;
 use keyward_model::Id;
@@ -59,14 +59,16 @@ type Cached = ([u64; LOGIN_TABLES.len()], Arc<[Login]>);
 /// Workloads and users by their id.
 struct Cache([(RwLock<HashMap<String, Cached>>, Share); 2]);
 
-impl NodeState for Cache {
-    fn new(app: &App) -> Self {
+impl FromApp for Cache {
+    fn from_app(app: &App) -> Self {
         Self(
             ["AuthZEN workloads", "AuthZEN users"]
                 .map(|name| (RwLock::default(), Share::new(app, name, CACHED_SUBJECTS_MAX))),
         )
     }
+}
 
+impl NodeState for Cache {
     fn on_seal(&self) {
         self.0.iter().for_each(|(subjects, _)| subjects.write().clear());
     }

@@ -11,7 +11,7 @@ use keyward_core::error::Refusal;
 use keyward_core::rows::works;
 use keyward_core::runtime::app::App;
 use keyward_core::runtime::shared_limit::Permits;
-use keyward_core::runtime::state::NodeState;
+use keyward_core::runtime::state::{FromApp, NodeState};
 use keyward_core::runtime::worker::Worker;
 use keyward_model::Table;
 use sha2::{Digest as _, Sha256};
@@ -151,12 +151,14 @@ impl Cache {
     }
 }
 
-impl NodeState for Cache {
-    fn new(app: &App) -> Self {
+impl FromApp for Cache {
+    fn from_app(app: &App) -> Self {
         let compiler = Permits::new(app, "AuthZEN stores", 1);
         Self { generation: AtomicU64::new(0), current: ArcSwapOption::empty(), turn: Arc::default(), compiler }
     }
+}
 
+impl NodeState for Cache {
     fn on_row_change(&self, table: Table, key: &[u8]) {
         if table == Table::Works && key.starts_with(works::AUTHZEN) {
             self.invalidate();

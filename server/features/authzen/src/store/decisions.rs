@@ -8,7 +8,7 @@ use keyward_cedar::generic::{Party, Question, Store};
 use keyward_core::error::Refusal;
 use keyward_core::runtime::app::App;
 use keyward_core::runtime::shared_limit::Permits;
-use keyward_core::runtime::state::NodeState;
+use keyward_core::runtime::state::{FromApp, NodeState};
 use keyward_core::runtime::worker::Worker;
 use tokio::task::spawn_blocking;
 
@@ -24,11 +24,13 @@ const STORE_DECISIONS_MAX: usize = 2;
 
 struct Threads(Permits);
 
-impl NodeState for Threads {
-    fn new(app: &App) -> Self {
+impl FromApp for Threads {
+    fn from_app(app: &App) -> Self {
         Self(Permits::new(app, "AuthZEN decisions", STORE_DECISIONS_MAX))
     }
 }
+
+impl NodeState for Threads {}
 
 /// A question that can move to another thread.
 struct OwnedQuestion {

@@ -7,7 +7,7 @@ use keyward_core::error::Refusal;
 use keyward_core::rows::{Applied, works};
 use keyward_core::runtime::app::App;
 use keyward_core::runtime::shared_limit::Share;
-use keyward_core::runtime::state::NodeState;
+use keyward_core::runtime::state::{FromApp, NodeState};
 use keyward_core::runtime::worker::Worker;
 use keyward_model::{Id, Table};
 use parking_lot::{Mutex, MutexGuard};
@@ -67,11 +67,13 @@ impl Entries {
     }
 }
 
-impl NodeState for Cache {
-    fn new(app: &App) -> Self {
+impl FromApp for Cache {
+    fn from_app(app: &App) -> Self {
         Self { entries: Mutex::default(), share: Share::new(app, "egress rules", BYTES_MAX) }
     }
+}
 
+impl NodeState for Cache {
     fn on_row_change(&self, table: Table, key: &[u8]) {
         if table == Table::Works && key.starts_with(works::EGRESS_RULES) {
             self.lock().clear();

@@ -7,7 +7,7 @@ use std::time::Duration;
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::runtime::app::App;
 use keyward_core::runtime::shared_limit::Share;
-use keyward_core::runtime::state::NodeState;
+use keyward_core::runtime::state::{FromApp, NodeState};
 use keyward_core::runtime::worker::Worker;
 use keyward_model::Id;
 use parking_lot::Mutex;
@@ -68,12 +68,14 @@ pub(super) struct CallPermit {
     keys: Vec<Key>,
 }
 
-impl NodeState for Limits {
-    fn new(app: &App) -> Self {
+impl FromApp for Limits {
+    fn from_app(app: &App) -> Self {
         let counts = Counts::new([Share::new(app, "calls", CALLS_MAX), Share::new(app, "relayed calls", STREAMS_MAX)]);
         Self(Arc::new(Shared { began: Instant::now(), counts: Mutex::new(counts), released: Notify::new() }))
     }
 }
+
+impl NodeState for Limits {}
 
 impl Limits {
     pub(super) fn of(worker: &Worker) -> &Self {

@@ -14,7 +14,6 @@ use keyward_core::authorization::secret::{
     Authorization, Authorizer, Change, KeyEdit, KeySource, Read, VersionSelector,
 };
 use keyward_core::error::{Problem, Refusal};
-use keyward_core::runtime::app::App;
 use keyward_core::runtime::idempotency::RequestFingerprint;
 use keyward_core::runtime::state::NodeState;
 use keyward_kv::keys::{as_json, each_member, json_string, to_secret};
@@ -46,11 +45,7 @@ struct Turns {
     locks: [tokio::sync::Mutex<()>; TURNS],
 }
 
-impl NodeState for Turns {
-    fn new(_: &App) -> Self {
-        Self::default()
-    }
-}
+impl NodeState for Turns {}
 
 impl Turns {
     fn of(&self, path: &str) -> &tokio::sync::Mutex<()> {

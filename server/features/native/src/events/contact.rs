@@ -4,7 +4,6 @@ use std::rc::Rc;
 use std::sync::Once;
 use std::time::Duration;
 
-use keyward_core::runtime::app::App;
 use keyward_core::runtime::state::NodeState;
 use keyward_core::runtime::worker::Worker;
 use keyward_core::runtime::{clock, enforcement};
@@ -22,11 +21,13 @@ struct Contact {
     started: Once,
 }
 
-impl NodeState for Contact {
-    fn new(_: &App) -> Self {
+impl Default for Contact {
+    fn default() -> Self {
         Self { lost: watch::Sender::new(()), started: Once::new() }
     }
+}
 
+impl NodeState for Contact {
     fn is_shared() -> bool {
         true
     }

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::identity::token::Session;
 use keyward_core::runtime::app::App;
-use keyward_core::runtime::state::NodeState;
+use keyward_core::runtime::state::{FromApp, NodeState};
 use keyward_core::runtime::worker::Worker;
 use keyward_model::Id;
 use parking_lot::Mutex;
@@ -39,13 +39,15 @@ pub(super) struct StreamPermit {
     owners: Vec<Owner>,
 }
 
-impl NodeState for Streams {
-    fn new(app: &App) -> Self {
+impl FromApp for Streams {
+    fn from_app(app: &App) -> Self {
         // The limit of connections is already cut to the number of file descriptors.
         let node_max = app.config.limits.connections_max / CONNECTIONS_PER_STREAM;
         Self { node_max, counts: Mutex::default() }
     }
+}
 
+impl NodeState for Streams {
     fn is_shared() -> bool {
         true
     }

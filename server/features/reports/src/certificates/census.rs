@@ -109,8 +109,4 @@ impl CertificateCensus {
     }
 }
 
-impl NodeState for Cache {
-    fn new(_: &App) -> Self {
-        Self::default()
-    }
-}
+impl NodeState for Cache {}

@@ -4,7 +4,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use keyward_core::runtime::app::App;
 use keyward_core::runtime::state::NodeState;
 use keyward_core::runtime::worker::Worker;
 use keyward_kv::holding::VersionSet;
@@ -69,10 +68,6 @@ pub(super) fn deleted(worker: &Worker, path: &str, old: &Fingerprints, contents:
 }
 
 impl NodeState for Remembered {
-    fn new(_: &App) -> Self {
-        Self::default()
-    }
-
     fn on_seal(&self) {
         self.0.lock().clear();
     }

@@ -209,10 +209,6 @@ impl Search {
 }
 
 impl NodeState for Shared {
-    fn new(_: &App) -> Self {
-        Self::default()
-    }
-
     /// A task that has the lock has taken the search out, and fails.
     fn on_seal(&self) {
         if let Ok(mut search) = self.0.try_lock() {

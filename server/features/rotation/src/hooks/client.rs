@@ -41,10 +41,6 @@ pub struct HookMetrics {
 struct Clients(Receivers);
 
 impl NodeState for Clients {
-    fn new(_: &App) -> Self {
-        Self::default()
-    }
-
     fn on_seal(&self) {
         self.0.lock().clear();
     }

@@ -14,7 +14,6 @@ use keyward_api::schedules::Settings;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::author::Author;
 use keyward_core::rows::{Applied, Records, Rows as _, decode, works};
-use keyward_core::runtime::app::App;
 use keyward_core::runtime::due::{Due, TenantRows};
 use keyward_core::runtime::state::NodeState;
 use keyward_core::runtime::worker::Worker;
@@ -96,11 +95,13 @@ pub(super) struct Changes {
     pub(super) wake_at: AtomicI64,
 }
 
-impl NodeState for Changes {
-    fn new(_: &App) -> Self {
+impl Default for Changes {
+    fn default() -> Self {
         Self { schedules: AtomicBool::new(true), wake_at: AtomicI64::new(0) }
     }
+}
 
+impl NodeState for Changes {
     fn on_row_change(&self, table: Table, key: &[u8]) {
         if table == Table::Mounts
             || (table == Table::Works

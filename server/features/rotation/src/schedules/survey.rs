@@ -84,10 +84,6 @@ struct Progress {
 }
 
 impl NodeState for Survey {
-    fn new(_: &App) -> Self {
-        Self::default()
-    }
-
     /// A late static role is surveyed only while its tenant is loaded.
     fn is_in_use(&self, app: &App) -> bool {
         tenant_census(app, app.tenant().id()).late() > 0

@@ -40,6 +40,7 @@ pub(crate) struct Progress {
     failed_write: Option<(Instant, String)>,
 }
 
+#[derive(Default)]
 struct SharedProgress(Mutex<Progress>);
 
 /// Returns `None` unless this node leads and is configured to store changes.
@@ -90,8 +91,4 @@ impl Progress {
     }
 }
 
-impl NodeState for SharedProgress {
-    fn new(_: &App) -> Self {
-        Self(Mutex::default())
-    }
-}
+impl NodeState for SharedProgress {}

@@ -123,10 +123,6 @@ impl Publication {
 }
 
 impl NodeState for Publication {
-    fn new(_: &App) -> Self {
-        Self::default()
-    }
-
     fn on_row_change(&self, table: Table, key: &[u8]) {
         if table == Table::Works && key.starts_with(destroyed::PREFIX) {
             self.is_outdated.store(true, Ordering::Release);

@@ -186,11 +186,7 @@ fn last_check(app: &App) -> MutexGuard<'_, Option<(Instant, Option<String>)>> {
     app.state::<LastCheck>().0.lock()
 }
 
-impl NodeState for LastCheck {
-    fn new(_: &App) -> Self {
-        Self::default()
-    }
-}
+impl NodeState for LastCheck {}
 
 #[cfg(test)]
 mod tests {

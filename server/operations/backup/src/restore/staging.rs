@@ -143,8 +143,4 @@ impl Read for DiskLimitedReader<'_> {
 #[derive(Default)]
 struct RestoreLock(Arc<tokio::sync::Mutex<()>>);
 
-impl NodeState for RestoreLock {
-    fn new(_: &App) -> Self {
-        Self::default()
-    }
-}
+impl NodeState for RestoreLock {}

@@ -74,8 +74,4 @@ fn report(app: &App, first: u64, last: u64, term: u64) -> std::io::Result<()> {
     files::write_private(&app.config.data.join(REPORTED_INDEX), last.to_string().as_bytes())
 }
 
-impl NodeState for Missing {
-    fn new(_: &App) -> Self {
-        Self::default()
-    }
-}
+impl NodeState for Missing {}

@@ -27,10 +27,6 @@ pub(super) fn of(app: &App) -> MutexGuard<'_, Vec<String>> {
 }
 
 impl NodeState for UnmetDuties {
-    fn new(_: &App) -> Self {
-        Self::default()
-    }
-
     fn is_shared() -> bool {
         true
     }

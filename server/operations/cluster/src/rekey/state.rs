@@ -2,7 +2,6 @@
 
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use keyward_core::runtime::app::App;
 use keyward_core::runtime::state::NodeState;
 use keyward_model::{SecretBytes, Timestamp};
 use keyward_state::Barrier;
@@ -74,10 +73,6 @@ impl RekeyCeremony {
 }
 
 impl NodeState for RekeyCeremony {
-    fn new(_: &App) -> Self {
-        Self::default()
-    }
-
     fn on_seal(&self) {
         self.cancel();
     }

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
-use keyward_core::runtime::app::App;
 use keyward_core::runtime::state::NodeState;
 use keyward_crypto::RootKey;
 use keyward_model::{SecretBytes, Timestamp};
@@ -82,10 +81,6 @@ impl RotationCeremony {
 }
 
 impl NodeState for RotationCeremony {
-    fn new(_: &App) -> Self {
-        Self::default()
-    }
-
     fn on_seal(&self) {
         if let Ok(mut current) = self.0.try_lock() {
             *current = None;

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use keyward_core::error::Refusal;
-use keyward_core::runtime::app::App;
 use keyward_core::runtime::node_call::{self, BYTES_MAX, NodeCall, NodeResponse};
 use keyward_core::runtime::state::NodeState;
 use keyward_core::runtime::worker::Worker;
@@ -62,11 +61,7 @@ struct Attempt {
     seals: u64,
 }
 
-impl NodeState for Offer {
-    fn new(_: &App) -> Self {
-        Self::default()
-    }
-}
+impl NodeState for Offer {}
 
 impl Attempt {
     fn load(worker: &Worker, leader: u64, member: u64) -> Result<Self, Refusal> {

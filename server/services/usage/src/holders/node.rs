@@ -15,7 +15,7 @@ use std::{fs, io};
 use keyward_core::runtime::app::App;
 use keyward_core::runtime::job::{Job, Stop};
 use keyward_core::runtime::shared_limit::Share;
-use keyward_core::runtime::state::NodeState;
+use keyward_core::runtime::state::{FromApp, NodeState};
 use keyward_core::runtime::worker::Worker;
 use keyward_model::{Clock, Timestamp};
 use keyward_node::files;
@@ -183,8 +183,8 @@ impl Reports {
     }
 }
 
-impl NodeState for Clients {
-    fn new(app: &App) -> Self {
+impl FromApp for Clients {
+    fn from_app(app: &App) -> Self {
         let marker = tenants::folder(app).join("clients");
         let is_of_tenant = !app.tenant().is_default();
         let is_lost = is_of_tenant && marker.try_exists().unwrap_or(true);
@@ -199,7 +199,9 @@ impl NodeState for Clients {
             clock: Arc::clone(app.barrier.clock()),
         }
     }
+}
 
+impl NodeState for Clients {
     fn is_in_use(&self, app: &App) -> bool {
         reports(app).is_ok_and(|reports| reports.is_in_use(app.barrier.now()))
     }
