@@ -69,7 +69,12 @@ it('exports a report and the review, and keeps a formula as text', async () => {
   assert.match((await admin.exported()).at(-1), /^Incomplete: the path is in no mount/);
 
   await admin.open('reports?report=exposure&principal=counter');
-  assert.match((await admin.exported()).join('\n'), /^"?Incomplete: these are only the reads; .* checklist/m);
+  const exposure = await admin.exported();
+  assert.equal(exposure[0], 'Secret,Version,Owner,Seen,Reads,Last read,State,Places,Details');
+  const checklist = exposure.filter((line) => /^"?Checklist: /.test(line));
+  await admin.shows(`${checklist.filter((line) => line.includes(',,open,')).length} of ${checklist.length} open`);
+  assert.match(checklist.join('\n'), /^Checklist: secret\/counted#KEY,,,,,,open,secret\/counted#KEY,"?revoke /m);
+  assert.match(exposure.join('\n'), /^secret\/counted,1,'-1-A1,Yes,1,[\dT:-]+Z,,,$/m);
 
   await admin.open('access-review');
   await admin.inspect('review-export');

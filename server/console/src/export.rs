@@ -28,7 +28,8 @@ impl Field {
 
 /// A file that is being collected.
 pub(crate) struct Export {
-    headings: Vec<&'static str>,
+    pub(crate) headings: Vec<&'static str>,
+    /// A short row is filled up with empty cells.
     pub(crate) rows: Vec<Vec<Field>>,
     /// The reasons why rows may be missing. They are the last rows, since the file is passed on without its page.
     pub(crate) gaps: BTreeSet<String>,
@@ -46,20 +47,16 @@ impl Export {
         Ok(Reply::Csv(format!("keyward-{subject}-{date}.csv"), self.encode().map_err(failed)?))
     }
 
-    fn encode(&self) -> std::io::Result<Vec<u8>> {
+    pub(crate) fn encode(&self) -> std::io::Result<Vec<u8>> {
         let mut writer = csv::Writer::from_writer(BYTE_ORDER_MARK.as_bytes().to_vec());
         writer.write_record(&self.headings)?;
-        for row in &self.rows {
-            writer.write_record(row.iter().map(|field| match field {
-                Field::Text(text) => spreadsheet_cell(text).into_owned(),
-                Field::Number(number) => number.to_string(),
+        let gaps: Vec<_> = self.gaps.iter().map(|gap| vec![Field::Text(format!("Incomplete: {gap}"))]).collect();
+        for row in self.rows.iter().chain(&gaps) {
+            writer.write_record((0..self.headings.len()).map(|column| match row.get(column) {
+                Some(Field::Text(text)) => spreadsheet_cell(text).into_owned(),
+                Some(Field::Number(number)) => number.to_string(),
+                None => String::new(),
             }))?;
-        }
-
-        for gap in &self.gaps {
-            let mut row = vec![spreadsheet_cell(&format!("Incomplete: {gap}")).into_owned()];
-            row.resize(self.headings.len(), String::new());
-            writer.write_record(&row)?;
         }
         writer.into_inner().map_err(csv::IntoInnerError::into_error)
     }

@@ -18,7 +18,7 @@ use super::browse::is_folder;
 use super::browse::mounts::Mounts;
 use crate::call::{Call, Failure};
 use crate::context::Context;
-use crate::export::{EXPORT_ROWS_MAX, Export};
+use crate::export::{EXPORT_ROWS_MAX, Export, Field};
 use crate::reply::{Outcome, Page, Reply};
 use crate::routes::Route;
 use crate::view::{Count, Link, Time, person};
@@ -150,16 +150,13 @@ async fn show<R: Row>(context: &Context, query: &Query<'_>) -> Outcome {
         total = rows.len() as u64;
     }
 
-    let open_rows = summary.checklist.iter().filter(|row| row.is_open()).count();
     let links = Links { query, mounts: &mounts, names: &summary.names };
     if is_export {
         let mut export = table_of(&rows, &links);
         if (rows.len() as u64) < total {
             warnings.push(format!("these are the first {} of {total} rows; `keyward report` exports all", rows.len()));
         }
-        if open_rows > 0 {
-            warnings.push(format!("these are only the reads; the page also has a checklist, with {open_rows} open"));
-        }
+        add_checklist(&mut export, &summary);
         export.gaps.extend(warnings);
         return export.reply(context, query.kind.name());
     }
@@ -174,7 +171,7 @@ async fn show<R: Row>(context: &Context, query: &Query<'_>) -> Outcome {
         warnings,
         period: (summary.since.as_deref().map(Time::exact), Time::exact(&summary.generated_at)),
         summary: &summary,
-        open_rows,
+        open_rows: summary.checklist.iter().filter(|row| row.is_open()).count(),
         charts: charts.into_iter().map(|chart| chart.with_names(&links)).collect(),
         charted: ((rows.len() as u64) < total).then_some(Count(rows.len() as u64)),
         columns: R::COLUMNS,
@@ -196,6 +193,24 @@ fn table_of<R: Row>(rows: &[R], links: &Links<'_>) -> Export {
         export.rows.push(row.cells(links).into_iter().take(width).map(Cell::into_field).collect());
     }
     export
+}
+
+/// Puts the checklist first, as on the page. It has columns of its own, so that a spreadsheet can filter by its state.
+fn add_checklist(export: &mut Export, summary: &Summary) {
+    if summary.checklist.is_empty() {
+        return;
+    }
+
+    let width = export.headings.len();
+    export.headings.extend(["State", "Places", "Details"]);
+    let rows = summary.checklist.iter().map(|row| {
+        let mut cells = vec![format!("Checklist: {}", row.title)];
+        cells.resize(width, String::new());
+        let places: Vec<_> = row.places.iter().map(ToString::to_string).collect();
+        cells.extend([row.label(), places.join(", "), row.detail.clone()]);
+        cells.into_iter().map(Field::Text).collect()
+    });
+    export.rows.splice(..0, rows);
 }
 
 /// Keeps the rows of the principal with this name, or else of those whose names contain it.
@@ -233,6 +248,28 @@ mod tests {
             retain_principal(&mut rows, name, &Summary::default());
             assert_eq!(rows.len(), count, "{name}");
         }
+    }
+
+    #[test]
+    fn the_file_has_each_row_of_the_checklist_as_text() {
+        use keyward_api::incidents::{Row, RowKind, RowState, Variable};
+
+        let places = ["kv/a", "kv/b"].map(|path| Variable { path: path.into(), key: "KEY".into() }).to_vec();
+        let open = Row { places, ..Row::new("1".into(), RowKind::Credential, "kv/a#KEY".into(), "revoke it".into()) };
+        let ticked = Row::new("2".into(), RowKind::Login, "token;=x".into(), "=1+1".into());
+        let ticked = Row { state: RowState::Accepted, by: Some("ann".into()), ..ticked };
+
+        let mut export = Export::new(vec!["Secret", "Reads"]);
+        export.rows.push(vec![Field::text("kv/a"), Field::Number(3)]);
+        add_checklist(&mut export, &Summary { checklist: vec![open, ticked], ..Summary::default() });
+        let file = String::from_utf8(export.encode().unwrap()).unwrap();
+        let expected = [
+            "\u{feff}Secret,Reads,State,Places,Details",
+            "Checklist: kv/a#KEY,,open,\"kv/a#KEY, kv/b#KEY\",revoke it",
+            "Checklist: token;'=x,,accepted by ann,,'=1+1",
+            "kv/a,3,,,",
+        ];
+        assert_eq!(Vec::from_iter(file.lines()), expected);
     }
 
     #[test]
