@@ -69,7 +69,8 @@ fn check_place(config: &Config, path: &Path) -> Result<(), KeyFileError> {
         )));
     }
 
-    if is_in_memory(path) && !is_in_memory(&config.data) {
+    // The folder decides, because a new key replaces a link to a file elsewhere.
+    if path.parent().is_some_and(is_in_memory) && !is_in_memory(&config.data) {
         return Err(KeyFileError::Seal(format!(
             "{}: a new key would be in memory only, and the next reboot would lose it and the data\n\
              set seal.key_file to a place on a disk, or put a key there of which you keep a copy",
@@ -93,24 +94,36 @@ fn is_in_memory(path: &Path) -> bool {
     Path::new(".").join(path).ancestors().find_map(|place| keyward_platform::is_in_memory(place).ok()).unwrap_or(false)
 }
 
-/// Generates a new key at `path`. The `old` key is first saved next to it: it unseals the node until the new one is
+/// Generates a new key file. The `old` key is first saved next to it: it unseals the node until the new one is
 /// enrolled, and opens older backups afterwards.
 ///
 /// # Errors
-/// A file cannot be written; the old key is unchanged.
-pub fn replace(path: &Path, old: &Secret<[u8; 32]>, entropy: &dyn Entropy) -> Result<Secret<[u8; 32]>, KeyFileError> {
-    save(path, old)?;
-    generate(path, entropy)
+/// The place is unfit for a new key, or a file cannot be written; the old key is unchanged.
+pub fn replace(
+    config: &Config,
+    old: &Secret<[u8; 32]>,
+    entropy: &dyn Entropy,
+) -> Result<Secret<[u8; 32]>, KeyFileError> {
+    let path = config.key_file();
+    check_place(config, &path)?;
+    save(&path, old)?;
+    generate(&path, entropy)
 }
 
-/// Generates the key that replaces the `present` one at `path` if a rotation of the root key takes effect. It is stored next to
+/// Generates the key that replaces the `present` one if a rotation of the root key takes effect. It is stored next to
 /// the key file, in place of that of any earlier attempt.
 ///
 /// # Errors
-/// A file cannot be written; the present key is unchanged.
-pub fn stage(path: &Path, present: &Secret<[u8; 32]>, entropy: &dyn Entropy) -> Result<Secret<[u8; 32]>, KeyFileError> {
-    write(path, present)?; // fails now, not in `promote`, if the file is a mount point
-    generate(&staged_path(path), entropy)
+/// The place is unfit for a new key, or a file cannot be written; the present key is unchanged.
+pub fn stage(
+    config: &Config,
+    present: &Secret<[u8; 32]>,
+    entropy: &dyn Entropy,
+) -> Result<Secret<[u8; 32]>, KeyFileError> {
+    let path = config.key_file();
+    check_place(config, &path)?;
+    write(&path, present)?; // fails now, not in `promote`, if the file is a mount point
+    generate(&staged_path(&path), entropy)
 }
 
 /// The key that [`stage`] generated, until [`promote`] moves it.
@@ -253,6 +266,11 @@ mod tests {
         let mut temporary = Config { data: memory.path().join("data"), ..Config::default() };
         temporary.seal.key_file = Some(lasting.key_file());
         let key = ensure(&temporary, &entropy).unwrap();
+        for renew in [stage, replace] {
+            assert!(renew(&lasting, &key, &entropy).map(drop).unwrap_err().to_string().contains("the next reboot"));
+        }
+        assert_eq!(std::fs::read_dir(memory.path().join("missing")).unwrap().count(), 1);
         assert_eq!(ensure(&lasting, &entropy).unwrap().expose(), key.expose());
+        stage(&temporary, &key, &entropy).unwrap();
     }
 }

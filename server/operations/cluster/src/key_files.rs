@@ -108,7 +108,7 @@ fn new_record(app: &App) -> Result<Option<Enrolment>, Refusal> {
 
     let mut key = key_file::ensure(&app.config, entropy).map_err(Refusal::unavailable)?;
     if seals.is_key_file_of(node, key.expose()) || staged_key::is_stale(&reader, key.expose())? {
-        key = key_file::replace(&app.config.key_file(), &key, entropy).map_err(Refusal::unavailable)?;
+        key = key_file::replace(&app.config, &key, entropy).map_err(Refusal::unavailable)?;
     }
 
     let (record, _) = NewSeal::KeyFile(key).wrap(&keys.root, keys.domain(), entropy)?;

@@ -29,8 +29,7 @@ pub(super) async fn wrap(app: &Arc<App>, root: &Arc<RootKey>) -> Result<Option<S
     let root = Arc::clone(root);
     blocking(move || {
         let reader = app.store.reader().map_err(storage)?;
-        let path = app.config.key_file();
-        let _guard = settle(&reader, &path, app.cluster.node())?;
+        let _guard = settle(&reader, &app.config.key_file(), app.cluster.node())?;
 
         let seals = Seals::load(&reader)?;
         let domain = app.barrier.keyring()?.domain();
@@ -43,9 +42,9 @@ pub(super) async fn wrap(app: &Arc<App>, root: &Arc<RootKey>) -> Result<Option<S
         // Any other key was put there by the operator, as on a read-only mount.
         let is_enrolled = seals.unlock(SealName::KeyFile, &[SecretBytes::new(key.expose().to_vec())]).is_ok();
         if is_enrolled || is_stale(&reader, key.expose())? {
-            key = key_file::stage(&path, &key, entropy).map_err(|error| {
+            key = key_file::stage(&app.config, &key, entropy).map_err(|error| {
                 let remedy =
-                    "if it is read-only, put a key there that was never used, and authorise with -key-file=OLD";
+                    "if it is read-only or in memory, put a key there that was never used, and authorise with -key-file=OLD";
                 Refusal::unavailable(format!("{error}\n{remedy}"))
             })?;
         }
