@@ -201,6 +201,7 @@ impl<'a> Reader<'a> {
                 let content = content::Policy {
                     text,
                     expires: policy.expires,
+                    cas_required: policy.cas_required,
                     allow_slashes_in_templates: is_templated && policy.allow_slashes_in_templates,
                     allow_wildcards_in_templates: is_templated && policy.allow_wildcards_in_templates,
                 };

@@ -4,6 +4,7 @@ use keyward_snapshot::Mount;
 
 use super::read::Reader;
 use super::report::Report;
+use super::rules;
 use crate::error::Error;
 
 /// The settings of `tune` that have the same effect here. Any other is reported.
@@ -117,6 +118,10 @@ fn report_settings(reader: &Reader<'_>, report: &mut Report) -> Result<(), Error
 
     if snapshot.has_rotation_settings() {
         report.omit("sys/rotate/config", "this server has its own encryption keys; write the settings again".into());
+    }
+
+    if snapshot.policies().flatten().any(|it| it.name == "default" && it.cas_required && rules::is_stock(&it.text)) {
+        report.omit("sys/policies/acl/default", "this server keeps its own; set `cas_required` on it again".into());
     }
 
     for mount in reader.mounts()? {

@@ -32,6 +32,8 @@ pub struct Policy {
     pub text: String,
     /// OpenBao only: expiry time.
     pub expires: Option<Timestamp>,
+    /// OpenBao only: whether a write must name the version that it replaces.
+    pub cas_required: bool,
     /// Whether a value in a path template could contain `/`. Vault can forbid that in its configuration file, which is not
     /// part of a snapshot.
     pub allow_slashes_in_templates: bool,
@@ -104,6 +106,7 @@ impl Snapshot {
                     kind,
                     text: stored.text("Raw")?,
                     expires: stored.time("Expiration")?,
+                    cas_required: stored.flag("CASRequired")?,
                     allow_slashes_in_templates: slashes || stored.flag("AllowSlashesInIdentityTemplates")?,
                     allow_wildcards_in_templates: wildcards || stored.flag("AllowWildcardsInIdentityTemplates")?,
                 })

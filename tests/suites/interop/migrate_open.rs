@@ -475,6 +475,23 @@ fn namespaces_of_openbao_are_named_and_stay_behind() {
 }
 
 #[test]
+fn policies_of_openbao_keep_cas_required() {
+    let keyward = Server::dev();
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("bao.snap");
+    let mut forged = Forged::new(&[], &[]);
+    forged.json("core/cluster/local/info", &json!({ "name": "bao", "id": "6d2f4c1e-0b7a-4a53-9a55-0c1d2e3f4a5b" }));
+    forged.json("core/root-key", &json!({}));
+
+    for (is_required, status_without_cas) in [(true, 400), (true, 400), (false, 204)] {
+        forged.json("sys/policy/app", &json!({ "Raw": "# none", "CASRequired": is_required }));
+        std::fs::write(&file, forged.file()).unwrap();
+        open(&keyward.address, &keyward.client(), &file, &Forged::key(), &[]).succeeds();
+        keyward.client().put("sys/policies/acl/app", &json!({ "policy": "# other" })).expect(status_without_cas);
+    }
+}
+
+#[test]
 fn name_collisions_do_not_grant_permissions() {
     let Some(mut vault) = Vault::start() else { return };
     let (keyward, key) = (Server::dev(), vault.keys[0].clone());

@@ -96,6 +96,9 @@ pub struct Policy {
     /// Whether template values may contain `*` and `+`. Omitted if false, for the same reason.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub allow_wildcards_in_templates: bool,
+    /// Whether a write must name the version that it replaces. Omitted if false, for the same reason.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub cas_required: bool,
 }
 
 /// A KV 2 secret without its values.

@@ -28,11 +28,11 @@ pub const POLICY: Importer = Importer {
 /// Returns the policy's local state. An unmodified `default` policy counts as absent.
 fn local_state(draft: &mut Draft<'_>, at: ImportTarget<'_>) -> Result<Option<SecretBytes>, Refusal> {
     let found = policies::get(draft, at.name)?.filter(|found| at.name != "default" || found.text != DEFAULT_POLICY);
-    let Some(StoredPolicy { text, expires, allow_slashes_in_templates, allow_wildcards_in_templates, .. }) = found
-    else {
-        return Ok(None);
-    };
-    state_of(&Policy { text, expires, allow_slashes_in_templates, allow_wildcards_in_templates }).map(Some)
+    let Some(found) = found else { return Ok(None) };
+    let StoredPolicy { text, expires, allow_slashes_in_templates, allow_wildcards_in_templates, cas_required, .. } =
+        found;
+    state_of(&Policy { text, expires, allow_slashes_in_templates, allow_wildcards_in_templates, cas_required })
+        .map(Some)
 }
 
 /// A policy that fails to parse is still stored: it may contain a deny, so its holders must lose all access instead of
@@ -62,6 +62,7 @@ fn prepare<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result<Prepared<
 fn put(draft: &mut Draft<'_>, name: &str, policy: &Policy) -> Result<(), Refusal> {
     let mut next = StoredPolicy {
         expires: policy.expires,
+        cas_required: policy.cas_required,
         allow_slashes_in_templates: policy.allow_slashes_in_templates,
         allow_wildcards_in_templates: policy.allow_wildcards_in_templates,
         ..StoredPolicy::new(name, policy.text.clone(), draft.now())
@@ -69,7 +70,6 @@ fn put(draft: &mut Draft<'_>, name: &str, policy: &Policy) -> Result<(), Refusal
     if let Some(before) = policies::get(draft, name)? {
         next.version = before.version + 1;
         next.versioned = before.versioned;
-        next.cas_required = before.cas_required;
     }
     policies::put(draft, &next)
 }
