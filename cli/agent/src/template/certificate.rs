@@ -2,16 +2,22 @@
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use keyward_model::Timestamp;
 use keyward_wire::duration;
+use rustls::crypto::aws_lc_rs;
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::sign::CertifiedKey;
 use serde_json::{Map, Value};
 use x509_parser::asn1_rs::FromDer as _;
 use x509_parser::certificate::X509Certificate;
 use x509_parser::certification_request::X509CertificationRequest;
 use x509_parser::extensions::{GeneralName, ParsedExtension};
 use x509_parser::pem::parse_x509_pem;
+use zeroize::Zeroizing;
 
 const NAME_PARAMETERS: [&str; 4] = ["common_name", "alt_names", "ip_sans", "uri_sans"];
 /// Seconds by which the server's clock may be ahead.
@@ -20,9 +26,11 @@ pub(super) const SKEW_S: i64 = 60;
 /// A call of `pkiCert`. As in Vault, each template has its own certificate.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct CertificateUse {
-    pub(super) destination: std::path::PathBuf,
+    pub(super) destination: PathBuf,
     /// Those of `Key`, `CA` and `CAChain` that the template names. Rendering without one could empty a file.
     pub(super) fields: Vec<&'static str>,
+    /// The other files of the template, where the key may be.
+    pub(super) key_files: Vec<PathBuf>,
 }
 
 /// A certificate of an earlier run.
@@ -33,9 +41,9 @@ pub(super) struct StoredCertificate {
 }
 
 impl StoredCertificate {
-    /// Returns `None` unless the text has the `fields` and one certificate, which fits the names, `csr` and `ttl` in the
-    /// `name=value` pairs and has more than a third of its lifetime left.
-    pub(super) fn parse(text: &str, pairs: &[String], fields: &[&str], now: Timestamp) -> Option<Self> {
+    /// Returns `None` unless the text has the `used` fields and one certificate, which fits the names, `csr` and `ttl`
+    /// in the `name=value` pairs and has more than a third of its lifetime left. The key may be in a file of its own.
+    pub(super) fn parse(text: &str, pairs: &[String], used: &CertificateUse, now: Timestamp) -> Option<Self> {
         let mut found = None;
         let mut key = None;
         let mut chain = Vec::new();
@@ -85,17 +93,21 @@ impl StoredCertificate {
             });
         }
 
+        let mut found = found?;
+        let certificate = found.data.get("certificate")?.as_str()?;
+        let separate = used.key_files.iter().filter(|_| key.is_none()).find_map(|path| read_key(path, certificate));
+        let key = key.or(separate.as_deref().map(String::as_str));
+
         let present = [("Key", key.is_some()), ("CA", !chain.is_empty()), ("CAChain", has_root)];
-        if present.iter().any(|(field, is_present)| !*is_present && fields.contains(field)) {
+        if present.iter().any(|(field, is_present)| !*is_present && used.fields.contains(field)) {
             return None;
         }
 
-        let mut found = found?;
         found.data.insert("private_key".into(), key.into());
         found.data.insert("issuing_ca".into(), chain.first().copied().into());
 
         // Without `CAChain`, further intermediates in the file came with `CA`.
-        if !fields.contains(&"CAChain") {
+        if !used.fields.contains(&"CAChain") {
             let has_parent =
                 |block: &&str| key_ids(block).is_some_and(|[own, parent]| !parent.is_empty() && own != parent);
             found.data.insert("cross_certificates".into(), chain.iter().copied().skip(1).filter(has_parent).collect());
@@ -121,6 +133,17 @@ pub(super) fn blocks(mut text: &str) -> impl Iterator<Item = &str> {
         text = after;
         Some(block)
     })
+}
+
+/// The key in a file, if it is the certificate's. A crash between the writes of the two files leaves another one.
+fn read_key(path: &Path, certificate: &str) -> Option<Zeroizing<String>> {
+    // Reading a pipe would block.
+    let text = Zeroizing::new(path.is_file().then(|| keyward_sdk::files::read_text(path))?.ok()?);
+    let key = blocks(&text).find(|block| block.ends_with("PRIVATE KEY-----"))?;
+    let chain = vec![CertificateDer::from_pem_slice(certificate.as_bytes()).ok()?];
+    let der = PrivateKeyDer::from_pem_slice(key.as_bytes()).ok()?;
+    CertifiedKey::from_der(chain, der, &aws_lc_rs::default_provider()).ok()?;
+    Some(Zeroizing::new(key.to_owned()))
 }
 
 fn requested_names(pairs: &[String]) -> BTreeSet<String> {
@@ -188,6 +211,32 @@ mod tests {
 
     use super::*;
 
+    fn using(fields: &[&'static str]) -> CertificateUse {
+        CertificateUse { destination: PathBuf::new(), fields: fields.to_vec(), key_files: Vec::new() }
+    }
+
+    #[test]
+    fn a_key_in_a_file_of_its_own_is_reused_if_it_is_the_certificates() {
+        let mut params = CertificateParams::new(["a.test".to_owned()]).unwrap();
+        params.distinguished_name = DistinguishedName::new();
+        let key = KeyPair::generate().unwrap();
+        let certificate = params.self_signed(&key).unwrap().pem();
+
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("key.pem");
+        let template = format!(r#"{{{{ with 1 }}}}{{{{ .Key | writeToFile {path:?} "" "" "0600" }}}}{{{{ end }}}}"#);
+        let key_files = crate::template::parse::parse("", &template, "{{", "}}").unwrap().written_paths;
+        let used = CertificateUse { key_files, ..using(&["Cert", "Key"]) };
+        let now = Timestamp::parse_rfc3339("2030-01-01T00:00:00Z").unwrap();
+        let stored = || StoredCertificate::parse(&certificate, &["common_name=a.test".to_owned()], &used, now);
+
+        assert!(stored().is_none());
+        std::fs::write(&path, KeyPair::generate().unwrap().serialize_pem()).unwrap();
+        assert!(stored().is_none());
+        std::fs::write(&path, key.serialize_pem()).unwrap();
+        assert_eq!(stored().unwrap().data["private_key"], key.serialize_pem().trim_end());
+    }
+
     #[test]
     fn only_a_complete_and_fresh_certificate_with_the_same_names_is_reused() {
         let mut params = CertificateParams::new(["a.test".to_owned(), "127.0.0.1".to_owned()]).unwrap();
@@ -208,7 +257,7 @@ mod tests {
         ] {
             let pairs: Vec<String> = pairs.split(' ').map(str::to_owned).collect();
             let now = Timestamp::parse_rfc3339(&format!("2030-01-{day}T00:00:00Z")).unwrap();
-            let found = StoredCertificate::parse(text, &pairs, &[field], now);
+            let found = StoredCertificate::parse(text, &pairs, &using(&[field]), now);
             assert_eq!(found.map(|found| found.renew_in.as_secs() / 86_400), days_left, "{pairs:?} {field} {day}");
         }
 
@@ -224,7 +273,7 @@ mod tests {
         ] {
             let pairs: Vec<String> = same.split(' ').map(str::to_owned).chain([pair]).collect();
             let now = Timestamp::parse_rfc3339("2030-01-11T00:00:00Z").unwrap();
-            assert_eq!(StoredCertificate::parse(&alone, &pairs, &[], now).is_some(), is_reused, "{pairs:?}");
+            assert_eq!(StoredCertificate::parse(&alone, &pairs, &using(&[]), now).is_some(), is_reused, "{pairs:?}");
         }
     }
 }

@@ -370,7 +370,7 @@ impl Secrets {
             return None;
         }
 
-        let stored = StoredCertificate::parse(&destination.read()?, pairs, &used.fields, SystemClock.now())?;
+        let stored = StoredCertificate::parse(&destination.read()?, pairs, used, SystemClock.now())?;
         let path = path.trim_matches('/');
         let check = CertificateCheck::new(path, &stored.data, SystemClock.now())?;
         let client = &self.token.client;

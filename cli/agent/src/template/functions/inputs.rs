@@ -89,7 +89,11 @@ fn pki_cert(context: &mut Context<'_>, arguments: &[Value]) -> Outcome {
 
     // A certificate from an earlier run serves only if it has every part that the template names.
     let fields = CERTIFICATE_FIELDS.into_iter().filter(|field| context.parsed.literals.contains(*field)).collect();
-    let used = CertificateUse { destination: context.destination.clone(), fields };
+    let used = CertificateUse {
+        destination: context.destination.clone(),
+        fields,
+        key_files: context.parsed.written_paths.clone(),
+    };
     let fetched = (context.fetch)(&Call::Certificate(path, pairs, used))?;
     let member = |name: &str| fetched.envelope.data.as_ref().and_then(|data| data.expose().get(name));
 
