@@ -287,8 +287,9 @@ fn revoke(session: &mut Session, arguments: &Revoke) -> Result<(), CliError> {
                 }
             }
         }
-        (Some(text), Some(Mode::Orphan)) if !arguments.accessor => send("revoke-orphan", json!({ "token": text }))?,
-        _ => return Err(CliError::Usage("-mode=orphan needs a token itself, not -self or -accessor".into())),
+        (Some(text), Some(Mode::Orphan)) if arguments.accessor => send("revoke-orphan", json!({ "accessor": text }))?,
+        (Some(text), Some(Mode::Orphan)) => send("revoke-orphan", json!({ "token": text }))?,
+        (None, Some(_)) => return Err(CliError::Usage("-mode=orphan needs a token or an accessor, not -self".into())),
     };
 
     if (is_unknown_to_vault || !was_found(&response)) && !session.output.has_vault_words() {

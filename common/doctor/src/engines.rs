@@ -35,7 +35,10 @@ pub(crate) fn check(engines: &Engines, report: &mut Report) {
                 Check::Rules,
                 "a root token works although approvals are on",
                 "its holder reads every value, and can approve its requests with their own login",
-                &format!("keyward token revoke -accessor {}", or(accessor, "ACCESSOR")),
+                &format!(
+                    "keyward token revoke -mode=orphan -accessor {}    # without -mode if it has leaked",
+                    or(accessor, "ACCESSOR")
+                ),
             )
             .see("docs/operate/keys.md#retire-the-root-token");
     }

@@ -38,7 +38,6 @@ use keyward_model::event::EventKind;
 use keyward_policy::Operation;
 use keyward_wire::fields::{Field, Input, Params};
 use keyward_wire::json::Kind;
-use revoke::RevokeScope;
 pub(crate) use revoke::tidy;
 
 /// The parameter that names the target token.
@@ -142,7 +141,7 @@ const ENDPOINTS: &[Endpoint] = &[
         pattern: "revoke",
         pre_auth_check: Some(check_token_type),
         fields: &[TOKEN],
-        handler: Handler::Async(|context, _| Box::pin(revoke::revoke(context, RevokeScope::Tree))),
+        handler: Handler::Async(|context, _| Box::pin(revoke::revoke(context))),
         ..REVOKES
     },
     Endpoint {
@@ -165,8 +164,8 @@ const ENDPOINTS: &[Endpoint] = &[
         name: "token.revoke-orphan",
         pattern: "revoke-orphan",
         pre_auth_check: Some(check_token_type),
-        fields: &[TOKEN],
-        handler: Handler::Async(|context, _| Box::pin(revoke::revoke(context, RevokeScope::TokenOnly))),
+        fields: &[TOKEN, ACCESSOR],
+        handler: Handler::Async(|context, _| Box::pin(revoke::revoke_orphan(context))),
         ..REVOKES
     },
     Endpoint {

@@ -9,13 +9,16 @@ use keyward_core::rows::Applied;
 use keyward_leases::irrevocable;
 use keyward_model::Table;
 use keyward_model::event::EventKind;
+use keyward_policy::Operation;
 use keyward_state::Draft;
 use keyward_wire::response::ApiResponse;
 
-use super::{accessor_parameter, last_root, refuse_batch, token_parameter};
+use super::{accessor_parameter, by_accessor, last_root, refuse_batch, token_parameter};
+use crate::members::require_right;
 use crate::text::tidy_started;
 
 const BATCH: &str = "batch tokens cannot be revoked";
+const NO_TOKEN: &str = "missing token ID";
 
 /// The scope of a revocation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -27,27 +30,44 @@ pub(super) enum RevokeScope {
 }
 
 /// Revokes the token in the parameters.
-pub(super) async fn revoke(context: &Context<'_>, scope: RevokeScope) -> Result<ApiResponse, Refusal> {
-    let given = token_parameter(context)?.ok_or(Refusal::malformed("missing token ID"))?;
+pub(super) async fn revoke(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    let key = key_of_parameter(context)?;
+    audit_as_revocation(context);
+
+    // Vault confirms any text.
+    if context.request.is_from_keyward() && context.worker.session_to_revoke(&key)?.is_none() {
+        context.write_step(|draft| token::revoke_tree(draft, &key)).await?;
+        return Ok(ApiResponse::with_warnings(vec![NO_TOKEN_FOUND.to_owned()]));
+    }
+    revoke_tree(context, &key).await
+}
+
+/// Revokes a token and keeps its children. Unlike Vault, it also takes an accessor, for a token that nobody has.
+pub(super) async fn revoke_orphan(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
+    let has_token = token_parameter(context)?.is_some();
+    if !has_token && !context.params.is_set("accessor") {
+        return Err(Refusal::malformed(NO_TOKEN));
+    }
 
     // The children would outlive the token whose revocation should end them.
-    if scope == RevokeScope::TokenOnly && !context.permit.sudo() {
+    if !context.permit.sudo() {
         return Err(Refusal::malformed(format!("root or {NEEDS_SUDO} to revoke and orphan")));
     }
-    refuse_batch(context, given.expose(), BATCH)?;
 
-    let key = token::key_of(&*context.keys()?, given.expose());
+    let key = if has_token {
+        key_of_parameter(context)?
+    } else {
+        require_right(context, Operation::Update, "auth/token/revoke-accessor")?;
+        by_accessor(context)?.ok_or_else(|| Refusal::malformed(not_found()))?.key
+    };
     audit_as_revocation(context);
-    let is_unknown = context.request.is_from_keyward() && context.worker.session_to_revoke(&key)?.is_none();
-    match scope {
-        // Vault confirms any text.
-        RevokeScope::Tree if is_unknown => {
-            context.write_step(|draft| token::revoke_tree(draft, &key)).await?;
-            Ok(ApiResponse::with_warnings(vec![NO_TOKEN_FOUND.to_owned()]))
-        }
-        RevokeScope::Tree => revoke_tree(context, &key).await,
-        RevokeScope::TokenOnly => revoke_and_orphan(context, &key).await,
-    }
+    revoke_and_orphan(context, &key).await
+}
+
+fn key_of_parameter(context: &Context<'_>) -> Result<[u8; 32], Refusal> {
+    let given = token_parameter(context)?.ok_or(Refusal::malformed(NO_TOKEN))?;
+    refuse_batch(context, given.expose(), BATCH)?;
+    Ok(token::key_of(&*context.keys()?, given.expose()))
 }
 
 /// Revokes the caller's own token, ignoring any `token` parameter.

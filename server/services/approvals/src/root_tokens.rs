@@ -31,7 +31,9 @@ pub(crate) async fn require_none(worker: &Worker) -> Result<(), Refusal> {
         return Ok(());
     }
 
-    let commands: Vec<_> = accessors.iter().map(|it| format!("`keyward token revoke -accessor {it}`")).collect();
+    // Programs may hold its children.
+    let command = |accessor| format!("`keyward token revoke -mode=orphan -accessor {accessor}`");
+    let commands: Vec<_> = accessors.iter().map(command).collect();
     Err(Refusal::malformed(format!(
         "approvals do not bind a root token, and one still works, so nothing was changed: check that you have the \
          unseal or recovery keys, log in as an administrator, and run {}",
