@@ -7,6 +7,8 @@ use keyward_approvals::administration::Administrator;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::import::{ImportInput, ImportTarget, Prepared};
+use keyward_core::runtime::worker::Worker;
+use keyward_core::tables::mounts::Mount;
 use keyward_model::Secret;
 use keyward_peers::secret_text;
 use keyward_state::Draft;
@@ -90,8 +92,20 @@ impl Config {
     /// Whether its issuer gives anybody a token with any audience.
     pub(super) fn is_open(&self) -> bool {
         let sources = [&self.public.bound_issuer, &self.public.oidc_discovery_url, &self.public.jwks_url];
-        let issuer = sources.into_iter().find(|source| !source.is_empty());
-        issuer.is_some_and(|issuer| OPEN_ISSUERS.contains(&issuer.trim_end_matches('/')))
+        sources.into_iter().find(|source| !source.is_empty()).is_some_and(|issuer| is_open_issuer(issuer))
+    }
+
+    /// The roles of its mount that would admit anybody, each with the message that says so.
+    pub(super) fn open_roles(&self, worker: &Worker, mount: &Mount) -> Result<Vec<(String, String)>, Refusal> {
+        let mut open = Vec::new();
+        if self.is_open() {
+            for name in entries::names::<Role>(worker, mount)? {
+                let harm =
+                    entries::find::<Role>(worker, mount, &name)?.and_then(|role| role.harm_at_open_issuer(&name));
+                open.extend(harm.map(|harm| (name, harm)));
+            }
+        }
+        Ok(open)
     }
 
     fn from_params(params: &Params<'_>) -> Result<Self, Refusal> {
@@ -171,6 +185,10 @@ impl PublicConfig {
     }
 }
 
+pub(super) fn is_open_issuer(issuer: &str) -> bool {
+    OPEN_ISSUERS.contains(&issuer.trim_end_matches('/'))
+}
+
 pub(super) async fn read(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let config = entries::config::<Config>(context)?.ok_or(Refusal::Absent)?;
     let (status, warnings) = match config.key_status(context).await? {
@@ -204,14 +222,8 @@ pub(super) async fn write(context: &Context<'_>) -> Result<ApiResponse, Refusal>
         KeyStatus::Unavailable(why) => return Err(Refusal::malformed(why)),
     };
 
-    if config.is_open() {
-        let mut harms = Vec::new();
-        for name in entries::names::<Role>(context.worker, context.mount()?)? {
-            let role = entries::find::<Role>(context.worker, context.mount()?, &name)?;
-            harms.extend(role.and_then(|role| role.harm_at_open_issuer(&name)));
-        }
-        warnings.extend(entries::refuse_if_guarded(context, harms)?);
-    }
+    let harms = config.open_roles(context.worker, context.mount()?)?.into_iter().map(|(_, harm)| harm);
+    warnings.extend(entries::refuse_if_guarded(context, harms.collect())?);
 
     let administrator = Administrator::of(context)?;
     let decide = |draft: &mut Draft<'_>| {

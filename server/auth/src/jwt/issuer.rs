@@ -124,14 +124,19 @@ fn endpoint<'a>(document: &'a Value, name: &str, issuer: &str) -> Result<&'a str
     url.ok_or_else(|| format!("the discovery document has no https URL in `{name}`"))
 }
 
-/// Fetches the issuer's keys.
+/// Fetches the issuer's keys, and reports the roles whose logins are refused.
 pub(super) fn probes<'a>(context: &'a Context<'a>, mount: &'a Mount) -> Result<Vec<Probe<'a>>, Refusal> {
     let Some(config) = parsed::load::<Config>(context.worker, mount.id, CONFIG)? else { return Ok(Vec::new()) };
-    if matches!(config.keys(context), Ok(Keys::Static(_))) {
-        return Ok(Vec::new());
+    let mut probes = Vec::new();
+    for (name, harm) in config.open_roles(context.worker, mount)? {
+        probes.push(Probe::new(mount, &format!("role/{name}"), std::future::ready(Err(harm))));
     }
-    Ok(vec![Probe::new(mount, CONFIG, async move {
-        let Keys::Published(published) = config.keys(context)? else { return Ok(()) };
-        published.probe().await
-    })])
+
+    if !matches!(config.keys(context), Ok(Keys::Static(_))) {
+        probes.push(Probe::new(mount, CONFIG, async move {
+            let Keys::Published(published) = config.keys(context)? else { return Ok(()) };
+            published.probe().await
+        }));
+    }
+    Ok(probes)
 }

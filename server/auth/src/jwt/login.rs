@@ -15,7 +15,7 @@ use keyward_model::text::glob;
 use keyward_outbound::CallError;
 use serde_json::Value;
 
-use super::config::Config;
+use super::config::{Config, is_open_issuer};
 use super::issuer;
 use super::links::AccountId;
 use super::person::{Person, Verification, is_added, is_personal_claim};
@@ -67,6 +67,13 @@ pub(super) async fn login<'a>(context: &'a Context<'a>) -> Result<Claim<'a>, Ref
     // A role for the browser need bind no claim, so here it could admit every token of the issuer.
     if role.role_type != Kind::Jwt {
         return Err(reject("it is for the browser flow; set role_type=jwt".into()));
+    }
+
+    // Vault's clients and an import can store such a role. A mount with fixed keys need not name its issuer.
+    if (config.is_open() || claims.named("iss").and_then(Value::as_str).is_some_and(is_open_issuer))
+        && let Some(harm) = role.harm_at_open_issuer(&name)
+    {
+        return Err(causes::reject(context, Refusal::malformed(harm.clone()), &harm));
     }
 
     // A token that names an audience may be meant for another service, which could replay it here.

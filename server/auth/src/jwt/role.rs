@@ -175,8 +175,8 @@ impl Role {
     pub(super) fn harm_at_open_issuer(&self, name: &str) -> Option<String> {
         (self.role_type == Kind::Jwt && !self.binds_caller()).then(|| {
             format!(
-                "the role `{name}` admits anybody's job, because a job chooses its audience at this issuer; add \
-                 `repository_id` (GitHub) or `project_id` (GitLab) to its `bound_claims`"
+                "the role `{name}` admits anybody's job, because a job chooses its audience at this issuer, so its \
+                 logins are refused; add `repository_id` (GitHub) or `project_id` (GitLab) to its `bound_claims`"
             )
         })
     }

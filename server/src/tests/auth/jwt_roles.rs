@@ -8,12 +8,12 @@ use serde_json::{Value, json};
 
 use super::access_tokens::trust;
 use crate::testing::people::as_root;
-use crate::testing::{on_a_node, request};
+use crate::testing::{on_a_node, request, send_request};
 
 #[test]
 fn a_role_that_admits_anybodys_job_is_refused_or_warned_of() {
     on_a_node(async |worker, _| {
-        trust(worker).await;
+        let key = trust(worker).await;
         let keys = as_root(worker, "GET", "sys/oauth/issuers/sso", Value::Null).await["data"]["public_keys"].take();
         as_root(worker, "POST", "sys/auth/ci", json!({ "type": "jwt" })).await;
         let write = async |path: &str, body: &Value, is_guarded: bool| {
@@ -24,6 +24,11 @@ fn a_role_that_admits_anybodys_job_is_refused_or_warned_of() {
             let response = pep::enforce(worker, &Rc::new(request)).await.unwrap();
             let body = String::from_utf8(response.body(keyward_model::Id::ZERO)).unwrap();
             (response.status, (body + &response.header_warnings().concat()).contains("`job` admits anybody"))
+        };
+        let log_in = async |issuer: &str| {
+            let body = json!({ "role": "job", "jwt": key.token(worker, &json!({ "iss": issuer, "aud": "a", "project_id": "7" })) });
+            let (status, answer) = send_request(worker, "", "POST", "auth/ci/login", &body.to_string()).await;
+            (status, answer.to_string().contains("to its `bound_claims`"))
         };
         let [unbound, bound] = [json!({}), json!({ "project_id": "7" })].map(
             |claims| json!({ "role_type": "jwt", "user_claim": "sub", "bound_audiences": "a", "bound_claims": claims }),
@@ -43,7 +48,16 @@ fn a_role_that_admits_anybodys_job_is_refused_or_warned_of() {
             assert_eq!(write("role/job", &unbound, false).await, (204, is_open), "{issuer}");
             assert_eq!(write("config", &config, true).await, guarded, "{issuer}");
             assert_eq!(write("config", &config, false).await, (204, is_open), "{issuer}");
+
+            let services = as_root(worker, "GET", "sys/services", Value::Null).await;
+            assert_eq!(services["data"]["failing"]["auth/ci/role/job"].is_string(), is_open, "{services}");
+            for config in [json!({ "jwt_validation_pubkeys": keys }), config] {
+                assert_eq!(write("config", &config, false).await.0, 204);
+                assert_eq!(log_in(issuer).await, if is_open { (400, true) } else { (200, false) }, "{config}");
+            }
+
             assert_eq!(write("role/job", &bound, true).await, (204, false), "{issuer}");
+            assert_eq!(log_in(issuer).await, (200, false), "{issuer}");
         }
     });
 }
