@@ -84,6 +84,43 @@ fn the_retirement_of_root_locks_no_program_out() {
 }
 
 #[test]
+fn the_advice_of_approvals_on_a_root_token_locks_no_program_out() {
+    script(&format!(
+        r#"{OLGA}
+        program=$(keyward token create -policy=default -period=1h -field=token)
+        accessor=$(keyward token lookup -field=accessor)
+        echo 'path "auth/token/revoke-orphan" {{ capabilities = ["update", "sudo"] }}' | keyward policy write orphan -
+        other=$(keyward token create -policy=orphan -field=token)
+        fails 2 env KEYWARD_TOKEN=$other keyward token revoke -mode=orphan -accessor "$accessor"
+        grep -F auth/token/revoke-accessor said
+
+        root=$(keyward print token)
+        export KEYWARD_TOKEN=$(cat olga.token)
+        fails 2 keyward approvals enable -force
+        advice=$(grep -o 'keyward token revoke [^`]*' said)
+        $advice
+        fails 2 $advice
+        KEYWARD_TOKEN=$program keyward token lookup
+        fails 2 env KEYWARD_TOKEN=$root keyward token lookup"#
+    ));
+}
+
+#[test]
+fn a_mistyped_group_is_not_created() {
+    script(
+        r#"keyward people add ann -group=developers,team-a,shard1 2> said
+        grep -F 'created the group `developers`' said
+        fails 2 keyward people add ben -group=develpers
+        grep -F 'did you mean `developers`?' said
+        fails 2 keyward people change ann -join=developer
+        keyward people add ben -group=developers,team-b,shard2
+
+        keyward write -f identity/group/name/developer
+        keyward people change ann -join=developer"#,
+    );
+}
+
+#[test]
 fn a_revocation_ends_the_token_or_fails() {
     script(
         r#"for flag in -accessor=false -accessor -force; do

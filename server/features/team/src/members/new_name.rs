@@ -1,8 +1,11 @@
 //! The check of a new name for a person, machine or group.
 
 use keyward_core::error::Refusal;
-use keyward_core::pipeline::names::{self, Party};
+use keyward_core::pipeline::names::{self, Directory, Party};
 use keyward_core::runtime::worker::Worker;
+use keyward_policy::Operation;
+
+use crate::steps::Steps;
 
 /// The longest name of a new person, machine or group.
 const MEMBER_NAME_BYTES_MAX: usize = 64;
@@ -36,6 +39,29 @@ pub(super) fn check(worker: &Worker, name: &str, renamed: Option<&Party>) -> Res
         )));
     }
     names::require_no_permit(worker, name)
+}
+
+/// Refuses a new group that is probably a typing mistake for one that the caller may change.
+pub(super) async fn check_not_mistyped(steps: &Steps<'_>, name: &str) -> Result<(), Refusal> {
+    // Numbers and short words tell groups apart, as in `team-a` and `team-b`.
+    fn long_words(name: &str) -> impl Iterator<Item = &str> {
+        name.split(|c: char| !c.is_alphabetic()).filter(|word| word.len() > 4)
+    }
+
+    for group in Directory::load(steps.context.worker).await?.groups.values() {
+        let meant = group.name.to_lowercase();
+        if strsim::osa_distance(name, &meant) == 1
+            && long_words(name).ne(long_words(&meant))
+            && steps.require(Operation::Update, &format!("identity/group/name/{}", group.name)).is_ok()
+        {
+            return Err(Refusal::malformed(format!(
+                "there is no group `{name}`; did you mean `{}`? If not, first run \
+                 `keyward write -f identity/group/name/{name}`",
+                group.name
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// An ACL policy that puts its holder's name into a path, other than the path of their own entity or user.

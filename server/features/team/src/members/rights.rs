@@ -53,7 +53,7 @@ impl RightsChange {
         let mut groups = BTreeMap::new();
         for (names, joins) in [(&wanted.join, true), (&wanted.leave, false)] {
             for given in names {
-                if groups.insert(check_group(steps, entity, given, joins)?, joins) == Some(!joins) {
+                if groups.insert(check_group(steps, entity, given, joins).await?, joins) == Some(!joins) {
                     return Err(Refusal::malformed(format!("`{given}` is in both `join` and `leave`")));
                 }
             }
@@ -247,7 +247,7 @@ fn is_administrator_after(
 }
 
 /// Returns the name under which the group is or will be stored.
-fn check_group(steps: &Steps<'_>, entity: Option<Id>, given: &str, joins: bool) -> Result<String, Refusal> {
+async fn check_group(steps: &Steps<'_>, entity: Option<Id>, given: &str, joins: bool) -> Result<String, Refusal> {
     let worker = steps.context.worker;
     let group = find_group(worker, given)?;
     let name = group.as_ref().map_or(given, |group| group.name.as_str());
@@ -264,6 +264,7 @@ fn check_group(steps: &Steps<'_>, entity: Option<Id>, given: &str, joins: bool) 
 
     if group.is_none() {
         new_name::check(worker, name, None)?;
+        new_name::check_not_mistyped(steps, name).await?;
     }
     Ok(name.to_owned())
 }
