@@ -134,6 +134,10 @@ fn explain_status(refusal: &Refusal) -> (String, Vec<String>) {
         502 | 503 if server_message.contains(texts::ANY_STORE.trim_end()) => {
             (server_message.clone(), vec!["check the external store: `keyward secrets store MOUNT`".into()])
         }
+        // Vault's protocol gives many mistakes of the caller this status.
+        500 if refusal.mentions(texts::ONE_ERROR) && server_message != texts::INTERNAL_ERROR => {
+            (format!("refused (500): {server_message}"), Vec::new())
+        }
         500..=599 => (
             format!("the server failed ({}): {}", refusal.status, message_or("no reason given")),
             vec!["its log has the reason; `keyward status` shows its state".into()],
@@ -399,6 +403,19 @@ mod tests {
         ] {
             let text = refused(status, "GET", path, error, sent());
             assert!(text.contains(needle) && !text.contains("capabilities"), "{text}");
+        }
+    }
+
+    #[test]
+    fn only_a_failure_of_the_server_points_to_its_log() {
+        let of_handler = |cause: &str| {
+            refused(500, "GET", "transit/backup/a", &format!("1 error occurred:\n\t* {cause}\n\n"), sent())
+        };
+        let slip = of_handler("exporting is disallowed on the policy");
+        assert_eq!(slip, "error: refused (500): exporting is disallowed on the policy\n");
+
+        for failure in [of_handler("internal error"), refused(500, "GET", "x/y", "", sent())] {
+            assert!(failure.contains("the server failed (500)") && failure.contains("its log has"), "{failure}");
         }
     }
 

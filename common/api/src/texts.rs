@@ -39,6 +39,8 @@ pub const RATE_LIMIT: &str = "rate limit";
 pub const AUDIT_UNWRITABLE: &str = "audit record could not be written";
 /// 503: a required sink has stopped the node.
 pub const AUDIT_SINK_DOWN: &str = "an audit sink is down";
+/// 500, the whole message: the cause is only in the log. With another message, a 500 is a mistake in the request.
+pub const INTERNAL_ERROR: &str = "internal error";
 /// 400: the cluster's upgrade is not finished.
 pub const NEEDS_FORMAT: &str = "needs format";
 /// 400: the node has data, or is joining a cluster.

@@ -13,8 +13,9 @@ use std::borrow::Cow;
 
 use keyward_api::conditions::{ENTITY_DISABLED, STEP_UP_TEXT, TICKET_TEXT};
 use keyward_api::texts::{
-    AUDIT_UNWRITABLE, IDEMPOTENCY_LIMIT, INVALID_TOKEN, NEEDS_FORCE, NO_LEADER, NO_ROUTE, NOTHING_CHANGED,
-    NOTHING_DONE, ONE_ERROR, OUTCOME_UNKNOWN, PERMISSION_DENIED, RATE_LIMIT, SEALED, UNKNOWN_ROLE, UNSUPPORTED_PATH,
+    AUDIT_UNWRITABLE, IDEMPOTENCY_LIMIT, INTERNAL_ERROR, INVALID_TOKEN, NEEDS_FORCE, NO_LEADER, NO_ROUTE,
+    NOTHING_CHANGED, NOTHING_DONE, ONE_ERROR, OUTCOME_UNKNOWN, PERMISSION_DENIED, RATE_LIMIT, SEALED, UNKNOWN_ROLE,
+    UNSUPPORTED_PATH,
 };
 use keyward_kv::KvError;
 use keyward_kv::external::Fault;
@@ -332,7 +333,7 @@ impl Refusal {
                     vec![format!("the {AUDIT_UNWRITABLE}, so {NOTHING_DONE}; free disk space for the audit directory")],
                 )
             },
-            Self::Internal(_) | Self::Integrity(_) => errors(500, "INTERNAL", vec![multierror("internal error")]),
+            Self::Internal(_) | Self::Integrity(_) => errors(500, "INTERNAL", vec![multierror(INTERNAL_ERROR)]),
             Self::Store(fault) => match &**fault {
                 Fault::Absent | Fault::Deleted(_) | Fault::Destroyed(_) => Self::Absent.parts(),
                 Fault::CasMismatch => Self::malformed(KvError::CasMismatch.to_string()).parts(),
