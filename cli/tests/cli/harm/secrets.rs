@@ -271,6 +271,22 @@ fn a_mount_that_is_in_use_or_protected_stays() {
             state: "keyward kv list used",
             harmless: "keyward secrets disable unused",
         },
+        // The commands that the refusal names lift it.
+        Case {
+            prepare: "for path in needed retired; do
+                    keyward secrets enable -path=$path kv-v2; keyward kv put $path/a A=1
+                    keyward machine add $path-shop -field=role_id > role-id
+                    keyward machine rotate $path-shop -field=secret_id > secret-id
+                    keyward access allow $path-shop read $path/
+                    token=$(keyward login -token-only -method=approle role_id=@role-id secret_id=@secret-id)
+                    KEYWARD_TOKEN=$token keyward kv get $path/a
+                done",
+            harmful: "keyward secrets disable needed",
+            refusal: "`keyward machine remove NAME`",
+            state: "keyward kv list needed",
+            harmless: "keyward report reads -by=principal retired/ | grep retired-shop
+                keyward machine remove retired-shop; keyward secrets disable retired",
+        },
         Case {
             prepare: "for path in kept free; do keyward secrets enable -path=$path transit; keyward write -f $path/keys/a; done
                 keyward write free/keys/a/config deletion_allowed=true",
@@ -330,7 +346,7 @@ fn a_promotion_undoes_no_later_change() {
     let case = Case {
         prepare: "keyward kv patch secret/shop B=later",
         harmful: "keyward alias set secret/shop current 2",
-        refusal: "undoes the later change of B",
+        refusal: "undoes the later change of `B`",
         state: "keyward kv get -format=env secret/shop",
         harmless: "keyward alias set secret/shop canary 2",
     };

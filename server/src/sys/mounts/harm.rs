@@ -90,8 +90,9 @@ pub(super) async fn of_reads(context: &Context<'_>, mount: &Mount) -> Result<Opt
         if keyward_usage::is_other_program(context.worker, caller, reader)? {
             let path = quoted(&mount.path);
             return Ok(Some(format!(
-                "programs have used {path} within {DEPENDENCE_DAYS} days: first stop or change those that `keyward \
-                 report reads -by=principal {path}` names"
+                "programs have used {path} within {DEPENDENCE_DAYS} days: `keyward report reads -by=principal {path}` \
+                 names them\nremove a retired machine with `keyward machine remove NAME`; any other program still \
+                 counts after you have stopped or changed it, so then use force"
             )));
         }
     }
