@@ -86,6 +86,16 @@ fn credentials_come_escaped_with_disable_escaping() {
 }
 
 #[test]
+fn a_schedule_for_the_admin_is_refused_with_the_command_for_a_timer() {
+    for body in [json!({ "rotation_period": "1h" }), json!({ "rotation_schedule": "0 0 * * *" })] {
+        let refusal = update(&mut stored(), &body).unwrap_err().to_string();
+        assert!(refusal.contains("`keyward write -f MOUNT/rotate-root/NAME` from a timer"), "{body}: {refusal}");
+    }
+    // Terraform sends these when nothing is set.
+    assert_eq!(update(&mut stored(), &json!({ "rotation_period": 0, "rotation_schedule": "" })), Ok(false));
+}
+
+#[test]
 fn a_read_shows_no_password() {
     for body in [
         json!({ "Password": ADMIN_PASSWORD, "service_account_json": ADMIN_PASSWORD }),

@@ -11,13 +11,15 @@ use keyward_wire::fields::{Field, Params};
 use super::{Connection, PASSWORD, PLUGINS, URL};
 use crate::params::{self, set};
 
+const USE_A_TIMER: &str = "run `keyward write -f MOUNT/rotate-root/NAME` from a timer";
+
 /// The engine's parameters. All others are stored for the plugin.
 pub(crate) const FIELDS: &[Field] = &[
     Field::captured("name"),
     Field::group(Connection::FIELDS),
-    Field::duration("rotation_period").refused("call rotate-root").checked_by_handler(),
-    Field::text("rotation_policy").refused("call rotate-root").checked_by_handler(),
-    Field::text("rotation_schedule").refused("call rotate-root").checked_by_handler(),
+    Field::duration("rotation_period").refused(USE_A_TIMER).checked_by_handler(),
+    Field::text("rotation_policy").refused(USE_A_TIMER).checked_by_handler(),
+    Field::text("rotation_schedule").refused(USE_A_TIMER).checked_by_handler(),
     Field::duration("rotation_window").harmless("rotation_schedule is refused"),
 ];
 /// With those that the plugins read, whose errors have other texts.
@@ -110,9 +112,9 @@ impl Connection {
 
         let is_set = |name: &str| Ok::<_, Refusal>(params.string(name)?.is_some_and(|text| !text.trim().is_empty()));
         if params.duration("rotation_period")? > Some(0) || is_set("rotation_schedule")? || is_set("rotation_policy")? {
-            return Err(Refusal::malformed(
-                "error registering rotation job: the admin's password is not rotated on a schedule; call rotate-root",
-            ));
+            return Err(Refusal::malformed(format!(
+                "error registering rotation job: the admin's password is not rotated on a schedule; {USE_A_TIMER}"
+            )));
         }
 
         Ok(())
