@@ -477,9 +477,11 @@ it('names the later change that a staged version would undo', async () => {
   await write('staged', { A: 'old', B: 'colleague' });
   await ann.open(ann.link);
   await ann.press('Promote version 2');
-  assert.match(await page.getByRole('dialog').innerText(), /undoes the later change of B\./);
-  await dialogButton('Cancel').click();
+  await page.getByRole('dialog').locator('button[value=yes]').click();
+  assert.match(await page.locator('.form-error .notice').innerText(), /undoes the later change of `?B`?:/);
   assert.deepEqual(await stored('staged'), { A: 'old', B: 'colleague' });
+  await ann.submit('Force it');
+  assert.deepEqual(await stored('staged'), { A: 'new', B: 'old' });
 });
 
 it('edits beside an open rotation', async () => {

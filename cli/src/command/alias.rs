@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use super::Session;
 use crate::error::CliError;
 use crate::shared::confirm::Force;
-use crate::shared::kv::{Name, staged};
+use crate::shared::kv::Name;
 
 /// The `alias` subcommands.
 #[derive(Subcommand, Debug)]
@@ -118,29 +118,19 @@ fn set(session: &mut Session, arguments: &Set) -> Result<(), CliError> {
         Some(From::Version(version)) => Some(version),
         None => aliases(&fetch(&client, &path)?)?.remove(alias),
     };
-    if alias == "current"
-        && !session.global.is_dry_run()
-        && let Some(current) = expected
-    {
-        check_promotion(&client, arguments, current)?;
-    }
 
-    let body = json!({"alias": alias, "version": arguments.version, "expected_previous_version": expected});
-    let response = client.post(&path, &body).map_err(|error| explain_race(error.into(), &name, alias, expected))?;
+    let mut body = json!({"alias": alias, "version": arguments.version, "expected_previous_version": expected});
+    let response = arguments.force.send(|force| {
+        // A policy may permit only the other parameters.
+        if force {
+            body["force"] = true.into();
+        }
+        client.post(&path, &body)
+    });
+    let response = response.map_err(|error| explain_race(error, &name, alias, expected))?;
     session.output.warnings(&response.body);
     let from = expected.map_or_else(|| "nothing".to_owned(), |version| format!("version {version}"));
     session.output.print_status(&format!("{alias} of {name}: {from} → version {}", arguments.version))
-}
-
-/// Refuses a staged version that undoes later changes.
-fn check_promotion(client: &Client, arguments: &Set, current: u64) -> Result<(), CliError> {
-    let Set { name, version, force, .. } = arguments;
-    let harm = match staged::undone(client, &name.locate(client)?, *version, current) {
-        Ok(None) => return Ok(()),
-        Ok(Some(undone)) => format!("the staged version {version} undoes {undone}"),
-        Err(error) => format!("it is not known whether version {version} undoes a later change: {error}"),
-    };
-    force.confirm(&format!("{harm}\n`keyward kv rollback -version={version} PATH#KEY` takes one variable from it"))
 }
 
 /// The path of the aliases, and the secret's name.

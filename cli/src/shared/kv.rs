@@ -6,7 +6,6 @@ pub(crate) mod folder;
 pub(crate) mod get;
 pub(crate) mod given;
 pub(crate) mod operation;
-pub(crate) mod staged;
 pub(crate) mod update;
 pub(crate) mod variable;
 

@@ -75,6 +75,9 @@ pub struct SetAliasRequest {
     pub expected_previous_version: Nullable<u64>,
     /// For `current`: disables the old version in the same step. Always `disable`.
     pub demote: Option<String>,
+    /// Promotes a staged version although it undoes later changes.
+    #[serde(default)]
+    pub force: bool,
 }
 
 /// A new owner.

@@ -7,7 +7,7 @@ mod log;
 mod step;
 mod undo;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use keyward_model::{SecretBytes, Timestamp};
@@ -16,7 +16,7 @@ pub use self::log::ChangeLog;
 pub use self::step::{Cause, Step};
 use self::step::{Effect, Listing};
 pub use self::undo::{LastChange, Previous};
-use crate::keys::members;
+use crate::keys::{is_kept, members};
 use crate::{Attribution, Operation, SecretRecord, Status, Version};
 
 /// The most steps that are derived, and that a log keeps whole. It bounds the work of a write.
@@ -108,6 +108,37 @@ impl SecretRecord {
             }
         }
         changes
+    }
+
+    /// The variables whose later changes are lost if the staged version `number` is promoted. `None` if `current` has
+    /// not moved since it was staged, or if either version cannot be read.
+    pub fn undone_by(&self, number: u64, now: Timestamp, open: Open<'_>) -> Option<BTreeSet<String>> {
+        let current = self.current_number();
+        let staged = self.version(number).filter(|version| version.status == Status::Pending)?;
+        if !self.is_live(number, now) || !self.is_live(current, now) {
+            return None;
+        }
+
+        // After a step that is kept in part, others may be missing.
+        let mut steps = self.steps(Undos::Logged, open).into_iter().take_while(|it| it.listing != Listing::LastChanges);
+        let origin = steps.find(|step| step.version < number && step.at <= staged.created).map(|step| step.version);
+        if origin == Some(current) {
+            return None;
+        }
+
+        let origin = origin.and_then(|origin| self.open_stored(origin, open));
+        let origin = origin.as_ref().map(|value| members(value.expose()));
+        let (new, served) = open(staged).zip(self.open_stored(current, open))?;
+        let new = members(new.expose());
+        let served = members(served.expose());
+
+        let is_lost = |name: &&str| {
+            let was = |value| origin.as_ref().map(|origin| is_kept(origin.get(*name), value));
+            // A value of its own may replace one that was written before it, as after a rollback.
+            let is_newer = current < number && was(new.get(*name)) == Some(false);
+            !is_kept(new.get(*name), served.get(*name)) && was(served.get(*name)) != Some(true) && !is_newer
+        };
+        Some(new.keys().chain(served.keys()).map(|name| &**name).filter(is_lost).map(str::to_owned).collect())
     }
 
     /// The steps since the last one in the log, the newest first.

@@ -218,7 +218,9 @@ impl<'a> History<'a> {
         self.steps.push(format!("{} by {page} in {path}: version {version}", self.people[person].name));
         let version = version.to_string();
         let current = current.to_string();
-        let form = [("path", path), ("alias", "current"), ("version", &*version), ("expected", &*current)];
+        // The version may be a staged one, which undoes later changes.
+        let form =
+            [("path", path), ("alias", "current"), ("version", &*version), ("expected", &*current), ("forced", "true")];
         if let Err(refusal) = self.people[person].submit(page, &form) {
             return self.find("a live version cannot be served", &refusal);
         }

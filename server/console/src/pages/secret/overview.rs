@@ -1,10 +1,7 @@
 //! The page of one secret.
 
-use std::collections::BTreeSet;
-
 use askama::Template;
 use keyward_api::kv::Aliases;
-use keyward_api::variables::VariableChange;
 use serde_json::Value;
 
 use super::place::{SecretAddress, optional, version_param};
@@ -159,8 +156,6 @@ struct Overview<'a> {
     failure: Option<Failure>,
     table: Table<'a>,
     entries: Vec<Entry>,
-    /// The changes of all variables, if a version is staged and they are known.
-    history: Option<Vec<VariableChange>>,
     older: Option<Link>,
     current: Option<u64>,
     /// The version that the person chose instead of the current one.
@@ -198,23 +193,6 @@ impl Overview<'_> {
     fn moves_alias(&self, entry: &Entry) -> bool {
         let rewrites = self.verb(entry) == "Roll back" && self.may.rewrite && !self.is_egress_only();
         self.place.is_own() && self.may.move_aliases && !rewrites
-    }
-
-    /// A staged version is a copy of the whole secret, so its promotion undoes all later changes.
-    fn promotion_warning(&self, entry: &Entry) -> String {
-        if entry.state != State::Staged {
-            return String::new();
-        }
-        let Some(history) = &self.history else {
-            return " Any change since the version was staged is undone.".to_owned();
-        };
-
-        let later = history.iter().filter(|change| entry.is_before(change));
-        let names: BTreeSet<_> = later.map(|change| change.key.as_str()).collect();
-        if names.is_empty() {
-            return String::new();
-        }
-        format!(" This undoes the later change of {}.", Vec::from_iter(names).join(", "))
     }
 }
 
@@ -272,11 +250,6 @@ pub(super) async fn page(context: &Context) -> Outcome {
         _ => None,
     };
 
-    let mut history = None;
-    if may.move_aliases && entries.iter().any(|entry| entry.state == State::Staged) {
-        history = verbs::history(context, &place, None).await.ok();
-    }
-
     let details = metadata.as_ref().map(|metadata| Details::new(metadata, &native));
     let egress = format!("sys/egress/{}", place.path);
     let wanted = [
@@ -300,7 +273,6 @@ pub(super) async fn page(context: &Context) -> Outcome {
         failure,
         table: Table::of_secret(&place.path, chosen, may.rotate),
         entries,
-        history,
         older,
         current,
         chosen,

@@ -1,7 +1,6 @@
 //! The versions of a secret, with their aliases and states.
 
 use keyward_api::kv::{Aliases, SecretMetadata};
-use keyward_api::variables::VariableChange;
 use keyward_model::{OrderBy as _, Timestamp};
 use serde_json::Value;
 
@@ -44,7 +43,6 @@ pub(super) struct Entry {
     /// The aliases that point to it, with `current` first.
     pub(super) aliases: Vec<String>,
     pub(super) written: Time,
-    created: Option<Timestamp>,
     pub(super) author: Option<String>,
     pub(super) deleted_by: Option<String>,
     /// When a readable version will be deleted.
@@ -54,11 +52,6 @@ pub(super) struct Entry {
 impl Entry {
     pub(super) fn has_alias(&self, name: &str) -> bool {
         self.aliases.iter().any(|alias| alias == name)
-    }
-
-    /// A move of `current` makes a later change with a lower number.
-    pub(super) fn is_before(&self, change: &VariableChange) -> bool {
-        self.number < change.version || self.created < Timestamp::parse_expiry(&change.time)
     }
 }
 
@@ -99,7 +92,6 @@ pub(super) fn entries(
             state,
             aliases: names.collect(),
             written: Time::relative(version.created_time.as_deref().unwrap_or_default()),
-            created: version.created_time.as_deref().and_then(Timestamp::parse_expiry),
             author: version.created_by.actor,
             deleted_by: version.deleted_by.actor,
             ends: will_end.then(|| Time::relative(&version.deletion_time)),

@@ -120,6 +120,7 @@ const ENDPOINTS: &[Endpoint] = &[
             ALIAS,
             Field::int("version"),
             Field::int("expected_previous_version").restricts().checked_by_handler(),
+            Field::bool("force"),
         ],
         handler: Handler::Async(|context, path| Box::pin(aliases::set(context, path))),
         ..WRITE

@@ -6,7 +6,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use keyward_core::authorization::secret::{Authorization, Change, Read, ReadMetadata, Reason, VersionSelector};
+use keyward_core::authorization::secret::{
+    Authorization, Change, Lifecycle, Read, ReadMetadata, Reason, VersionSelector,
+};
 use keyward_core::error::{Problem, Refusal};
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::names;
@@ -76,6 +78,41 @@ fn shortens(seconds: Option<i64>, before: i64) -> bool {
 }
 
 impl Harm {
+    /// Refuses the promotion of a staged version that undoes later changes, unless the request has `force`.
+    ///
+    /// # Errors
+    /// [`Problem::NEEDS_FORCE`], or the state cannot be read.
+    pub fn guard_promotion(context: &Context<'_>, change: &Authorization<'_, Change>) -> Result<(), Refusal> {
+        let Change::Lifecycle(Lifecycle::SetAlias { name: alias, version, expected, .. }) = change.operation() else {
+            return Ok(());
+        };
+        if alias != "current" || context.params.flag("force")? {
+            return Ok(());
+        }
+
+        let found = rows::find_with(context.worker, change.mount().id, change.path(), SecretRecord::decode)?;
+        // Otherwise the move fails anyway, and its own error says more.
+        let found =
+            found.filter(|it| expected.version == Some(it.record.current_number()) && it.record.rotation.is_none());
+        let Some(found) = found else { return Ok(()) };
+        let now = context.worker.app.barrier.effective_now();
+        let Some(keys) = found.record.undone_by(*version, now, &mut |it| found.open(it).ok()) else { return Ok(()) };
+
+        // The comparison would confirm a writer's guess.
+        let may_read = rows::check_reason(&found.record.attributes, Reason::Disclose).is_ok()
+            && change.may(&Read::new(VersionSelector::Current, Reason::Disclose));
+        if may_read && keys.is_empty() {
+            return Ok(());
+        }
+        let lost =
+            if may_read { format!("the later change of {}", listed(keys)) } else { "any later change".to_owned() };
+        Err(Refusal::harm(&format!(
+            "the staged version {version} undoes {lost}: `keyward kv rollback -version={version} -key=NAME {}` takes one \
+             variable from it",
+            name(change)
+        )))
+    }
+
     /// For a request with this many changes.
     pub fn of_batch(changes: usize) -> Self {
         Self { is_batch: changes > 1, ..Self::default() }

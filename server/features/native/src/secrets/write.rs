@@ -10,7 +10,7 @@ use keyward_core::request::input;
 use keyward_core::request::input::invalid;
 use keyward_kv::{Attributes, DESCRIPTION, KvError, LifecycleError, SecretRecord, Status, to_stored};
 use keyward_model::Timestamp;
-use keyward_secrets::store::{ChangeError, ChangeOutcome, SecretStore};
+use keyward_secrets::store::{ChangeError, ChangeOutcome, Harm, SecretStore};
 use keyward_wire::fields::Params;
 use keyward_wire::response::ApiResponse;
 use serde_json::json;
@@ -38,6 +38,8 @@ pub(super) fn change_of(action: &Action, params: &Params<'_>) -> Option<Change> 
 /// The secret or version does not exist, a compare-and-swap fails, or the version's status forbids the change.
 pub(super) async fn apply(context: &Context<'_>, call: &NativeRequest) -> Result<ApiResponse, Refusal> {
     let authorization = context.authorization::<Change>()?;
+    Harm::guard_promotion(context, &authorization)?;
+
     let render = |ChangeOutcome { record, versions }| {
         let record = record.ok_or(Refusal::Problem(Problem::SECRET_NOT_FOUND))?;
         response(call, authorization.operation(), &record, versions.last().copied())

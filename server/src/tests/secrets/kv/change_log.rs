@@ -67,6 +67,80 @@ fn writes_moves_and_rotations_are_logged_and_audited() {
     });
 }
 
+/// Stages a version of `env`, and returns the path of the secret in the native API.
+async fn stage(worker: &Rc<Worker>, value: Value) -> String {
+    let aliases = get(worker, "root", "secret/aliases/env").await.1;
+    let secret = format!("secrets/{}", aliases["data"]["secret_id"].as_str().unwrap());
+    let staged = json!({ "status": "PENDING", "value": value });
+    assert_eq!(call(worker, "root", "POST", &format!("{secret}/versions"), &staged).await.0, 201);
+    secret
+}
+
+#[test]
+fn a_promotion_that_undoes_a_later_change_needs_force_on_both_routes() {
+    for is_native in [false, true] {
+        on_a_node(async |worker, _| {
+            put(worker, "root", json!({ "A": "old", "B": "old" })).await;
+            let secret = stage(worker, json!({ "A": "staged", "B": "old" })).await;
+            edit(worker, "B", json!({ "value": "later" })).await;
+
+            let (path, mut body) = if is_native {
+                (format!("{secret}/aliases/current"), json!({ "version": 2, "expectedPreviousVersion": 3 }))
+            } else {
+                (
+                    "secret/aliases/env".into(),
+                    json!({ "alias": "current", "version": 2, "expected_previous_version": 3 }),
+                )
+            };
+            let (status, refusal) = call(worker, "root", "POST", &path, &body).await;
+            assert!(status == 409 && refusal.to_string().contains("the later change of `B`:"), "{refusal}");
+            assert_eq!(value(worker, "B").await, "later");
+
+            body["force"] = true.into();
+            call(worker, "root", "POST", &path, &body).await;
+            assert_eq!([value(worker, "A").await, value(worker, "B").await], ["staged", "old"]);
+        });
+    }
+}
+
+#[test]
+fn a_promotion_that_loses_nothing_needs_no_force() {
+    on_a_node(async |worker, clock| {
+        put(worker, "root", json!({ "A": "good", "B": "1" })).await;
+        put(worker, "root", json!({ "A": "bad", "B": "1" })).await;
+        stage(worker, json!({ "A": "mended", "B": "1" })).await;
+        clock.advance(1);
+        move_current(worker, 2, 1).await;
+        move_current(worker, 1, 3).await;
+
+        stage(worker, json!({ "A": "mended", "B": "2" })).await;
+        edit(worker, "B", json!({ "value": "mistake" })).await;
+        edit(worker, "B", json!({ "undo": true })).await;
+        move_current(worker, 6, 4).await;
+        assert_eq!([value(worker, "A").await, value(worker, "B").await], ["mended", "2"]);
+    });
+}
+
+#[test]
+fn the_refusal_of_a_promotion_confirms_no_guess() {
+    for guess in ["right", "wrong"] {
+        on_a_node(async |worker, _| {
+            let policy = format!(
+                r#"{BLIND_WRITER}
+                path "secret/aliases/env" {{ capabilities = ["update"] }}"#
+            );
+            token(worker, "blind", &policy).await;
+            put(worker, "root", json!({ "A": "right" })).await;
+            stage(worker, json!({ "A": "staged" })).await;
+            put(worker, "blind", json!({ "A": guess })).await;
+
+            let body = json!({ "alias": "current", "version": 2, "expected_previous_version": 3 });
+            let (status, refusal) = call(worker, "blind", "POST", "secret/aliases/env", &body).await;
+            assert!(status == 409 && refusal.to_string().contains("undoes any later change"), "{refusal}");
+        });
+    }
+}
+
 #[test]
 fn a_secret_of_one_variable_has_its_history_without_a_log() {
     on_a_node(async |worker, _| {

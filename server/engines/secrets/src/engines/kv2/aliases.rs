@@ -6,7 +6,7 @@ use keyward_core::pipeline::context::Context;
 use keyward_wire::response::ApiResponse;
 use serde_json::{Map, Value, json};
 
-use crate::store::{ChangeError, SecretStore};
+use crate::store::{ChangeError, Harm, SecretStore};
 
 /// Shows the version that each alias points to.
 pub(super) fn show(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
@@ -25,6 +25,8 @@ pub(super) async fn set(context: &Context<'_>, _: &str) -> Result<ApiResponse, R
             audit_context.version = Some(*version);
         });
     }
+
+    Harm::guard_promotion(context, &authorization)?;
 
     let refusal = |error| if matches!(error, ChangeError::Missing) { Refusal::Absent } else { error.into() };
     context
