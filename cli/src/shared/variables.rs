@@ -135,6 +135,7 @@ impl Target {
             project.uses_environment = false;
             let mut places = Places::new(session.client()?.plain(), project, Project::default());
             places.is_named = true;
+            places.is_environment_given = environment.is_some() && name.contains(ENVIRONMENT_MARK);
             return Ok(places);
         }
 

@@ -105,7 +105,7 @@ fn lines_pasted_at_the_prompt_are_neither_cut_nor_left_to_the_shell() {
 #[test]
 fn set_generates_the_first_variable_of_an_environment() {
     let home = shop();
-    assert_eq!(home.out("set -environment=test -force -generate KEY"), "secret/test/shop: added KEY (version 1)\n");
+    assert_eq!(home.out("set -environment=test -generate KEY"), "secret/test/shop: added KEY (version 1)\n");
     assert_eq!(home.out("kv get -field=KEY secret/test/shop").len(), 64);
     assert_eq!(home.out("kv names -environment=test"), "Variables\n---------\nKEY\n");
 }
@@ -193,6 +193,20 @@ fn a_secret_with_the_mark_in_its_name_comes_first_even_if_deleted() {
 }
 
 #[test]
+fn only_a_new_environment_that_looks_misspelt_is_refused() {
+    let home = shop();
+    for line in
+        ["set -environment=stagng X=1", "set -secret=secret/{env}/shop -environment=stagng X=1", "copy dev stagng"]
+    {
+        let refusal = home.run(line).expect(1).err;
+        assert!(refusal.contains("beside secret/staging/shop"), "{line}: {refusal}");
+    }
+    home.out("set -environment=qa X=1");
+    home.out("copy dev prod");
+    assert_eq!(home.json("kv list -r secret"), json!(["dev/shop", "prod/shop", "qa/shop", "staging/shop"]));
+}
+
+#[test]
 fn a_staged_version_that_undoes_a_later_change_needs_force() {
     let server = Server::dev();
     let home = tempfile::tempdir().unwrap();
@@ -217,14 +231,14 @@ fn a_staged_version_that_undoes_a_later_change_needs_force() {
     let first = stage("first", "b");
     let second = stage("a", "second");
     assert_eq!(promote(first), "");
-    assert!(promote(second).contains("undoes the later change of A\n"));
+    assert!(promote(second).contains("undoes the later change of `A`:"));
     assert_eq!(promote(stage("a", "b")), "");
 
     let overtaken = stage("staged", "b");
     run("kv patch secret/shop B=later").expect(0);
     run(&format!("kv rollback -version={overtaken} secret/shop#A")).expect(0);
     assert_eq!(run("kv get -format=env secret/shop").expect(0).out, "A=staged\nB=later\n");
-    assert!(promote(overtaken).contains("undoes the later change of B\n"));
+    assert!(promote(overtaken).contains("undoes the later change of `B`:"));
 }
 
 #[test]

@@ -45,6 +45,9 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), Cl
     };
 
     let mut sides = Sides::open(session, &target.at(from)?, &to)?;
+    for pair in &sides.pairs {
+        sides.second.note_write(session, &pair.second);
+    }
     sides.second.review(session, force)?;
     if !names.is_empty() {
         narrow(session, &mut sides, names)?;

@@ -7,7 +7,7 @@ use keyward_agent::run::{ENVIRONMENT_MARK, Project};
 use keyward_api::applications::{folders, split, stage};
 use keyward_api::bulk::{SearchPage, SearchRequest};
 use keyward_model::text::{printable, quoted};
-use keyward_sdk::{Client, kv};
+use keyward_sdk::Client;
 use serde::Serialize;
 use serde_json::json;
 
@@ -17,6 +17,7 @@ use crate::error::CliError;
 use crate::shared::kv::operation::{self, Batch, Item, NOT_FOUND, Operation};
 use crate::shared::kv::update;
 use crate::shared::variables::Target;
+use crate::shared::variables::places::candidates;
 use crate::shared::{project, secret};
 use crate::terminal::text::escaped;
 
@@ -208,17 +209,6 @@ fn patterns(target: &Target) -> Result<BTreeSet<String>, CliError> {
         return Err(CliError::Usage("no secret has `{env}` in its name, as in `secret/{env}/shop`".into()));
     }
     Ok(patterns)
-}
-
-/// The names in a pattern's folder that fit in the place of `{env}`. `None` if it cannot be listed.
-fn candidates(client: &Client, pattern: &str) -> Option<BTreeSet<String>> {
-    let (before, after) = pattern.split_once(ENVIRONMENT_MARK).unwrap_or_default();
-    let (folder, start) = before.rsplit_once('/').unwrap_or_default();
-    let end = after.split_inclusive('/').next().unwrap_or_default();
-
-    let listing = kv::locate(client, None, folder).and_then(kv::SecretPath::in_kv_mount);
-    let entries = listing.and_then(|folder| kv::list(client, &folder.listing())).ok()?;
-    Some(entries.iter().filter_map(|entry| entry.strip_prefix(start)?.strip_suffix(end)).map(str::to_owned).collect())
 }
 
 /// The other environments of `secret` in which `key` has the same present value, as far as the caller may compare them.

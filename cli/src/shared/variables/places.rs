@@ -1,9 +1,10 @@
 //! Finds the secret and the key from which a project takes a variable. Personal overrides play no part in that.
 
-use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 
-use keyward_agent::run::{Mapping, Project};
+use keyward_agent::run::{ENVIRONMENT_MARK, Mapping, Project};
+use keyward_api::applications::stage;
 use keyward_api::variables::VariableChange;
 use keyward_model::text::printable;
 use keyward_sdk::Client;
@@ -17,9 +18,6 @@ use crate::shared::kv::update;
 use crate::shared::kv::variable::Variable;
 use crate::shared::project::{LOCAL_FILE, PROJECT_FILE};
 use crate::terminal::text::suggestion;
-
-/// The most names of a folder that are tried as those of other environments.
-const SIBLINGS_MAX: usize = 50;
 
 /// The key of each variable that a mapping with `*` sets.
 type Keys = BTreeMap<String, String>;
@@ -192,8 +190,7 @@ impl Places {
         self.exists.insert(secret.name(), current.number > 0 || current.data.is_some());
     }
 
-    /// Notes a write for [`Places::review`]. If it creates the secret beside another environment's, the name of the
-    /// environment may be wrong.
+    /// Notes a write for [`Places::review`]. If it creates an environment, its name may be misspelt.
     pub(crate) fn note_write(&mut self, session: &Session, secret: &SecretPath) {
         let Some(environment) = &self.project.environment else { return };
         if !self.is_environment_given || self.project.lists(environment) || session.global.is_dry_run() {
@@ -205,8 +202,7 @@ impl Places {
         if is_new && let Some(other) = sibling(&self.client, &name, environment) {
             self.harm.push(format!(
                 "{name} does not exist, so this would create it beside {other}: check the environment, or give \
-                 -secret={name}\nif `{environment}` is in another mount, add `@mount.{environment}=USUAL:OWN` to \
-                 {PROJECT_FILE}"
+                 -secret={name}"
             ));
         }
     }
@@ -312,21 +308,42 @@ impl Places {
     }
 }
 
-/// A secret whose name differs from `name` only in the environment, if the caller can see one.
+/// The names in a pattern's folder that fit in the place of `{env}`. `None` if it cannot be listed.
+pub(crate) fn candidates(client: &Client, pattern: &str) -> Option<BTreeSet<String>> {
+    let (before, after) = pattern.split_once(ENVIRONMENT_MARK)?;
+    let (folder, start) = before.rsplit_once('/')?;
+    let end = after.split_inclusive('/').next().unwrap_or_default();
+
+    let listing = kv::locate(client, None, folder).and_then(SecretPath::in_kv_mount);
+    let entries = listing.and_then(|folder| kv::list(client, &folder.listing())).ok()?;
+    Some(entries.iter().filter_map(|entry| entry.strip_prefix(start)?.strip_suffix(end)).map(str::to_owned).collect())
+}
+
+/// The secret `name` in an environment that was probably meant instead of a new `environment`.
 fn sibling(client: &Client, name: &str, environment: &str) -> Option<String> {
     name.match_indices(environment).find_map(|(at, _)| {
-        let (before, after) = name.split_at(at);
-        let (folder, start) = before.rsplit_once('/')?;
-        let rest = after.split_once('/').map(|(_, rest)| rest);
-        let end = after.strip_prefix(environment)?.split('/').next()?;
-
-        let entries = kv::list(client, &kv::locate(client, None, folder).ok()?.listing()).ok()?;
-        let segments = entries.iter().filter(|entry| entry.ends_with('/') == rest.is_some());
-        let segments = segments.filter(|entry| entry.starts_with(start) && entry.trim_end_matches('/').ends_with(end));
-        let mut others =
-            segments.take(SIBLINGS_MAX).map(|entry| format!("{folder}/{entry}{}", rest.unwrap_or_default()));
-        others.find(|other| other != name && kv::locate(client, None, other).is_ok_and(|it| !is_missing(client, &it)))
+        let (before, rest) = name.split_at(at);
+        let after = rest.strip_prefix(environment)?;
+        let known = candidates(client, &[before, after].join(ENVIRONMENT_MARK))?;
+        Some([before, &close_environment(environment, &known)?, after].concat())
     })
+}
+
+/// Only the first words count, since `pr-12` beside `pr-11` or `prod-us` beside `prod-eu` is no mistake.
+fn close_environment(name: &str, known: &BTreeSet<String>) -> Option<String> {
+    let word = |name: &str| name.chars().take_while(|c| c.is_alphabetic()).collect::<String>();
+    let new = word(name);
+    if known.iter().any(|other| word(other) == new) {
+        return None;
+    }
+
+    // A usual name is spelt right, but may stand for the same stage, as `production` does for `prod`.
+    let start = |word: &str| stage(word).and_then(|_| word.get(..3)).map(str::to_lowercase);
+    let is_close = |other: String| match stage(&new) {
+        Some(_) => start(&new).is_some_and(|new| start(&other) == Some(new)),
+        None => !suggestion("", &new, [&other]).is_empty(),
+    };
+    known.iter().find(|other| is_close(word(other))).cloned()
 }
 
 /// Reads no value. A caller who may not know gets `false`.
@@ -341,4 +358,20 @@ fn is_missing(client: &Client, secret: &SecretPath) -> bool {
 
 fn warn(session: &mut Session, name: &str, why: &str) {
     session.output.hint(&printable(&format!("warning: `run` will not get this {name}: {why}")));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_misspelt_environment_is_close() {
+        let known = ["dev", "staging", "prod-eu", "pr-11"].map(str::to_owned).into();
+        for (name, meant) in [("stagng", "staging"), ("Dev", "dev"), ("production", "prod-eu"), ("prd-eu", "prod-eu")] {
+            assert_eq!(close_environment(name, &known).as_deref(), Some(meant), "{name}");
+        }
+        for name in ["qa", "test", "demo", "preprod", "staging2", "dev-ann", "prod-us", "pr-12"] {
+            assert_eq!(close_environment(name, &known), None, "{name}");
+        }
+    }
 }
