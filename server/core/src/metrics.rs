@@ -30,7 +30,7 @@ const KINDS_MAX: usize = 16;
 const CODES_MAX: usize = 64;
 
 /// The metrics of a node.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub struct Metrics {
     shards: Mutex<Vec<Arc<Shard>>>,
     /// The mounts that the tenant was recently refused.
@@ -139,7 +139,6 @@ impl Metrics {
 }
 
 /// Sums over the shards of a node.
-#[derive(Debug)]
 pub struct Totals(Vec<Arc<Shard>>);
 
 impl Totals {
@@ -187,12 +186,6 @@ impl Shard {
         if let Some(counter) = self.reads.entry(provider).and_then(|it| it.succeeded.get(usize::from(classification))) {
             counter.increment();
         }
-    }
-}
-
-impl std::fmt::Debug for Shard {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Shard").finish_non_exhaustive()
     }
 }
 

@@ -301,7 +301,7 @@ impl Worker {
 }
 
 /// Evaluates the Cedar rules and the tenant's allowed mounts for one caller.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy)]
 pub struct RuleEvaluator<'a> {
     /// Reads the attributes of secrets and updates the metrics.
     pub worker: &'a Worker,

@@ -28,7 +28,6 @@ use crate::tables::{Tables, policies};
 const NAME_BYTES: usize = 80;
 
 /// The rights of a token, computed from its ACL policies, its identity and the rules.
-#[derive(Debug)]
 pub struct Rights<'a> {
     compiled: Arc<CompiledAcl>,
     worker: &'a Worker,

@@ -418,9 +418,3 @@ impl<'a> Context<'a> {
         Ok(())
     }
 }
-
-impl std::fmt::Debug for Context<'_> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Context").field("request", &self.request.id).finish_non_exhaustive()
-    }
-}

@@ -54,7 +54,7 @@ pub enum Change {
 }
 
 /// Identifies the item being imported.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy)]
 pub struct ImportTarget<'a> {
     /// The worker of this thread.
     pub worker: &'a Worker,

@@ -64,15 +64,7 @@ impl<'a> UseItem<'a> {
     }
 }
 
-/// Omits the handle and the URI.
-impl std::fmt::Debug for UseItem<'_> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("UseItem").field("step", &self.step).finish_non_exhaustive()
-    }
-}
-
 /// The decision on all items of a request. Indexes are those of the items given to [`UseBatch::decide`].
-#[derive(Debug)]
 pub struct UseBatch<'a> {
     purpose: Option<&'a str>,
     items: Vec<UseItem<'a>>,

@@ -213,12 +213,6 @@ impl CarriedCounts for PendingCounts {
     }
 }
 
-impl std::fmt::Debug for PendingCounts {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("PendingCounts").finish_non_exhaustive()
-    }
-}
-
 impl Drop for PendingCounts {
     fn drop(&mut self) {
         self.by_request.take().into_values().for_each(|entries| entries.store_or_lose(&self.app));

@@ -32,7 +32,6 @@ pub(crate) type Transaction<'a, T = ()> = dyn FnMut(&mut Draft<'_>) -> Result<T,
 
 /// The state of one thread, including its reader and audit recorder. Never shared, so it needs no locks. A worker for
 /// another tenant has the same parts, with that tenant's application and rows.
-#[derive(Debug)]
 pub struct Worker {
     /// The shared parts.
     pub app: Arc<App>,

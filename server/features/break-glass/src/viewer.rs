@@ -21,7 +21,6 @@ use crate::rows::{self, Page};
 use crate::view;
 
 /// The caller of a request about emergency accesses.
-#[derive(Debug)]
 pub struct Viewer<'a> {
     context: &'a Context<'a>,
     pub(crate) person: Person,

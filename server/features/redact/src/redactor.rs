@@ -1,7 +1,6 @@
 //! The patterns of one outgoing call, and the replacement of their matches.
 
 use std::collections::BTreeMap;
-use std::fmt;
 
 use serde_json::Value;
 
@@ -253,12 +252,5 @@ impl Redactor {
             output.bytes.resize(same_length, b'*');
         }
         (progress.written, progress.last_slot) = (span.end, slot);
-    }
-}
-
-/// Omits the patterns.
-impl fmt::Debug for Redactor {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Redactor").field("slots", &self.slots).finish_non_exhaustive()
     }
 }

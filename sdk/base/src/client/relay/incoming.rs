@@ -142,9 +142,3 @@ impl Body for RelayBody {
         self.remaining.map_or_else(SizeHint::new, |bytes| SizeHint::with_exact(bytes + held))
     }
 }
-
-impl std::fmt::Debug for RelayBody {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("RelayBody").finish_non_exhaustive()
-    }
-}

@@ -31,7 +31,7 @@ use crate::tables::mounts::Mount;
 use crate::tables::resources::Resources;
 
 /// Makes authorization decisions for one caller in the context of one request.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy)]
 pub struct Authorizer<'a> {
     worker: &'a Worker,
     session: &'a Arc<Session>,

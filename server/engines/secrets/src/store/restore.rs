@@ -56,7 +56,7 @@ pub struct BackupMount<'a> {
 }
 
 /// The authority for a restore.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy)]
 pub enum Restorer<'a> {
     /// A caller of the mount's tenant, whose rights decide about each secret.
     Caller(Authorizer<'a>),

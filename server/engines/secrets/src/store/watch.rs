@@ -8,7 +8,7 @@
 use std::sync::Arc;
 
 use keyward_core::authorization::rights::Rights;
-use keyward_core::authorization::secret::{Authorization, Authorizer, Change, Reason};
+use keyward_core::authorization::secret::{Authorization, Authorizer, Change};
 use keyward_core::error::Refusal;
 use keyward_core::runtime::events::change::{BufferedChange, ChangedSecret, ChangedSecrets, Pruned, Rows};
 use keyward_core::runtime::events::mark_attributes;
@@ -31,7 +31,6 @@ pub const CACHE_TTL_LABEL: &str = "cache_ttl_seconds";
 pub const CACHE_MAX_STALE_LABEL: &str = "cache_max_stale_seconds";
 
 /// Decides which changes of secrets one caller learns of. It holds the caller's rights, so it is for one batch.
-#[derive(Debug)]
 pub struct ChangeFilter<'a> {
     authorizer: Authorizer<'a>,
     rights: Rights<'a>,
@@ -109,7 +108,7 @@ impl Caching {
         if !matches!(change, Change::UpdateMetadata(..) | Change::Lifecycle(_) | Change::AddVersions(_)) {
             return Ok(None);
         }
-        Ok(rows::current(draft, authorization.mount().id, authorization.path())?.map(|(_, record)| Self::of(&record)))
+        Ok(rows::record_in(draft, authorization)?.as_ref().map(Self::of))
     }
 
     /// Tells watchers if `record` has others.
@@ -212,7 +211,7 @@ impl<'a> ChangeFilter<'a> {
         // What remains is told only to a caller who could read the secret before this change, and has lost a read by
         // it.
         let for_rules = keyward_cedar::Attributes { rotation_active: was_rotating, ..rows::for_rules(&before) };
-        if rows::check_reason(&before, Reason::Disclose).is_err() || !readable.has_lost_a_read(&for_rules)? {
+        if !rows::is_disclosed(&before) || !readable.has_lost_a_read(&for_rules)? {
             return Ok(Disclosure::Hidden);
         }
         Ok(if may_know { Disclosure::Named(secret) } else { Disclosure::Lost(secret) })

@@ -46,13 +46,11 @@ pub struct SlotUse<'a> {
 }
 
 /// The parsed calls of one request.
-#[derive(Debug)]
 pub struct Plan<'a> {
     pub(super) purpose: Option<&'a str>,
     calls: Vec<PlannedCall<'a>>,
 }
 
-#[derive(Debug)]
 pub(super) struct PlannedCall<'a> {
     /// `ex_…`
     pub(super) id: String,
@@ -65,7 +63,6 @@ pub(super) struct PlannedCall<'a> {
 }
 
 /// A decision that has had no effect yet. A dry run ends here.
-#[derive(Debug)]
 pub struct Decided<'a> {
     pub(super) context: &'a Context<'a>,
     pub(super) plan: &'a Plan<'a>,
@@ -73,7 +70,6 @@ pub struct Decided<'a> {
 }
 
 /// A request whose caller may use all required secrets, on a node that can complete it.
-#[derive(Debug)]
 pub struct Permitted<'a> {
     pub(super) decided: Decided<'a>,
     /// Set by the first call that starts.
@@ -287,13 +283,6 @@ impl Permitted<'_> {
         let matched = matched.inspect_err(|refusal| Metrics::of(worker).count_refusal(connector, refusal))?;
         let idle = IdleValues::decide(&self.decided, &matched, idle)?;
         Ok(matched.for_call(idle))
-    }
-}
-
-/// Omits the URI and the grant.
-impl std::fmt::Debug for SlotUse<'_> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("SlotUse").field("name", &self.name).finish_non_exhaustive()
     }
 }
 

@@ -43,7 +43,6 @@ pub struct Report {
 }
 
 /// A call whose intent is recorded.
-#[derive(Debug)]
 pub(super) struct Record {
     pub(super) worker: Rc<Worker>,
     pub(super) audit: AuditContext,

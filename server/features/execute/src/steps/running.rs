@@ -324,10 +324,3 @@ impl Drop for Running {
         drop(self.record.close(&self.report, Err(None)));
     }
 }
-
-/// Omits the values.
-impl std::fmt::Debug for Running {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Running").field("id", &self.execution_id()).finish_non_exhaustive()
-    }
-}
