@@ -1,8 +1,11 @@
 //! A wrapper for plaintext that is zeroed on drop and never printed.
 
-use std::fmt;
+use std::{fmt, io};
 
 use zeroize::{Zeroize, optimization_barrier};
+
+/// Spares a short value that is built in pieces several moves.
+const CAPACITY_MIN: usize = 64;
 
 /// A plaintext, key or token in memory.
 ///
@@ -65,6 +68,30 @@ impl<T: Wipe> Secret<T> {
     }
 }
 
+impl SecretBytes {
+    /// Appends `bytes`. Unlike a `Vec`, it wipes the memory that it outgrows.
+    pub fn append(&mut self, bytes: &[u8]) {
+        let length = self.0.len() + bytes.len();
+        if length > self.0.capacity() {
+            let mut larger = Vec::with_capacity(length.next_power_of_two().max(CAPACITY_MIN));
+            larger.extend_from_slice(&self.0);
+            *self = Self(larger);
+        }
+        self.0.extend_from_slice(bytes);
+    }
+}
+
+impl io::Write for SecretBytes {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.append(bytes);
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
 impl<T: Wipe> fmt::Debug for Secret<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Secret(…)")
@@ -104,6 +131,13 @@ mod tests {
         let mut key = [7u8; 32];
         key.wipe();
         assert_eq!(key, [0; 32]);
+    }
+
+    #[test]
+    fn appending_keeps_the_content_when_it_outgrows_the_buffer() {
+        let mut secret = SecretBytes::new(Vec::new());
+        (0..100).for_each(|_| secret.append(b"abc"));
+        assert_eq!(*secret.expose(), b"abc".repeat(100));
     }
 
     #[test]

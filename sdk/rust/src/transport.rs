@@ -281,17 +281,10 @@ async fn read_body(node: &Node, response: &mut Response) -> Result<SecretBytes, 
 
     let mut body = SecretBytes::new(Vec::new());
     while let Some(chunk) = response.chunk().await.map_err(|error| Failure::of_connection(node, &error))? {
-        let length = body.expose().len() + chunk.len();
-        if length > RESPONSE_BYTES_MAX {
+        if body.expose().len() + chunk.len() > RESPONSE_BYTES_MAX {
             return Err(Failure::too_long(node));
         }
-        // A vector that grows by itself would leave its old memory unwiped.
-        if length > body.expose().capacity() {
-            let mut larger = Vec::with_capacity(length.next_power_of_two());
-            larger.extend_from_slice(body.expose());
-            body = SecretBytes::new(larger);
-        }
-        body.expose_mut().extend_from_slice(&chunk);
+        body.append(&chunk);
     }
 
     Ok(body)

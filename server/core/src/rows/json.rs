@@ -1,7 +1,6 @@
 //! The bodies of rows.
 
 use std::any::type_name;
-use std::io;
 
 use keyward_model::SecretBytes;
 use serde::Serialize;
@@ -17,9 +16,9 @@ const INITIAL_BYTES: usize = 1024;
 /// # Errors
 /// None in practice: plain data always serializes.
 pub fn encode<T: Serialize + ?Sized>(value: &T) -> Result<SecretBytes, Refusal> {
-    let mut buffer = SecretBuffer(SecretBytes::new(Vec::with_capacity(INITIAL_BYTES)));
+    let mut buffer = SecretBytes::new(Vec::with_capacity(INITIAL_BYTES));
     serde_json::to_writer(&mut buffer, value).map_err(Refusal::internal)?;
-    Ok(buffer.0)
+    Ok(buffer)
 }
 
 /// Parses a body.
@@ -28,30 +27,6 @@ pub fn encode<T: Serialize + ?Sized>(value: &T) -> Result<SecretBytes, Refusal> 
 /// It is not a `T`. The error names the type and quotes nothing.
 pub fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, Refusal> {
     serde_json::from_slice(body).map_err(|error| Refusal::damaged(type_name::<T>(), error))
-}
-
-/// Unlike a `Vec`, it wipes the memory that it outgrows.
-struct SecretBuffer(SecretBytes);
-
-impl io::Write for SecretBuffer {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.write_all(bytes).map(|()| bytes.len())
-    }
-
-    fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
-        let needed = self.0.expose().len() + bytes.len();
-        if needed > self.0.expose().capacity() {
-            let mut larger = Vec::with_capacity(needed.next_power_of_two());
-            larger.extend_from_slice(self.0.expose());
-            self.0 = SecretBytes::new(larger);
-        }
-        self.0.expose_mut().extend_from_slice(bytes);
-        Ok(())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
 }
 
 #[cfg(test)]

@@ -78,13 +78,7 @@ impl Buffer {
     }
 
     pub(crate) fn push(&mut self, bytes: &[u8]) {
-        let length = self.bytes().len() + bytes.len();
-        if length > self.0.expose().capacity() {
-            let mut larger = Vec::with_capacity(length.next_power_of_two().max(64));
-            larger.extend_from_slice(self.bytes());
-            self.0 = SecretBytes::new(larger);
-        }
-        self.0.expose_mut().extend_from_slice(bytes);
+        self.0.append(bytes);
     }
 
     pub(crate) fn truncate(&mut self, length: usize) {

@@ -25,9 +25,8 @@ pub(crate) fn with_deadline<'a, T: 'a>(
 }
 
 pub(crate) fn secret_json(value: &impl Serialize) -> Result<SecretBytes, KmsError> {
-    // With room for any key, growing leaves no copy behind.
-    let mut body = Secret::new(Vec::with_capacity(8 << 10));
-    let written = serde_json::to_writer(body.expose_mut(), value);
+    let mut body = Secret::new(Vec::new());
+    let written = serde_json::to_writer(&mut body, value);
     written.map(|()| body).map_err(|_| KmsError::new(Cause::Other, "the request cannot be encoded"))
 }
 

@@ -32,19 +32,10 @@ pub(crate) async fn collect(mut incoming: Incoming, bytes_max: usize) -> Result<
     let mut body = SecretBytes::new(Vec::with_capacity(declared.unwrap_or(INITIAL_CAPACITY)));
     while let Some(frame) = incoming.frame().await {
         let Ok(part) = frame.map_err(|error| from_http_error(&error))?.into_data() else { continue };
-        let length = body.expose().len() + part.len();
-        if length > bytes_max {
+        if body.expose().len() + part.len() > bytes_max {
             return Err(Outage::TooLarge);
         }
-
-        if length > body.expose().capacity() {
-            // Grow by hand: a reallocation would leave the old content in memory.
-            let mut larger = SecretBytes::new(Vec::with_capacity(length.next_power_of_two().min(bytes_max)));
-            larger.expose_mut().extend_from_slice(body.expose());
-            body = larger;
-        }
-
-        body.expose_mut().extend_from_slice(&part);
+        body.append(&part);
     }
 
     Ok(body)
