@@ -7,9 +7,10 @@ use std::sync::{Arc, OnceLock};
 
 use keyward_model::{Id, Table};
 use keyward_planted::{Bug, is_active};
+use keyward_state::tree::join;
 use parking_lot::RwLock;
 
-use super::folder::{join, tree};
+use super::folder::tree;
 use crate::error::Refusal;
 use crate::runtime::app::App;
 use crate::runtime::shared_limit::Share;

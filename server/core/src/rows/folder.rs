@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use keyward_crypto::Keyring;
 use keyward_model::{Id, SecretBytes, Table};
-use keyward_state::tree::Tree;
+use keyward_state::tree::{Tree, join};
 use keyward_state::{Columns, Draft};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -160,8 +160,4 @@ pub fn remove(draft: &mut Draft<'_>, mount: Id, path: &str) -> Result<(), Refusa
 /// The names of a mount's rows.
 pub const fn tree(mount: Id) -> Tree {
     Tree { mount, leaves: Table::Entries }
-}
-
-pub(super) fn join(folder: &str, name: &str) -> String {
-    if folder.is_empty() { name.to_owned() } else { [folder, "/", name].concat() }
 }

@@ -4,13 +4,14 @@
 //! The server from which the data came may still be running, and this view of other systems may be out of date.
 
 use keyward_model::{Table, Timestamp};
+use keyward_state::Draft;
 use keyward_state::error::storage;
-use keyward_state::{Columns, Draft};
 use keyward_storage::Reader;
 use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 
 use crate::error::Refusal;
+use crate::rows::Records;
 use crate::runtime::app::App;
 use crate::runtime::state::NodeState;
 use crate::runtime::worker::Worker;
@@ -110,8 +111,7 @@ impl Pause {
     /// # Errors
     /// The row before it cannot be read.
     pub fn put(&self, draft: &mut Draft<'_>) -> Result<(), Refusal> {
-        let body = serde_json::to_vec(self).map_err(Refusal::internal)?;
-        Ok(draft.put(Table::Config, PAUSE_KEY, Columns::default(), &body)?)
+        Records::new(Table::Config).put(draft, PAUSE_KEY, self)
     }
 
     /// Ends it, if there is one.
@@ -154,7 +154,6 @@ impl Restored {
     /// # Errors
     /// The row before it cannot be read.
     pub fn put(&self, draft: &mut Draft<'_>) -> Result<(), Refusal> {
-        let body = serde_json::to_vec(self).map_err(Refusal::internal)?;
-        Ok(draft.put(Table::Config, KEY, Columns::default(), &body)?)
+        Records::new(Table::Config).put(draft, KEY, self)
     }
 }
