@@ -5,6 +5,7 @@ mod location;
 use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::path::{self, Path, PathBuf};
 
+use educe::Educe;
 use serde::{Deserialize, Deserializer, Serialize};
 use toml::de::DeTable;
 
@@ -67,10 +68,12 @@ const AUDIENCE_BYTES_MAX: usize = 128;
 const CERTIFICATE_S: std::ops::RangeInclusive<i64> = 10..=604_800;
 
 /// The server configuration. Every field has a default, so an empty file is valid.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Educe)]
+#[educe(Default)]
 #[serde(deny_unknown_fields, default)]
 pub struct Config {
     /// Data directory: state, log, audit, seal, certificates.
+    #[educe(Default = "keyward-data")]
     pub data: PathBuf,
     /// Files with `initialize` blocks, by which an empty node founds and configures a cluster.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -118,13 +121,16 @@ pub struct Config {
 }
 
 /// Address and TLS settings of the API listener.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Educe)]
+#[educe(Default)]
 #[serde(deny_unknown_fields, default)]
 pub struct Listen {
     /// Address and port of the API.
     #[serde(deserialize_with = "deserialize_address")]
+    #[educe(Default = SocketAddr::from(([127, 0, 0, 1], 8200)))]
     pub address: SocketAddr,
     /// TLS mode.
+    #[educe(Default = Tls::LocalCa)]
     pub tls: Tls,
     /// PEM file with the certificate chain, for `tls = "files"`.
     pub certificate: Option<PathBuf>,
@@ -139,10 +145,12 @@ pub struct Listen {
     /// The address at which verifiers reach this listener. If set, it serves only CRLs, OCSP and CA certificates.
     pub pki_url: Option<String>,
     /// Whether the TLS handshake requests a client certificate.
+    #[educe(Default = true)]
     pub client_certificates: bool,
     /// PEM file with certificate authorities. If set, every client needs a certificate from one of them.
     pub client_ca_file: Option<PathBuf>,
     /// The oldest version of TLS that the API accepts.
+    #[educe(Default = TlsVersion::Tls12)]
     pub tls_min_version: TlsVersion,
     /// The proxies that name the client in `X-Forwarded-For`.
     pub forwarded_for: ForwardedFor,
@@ -175,56 +183,72 @@ pub enum Tls {
 }
 
 /// Secret version lifecycle in the native API.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Educe)]
+#[educe(Default)]
 #[serde(deny_unknown_fields, default)]
 pub struct Lifecycle {
     /// How long a version stays `DISABLED` (or `PENDING`) before it may be destroyed. 0 on a development server.
+    #[educe(Default = 7 * 86_400)]
     pub retention_min_s: u32,
 }
 
 /// The web console.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Educe)]
+#[educe(Default)]
 #[serde(deny_unknown_fields, default)]
 pub struct Console {
     /// Whether this node serves `/ui/`.
+    #[educe(Default = true)]
     pub enabled: bool,
 }
 
 /// Read counts.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Educe)]
+#[educe(Default)]
 #[serde(deny_unknown_fields, default)]
 pub struct Usage {
     /// Whether this node counts the reads of each secret by version and subject.
+    #[educe(Default = true)]
     pub enabled: bool,
 }
 
 /// Request and connection limits.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Educe)]
+#[educe(Default)]
 #[serde(deny_unknown_fields, default)]
 pub struct Limits {
     /// Largest request body.
+    #[educe(Default = 32 << 20)]
     pub body_bytes_max: usize,
     /// Largest header block.
+    #[educe(Default = 64 << 10)]
     pub header_bytes_max: usize,
     /// Maximum concurrent connections; further ones are closed on accept.
+    #[educe(Default = 10_000)]
     pub connections_max: usize,
     /// Timeout for a request's header block, from its first byte. For the first request on a connection, from when the
     /// connection is established.
+    #[educe(Default = 60)]
     pub header_timeout_s: u64,
     /// Time an HTTP/1.1 connection may wait for its next request. HTTP/2 uses pings instead.
+    #[educe(Default = 300)]
     pub idle_timeout_s: u64,
     /// Timeout for receiving a request body.
+    #[educe(Default = 60)]
     pub body_timeout_s: u64,
     /// Maximum number of strings in a JSON body, including object keys.
+    #[educe(Default = 65_536)]
     pub body_strings_max: u64,
     /// Requests per second per source address, above which the response is 429; 0 = no limit.
     pub source_rate_per_s: u32,
     /// Burst size per source address; 0 = same as the rate per second.
+    #[educe(Default = 1_000)]
     pub source_burst: u32,
 }
 
 /// Access controls on secrets in addition to ACL policies.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Educe)]
+#[educe(Default)]
 #[serde(deny_unknown_fields, default)]
 pub struct Enforcement {
     /// Whether to reject requests that violate a guard requiring a second factor, a bound sender or a ticket. Otherwise
@@ -235,15 +259,19 @@ pub struct Enforcement {
     /// Mounts whose secrets may be used. Unset allows every mount; an empty list allows none.
     pub tenant_allowed_mounts: Option<Vec<String>>,
     /// Default TTL of a grant, in seconds.
+    #[educe(Default = 300)]
     pub grant_ttl_default: u32,
     /// Default use count of a grant.
+    #[educe(Default = 1)]
     pub grant_max_uses_default: u32,
     /// Public URLs of the API, checked against the URL in a sender's proof of possession. Defaults to the names in the
     /// certificate and `cluster.api_address`.
     pub public_base_urls: Vec<String>,
     /// Audience of grants and access tokens. They are valid in a cluster with the same audience.
+    #[educe(Default = "keyward.secrets")]
     pub secrets_audience: String,
     /// Whether the scopes of a token limit it.
+    #[educe(Default = true)]
     pub enforce_scopes: bool,
     /// The class from which a value needs a token that is bound to a key. Unset is 3 for access tokens with `strict`.
     pub require_bound_tokens_class: Option<u8>,
@@ -256,16 +284,20 @@ pub struct Enforcement {
     /// Base directory for mounts of type `file`.
     pub file_mount_path: Option<PathBuf>,
     /// Evaluations per second that one caller of the AuthZEN API may ask of this node; 0 = no limit.
+    #[educe(Default = 2000)]
     pub authzen_rate_per_s: u32,
     /// Evaluations that such a caller may ask at once.
+    #[educe(Default = 4000)]
     pub authzen_burst: u32,
     /// Whether emergency access can be requested and used.
+    #[educe(Default = true)]
     pub break_glass_enabled: bool,
     /// A ticket must begin with one of these. If empty, any id or URL is well-formed.
     pub ticket_prefixes: Vec<String>,
     /// The URL that confirms tickets with `strict`.
     pub ticket_hook: Option<String>,
     /// Whether a well-formed ticket counts with `strict` if no hook answers.
+    #[educe(Default = TicketHookMode::Strict)]
     pub ticket_hook_mode: TicketHookMode,
     /// A file with the value of the hook's `Authorization` header.
     pub ticket_hook_authorization_file: Option<PathBuf>,
@@ -302,16 +334,19 @@ pub struct Enforcement {
     /// Seconds for which clients may cache a value whose permit states no time.
     pub pdp_cache_ttl_s: u32,
     /// Seconds for which one of its denials is cached; 0 is not at all.
+    #[educe(Default = 5)]
     pub negative_cache_ttl_s: u32,
     /// Whether a missing scope is only recorded.
     pub shadow_scopes: bool,
 }
 
 /// Cluster membership and advertised names.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Educe)]
+#[educe(Default)]
 #[serde(deny_unknown_fields, default)]
 pub struct Cluster {
     /// Shown as `cluster_name`.
+    #[educe(Default = "keyward")]
     pub name: String,
     /// Display name of this node; defaults to the host name.
     pub node_name: Option<String>,
@@ -335,168 +370,23 @@ pub struct Cluster {
     #[serde(skip)]
     pub seal_join: Option<SealJoin>,
     /// Time a new node must stay caught up before it becomes a voter.
+    #[educe(Default = 10)]
     pub settle_s: u64,
     /// Silence after which a leader is considered lost; by default it follows the measured round trips.
     pub leader_timeout_ms: Option<u64>,
     /// Time an admitted node has to come online before it is removed.
+    #[educe(Default = 3600)]
     pub arrive_s: u64,
     /// Silence of a read replica after which a rotation of the node CA goes on without it.
+    #[educe(Default = 3600)]
     pub replica_wait_s: u64,
     /// Maximum age of a stale read, regardless of what the request allows. A partitioned node accepts a revoked token
     /// for reads for up to this long.
+    #[educe(Default = 60)]
     pub stale_max_s: u64,
     /// Validity of a node certificate. It is renewed after two thirds of that time.
+    #[educe(Default = CERTIFICATE_S_DEFAULT)]
     pub certificate_s: i64,
-}
-
-impl Default for Config {
-    fn default() -> Self {
-        Self {
-            data: PathBuf::from("keyward-data"),
-            initialize: Vec::new(),
-            listen: Listen::default(),
-            listeners: Vec::new(),
-            seal: Seal::default(),
-            console: Console::default(),
-            audit: Audit::default(),
-            telemetry: Telemetry::default(),
-            backup: Backup::default(),
-            outbound: Outbound::default(),
-            egress: Egress::default(),
-            lifecycle: Lifecycle::default(),
-            rotation: Rotation::default(),
-            notifications: Notifications::default(),
-            tenants: Tenants::default(),
-            usage: Usage::default(),
-            limits: Limits::default(),
-            enforcement: Enforcement::default(),
-            cluster: Cluster::default(),
-            replica: Replica::default(),
-            flags: Flags::default(),
-        }
-    }
-}
-
-impl Default for Listen {
-    fn default() -> Self {
-        Self {
-            address: SocketAddr::from(([127, 0, 0, 1], 8200)),
-            tls: Tls::LocalCa,
-            certificate: None,
-            key: None,
-            names: Vec::new(),
-            workers: 0,
-            open_metrics: false,
-            pki_url: None,
-            client_certificates: true,
-            client_ca_file: None,
-            tls_min_version: TlsVersion::Tls12,
-            forwarded_for: ForwardedFor::default(),
-            proxy_protocol: ProxyProtocol::default(),
-        }
-    }
-}
-
-impl Default for Lifecycle {
-    fn default() -> Self {
-        Self { retention_min_s: 7 * 86_400 }
-    }
-}
-
-impl Default for Console {
-    fn default() -> Self {
-        Self { enabled: true }
-    }
-}
-
-impl Default for Usage {
-    fn default() -> Self {
-        Self { enabled: true }
-    }
-}
-
-impl Default for Limits {
-    fn default() -> Self {
-        Self {
-            body_bytes_max: 32 << 20,
-            header_bytes_max: 64 << 10,
-            connections_max: 10_000,
-            header_timeout_s: 60,
-            idle_timeout_s: 300,
-            body_timeout_s: 60,
-            body_strings_max: 65_536,
-            source_rate_per_s: 0,
-            source_burst: 1_000,
-        }
-    }
-}
-
-impl Default for Enforcement {
-    fn default() -> Self {
-        Self {
-            strict: false,
-            tenant_id: None,
-            tenant_allowed_mounts: None,
-            grant_ttl_default: 300,
-            grant_max_uses_default: 1,
-            public_base_urls: Vec::new(),
-            secrets_audience: "keyward.secrets".into(),
-            enforce_scopes: true,
-            require_bound_tokens_class: None,
-            require_bound_administration: false,
-            bearer_jti_single_use: false,
-            yaml_vault_path: None,
-            file_mount_path: None,
-            authzen_rate_per_s: 2000,
-            authzen_burst: 4000,
-            break_glass_enabled: true,
-            ticket_prefixes: Vec::new(),
-            ticket_hook: None,
-            ticket_hook_mode: TicketHookMode::Strict,
-            ticket_hook_authorization_file: None,
-            ticket_hook_ca_file: None,
-            pdp_url: None,
-            pdp_mode: None,
-            pdp_allowed_hosts: Vec::new(),
-            pdp_ca_file: None,
-            pdp_cert_file: None,
-            pdp_key_file: None,
-            pdp_token_url: None,
-            pdp_client_id: None,
-            pdp_client_secret_file: None,
-            pdp_token_scope: None,
-            pdp_token_audience: None,
-            pdp_authorization_file: None,
-            pdp_escape_ids: None,
-            pdp_send_attributes: false,
-            pdp_cache_ttl_s: 0,
-            negative_cache_ttl_s: 5,
-            shadow_scopes: false,
-        }
-    }
-}
-
-impl Default for Cluster {
-    fn default() -> Self {
-        Self {
-            name: "keyward".into(),
-            node_name: None,
-            listen: None,
-            advertise: None,
-            api_address: None,
-            public_address: None,
-            peers: Vec::new(),
-            optional_peers: Vec::new(),
-            secret_file: None,
-            seal_join: None,
-            settle_s: 10,
-            leader_timeout_ms: None,
-            arrive_s: 3600,
-            replica_wait_s: 3600,
-            stale_max_s: 60,
-            certificate_s: CERTIFICATE_S_DEFAULT,
-        }
-    }
 }
 
 /// An invalid configuration.

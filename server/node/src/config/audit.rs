@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use educe::Educe;
 use serde::{Deserialize, Serialize};
 
 pub use self::device::AuditDevice;
@@ -24,12 +25,15 @@ const SAMPLE_ONE_IN_MAX: u32 = 1_000_000;
 const COMPRESS_MARKER: &str = "audit-compress";
 
 /// The audit trail.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Educe)]
+#[educe(Default)]
 #[serde(deny_unknown_fields, default)]
 pub struct Audit {
     /// When a record counts as written.
+    #[educe(Default = Durability::Fsync)]
     pub durability: Durability,
     /// Size at which a segment is rotated.
+    #[educe(Default = 64 << 20)]
     pub segment_bytes: u64,
     /// Additional sink for all records, one per line: an append-only file, or `stdout`.
     pub stream: Option<PathBuf>,
@@ -52,8 +56,10 @@ pub struct Audit {
     /// the file system.
     pub buffer_max: Option<ByteSize>,
     /// Number of sinks that must be healthy for requests to be served. The audit files count as one.
+    #[educe(Default = 1)]
     pub sinks_required: usize,
     /// Of the events that may be sampled, one in this many gets a record.
+    #[educe(Default = 1)]
     pub sample_one_in: u32,
     /// The Kafka sink.
     pub kafka: Option<AuditKafka>,
@@ -81,28 +87,6 @@ pub struct Retention {
     pub max_age: Option<Age>,
     /// Size of all segments above which the oldest are removed.
     pub max_size: Option<ByteSize>,
-}
-
-impl Default for Audit {
-    fn default() -> Self {
-        Self {
-            durability: Durability::Fsync,
-            segment_bytes: 64 << 20,
-            tolerates_disabling: false,
-            stream: None,
-            devices: BTreeMap::new(),
-            unsafe_allow_api_audit_creation: false,
-            compress: None,
-            compress_new_node: false,
-            archive: false,
-            buffer_max: None,
-            sinks_required: 1,
-            sample_one_in: 1,
-            kafka: None,
-            http: None,
-            retention: Retention::default(),
-        }
-    }
 }
 
 impl Audit {

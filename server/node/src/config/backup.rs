@@ -2,6 +2,7 @@
 
 use std::path::{self, Path, PathBuf};
 
+use educe::Educe;
 use keyward_kms::SourceKind;
 use keyward_outbound::Address;
 use serde::{Deserialize, Serialize};
@@ -14,18 +15,23 @@ const INTERVAL_S_MAX: u32 = 604_800;
 const KEEP_MAX: usize = 10_000;
 
 /// Scheduled backups.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Educe)]
+#[educe(Default)]
 #[serde(deny_unknown_fields, default)]
 pub struct Backup {
     /// A directory or `s3://bucket/prefix`. If unset, no backups are scheduled.
     pub destination: Option<Location>,
     /// Whether the changes between backups are stored as well.
+    #[educe(Default = true)]
     pub continuous: bool,
     /// Interval between backups.
+    #[educe(Default = 3600)]
     pub interval_s: u32,
     /// Number of most recent backups to retain; 0 = all.
+    #[educe(Default = 48)]
     pub keep: usize,
     /// Number of days for which the last backup of the day is also retained.
+    #[educe(Default = 30)]
     pub keep_daily: usize,
     /// Whether a restore erases the versions that were destroyed since its backup, unless its request says otherwise.
     pub apply_destructions: bool,
@@ -36,8 +42,10 @@ pub struct Backup {
     /// The region of the bucket.
     pub s3_region: Option<String>,
     /// Where requests name the bucket.
+    #[educe(Default = AddressingStyle::Auto)]
     pub s3_addressing_style: AddressingStyle,
     /// The source of credentials.
+    #[educe(Default = SourceKind::Auto)]
     pub s3_credentials: SourceKind,
     /// The access key, in the format of `~/.aws/credentials`.
     pub s3_credentials_file: Option<PathBuf>,
@@ -59,28 +67,6 @@ pub enum AddressingStyle {
     Path,
     /// `https://bucket.s3.example/key`
     Virtual,
-}
-
-impl Default for Backup {
-    fn default() -> Self {
-        Self {
-            destination: None,
-            continuous: true,
-            interval_s: 3600,
-            keep: 48,
-            keep_daily: 30,
-            apply_destructions: false,
-            guard_init: false,
-            s3_endpoint: None,
-            s3_region: None,
-            s3_addressing_style: AddressingStyle::Auto,
-            s3_credentials: SourceKind::Auto,
-            s3_credentials_file: None,
-            s3_ca_file: None,
-            s3_encryption: None,
-            s3_kms_key_id: None,
-        }
-    }
 }
 
 impl Backup {

@@ -2,28 +2,25 @@
 
 use std::net::IpAddr;
 
+use educe::Educe;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
 /// Settings of calls that use a secret. Those of the node that makes a call apply.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Educe)]
+#[educe(Default)]
 #[serde(deny_unknown_fields, default)]
 pub struct Egress {
     /// Networks and addresses, other than public ones, that egress rules may name.
     pub private_networks: Vec<String>,
     /// A relayed call ends when no data has moved for this many seconds.
+    // A language model may think for ten minutes before its first byte.
+    #[educe(Default = 600)]
     pub stream_idle_timeout_s: u64,
 }
 
 /// The greatest `stream_idle_timeout_s`: a day.
 const STREAM_IDLE_S_MAX: u64 = 86_400;
-
-impl Default for Egress {
-    fn default() -> Self {
-        // A language model may think for ten minutes before its first byte.
-        Self { private_networks: Vec::new(), stream_idle_timeout_s: 600 }
-    }
-}
 
 impl Egress {
     /// Returns `private_networks`, parsed.

@@ -1,5 +1,6 @@
 //! The `[rotation]` section: scheduled rotations, and the destinations of hooks.
 
+use educe::Educe;
 use keyward_outbound::Destinations;
 use serde::{Deserialize, Serialize};
 
@@ -7,19 +8,15 @@ use serde::{Deserialize, Serialize};
 const CONCURRENCY_MAX: usize = 1000;
 
 /// Settings of rotations. Those of the leader apply.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Educe)]
+#[educe(Default)]
 #[serde(deny_unknown_fields, default)]
 pub struct Rotation {
     /// Scheduled rotations that may be between their start and their promotion at one time.
+    #[educe(Default = 20)]
     pub concurrency: usize,
     /// Names and networks that hooks may call.
     pub hook_destinations: Vec<String>,
-}
-
-impl Default for Rotation {
-    fn default() -> Self {
-        Self { concurrency: 20, hook_destinations: Vec::new() }
-    }
 }
 
 impl Rotation {

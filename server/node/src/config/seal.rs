@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use educe::Educe;
 use keyward_kms::{Cause, KeyService, KmsError, aws_kms, azure_key_vault, gcp_kms, pkcs11, static_key, transit};
 use keyward_model::Clock;
 use serde::{Deserialize, Serialize};
@@ -11,10 +12,12 @@ use serde::{Deserialize, Serialize};
 const PROBE_INTERVAL_S_MAX: u64 = 86_400;
 
 /// Settings of the seal that protects the root key.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Educe)]
+#[educe(Default)]
 #[serde(deny_unknown_fields, default)]
 pub struct Seal {
     /// Seal kind for a new installation.
+    #[educe(Default = SealKind::KeyFile)]
     pub kind: SealKind,
     /// The key file; defaults to `seal/key` in the data directory.
     pub key_file: Option<PathBuf>,
@@ -25,6 +28,7 @@ pub struct Seal {
     /// it from its peers when it starts.
     pub peer_unseal: bool,
     /// Interval at which this node tests that each key service decrypts its record.
+    #[educe(Default = 600)]
     pub probe_interval_s: u64,
     /// Access to AWS KMS.
     pub aws_kms: Option<aws_kms::Settings>,
@@ -140,23 +144,5 @@ impl Seal {
             _ => return None,
         };
         Some(client.map_err(|error| KmsError::new(error.cause, format!("seal.{section}.{error}"))))
-    }
-}
-
-impl Default for Seal {
-    fn default() -> Self {
-        Self {
-            kind: SealKind::KeyFile,
-            key_file: None,
-            new_key_file: None,
-            peer_unseal: false,
-            probe_interval_s: 600,
-            aws_kms: None,
-            gcp_kms: None,
-            azure_key_vault: None,
-            transit: None,
-            pkcs11: None,
-            static_key: None,
-        }
     }
 }

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use educe::Educe;
 use keyward_outbound::Address;
 use serde::{Deserialize, Serialize};
 
@@ -11,34 +12,24 @@ const TRACES_PATH: &str = "/v1/traces";
 const SERVICE_NAME_BYTES_MAX: usize = 255;
 
 /// Settings of traces and metrics.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Educe)]
+#[educe(Default)]
 #[serde(deny_unknown_fields, default)]
 pub struct Telemetry {
     /// The collector's OTLP/HTTP URL, with or without `/v1/traces`. If unset, no span is recorded.
     pub otlp_endpoint: Option<String>,
     /// The share of requests without a `traceparent` that are recorded, from 0 to 1.
+    #[educe(Default = 0.01)]
     pub sample_rate: f64,
     /// File with headers for the collector, one `Name: value` per line.
     pub headers_file: Option<PathBuf>,
     /// PEM file with the certificate authority of the collector.
     pub ca_file: Option<PathBuf>,
     /// The `service.name` of the spans.
+    #[educe(Default = "keyward")]
     pub service_name: String,
     /// Whether the metrics that alerts for Vault use are also exported, under Vault's names.
     pub vault_metrics: bool,
-}
-
-impl Default for Telemetry {
-    fn default() -> Self {
-        Self {
-            otlp_endpoint: None,
-            sample_rate: 0.01,
-            headers_file: None,
-            ca_file: None,
-            service_name: "keyward".into(),
-            vault_metrics: false,
-        }
-    }
 }
 
 impl Telemetry {
