@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
+use serde_with::skip_serializing_none;
 
 /// An entry in the `data` of `GET sys/audit`.
 #[derive(Debug, Default, Deserialize)]
@@ -104,17 +105,15 @@ pub struct StreamHead {
 }
 
 /// The body of `POST audit/resolve`.
+#[skip_serializing_none]
 #[derive(Debug, Default, Serialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct ResolveRequest {
     /// A secret, by its URI or path.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub uri: Option<String>,
     /// A variable of that secret. `refs` are then those that records have in `variable_refs`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
     /// The accessor of a token.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub accessor: Option<String>,
     /// A reference `rr1.…`.
     #[serde(rename = "ref", skip_serializing_if = "Option::is_none")]

@@ -3,6 +3,7 @@
 //! Members are required, so that no other response reads as an active access. Times are RFC 3339, in UTC.
 
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 /// The start of the id of an emergency access.
 pub const ID_PREFIX: &str = "bg_";
@@ -69,6 +70,7 @@ pub enum Rotation {
 }
 
 /// A request for the secrets in `uris`, or for the one in `uri`.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 #[cfg_attr(test, derive(utoipa::ToSchema), schema(as = EmergencyAccessRequest))]
@@ -77,20 +79,16 @@ pub struct Request {
     #[cfg_attr(test, schema(min_items = 1, max_items = 10))]
     pub uris: Vec<String>,
     /// One secret, instead of `uris`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub uri: Option<String>,
     /// The emergency, in 10 to 500 characters.
     #[cfg_attr(test, schema(required = true))]
     pub reason: String,
     /// An id or a URL. By default the header `Keyward-Ticket`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub ticket: Option<TicketReference>,
     /// The length of the window. By default 30.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schema(minimum = 1, maximum = 60))]
     pub duration_minutes: Option<u32>,
     /// The reads of each secret. By default 3.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schema(minimum = 1, maximum = 10))]
     pub max_uses_per_secret: Option<u32>,
     /// Another name for `ticket`.
@@ -123,31 +121,28 @@ pub enum TicketReference {
 }
 
 /// A comment on a rejection or a close.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[cfg_attr(test, derive(utoipa::ToSchema), schema(as = EmergencyComment))]
 pub struct Comment {
     /// The person's comment.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub comment: Option<String>,
     /// Another name for `comment`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
 }
 
 /// An approval.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[cfg_attr(test, derive(utoipa::ToSchema), schema(as = EmergencyApproval))]
 pub struct Approval {
     /// Approves only if the access has this hash.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub sha256: Option<String>,
     /// The person's comment.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub comment: Option<String>,
     /// Another name for `comment`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
 }
 

@@ -6,23 +6,22 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use serde_with::skip_serializing_none;
 
 use crate::Nullable;
 use crate::variables::{Differences, EditedKeys, Erasure, VariableChange, VariableName};
 
 /// The conditions of a search. All must match.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct SearchRequest {
     /// The URI of a mount or folder, with a trailing slash; by default all mounts.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub prefix: Option<String>,
     /// A part of the path, in upper or lower case.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
     /// A part of the name of a key of the current version, in upper or lower case.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
     /// Labels with exactly these values.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -31,11 +30,9 @@ pub struct SearchRequest {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub deleted: bool,
     /// The most secrets on a page.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schema(minimum = 1, maximum = 1000, format = Int32))]
     pub limit: Option<usize>,
     /// The `next` of the previous page.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub after: Option<String>,
 }
 
@@ -71,6 +68,7 @@ pub struct BulkResponse {
 }
 
 /// The result of one operation.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema), schema(as = BulkResult))]
 pub struct OperationResult {
@@ -85,30 +83,24 @@ pub struct OperationResult {
     #[cfg_attr(test, schema(value_type = Option<u64>))]
     pub version: Nullable<u64>,
     /// The versions that a copy wrote.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub versions: Option<Vec<u64>>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
     /// For `edit`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub keys: Option<EditedKeys>,
     /// For each variable that an `edit` undid: the version that the value came from.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub restored: BTreeMap<String, u64>,
     /// For `history`: the changes, newest first.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub history: Option<Vec<VariableChange>>,
     /// For `names`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub names: Option<Vec<VariableName>>,
     /// For `names`: the current version is deleted or destroyed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub deleted: bool,
     /// For `diff`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub differences: Option<Differences>,
     /// For `erase`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub erasure: Option<Erasure>,
     /// The destination had the value already.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -117,22 +109,17 @@ pub struct OperationResult {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub repeated: bool,
     /// For `read_metadata`: the `data` of Vault's `metadata/` path.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schema(value_type = Object))]
     pub metadata: Option<Value>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub rotation_id: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schema(value_type = Option<crate::rotations::State>))]
     pub state: Option<String>,
     /// The error code.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub code: Option<String>,
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub title: String,
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub detail: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub approval_id: Option<String>,
     /// How far a failed copy or move got. One of `copied`, `copied_in_part`.
     #[serde(default, skip_serializing_if = "String::is_empty")]

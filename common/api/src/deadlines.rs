@@ -1,6 +1,7 @@
 //! The things that stop working unless somebody acts. A node lists them in its metrics, for alerts and `doctor`.
 
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 use crate::verdict::Gap;
 
@@ -14,6 +15,7 @@ pub const CREDENTIAL_WARNING_S: i64 = 14 * DAY_S;
 const DAY_S: i64 = 86_400;
 
 /// The credentials and entries on which programs depend, and that end soon or have ended.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct DueCredentials {
     /// The earliest first.
@@ -22,7 +24,6 @@ pub struct DueCredentials {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unknown: Vec<Gap>,
     /// The time of the search, in Unix seconds. An item that ends no later has ended.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub now_s: Option<i64>,
     /// The rotations that have waited too long for the clients of an old value.
     #[serde(default)]
@@ -31,7 +32,6 @@ pub struct DueCredentials {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub stopped_schedules: Vec<Gap>,
     /// Only with `quick`: the seconds since the search that found nothing due, and that was not repeated.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub survey_age_s: Option<u64>,
     /// Whether `access renew` would change anything. A `quick` request that reuses a search does not find out.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]

@@ -17,11 +17,13 @@ mod connectors;
 use std::ops::Not;
 
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 pub use self::connectors::{Argument, Command, Driver, Statement, ValueType};
 pub use crate::execute::{Connector, ResponseMode, Sign};
 
 /// One destination of a secret, and how the secret may be sent there.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 #[cfg_attr(test, derive(utoipa::ToSchema), schema(as = EgressRule))]
@@ -31,7 +33,6 @@ pub struct Rule {
     /// The protocol.
     pub connector: Connector,
     /// HTTP: `https` (default) or `http`. LDAP: `ldaps` (default), or `ldap` with StartTLS.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub scheme: Option<Scheme>,
     /// A DNS name, `*.` and a DNS name, or with `host_ip` an IP address without brackets.
     #[cfg_attr(test, schema(required = true))]
@@ -51,19 +52,16 @@ pub struct Rule {
     #[serde(skip_serializing_if = "Tls::is_default")]
     pub tls: Tls,
     /// The most bytes of a response.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub max_response_bytes: Option<u64>,
     /// The least strict mode of a response.
     pub response_mode: ResponseMode,
     /// The most calls in a minute, on each node.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub rate_per_minute: Option<u32>,
 
     /// HTTP: the methods. Empty: `GET`, `HEAD`, `POST`, `PUT`, `PATCH`, `DELETE` and `OPTIONS`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub methods: Vec<String>,
     /// HTTP: the whole segments with which the path begins. Default: `/`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub path_prefix: Option<String>,
     /// HTTP: allows `%2F` in the path.
     #[serde(skip_serializing_if = "Not::not")]
@@ -85,30 +83,23 @@ pub struct Rule {
     #[serde(skip_serializing_if = "Not::not")]
     pub yields_credential: bool,
     /// HTTP: the secret URI, or with a final slash the prefix, to which `capture` may write.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub capture_to: Option<String>,
     /// HTTP: the parameters of a signature that a request cannot choose.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub sign: Option<Sign>,
 
     /// SQL: the kind of server. Required.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub driver: Option<Driver>,
     /// SQL: the database.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub database: Option<String>,
     /// SQL: the account, unless the secret names it. SSH: the account; required.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
     /// SQL: the statements that can be run.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub statements: Vec<Statement>,
 
     /// LDAP: the name that binds. Required.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub bind_dn: Option<String>,
     /// LDAP: searches start at or below this name. Without it, only a bind is allowed.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub search_base: Option<String>,
 
     /// SSH: the host's keys, as `TYPE BASE64` or as fingerprints `SHA256:BASE64`. Required.
@@ -249,25 +240,22 @@ pub struct RulePage {
 }
 
 /// Asks whether the rules of a secret or folder allow a call.
+#[skip_serializing_none]
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct TestRequest {
     /// The destination: `https`, `http`, `postgres`, `mysql`, `ldaps`, `ldap` or `ssh`.
     pub url: String,
     /// HTTP: the method. Default: any that a rule has.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub method: Option<String>,
     /// HTTP: where the secret would stand.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub placements: Vec<String>,
     /// SQL: the id of a statement.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub statement_id: Option<String>,
     /// LDAP: the name that would bind.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub bind_dn: Option<String>,
     /// SSH: the id of a command.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub command_id: Option<String>,
 }
 

@@ -4,6 +4,7 @@
 
 use keyward_model::secret_uri::unescape;
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 /// The `data` of one server-sent event.
 #[derive(Debug, Default, Deserialize)]
@@ -46,6 +47,7 @@ impl ChangeEvent {
 }
 
 /// The `data` of an event. It never has a value.
+#[skip_serializing_none]
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 #[cfg_attr(test, derive(utoipa::ToSchema), schema(as = ChangeEvent))]
@@ -60,28 +62,18 @@ pub struct EventDetails {
     #[cfg_attr(test, schema(format = DateTime))]
     pub time: String,
     /// The name of the secret in the audit log.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub resource_ref: Option<String>,
     /// The secret, if the caller may know its name.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub uri: Option<String>,
     /// Absent if several versions changed.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub version: Option<u64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub alias: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub grant_id: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub lease_id: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub policy_version: Option<String>,
     /// True if new rules take nothing from the token, so that it may keep cached values while it reads them again.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub revalidate: Option<bool>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub rotation_id: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schema(value_type = Option<crate::rotations::State>))]
     pub state: Option<String>,
 }

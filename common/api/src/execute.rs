@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
+use serde_with::skip_serializing_none;
 
 pub use self::answer::{Answer, BatchAnswer, BodyEncoding, Captured, DryRun, Refusal, StepAnswer};
 pub use self::call::{
@@ -25,6 +26,7 @@ pub const SLOTS_MAX: usize = 8;
 pub const STEPS_MAX: usize = 20;
 
 /// The body of `POST /v1/execute`, and one step of a batch.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(try_from = "Unparsed")]
 pub struct Execute {
@@ -32,17 +34,14 @@ pub struct Execute {
     #[serde(flatten)]
     pub call: Call,
     /// The declared purpose.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub purpose: Option<String>,
     /// The secrets, by the name that the call uses for each.
     pub slots: BTreeMap<String, Slot>,
     /// The parts of the response to return.
     pub response: ResponseOptions,
     /// Stores a value of the response as a secret instead of returning it.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub capture: Option<Capture>,
     /// The deadline of the whole call, in milliseconds.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub timeout_ms: Option<u64>,
     /// Decides and checks the address, but sends nothing. The response is a [`DryRun`].
     pub dry_run: bool,
@@ -110,15 +109,14 @@ impl Slot {
 }
 
 /// The parts of a response that the caller wants. Rules and obligations can restrict them further.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct ResponseOptions {
     /// The length at which the body is truncated.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub max_bytes: Option<u64>,
     /// The least strict mode that the caller accepts.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub mode: Option<ResponseMode>,
     /// The names of the headers to return.
     #[serde(skip_serializing_if = "Vec::is_empty")]

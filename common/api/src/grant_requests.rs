@@ -4,6 +4,7 @@
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use serde_with::skip_serializing_none;
 
 use crate::Nullable;
 
@@ -26,13 +27,12 @@ pub const BATCH: &[&str] =
     &["items", "purpose", "ttl_seconds", "max_uses", "aud", "jti", "workflow_run_id", "node_id", "cnf"];
 
 /// A request with the members of [`SINGLE`] or of [`BATCH`].
+#[skip_serializing_none]
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct GrantRequest {
     /// The secret; it can name a key, and a version or an alias.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub uri: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schema(value_type = Option<crate::schemas::GrantAction>))]
     pub action: Option<String>,
     /// For `use`. It can be null.
@@ -42,10 +42,8 @@ pub struct GrantRequest {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[cfg_attr(test, schema(min_items = 1, max_items = 100))]
     pub items: Vec<GrantItem>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schema(value_type = Option<crate::schemas::Purpose>))]
     pub purpose: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schema(minimum = 1, maximum = 3600, format = Int32))]
     pub ttl_seconds: Option<u64>,
     /// With null, any number.
@@ -53,36 +51,28 @@ pub struct GrantRequest {
     #[cfg_attr(test, schema(value_type = Option<u64>, minimum = 1, maximum = 10000, format = Int32))]
     pub max_uses: Nullable<u64>,
     /// The audience that the server must have.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub aud: Option<String>,
     /// An id of the request. A second request with it is rejected.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub jti: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub workflow_run_id: Option<String>,
     /// The step of the workflow.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub node_id: Option<String>,
     /// It must name the key or certificate that this request proves.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schema(value_type = Option<crate::grants::Confirmation>))]
     pub cnf: Option<Value>,
 }
 
 /// The body of `POST sys/access-requests`: a request for a grant that another person approves.
+#[skip_serializing_none]
 #[derive(Debug, Serialize)]
 pub struct AccessRequest {
     pub uri: String,
     pub action: String,
     #[serde(skip_serializing_if = "Nullable::is_absent")]
     pub destination: Nullable<RequestedDestination>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub purpose: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub uses: Option<u32>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub minutes: Option<u64>,
 }
 

@@ -4,6 +4,7 @@
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use serde_with::skip_serializing_none;
 
 use crate::{Hidden, SecretData};
 
@@ -144,6 +145,7 @@ pub struct GrantPage {
 }
 
 /// A revocation of several grants.
+#[skip_serializing_none]
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
@@ -151,35 +153,28 @@ pub struct RevokeGrantsRequest {
     /// The grants.
     pub selector: GrantSelector,
     /// One line for the leader's log.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
     /// Also ends their leases. True by default with `subject` and `tenant_all`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub cascade: Option<bool>,
 }
 
 /// Selects the grants that match all members. It needs at least one.
+#[skip_serializing_none]
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct GrantSelector {
     /// `self`, `entity:<id>` or `token:<accessor>`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub subject: Option<String>,
     /// The beginning of the URI.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub resource_prefix: Option<String>,
     /// The thumbprint of the bound key.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub cnf_jkt: Option<String>,
     /// The run of a workflow.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub workflow_run_id: Option<String>,
     /// Such as `pv_4`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub policy_version_before: Option<String>,
     /// True for all grants, for an administrator.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub tenant_all: Option<bool>,
 }
 

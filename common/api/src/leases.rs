@@ -3,22 +3,22 @@
 #![expect(missing_docs, reason = "a field is described only where its name in the API is not enough")]
 
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 use crate::grants::Confirmation;
 use crate::{Hidden, Nullable};
 
 /// A request for an account.
+#[skip_serializing_none]
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[cfg_attr(test, derive(utoipa::ToSchema), schema(as = LeaseRequest))]
 pub struct IssueRequest {
     /// The role, such as `keyward+db://database/app`.
     pub uri: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schema(value_type = Option<crate::schemas::Purpose>))]
     pub purpose: Option<String>,
     /// By default that of the role.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schema(minimum = 1, maximum = 4294967295_u32))]
     pub ttl_seconds: Option<u64>,
 }
@@ -103,6 +103,7 @@ pub struct LeasePage {
 }
 
 /// A lease that has ended.
+#[skip_serializing_none]
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct RevokedLease {
@@ -110,10 +111,8 @@ pub struct RevokedLease {
     /// One of `revoked`, `revoking`.
     pub state: String,
     /// For credentials that end only by expiry: the time until which they still work.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schema(format = DateTime))]
     pub valid_until: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub warnings: Option<Vec<String>>,
 }
 

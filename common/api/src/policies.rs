@@ -4,6 +4,7 @@
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use serde_with::skip_serializing_none;
 
 use crate::approvals::{Approval, Person};
 
@@ -23,18 +24,16 @@ pub struct AclWarnings {
 }
 
 /// A document to write (`text`) or to remove (`remove`).
+#[skip_serializing_none]
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct PolicyChange {
     pub name: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub text: Option<String>,
     /// By default JSON if the text begins with `{` or `[`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schema(value_type = Option<crate::schemas::PolicyLanguage>))]
     pub language: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub remove: Option<bool>,
 }
 

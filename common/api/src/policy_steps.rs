@@ -1,6 +1,7 @@
 //! The steps that change the active rules: from the submission of a draft to its activation, and a rollback.
 
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 /// A submission.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -57,15 +58,14 @@ pub struct ActivationRequest {
 }
 
 /// A rollback.
+#[skip_serializing_none]
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct PolicyRollbackRequest {
     /// By default the version before the last change of a rule that is no access entry.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub to: Option<String>,
     /// Required while approvals are on.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
     /// Accepts that the caller loses a right.
     #[serde(default)]

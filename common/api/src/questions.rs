@@ -4,6 +4,7 @@
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
+use serde_with::skip_serializing_none;
 
 use crate::Nullable;
 use crate::grant_requests::RequestedDestination;
@@ -17,19 +18,16 @@ pub const WHO_CAN: &[&str] = &["uri", "action", "purpose", "destination", "resou
 pub const TEST: &[&str] = &["uri", "action", "purpose", "destination", "subject", "context", "expect"];
 
 /// A question with the members of [`EXPLAIN`], [`WHO_CAN`] or [`TEST`].
+#[skip_serializing_none]
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct AccessQuestion {
     /// The URI of a secret, or of a folder with a trailing slash.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub uri: Option<String>,
     /// Another name for `uri`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub resource: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schema(value_type = Option<crate::schemas::RuleAction>))]
     pub action: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schema(value_type = Option<crate::schemas::Purpose>))]
     pub purpose: Option<String>,
     /// For `use`. It can be null.
@@ -38,27 +36,20 @@ pub struct AccessQuestion {
     pub destination: Nullable<RequestedDestination>,
     /// `policy:`, `entity:`, `user:` or `group:` with a name, or `token:` with an accessor. Except in a test, the default
     /// is `self`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub subject: Option<String>,
     /// Overrides members of the context that rules see.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schema(value_type = Option<std::collections::BTreeMap<String, Value>>))]
     pub context: Option<Map<String, Value>>,
     /// The id of an earlier denial.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub decision_id: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schema(value_type = Option<crate::schemas::Decision>))]
     pub expect: Option<String>,
     /// True asks for pages of 50,000 lines in place of 1000.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schema(value_type = Option<bool>))]
     pub all: Option<Value>,
     /// The most lines on a page. It overrides `all`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schema(minimum = 1, maximum = 1000, format = Int32))]
     pub limit: Option<usize>,
     /// The `next` of the previous page.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub after: Option<String>,
 }

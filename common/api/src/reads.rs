@@ -4,6 +4,7 @@
 
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 use crate::SecretData;
 use crate::break_glass::AccessUse;
@@ -14,31 +15,24 @@ use crate::sdk::CacheGuidance;
 pub const READ_FIELDS: [&str; 8] = ["uri", "environment", "path", "secretId", "alias", "version", "key", "purpose"];
 
 /// The body of `POST secrets/read`.
+#[skip_serializing_none]
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct ReadRequest {
     /// It can end with `#key`, and then with `?version=` or `?alias=`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub uri: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schema(format = "uuid"))]
     pub secret_id: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub environment: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub path: Option<String>,
     /// Not with `alias` or `uri`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schema(minimum = 1, maximum = 4294967295_u32))]
     pub version: Option<u64>,
     /// Not with `version` or `uri`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub alias: Option<String>,
     /// Not with `uri`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schema(value_type = Option<crate::schemas::Purpose>))]
     pub purpose: Option<String>,
 }

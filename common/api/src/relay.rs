@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use http::HeaderMap;
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 pub use self::frame::{Frame, FrameError, HEAD_BYTES_MAX, PREFIX_BYTES, Parser, head_length};
 use crate::Hidden;
@@ -29,6 +30,7 @@ pub const MEDIA_TYPE: &str = "application/vnd.keyward.relay";
 pub const PING_INTERVAL: Duration = Duration::from_secs(15);
 
 /// The first frame of a request: the program's request without its body, and the secrets that it may use.
+#[skip_serializing_none]
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[cfg_attr(test, derive(utoipa::ToSchema), schema(as = RelayRequestHead))]
@@ -45,10 +47,8 @@ pub struct RequestHead {
     #[cfg_attr(test, schema(value_type = Vec<Vec<String>>))]
     pub headers: HeaderMap,
     /// The length of the body: 0 if there is none, `None` if it is not known in advance.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub body_bytes: Option<u64>,
     /// The purpose, for rules and the audit.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schema(value_type = Option<crate::schemas::Purpose>))]
     pub purpose: Option<String>,
 }
@@ -99,6 +99,7 @@ pub struct Failure {
 }
 
 /// Asks where the caller may send a secret.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
@@ -106,11 +107,9 @@ pub struct DestinationsRequest {
     /// The URI of the secret, with or without a key.
     pub uri: String,
     /// The purpose of the later calls.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schema(value_type = Option<crate::schemas::Purpose>))]
     pub purpose: Option<String>,
     /// Asks for each destination's `fault`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub check: Option<Check>,
 }
 

@@ -16,6 +16,7 @@ use std::fmt;
 
 use keyward_model::text::ago;
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 use crate::directory::short_name;
 use crate::readers::Holder;
@@ -28,70 +29,54 @@ pub const LATEST: &str = "latest";
 const RECENT_S: u64 = 600;
 
 /// Starts a rotation. Without `value` and `generator`, the default generator makes the value.
+#[skip_serializing_none]
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct StartRequest {
     /// The URI of the secret; `#key` names the key to change.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub uri: Option<String>,
     /// Instead of `uri`: the path with its mount, such as `secret/prod/app/db` or `database/static-roles/app`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub path: Option<String>,
     /// The keys to change. A secret with one key needs none.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub keys: Vec<String>,
     /// The new value.
     #[cfg_attr(test, schema(schema_with = crate::schemas::rotated_value))]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub value: Option<NewValue>,
     /// Generates a value for each key.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub generator: Option<Generator>,
     /// How the credential changes in the system that accepts it.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub strategy: Option<Strategy>,
     /// Serves the new version under the alias `next` before it is promoted.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub canary: Option<Canary>,
     /// How long the old version stays readable after the promotion, at least; by default a day.
     #[cfg_attr(test, schema(maximum = 4294967295_u32))]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub overlap_seconds: Option<u32>,
     /// How long after the promotion a rollback is accepted. If it is given, the overlap lasts at least as long; if not,
     /// the completion can end it early.
     #[cfg_attr(test, schema(maximum = 4294967295_u32))]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub rollback_seconds: Option<u32>,
     /// Destroys the old version this long after the completion. Needs the right to destroy.
     #[cfg_attr(test, schema(maximum = 4294967295_u32))]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub destroy_after_seconds: Option<u32>,
     /// The names of hooks. By default those of the key's schedule or last rotation; `{}` calls none.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub hooks: Option<Hooks>,
     /// Promotes as soon as the canary allows it. Needs the right to promote. Default: false, but true in a schedule.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub auto_promote: Option<bool>,
     /// Completes once the overlap is over and the old version is unused. Default: true.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub auto_complete: Option<bool>,
     /// Starts only if this is the current version.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub expected_version: Option<u64>,
     /// The rotation fails if it is not promoted by this time (RFC 3339).
     #[cfg_attr(test, schema(format = DateTime))]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub deadline: Option<String>,
     /// Why the secret is rotated.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
     /// The change ticket.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub ticket: Option<Ticket>,
     /// The purpose, for rules and the audit log.
     #[cfg_attr(test, schema(value_type = Option<crate::schemas::Purpose>))]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub purpose: Option<String>,
 }
 
@@ -106,6 +91,7 @@ pub enum NewValue {
 }
 
 /// Generates random text: from a password policy, or from a length and an alphabet.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
@@ -114,14 +100,11 @@ pub struct Generator {
     #[serde(rename = "type", skip_serializing_if = "Option::is_none")]
     pub kind: Option<String>,
     /// The number of characters. Default: 40.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schema(minimum = 1))]
     pub length: Option<u32>,
     /// Default: `alphanumeric`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub alphabet: Option<Alphabet>,
     /// The name of a password policy, instead of `length` and `alphabet`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub policy: Option<String>,
 }
 
@@ -185,15 +168,14 @@ impl Default for Canary {
 }
 
 /// The hooks of a rotation, by name.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct Hooks {
     /// Makes the new credential valid.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub apply: Option<String>,
     /// Revokes the old credential on completion, and otherwise the new one.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub revoke: Option<String>,
 }
 
@@ -238,37 +220,31 @@ impl Step {
 }
 
 /// The body of a [`Step`]. A member that the step does not use is an error.
+#[skip_serializing_none]
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct StepRequest {
     /// With `latest`: the URI of the secret.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub uri: Option<String>,
     /// With `latest`: its path, instead of `uri`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub path: Option<String>,
     /// `canary`: its conditions.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub canary: Option<Canary>,
     /// `report`: successful uses since the caller's last report.
     #[cfg_attr(test, schema(maximum = 4294967295_u32))]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub ok: Option<u32>,
     /// `report`: failed uses since the caller's last report.
     #[cfg_attr(test, schema(maximum = 4294967295_u32))]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub errors: Option<u32>,
     /// `complete`, `rollback` and `abort`: does not wait for the overlap and for the readers of the value that ends. If a
     /// pending call has failed, it gives that up. Needs `reason`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub force: bool,
     /// Why the step is taken.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
     /// The purpose, for rules and the audit log.
     #[cfg_attr(test, schema(value_type = Option<crate::schemas::Purpose>))]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub purpose: Option<String>,
 }
 

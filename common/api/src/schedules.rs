@@ -8,6 +8,7 @@
 //! | `GET rotations/overdue` | `prefix`, `owner`, `after`, `limit` | [`OverduePage`] |
 
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 use crate::rotations::{Canary, Generator, Hooks, Strategy};
 
@@ -32,83 +33,67 @@ pub struct ScheduleRequest {
 }
 
 /// The settings of a schedule. Durations are ISO 8601 (`P30D`), or like `30d` and `12h`.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 #[cfg_attr(test, derive(utoipa::ToSchema), schema(as = ScheduleSettings))]
 pub struct Settings {
     /// Rotates when the oldest of `keys` has this age.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub interval: Option<String>,
     /// Rotates at these times: five fields, in UTC unless they follow a zone like `CRON_TZ=Europe/Berlin`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub cron: Option<String>,
     /// Rotations start only in this period.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub window: Option<Period>,
     /// No rotation starts in these periods.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub blackouts: Vec<Period>,
     /// Spreads the rotations over this duration.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub jitter: Option<String>,
     /// Starts nothing, not even by the schedule of an enclosing folder.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub paused: bool,
     /// Replaces the maximum age of the classification, if it is shorter.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub max_age: Option<String>,
     /// Lets `max_age` be longer. Needs `sudo`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub loosen: bool,
     /// For one key: the day (UTC) or the time (RFC 3339) at which its issuer ends it. It is overdue from 14 days before.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub expires: Option<String>,
     /// Whether the server promotes its rotations. Default: true.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub auto_promote: Option<bool>,
     /// The keys that change.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub keys: Vec<String>,
     /// The generator of the values.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub generator: Option<Generator>,
     /// The strategy of its rotations.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub strategy: Option<Strategy>,
     /// Their canary.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub canary: Option<Canary>,
     /// Their hooks.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub hooks: Option<Hooks>,
     /// Their overlap.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub overlap_seconds: Option<u32>,
     /// How long after their promotion a rollback is accepted.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub rollback_seconds: Option<u32>,
     /// Destroys the old version this long after the completion. Needs the right to destroy.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub destroy_after_seconds: Option<u32>,
 }
 
 /// A period that recurs (`cron` and `duration`), or one that does not (`from` and `until`, RFC 3339).
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct Period {
     /// When it begins, each time.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub cron: Option<String>,
     /// How long it lasts, each time.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub duration: Option<String>,
     /// Its beginning.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schema(format = DateTime))]
     pub from: Option<String>,
     /// Its end.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schema(format = DateTime))]
     pub until: Option<String>,
 }

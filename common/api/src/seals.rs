@@ -1,26 +1,23 @@
 //! Initialisation, seals, rekeying and root token generation.
 
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 use crate::Hidden;
 
 /// The body of `PUT sys/init`.
+#[skip_serializing_none]
 #[derive(Debug, Default, Serialize)]
 pub struct InitRequest {
     /// The number of unseal shares.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub secret_shares: Option<u64>,
     /// The number of shares needed to unseal.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub secret_threshold: Option<u64>,
     /// The number of recovery shares.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub recovery_shares: Option<u64>,
     /// The number of recovery shares needed.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub recovery_threshold: Option<u64>,
     /// The passphrase of a passphrase seal.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub passphrase: Option<Hidden>,
 }
 

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use serde::Serialize;
+use serde_with::skip_serializing_none;
 
 use crate::schedules::RotationStatus;
 
@@ -102,6 +103,7 @@ pub struct VersionList {
 }
 
 /// A version without its value.
+#[skip_serializing_none]
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
@@ -111,28 +113,20 @@ pub struct VersionMetadata {
     pub status: String,
     #[cfg_attr(test, schema(format = DateTime))]
     pub created: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schema(format = DateTime))]
     pub expires_at: Option<String>,
     /// When it will count as deleted.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schema(format = DateTime))]
     pub delete_after: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schema(format = DateTime))]
     pub deleted_at: Option<String>,
     /// When it will be disabled.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schema(format = DateTime))]
     pub disable_after: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schema(format = DateTime))]
     pub disabled_at: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub created_by: Option<Attribution>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub deleted_by: Option<Attribution>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub destroyed_by: Option<Attribution>,
 }
 

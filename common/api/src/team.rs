@@ -24,6 +24,7 @@
 //! Times are RFC 3339, in UTC.
 
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 use crate::Hidden;
 
@@ -345,6 +346,7 @@ pub struct EntryChange {
 }
 
 /// A person's request for an entry of their own, which is written when another person approves it.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct BorrowRequest {
@@ -355,10 +357,8 @@ pub struct BorrowRequest {
     /// The last day in UTC, a time, or a duration from the last approval.
     pub until: String,
     /// The only purposes for which values are read or used, separated by commas.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub purpose: Option<String>,
     /// The reason, for approvers.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
 }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 use crate::Hidden;
 
@@ -42,25 +43,20 @@ pub struct Tenant {
 }
 
 /// The limits of a tenant. 0 is no limit; in a request, `None` changes nothing.
+#[skip_serializing_none]
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub struct Limits {
     /// Requests per second and node.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub rate_max: Option<u64>,
     /// Secrets in all mounts.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub secrets_max: Option<u64>,
     /// Policies.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub policies_max: Option<u64>,
     /// Stored tokens.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub tokens_max: Option<u64>,
     /// Secrets engines and auth methods.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub mounts_max: Option<u64>,
     /// Bytes of everything that it stores.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub bytes_max: Option<u64>,
 }
 
@@ -101,16 +97,15 @@ pub struct Invitation {
 }
 
 /// The body of a creation, a tuning or an invitation.
+#[skip_serializing_none]
 #[derive(Debug, Default, Serialize)]
 pub struct Settings {
     /// The limits to set.
     #[serde(flatten)]
     pub limits: Limits,
     /// Replaces all labels.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub custom_metadata: Option<BTreeMap<String, String>>,
     /// The lifetime of the [`Invitation`], as a duration.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub wrap_ttl: Option<String>,
 }
 

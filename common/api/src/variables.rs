@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use serde_with::skip_serializing_none;
 
 use crate::Nullable;
 use crate::rotations::Generator;
@@ -209,6 +210,7 @@ pub struct EditedKeys {
 }
 
 /// One entry of a history.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct VariableChange {
@@ -219,7 +221,6 @@ pub struct VariableChange {
     pub version: u64,
     pub time: String,
     /// As `created_by` in the metadata of a version.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schema(value_type = Object))]
     pub author: Option<Value>,
     /// False if an earlier version may have made the change.
@@ -227,7 +228,6 @@ pub struct VariableChange {
     /// Whether `version` still serves the value.
     pub restorable: bool,
     /// A version that still serves the value.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub held_by: Option<u64>,
     /// Whether the variable is known to have been new.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use serde_with::skip_serializing_none;
 
 use super::ResponseMode;
 
@@ -74,6 +75,7 @@ pub struct DryRun {
 }
 
 /// The reason why a call was, or would be, refused or broken off.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema), schema(as = CallError))]
 pub struct Refusal {
@@ -85,11 +87,9 @@ pub struct Refusal {
     /// The explanation.
     pub detail: String,
     /// The slot that it concerns.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schema(nullable = false))]
     pub slot: Option<String>,
     /// The index of the step in a batch, from 0.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schema(nullable = false))]
     pub step: Option<usize>,
 }

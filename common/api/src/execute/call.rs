@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use serde_with::skip_serializing_none;
 
 /// The protocol of an outgoing call.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -77,6 +78,7 @@ pub struct HttpCall {
 }
 
 /// A request header. It has either `value` or `template`.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[cfg_attr(test, derive(utoipa::ToSchema), schema(as = HttpHeader))]
@@ -84,10 +86,8 @@ pub struct Header {
     /// The name.
     pub name: String,
     /// A text that is sent as it is.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub value: Option<String>,
     /// A text in which references to slots are replaced.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub template: Option<String>,
 }
 
@@ -120,6 +120,7 @@ pub struct SqlCall {
 }
 
 /// A simple bind, and optionally a search.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
@@ -132,12 +133,10 @@ pub struct LdapCall {
     /// The name to bind as.
     pub bind_dn: String,
     /// The slot with the password; optional if the call has only one.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub password_slot: Option<String>,
     /// The operation.
     pub op: LdapOperation,
     /// The search, if `op` is `search`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub search: Option<LdapSearch>,
 }
 

@@ -1,6 +1,7 @@
 //! The parameters of a signature. A slot and an egress rule use the same types: a rule fixes those that it sets.
 
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 /// How a secret signs a request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,47 +26,40 @@ impl Sign {
 }
 
 /// The scope of an AWS signature. The slot or the rule must give each parameter.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct AwsV4 {
     /// The region, such as `eu-west-1`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub region: Option<String>,
     /// The service, such as `s3`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub service: Option<String>,
 }
 
 /// The form of an HMAC signature. The slot or the rule must give `header`.
+#[skip_serializing_none]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct Hmac {
     /// The hash function; SHA-256 by default.
     #[cfg_attr(test, schema(inline))]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub algorithm: Option<HmacAlgorithm>,
     /// The header that receives the signature.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub header: Option<String>,
     /// The text before the signature, such as `sha256=`. It may contain `{timestamp}`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub prefix: Option<String>,
     /// The encoding of the signature; hexadecimal by default.
     #[cfg_attr(test, schema(inline))]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub encoding: Option<SignatureEncoding>,
     /// The signed text, with `{body}`, `{timestamp}`, `{method}`, `{host}`, `{path}`, `{query}`, `{target}` and
     /// `{header:NAME}`; `{body}` by default.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,
     /// A header that receives the timestamp, in seconds since 1970.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub timestamp_header: Option<String>,
     /// How the key is encoded in the secret; by default its text is the key.
     #[cfg_attr(test, schema(inline))]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub key_encoding: Option<KeyEncoding>,
 }
 

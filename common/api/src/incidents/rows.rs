@@ -1,6 +1,7 @@
 //! The rows of an incident's checklist.
 
 use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
 
 use super::Variable;
 
@@ -8,6 +9,7 @@ use super::Variable;
 const NAMED_MAX: usize = 10;
 
 /// One credential, login, change or gap that Keyward must end, or for which a person must answer.
+#[skip_serializing_none]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Row {
     /// The name by which steps take it.
@@ -19,7 +21,6 @@ pub struct Row {
     /// Whether it is open, or how it was ticked.
     pub state: RowState,
     /// For a credential: whether Keyward still serves it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fate: Option<Fate>,
     /// For a credential: the variables that serve it, or else those that did. Those that were exposed come first.
     #[serde(default)]
@@ -28,7 +29,6 @@ pub struct Row {
     #[serde(default)]
     pub programs: Vec<String>,
     /// For a credential: the team that owns its first place.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<String>,
     /// While it is open: what to do. Afterwards: the reason that was given, which may be empty.
     pub detail: String,
@@ -36,10 +36,8 @@ pub struct Row {
     #[serde(default)]
     pub actions: Vec<Action>,
     /// The person or hook that ticked it, if that is known.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub by: Option<String>,
     /// The time of that, if it is known.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub at: Option<String>,
 }
 
