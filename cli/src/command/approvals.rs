@@ -11,7 +11,7 @@ use serde_json::Value;
 use super::Session;
 use crate::error::CliError;
 use crate::shared::confirm::{Flag, confirm};
-use crate::shared::responses::all_pages;
+use crate::shared::responses::{all_pages, find};
 use crate::terminal::text::escaped;
 
 /// The `approvals` subcommands.
@@ -28,7 +28,7 @@ pub(crate) enum Command {
     /// Withdraw a request of your own
     Withdraw(RequestArgument),
     /// Require a second person for dangerous changes
-    Enable(Enable),
+    Enable(Settings),
     /// Stop requiring a second person; this needs an approval
     Disable,
     /// Show the settings, or change those that are given
@@ -80,13 +80,6 @@ pub(crate) struct Reject {
     which: RequestArgument,
 }
 
-/// Arguments of `approvals enable`.
-#[derive(Args, Debug)]
-pub(crate) struct Enable {
-    #[command(flatten)]
-    settings: Settings,
-}
-
 /// The settings that a command changes.
 #[derive(Args, Debug)]
 pub(crate) struct Settings {
@@ -123,7 +116,7 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
             answer(session, &which.id, ("reject", "rejected"), &Answer { reason: reason.clone(), ..Answer::default() })
         }
         Command::Withdraw(RequestArgument { id }) => answer(session, id, ("withdraw", "withdrew"), &Answer::default()),
-        Command::Enable(Enable { settings }) => enable(session, settings),
+        Command::Enable(settings) => enable(session, settings),
         Command::Disable => configure(session, &ConfigChange { approvals: Some(0), ..ConfigChange::default() }),
         Command::Config(settings) if settings.change() == ConfigChange::default() => {
             let config = config(session)?;
@@ -208,10 +201,7 @@ fn fetch(session: &Session, id: &str) -> Result<Request, CliError> {
         let hint = "`keyward approvals list -all` shows your own requests and those that you can answer";
         CliError::Absent(format!("there is no request {id} that you may see"), Some(hint.into()))
     };
-    match session.client()?.get(&format!("{PATH}/{id}"), &[]).map_err(CliError::from) {
-        Err(CliError::Refused(refusal)) if refusal.status == 404 => Err(absent()),
-        found => data(&found?.ok_or_else(absent)?),
-    }
+    data(&find(&session.client()?, &format!("{PATH}/{id}"))?.ok_or_else(absent)?)
 }
 
 fn config(session: &Session) -> Result<Config, CliError> {

@@ -292,10 +292,7 @@ fn given_token(session: &mut Session, words: &[String]) -> Result<Hidden, CliErr
 /// Looks up the token and converts the result into a login response.
 fn look_up(session: &Session, token: &str) -> Result<Value, CliError> {
     let client = session.client_with(Some(Secret::new(token.to_owned())))?.plain();
-    let body = client
-        .get("auth/token/lookup-self", &[])
-        .map_err(|error| explain_invalid_token(error.into()))?
-        .map_or(Value::Null, |response| response.body);
+    let body = client.get_body("auth/token/lookup-self", &[]).map_err(|error| explain_invalid_token(error.into()))?;
     let data = &body["data"];
     if parse::<TokenInfo>(data)?.policies.is_none() {
         return Err(CliError::Unexpected("the server returned no information about the token".into()));

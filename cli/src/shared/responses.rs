@@ -18,6 +18,14 @@ pub(crate) fn read_data<T: DeserializeOwned>(client: &Client, path: &str) -> Res
     client.get(path, &[])?.map(split_data).transpose()
 }
 
+/// Reads `path`. `None` for any 404, also one with a message.
+pub(crate) fn find(client: &Client, path: &str) -> Result<Option<Response>, Error> {
+    match client.get(path, &[]) {
+        Err(Error::Refused(refusal)) if refusal.status == 404 => Ok(None),
+        other => other,
+    }
+}
+
 /// Returns the `data` of a response, both decoded and as sent.
 pub(crate) fn split_data<T: DeserializeOwned>(mut response: Response) -> Result<(T, Value), Error> {
     let data = response.body.get_mut("data").map(Value::take).unwrap_or_default();

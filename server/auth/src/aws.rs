@@ -35,7 +35,7 @@ pub static ENGINE: Engine = Engine {
     importers: &[
         import::rows(client::PATH, client::import),
         import::rows(identity::PATH, identity::import),
-        import::rows("config/sts/", accounts::import),
+        import::rows("config/sts/", import::entry::<accounts::Account>),
         import::rows("role/", role::import),
     ],
     renew: Some(role::renew),

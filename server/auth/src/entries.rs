@@ -31,7 +31,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 pub(super) use self::trust::put_trust;
-use crate::logins::delete_account;
+use crate::logins::{delete_account, meta};
 use crate::mfa::Placement;
 
 /// Path of a mount's configuration row.
@@ -209,6 +209,15 @@ pub(super) fn names<T: Entry>(worker: &Worker, mount: &Mount) -> Result<Vec<Stri
     folder::names(worker, mount.id, T::FOLDER)
 }
 
+/// The entries of a folder, sorted by their names.
+pub(super) fn all<T: Entry>(worker: &Worker, mount: &Mount) -> Result<Vec<(String, Arc<Parsed<T>>)>, Refusal> {
+    let mut found = Vec::new();
+    for name in names::<T>(worker, mount)? {
+        found.extend(find(worker, mount, &name)?.map(|entry| (name, entry)));
+    }
+    Ok(found)
+}
+
 /// Reads the row at `path`, including the effects of all earlier commands.
 pub(super) fn get<T: DeserializeOwned>(draft: &mut Draft<'_>, mount: Id, path: &str) -> Result<Option<T>, Refusal> {
     Folder::TOP.get(draft, mount, path)
@@ -258,7 +267,7 @@ pub(super) fn check_source(context: &Context<'_>, name: &str, token: &Settings) 
 
 /// The role that the metadata of a token names under `key`.
 pub(super) fn role_of<T: Entry>(draft: &mut Draft<'_>, mount: &Mount, token: &Token, key: &str) -> Result<T, Refusal> {
-    let name = token.meta.as_ref().and_then(|meta| meta.get(key)).map_or("", String::as_str);
+    let name = meta(token, key).unwrap_or_default();
     let gone = || Refusal::MalformedAs500(format!("failed to renew entry: role {name} {ROLE_GONE}").into());
     get(draft, mount.id, &path::<T>(name))?.ok_or_else(gone)
 }

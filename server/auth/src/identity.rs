@@ -28,7 +28,8 @@ mod import;
 pub mod oidc;
 
 use keyward_core::error::Refusal;
-use keyward_core::identity::subjects::records::AliasName;
+use keyward_core::identity::subjects::records::{AliasName, Entity};
+use keyward_core::identity::subjects::rows::{self, Rows};
 use keyward_core::metrics::RouteFamily;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Engine, Safeguard};
@@ -85,9 +86,14 @@ enum Key<'a> {
 }
 
 /// Returns a string parameter, or `None` if it is absent or empty.
-fn text(context: &Context<'_>, field: &str) -> Result<Option<String>, Refusal> {
+pub(crate) fn text(context: &Context<'_>, field: &str) -> Result<Option<String>, Refusal> {
     let given = context.params.string(field)?.filter(|text| !text.is_empty());
     Ok(given.map(std::borrow::Cow::into_owned))
+}
+
+/// The entity whose ID a request gives.
+pub(crate) fn entity_by_id(state: &mut impl Rows, id: &str) -> Result<Option<Entity>, Refusal> {
+    Id::from_uuid(id).map_or(Ok(None), |id| rows::entity(state, id))
 }
 
 /// Parses a list of IDs. `kind` names the object type in the error message.

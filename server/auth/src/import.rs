@@ -29,7 +29,8 @@ pub(super) fn entry<'a, T: Entry>(at: ImportTarget<'a>, given: ImportInput<'a>) 
     let (params, note) = given.params(T::PARAMETERS)?;
     let mut entry = T::default();
     entry.update(&params, at.mount, at.name)?;
-    prepared(at, entry, note)
+    check_name(at.name)?;
+    prepared_at_any_path(at, entry, note)
 }
 
 /// Prepares `value` to be stored at its item's path.

@@ -41,7 +41,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
 
 /// Lists the names that are locked for at least one source address, by mount.
 fn list(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    let wanted = context.params.string("mount_accessor")?.unwrap_or_default();
+    let wanted = context.params.text("mount_accessor")?;
     let tables = context.worker.tables()?;
     let mut names: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for locked in context.worker.app.state::<Logins>().failures.locked(context.worker.app.barrier.now()) {

@@ -1,4 +1,4 @@
-//! Ends the tokens that the logins of a user or role have issued.
+//! The tokens that the logins of a user or role have issued: their metadata, their renewal and their end.
 
 use keyward_core::error::Refusal;
 use keyward_core::identity::token::{self, Token, walk};
@@ -11,6 +11,16 @@ use keyward_wire::response::ApiResponse;
 /// The tokens that one command ends.
 const TOKENS_PER_COMMAND: usize = 128;
 
+/// A value in the metadata of a token.
+pub(crate) fn meta<'a>(token: &'a Token, key: &str) -> Option<&'a str> {
+    token.meta.as_ref()?.get(key).map(String::as_str)
+}
+
+/// Vault's error for a token that is not renewed.
+pub(crate) fn not_renewed(cause: &str) -> Refusal {
+    Refusal::MalformedList(format!("failed to renew entry: {cause}").into())
+}
+
 /// Deletes an account with `remove`. Its tokens, whose metadata has its `name` under `key`, stay for Vault's clients.
 pub(crate) async fn delete_account(
     context: &Context<'_>,
@@ -22,9 +32,7 @@ pub(crate) async fn delete_account(
         return context.write_no_content(remove).await;
     };
     let mount = context.mount()?;
-    let is_own = |token: &Token| {
-        token.meta.as_ref().and_then(|meta| meta.get(key)).is_some_and(|found| found.eq_ignore_ascii_case(name))
-    };
+    let is_own = |token: &Token| meta(token, key).is_some_and(|found| found.eq_ignore_ascii_case(name));
 
     // A retry of a finished deletion does nothing, so the tokens end first. The second pass finds logins in between.
     end_tokens(context, mount, Timestamp(0), &is_own).await?;

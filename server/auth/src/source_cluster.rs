@@ -4,14 +4,12 @@ use keyward_core::error::Refusal;
 use keyward_model::text::pasted;
 use keyward_wire::fields::Params;
 
-use crate::text::string_or_empty;
-
 /// Maximum length of the name. Every token and audit record of the mount's callers has it.
 const SOURCE_CLUSTER_BYTES_MAX: usize = 128;
 
 /// Reads the parameter; an empty one is no cluster.
 pub(super) fn from_params(params: &Params<'_>) -> Result<Option<String>, Refusal> {
-    let given = string_or_empty(params, "source_cluster")?;
+    let given = params.text("source_cluster")?;
     let name = pasted(&given);
     // Quotes left by a shell or a template would make a name that no rule matches.
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.:/@".contains(&byte);

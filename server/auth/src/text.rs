@@ -3,20 +3,21 @@
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::login::is_valid_name;
 use keyward_model::{Entropy, Secret};
-use keyward_wire::fields::Params;
+use keyward_wire::fields::{Input, Params};
+use keyward_wire::json::Kind;
 use keyward_wire::response::ApiResponse;
 
 /// Maximum number of characters of a client's value to quote in an error.
 const QUOTED_CHARS_MAX: usize = 128;
 
-/// Returns a string parameter, or an empty string if it is absent.
-pub(super) fn string_or_empty(params: &Params<'_>, name: &str) -> Result<String, Refusal> {
-    Ok(params.string(name)?.unwrap_or_default().into_owned())
+/// Whether a parameter is given as JSON's `null`.
+pub(super) fn is_null(params: &Params<'_>, name: &str) -> bool {
+    matches!(params.get(name), Some(Input::Json(raw)) if raw.kind() == Kind::Null)
 }
 
 /// Returns a credential parameter without the surrounding whitespace and byte order mark that a file may add.
 pub(super) fn credential(params: &Params<'_>, name: &str) -> Result<Secret<String>, Refusal> {
-    Ok(Secret::new(trimmed(&params.string(name)?.unwrap_or_default()).to_owned()))
+    Ok(Secret::new(trimmed(&params.text(name)?).to_owned()))
 }
 
 /// Checks that an imported user or role has a name that requests can address.

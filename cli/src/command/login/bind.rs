@@ -69,9 +69,8 @@ impl Binding {
         };
 
         let client = session.client_with(Some(Secret::new(token.to_owned())))?.plain();
-        let shown = client.get("auth/token/lookup-self", &[]).map(|found| found.map(|response| response.body));
-        match shown {
-            Ok(Some(body)) if body["data"][format!("bound_{}", self.kind)] == *self.thumbprint => Ok(()),
+        match client.get_body("auth/token/lookup-self", &[]) {
+            Ok(body) if body["data"][format!("bound_{}", self.kind)] == *self.thumbprint => Ok(()),
             // Its policies need not allow a lookup.
             Err(keyward_sdk::Error::Refused(refusal)) if refusal.status == 403 && !refusal.is_about_token() => {
                 session.output.hint("note: the token may not look itself up, so its binding was not checked");

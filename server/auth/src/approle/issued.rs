@@ -8,6 +8,7 @@ use keyward_core::tables::mounts::Mount;
 use keyward_model::{Id, Timestamp};
 
 use super::rows;
+use super::secret_id::SecretId;
 
 /// An unexpired secret ID.
 #[derive(Debug)]
@@ -35,17 +36,7 @@ pub async fn each(worker: &Worker, mount: &Mount, visit: &mut dyn FnMut(SecretId
 
     for name in rows::role_names(worker, mount.id)? {
         let Some(role) = rows::role(&mut Applied::of(worker)?, mount.id, &name)? else { continue };
-        let holder = [origins::of_role(mount.id, &name), origins::of_alias(mount.id, &role.role_id)];
-        rows::each_secret_id(worker, role.id, &mut |secret| {
-            visit(SecretIdInfo {
-                role: &name,
-                accessor: secret.accessor,
-                created: secret.created,
-                holder,
-                lineage: secret.lineage,
-            });
-        })
-        .await?;
+        rows::each_secret_id(worker, role.id, &mut |secret| visit(info(mount, &name, &role.role_id, secret))).await?;
         tokio::task::yield_now().await;
     }
 
@@ -71,16 +62,14 @@ pub fn with_text(
     for name in rows::role_names(worker, mount.id)? {
         let Some(role) = rows::role(&mut state, mount.id, &name)? else { continue };
         if let Some(secret) = rows::secret_id(&mut state, &rows::secret_id_key(&keys, Some(&role), text))? {
-            let holder = [origins::of_role(mount.id, &name), origins::of_alias(mount.id, &role.role_id)];
-            visit(SecretIdInfo {
-                role: &name,
-                accessor: secret.accessor,
-                created: secret.created,
-                holder,
-                lineage: secret.lineage,
-            });
+            visit(info(mount, &name, &role.role_id, secret));
         }
     }
 
     Ok(())
+}
+
+fn info<'a>(mount: &Mount, role: &'a str, role_id: &str, secret: SecretId) -> SecretIdInfo<'a> {
+    let holder = [origins::of_role(mount.id, role), origins::of_alias(mount.id, role_id)];
+    SecretIdInfo { role, accessor: secret.accessor, created: secret.created, holder, lineage: secret.lineage }
 }

@@ -27,6 +27,7 @@ use super::lifetime;
 use super::role::Role;
 use super::rows::{self, Key};
 use super::secret_id::{LoginTimes, RotationPart, SecretId, UseOutcome, check_role_source};
+use crate::logins::meta;
 
 pub(super) const FIELDS: &[Field] = &[Field::text("role_id"), Field::text("secret_id")];
 
@@ -51,7 +52,7 @@ struct CachedLogin {
 }
 
 pub(super) async fn login<'a>(context: &'a Context<'a>) -> Result<Claim<'a>, Refusal> {
-    let text = |field| context.params.string(field).map(|text| text.unwrap_or_default().trim().to_owned());
+    let text = |field| context.params.text(field).map(|text| text.trim().to_owned());
     let request = LoginRequest {
         role_id: text("role_id")?,
         secret_id: Secret::new(text("secret_id")?),
@@ -103,7 +104,7 @@ pub(super) async fn login<'a>(context: &'a Context<'a>) -> Result<Claim<'a>, Ref
 
 /// Returns the role's current token settings for a renewal.
 pub(super) fn renew(draft: &mut Draft<'_>, mount: &Mount, token: &Token, _: &Context<'_>) -> Result<Settings, Refusal> {
-    let name = token.meta.as_ref().and_then(|meta| meta.get("role_name")).map(String::as_str).unwrap_or_default();
+    let name = meta(token, "role_name").unwrap_or_default();
     let role = rows::role(draft, mount.id, name)?;
     let settings = |role: Role| role.token.with_policies_of(token);
     role.map(settings).ok_or_else(|| {
@@ -243,9 +244,7 @@ fn login_identity(mount: &Mount, role: &Role, secret: Option<&SecretId>, now: Ti
         display_name: mount.display_name(),
         metadata,
         settings,
-        asserted: None,
         metadata_on_alias: true,
-        mfa_at: None,
-        source_cluster: None,
+        ..LoginIdentity::default()
     }
 }

@@ -5,12 +5,12 @@ use keyward_core::error::Refusal;
 use keyward_core::pipeline::login::{Settings, settings};
 use keyward_model::Id;
 use keyward_wire::cidr::Cidr;
-use keyward_wire::fields::{Field, Input, Params};
-use keyward_wire::json::Kind;
+use keyward_wire::fields::{Field, Params};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use super::secret_id::SecretId;
+use crate::text::{is_null, set};
 
 pub(super) const FIELDS: &[Field] = &[
     Field::captured("role_name"),
@@ -97,9 +97,7 @@ impl Role {
             self.role_id = role_id.to_owned();
         }
 
-        if let Some(bind) = params.bool("bind_secret_id")? {
-            self.bind_secret_id = bind;
-        }
+        set(&mut self.bind_secret_id, params.bool("bind_secret_id")?);
         if let Some(networks) = networks(params, "secret_id_bound_cidrs")?.or(networks(params, "bound_cidr_list")?) {
             self.secret_id_bound_cidrs = networks;
         }
@@ -111,9 +109,7 @@ impl Role {
             self.secret_id_uses = uses;
         }
 
-        if let Some(ttl_s) = params.duration("secret_id_ttl")? {
-            self.secret_id_ttl_s = ttl_s;
-        }
+        set(&mut self.secret_id_ttl_s, params.duration("secret_id_ttl")?);
 
         // A role ID is no secret, and must never be enough for a login.
         let is_bound =
@@ -148,7 +144,7 @@ impl Role {
 /// Parses a CIDR list parameter, preserving its spelling. Returns `None` if it is absent and `Some(None)` if it is
 /// null.
 fn networks(params: &Params<'_>, field: &str) -> Result<Option<Option<Vec<String>>>, Refusal> {
-    if matches!(params.get(field), Some(Input::Json(raw)) if raw.kind() == Kind::Null) {
+    if is_null(params, field) {
         return Ok(Some(None));
     }
     let Some(given) = params.strings(field)? else { return Ok(None) };

@@ -3,7 +3,6 @@
 use keyward_aws::{Arn, Principal};
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::import::{ImportInput, ImportTarget, Prepared};
 use keyward_core::tables::mounts::Mount;
 use keyward_outbound::CallError;
 use keyward_wire::fields::{Field, Params};
@@ -12,7 +11,6 @@ use serde_json::{Value, json};
 
 use super::client::Client;
 use crate::entries::{self, Entry};
-use crate::text::check_name;
 
 /// Most roles whose paths a mount remembers. At the limit it forgets all.
 const FULL_ARNS_MAX: usize = 4096;
@@ -101,12 +99,4 @@ pub(super) async fn full_arn(
     }
     cache.insert(key, found.arn.clone());
     Ok(found.arn)
-}
-
-pub(super) fn import<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result<Prepared<'a>, Refusal> {
-    check_name(at.name)?;
-    let (params, note) = given.params(Account::PARAMETERS)?;
-    let mut account = Account::default();
-    account.update(&params, at.mount, at.name)?;
-    crate::import::prepared_at_any_path(at, account, note)
 }

@@ -143,9 +143,7 @@ pub(super) async fn rotate(context: &Context<'_>) -> Result<ApiResponse, Refusal
 
     let rotated = current.connection(&context.worker.app).rotate_key(store).await;
     let (id, warning) = rotated.map_err(|error| crate::remote::refusal(error.into()))??;
-    let mut response = ApiResponse::data(&json!({ "access_key": id }));
-    warning.into_iter().for_each(|warning| response.warn(warning));
-    Ok(response)
+    Ok(ApiResponse::data(&json!({ "access_key": id })).and_warn(Vec::from_iter(warning)))
 }
 
 pub(super) fn import<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result<Prepared<'a>, Refusal> {

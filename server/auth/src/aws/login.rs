@@ -18,7 +18,7 @@ use super::role::Role;
 use super::{accounts, no_ec2};
 use crate::entries;
 use crate::remote::unavailable_or;
-use crate::text::{credential, quoted, string_or_empty};
+use crate::text::{credential, quoted};
 
 pub(super) const FIELDS: &[Field] = &[
     Field::text("role"),
@@ -54,8 +54,8 @@ pub(super) async fn login<'a>(context: &'a Context<'a>) -> Result<Claim<'a>, Ref
         refuse(context, &format!("error parsing arn {}: only IAM users and roles log in", quoted(&caller.arn)))
     })?;
 
-    let named = string_or_empty(context.params, "role")?;
-    let name = if named.is_empty() { arn.name } else { named.as_str() }.to_ascii_lowercase();
+    let named = context.params.text("role")?;
+    let name = if named.is_empty() { arn.name } else { &*named }.to_ascii_lowercase();
     let role = entries::find::<Role>(worker, mount, &name)?;
     let role =
         role.ok_or_else(|| refuse(context, &format!("entry for role {} not found", quoted(&name).trim_matches('"'))))?;
@@ -128,7 +128,7 @@ fn signed_request(context: &Context<'_>, client: &Client) -> Result<SignedReques
         _ => credential(params, "iam_request_headers")?,
     };
 
-    let method = string_or_empty(params, "iam_http_request_method")?;
+    let method = params.text("iam_http_request_method")?.into_owned();
     let url = credential(params, "iam_request_url")?;
     let body = credential(params, "iam_request_body")?;
     if [&method, url.expose(), headers.expose()].iter().any(|part| part.is_empty()) {

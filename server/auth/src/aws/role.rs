@@ -20,8 +20,9 @@ use super::client::{self, Client};
 use super::identity::Identity;
 use super::{accounts, no_ec2};
 use crate::entries::{self, Entry, TokenRole};
+use crate::logins::meta;
 use crate::remote::unavailable_or;
-use crate::text::{quoted, set, string_or_empty};
+use crate::text::{quoted, set};
 
 const ARNS: &str = "bound_iam_principal_arn";
 const IDS: &str = "bound_iam_principal_id";
@@ -180,7 +181,7 @@ impl Entry for Role {
     ];
 
     fn update(&mut self, params: &Params<'_>, mount: &Mount, _: &str) -> Result<Vec<String>, Refusal> {
-        match string_or_empty(params, "auth_type")?.as_str() {
+        match &*params.text("auth_type")? {
             "" | "iam" => {}
             "ec2" => return Err(no_ec2()),
             other => return Err(Refusal::malformed(format!("unrecognized auth_type: {other}"))),
@@ -247,10 +248,6 @@ pub(super) async fn write(context: &Context<'_>, name: &str) -> Result<ApiRespon
     context.write_with_response(decide, render).await
 }
 
-fn meta<'a>(token: &'a Token, key: &str) -> Option<&'a str> {
-    token.meta.as_ref()?.get(key).map(String::as_str)
-}
-
 /// The principal of a token, and its unique id.
 fn holder(token: &Token) -> Option<(Arn<'_>, &str)> {
     Some((Arn::parse(meta(token, "canonical_arn")?)?, meta(token, "client_user_id").unwrap_or_default()))
@@ -291,7 +288,7 @@ pub(super) fn renew(draft: &mut Draft<'_>, mount: &Mount, token: &Token, _: &Con
 pub(super) fn import<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result<Prepared<'a>, Refusal> {
     let (params, note) = given.params(&[Field::group(Role::PARAMETERS), Field::text("role_id"), Field::texts(IDS)])?;
     let mut role = Role {
-        role_id: string_or_empty(&params, "role_id")?,
+        role_id: params.text("role_id")?.into_owned(),
         ids: params.strings(IDS)?.unwrap_or_default(),
         ..Role::default()
     };

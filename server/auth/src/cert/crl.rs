@@ -24,7 +24,8 @@ use super::crl_source::Source;
 use crate::entries;
 use crate::entries::Entry;
 use crate::import::prepared;
-use crate::text::{check_name, pem, string_or_empty};
+use crate::logins::meta;
+use crate::text::{check_name, pem};
 
 /// The serial numbers of a CRL, in decimal. As in OpenBao, they apply to every CA of the mount.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -48,12 +49,12 @@ impl Entry for Crl {
 
     fn update(&mut self, params: &Params<'_>, _: &Mount, _: &str) -> Result<Vec<String>, Refusal> {
         *self = Self::default();
-        if !string_or_empty(params, "url")?.is_empty() {
+        if !params.text("url")?.is_empty() {
             // The handler has fetched the list, and adds it.
             return Ok(Vec::new());
         }
 
-        let text = pem(&string_or_empty(params, "crl")?);
+        let text = pem(&params.text("crl")?);
         let unreadable = || Refusal::malformed("failed to parse CRL: give it in 'crl', as PEM");
         let lists: Result<Vec<_>, _> = CertificateRevocationListDer::pem_slice_iter(text.as_bytes()).collect();
         for der in lists.ok().filter(|lists| !lists.is_empty()).ok_or_else(unreadable)? {
@@ -76,11 +77,7 @@ impl Entry for Crl {
 
 impl<'a> RevocationLists<'a> {
     pub(super) fn of(worker: &'a Worker, mount: &Mount) -> Result<Self, Refusal> {
-        let mut lists = Vec::new();
-        for name in entries::names::<Crl>(worker, mount)? {
-            lists.extend(entries::find(worker, mount, &name)?.map(|list| (name, list)));
-        }
-        Ok(Self { worker, lists })
+        Ok(Self { worker, lists: entries::all(worker, mount)? })
     }
 
     /// Rejects a revoked certificate.
@@ -105,7 +102,7 @@ impl<'a> RevocationLists<'a> {
 
     /// Whether the certificate with which a token logged in is revoked.
     pub(super) fn has_certificate_of(&self, token: &Token) -> Result<bool, Refusal> {
-        let member = |name: &str| token.meta.as_ref().and_then(|meta| meta.get(name)).map_or("", String::as_str);
+        let member = |name: &str| meta(token, name).unwrap_or_default();
         let decimal = member("serial_number");
         let Ok(serial) = decimal.parse::<BigUint>() else { return Ok(false) };
         let key_id = hex::decode(member("authority_key_id").replace(':', "")).unwrap_or_default();

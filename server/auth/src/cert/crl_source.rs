@@ -30,7 +30,6 @@ use super::crl::Crl;
 use super::role::Role;
 use crate::entries::{self, Entry as _};
 use crate::remote::Trust;
-use crate::text::string_or_empty;
 
 const NAME: &str = "revocation lists of logins";
 /// The largest list that is fetched.
@@ -81,11 +80,11 @@ impl Source {
 }
 
 pub(super) async fn write(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
-    let url = string_or_empty(context.params, "url")?;
+    let url = context.params.text("url")?;
     if url.is_empty() {
         return entries::write::<Crl>(context, name, None).await;
     }
-    if !string_or_empty(context.params, "crl")?.is_empty() {
+    if !context.params.text("crl")?.is_empty() {
         return Err(Refusal::malformed("give either 'crl' or 'url'"));
     }
     let fetched = fetch(context.worker, context.mount()?, &url, Crl::default()).await?;
@@ -190,8 +189,7 @@ async fn fetch(worker: &Worker, mount: &Mount, url: &str, mut known: Crl) -> Res
 
 fn is_signed_by_role(worker: &Worker, mount: &Mount, list: &CertificateRevocationList<'_>) -> Result<bool, Refusal> {
     let algorithm = list.signature_algorithm.algorithm.as_bytes();
-    for name in entries::names::<Role>(worker, mount)? {
-        let Some(role) = entries::find::<Role>(worker, mount, &name)? else { continue };
+    for (_, role) in entries::all::<Role>(worker, mount)? {
         let certificates = role.trusted().iter().filter_map(|der| Certificate::parse(der).ok());
         for issuer in certificates.filter(|it| it.parsed.subject().as_raw() == list.issuer().as_raw()) {
             if issuer.has_signed(algorithm, list.tbs_cert_list.as_ref(), &list.signature_value.data) {
@@ -206,8 +204,8 @@ fn is_signed_by_role(worker: &Worker, mount: &Mount, list: &CertificateRevocatio
 pub(super) fn probes<'a>(context: &'a Context<'a>, mount: &'a Mount) -> Result<Vec<Probe<'a>>, Refusal> {
     let worker = context.worker;
     let mut probes = Vec::new();
-    for name in entries::names::<Crl>(worker, mount)? {
-        if let Some(source) = entries::find::<Crl>(worker, mount, &name)?.and_then(|list| list.source.clone()) {
+    for (name, list) in entries::all::<Crl>(worker, mount)? {
+        if let Some(source) = list.source.clone() {
             let known = Crl { source: Some(source.clone()), ..Crl::default() };
             let call = async move { fetch(worker, mount, &source.url, known).await.map(drop) };
             probes.push(Probe::new(mount, &format!("{}/{name}", Crl::FOLDER), call));

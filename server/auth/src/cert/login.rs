@@ -23,8 +23,9 @@ use super::role::Role;
 use super::{ocsp, svid};
 use crate::entries;
 use crate::external::svid_obstacle;
+use crate::logins::{meta, not_renewed};
 use crate::remote::unavailable_or;
-use crate::text::{quoted, string_or_empty};
+use crate::text::quoted;
 
 /// The error for every invalid certificate or role.
 const INVALID_CERTIFICATE: Refusal = Refusal::LoginFailed("invalid certificate or no client certificate supplied");
@@ -86,9 +87,7 @@ pub(super) async fn login<'a>(context: &'a Context<'a>) -> Result<Claim<'a>, Ref
         metadata,
         settings: role.token.clone(),
         asserted: Some(IssuerClaims { metadata: alias_metadata, validity_s, ..IssuerClaims::default() }),
-        metadata_on_alias: false,
-        mfa_at: None,
-        source_cluster: None,
+        ..LoginIdentity::default()
     };
 
     let mount = mount.id;
@@ -115,7 +114,7 @@ async fn select_role(
 ) -> Result<(String, Arc<Parsed<Role>>, Option<Vec<u8>>), Refusal> {
     let worker = context.worker;
     let mount = context.mount()?;
-    let named = string_or_empty(context.params, "name")?.to_ascii_lowercase();
+    let named = context.params.text("name")?.to_ascii_lowercase();
     let names = if named.is_empty() { entries::names::<Role>(worker, mount)? } else { vec![named] };
 
     let mut roles = Vec::new();
@@ -144,7 +143,7 @@ async fn select_role(
 /// Asks the OCSP responder before a renewal. [`renew`] then checks that the certificate is the token's.
 pub(super) async fn refresh(context: &Context<'_>, mount: &Mount, token: &Token) -> Result<(), Refusal> {
     let worker = context.worker;
-    let name = token.meta.as_ref().and_then(|meta| meta.get(ROLE_METADATA_KEY)).map_or("", String::as_str);
+    let name = meta(token, ROLE_METADATA_KEY).unwrap_or_default();
     let Some(role) = entries::find::<Role>(worker, mount, name)?.filter(|role| role.ocsp.ocsp_enabled) else {
         return Ok(());
     };
@@ -154,12 +153,12 @@ pub(super) async fn refresh(context: &Context<'_>, mount: &Mount, token: &Token)
 
     let revoked = RevocationLists::of(worker, mount)?;
     let presented = PresentedChain::new(context.request.certificate.as_deref(), &revoked, worker.app.barrier.now())
-        .map_err(|cause| refuse(&cause))?;
-    let issuer = presented.check(&role).map_err(|cause| refuse(&cause))?;
+        .map_err(|cause| not_renewed(&cause))?;
+    let issuer = presented.check(&role).map_err(|cause| not_renewed(&cause))?;
 
     ocsp::check(worker, &role, &presented.leaf.certificate, issuer.as_deref()).await.map_err(|error| {
         tracing::warn!(mount = %mount.path, cause = %error, "renewal rejected");
-        unavailable_or(&error, refuse(&error.cause))
+        unavailable_or(&error, not_renewed(&error.cause))
     })
 }
 
@@ -177,21 +176,17 @@ pub(super) fn renew(
 
     // Even with `disable_binding`: the token's metadata names the certificate.
     if revoked.has_certificate_of(token)? {
-        return Err(refuse("the certificate of this token is revoked"));
+        return Err(not_renewed("the certificate of this token is revoked"));
     }
 
     if !config.disable_binding {
         let presented = PresentedChain::new(context.request.certificate.as_deref(), &revoked, draft.wall_time())
-            .map_err(|cause| refuse(&cause))?;
+            .map_err(|cause| not_renewed(&cause))?;
         if !presented.leaf.is_described_by(&metadata) {
-            return Err(refuse("the client certificate is not the one that logged in"));
+            return Err(not_renewed("the client certificate is not the one that logged in"));
         }
-        presented.check(&role).map_err(|cause| refuse(&cause))?;
+        presented.check(&role).map_err(|cause| not_renewed(&cause))?;
     }
 
     Ok(role.token)
-}
-
-fn refuse(cause: &str) -> Refusal {
-    Refusal::MalformedList(format!("failed to renew entry: {cause}").into())
 }

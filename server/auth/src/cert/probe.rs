@@ -39,8 +39,8 @@ pub fn unprobed(worker: &Worker, mount: &Mount) -> Result<Vec<String>, Refusal> 
 /// The path of each role that uses OCSP, with the responders that it names.
 fn responders(worker: &Worker, mount: &Mount) -> Result<Vec<(String, Vec<String>)>, Refusal> {
     let mut roles = Vec::new();
-    for name in entries::names::<Role>(worker, mount)? {
-        if let Some(role) = entries::find::<Role>(worker, mount, &name)?.filter(|role| role.ocsp.ocsp_enabled) {
+    for (name, role) in entries::all::<Role>(worker, mount)? {
+        if role.ocsp.ocsp_enabled {
             let urls = role.ocsp.overrides().into_iter().map(str::to_owned).collect();
             roles.push((format!("{}/{name}", Role::FOLDER), urls));
         }

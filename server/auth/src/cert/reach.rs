@@ -26,8 +26,7 @@ pub fn logins_of(worker: &Worker, der: &[u8], authorities: &[Vec<u8>]) -> Result
 
     let mut logins = Vec::new();
     for mount in worker.tables()?.mounts.iter().filter(|mount| mount.kind == KIND) {
-        for name in entries::names::<Role>(worker, mount)? {
-            let Some(role) = entries::find::<Role>(worker, mount, &name)? else { continue };
+        for (name, role) in entries::all::<Role>(worker, mount)? {
             let is_admitted = is_authority || leaf.as_ref().is_some_and(|leaf| role.permits(leaf).is_ok());
             let trusts_authorities =
                 role.trusted().first().is_some_and(|der| Certificate::parse(der).is_ok_and(|it| it.extensions.is_ca));

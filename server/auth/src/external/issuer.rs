@@ -145,7 +145,7 @@ impl Issuer {
         let identifying = |profile: &Profile| (profile.subject().to_owned(), profile.token_id_claim.clone());
         let before = identifying(&self.profile);
 
-        let name = context.params.string("preset")?.unwrap_or_default();
+        let name = context.params.text("preset")?;
         if name != self.profile.preset
             && let Some(preset) = Preset::named(&name)
         {

@@ -15,9 +15,9 @@ use keyward_wire::fields::Field;
 use keyward_wire::response::ApiResponse;
 use serde_json::json;
 
-use super::{DELETE, LIST, alias_location, audit, changes_members, list, reads, response, text};
+use super::entity::change_logins;
+use super::{DELETE, LIST, alias_location, audit, changes_members, entity_by_id, list, reads, response, text};
 use crate::membership;
-use crate::mfa::Coverage;
 
 const FIELDS: &[Field] = &[
     Field::text("id"),
@@ -119,11 +119,9 @@ async fn write(context: &Context<'_>, id: Option<String>) -> Result<ApiResponse,
                     || context.request.parent.is_approved;
 
                 let former_entity = before.as_ref().map(|before| before.entity);
-                let coverage = Coverage::of(context, draft, former_entity.as_slice())?;
-                let denials = membership::Denials::of(context, draft, former_entity.as_slice())?;
-                administrator.watch_aliases(draft, |draft| change::put_alias(draft, &alias))?;
-                denials.gate(context, draft)?;
-                coverage.gate(context, draft)?;
+                change_logins(context, &administrator, draft, former_entity.as_slice(), |draft| {
+                    change::put_alias(draft, &alias)
+                })?;
 
                 administrator.note_metadata(draft, alias.entity, &metadata, &alias.custom_metadata)?;
                 if !is_approved && is_other_login {
@@ -158,10 +156,7 @@ fn resolve_alias(
     };
 
     let entity = match entity {
-        Some(id) => {
-            let found = Id::from_uuid(id).map_or(Ok(None), |id| rows::entity(draft, id))?;
-            Some(found.ok_or(Refusal::malformed("invalid canonical ID"))?.id)
-        }
+        Some(id) => Some(entity_by_id(draft, id)?.ok_or(Refusal::malformed("invalid canonical ID"))?.id),
         None => None,
     };
 
@@ -192,11 +187,7 @@ async fn delete(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal>
     let remove = |draft: &mut Draft<'_>| match rows::alias(draft, id)? {
         Some(alias) => {
             audit::alias(context, draft, &alias)?;
-            let coverage = Coverage::of(context, draft, &[alias.entity])?;
-            let denials = membership::Denials::of(context, draft, &[alias.entity])?;
-            administrator.watch_aliases(draft, |draft| change::remove_alias(draft, &alias))?;
-            denials.gate(context, draft)?;
-            coverage.gate(context, draft)
+            change_logins(context, &administrator, draft, &[alias.entity], |draft| change::remove_alias(draft, &alias))
         }
         None => Ok(()),
     };

@@ -1,7 +1,5 @@
 //! `entity`: people and machines, independent of how they log in.
 
-use std::collections::BTreeMap;
-
 use keyward_approvals::administration::Administrator;
 use keyward_core::error::Refusal;
 use keyward_core::identity::subjects::admit::unused_name;
@@ -12,11 +10,12 @@ use keyward_core::pipeline::endpoint::{Endpoint, Handler};
 use keyward_core::pipeline::{listing, names};
 use keyward_core::rows::Applied;
 use keyward_model::Id;
+use keyward_state::Draft;
 use keyward_wire::fields::Field;
 use keyward_wire::response::ApiResponse;
 use serde_json::json;
 
-use super::{DELETE, Key, LIST, audit, changes_members, ids, list, name, reads, response, text};
+use super::{DELETE, Key, LIST, audit, changes_members, entity_by_id, ids, list, name, reads, response, text};
 use crate::membership::{Denials, Gains};
 use crate::mfa::Coverage;
 
@@ -120,17 +119,9 @@ const WRITE: Endpoint = changes_members("entity");
 
 fn find(rows: &mut impl rows::Rows, key: Key<'_>) -> Result<Option<Entity>, Refusal> {
     match key {
-        Key::Id(id) => Id::from_uuid(id).map_or(Ok(None), |id| rows::entity(rows, id)),
+        Key::Id(id) => entity_by_id(rows, id),
         Key::Name(name) => rows::entity_named(rows, name),
     }
-}
-
-/// The fields that a request sets. Absent fields are left unchanged.
-struct EntityParams {
-    metadata: Option<BTreeMap<String, String>>,
-    policies: Option<Vec<String>>,
-    /// `None` keeps the present state.
-    disabled: Option<bool>,
 }
 
 fn resolve_name(context: &Context<'_>, given: &str) -> Result<String, Refusal> {
@@ -144,7 +135,7 @@ fn read(context: &Context<'_>, key: Key<'_>) -> Result<ApiResponse, Refusal> {
     response::entity(context, rows, &entity)
 }
 
-/// Creates an entity, or updates the one with this ID or name.
+/// Creates an entity, or updates the one with this ID or name. Absent fields are left unchanged.
 async fn write(context: &Context<'_>, id: Option<String>, name: Option<String>) -> Result<ApiResponse, Refusal> {
     // With an ID, the name is the new one.
     let name = match name {
@@ -152,11 +143,9 @@ async fn write(context: &Context<'_>, id: Option<String>, name: Option<String>) 
         name => name,
     };
 
-    let params = EntityParams {
-        metadata: context.params.pairs("metadata")?,
-        policies: context.params.strings("policies")?.map(|given| validation::policies(&given)).transpose()?,
-        disabled: context.params.bool("disabled")?,
-    };
+    let metadata = context.params.pairs("metadata")?;
+    let policies = context.params.strings("policies")?.map(|given| validation::policies(&given)).transpose()?;
+    let disabled = context.params.bool("disabled")?;
 
     let administrator = Administrator::of(context)?;
     context
@@ -189,11 +178,11 @@ async fn write(context: &Context<'_>, id: Option<String>, name: Option<String>) 
                 };
 
                 let before = entity.metadata.clone();
-                if let Some(metadata) = &params.metadata {
+                if let Some(metadata) = &metadata {
                     entity.metadata.clone_from(metadata);
                 }
 
-                if let Some(policies) = &params.policies {
+                if let Some(policies) = &policies {
                     let mut gains = Gains::default();
                     let holder = match &name {
                         _ if !is_new => gains.name(draft, entity.id)?,
@@ -205,7 +194,7 @@ async fn write(context: &Context<'_>, id: Option<String>, name: Option<String>) 
                     entity.policies.clone_from(policies);
                 }
 
-                let verb = match params.disabled {
+                let verb = match disabled {
                     _ if is_new => "create",
                     Some(true) if !entity.disabled => "disable",
                     Some(false) if entity.disabled => "enable",
@@ -214,7 +203,7 @@ async fn write(context: &Context<'_>, id: Option<String>, name: Option<String>) 
                 context.update_audit(|record| record.verb = Some(verb));
                 audit::entity(context, draft, &entity)?;
 
-                entity.disabled = params.disabled.unwrap_or(entity.disabled);
+                entity.disabled = disabled.unwrap_or(entity.disabled);
                 entity.updated = now;
 
                 // The metadata can mark a person as a machine, which the enforcement of a group spares.
@@ -236,14 +225,10 @@ async fn write(context: &Context<'_>, id: Option<String>, name: Option<String>) 
 
 async fn delete(context: &Context<'_>, key: Key<'_>) -> Result<ApiResponse, Refusal> {
     let administrator = Administrator::of(context)?;
-    let remove = |draft: &mut keyward_state::Draft<'_>| match find(draft, key)? {
+    let remove = |draft: &mut Draft<'_>| match find(draft, key)? {
         Some(entity) => {
             audit::entity(context, draft, &entity)?;
-            let coverage = Coverage::of(context, draft, &[entity.id])?;
-            let denials = Denials::of(context, draft, &[entity.id])?;
-            administrator.watch_aliases(draft, |draft| change::remove_entity(draft, entity.id))?;
-            denials.gate(context, draft)?;
-            coverage.gate(context, draft)
+            change_logins(context, &administrator, draft, &[entity.id], |draft| change::remove_entity(draft, entity.id))
         }
         None => Ok(()),
     };
@@ -264,12 +249,23 @@ async fn batch_delete(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
             let found = ids.iter().map(|id| rows::entity(draft, *id)).collect::<Result<Vec<_>, _>>()?;
             audit::entities(context, draft, found.iter().flatten())?;
 
-            let coverage = Coverage::of(context, draft, &ids)?;
-            let denials = Denials::of(context, draft, &ids)?;
-            administrator
-                .watch_aliases(draft, |draft| ids.iter().try_for_each(|id| change::remove_entity(draft, *id)))?;
-            denials.gate(context, draft)?;
-            coverage.gate(context, draft)
+            let remove = |draft: &mut Draft<'_>| ids.iter().try_for_each(|id| change::remove_entity(draft, *id));
+            change_logins(context, &administrator, draft, &ids, remove)
         })
         .await
+}
+
+/// Makes a change that can take a login from `entities`. Losing a denial or a second factor by it needs an approval.
+pub(super) fn change_logins(
+    context: &Context<'_>,
+    administrator: &Administrator,
+    draft: &mut Draft<'_>,
+    entities: &[Id],
+    change: impl FnOnce(&mut Draft<'_>) -> Result<(), Refusal>,
+) -> Result<(), Refusal> {
+    let coverage = Coverage::of(context, draft, entities)?;
+    let denials = Denials::of(context, draft, entities)?;
+    administrator.watch_aliases(draft, change)?;
+    denials.gate(context, draft)?;
+    coverage.gate(context, draft)
 }

@@ -109,7 +109,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
 const READ: Endpoint = reads("group");
 const WRITE: Endpoint = changes_members("group");
 
-fn find(rows: &mut impl rows::Rows, key: Key<'_>) -> Result<Option<Group>, Refusal> {
+pub(super) fn find(rows: &mut impl rows::Rows, key: Key<'_>) -> Result<Option<Group>, Refusal> {
     match key {
         Key::Id(id) => Id::from_uuid(id).map_or(Ok(None), |id| rows::group(rows, id)),
         Key::Name(name) => rows::group_named(rows, name),

@@ -14,7 +14,7 @@ use keyward_wire::response::ApiResponse;
 use serde_json::json;
 
 use super::group::generate_name;
-use super::{DELETE, LIST, alias_location, audit, changes_members, list, reads, response, text};
+use super::{DELETE, Key, LIST, alias_location, audit, changes_members, list, reads, response, text};
 use crate::membership::{self, Gains};
 use crate::mfa::Coverage;
 
@@ -141,10 +141,7 @@ fn resolve_alias(
     };
 
     let group = match (group, &existing) {
-        (Some(id), _) => {
-            let group = Id::from_uuid(id).map_or(Ok(None), |id| rows::group(draft, id))?;
-            group.ok_or(Refusal::malformed("invalid canonical ID"))?
-        }
+        (Some(id), _) => super::group::find(draft, Key::Id(id))?.ok_or(Refusal::malformed("invalid canonical ID"))?,
         (None, Some((group, _))) => group.clone(),
         (None, None) => Group::new(generate_name(draft)?, GroupKind::External, now, draft.entropy()),
     };

@@ -144,17 +144,10 @@ fn alias<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result<Prepared<'a
 
         let alias = Alias {
             id,
-            entity,
-            place: location,
             custom_metadata: given.custom_metadata.clone(),
             metadata: given.metadata.clone(),
             created: given.created,
-            updated: draft.now(),
-            merged_from: Vec::new(),
-            email: None,
-            unverified_email: None,
-            signed_on: None,
-            validity_s: None,
+            ..Alias::new(entity, location, draft.now(), draft.entropy())
         };
         change::put_alias(draft, &alias)
     }))

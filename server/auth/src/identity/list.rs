@@ -24,7 +24,7 @@ type Describe = fn(&mut StateView<'_>, &MountTable, &[u8]) -> Listed;
 /// # Errors
 /// The list is empty.
 pub(super) async fn by_id(context: &Context<'_>, of: Id, describe: Describe) -> Result<ApiResponse, Refusal> {
-    let after = match context.params.string("after")?.filter(|after| !after.is_empty()) {
+    let after = match super::text(context, "after")? {
         None => None,
         Some(after) => {
             let id = Id::from_uuid(&after).ok_or(Refusal::malformed("`after` is not an id"))?;
@@ -56,7 +56,7 @@ pub(super) async fn by_name(
     items: Id,
     describe: Describe,
 ) -> Result<ApiResponse, Refusal> {
-    let after = context.params.string("after")?.unwrap_or_default().to_ascii_lowercase().into_bytes();
+    let after = context.params.text("after")?.to_ascii_lowercase().into_bytes();
     let keys = context.keys()?;
     let mut named = Vec::new();
     let mut rows = RowWalk::new(context.worker, Table::Subjects, &of.0, |_, row| Ok(row));

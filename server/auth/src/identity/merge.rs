@@ -11,7 +11,7 @@ use keyward_state::Draft;
 use keyward_wire::fields::Field;
 use keyward_wire::response::ApiResponse;
 
-use super::{audit, changes, ids, text};
+use super::{audit, changes, entity_by_id, ids, text};
 use crate::membership::{self, Gains};
 use crate::mfa::Coverage;
 
@@ -46,14 +46,13 @@ async fn merge(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
         return Err(Refusal::malformed("to_entity_id should not be present in from_entity_ids"));
     }
 
-    let force = context.params.bool("force")?.unwrap_or(false);
+    let force = context.params.flag("force")?;
     let keep = ids(context, "conflicting_alias_ids_to_keep", "alias")?.unwrap_or_default();
     let administrator = Administrator::of(context)?;
 
     context
         .write_no_content(|draft| {
-            let target = Id::from_uuid(&to).map_or(Ok(None), |id| rows::entity(draft, id))?;
-            let target = target.ok_or(Refusal::malformed("entity id to merge to is invalid"))?;
+            let target = entity_by_id(draft, &to)?.ok_or(Refusal::malformed("entity id to merge to is invalid"))?;
             let mut sources = Vec::with_capacity(from.len());
             for id in &from {
                 let source = rows::entity(draft, *id)?;

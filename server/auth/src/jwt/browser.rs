@@ -26,7 +26,7 @@ use crate::entries;
 use crate::jose::Claims;
 use crate::jose::published::Document;
 use crate::remote::bearer;
-use crate::text::{credential, quoted, string_or_empty};
+use crate::text::{credential, quoted};
 
 const NO_CLIENT: &str = "OIDC login is not configured for this mount";
 
@@ -37,7 +37,7 @@ pub(super) async fn auth_url(context: &Context<'_>) -> Result<ApiResponse, Refus
     }
 
     let name = login::role_name(context, &config)?;
-    let redirect_uri = string_or_empty(context.params, "redirect_uri")?;
+    let redirect_uri = context.params.text("redirect_uri")?;
     let role = entries::find::<Role>(context.worker, context.mount()?, &name)?;
     let role = role.ok_or_else(|| Refusal::malformed(format!("role {} could not be found", quoted(&name))))?;
     if redirect_uri.is_empty() {
@@ -59,7 +59,7 @@ pub(super) async fn auth_url(context: &Context<'_>) -> Result<ApiResponse, Refus
     let document = reachable(context, &config).await.map_err(|error| causes::reject(context, down, &error.cause))?;
     let mut url = document.issuer.provider.as_ref().ok_or(Refusal::malformed(NO_CLIENT))?.authorization.clone();
 
-    let state = State::begin(context, &config.public, name, redirect_uri)?;
+    let state = State::begin(context, &config.public, name, redirect_uri.into_owned())?;
     let scopes = role.oidc_scopes.iter().flatten().map(String::as_str).filter(|scope| *scope != "openid");
     url.query_pairs_mut()
         .append_pair("client_id", &config.public.oidc_client_id)
@@ -90,7 +90,7 @@ pub(super) async fn callback<'a>(context: &'a Context<'a>) -> Result<Claim<'a>, 
     let code = credential(context.params, "code")?;
     let role = login::role(context, name)?;
     if code.expose().is_empty() {
-        let error = quoted(&string_or_empty(context.params, "error")?);
+        let error = quoted(&context.params.text("error")?);
         return Err(login::refuse(context, name, &format!("the provider sent no code; its error is {error}")));
     }
 

@@ -97,15 +97,11 @@ impl Config {
 
     /// The roles of its mount that would admit anybody, each with the message that says so.
     pub(super) fn open_roles(&self, worker: &Worker, mount: &Mount) -> Result<Vec<(String, String)>, Refusal> {
-        let mut open = Vec::new();
-        if self.is_open() {
-            for name in entries::names::<Role>(worker, mount)? {
-                let harm =
-                    entries::find::<Role>(worker, mount, &name)?.and_then(|role| role.harm_at_open_issuer(&name));
-                open.extend(harm.map(|harm| (name, harm)));
-            }
-        }
-        Ok(open)
+        let roles = if self.is_open() { entries::all::<Role>(worker, mount)? } else { Vec::new() };
+        Ok(roles
+            .into_iter()
+            .filter_map(|(name, role)| role.harm_at_open_issuer(&name).map(|harm| (name, harm)))
+            .collect())
     }
 
     fn from_params(params: &Params<'_>) -> Result<Self, Refusal> {
@@ -218,7 +214,7 @@ pub(super) async fn write(context: &Context<'_>) -> Result<ApiResponse, Refusal>
         // Many issuers also publish an encryption key, which is no reason for a warning.
         KeyStatus::Usable(_) => Vec::new(),
         KeyStatus::NoneUsable(warnings) => warnings,
-        KeyStatus::Unavailable(why) if params.bool("skip_jwks_validation")? == Some(true) => vec![why],
+        KeyStatus::Unavailable(why) if params.flag("skip_jwks_validation")? => vec![why],
         KeyStatus::Unavailable(why) => return Err(Refusal::malformed(why)),
     };
 

@@ -53,7 +53,7 @@ pub(super) enum Source {
 pub(super) async fn login<'a>(context: &'a Context<'a>) -> Result<Claim<'a>, Refusal> {
     let config = config(context)?;
     let name = role_name(context, &config)?;
-    let token = context.params.string("jwt")?.unwrap_or_default();
+    let token = context.params.text("jwt")?;
     let token = trimmed(&token);
     if token.is_empty() {
         return Err(Refusal::malformed("missing token"));
@@ -92,7 +92,7 @@ pub(super) fn config(context: &Context<'_>) -> Result<Arc<Parsed<Config>>, Refus
 
 /// The role that the request names, or else the default one.
 pub(super) fn role_name(context: &Context<'_>, config: &Config) -> Result<String, Refusal> {
-    let named = context.params.string("role")?.unwrap_or_default();
+    let named = context.params.text("role")?;
     let name = if named.is_empty() { config.public.default_role.as_str() } else { &*named };
     if name.is_empty() { Err(Refusal::malformed("missing role")) } else { Ok(name.to_ascii_lowercase()) }
 }

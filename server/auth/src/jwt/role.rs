@@ -21,7 +21,7 @@ use super::second_factor::TrustedClaims;
 use crate::entries;
 use crate::entries::{Entry, TokenRole};
 use crate::mfa::Placement;
-use crate::text::{string_or_empty, unsupported};
+use crate::text::unsupported;
 
 keyward_wire::settings! {
     /// A role. Fields are named after the API parameters; lists that were never set are returned as null.
@@ -114,14 +114,14 @@ impl Entry for Role {
 
     /// `role_type` and `bound_claims_type` return to their defaults if they are not given, as in OpenBao.
     fn update(&mut self, params: &Params<'_>, mount: &Mount, _: &str) -> Result<Vec<String>, Refusal> {
-        self.role_type = match string_or_empty(params, "role_type")?.as_str() {
+        self.role_type = match &*params.text("role_type")? {
             "" | "oidc" => Kind::Oidc,
             "jwt" => Kind::Jwt,
             other => return Err(Refusal::malformed(format!("invalid 'role_type': {other}"))),
         };
 
         let mut warnings = entries::update_token(params, mount, &mut self.token)?;
-        self.bound_claims_type = match string_or_empty(params, "bound_claims_type")?.as_str() {
+        self.bound_claims_type = match &*params.text("bound_claims_type")? {
             "" | "string" => Matching::String,
             "glob" => Matching::Glob,
             other => return Err(Refusal::malformed(format!("invalid 'bound_claims_type': {other}"))),
@@ -233,7 +233,7 @@ pub(super) fn items(value: &Value) -> &[Value] {
 }
 
 fn check_callback_mode(params: &Params<'_>) -> Result<(), Refusal> {
-    match string_or_empty(params, "callback_mode")?.as_str() {
+    match &*params.text("callback_mode")? {
         "" | "client" => Ok(()),
         "direct" | "device" => Err(unsupported("this callback_mode", "use 'client'")),
         other => Err(Refusal::malformed(format!("invalid 'callback_mode': {other}"))),

@@ -15,7 +15,6 @@ use serde_json::json;
 use subtle::ConstantTimeEq as _;
 
 use super::config::PublicConfig;
-use crate::text::string_or_empty;
 
 /// Seconds that a user has to log in at the provider.
 const STATE_TTL_S: i64 = 600;
@@ -49,14 +48,14 @@ impl State {
         let barrier = &context.worker.app.barrier;
         let random = Id::random(barrier.entropy());
         let begun_s = barrier.now().seconds();
-        let has_client_nonce = !string_or_empty(context.params, "client_nonce")?.is_empty();
+        let has_client_nonce = !context.params.text("client_nonce")?.is_empty();
         Self::of(context, config, StatePayload { random, begun_s, role, redirect_uri, has_client_nonce })
     }
 
     /// Verifies the request's `state`. Returns `None` if it has expired or belongs to another mount, provider or
     /// client.
     pub(super) fn resume(context: &Context<'_>, config: &PublicConfig) -> Result<Option<Self>, Refusal> {
-        let text = string_or_empty(context.params, "state")?;
+        let text = context.params.text("state")?;
         let bytes = text.split_once('.').and_then(|(payload, _)| URL_SAFE_NO_PAD.decode(payload).ok());
         let Some(payload) = bytes.and_then(|bytes| postcard::from_bytes(&bytes).ok()) else { return Ok(None) };
 
@@ -80,7 +79,7 @@ impl State {
 
         // The MAC covers the mount and its provider, so that a code is never sent to another provider.
         let mount = context.mount()?.id.to_uuid();
-        let client_nonce = payload.has_client_nonce.then_some(string_or_empty(context.params, "client_nonce")?);
+        let client_nonce = payload.has_client_nonce.then_some(context.params.text("client_nonce")?);
         let covered = json!([mount, config.oidc_discovery_url, config.oidc_client_id, client_nonce, encoded]);
 
         // The keyed token hash is an HMAC. No token begins with a NUL, since no header can carry one.

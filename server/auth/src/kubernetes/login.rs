@@ -16,7 +16,7 @@ use crate::entries;
 use crate::entries::DENIED;
 use crate::jose::{Claims, Jwt, Leeway};
 use crate::remote::unavailable_or;
-use crate::text::{credential, quoted, string_or_empty};
+use crate::text::{credential, quoted};
 
 /// Maximum number of audiences in a TokenReview. With more, the login fails.
 const AUDIENCES_MAX: usize = 32;
@@ -35,7 +35,7 @@ struct Account {
 pub(super) async fn login<'a>(context: &'a Context<'a>) -> Result<Claim<'a>, Refusal> {
     let params = context.params;
     let mount = context.mount()?;
-    let name = string_or_empty(params, "role")?.to_ascii_lowercase();
+    let name = params.text("role")?.to_ascii_lowercase();
     let token = credential(params, "jwt")?;
     if name.is_empty() {
         return Err(Refusal::malformed("missing role"));
@@ -81,9 +81,8 @@ pub(super) async fn login<'a>(context: &'a Context<'a>) -> Result<Claim<'a>, Ref
         metadata,
         settings: role.token.clone(),
         asserted,
-        metadata_on_alias: false,
-        mfa_at: None,
         source_cluster: config.public.source_cluster.clone(),
+        ..LoginIdentity::default()
     };
 
     Ok(Claim::new(move |draft| {

@@ -14,6 +14,7 @@ use serde_json::Value;
 
 use crate::entries;
 use crate::entries::{Entry, TokenRole};
+use crate::logins::meta;
 
 const NAMES: &str = "bound_service_account_names";
 const NAMESPACES: &str = "bound_service_account_namespaces";
@@ -53,8 +54,7 @@ pub(super) enum AliasSource {
 impl TokenRole for Role {
     fn obstacle(&self, _: &Worker, _: &Mount, token: &Token) -> Result<Option<&'static str>, Refusal> {
         let lacks = |patterns: &[String], key: &str| {
-            let value = token.meta.as_ref().and_then(|meta| meta.get(key));
-            value.is_some_and(|value| !patterns.iter().any(|pattern| glob(pattern, value)))
+            meta(token, key).is_some_and(|value| !patterns.iter().any(|pattern| glob(pattern, value)))
         };
         // Only the API server knows the labels of a namespace.
         let is_unbound = lacks(&self.names, "service_account_name")

@@ -26,7 +26,7 @@ use super::lookup::{INVALID_CREDENTIALS, Lookup};
 use super::mappings::Rights;
 use super::passwords::{Credential, Passwords};
 use crate::entries::DENIED;
-use crate::text::string_or_empty;
+use crate::logins::{meta, not_renewed};
 
 /// The longest password that is sent to a directory.
 const DIRECTORY_PASSWORD_BYTES_MAX: usize = 1024;
@@ -95,7 +95,7 @@ pub(super) async fn login<'a>(context: &'a Context<'a>, name: &str) -> Result<Cl
 
 /// The password of a login or a trial; empty if there is none.
 pub(super) fn password(context: &Context<'_>) -> Result<Hidden, Refusal> {
-    let password = Hidden::new(string_or_empty(context.params, "password")?);
+    let password = Hidden::new(context.params.text("password")?);
     // To a directory that ends a password at NUL, it could be empty.
     if password.expose().len() > DIRECTORY_PASSWORD_BYTES_MAX || password.expose().contains('\0') {
         return Err(causes::reject(context, INVALID_CREDENTIALS, "the password is too long, or has a NUL character"));
@@ -201,11 +201,7 @@ fn common_urls(current: &str, former: &str) -> String {
 /// The alias and the user name of a token.
 fn names(token: &Token) -> (&str, &str) {
     let alias = token.login.as_ref().map_or("", |login| login.alias.as_str());
-    (alias, token.meta.as_ref().and_then(|meta| meta.get("username")).map_or(alias, String::as_str))
-}
-
-fn not_renewed(cause: &str) -> Refusal {
-    Refusal::MalformedList(format!("failed to renew entry: {cause}").into())
+    (alias, meta(token, "username").unwrap_or(alias))
 }
 
 /// The error for a caller, who must learn nothing about the directory.

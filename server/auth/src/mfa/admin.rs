@@ -20,6 +20,7 @@ use serde_json::json;
 use super::config::{Config, Method};
 use super::factors::{Factor, Factors};
 use super::{notify, own, totp};
+use crate::identity::{audit, entity_by_id, text};
 use crate::membership::logins::{gate_credential, holds_logins};
 use crate::userpass::account::{end_sessions, has_untraced_password};
 
@@ -78,8 +79,7 @@ const fn writes(kind: EventKind) -> Endpoint {
 
 /// The factors of the entity with this id. Vault has no such route.
 fn status(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
-    let mut view = Applied::of(context.worker)?;
-    let entity = Id::from_uuid(id).map_or(Ok(None), |id| rows::entity(&mut view, id))?;
+    let entity = entity_by_id(&mut Applied::of(context.worker)?, id)?;
     let mut status = Status::default();
     own::describe(context, &entity.ok_or(Refusal::malformed("invalid entity ID"))?, &mut status)?;
     own::with_data(ApiResponse::ok_empty(), &status)
@@ -92,7 +92,7 @@ async fn generate(context: &Context<'_>, owner: Owner) -> Result<ApiResponse, Re
         let config = Config::get(draft)?;
         let method = method(context, &config)?;
         let entity = if owner == Owner::Caller { own::entity(draft, token)? } else { entity(context, draft)? };
-        crate::identity::audit::entity(context, draft, &entity)?;
+        audit::entity(context, draft, &entity)?;
 
         // An existing key is neither shown again nor replaced.
         let mut factors = Factors::get(draft, &config, entity.id)?;
@@ -134,7 +134,7 @@ async fn destroy(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
         let config = Config::get(draft)?;
         let method = method(context, &config)?;
         let entity = entity(context, draft)?;
-        crate::identity::audit::entity(context, draft, &entity)?;
+        audit::entity(context, draft, &entity)?;
 
         let factors = Factors::get(draft, &config, entity.id)?;
         if factors.has(method.id) || factors.has_external {
@@ -193,12 +193,10 @@ fn report(
 }
 
 fn method<'a>(context: &Context<'_>, config: &'a Config) -> Result<&'a Method, Refusal> {
-    let id = context.params.string("method_id")?.filter(|id| !id.is_empty());
-    config.require(&id.ok_or(Refusal::malformed("missing method ID"))?)
+    config.require(&text(context, "method_id")?.ok_or(Refusal::malformed("missing method ID"))?)
 }
 
 fn entity(context: &Context<'_>, draft: &mut Draft<'_>) -> Result<Entity, Refusal> {
-    let id = context.params.string("entity_id")?.filter(|id| !id.is_empty());
-    let id = Id::from_uuid(&id.ok_or(Refusal::malformed("missing entity ID"))?);
-    id.map_or(Ok(None), |id| rows::entity(draft, id))?.ok_or(Refusal::malformed("invalid entity ID"))
+    let id = text(context, "entity_id")?.ok_or(Refusal::malformed("missing entity ID"))?;
+    entity_by_id(draft, &id)?.ok_or(Refusal::malformed("invalid entity ID"))
 }

@@ -14,7 +14,7 @@ use super::enforcements::check_count;
 use super::factors::{Factor, Factors};
 use super::methods::{self, METHODS_MAX};
 use super::totp::Key;
-use crate::text::{credential, string_or_empty};
+use crate::text::credential;
 
 const METHODS: &str = "mfa/method/totp/";
 
@@ -122,7 +122,7 @@ fn enforcement<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result<Prepa
     let texts = |name: &str| params.strings(name).map(Option::unwrap_or_default);
     let ids = |name: &str| -> Result<Vec<Id>, Refusal> { texts(name)?.iter().map(|id| parse_id(id)).collect() };
     let enforcement = Enforcement {
-        id: parse_id(&string_or_empty(&params, "id")?)?,
+        id: parse_id(&params.text("id")?)?,
         methods: Some(ids("mfa_method_ids")?).filter(|ids| !ids.is_empty()).ok_or_else(unknown_format)?,
         accessors: texts("auth_method_accessors")?,
         kinds: texts("auth_method_types")?,

@@ -149,7 +149,7 @@ fn describe(tenant: &Tenant, method: &Method) -> Value {
 /// gets its default.
 async fn write(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> {
     let given = parse(context.params)?;
-    let id = if id.is_empty() { context.params.string("method_id")?.unwrap_or_default() } else { id.into() };
+    let id = if id.is_empty() { context.params.text("method_id")? } else { id.into() };
     let decide = |draft: &mut Draft<'_>| {
         let mut config = Config::get(draft)?;
         let named = config.find(&given.name);
@@ -205,7 +205,7 @@ async fn write(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusal> 
 
 pub(super) fn parse(params: &Params<'_>) -> Result<Method, Refusal> {
     let default = Method::built_in(Id::ZERO);
-    let name = params.string("method_name")?.unwrap_or_default().into_owned();
+    let name = params.text("method_name")?.into_owned();
     if !name.is_empty() && (!is_valid_name(&name) || Id::from_uuid(&name).is_some()) {
         return Err(Refusal::malformed("method_name has only letters, digits, `_`, `-` and `.`, and is not an id"));
     }

@@ -23,6 +23,7 @@ use super::factors::Factors;
 use super::pending::{self, Pending};
 use super::recovery::normalise;
 use super::{attempt, notify, required};
+use crate::identity::{audit, text};
 
 /// Seconds for which a second factor allows changes to a person's factors.
 const RECENT_S: i64 = 300;
@@ -156,7 +157,7 @@ pub(super) fn code(context: &Context<'_>) -> Result<Hidden, Refusal> {
 
 /// The method that the parameter `method` names, if it is given.
 pub(super) fn named_method<'a>(context: &Context<'_>, config: &'a Config) -> Result<Option<&'a Method>, Refusal> {
-    context.params.string("method")?.filter(|text| !text.is_empty()).map(|text| config.require(&text)).transpose()
+    text(context, "method")?.map(|name| config.require(&name)).transpose()
 }
 
 /// The only one of `methods`; `None` if there is none.
@@ -214,7 +215,7 @@ pub(super) fn factors(
     token: &Token,
 ) -> Result<(Entity, Factors), Refusal> {
     let entity = entity(draft, token)?;
-    crate::identity::audit::entity(context, draft, &entity)?;
+    audit::entity(context, draft, &entity)?;
     let factors = Factors::get(draft, config, entity.id)?;
     Ok((entity, factors))
 }

@@ -29,6 +29,7 @@ use keyward_wire::{duration, gotext};
 
 use super::roles::{self, Role, lesser};
 use crate::membership::Gains;
+use crate::text::is_null;
 
 pub(super) const FIELDS: &[Field] = &[
     Field::text("bound_jkt"),
@@ -285,11 +286,8 @@ fn show_limits(context: &Context<'_>, gains: &mut Gains, token: &Token) -> Resul
 
 impl CreateRequest {
     fn read(params: &Params<'_>) -> Result<Self, Refusal> {
-        let text = |field| params.string(field).map(|text| text.map(Cow::into_owned).unwrap_or_default());
-        let meta = match params.get("meta") {
-            Some(Input::Json(raw)) if raw.kind() == Kind::Null => None,
-            _ => params.pairs("meta")?,
-        };
+        let text = |field| params.text(field).map(Cow::into_owned);
+        let meta = if is_null(params, "meta") { None } else { params.pairs("meta")? };
 
         Ok(Self {
             custom_id: Some(Secret::new(text("id")?)).filter(|id| !id.expose().is_empty()),
@@ -299,8 +297,8 @@ impl CreateRequest {
             kind: text("type")?,
             lease: text("lease")?,
             meta,
-            no_default_policy: params.bool("no_default_policy")?.unwrap_or(false),
-            no_parent: params.bool("no_parent")?.unwrap_or(false),
+            no_default_policy: params.flag("no_default_policy")?,
+            no_parent: params.flag("no_parent")?,
             period: text("period")?,
             policies: names(params)?,
             renewable: params.bool("renewable")?.unwrap_or(true),
@@ -402,9 +400,8 @@ impl CreateRequest {
 
 /// The requested scopes, or else the parent's. A token cannot give more than it has, also not to an orphan.
 fn scopes(params: &Params<'_>, parent: &Token) -> Result<Option<Scopes>, Refusal> {
-    let is_null = matches!(params.get("scopes"), Some(Input::Json(raw)) if raw.kind() == Kind::Null);
     let Some(names) = params.strings("scopes")? else { return Ok(parent.scopes) };
-    if is_null {
+    if is_null(params, "scopes") {
         return Ok(parent.scopes);
     }
 

@@ -31,7 +31,7 @@ struct ListedToken {
 
 /// Looks up the token in the parameters, or the caller's own if none is given.
 pub(super) fn lookup(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    let Some(given) = token_parameter(context)? else { return own(context) };
+    let Some(given) = token_parameter(context)? else { return lookup_self(context) };
     let key = token::key_of(&*context.keys()?, given.expose());
     let own = context.session()?;
     // A token can look itself up on its last use, when other requests no longer find it.
@@ -42,7 +42,7 @@ pub(super) fn lookup(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
 
 /// Looks up the caller's own token, ignoring any `token` parameter.
 pub(super) fn lookup_self(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    own(context)
+    lookup_response(context, context.session()?, context.request.token().unwrap_or_default())
 }
 
 /// Looks up a token by accessor. The response omits the token ID.
@@ -79,11 +79,6 @@ pub(super) async fn accessors(context: &Context<'_>) -> Result<ApiResponse, Refu
     let encoding =
         tokio::task::spawn_blocking(move || go_json::ordered_to_vec(&BTreeMap::from([("keys", accessors)]), 0));
     encoding.await.map(ApiResponse::json).map_err(Refusal::internal)
-}
-
-fn own(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    let session = context.session()?;
-    lookup_response(context, session, context.request.token().unwrap_or_default())
 }
 
 fn lookup_response(context: &Context<'_>, session: &Session, token_id: &str) -> Result<ApiResponse, Refusal> {

@@ -16,6 +16,7 @@ use keyward_wire::gotext;
 use keyward_wire::response::ApiResponse;
 
 use super::{by_accessor, refuse_batch, roles, token_parameter};
+use crate::logins::not_renewed;
 
 const BATCH: &str = "batch tokens cannot be renewed";
 pub(super) const INCREMENT: Field = Field::duration("increment");
@@ -109,11 +110,8 @@ async fn extend(
         })
         .await?;
 
-    let mut response = context.worker.auth_response(context.session()?, &token, token_id, token.ttl_s)?;
-    if let Some(warning) = warning {
-        response.warn(warning);
-    }
-    Ok(response)
+    let response = context.worker.auth_response(context.session()?, &token, token_id, token.ttl_s)?;
+    Ok(response.and_warn(Vec::from_iter(warning)))
 }
 
 /// Lets the auth method of a token ask another system, which it cannot do within a command.
@@ -139,8 +137,7 @@ pub(super) fn apply_role_bounds(
 ) -> Result<TtlLimits, Refusal> {
     let Some(name) = &token.role else { return Ok(own) };
     let role = roles::get(state, mount, name)?.ok_or_else(|| {
-        let why = format!("original token role {} could not be found, not renewing", gotext::quote(name));
-        Refusal::MalformedList(format!("failed to renew entry: {why}").into())
+        not_renewed(&format!("original token role {} could not be found, not renewing", gotext::quote(name)))
     })?;
     let explicit_max = role.explicit_max(own.explicit_max, drop);
     let period = role.period(own.period, drop);

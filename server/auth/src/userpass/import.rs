@@ -20,7 +20,7 @@ pub(super) const USER: Importer = Importer {
     },
     prepare,
     remove: |draft, at| {
-        let key = user::names(at.mount.id).key(draft.keyring(), at.name);
+        let key = keyward_core::rows::folder::tree(at.mount.id).key(draft.keyring(), at.name);
         Ok(draft.remove(Table::Entries, &key)?)
     },
     keeps_removals: false,
@@ -30,7 +30,7 @@ pub(super) const USER: Importer = Importer {
 fn prepare<'a>(at: ImportTarget<'a>, given: ImportInput<'a>) -> Result<Prepared<'a>, Refusal> {
     check_name(at.name)?;
     let (params, note) = given.params(users::FIELDS)?;
-    let hash = PasswordHash::from_bcrypt(&params.string("password_hash")?.unwrap_or_default());
+    let hash = PasswordHash::from_bcrypt(&params.text("password_hash")?);
     let mut user = User::imported(&hash.map_err(|error| Refusal::malformed(error.to_string()))?);
     user.token.update(&params, &[])?;
     let prepared = Prepared::new(move |draft| {

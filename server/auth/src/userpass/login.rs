@@ -19,6 +19,7 @@ use keyward_wire::fields::Field;
 
 use super::fallback;
 use super::user::{self, PASSWORD_BYTES_MAX};
+use crate::logins::not_renewed;
 
 pub(super) const FIELDS: &[Field] = &[Field::captured("username"), Field::text("password")];
 /// The error for any invalid credentials, so that usernames cannot be enumerated.
@@ -126,8 +127,7 @@ pub(super) async fn verify_password(
 pub(super) fn renew(draft: &mut Draft<'_>, mount: &Mount, token: &Token, _: &Context<'_>) -> Result<Settings, Refusal> {
     let name = token.login.as_ref().map(|login| login.alias.as_str()).unwrap_or_default();
     let user = user::get(draft, mount.id, name)?;
-    let gone = Refusal::MalformedList("failed to renew entry: the user does not exist any more".into());
-    Ok(user.ok_or(gone)?.token)
+    Ok(user.ok_or_else(|| not_renewed("the user does not exist any more"))?.token)
 }
 
 fn login_identity(mount: &Mount, name: &str, settings: Settings) -> LoginIdentity {
@@ -136,9 +136,6 @@ fn login_identity(mount: &Mount, name: &str, settings: Settings) -> LoginIdentit
         display_name: format!("{}-{name}", mount.display_name()),
         metadata: BTreeMap::from([("username".to_owned(), name.to_owned())]),
         settings,
-        asserted: None,
-        metadata_on_alias: false,
-        mfa_at: None,
-        source_cluster: None,
+        ..LoginIdentity::default()
     }
 }

@@ -57,7 +57,7 @@ pub async fn change_own(context: &Context<'_>) -> Result<(), Refusal> {
 
 /// Hashes the parameter `password`, which a person has chosen.
 pub(super) async fn chosen(context: &Context<'_>) -> Result<PasswordHash, Refusal> {
-    check_password(&context.params.string("password")?.unwrap_or_default()).map_err(Refusal::malformed)?;
+    check_password(&context.params.text("password")?).map_err(Refusal::malformed)?;
     user::hash_from_params(context).await?.ok_or_else(|| Refusal::internal("a checked password is missing"))
 }
 

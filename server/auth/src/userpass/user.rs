@@ -7,9 +7,8 @@ use keyward_core::rows::folder::Folder;
 use keyward_core::runtime::worker::Worker;
 use keyward_crypto::PasswordHash;
 use keyward_crypto::password::BcryptError;
-use keyward_model::{Id, SecretBytes, Table, Timestamp};
+use keyward_model::{Id, SecretBytes, Timestamp};
 use keyward_state::Draft;
-use keyward_state::tree::Tree;
 use keyward_wire::fields::Params;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
@@ -20,7 +19,7 @@ use super::invitation::Invitation;
 pub(super) const PASSWORD_BYTES_MAX: usize = 4096;
 
 /// A user.
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 pub struct User {
     /// The password hash, in the form of [`PasswordHash::text`]; empty for a user without a password.
     password: String,
@@ -46,15 +45,7 @@ pub struct User {
 impl User {
     /// Creates a user with default token settings.
     pub(super) fn new(password: &PasswordHash) -> Self {
-        Self {
-            password: password.text().to_owned(),
-            token: Settings::default(),
-            imported: None,
-            invitation: None,
-            is_traced: true,
-            is_fallback: false,
-            vouched_for: None,
-        }
+        Self { password: password.text().to_owned(), is_traced: true, ..Self::default() }
     }
 
     /// Like [`Self::new`], with a password hash imported from Vault.
@@ -94,11 +85,6 @@ impl User {
     pub(super) fn rehash(&mut self, password: &PasswordHash) {
         password.text().clone_into(&mut self.password);
     }
-}
-
-/// The users of a mount, by name.
-pub(super) fn names(mount: Id) -> Tree {
-    Tree { mount, leaves: Table::Entries }
 }
 
 /// Reads a user with this thread's reader.

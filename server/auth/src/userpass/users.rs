@@ -7,6 +7,7 @@ use keyward_core::identity::token::Session;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::login::{Account, canonical_name, settings};
 use keyward_core::pipeline::{author, listing};
+use keyward_core::rows::folder::tree;
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::engine::LoginForm;
 use keyward_core::tables::mounts::Mount;
@@ -44,7 +45,7 @@ pub(super) fn exists(worker: &Worker, _: &Session, mount: &Mount, name: &str) ->
 
 /// The names of all users.
 pub(super) fn names(worker: &Worker, mount: &Mount) -> Result<Vec<String>, Refusal> {
-    Ok(user::names(mount.id).list(&*worker.app.barrier.keyring()?, worker.reader(), "")?)
+    Ok(tree(mount.id).list(&*worker.app.barrier.keyring()?, worker.reader(), "")?)
 }
 
 /// Looks up a user for queries about what the user may do.
@@ -60,8 +61,7 @@ pub(super) fn holder(worker: &Worker, mount: &Mount, name: &str) -> Result<Optio
 }
 
 pub(super) fn list(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
-    let names = user::names(context.mount()?.id).list(&*context.keys()?, context.reader(), "")?;
-    listing::response(context, names)
+    listing::response(context, names(context.worker, context.mount()?)?)
 }
 
 pub(super) fn read(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
@@ -174,7 +174,7 @@ fn note_password(
 
 /// Deletes a user; a missing one is not an error.
 pub(super) async fn delete(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
-    let names = user::names(context.mount()?.id);
+    let names = tree(context.mount()?.id);
     let name = canonical_name(context, name)?;
     let remove = |draft: &mut Draft<'_>| {
         let key = names.key(draft.keyring(), &name);

@@ -4,7 +4,7 @@ use keyward_api::approvals::{Answer, Detail, Request};
 use keyward_api::break_glass::{ID_PREFIX, State};
 use keyward_approvals::kind::OpenRequest;
 use keyward_approvals::{Applied, Kind, approver};
-use keyward_core::error::{Problem, Refusal};
+use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::runtime::worker::Worker;
 use keyward_model::Timestamp;
@@ -56,7 +56,7 @@ async fn withdraw(context: &Context<'_>, name: &str, given: &Answer) -> Result<R
     let viewer = Viewer::of(context)?;
     let emergency = viewer.find(name)?;
     if !viewer.is_requester(&emergency)? {
-        return Err(Refusal::Described(Problem::ACCESS_DENIED, "only its requester can withdraw a request".into()));
+        return Err(approver::denied("only its requester can withdraw a request"));
     }
     let ended = match emergency.state {
         State::Active => answer::close(&viewer, name, &given.reason).await?,

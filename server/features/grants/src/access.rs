@@ -68,7 +68,7 @@ async fn create(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
         return Err(with_cause(invalid("`uri` must not have an alias: name a version, or none for the current one")));
     }
 
-    let reason = context.params.string("reason")?.unwrap_or_default();
+    let reason = context.params.text("reason")?;
     let reason = pasted(&reason);
     check_reason(reason)?;
 

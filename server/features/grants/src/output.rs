@@ -6,7 +6,7 @@ use keyward_core::audit::references;
 use keyward_core::pipeline::grants::handle;
 use keyward_core::pipeline::grants::issue::Issued;
 use keyward_model::event::Ulid;
-use keyward_model::{Fraction, Id, Timestamp};
+use keyward_model::{Id, Timestamp};
 use keyward_policy::grant::{Grant, Holder};
 use keyward_state::keys::Keys;
 
@@ -59,8 +59,8 @@ fn summary(grant: &Grant, policy_version: String) -> GrantSummary {
         }),
         purpose: grant.purpose.clone(),
         cnf: bound_to(grant.jkt.as_deref(), grant.x5t.as_deref()),
-        issued_at: format_time(grant.issued),
-        expires_at: format_time(grant.expires),
+        issued_at: grant.issued.rfc3339_millis(),
+        expires_at: grant.expires.rfc3339_millis(),
         max_uses: grant.max_uses.map(u64::from),
         uses_remaining: grant.uses_left().map(u64::from),
         revalidate: grant.revalidate.text(),
@@ -83,7 +83,7 @@ pub fn after_use(grant: &Grant) -> GrantUse {
         grant_id: grant.name(),
         max_uses: grant.max_uses.map(u64::from),
         uses_remaining: grant.uses_left().map(u64::from),
-        expires_at: format_time(grant.expires),
+        expires_at: grant.expires.rfc3339_millis(),
     }
 }
 
@@ -94,13 +94,6 @@ pub fn bound_to(jkt: Option<&str>, x5t: Option<&str>) -> Option<Confirmation> {
         (None, Some(x5t)) => Some(Confirmation { jkt: None, certificate: Some(x5t.into()) }),
         (None, None) => None,
     }
-}
-
-/// Formats a timestamp as UTC with milliseconds.
-pub fn format_time(at: Timestamp) -> String {
-    let mut out = Vec::with_capacity(24);
-    at.write_rfc3339(&mut out, Fraction::Millis);
-    String::from_utf8_lossy(&out).into_owned()
 }
 
 /// Encodes the last key of a page as the cursor for the next page.

@@ -48,7 +48,7 @@ pub static ENDPOINTS: &[Endpoint] = &[
 
 async fn search(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let params = context.params;
-    let kind = match &*params.string("kind")?.unwrap_or_default() {
+    let kind = match &*params.text("kind")? {
         "" => None,
         "person" => Some(Kind::Person),
         "machine" => Some(Kind::Machine),
@@ -59,7 +59,7 @@ async fn search(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let limit = limit.ok_or_else(|| Refusal::malformed(format!("`limit` must be from 1 to {PAGE_MAX}")))?;
 
     let all = find(context, kind).await?;
-    let after = params.string("after")?.unwrap_or_default();
+    let after = params.text("after")?;
     let found = &all[all.partition_point(|(key, _)| key.as_str() <= &*after)..];
     let next = if found.len() > limit { found.get(limit - 1).map(|(key, _)| key.clone()) } else { None };
 
@@ -85,7 +85,7 @@ async fn find(context: &Context<'_>, kind: Option<Kind>) -> Result<Listing, Refu
     } else if let Some(ids) = context.params.string("ids")? {
         of_ids(worker, &ids)?
     } else {
-        let text = context.params.string("q")?.unwrap_or_default();
+        let text = context.params.text("q")?;
         return Directory::load(worker).await?.search(worker, &text, kind).await;
     };
 

@@ -30,7 +30,6 @@ use keyward_core::pipeline::endpoint::{AuditSpec, Effect, Endpoint, Engine, Guar
 use keyward_core::request::input::invalid;
 use keyward_core::runtime::due::TenantJob;
 use keyward_core::runtime::job::{RunsOn, repeat};
-use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::engine::MountPoint;
 use keyward_model::event::EventKind;
 use keyward_policy::{AclRequest, Operation};
@@ -40,7 +39,7 @@ pub use self::principals::unmatched_names;
 pub use self::replay::coverage::losses as losses_by_coverage;
 pub use self::review::APPROVAL_S;
 pub use self::review::inbox::KIND as DRAFT_KIND;
-pub use self::review::job::ENDED_KEPT_S;
+pub use self::review::job::{ENDED_KEPT_S, run as run_job};
 
 /// The ACL path for reading rules (`read`) and changing them (`update` with `sudo`).
 const PATH: &str = "sys/authz/policies";
@@ -291,14 +290,6 @@ fn reason(given: Option<String>) -> Result<Option<String>, Refusal> {
 /// Parses a member that names a version.
 fn version(name: Option<&str>, message: &'static str) -> Result<Option<u64>, Refusal> {
     name.map(|name| number(name).ok_or_else(|| invalid(message))).transpose()
-}
-
-/// One round of [`JOB`].
-///
-/// # Errors
-/// A row cannot be read or written.
-pub async fn run_job(worker: &Worker) -> Result<(), Refusal> {
-    review::job::run(worker).await
 }
 
 /// Formats a version number as `pv_<n>`.

@@ -49,7 +49,7 @@ const RULES_PATH: &str = "sys/authz/policies";
 pub(crate) async fn list(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     require_read(context)?;
     let worker = context.worker;
-    let after = context.params.string("after")?.unwrap_or_default();
+    let after = context.params.text("after")?;
     let limit = match context.params.int("limit")? {
         Some(limit @ 1..) => usize::try_from(limit).unwrap_or(usize::MAX),
         Some(_) => return Err(Refusal::malformed("`limit` must be at least 1")),

@@ -86,7 +86,7 @@ pub(crate) async fn invite_again(context: &Context<'_>, name: &str) -> Result<Ap
     if member.blocked {
         return Err(Refusal::malformed(format!("`{name}` is blocked, and cannot be invited")));
     }
-    if member.fallback.is_some() || context.params.bool("fallback")? == Some(true) {
+    if member.fallback.is_some() || context.params.flag("fallback")? {
         return respond(&Box::pin(fallback::invite(&mut steps, &party, &member)).await?);
     }
 
@@ -99,7 +99,7 @@ pub(crate) async fn invite_again(context: &Context<'_>, name: &str) -> Result<Ap
             "`{name}` has no login any more: run `keyward people remove {name}`, and add the person again"
         )));
     }
-    if context.params.bool("reset")? == Some(true) {
+    if context.params.flag("reset")? {
         return respond(&reset(&steps, &party).await?);
     }
     let (Some(entity), [login], Some(_)) = (party.id, party.logins.as_slice(), member.invited_until) else {
@@ -129,7 +129,7 @@ pub(crate) async fn invite_again(context: &Context<'_>, name: &str) -> Result<Ap
 /// Gives a person a login at a provider, and then ends their password. After a failure between the two, both work.
 pub(crate) async fn move_to_provider(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
     let worker = context.worker;
-    let address = context.params.string("sso")?.unwrap_or_default();
+    let address = context.params.text("sso")?;
     let mount = context.params.string("mount")?;
     let mut steps = Steps::begin(context).await?;
     let party = members::resolve(worker, Kind::Person, name)?;

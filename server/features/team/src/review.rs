@@ -37,7 +37,7 @@ pub(crate) async fn page(context: &Context<'_>) -> Result<ApiResponse, Refusal> 
     }
 
     let worker = context.worker;
-    let after = context.params.string("after")?.unwrap_or_default();
+    let after = context.params.text("after")?;
     let all = Directory::load(worker).await?.search(worker, "", None).await?;
     let mut left = all.iter().filter(|(key, party)| key.as_str() > &*after && party.kind != Kind::Group);
     let page: Vec<_> = left.by_ref().take(PAGE_MEMBERS).collect();

@@ -33,7 +33,7 @@ pub fn require_right(context: &Context<'_>, path: &str) -> Result<(), Refusal> {
     if has_right(context, path)? {
         return Ok(());
     }
-    Err(Refusal::Described(Problem::ACCESS_DENIED, format!("{NEEDS_RIGHT} `update` on `{path}`").into()))
+    Err(denied(&format!("{NEEDS_RIGHT} `update` on `{path}`")))
 }
 
 /// Returns the caller if their token comes straight from a person's login. Every approver needs such a token.
@@ -45,7 +45,7 @@ pub fn human(context: &Context<'_>) -> Result<Person, Refusal> {
     if session.token.entity.is_none() || session.token.login.is_none() || !context.worker.is_person(session)? {
         let text = "this needs a token that comes straight from a person's login, and no root, child or machine \
                     token: run `keyward login`";
-        return Err(Refusal::Described(Problem::ACCESS_DENIED, text.into()));
+        return Err(denied(text));
     }
     Person::of(context)
 }
@@ -94,10 +94,14 @@ pub fn keeps_right(worker: &Worker, person: &Person, path: &str) -> Result<bool,
     Ok(worker.rights(&session)?.allows(Operation::Update, path))
 }
 
+/// `ACCESS_DENIED`, with its cause.
+pub fn denied(cause: &str) -> Refusal {
+    Refusal::Described(Problem::ACCESS_DENIED, cause.into())
+}
+
 /// The refusal for a person whose token still has a right that their user or role has lost.
 pub fn lost_right() -> Refusal {
-    let text = "permission denied: the user or role of your login may no longer approve this";
-    Refusal::Described(Problem::ACCESS_DENIED, text.into())
+    denied("permission denied: the user or role of your login may no longer approve this")
 }
 
 /// [`require_mfa`] for an approver of changes, if the settings or `strict` ask for it.

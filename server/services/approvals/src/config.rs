@@ -75,7 +75,7 @@ async fn write(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
         None => None,
     };
     let require_mfa = params.bool("require_mfa")?;
-    let is_forced = params.bool("force")?.unwrap_or(false);
+    let is_forced = params.flag("force")?;
     let memberships = params.bool("memberships")?;
     let group = params.string("break_glass_approvers")?;
     let group = group.map(|name| Some(name.trim().to_owned()).filter(|name| !name.is_empty()));

@@ -124,7 +124,7 @@ fn list(context: &Context<'_>, _: &str) -> Result<ApiResponse, Refusal> {
     admit(context)?;
     let params = context.params;
     let kinds = kind::installed(&context.worker.app);
-    let all = params.bool("all")?.unwrap_or(false);
+    let all = params.flag("all")?;
     let wanted = params.string("kind")?.filter(|name| !name.is_empty());
     let is_wanted = |kind: &&&Kind| wanted.as_deref().is_none_or(|name| name.replace('-', "_") == kind.name);
     if wanted.is_some() && !kinds.iter().any(|kind| is_wanted(&kind)) {
@@ -196,7 +196,7 @@ async fn withdraw(context: &Context<'_>, id: &str) -> Result<ApiResponse, Refusa
 
 fn answer(context: &Context<'_>) -> Result<Answer, Refusal> {
     admit(context)?;
-    let text = |name| context.params.string(name).map(|text| text.unwrap_or_default().trim().to_owned());
+    let text = |name| context.params.text(name).map(|text| text.trim().to_owned());
     let answer = Answer { sha256: text("sha256")?.to_ascii_lowercase(), reason: text("reason")? };
     if !answer.sha256.is_empty() && hex::decode_to_slice(&answer.sha256, &mut [0; 32]).is_err() {
         return Err(Refusal::malformed("`sha256` must be 64 hexadecimal digits"));

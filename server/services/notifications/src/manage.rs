@@ -153,7 +153,7 @@ pub async fn delete(context: &Context<'_>, name: &str, gate: Gate) -> Result<Api
         queue::clear(draft, queue.id)?;
         enqueue(draft, &notice(context, "deleted", name, &channel)?.field("undelivered", queue.len()))
     };
-    context.write_with_response(decide, |()| Ok(ApiResponse::no_content())).await
+    context.write_no_content(decide).await
 }
 
 /// Replaces the signing key. No earlier key signs for longer than `overlap`.

@@ -6,13 +6,14 @@ use keyward_api::parse;
 use keyward_api::policies::{Draft, Drafts, Validation};
 use keyward_api::policy_steps::SubmissionRequest;
 use keyward_model::text::printable;
-use keyward_sdk::{Client, Error, Response};
+use keyward_sdk::{Client, Response};
 use serde_json::{Value, json};
 
 use super::change::explain;
 use super::validation::{Content, TestFile, document, name_of, report_validation};
 use crate::command::Session;
 use crate::error::CliError;
+use crate::shared::responses::find;
 
 /// A draft.
 #[derive(Args, Debug)]
@@ -222,10 +223,7 @@ fn get(client: &Client, id: &str) -> Result<Response, CliError> {
         let hint = "list them: `keyward authz policy list -drafts`";
         CliError::Absent(format!("there is no draft `{id}`"), Some(hint.into()))
     };
-    match client.get(&format!("policies/drafts/{id}"), &[]) {
-        Err(Error::Refused(refusal)) if refusal.status == 404 => Err(absent()),
-        response => response?.ok_or_else(absent),
-    }
+    find(client, &format!("policies/drafts/{id}"))?.ok_or_else(absent)
 }
 
 fn waiting(id: &str, draft: &Draft) -> String {

@@ -5,11 +5,11 @@ use keyward_api::directory::with_short_names;
 use keyward_api::parse;
 use keyward_api::policy_steps::ActivatedVersion;
 use keyward_api::policy_versions::PolicyText;
-use keyward_sdk::Error;
 use serde_json::Value;
 
 use crate::command::Session;
 use crate::error::CliError;
+use crate::shared::responses::find;
 use crate::terminal::output::cell;
 
 /// Arguments of `authz policy list`.
@@ -84,10 +84,7 @@ pub(super) fn read(session: &mut Session, arguments: &Read) -> Result<(), CliErr
         CliError::Absent(format!("there is no document `{name}`"), Some(hint.into()))
     };
 
-    let response = match session.client()?.plain().get(&format!("policies/documents/{name}"), &[]) {
-        Err(Error::Refused(refusal)) if refusal.status == 404 => return Err(absent()),
-        response => response?.ok_or_else(absent)?.body,
-    };
+    let response = find(&session.client()?.plain(), &format!("policies/documents/{name}"))?.ok_or_else(absent)?.body;
     if !session.output.is_for_person() {
         return session.output.document(&response);
     }

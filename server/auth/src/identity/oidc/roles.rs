@@ -16,7 +16,7 @@ use serde_json::json;
 use super::keys::Key;
 use super::{DAY_S, KEYS, ROLES, find, path, template};
 use crate::entries;
-use crate::text::{random_alphanumeric, set, string_or_empty};
+use crate::text::{random_alphanumeric, set};
 
 pub(super) const FIELDS: &[Field] = &[Field::captured("name"), Field::group(Role::FIELDS)];
 const CLIENT_ID_CHARS: usize = 26;
@@ -77,7 +77,7 @@ pub(super) fn read(context: &Context<'_>, name: &str) -> Result<ApiResponse, Ref
 pub(super) async fn write(context: &Context<'_>, name: &str) -> Result<ApiResponse, Refusal> {
     let mount = context.mount()?.id;
     let path = path(ROLES, name)?;
-    let first = Key::on_first_use(context, &string_or_empty(context.params, "key")?).await?;
+    let first = Key::on_first_use(context, &context.params.text("key")?).await?;
     let decide = |draft: &mut Draft<'_>| {
         let mut role =
             entries::get::<Role>(draft, mount, &path)?.unwrap_or_else(|| Role::new(name)).updated(context.params)?;

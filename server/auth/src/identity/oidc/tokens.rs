@@ -14,7 +14,7 @@ use super::roles::Role;
 use super::{KEYS, ROLES, find, template};
 use crate::jose::{Jwt, KeySet};
 use crate::namespace;
-use crate::text::{credential, string_or_empty};
+use crate::text::credential;
 
 /// The clock of the node that signed may be ahead by this much.
 const CLOCK_SKEW_S: i64 = 60;
@@ -69,7 +69,7 @@ pub(super) fn introspect(context: &Context<'_>, _: &str) -> Result<ApiResponse, 
 /// The reason why the token in the parameters is not active.
 fn defect(context: &Context<'_>) -> Result<Option<String>, Refusal> {
     let text = credential(context.params, "token")?;
-    let client_id = string_or_empty(context.params, "client_id")?;
+    let client_id = context.params.text("client_id")?;
     let token = match Jwt::parse(text.expose()) {
         Ok(token) => token,
         Err(why) => return Ok(Some(format!("error parsing token: {why}"))),

@@ -90,7 +90,7 @@ impl Kind {
             Some(Input::Json(raw)) if raw.kind() == Json::Null => {
                 return Err(Refusal::malformed("Invalid 'token_type' value: null"));
             }
-            Some(_) => params.string("token_type")?.unwrap_or_default(),
+            Some(_) => params.text("token_type")?,
         };
         let found = Self::ALL.iter().find(|(name, _)| *name == given).map(|(_, kind)| *kind);
         let unknown = || Refusal::malformed(format!("invalid 'token_type' value {}", gotext::quote(&given)));

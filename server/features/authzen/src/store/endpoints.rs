@@ -86,7 +86,7 @@ async fn set_profile(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
         changes::gate(draft, context.authorizer()?, &change)?;
         advance(draft, Settings { profile, ..before })
     };
-    context.write_with_response(decide, |()| Ok(ApiResponse::no_content())).await
+    context.write_no_content(decide).await
 }
 
 fn read(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refusal> {
@@ -142,7 +142,7 @@ async fn write(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refusal
         let key = kind.key(draft.keyring(), name);
         Ok(draft.put(Table::Works, &key, Columns::default(), row.expose())?)
     };
-    context.write_with_response(decide, |()| Ok(ApiResponse::no_content())).await
+    context.write_no_content(decide).await
 }
 
 /// The other documents form a store without this one, so nothing is compiled.
@@ -159,7 +159,7 @@ async fn delete(context: &Context<'_>, path: &str) -> Result<ApiResponse, Refusa
         advance(draft, before)?;
         Ok(draft.remove(Table::Works, &key)?)
     };
-    context.write_with_response(decide, |()| Ok(ApiResponse::no_content())).await
+    context.write_no_content(decide).await
 }
 
 /// Other programs enforce the answers, so a change needs as much as a change of rules.

@@ -10,7 +10,6 @@ use keyward_core::pipeline::grants::rows::{holder, is_holder};
 use keyward_core::runtime::events::LogPosition;
 use keyward_core::runtime::events::change::{BufferedChange, ChangeEvent, Kind, Pruned};
 use keyward_core::runtime::events::rights::RightsChange;
-use keyward_grants::output::format_time;
 use keyward_model::Timestamp;
 use keyward_policy::Operation;
 use keyward_secrets::store::{ChangeFilter, Disclosure, KnownSecret};
@@ -92,12 +91,12 @@ impl<'a> Chunk<'a> {
     /// Adds `rights_changed` for all secrets.
     pub(super) fn rights_changed(&mut self, position: LogPosition, time: Timestamp) {
         if !std::mem::replace(&mut self.has_rights_changed, true) {
-            self.add(position, &ChangeEvent::new(Kind::RightsChanged, format_time(time)), None);
+            self.add(position, &ChangeEvent::new(Kind::RightsChanged, time.rfc3339_millis()), None);
         }
     }
 
     pub(super) fn token_revoked(&mut self, position: LogPosition, time: Timestamp) {
-        self.add(position, &ChangeEvent::new(Kind::TokenRevoked, format_time(time)), None);
+        self.add(position, &ChangeEvent::new(Kind::TokenRevoked, time.rfc3339_millis()), None);
     }
 
     fn add(&mut self, position: LogPosition, event: &ChangeEvent, uri: Option<&str>) {
@@ -142,13 +141,17 @@ impl<'a> Chunk<'a> {
         if change.rights.contains(&RightsChange::Rules) {
             self.keeps_rights = true;
             let position = if uris.is_empty() { change.position } else { change.position.previous() };
-            let event = ChangeEvent::new(Kind::RightsChanged, format_time(change.time));
+            let event = ChangeEvent::new(Kind::RightsChanged, change.time.rfc3339_millis());
             super::write(&Message::Revalidate(position, &event), &mut self.text);
         }
 
         for (count, uri) in (1..).zip(&uris) {
             let position = if count == uris.len() { change.position } else { change.position.previous() };
-            self.add(position, &ChangeEvent::new(Kind::RightsChanged, format_time(change.time)), Some(uri.as_str()));
+            self.add(
+                position,
+                &ChangeEvent::new(Kind::RightsChanged, change.time.rfc3339_millis()),
+                Some(uri.as_str()),
+            );
         }
 
         Ok(())

@@ -5,7 +5,7 @@ use keyward_core::authorization::decision;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::tables::mounts::MountTable;
-use keyward_grants::output::{after_use, bound_to, format_time};
+use keyward_grants::output::{after_use, bound_to};
 use keyward_leases::Lease;
 use keyward_model::{Timestamp, secret_uri};
 use keyward_wire::response::{ApiResponse, ResponseBody};
@@ -22,9 +22,9 @@ pub(super) fn lease(mounts: &MountTable, lease: &Lease, now: Timestamp) -> api::
         vault_lease_id: lease.id.clone(),
         uri: uri(mounts, lease),
         state: if lease.is_live(now) { "active" } else { "revoking" }.into(),
-        issued_at: format_time(lease.issued),
-        expires_at: format_time(lease.expires),
-        max_expires_at: format_time(lease.max_expires),
+        issued_at: lease.issued.rfc3339_millis(),
+        expires_at: lease.expires.rfc3339_millis(),
+        max_expires_at: lease.max_expires.rfc3339_millis(),
         ttl_seconds: u64::try_from(lease.ttl_s(now)).unwrap_or(0),
         renewable: lease.renewable,
         purpose: requester.and_then(|requester| requester.purpose.clone()),

@@ -59,7 +59,7 @@ struct Finding {
 /// `GET sys/directory/access`.
 pub(super) async fn show(context: &Context<'_>) -> Result<ApiResponse, Refusal> {
     let worker = context.worker;
-    let party = names::resolve(worker, &context.params.string("name")?.unwrap_or_default())?;
+    let party = names::resolve(worker, &context.params.text("name")?)?;
     let mut survey = Survey::of(worker, &party)?;
     survey.count_reads(context, &party).await?;
 

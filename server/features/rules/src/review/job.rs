@@ -27,7 +27,10 @@ pub(crate) fn next_due(tenant: &TenantRows<'_>) -> Due {
 }
 
 /// Runs one command for each review that is due.
-pub(crate) async fn run(worker: &Worker) -> Result<(), Refusal> {
+///
+/// # Errors
+/// A row cannot be read or written.
+pub async fn run(worker: &Worker) -> Result<(), Refusal> {
     let mut state = Applied::of(worker)?;
     let active = worker.tables()?.rules.version;
     let mut due = Vec::new();

@@ -152,7 +152,7 @@ fn requester(context: &Context<'_>) -> Result<Person, Refusal> {
         }
         let text = "only a person borrows access, with the token of their own login: a program asks for a grant, \
                     without `until`, or gets an entry from `keyward access allow`";
-        Refusal::Described(Problem::ACCESS_DENIED, text.into())
+        approver::denied(text)
     })
 }
 

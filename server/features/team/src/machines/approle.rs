@@ -80,7 +80,7 @@ pub(crate) async fn rotate(context: &Context<'_>, name: &str) -> Result<ApiRespo
     } else if before.count > 0 {
         let next_stop = before.next_stop.map(|stop| stop.at).filter(|at| *at > now);
         let old_end = next_stop.or(before.last_end).unwrap_or(overlap_end).min(overlap_end);
-        steps.notes.push(format!("deploy it before the old secret id ends, at {}", to_second(old_end).rfc3339()));
+        steps.notes.push(format!("deploy it before the old secret id ends, at {}", old_end.rfc3339_seconds()));
     }
 
     let mount = quoted(auth_mount_name(role.mount));
@@ -102,7 +102,7 @@ pub(crate) fn describe(worker: &Worker, party: &Party, member: &mut Member) -> R
     member.login_ended = ended > 0 && ended == party.logins.len();
 
     let ends = all.into_iter().filter_map(|summary| summary.next_stop.map(|stop| stop.at).or(summary.last_end));
-    member.login_until = ends.min().map(|end| to_second(end).rfc3339());
+    member.login_until = ends.min().map(Timestamp::rfc3339_seconds);
     Ok(())
 }
 
@@ -160,7 +160,7 @@ impl Role<'_> {
 
         if let Some(end) = end {
             let cause = if Some(end) == until { "" } else { ", because its role has a secret_id_ttl" };
-            steps.notes.push(format!("the new secret id ends at {}{cause}", to_second(end).rfc3339()));
+            steps.notes.push(format!("the new secret id ends at {}{cause}", end.rfc3339_seconds()));
         }
         Ok(Hidden::new(text(&issued["data"]["secret_id"])?))
     }
@@ -210,8 +210,4 @@ fn parse_overlap(text: &str, now: Timestamp) -> Result<Timestamp, Refusal> {
         Some(end) if has_unit && end >= now => Ok(end),
         _ => Err(Refusal::malformed("`overlap` must be a duration like 12h or 7d, or 0")),
     }
-}
-
-fn to_second(time: Timestamp) -> Timestamp {
-    Timestamp(0).plus_seconds(time.seconds())
 }

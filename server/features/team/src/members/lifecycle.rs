@@ -24,7 +24,7 @@ pub(crate) const REMOVE_FIELDS: &[Field] = &[Field::bool("force"), Field::NO_OTH
 
 pub(crate) async fn rename(context: &Context<'_>, kind: Kind, name: &str) -> Result<ApiResponse, Refusal> {
     let worker = context.worker;
-    let new = context.params.string("name")?.unwrap_or_default();
+    let new = context.params.text("name")?;
     let mut steps = Steps::begin(context).await?;
     let party = resolve(worker, kind, name)?;
     let member = describe(worker, &party)?;
@@ -73,7 +73,7 @@ pub(crate) async fn remove(context: &Context<'_>, kind: Kind, name: &str) -> Res
         return Err(Refusal::malformed("you cannot remove yourself: ask another administrator"));
     }
 
-    if context.params.bool("force")? != Some(true) {
+    if !context.params.flag("force")? {
         require_no_lasting_token(worker, entity.id, &party.name).await?;
     }
 

@@ -18,7 +18,7 @@ pub(super) async fn invite(steps: &mut Steps<'_>, party: &Party, member: &Member
     let has_password =
         member.fallback != Some(Fallback::NotChosen) && member.login_types.iter().any(|it| it == "userpass");
     let settings = if member.fallback.is_none() { Some(settings(steps, party)?) } else { None };
-    if has_password && context.params.bool("reset")? != Some(true) {
+    if has_password && !context.params.flag("reset")? {
         return Err(Refusal::malformed(format!("`{}` already has a password: add `-reset` to replace it", party.name)));
     }
 

@@ -119,7 +119,7 @@ async fn end(context: &Context<'_>, id: &str, answer: &Answer, event: Event) -> 
     if event == Event::Reject {
         approver::require_right(context, APPROVER_PATH)?;
     } else if !caller.is_same_caller(&mut Applied::of(worker)?, &access.requester)? {
-        return Err(Refusal::Described(Problem::ACCESS_DENIED, "only the requester can withdraw a request".into()));
+        return Err(approver::denied("only the requester can withdraw a request"));
     }
 
     let grant_key = access.grant.map(|id| worker.grant_by_id(id)).transpose()?.flatten().map(|opened| opened.key);
@@ -174,7 +174,7 @@ fn check_approver(context: &Context<'_>, caller: &Person, access: &Access) -> Re
     }
 
     approver::with_right(context, APPROVER_PATH)?;
-    let denied = |text: &str| Err(Refusal::Described(Problem::ACCESS_DENIED, text.into()));
+    let denied = |text: &str| Err(approver::denied(text));
     if session.token.kind == TokenKind::Batch {
         return denied("the grant would rest on your token, so that must be a service token and not a batch token");
     }

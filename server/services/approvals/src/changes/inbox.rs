@@ -112,10 +112,7 @@ async fn withdraw(context: &Context<'_>, id: &str) -> Result<Request, Refusal> {
     let mut viewer = Viewer::of(context)?;
     let request = viewer.find(id)?;
     if !viewer.is_author(&request)? {
-        return Err(Refusal::Described(
-            Problem::ACCESS_DENIED,
-            "only its author can withdraw it: reject it instead".into(),
-        ));
+        return Err(approver::denied("only its author can withdraw it: reject it instead"));
     }
 
     update(context, id, Event::Withdraw, |_, request| Ok(request.notification("withdrawn", "A change was withdrawn")))

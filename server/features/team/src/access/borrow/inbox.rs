@@ -165,7 +165,7 @@ async fn end(context: &Context<'_>, id: &str, answer: &Answer, ending: Stage) ->
         approver::require_right(context, CHANGES_PATH)?;
     } else if !caller.is_same_caller(&mut Applied::of(context.worker)?, &seen.requester)? {
         let text = "only the requester can withdraw it: reject it instead";
-        return Err(Refusal::Described(Problem::ACCESS_DENIED, text.into()));
+        return Err(approver::denied(text));
     }
 
     let verb = ending.name();
@@ -212,7 +212,7 @@ fn check_approver(context: &Context<'_>, borrowing: &Borrowing) -> Result<Checke
     involved.extend(earlier.0.iter().map(|approval| &approval.by));
     if is_last && !any_may_change_rules(worker, &involved)? {
         let text = format!("one of its approvers must be able to give this entry, with `sudo` on `{RULES_PATH}`");
-        return Err(Refusal::Described(Problem::ACCESS_DENIED, text.into()));
+        return Err(approver::denied(text));
     }
 
     // While approvals are off, an administrator gives any entry without a second factor.
