@@ -1,6 +1,7 @@
 //! Provider for a directory in which each file is a secret, such as a mounted volume or a machine's startup
 //! credentials.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use base64::Engine as _;
@@ -10,10 +11,10 @@ use keyward_model::{Secret, SecretBytes};
 use rustix::fs::{Dir, FileType, OFlags};
 
 use crate::Fault;
-use crate::folder::{FileStamp, Folder, ReadAttempt, content, io, open};
+use crate::folder::{Folder, content, io, open};
 use crate::kv::{Metadata, RequestedVersion, Value};
 use crate::only_version::{self, check_version};
-use crate::text::{json_len_max, push_json_string};
+use crate::text::to_json;
 
 /// Maximum size of a file.
 const BYTES_MAX: usize = 1 << 20;
@@ -44,12 +45,9 @@ impl Files {
     pub async fn read(&self, path: &str, selector: RequestedVersion) -> Result<Value, Fault> {
         check_path(path)?;
         let path = path.to_owned();
-        let read = self.folder.read_stable(move |folder| match folder.file(&path) {
-            Ok((file, stamp)) => match content(&file, &stamp, BYTES_MAX, "the file is larger than 1 MiB") {
-                ReadAttempt::Done(bytes) => ReadAttempt::Done(bytes.map(|bytes| (bytes, stamp))),
-                ReadAttempt::Changing => ReadAttempt::Changing,
-            },
-            Err(fault) => ReadAttempt::Done(Err(fault)),
+        let read = self.folder.read_stable(move |folder| {
+            let (file, stamp) = folder.file(&path)?;
+            Ok(content(&file, &stamp, BYTES_MAX, "the file is larger than 1 MiB")?.map(|bytes| (bytes, stamp)))
         });
         let (bytes, stamp) = read.await?;
         check_version(selector)?;
@@ -63,9 +61,8 @@ impl Files {
     pub async fn metadata(&self, path: &str) -> Result<Metadata, Fault> {
         check_path(path)?;
         let path = path.to_owned();
-        let found =
-            self.folder.read_stable(move |folder| ReadAttempt::Done(folder.file(&path).map(|(_, stamp)| stamp)));
-        found.await.map(|stamp: FileStamp| only_version::metadata(stamp.modified()))
+        let (_, stamp) = self.folder.read_stable(move |folder| folder.file(&path).map(Some)).await?;
+        Ok(only_version::metadata(stamp.modified()))
     }
 
     /// Lists a folder, sorted. The folder's path and the names of subfolders end with a slash.
@@ -77,7 +74,7 @@ impl Files {
         if !below.is_empty() {
             check_path(&below)?;
         }
-        let mut names = self.folder.read_stable(move |folder| ReadAttempt::Done(names(folder, &below))).await?;
+        let mut names = self.folder.read_stable(move |folder| names(folder, &below).map(Some)).await?;
         names.sort_unstable();
         if names.is_empty() { Err(Fault::Absent) } else { Ok(names) }
     }
@@ -127,16 +124,7 @@ fn names(folder: &Folder, below: &str) -> Result<Vec<String>, Fault> {
 fn entry(bytes: &SecretBytes) -> SecretBytes {
     let bytes = bytes.expose();
     let (name, text) = text(bytes).map_or_else(|| (BYTES, Secret::new(STANDARD.encode(bytes))), |text| (TEXT, text));
-    let text = text.expose();
-
-    let mut out = SecretBytes::new(Vec::with_capacity(name.len() + 5 + json_len_max(text)));
-    let object = out.expose_mut();
-    object.extend_from_slice(b"{\"");
-    object.extend_from_slice(name.as_bytes());
-    object.extend_from_slice(b"\":");
-    push_json_string(object, text);
-    object.push(b'}');
-    out
+    to_json(&BTreeMap::from([(name, text.expose())]))
 }
 
 /// Decodes a text file; `None` if the file is binary. A single line loses its trailing newline.

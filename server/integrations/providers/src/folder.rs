@@ -75,14 +75,6 @@ impl FileStamp {
     }
 }
 
-/// The result of one attempt to read a file.
-pub(crate) enum ReadAttempt<T> {
-    /// The file was stable, or the attempt failed for good.
-    Done(Result<T, Fault>),
-    /// The file is being written.
-    Changing,
-}
-
 /// A configured directory, and a mount's path below it.
 #[derive(Clone, Debug)]
 pub(crate) struct Folder {
@@ -97,10 +89,10 @@ impl Folder {
         Self { configured: configured.to_owned(), below: below.to_owned(), readers }
     }
 
-    /// Runs `read` on a blocking thread, and retries while the file is being written.
+    /// Runs `read` on a blocking thread, and retries while it returns `None` because the file is being written.
     pub(crate) async fn read_stable<T: Send + 'static>(
         &self,
-        read: impl Fn(&Self) -> ReadAttempt<T> + Send + Sync + 'static,
+        read: impl Fn(&Self) -> Result<Option<T>, Fault> + Send + Sync + 'static,
     ) -> Result<T, Fault> {
         let read = Arc::new(read);
         let attempt = || async {
@@ -117,8 +109,7 @@ impl Folder {
 
             // Only the outer error is retried.
             match found.await {
-                Ok(Ok(ReadAttempt::Done(found))) => Ok(found),
-                Ok(Ok(ReadAttempt::Changing)) => Err(BUSY),
+                Ok(Ok(found)) => found.transpose().ok_or(BUSY),
                 Ok(Err(_)) | Err(_) => Ok(Err(DISK_UNRESPONSIVE)),
             }
         };
@@ -183,29 +174,26 @@ fn open_regular(folder: &File, path: &Path) -> Result<(File, FileStamp), Fault> 
 
 const NOT_A_FILE: Fault = Fault::Unavailable("this is a pipe, socket or device, not a file");
 
-/// Reads a file's content, unless it changed recently or changes during the read.
+/// Reads a file's content; `None` if it changed recently or changes during the read.
 pub(crate) fn content(
     file: &File,
     stamp: &FileStamp,
     bytes_max: usize,
     too_large: &'static str,
-) -> ReadAttempt<SecretBytes> {
+) -> Result<Option<SecretBytes>, Fault> {
     let length = usize::try_from(stamp.length).unwrap_or(usize::MAX);
     if length > bytes_max {
-        return ReadAttempt::Done(Err(Fault::Protocol(too_large.into())));
+        return Err(Fault::Protocol(too_large.into()));
     }
     if stamp.is_fresh() {
-        return ReadAttempt::Changing;
+        return Ok(None);
     }
     let mut bytes = SecretBytes::new(Vec::with_capacity(length + 1));
 
     // Limit the read so that the buffer never grows.
-    let read = file.take(stamp.length + 1).read_to_end(bytes.expose_mut());
-    match (read, FileStamp::of(file)) {
-        (Ok(read), Ok(after)) if read == length && after == *stamp => ReadAttempt::Done(Ok(bytes)),
-        (Ok(_), Ok(_)) => ReadAttempt::Changing,
-        (Err(error), _) | (_, Err(error)) => ReadAttempt::Done(Err(io(&error))),
-    }
+    let read = file.take(stamp.length + 1).read_to_end(bytes.expose_mut()).map_err(|error| io(&error))?;
+    let after = FileStamp::of(file).map_err(|error| io(&error))?;
+    Ok((read == length && after == *stamp).then_some(bytes))
 }
 
 fn fault(error: Errno) -> Fault {

@@ -1,6 +1,7 @@
-//! Encodings of text files, and of JSON strings.
+//! Encodings of text files, and JSON that holds secrets.
 
 use keyward_model::SecretBytes;
+use serde::Serialize;
 
 /// Encodes `text` with the encoding and byte order mark of the file `original`.
 pub(crate) fn encode_like(original: &[u8], text: &str) -> SecretBytes {
@@ -15,17 +16,9 @@ pub(crate) fn encode_like(original: &[u8], text: &str) -> SecretBytes {
     out
 }
 
-/// Appends `text` as a JSON string.
-pub(crate) fn push_json_string(out: &mut Vec<u8>, text: &str) {
-    serde_json::to_writer(out, text).ok(); // writing to a vector cannot fail
-}
-
-/// Returns an upper bound for the length of `text` as a JSON string. A buffer that grows would leave unwiped copies.
-pub(crate) fn json_len_max(text: &str) -> usize {
-    let escaped = |byte: u8| match byte {
-        b'"' | b'\\' => 2,
-        0..0x20 => 6,
-        _ => 1,
-    };
-    2 + text.bytes().map(escaped).sum::<usize>()
+/// Serialises an object of strings.
+pub(crate) fn to_json(object: &impl Serialize) -> SecretBytes {
+    let mut json = SecretBytes::new(Vec::new());
+    serde_json::to_writer(&mut json, object).ok(); // writing strings to memory cannot fail
+    json
 }

@@ -127,7 +127,6 @@ impl Vault {
         struct Mount {
             path: String,
             r#type: String,
-            #[serde(default)]
             options: Option<Options>,
         }
 

@@ -26,7 +26,7 @@ pub use self::edit::{Entries, with_secret};
 pub use self::object::{Numbers, parse_object};
 pub use self::tree::{Tree, YamlError};
 use crate::Fault;
-use crate::folder::{FileStamp, Folder, ReadAttempt, content};
+use crate::folder::{FileStamp, Folder, content};
 use crate::kv::{Metadata, RequestedVersion, Value};
 use crate::only_version::{self, check_version};
 
@@ -134,13 +134,16 @@ fn parse_any(name: &str, bytes: &[u8]) -> Result<Tree, Fault> {
     Ok(Tree::of_variables(&file.variables))
 }
 
-fn load(folder: &Folder, name: &str, cached: &Mutex<Option<CachedFile>>) -> ReadAttempt<(Arc<Tree>, Timestamp)> {
+fn load(
+    folder: &Folder,
+    name: &str,
+    cached: &Mutex<Option<CachedFile>>,
+) -> Result<Option<(Arc<Tree>, Timestamp)>, Fault> {
     // Held during the read, so that concurrent requests share its result.
     let mut cached = cached.lock();
     let (file, stamp) = match folder.mount_file() {
-        Ok(opened) => opened,
-        Err(Fault::Absent) => return ReadAttempt::Done(Err(Fault::Unavailable("the YAML file is not there"))),
-        Err(fault) => return ReadAttempt::Done(Err(fault)),
+        Err(Fault::Absent) => return Err(Fault::Unavailable("the YAML file is not there")),
+        opened => opened?,
     };
 
     let before = cached.take().filter(|cached| cached.stamp == stamp);
@@ -150,12 +153,10 @@ fn load(folder: &Folder, name: &str, cached: &Mutex<Option<CachedFile>>) -> Read
     let current = match before {
         Some(before) if before.settled => before,
         before => {
-            let bytes = match content(&file, &stamp, BYTES_MAX, TOO_LARGE) {
-                ReadAttempt::Done(Ok(bytes)) if bytes.expose().is_empty() => return ReadAttempt::Done(Err(EMPTY)),
-                ReadAttempt::Done(Ok(bytes)) => bytes,
-                ReadAttempt::Done(Err(fault)) => return ReadAttempt::Done(Err(fault)),
-                ReadAttempt::Changing => return ReadAttempt::Changing,
-            };
+            let Some(bytes) = content(&file, &stamp, BYTES_MAX, TOO_LARGE)? else { return Ok(None) };
+            if bytes.expose().is_empty() {
+                return Err(EMPTY);
+            }
 
             let settled = now.duration_since(since) >= SETTLED;
             let hasher = before.as_ref().map_or_else(RandomState::new, |cached| cached.hasher.clone());
@@ -168,7 +169,7 @@ fn load(folder: &Folder, name: &str, cached: &Mutex<Option<CachedFile>>) -> Read
         }
     };
 
-    let found = current.found.clone().map(|tree| (tree, stamp.modified()));
+    let found = current.found.clone().map(|tree| Some((tree, stamp.modified())));
     *cached = Some(current);
-    ReadAttempt::Done(found)
+    found
 }

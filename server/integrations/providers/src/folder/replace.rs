@@ -15,7 +15,7 @@ use rustix::fs::{AtFlags, FileType, FlockOperation, Mode, OFlags, RenameFlags};
 use rustix::fs::{flock, openat, renameat, renameat_with, statat, unlinkat};
 use rustix::io::Errno;
 
-use super::{DISK_UNRESPONSIVE, Folder, ReadAttempt, content, fault, open, open_regular};
+use super::{DISK_UNRESPONSIVE, Folder, content, fault, open, open_regular};
 use crate::Fault;
 
 impl Folder {
@@ -25,10 +25,8 @@ impl Folder {
         (bytes_max, too_large): (usize, &'static str),
         change: impl Fn(&[u8]) -> Result<SecretBytes, Fault> + Send + Sync + 'static,
     ) -> Result<(), Fault> {
-        let replaced = self.read_stable(move |folder| match folder.try_replace(bytes_max, too_large, &change) {
-            Ok(false) => ReadAttempt::Changing,
-            result => ReadAttempt::Done(result.map(drop)),
-        });
+        let replaced =
+            self.read_stable(move |folder| Ok(folder.try_replace(bytes_max, too_large, &change)?.then_some(())));
         // After a timeout the thread goes on.
         replaced.await.map_err(|fault| {
             if fault == DISK_UNRESPONSIVE { Fault::Unconfirmed("the disk does not answer") } else { fault }
@@ -62,8 +60,7 @@ impl Folder {
         }
 
         let (file, stamp) = open_regular(&directory, Path::new(name)).map_err(missing)?;
-        let ReadAttempt::Done(before) = content(&file, &stamp, bytes_max, too_large) else { return Ok(false) };
-        let before = before?;
+        let Some(before) = content(&file, &stamp, bytes_max, too_large)? else { return Ok(false) };
         let after = change(before.expose())?;
         if after.expose().len() > bytes_max {
             return Err(Fault::Invalid(format!("with this change, {too_large}").into()));

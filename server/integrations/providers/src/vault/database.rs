@@ -15,7 +15,8 @@ use serde_json::json;
 use serde_json::value::RawValue;
 
 use super::response::{self, Envelope};
-use super::{REQUEST_TIMEOUT, Vault, path, session};
+use super::session::header;
+use super::{REQUEST_TIMEOUT, Vault, path};
 use crate::Fault;
 
 /// Seconds for which a lease's token lives before it has a lease, and beyond the end of that lease.
@@ -184,10 +185,6 @@ fn check_role(response: &Response, needs: &'static str) -> Result<(), Fault> {
         }
         _ => Ok(()),
     }
-}
-
-fn header(token: &Secret<String>) -> Result<http::HeaderValue, Fault> {
-    session::header(SecretBytes::new(token.expose().as_bytes().to_vec()))
 }
 
 fn body(settings: &serde_json::Value) -> SecretBytes {

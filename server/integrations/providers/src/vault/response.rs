@@ -19,12 +19,9 @@ const MESSAGE_BYTES_MAX: usize = 500;
 
 /// The envelope of a response. `T` may borrow from the body, so that secrets are not copied.
 #[derive(Deserialize)]
-#[serde(bound(deserialize = "T: Deserialize<'de>"))]
 pub(super) struct Envelope<T> {
     pub(super) data: Option<T>,
-    #[serde(default)]
     pub(super) auth: Option<Auth>,
-    #[serde(default)]
     pub(super) warnings: Option<Vec<String>>,
 }
 

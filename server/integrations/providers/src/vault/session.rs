@@ -2,6 +2,7 @@
 
 mod lifetime;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
@@ -11,13 +12,14 @@ use keyward_api::renewal::{Lease, RenewAfter};
 use keyward_model::{Secret, SecretBytes, Timestamp};
 use keyward_outbound::{Outage, RESOLVE_MAX};
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use tokio::time::{Instant, timeout_at};
 
 pub use self::lifetime::CredentialEnd;
 use super::response::{self, Auth, Envelope};
 use super::transport::Transport;
 use crate::Fault;
+use crate::text::to_json;
 
 /// Seconds before rejected credentials are retried. Stores lock a role after several failed logins.
 const REJECTED_RETRY_DELAY: i64 = 60;
@@ -237,7 +239,7 @@ impl Sessions {
                 super::path::push(&mut url, mount)?;
                 url.push_str("/login");
 
-                let body = login_body(role_id, secret_id)?;
+                let body = login_body(role_id, secret_id);
                 let request = self.wire.request(Method::POST, url, LOGIN_TIME_MAX).with_body(body);
                 let response = self.wire.send(request, None).await?;
                 match response.status {
@@ -261,14 +263,13 @@ impl Sessions {
         #[derive(Deserialize)]
         struct TokenTtl {
             ttl: i64,
-            #[serde(default)]
             renewable: Option<bool>,
             /// The uses left after this request: 0 means no limit, and -1 none.
             #[serde(default)]
             num_uses: i64,
         }
 
-        let header = header(SecretBytes::new(token.expose().as_bytes().to_vec()))?;
+        let header = header(token)?;
         let request = self.wire.request(Method::GET, "/v1/auth/token/lookup-self".to_owned(), LOGIN_TIME_MAX);
         let response = self.wire.send(request, Some(&header)).await?;
         if response::is_invalid_token(&response) {
@@ -324,7 +325,7 @@ impl Sessions {
         let auth = response::parse::<Envelope<serde::de::IgnoredAny>>(body)?.auth;
         let Auth { client_token, lease_duration, renewable, num_uses } =
             auth.ok_or_else(|| Fault::Protocol("a login response without a token".into()))?;
-        let token = header(SecretBytes::new(client_token.into_bytes()))?;
+        let token = header(&Secret::new(client_token))?;
         let uses_max = use_limit(num_uses);
         // A renewal would take one of the uses, so such a token is replaced instead.
         Ok(Session { uses_max, ..self.with_ttl(token, lease_duration, renewable && uses_max.is_none()) })
@@ -388,22 +389,14 @@ fn use_limit(num_uses: i64) -> Option<u64> {
 }
 
 /// Builds a sensitive header value that is zeroed when its last clone is dropped.
-pub(super) fn header(token: SecretBytes) -> Result<HeaderValue, Fault> {
+pub(super) fn header(token: &Secret<String>) -> Result<HeaderValue, Fault> {
+    let token = SecretBytes::new(token.expose().as_bytes().to_vec());
     let mut header = HeaderValue::from_maybe_shared(keyward_outbound::into_shared_bytes(token))
         .map_err(|_| Fault::Forbidden("the token is not a valid header value"))?;
     header.set_sensitive(true);
     Ok(header)
 }
 
-fn login_body(role_id: &str, secret_id: &Secret<String>) -> Result<SecretBytes, Fault> {
-    #[derive(Serialize)]
-    struct Body<'a> {
-        role_id: &'a str,
-        secret_id: &'a str,
-    }
-    // Allocate for the worst case, so that reallocation leaves no copies of the secret.
-    let mut body = SecretBytes::new(Vec::with_capacity(64 + 6 * (role_id.len() + secret_id.expose().len())));
-    serde_json::to_writer(body.expose_mut(), &Body { role_id, secret_id: secret_id.expose() })
-        .map_err(|_| Fault::Invalid("the role_id and the secret_id must be strings".into()))?;
-    Ok(body)
+fn login_body(role_id: &str, secret_id: &Secret<String>) -> SecretBytes {
+    to_json(&BTreeMap::from([("role_id", role_id), ("secret_id", secret_id.expose().as_str())]))
 }

@@ -8,7 +8,7 @@ use keyward_model::{Secret, SecretBytes};
 use saphyr_parser::{Event, Parser, ScalarStyle, ScanError, Span};
 
 use super::ONLY_SECRET;
-use crate::text::{json_len_max, push_json_string};
+use crate::text::to_json;
 
 /// Maximum depth of paths and nested maps; more than a URI can address. Beyond it, the file is unreadable.
 const DEPTH_MAX: usize = 32;
@@ -457,20 +457,6 @@ pub(super) fn anchor_or_tag_error(span: Span, anchor: usize) -> YamlError {
 
 /// Serialises the members as a JSON object.
 fn object(members: &BTreeMap<Cow<'_, str>, (usize, Option<Cow<'_, str>>)>) -> SecretBytes {
-    // The buffer must never grow, which would leave a copy of the values that is not wiped.
-    let capacity = 1 + members
-        .iter()
-        .map(|(name, (_, value))| 2 + json_len_max(name) + value.as_deref().map_or(2, json_len_max))
-        .sum::<usize>();
-    let mut out = SecretBytes::new(Vec::with_capacity(capacity));
-    let text = out.expose_mut();
-    for (name, (_, value)) in members {
-        text.push(if text.is_empty() { b'{' } else { b',' });
-        push_json_string(text, name);
-        text.push(b':');
-        push_json_string(text, value.as_deref().unwrap_or_default());
-    }
-
-    text.push(b'}');
-    out
+    let values = members.iter().map(|(name, (_, value))| (name, value.as_deref().unwrap_or_default()));
+    to_json(&values.collect::<BTreeMap<_, _>>())
 }

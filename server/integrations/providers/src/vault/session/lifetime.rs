@@ -108,7 +108,7 @@ impl Sessions {
 
         let role = token.meta.and_then(|meta| meta.role_name).ok_or_else(|| unexpected("a token without a role"))?;
         let path = format!("auth/{mount}/role/{role}/secret-id/lookup");
-        let response = self.ask(&path, Some(login_body(role_id, secret_id)?)).await?;
+        let response = self.ask(&path, Some(login_body(role_id, secret_id))).await?;
         if matches!(response.status, StatusCode::NO_CONTENT | StatusCode::NOT_FOUND) {
             // The session outlives its secret ID, and the next login will fail.
             return Ok(CredentialEnd::At { start: Timestamp(0), end: self.wire.now() });
