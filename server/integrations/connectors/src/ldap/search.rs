@@ -4,7 +4,7 @@ use bytes::BytesMut;
 use keyward_api::execute::{LdapScope, LdapSearch};
 use ldap3::asn1::{ASNTag as _, PL, StructureTag, write};
 
-use super::ber::{BOOLEAN, ENUMERATED, INTEGER, OCTET_STRING, SEQUENCE, element};
+use super::ber::{BOOLEAN, ENUMERATED, OCTET_STRING, SEQUENCE, element, integer};
 
 /// The most entries of a search.
 pub const ENTRIES_MAX: u8 = 100;
@@ -15,7 +15,7 @@ pub const FILTER_BYTES_MAX: usize = 4096;
 /// The most parentheses within each other in a filter.
 pub const FILTER_DEPTH_MAX: usize = 16;
 
-pub(super) const SEARCH_REQUEST: u8 = 0x63;
+const SEARCH_REQUEST: u8 = 0x63;
 const MALFORMED: &str = r"the filter is malformed; in a value, write ( ) * \ as \28 \29 \2a \5c";
 /// Asks for no attributes.
 const NO_ATTRIBUTES: &str = "1.1";
@@ -54,27 +54,43 @@ impl Search {
             names.push(NO_ATTRIBUTES);
         }
 
-        let names: Vec<u8> = names.iter().flat_map(|name| element(OCTET_STRING, &[name.as_bytes()]).to_vec()).collect();
         let scope = match search.scope {
             LdapScope::Base => 0,
             LdapScope::One => 1,
             LdapScope::Sub => 2,
         };
 
-        let parts: [&[u8]; 8] = [
-            &element(OCTET_STRING, &[search.base.as_bytes()]),
-            &element(ENUMERATED, &[&[scope]]),
-            // Aliases are not dereferenced: they may lead out of the rule's base.
-            &element(ENUMERATED, &[&[0]]),
-            &element(INTEGER, &[&[limit]]),
-            // No time limit, and values as well as names.
-            &element(INTEGER, &[&[0]]),
-            &element(BOOLEAN, &[&[0]]),
-            &encode_filter(search.filter.trim())?,
-            &element(SEQUENCE, &[&names]),
-        ];
-        Ok(Self { request: element(SEARCH_REQUEST, &parts).to_vec(), entries_max: limit.into() })
+        // Aliases are not dereferenced: they may lead out of the rule's base.
+        let dereference = 0;
+        let filter = encode_filter(search.filter.trim())?;
+        let request = search_request(&search.base, scope, dereference, limit, &filter, &names);
+        Ok(Self { request, entries_max: limit.into() })
     }
+}
+
+/// Encodes a `SearchRequest` of RFC 4511, 4.5.1. A `size_limit` of 0 means none.
+pub(super) fn search_request(
+    base: &str,
+    scope: u8,
+    dereference: u8,
+    size_limit: u8,
+    filter: &[u8],
+    attributes: &[&str],
+) -> Vec<u8> {
+    let names: Vec<u8> =
+        attributes.iter().flat_map(|name| element(OCTET_STRING, &[name.as_bytes()]).to_vec()).collect();
+    let parts: [&[u8]; 8] = [
+        &element(OCTET_STRING, &[base.as_bytes()]),
+        &element(ENUMERATED, &[&[scope]]),
+        &element(ENUMERATED, &[&[dereference]]),
+        &integer(size_limit.into()),
+        // No time limit, and values as well as names.
+        &integer(0),
+        &element(BOOLEAN, &[&[0]]),
+        filter,
+        &element(SEQUENCE, &[&names]),
+    ];
+    element(SEARCH_REQUEST, &parts).to_vec()
 }
 
 /// Whether an attribute is neither returned nor tested. An OID is, too: without the schema it may be any attribute.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::ber::{BOOLEAN, ENUMERATED, INTEGER, OCTET_STRING, Reader, SEQUENCE, SET, element, integer};
-use super::search::{SEARCH_REQUEST, encode, parse_filter};
+use super::search::{encode, parse_filter, search_request};
 use super::{
     BIND_REQUEST, BIND_RESPONSE, Entry, FIRST_CHOICE, MESSAGE_BYTES_MAX, Password, SEARCH_DONE, SEARCH_ENTRY,
     SEARCH_REFERENCE, SIZE_LIMIT_EXCEEDED, SUCCESS, UNBIND_REQUEST, operation, receive, result_code, send,
@@ -197,21 +197,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
 
 impl Query<'_> {
     fn encode(&self, cookie: &[u8]) -> Vec<u8> {
-        let names: Vec<u8> =
-            self.attributes.iter().flat_map(|name| element(OCTET_STRING, &[name.as_bytes()]).to_vec()).collect();
-        let parts: [&[u8]; 8] = [
-            &element(OCTET_STRING, &[self.base.as_bytes()]),
-            &element(ENUMERATED, &[&[if self.is_subtree { 2 } else { 0 }]]),
-            &element(ENUMERATED, &[&[self.dereference]]),
-            // No limits of size and time, and values as well as names.
-            &integer(0),
-            &integer(0),
-            &element(BOOLEAN, &[&[0]]),
-            &self.filter.0,
-            &element(SEQUENCE, &[&names]),
-        ];
-
-        let mut request = element(SEARCH_REQUEST, &parts).to_vec();
+        let scope = if self.is_subtree { 2 } else { 0 };
+        let mut request = search_request(self.base, scope, self.dereference, 0, &self.filter.0, self.attributes);
         if self.page_size > 0 {
             let page = element(SEQUENCE, &[&integer(self.page_size), &element(OCTET_STRING, &[cookie])]);
             let control =
