@@ -1,15 +1,15 @@
 //! The frames to the caller, and the clock that notices silence.
 
 use std::cell::Cell;
-use std::pin::Pin;
-use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
-use http_body::{Body, Frame as HttpFrame};
+use futures_util::{StreamExt as _, stream};
+use http_body::Frame as HttpFrame;
+use http_body_util::StreamBody;
 use keyward_api::relay::{Frame, PING_INTERVAL};
 use keyward_core::runtime::cancellation::Cancellation;
-use keyward_wire::response::{BoxError, Stream};
+use keyward_wire::response::Stream;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
@@ -29,9 +29,11 @@ pub(super) struct Channel {
 impl Channel {
     /// Returns a channel, and the body of the response that it feeds.
     pub(super) fn open(cancellation: Cancellation) -> (Self, Stream) {
-        let (sender, receiver) = mpsc::channel(FRAMES_MAX);
+        let (sender, mut receiver) = mpsc::channel(FRAMES_MAX);
+        let frames = stream::poll_fn(move |context| receiver.poll_recv(context));
+        let body = StreamBody::new(frames.map(|frame| Ok(HttpFrame::data(frame))));
         let now = Instant::now();
-        (Self { sender, cancellation, moved: Cell::new(now), sent: Cell::new(now) }, Box::pin(Frames(receiver)))
+        (Self { sender, cancellation, moved: Cell::new(now), sent: Cell::new(now) }, Box::pin(body))
     }
 
     /// Queues a frame, and waits for room. If the caller is gone, [`Channel::closed`] tells.
@@ -73,19 +75,5 @@ impl Channel {
                 self.sent.set(now);
             }
         }
-    }
-}
-
-struct Frames(mpsc::Receiver<Bytes>);
-
-impl Body for Frames {
-    type Data = Bytes;
-    type Error = BoxError;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<Result<HttpFrame<Bytes>, BoxError>>> {
-        self.0.poll_recv(context).map(|frame| frame.map(|frame| Ok(HttpFrame::data(frame))))
     }
 }

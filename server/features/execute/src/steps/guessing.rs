@@ -11,12 +11,9 @@ use keyward_model::{SecretBytes, SecretUri};
 use super::plan::Decided;
 
 /// Whether the caller may write the value of one slot, and may not read that of another.
-pub(super) fn can_guess(decided: &Decided<'_>, slots: &[(&SecretUri, &PermittedUse)]) -> Result<bool, Refusal> {
-    can_guess_across_versions(decided, slots, &[])
-}
-
-/// Like [`can_guess`], if several versions of the secrets in `versioned` are redacted.
-pub(super) fn can_guess_across_versions(
+///
+/// Several versions of the secrets in `versioned` are redacted.
+pub(super) fn can_guess(
     decided: &Decided<'_>,
     slots: &[(&SecretUri, &PermittedUse)],
     versioned: &[&SecretUri],

@@ -15,7 +15,7 @@ use keyward_model::event::Slot;
 use keyward_secrets::store::{SecretStore, lookup};
 
 use super::fetch::{Value, fetch};
-use super::guessing::can_guess_across_versions;
+use super::guessing::can_guess;
 use super::matched::Matched;
 use super::plan::Decided;
 use super::running::Running;
@@ -82,7 +82,7 @@ impl IdleValues {
             versioned.push(&secret.uri);
         }
 
-        let is_guessable = !versioned.is_empty() && can_guess_across_versions(decided, &all, &versioned)?;
+        let is_guessable = !versioned.is_empty() && can_guess(decided, &all, &versioned)?;
         Ok(Self { is_guessable, ..values })
     }
 

@@ -75,7 +75,7 @@ impl Matched {
         }
 
         // The redactions in a body would tell the caller whether a guess in its own secret matches another secret.
-        let has_writable_slot = can_guess(decided, &secrets).map_err(|refusal| refused(None, refusal))?;
+        let has_writable_slot = can_guess(decided, &secrets, &[]).map_err(|refusal| refused(None, refusal))?;
         if has_writable_slot {
             slots.iter_mut().for_each(|slot| slot.mode = ResponseMode::StatusOnly);
         }

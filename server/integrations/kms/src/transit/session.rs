@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue, Method};
-use keyward_aws::{ATTEMPT_MAX, RESPONSE_BYTES_MAX, RETRY_PAUSES, connect, read_secret, secret_header};
+use keyward_aws::{ATTEMPT_MAX, RETRY_PAUSES, connect, new_request, read_secret, secret_header};
 use keyward_model::text::printable;
 use keyward_model::{Secret, SecretBytes, Timestamp};
 use keyward_outbound::{Attempt, Outage, Request, Response, Service, retry};
@@ -171,9 +171,7 @@ impl<'a> Session<'a> {
 
     /// Describes the end of the token, unless it is far away or renewals prevent it.
     pub(super) async fn expiry(&self) -> Result<Option<String>, KmsError> {
-        let path = "/v1/auth/token/lookup-self".to_owned();
-        let deadline = Instant::now() + ATTEMPT_MAX;
-        let request = Request::new(Method::GET, path, self.headers.clone(), deadline, RESPONSE_BYTES_MAX);
+        let request = new_request(Method::GET, "/v1/auth/token/lookup-self", self.headers.clone());
         let response = self.service.send_now(&request).await;
         let response = response.map_err(|outage| KmsError::new(Cause::Unreachable, outage.text()))?;
         let extends = self.transit.renewal.lock().extends;
@@ -201,9 +199,7 @@ impl<'a> Session<'a> {
     }
 
     async fn post(&self, path: &str, body: &SecretBytes) -> Result<Response, Outage> {
-        let path = format!("/v1/{path}");
-        let deadline = Instant::now() + ATTEMPT_MAX;
-        let request = Request::new(Method::POST, path, self.headers.clone(), deadline, RESPONSE_BYTES_MAX)
+        let request = new_request(Method::POST, &format!("/v1/{path}"), self.headers.clone())
             .with_body(Secret::new(body.expose().clone()));
         self.service.send_now(&request).await
     }
