@@ -1,7 +1,5 @@
 //! Error responses of the server.
 
-use std::fmt;
-
 use keyward_api::conditions::Missing;
 use keyward_api::denial::Advice;
 use keyward_api::error::Problem;
@@ -10,7 +8,8 @@ use keyward_api::texts;
 use serde_json::Value;
 
 /// An HTTP error response.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("the server responded {status} to `{path}`: {}", .errors.join("; "))]
 pub struct Refusal {
     /// The HTTP status.
     pub status: u16,
@@ -99,12 +98,6 @@ impl Refusal {
     pub fn is_about_token(&self) -> bool {
         let bare = self.mentions(texts::PERMISSION_DENIED) && !self.mentions(texts::ONE_ERROR);
         self.status == 403 && (bare || self.mentions(texts::BAD_TOKEN) || self.mentions(texts::INVALID_TOKEN))
-    }
-}
-
-impl fmt::Display for Refusal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "the server responded {} to `{}`: {}", self.status, self.path, self.errors.join("; "))
     }
 }
 

@@ -3,7 +3,8 @@
 use std::fmt;
 
 /// A refused request. It never contains a part of a slot's value.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{detail}")]
 pub struct Error {
     /// The problem code.
     pub code: Code,
@@ -51,14 +52,6 @@ impl Code {
         Error { code: self, slot: Some(slot.to_owned()), detail: format!("slot `{slot}` {detail}") }
     }
 }
-
-impl fmt::Display for Error {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.detail)
-    }
-}
-
-impl std::error::Error for Error {}
 
 pub(crate) fn invalid(detail: impl Into<String>) -> Error {
     Code::InvalidField.error(detail)

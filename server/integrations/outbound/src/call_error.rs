@@ -1,11 +1,10 @@
 //! Tells an outage of another service from its refusal.
 
-use std::fmt;
-
 use crate::Outage;
 
 /// The failure of a step that needs another service. A plain text converts to one that is no outage.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("{cause}")]
 pub struct CallError {
     /// The message.
     pub cause: String,
@@ -46,11 +45,5 @@ impl From<&str> for CallError {
 impl From<CallError> for String {
     fn from(error: CallError) -> Self {
         error.cause
-    }
-}
-
-impl fmt::Display for CallError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.cause)
     }
 }

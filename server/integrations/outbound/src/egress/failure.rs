@@ -1,12 +1,11 @@
 //! The closed list of errors.
 
-use std::fmt;
-
 use super::Blocked;
 use crate::{Outage, ProxyFault};
 
 /// The reason why a call failed.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("{text}")]
 pub struct Failure {
     /// Selects the error code.
     pub kind: FailureKind,
@@ -74,11 +73,3 @@ impl From<Outage> for Failure {
         Self { kind, text, may_have_sent: !outage.is_before_request() }
     }
 }
-
-impl fmt::Display for Failure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.text)
-    }
-}
-
-impl std::error::Error for Failure {}
