@@ -14,6 +14,7 @@ use keyward_model::Secret;
 use keyward_model::text::{decode, pasted};
 use keyward_platform::replacement::{Readers, Replacement};
 use keyward_sdk::Setting;
+use keyward_wire::fields::parse_bool;
 
 pub(crate) use self::cluster::{Cluster, Tunnel, cluster_id, probe};
 pub(crate) use self::known::{KnownServer, LoginMethod};
@@ -152,11 +153,7 @@ impl Environment {
     /// A value that is neither yes nor no: guessing here could switch verification off.
     pub(crate) fn flag(&self, name: &str) -> Result<bool, CliError> {
         let Some(found) = self.find(name) else { return Ok(false) };
-        match found.value.as_str() {
-            "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(true),
-            "0" | "f" | "F" | "false" | "FALSE" | "False" => Ok(false),
-            _ => Err(CliError::Usage(format!("`{}` must be `true` or `false`", found.origin))),
-        }
+        parse_bool(&found.value).ok_or_else(|| CliError::Usage(format!("`{}` must be `true` or `false`", found.origin)))
     }
 
     /// The user's home directory.

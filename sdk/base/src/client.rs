@@ -30,7 +30,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use self::address::{authority_of, parse_proxy, resolve, set_name};
-pub use self::address::{is_loopback, parse_address};
+pub use self::address::{is_loopback, parse_address, stored_address};
 pub use self::dpop::DpopSigner;
 use self::failover::{ATTEMPT_TIME_MAX, Failover};
 pub use self::fault::diagnose;
@@ -422,48 +422,36 @@ impl Client {
         let is_repeatable = self.retries_max > 0 && is_safe;
         self.on_any_node(is_repeatable, |node, has_next| {
             let timeout = timeout.or(has_next.then_some(self.target.timeout.min(ATTEMPT_TIME_MAX)));
-            node.exchange_here(method, path, query, body, extra_header, timeout)
+            let url = node.url(method, path, query)?;
+            node.intercept(&Request { method, path, url: &url, body, is_upload: false })?;
+
+            let verb = match method {
+                Method::Get | Method::List => reqwest::Method::GET,
+                Method::Put => reqwest::Method::PUT,
+                Method::Post => reqwest::Method::POST,
+                Method::Patch => reqwest::Method::PATCH,
+                Method::Delete => reqwest::Method::DELETE,
+            };
+
+            let credentials = node.credentials(verb.as_str(), &url)?;
+            let mut request = node.http.request(verb, url).headers(node.extra.clone()).headers(credentials);
+            if let Some((name, value)) = extra_header {
+                request = request.header(name, value);
+            }
+            if let Some(timeout) = timeout {
+                request = request.timeout(timeout);
+            }
+            if let Some(ttl) = &node.wrap_ttl {
+                request = request.header("x-vault-wrap-ttl", ttl);
+            }
+            if let Some(body) = body {
+                request = request.header("content-type", method.content_type()).body(body.to_string());
+            }
+
+            let response = request.send().map_err(|error| node.unreachable(&error))?;
+            node.keep_nonce(response.headers());
+            Ok(response)
         })
-    }
-
-    fn exchange_here(
-        &self,
-        method: Method,
-        path: &str,
-        query: &[(&str, &str)],
-        body: Option<&Value>,
-        extra_header: Option<(&'static str, &str)>,
-        timeout: Option<Duration>,
-    ) -> Result<HttpResponse, Error> {
-        let url = self.url(method, path, query)?;
-        self.intercept(&Request { method, path, url: &url, body, is_upload: false })?;
-
-        let verb = match method {
-            Method::Get | Method::List => reqwest::Method::GET,
-            Method::Put => reqwest::Method::PUT,
-            Method::Post => reqwest::Method::POST,
-            Method::Patch => reqwest::Method::PATCH,
-            Method::Delete => reqwest::Method::DELETE,
-        };
-
-        let credentials = self.credentials(verb.as_str(), &url)?;
-        let mut request = self.http.request(verb, url).headers(self.extra.clone()).headers(credentials);
-        if let Some((name, value)) = extra_header {
-            request = request.header(name, value);
-        }
-        if let Some(timeout) = timeout {
-            request = request.timeout(timeout);
-        }
-        if let Some(ttl) = &self.wrap_ttl {
-            request = request.header("x-vault-wrap-ttl", ttl);
-        }
-        if let Some(body) = body {
-            request = request.header("content-type", method.content_type()).body(body.to_string());
-        }
-
-        let response = request.send().map_err(|error| self.unreachable(&error))?;
-        self.keep_nonce(response.headers());
-        Ok(response)
     }
 
     /// Stores the DPoP nonce of a response for the next proof.

@@ -9,7 +9,7 @@ use std::{fs, io};
 use keyward_model::Secret;
 
 /// Where Kubernetes mounts a service account, unless `KEYWARD_SERVICE_ACCOUNT_DIR` names another directory.
-const SERVICE_ACCOUNT_DIR: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
+pub const SERVICE_ACCOUNT_DIR: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 
 /// Reads a whole file.
 ///

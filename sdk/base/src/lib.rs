@@ -44,7 +44,7 @@ mod tenants;
 pub use self::auth::Login;
 pub use self::client::{
     Client, DpopSigner, GRANT_HEADER, Patience, Relay, RelayBody, StepUp, StepUpOutcome, diagnose, encode_path,
-    header_value, is_loopback, parse_address,
+    header_value, is_loopback, parse_address, stored_address,
 };
 pub use self::config::{Interceptor, Options, Setting, Target};
 pub use self::connector::{Connector, first_to_accept};

@@ -7,13 +7,11 @@ use keyward_api::Hidden;
 use keyward_api::auth::Credentials;
 use keyward_model::text::pasted;
 use keyward_sdk::describe_io;
-use keyward_sdk::files::read_text;
+use keyward_sdk::files::{SERVICE_ACCOUNT_DIR, read_text};
 
 use crate::stored::StoredLogins;
 use crate::{Error, Result};
 
-/// The directory in which Kubernetes mounts the service account of a pod.
-const SERVICE_ACCOUNT_DIR: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 /// A pipe or a network file system can block a read for ever.
 const FILE_WAIT_MAX: Duration = Duration::from_secs(5);
 

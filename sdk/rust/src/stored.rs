@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 
 use keyward_api::Hidden;
 use keyward_model::text::pasted;
-use keyward_sdk::Trust;
 use keyward_sdk::files::read_text;
+use keyward_sdk::{Trust, stored_address};
 use reqwest::Url;
 use serde::Deserialize;
 use sha2::{Digest as _, Sha256};
@@ -53,7 +53,7 @@ impl StoredLogins {
         };
         Self {
             file: token_file.with_file_name(".keyward-logins").join("logins.json"),
-            addresses: addresses.iter().map(as_stored).collect(),
+            addresses: addresses.iter().map(stored_address).collect(),
             ca: ca.filter(|_| addresses.iter().all(|url| url.scheme() == "https")),
         }
     }
@@ -111,12 +111,6 @@ impl StoredLogins {
 
 fn digest(token: &Hidden) -> String {
     hex::encode(Sha256::digest(pasted(token.expose()).as_bytes()))
-}
-
-fn as_stored(url: &Url) -> String {
-    let host = url.host_str().filter(|host| *host != "localhost").unwrap_or("127.0.0.1");
-    let port = url.port_or_known_default().unwrap_or_default();
-    format!("{}://{host}:{port}{}", url.scheme(), url.path().trim_end_matches('/'))
 }
 
 #[cfg(test)]

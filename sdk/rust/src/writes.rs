@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use keyward_api::kv::WriteOptions;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -20,11 +21,6 @@ struct Write<'a, T: ?Sized> {
     data: &'a T,
     #[serde(skip_serializing_if = "Option::is_none")]
     options: Option<WriteOptions>,
-}
-
-#[derive(Serialize)]
-struct WriteOptions {
-    cas: u64,
 }
 
 #[derive(Deserialize)]
@@ -55,7 +51,7 @@ impl Client {
     /// As [`Client::put`].
     pub async fn put_async(&self, reference: &str, data: &(impl Serialize + ?Sized), cas: Option<u64>) -> Result<u64> {
         let reference = Reference::parse(reference)?;
-        let write = Write { data, options: cas.map(|cas| WriteOptions { cas }) };
+        let write = Write { data, options: cas.is_some().then_some(WriteOptions { cas }) };
         let path = reference.vault_path("data")?;
         let request = Request::post(&path, &write)?.with_key();
         if !request.body.as_ref().is_some_and(|body| body.starts_with(br#"{"data":{"#)) {

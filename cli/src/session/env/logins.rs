@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use keyward_api::Hidden;
 use keyward_node::files::write_private;
-use keyward_sdk::{Client, Trust, files};
+use keyward_sdk::{Client, Trust, files, stored_address};
 use reqwest::Url;
 use serde::de::DeserializeOwned;
 use sha2::{Digest as _, Sha256};
@@ -372,13 +372,9 @@ pub(super) fn split(addresses: &str) -> impl Iterator<Item = String> {
     addresses.split(',').map(str::trim).filter(|address| !address.is_empty()).map(normalise)
 }
 
-/// One spelling for an address. The path counts, because a proxy may serve several servers on one host.
+/// One spelling for an address.
 pub(crate) fn normalise(address: &str) -> String {
-    let Ok(url) = address.parse::<Url>() else { return address.to_owned() };
-    let host = url.host_str().unwrap_or_default();
-    let host = if host == "localhost" { "127.0.0.1" } else { host };
-    let port = url.port_or_known_default().unwrap_or_default();
-    format!("{}://{host}:{port}{}", url.scheme(), url.path().trim_end_matches('/'))
+    address.parse().map_or_else(|_| address.to_owned(), |url| stored_address(&url))
 }
 
 pub(super) fn load<T: DeserializeOwned>(path: &Path) -> Result<Vec<T>, CliError> {

@@ -59,6 +59,14 @@ pub(super) fn set_name(base: &mut Url, name: &Setting) -> Result<(), Error> {
     base.set_host(Some(&name.value)).map_err(|_| bad())
 }
 
+/// The spelling of an address in stored logins. The path counts, because a proxy may serve several servers on one host.
+pub fn stored_address(url: &Url) -> String {
+    let host = url.host_str().unwrap_or_default();
+    let host = if host == "localhost" { "127.0.0.1" } else { host };
+    let port = url.port_or_known_default().unwrap_or_default();
+    format!("{}://{host}:{port}{}", url.scheme(), url.path().trim_end_matches('/'))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

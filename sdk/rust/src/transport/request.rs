@@ -1,6 +1,5 @@
 //! A request that owns all its parts, so that it can be sent again after a failure.
 
-use std::io;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -55,10 +54,8 @@ impl Request {
     pub(crate) fn post(path: impl Into<String>, body: &impl Serialize) -> Result<Self> {
         // The serializer's message is dropped, because it can quote a value.
         let invalid = |_| Error::configuration("the data cannot be written as JSON");
-        let mut length = Length(0);
-        serde_json::to_writer(&mut length, body).map_err(invalid)?;
-        let mut json = SecretBytes::new(Vec::with_capacity(length.0));
-        serde_json::to_writer(json.expose_mut(), body).map_err(invalid)?;
+        let mut json = SecretBytes::new(Vec::new());
+        serde_json::to_writer(&mut json, body).map_err(invalid)?;
         Ok(Self { body: Some(Bytes::from_owner(Wiped(json))), ..Self::new(Method::POST, path) })
     }
 
@@ -87,19 +84,5 @@ struct Wiped(SecretBytes);
 impl AsRef<[u8]> for Wiped {
     fn as_ref(&self) -> &[u8] {
         self.0.expose()
-    }
-}
-
-/// Measures a body, so that its buffer never grows and leaves no copy behind.
-struct Length(usize);
-
-impl io::Write for Length {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0 += bytes.len();
-        Ok(bytes.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
     }
 }
