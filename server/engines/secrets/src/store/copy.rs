@@ -219,8 +219,8 @@ impl SecretStore {
         source: &Authorization<'_, ReadMetadata>,
         write: &Authorization<'_, Change>,
     ) -> Result<Vec<&'static str>, Refusal> {
-        let (_, record) = rows::current(draft, source.mount().id, source.path())?.ok_or(Fault::Absent)?;
-        let destination = rows::current(draft, write.mount().id, write.path())?.map(|(_, record)| record);
+        let record = rows::record_in(draft, source)?.ok_or(Fault::Absent)?;
+        let destination = rows::record_in(draft, write)?;
         Ok(History::of(record, draft.now()).missing_in(destination, draft.now()))
     }
 

@@ -305,7 +305,7 @@ fn local_base<O>(secret: &Authorization<'_, O>) -> Result<EditBase, Refusal> {
     Ok(EditBase {
         version: current.number,
         value: Some(found.open(current)?),
-        is_readable: rows::check_reason(&found.record.attributes, Reason::Disclose).is_ok(),
+        is_readable: rows::is_disclosed(&found.record.attributes),
         is_compared: false,
     })
 }
@@ -316,7 +316,7 @@ fn disabled_base(write: &Authorization<'_, Change>, replaces: &dyn Fn(&str) -> b
     // The outcome confirms a guess of the names, so the caller must be allowed to know them.
     if let Some(found) = found
         && keys::may_list_names(write)
-        && rows::check_reason(&found.record.attributes, Reason::Disclose).is_ok()
+        && rows::is_disclosed(&found.record.attributes)
         && let Some(version) = found.record.stored_version(found.record.current_number())
         && keys::names(found.open(version)?.expose()).iter().map(String::as_str).all(replaces)
     {

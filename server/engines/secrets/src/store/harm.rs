@@ -99,7 +99,7 @@ impl Harm {
         let Some(keys) = found.record.undone_by(*version, now, &mut |it| found.open(it).ok()) else { return Ok(()) };
 
         // The comparison would confirm a writer's guess.
-        let may_read = rows::check_reason(&found.record.attributes, Reason::Disclose).is_ok()
+        let may_read = rows::is_disclosed(&found.record.attributes)
             && change.may(&Read::new(VersionSelector::Current, Reason::Disclose));
         if may_read && keys.is_empty() {
             return Ok(());
@@ -446,7 +446,7 @@ fn survivors(
 
     // A decision may read rows, which ends the snapshot that has the values. So all decisions come first.
     let Some(found) = fetched.find(worker, change.mount().id, change.path())? else { return Ok(None) };
-    let may_read = may_read && rows::check_reason(&found.record.attributes, Reason::Disclose).is_ok();
+    let may_read = may_read && rows::is_disclosed(&found.record.attributes);
     // The comparison would confirm a writer's guess.
     if may_guess && !may_read {
         return Ok(None);

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use keyward_cedar::Action;
 use keyward_core::authorization::secret::{
-    Authorization, Authorizer, Change, KvRoute, OperatorAuthorization, Read, ReadMetadata, Reason, SecretOperation,
+    Authorization, Authorizer, Change, KvRoute, OperatorAuthorization, Read, ReadMetadata, SecretOperation,
 };
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::team::ENTRY_PREFIX;
@@ -131,7 +131,7 @@ impl SecretStore {
         let Some(found) = fetched.find(caller.worker(), mount.id, path)? else { return Ok(Vec::new()) };
 
         // `subkeys/` refuses a secret that nobody may read, so its names stay hidden here too.
-        if rows::check_reason(&found.record.attributes, Reason::Disclose).is_err() {
+        if !rows::is_disclosed(&found.record.attributes) {
             return Ok(Vec::new());
         }
 
@@ -244,7 +244,7 @@ fn ages(
     // An unchanged age would confirm a writer's guess. A caller who only watches deadlines must see the true ones.
     let Some((caller, mount)) = viewer else { return Ok(ages) };
     let may_read = || {
-        rows::check_reason(&found.record.attributes, Reason::Disclose).is_ok()
+        rows::is_disclosed(&found.record.attributes)
             && caller.with_any_purpose().may_read(mount, path, None).unwrap_or(false)
     };
     if current.number > 1 && !may_read() && may_guess(caller, mount, path, ages.iter().map(|age| age.name.as_str()))? {

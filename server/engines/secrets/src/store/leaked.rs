@@ -188,7 +188,7 @@ impl Guard {
     /// `None` in a tenant without marks, for which it reads no row.
     pub(super) fn before<O>(draft: &mut Draft<'_>, change: &Authorization<'_, O>) -> Result<Option<Self>, Refusal> {
         let Some(mut guard) = Self::load(draft, change)? else { return Ok(None) };
-        if let Some((_, record)) = rows::current(draft, change.mount().id, change.path())? {
+        if let Some(record) = rows::record_in(draft, change)? {
             // A damaged value must stay replaceable.
             let value =
                 record.stored_version(record.current_number()).and_then(|it| rows::open_in(draft, &record, it).ok());
@@ -199,7 +199,7 @@ impl Guard {
 
     /// Judges the versions that the change in the draft has made readable or current.
     pub(super) fn enforce<O>(&self, draft: &mut Draft<'_>, change: &Authorization<'_, O>) -> Result<(), Refusal> {
-        let Some((_, record)) = rows::current(draft, change.mount().id, change.path())? else { return Ok(()) };
+        let Some(record) = rows::record_in(draft, change)? else { return Ok(()) };
         for number in live_versions(&record, draft.now()) {
             let is_promoted = number == record.current_number() && number != self.current;
             let is_new = !self.live.contains(&number);

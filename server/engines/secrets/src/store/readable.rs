@@ -6,7 +6,7 @@ use std::cell::OnceCell;
 use std::sync::Arc;
 
 use keyward_core::authorization::decision::variants::ReadVariant;
-use keyward_core::authorization::secret::{Authorizer, ReadMetadata, Reason, VersionSelector};
+use keyward_core::authorization::secret::{Authorizer, ReadMetadata, VersionSelector};
 use keyward_core::error::Refusal;
 use keyward_core::tables::mounts::Mount;
 use keyward_model::secret_uri::Selector;
@@ -103,7 +103,7 @@ impl<'a> Readable<'a> {
         }
         let worker = self.authorizer.worker();
         let record = rows::record(worker, self.mount.id, self.path)?;
-        Ok(record.is_none_or(|record| rows::check_reason(&record.attributes, Reason::Disclose).is_ok()))
+        Ok(record.is_none_or(|record| rows::is_disclosed(&record.attributes)))
     }
 
     fn variants(&self) -> Result<&[ReadVariant], Refusal> {

@@ -230,7 +230,7 @@ impl SecretStore {
         draft: &mut Draft<'_>,
         authorization: &Authorization<'_, Rotate>,
     ) -> Result<Option<SecretRecord>, Refusal> {
-        Ok(rows::current(draft, authorization.mount().id, authorization.path())?.map(|(_, record)| record))
+        rows::record_in(draft, authorization)
     }
 
     /// Whether the rotation `id` holds a secret.

@@ -211,6 +211,11 @@ pub(super) fn check_reason(attributes: &Attributes, reason: Reason) -> Result<()
     Ok(())
 }
 
+/// Whether these attributes let a caller see the value.
+pub(super) fn is_disclosed(attributes: &Attributes) -> bool {
+    check_reason(attributes, Reason::Disclose).is_ok()
+}
+
 pub(super) fn for_rules(attributes: &Attributes) -> keyward_cedar::Attributes {
     let Attributes { classification, owner_team, egress_only } = attributes.clone();
     keyward_cedar::Attributes { classification, owner_team, egress_only, rotation_active: false }
@@ -225,6 +230,14 @@ pub(super) fn current(
     let key = records(mount).key(draft.keyring(), path);
     let Some(opened) = draft.get(Table::Secrets, &key)? else { return Ok(None) };
     Ok(Some((key, decode(&opened)?)))
+}
+
+/// Like [`current`], without the key.
+pub(super) fn record_in<O>(
+    draft: &mut Draft<'_>,
+    secret: &Authorization<'_, O>,
+) -> Result<Option<SecretRecord>, Refusal> {
+    Ok(current(draft, secret.mount().id, secret.path())?.map(|(_, record)| record))
 }
 
 pub(super) fn put_record(draft: &mut Draft<'_>, key: &[u8], record: &SecretRecord) -> Result<(), Refusal> {

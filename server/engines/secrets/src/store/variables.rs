@@ -141,8 +141,7 @@ impl Served {
             // A writer who reads the audit log would otherwise see that a guess was right.
             let written;
             // A write does not wait for a remote decision point to say that its writer is a reader.
-            let is_known = !change.worker().needs_remote_permit()
-                && rows::check_reason(&record.attributes, Reason::Disclose).is_ok();
+            let is_known = !change.worker().needs_remote_permit() && rows::is_disclosed(&record.attributes);
             let keeps_a_value = each_member(value).any(|(name, _)| !changed.contains(&*name));
             if keeps_a_value && change.authorizer().is_some() && !(is_known && change.may_read(None)?) {
                 written = members(value);

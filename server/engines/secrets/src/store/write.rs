@@ -94,7 +94,7 @@ impl SecretStore {
         let caller = Caller::of(authorization.session());
         let writer = Writer { authorization, config: mount.kv.unwrap_or_default(), caller, mount: mount.id, path };
         let before = if approval::may_be_gated(authorization.operation()) {
-            rows::current(draft, mount.id, path)?
+            rows::record_in(draft, authorization)?
         } else {
             None
         };
@@ -108,7 +108,7 @@ impl SecretStore {
             && applied.record.is_some()
         {
             guard.enforce(draft, authorization)?;
-            applied.record = rows::current(draft, mount.id, path)?.map(|(_, record)| record);
+            applied.record = rows::record_in(draft, authorization)?;
         }
 
         if let Some((caching, record)) = caching.zip(applied.record.as_ref()) {
@@ -116,10 +116,10 @@ impl SecretStore {
         }
 
         // A write that changes nothing needs no approval.
-        if let Some((_, before)) = before
+        if let Some(before) = before
             && draft.has_changes()
         {
-            let after = rows::current(draft, mount.id, path)?.map(|(_, record)| record);
+            let after = rows::record_in(draft, authorization)?;
             approval::gate(draft, authorization, &before, after.as_ref())?;
         }
 

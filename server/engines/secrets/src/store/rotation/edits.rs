@@ -4,7 +4,7 @@
 //! the rotation made or remembered then lack that edit. So before one of them is served, `merge` builds a new version
 //! from the current value and the rotated keys of that one.
 
-use keyward_core::authorization::secret::{Authorization, Change, Reason};
+use keyward_core::authorization::secret::{Authorization, Change};
 use keyward_core::error::{Problem, Refusal};
 use keyward_kv::holding::VersionSet;
 use keyward_kv::keys::{is_kept, members};
@@ -41,8 +41,7 @@ pub(in crate::store) fn check(
     };
 
     // Accepting a given value confirms a guess, so only a caller who could read it may give it.
-    let may_read =
-        || rows::check_reason(&record.attributes, Reason::Disclose).is_ok() && change.may_read(None).unwrap_or(false);
+    let may_read = || rows::is_disclosed(&record.attributes) && change.may_read(None).unwrap_or(false);
     let rotated = &record.keys.rotated;
     let refusal = lock::active(holder_of_given_key.unwrap_or(newest.id));
     if rotated.is_empty() || (holder_of_given_key.is_some() && !may_read()) {
