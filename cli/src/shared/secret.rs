@@ -319,6 +319,11 @@ pub(crate) fn folder_or_one_at(client: &Client, name: &str) -> Result<String, Cl
     with_mount_scheme(client, folder_or_one(name)?)
 }
 
+/// The URI of a mount or folder, whether or not its name ends with a slash.
+pub(crate) fn folder_at(client: &Client, name: &str) -> Result<String, CliError> {
+    folder_or_one_at(client, &format!("{}/", name.trim_end_matches('/')))
+}
+
 /// The resource of an action: a folder for `list` or if the name ends with a slash, otherwise one secret.
 ///
 /// # Errors

@@ -203,7 +203,7 @@ fn only_a_new_environment_that_looks_misspelt_is_refused() {
     }
     home.out("set -environment=qa X=1");
     home.out("copy dev prod");
-    assert_eq!(home.json("kv list -r secret"), json!(["dev/shop", "prod/shop", "qa/shop", "staging/shop"]));
+    assert_eq!(home.out("kv list secret"), "Keys\n----\ndev/\nprod/\nqa/\nstaging/\n");
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use keyward_api::bulk::{SearchPage, SearchRequest};
+use keyward_api::bulk::SearchRequest;
 use keyward_api::directory::{Access, Right};
 use keyward_model::text::printable;
 use keyward_sdk::{Client, Error, Refusal};
@@ -10,6 +10,7 @@ use serde_json::json;
 
 use crate::command::Session;
 use crate::error::CliError;
+use crate::shared::kv::operation;
 use crate::shared::members::print_notes;
 
 pub(super) fn run(session: &mut Session, who: &str) -> Result<(), CliError> {
@@ -46,10 +47,9 @@ fn is_caller(refusal: &Refusal, who: &str) -> bool {
 
 /// The directory reveals everybody's access, so this asks only what any token may ask about itself.
 fn show_own(session: &mut Session, client: &Client) -> Result<(), CliError> {
-    let mut query = SearchRequest::default();
     let mut rows = Vec::new();
-    loop {
-        let page: SearchPage = client.post("secrets/search", &query)?.parse()?;
+    for page in operation::search(client, SearchRequest::default()) {
+        let page = page?;
         for mount in &page.unavailable {
             session.output.hint(&format!("{} could not be searched", printable(mount)));
         }
@@ -65,8 +65,6 @@ fn show_own(session: &mut Session, client: &Client) -> Result<(), CliError> {
                 rows.push(vec![printable(&path.replacen("/data/", "/", 1)), printable(&access)]);
             }
         }
-        let Some(next) = page.next else { break };
-        query.after = Some(next);
     }
 
     rows.sort_unstable();

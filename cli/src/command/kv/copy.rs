@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
-use keyward_api::bulk::{BulkResponse, OperationResult, SearchPage, SearchRequest};
+use keyward_api::bulk::{BulkResponse, OperationResult, SearchRequest};
 use keyward_api::parse;
 use keyward_model::text::{printable, quoted};
 use keyward_sdk::{Client, Error, Response};
@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 use crate::command::Session;
 use crate::error::{CliError, explain};
 use crate::shared::confirm::Force;
+use crate::shared::kv::operation::search;
 use crate::shared::kv::variable::Variable;
 use crate::shared::kv::{Name, update};
 use crate::shared::secret;
@@ -206,22 +207,19 @@ struct Report {
 }
 
 fn folder(session: &mut Session, client: &Client, transfer: &Transfer, action: &Operation) -> Result<(), CliError> {
-    let at = |name: &str| secret::folder_or_one_at(client, &format!("{}/", name.trim_end_matches('/')));
-    let from = at(&transfer.from)?;
-    let to = at(&transfer.to)?;
+    let from = secret::folder_at(client, &transfer.from)?;
+    let to = secret::folder_at(client, &transfer.to)?;
     // Later pages of the search would find the copies, and copy them again.
     if to.starts_with(&from) {
         return Err(CliError::Usage(format!("{} is in {}: choose another destination", transfer.to, transfer.from)));
     }
 
     let mut report = Report::default();
-    let mut after = None::<String>;
-    loop {
-        let query = SearchRequest { prefix: Some(from.clone()), limit: Some(BATCH), after, ..SearchRequest::default() };
-        let page: SearchPage = client.post("secrets/search", &query)?.parse()?;
+    let query = SearchRequest { prefix: Some(from.clone()), limit: Some(BATCH), ..SearchRequest::default() };
+    for page in search(client, query) {
         let mut names = Vec::new();
         let mut operations = Vec::new();
-        for found in page.secrets {
+        for found in page?.secrets {
             let name = found.path;
             match found.uri.as_deref().and_then(|uri| Some((uri, uri.strip_prefix(&from)?))) {
                 Some((uri, rest)) => {
@@ -255,10 +253,6 @@ fn folder(session: &mut Session, client: &Client, transfer: &Transfer, action: &
 
         let total = report.total();
         session.output.progress(&format!("{total} secrets, the last ones of {}", trim(&transfer.from)));
-        after = page.next;
-        if after.is_none() {
-            break;
-        }
     }
 
     session.output.progress("");

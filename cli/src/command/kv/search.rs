@@ -1,12 +1,13 @@
 //! `kv search`: secrets by a part of their name, by a key and by labels.
 
 use clap::Args;
-use keyward_api::bulk::{SearchPage, SearchRequest};
+use keyward_api::bulk::SearchRequest;
 use keyward_model::text::printable;
 use keyward_sdk::Client;
 
 use crate::command::Session;
 use crate::error::CliError;
+use crate::shared::kv::operation;
 use crate::shared::secret;
 use crate::terminal::input;
 
@@ -34,9 +35,7 @@ pub(super) fn search(session: &mut Session, arguments: &Search) -> Result<(), Cl
     let name = arguments.word.clone().filter(|word| !word.is_empty());
     let label = keyward_api::parse(&input::labels(&arguments.label)?.into())?;
     let mut query = SearchRequest { name, key: arguments.key.clone(), label, ..SearchRequest::default() };
-    if let Some(prefix) = &arguments.prefix {
-        query.prefix = Some(secret::folder_or_one_at(&client, &format!("{}/", prefix.trim_end_matches('/')))?);
-    }
+    query.prefix = arguments.prefix.as_deref().map(|name| secret::folder_at(&client, name)).transpose()?;
 
     if query.name.is_none() && query.key.is_none() && query.label.is_empty() && query.prefix.is_none() {
         return Err(CliError::Usage(
@@ -52,7 +51,7 @@ pub(super) fn search(session: &mut Session, arguments: &Search) -> Result<(), Cl
         && begins_with_mount(&client, &word)
     {
         let (folder, start) = word.rsplit_once('/').unwrap_or((&word, ""));
-        query.prefix = Some(secret::folder_or_one_at(&client, &format!("{folder}/"))?);
+        query.prefix = Some(secret::folder_at(&client, folder)?);
         query.name = (!start.is_empty()).then(|| start.to_owned());
         paths = find(session, &client, query)?;
         paths.retain(|path| path.starts_with(&word));
@@ -75,18 +74,16 @@ fn begins_with_mount(client: &Client, word: &str) -> bool {
 }
 
 /// The paths on all pages of a search.
-fn find(session: &mut Session, client: &Client, mut query: SearchRequest) -> Result<Vec<String>, CliError> {
+fn find(session: &mut Session, client: &Client, query: SearchRequest) -> Result<Vec<String>, CliError> {
     let mut paths = Vec::new();
-    loop {
-        let page: SearchPage = client.post("secrets/search", &query)?.parse()?;
+    for page in operation::search(client, query) {
+        let page = page?;
         paths.extend(page.secrets.into_iter().map(|found| found.path));
         for mount in &page.unavailable {
             let why = "its store is not responding, or it is limited to other regions";
             session.output.hint(&format!("{} could not be searched: {why}", printable(mount)));
         }
         session.output.progress(&format!("{} found", paths.len()));
-        let Some(next) = page.next else { break };
-        query.after = Some(next);
     }
 
     session.output.progress("");

@@ -7,10 +7,11 @@ use keyward_api::schedules::OverduePage;
 use keyward_model::text::printable;
 use serde_json::json;
 
-use super::schedule::{fetch, folder_uri};
+use super::schedule::fetch;
 use crate::command::Session;
 use crate::error::CliError;
 use crate::shared::responses::all_pages;
+use crate::shared::secret;
 use crate::terminal::output::text_cell;
 
 /// The exit code if something is late. Errors have 1 and 2.
@@ -33,10 +34,9 @@ pub(crate) struct Overdue {
 
 pub(super) fn run(session: &mut Session, arguments: &Overdue) -> Result<(), CliError> {
     let client = session.client()?.plain();
-    let prefix = arguments.prefix.as_deref().map(|name| folder_uri(&client, name)).transpose()?;
+    let prefix = arguments.prefix.as_deref().map(|name| secret::folder_at(&client, name)).transpose()?;
 
     let mut checked = 0;
-
     let mut hidden = 0;
     let mut gaps = BTreeSet::new();
     let mut late = all_pages(&[("prefix", prefix.as_deref()), ("owner", arguments.owner.as_deref())], |query| {

@@ -174,7 +174,7 @@ fn get(session: &mut Session, client: &Client, name: &Name) -> Result<(), CliErr
 }
 
 fn list(session: &mut Session, client: &Client, prefix: Option<&str>) -> Result<(), CliError> {
-    let prefix = prefix.map(|name| folder_uri(client, name)).transpose()?;
+    let prefix = prefix.map(|name| secret::folder_at(client, name)).transpose()?;
     let mut schedules = all_pages(&[("prefix", prefix.as_deref())], |query| {
         let page: SchedulePage = fetch(client, "rotations/schedules", query)?;
         Ok((page.schedules, page.next))
@@ -252,11 +252,6 @@ impl Set {
             ..Settings::default()
         }
     }
-}
-
-/// The URI of a mount or folder, whether or not its name ends with a slash.
-pub(super) fn folder_uri(client: &Client, name: &str) -> Result<String, CliError> {
-    secret::folder_or_one_at(client, &format!("{}/", name.trim_end_matches('/')))
 }
 
 /// Sends a `GET` with the parameters that have a value.

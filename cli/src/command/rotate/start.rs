@@ -7,13 +7,13 @@ use keyward_model::secret_uri::Pointer;
 use keyward_model::text::printable;
 use keyward_sdk::Client;
 use serde::de::DeserializeOwned;
-use serde_json::Value;
 
 use super::steps::Conditions;
 use super::wait::{self, Goal, Wait};
 use super::{Answer, Name, Target, seconds};
 use crate::command::Session;
 use crate::error::CliError;
+use crate::shared::kv::given::drop_line_end;
 use crate::shared::secret::may_be_misread;
 use crate::terminal::input;
 
@@ -98,13 +98,8 @@ pub(super) fn run(session: &mut Session, arguments: &Start) -> Result<(), CliErr
     let mut request = arguments.request()?;
     if !arguments.data.is_empty() {
         let mut given = input::members(&arguments.data)?;
-        // `echo` ends its line, which is no part of a token. A text of several lines stays as it is.
-        for name in arguments.data.iter().filter_map(|argument| argument.strip_suffix("=-")) {
-            if let Some(Value::String(text)) = given.members.get_mut(name)
-                && text.lines().count() == 1
-            {
-                text.truncate(text.trim_end_matches(['\r', '\n']).len());
-            }
+        for argument in &arguments.data {
+            drop_line_end(&mut given.members, argument);
         }
         session.warn_exposed(&given.exposed, "`name=-` and `name=@file` avoid this");
         let data = SecretData::new(given.members);

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use clap::{Args, Subcommand};
 use keyward_agent::run::{ENVIRONMENT_MARK, Project};
 use keyward_api::applications::{folders, split, stage};
-use keyward_api::bulk::{SearchPage, SearchRequest};
+use keyward_api::bulk::SearchRequest;
 use keyward_model::text::{printable, quoted};
 use keyward_sdk::Client;
 use serde::Serialize;
@@ -269,17 +269,13 @@ fn list_applications(session: &mut Session) -> Result<(), CliError> {
 fn search(session: &mut Session, client: &Client, deleted: bool) -> Result<BTreeSet<String>, CliError> {
     operation::require_keyward(client)?;
     let mut paths = BTreeSet::new();
-    let mut request = SearchRequest { deleted, limit: Some(PAGE), ..SearchRequest::default() };
-    loop {
-        let page: SearchPage = client.post("secrets/search", &request)?.parse()?;
+    let request = SearchRequest { deleted, limit: Some(PAGE), ..SearchRequest::default() };
+    for page in operation::search(client, request) {
+        let page = page?;
         for mount in page.unavailable {
             session.output.hint(&printable(&format!("warning: {mount} could not be searched")));
         }
         paths.extend(page.secrets.into_iter().map(|secret| secret.path));
-
-        request.after = page.next;
-        if request.after.is_none() {
-            return Ok(paths);
-        }
     }
+    Ok(paths)
 }

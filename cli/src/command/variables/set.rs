@@ -110,12 +110,7 @@ impl Arguments {
             if argument.ends_with("=-") && !given.empty.is_empty() {
                 return Err(no_value());
             }
-            // `echo` ends its line, which is no part of a token. A text of several lines stays as it is.
-            if let Some(Value::String(text)) = argument.strip_suffix("=-").and_then(|name| given.members.get_mut(name))
-                && text.lines().count() == 1
-            {
-                text.truncate(text.trim_end_matches(['\r', '\n']).len());
-            }
+            given::drop_line_end(&mut given.members, argument);
             if argument.starts_with('@') || argument == "-" {
                 imported.extend(given.members.keys().cloned());
             } else {

@@ -26,6 +26,15 @@ pub(crate) fn failed_pipe(session: &Session, arguments: &[String], given: &input
     (!session.output.has_vault_words()).then(|| format!("no value was given for `{name}`: check where it comes from"))
 }
 
+/// Drops the line end of `name=-`: `echo` adds one, which is no part of a token. A text of several lines stays as it is.
+pub(crate) fn drop_line_end(members: &mut Map<String, Value>, argument: &str) {
+    if let Some(Value::String(text)) = argument.strip_suffix("=-").and_then(|name| members.get_mut(name))
+        && text.lines().count() == 1
+    {
+        text.truncate(text.trim_end_matches(['\r', '\n']).len());
+    }
+}
+
 /// Any other number may be a PIN.
 fn is_port_or_switch(name: &str, value: &Value) -> bool {
     let text = value.as_str().unwrap_or_default();

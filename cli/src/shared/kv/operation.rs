@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use keyward_api::bulk::OperationResult;
+use keyward_api::bulk::{OperationResult, SearchPage, SearchRequest};
 use keyward_api::parse;
 use keyward_api::variables::Existing;
-use keyward_sdk::Client;
 use keyward_sdk::kv::SecretPath;
+use keyward_sdk::{Client, Error};
 use serde::Serialize;
 use serde_json::Value;
 
@@ -148,6 +148,19 @@ impl Operation<'_> {
         let batch = Batch { operations: vec![Item { uri, operation: self }], force, continue_on_error: false };
         batch.send(client)?.pop().ok_or_else(|| CliError::missing_field("results"))
     }
+}
+
+/// The pages of a search, each requested when it is needed.
+pub(crate) fn search(client: &Client, first: SearchRequest) -> impl Iterator<Item = Result<SearchPage, Error>> {
+    let mut next = Some(first);
+    std::iter::from_fn(move || {
+        let request = next.take()?;
+        let page = client.post("secrets/search", &request).and_then(|response| response.parse::<SearchPage>());
+        if let Ok(SearchPage { next: after @ Some(_), .. }) = &page {
+            next = Some(SearchRequest { after: after.clone(), ..request });
+        }
+        Some(page)
+    })
 }
 
 /// Another server could store the request as a secret, in a mount called `bulk`.
